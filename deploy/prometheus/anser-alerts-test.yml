@@ -65,6 +65,21 @@ tests:
               summary: "1 members in dc1 are reported dead by at least one node"
               what_to_do: "Run `anser cluster status` to find them. If they are running, check the network between the nodes (two UDP ports each)."
 
+  - name: a lasting partial cut alerts, and a brief one does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_unreachable_members{job="anser", instance="n1"}', values: '0x4 2x10'}
+      - {series: 'anser_unreachable_members{job="anser", instance="n2"}', values: '0x6 1 1 0x6'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: AnserPartialCut}
+      - eval_time: 8m
+        alertname: AnserPartialCut
+        exp_alerts:
+          - exp_labels: {severity: page, job: anser, instance: n1}
+            exp_annotations:
+              summary: "n1 cannot connect to 2 members that are alive"
+              what_to_do: "Run `anser cluster status` to find the pairs, and check the routes and firewalls between them. See deploy/docs/troubleshooting.md#partial-cuts."
+
   - name: an actor panic alerts
     interval: 1m
     input_series:

@@ -28,6 +28,14 @@ groups:
           summary: "{{ $value }} members in {{ $labels.dc }} are reported {{ $labels.state }} by at least one node"
           what_to_do: "Run `anser cluster status` to find them. If they are running, check the network between the nodes (two UDP ports each)."
 
+      - alert: AnserPartialCut
+        expr: anser_unreachable_members{job="anser"} > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot connect to {{ $value }} members that are alive"
+          what_to_do: "Run `anser cluster status` to find the pairs, and check the routes and firewalls between them. See deploy/docs/troubleshooting.md#partial-cuts."
+
       - alert: AnserRequestsFail
         expr: sum by (instance, op, outcome) (rate(anser_requests_total{job="anser", outcome=~"refused|unknown"}[5m])) > 0.1
         for: 5m

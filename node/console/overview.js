@@ -101,6 +101,7 @@ function riskFindings({ kind, severity, message }) {
     scrub_overdue: "Scrubbing is overdue",
     scrub_age: "Scrubbing",
     gc_paused: "Tombstone GC is paused",
+    partial_cut: "Some members cannot reach each other",
   }[kind];
   return when(severity !== "info", severity === "critical" ? "bad" : "warn", title, message);
 }

@@ -71,7 +71,14 @@ export interface Cluster {
 
 /** A risk that one or more members report. */
 export interface Risk {
-  kind: "stuck_holes" | "lost_pages" | "corruption" | "scrub_overdue" | "scrub_age" | "gc_paused";
+  kind:
+    | "stuck_holes"
+    | "lost_pages"
+    | "corruption"
+    | "scrub_overdue"
+    | "scrub_age"
+    | "gc_paused"
+    | "partial_cut";
   severity: "critical" | "warning" | "info";
   message: string;
 }

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, HeldHealing, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
+use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
 use anser_proto::risk::{Corruption, LostPage, RiskReport, ScrubStatus};
 use anser_proto::sync::Condition;
@@ -101,6 +102,10 @@ pub enum Fact {
     ConditionsChanged(Arc<BTreeMap<NodeId, Arc<Condition>>>),
     /// The members' risk reports, including this node's.
     RisksChanged(Arc<BTreeMap<NodeId, Arc<RiskReport>>>),
+    /// The members that are not dead, but to which this node cannot connect.
+    UnreachableChanged(Arc<BTreeSet<NodeId>>),
+    /// The members that report a partial cut, including this node.
+    CutsChanged(Arc<BTreeMap<NodeId, Arc<CutReport>>>),
     /// The progress of scrubbing; `None` if it is off, or the node has no SSTable.
     ScrubChanged(Option<ScrubStatus>),
     /// A request needed a lost page of a large collection.

@@ -39,6 +39,8 @@ enum Topic {
     Backlog,
     Conditions,
     Risks,
+    Unreachable,
+    Cuts,
     Scrub,
     LostPage,
     /// Follows `Replicas`, because it applies to the replicas that are lost by then.
@@ -69,6 +71,8 @@ impl Topic {
             Fact::BacklogArriving(_) => Topic::Backlog,
             Fact::ConditionsChanged(_) => Topic::Conditions,
             Fact::RisksChanged(_) => Topic::Risks,
+            Fact::UnreachableChanged(_) => Topic::Unreachable,
+            Fact::CutsChanged(_) => Topic::Cuts,
             Fact::ScrubChanged(_) => Topic::Scrub,
             Fact::LostPageRead(_) => Topic::LostPage,
             Fact::LossAccepted(_) => Topic::AcceptedLoss,

@@ -196,6 +196,8 @@ impl Components {
             | Fact::BacklogArriving(_)
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
+            | Fact::UnreachableChanged(_)
+            | Fact::CutsChanged(_)
             | Fact::LossAccepted(_)
             | Fact::DiskSpaceChanged(_) => {}
         }

@@ -246,6 +246,8 @@ impl Replica {
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
+            | Fact::UnreachableChanged(_)
+            | Fact::CutsChanged(_)
             | Fact::HintsChanged { .. } => {}
         }
     }

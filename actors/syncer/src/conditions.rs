@@ -5,8 +5,10 @@
 //! lost or reordered notice therefore misleads only briefly. Not gossip, since a rumour is too small for a
 //! list of partitions; not polling, since a healthy cluster would pay for it.
 //!
-//! The figures that a healthy member also has travel in a second, slower report (`risks.rs`).
+//! The figures that a healthy member also has travel in a second, slower report (`risks.rs`). Partial cuts
+//! have a third one (`cuts.rs`).
 
+mod cuts;
 mod reports;
 mod risks;
 
@@ -14,13 +16,16 @@ use crate::context::Context;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, Event, Fact, Peers, ReplicaSummary, SpaceLevel};
 use anser_model::ring::HeldHealing;
 use anser_model::{NodeId, PartitionId};
 use anser_proto::Tick;
+use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
 use anser_proto::risk::{RiskReport, RisksReply};
 use anser_proto::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
+use cuts::Cuts;
 use reports::{FIRST_REPORT_MS, Reports, interval_ms};
 use risks::Risks;
 
@@ -37,6 +42,7 @@ pub(crate) struct Conditions {
     /// The members with problems.
     reports: Reports<Condition>,
     risks: Risks,
+    cuts: Cuts,
     held_healing: Arc<[HeldHealing]>,
 }
 
@@ -50,6 +56,7 @@ impl Conditions {
     pub fn on_event(&mut self, cx: &mut Context, event: &Event) {
         if let Event::Fact(fact) = event {
             self.risks.on_fact(cx, fact);
+            self.cuts.on_fact(cx, fact);
         }
         match event {
             // Replaces the reports that were published before a restart of the actor.
@@ -96,6 +103,16 @@ impl Conditions {
         self.risks.on_notice(cx, from, report);
     }
 
+    /// Records the cut that a member has reported.
+    pub fn on_cut(&mut self, cx: &mut Context, from: NodeId, report: CutReport) {
+        self.cuts.on_notice(cx, from, report);
+    }
+
+    /// The partial cuts in the whole cluster, for an operator.
+    pub fn describe_cuts(&self) -> Vec<(NodeId, CutReport)> {
+        self.cuts.reports()
+    }
+
     /// The risks in the whole cluster, for an operator.
     pub fn describe_risks(&self, cx: &Context) -> RisksReply {
         let is_up = |node: &NodeId| {
@@ -113,7 +130,10 @@ impl Conditions {
     }
 
     pub fn next_deadline(&self) -> Option<Tick> {
-        [self.reports.next_expiry(), self.report_at, self.risks.next_deadline()].into_iter().flatten().min()
+        [self.reports.next_expiry(), self.report_at, self.risks.next_deadline(), self.cuts.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub fn on_timeout(&mut self, cx: &mut Context) {
@@ -124,6 +144,7 @@ impl Conditions {
             self.publish(cx);
         }
         self.risks.on_timeout(cx, &self.peers);
+        self.cuts.on_timeout(cx, &self.peers);
     }
 
     fn report(&mut self, cx: &mut Context) {

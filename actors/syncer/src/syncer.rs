@@ -50,6 +50,8 @@ impl Syncer {
         let Envelope { from: address, op, deadline, body, .. } = envelope;
         let from = Sender { address, op, deadline };
         let is_current = op.generation == self.local.last_op.generation;
+        let reply_with =
+            |outcome| Body::ClientReply(ClientReply { clock: Hlc::from_ms(now.wall_ms), outcome });
         let cx = &mut Context::new(now, &mut self.local, out);
         match body {
             Body::Synced(
@@ -62,6 +64,7 @@ impl Syncer {
                 self.conditions.on_notice(cx, address.node, *condition);
             }
             Body::Synced(SyncReply::Risks(report)) => self.conditions.on_risks(cx, address.node, *report),
+            Body::Synced(SyncReply::Cut(report)) => self.conditions.on_cut(cx, address.node, report),
             Body::Synced(reply) if is_current && self.gc.awaits(from) => {
                 self.gc.on_reply(cx, from, Ok(&reply));
             }
@@ -77,15 +80,14 @@ impl Syncer {
             Body::Client(ClientRequest::Repair { begin, keyspace }) => {
                 let is_disk_full = self.conditions.is_disk_full();
                 let outcome = self.anti_entropy.on_repair_request(cx, begin, keyspace, is_disk_full);
-                let clock = Hlc::from_ms(now.wall_ms);
-                cx.respond(from, Body::ClientReply(ClientReply { clock, outcome }));
+                cx.respond(from, reply_with(outcome));
             }
             Body::Client(ClientRequest::DescribeRisks) => {
                 let outcome = Outcome::Risks(Box::new(self.conditions.describe_risks(cx)));
-                cx.respond(
-                    from,
-                    Body::ClientReply(ClientReply { clock: Hlc::from_ms(now.wall_ms), outcome }),
-                );
+                cx.respond(from, reply_with(outcome));
+            }
+            Body::Client(ClientRequest::DescribeCuts) => {
+                cx.respond(from, reply_with(Outcome::Cuts(self.conditions.describe_cuts())));
             }
             // Replies to an earlier generation, and messages for other actors.
             _ => {}

@@ -1,6 +1,7 @@
 //! Tests of anti-entropy, one event at a time.
 
 mod conditions;
+mod cuts;
 mod erasure;
 mod gc_pause;
 mod groups;

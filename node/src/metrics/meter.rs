@@ -415,6 +415,8 @@ impl Meter {
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
+            | Fact::UnreachableChanged(_)
+            | Fact::CutsChanged(_)
             | Fact::HintsChanged { .. }
             | Fact::HintsRuledOut(_)
             | Fact::BacklogArriving(_)

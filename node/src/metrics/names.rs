@@ -174,6 +174,7 @@ const GAUGES: &[(&str, &str)] = &[
         "anser_sync_oldest_seconds",
         "Seconds since the last anti-entropy comparison, maximum over the peers that share a partition",
     ),
+    ("anser_unreachable_members", "Members that are not dead, but to which this node cannot connect"),
     ("anser_stuttering_members", "Members that are paused most of the time, including this node"),
     ("anser_clock_ahead_seconds", "Offset of this node's clock from the majority's; 0 if within a second"),
     ("anser_certificate_expiry_seconds", "Expiry of this node's certificate, as a Unix timestamp"),

@@ -5,6 +5,8 @@ use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, GcPause, Peers, Rep
 use anser_model::ring::{HeldHealing, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
+use anser_proto::cut::CutReport;
+use anser_proto::gossip::PeerState;
 use anser_proto::risk::RiskReport;
 use anser_proto::sync::Condition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +43,10 @@ pub(crate) struct Facts {
     pub(crate) conditions: Arc<BTreeMap<NodeId, Arc<Condition>>>,
     /// The members' risk reports, including this node's.
     pub(crate) risks: Arc<BTreeMap<NodeId, Arc<RiskReport>>>,
+    /// The members that are not dead, but to which this node cannot connect.
+    pub(crate) unreachable: Arc<BTreeSet<NodeId>>,
+    /// The members that report a partial cut, including this node.
+    pub(crate) cuts: Arc<BTreeMap<NodeId, Arc<CutReport>>>,
     /// The cluster protocol version, and the version of each peer.
     pub(crate) cluster_version: Option<Version>,
     pub(crate) peer_versions: BTreeMap<NodeId, Version>,
@@ -51,6 +57,12 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
+    /// Whether a peer is a member that gossip does not report as dead.
+    pub(crate) fn is_live_member(&self, node: &NodeId) -> bool {
+        self.record.as_ref().is_some_and(|record| record.entry(node).is_some())
+            && self.peers.get(node).is_some_and(|peer| peer.state != PeerState::Dead)
+    }
+
     /// The names of the members for which tombstone GC is waiting.
     pub(crate) fn gc_waits_for(&self) -> Vec<String> {
         self.gc_pause.iter().flat_map(|pause| &pause.members).map(|node| self.name_of(node)).collect()

@@ -16,4 +16,5 @@ mod switchboard;
 
 pub use lifecycle::boot::run;
 pub use messages::{MAJORITY_CLOCK, REMOVED_REASON, describe_clock_skew};
+pub use status::cuts::Cuts;
 pub use status::risks::{MemberRisks, Risk, RiskContext, Severity};

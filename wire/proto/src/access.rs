@@ -7,6 +7,7 @@
 use crate::admin::AdminRequest;
 use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::ClientRequest;
+use crate::gateway::gateway_of;
 use crate::sync::SyncRequest;
 use crate::{Body, Envelope, Refusal, Role};
 use anser_model::ring::{AccessList, Change, Permission, Record};
@@ -112,10 +113,16 @@ pub fn is_revoked(sender: Sender<'_>, record: &Record) -> bool {
 pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial> {
     let to = envelope.to.role;
     let is_node = matches!(sender, Sender::Node(..));
+    // The gateway is the only session that other nodes may address.
+    if is_node && envelope.to == gateway_of(envelope.to.node) {
+        let is_allowed = matches!(envelope.body, Body::Gateway(_) | Body::GatewayReply(_) | Body::Refused(_));
+        return if is_allowed { Ok(()) } else { Err(Denial::WrongKind) };
+    }
     let is_allowed = match &envelope.body {
-        Body::Client(ClientRequest::Repair { .. } | ClientRequest::DescribeRisks) => {
-            !is_node && to == Role::Syncer
-        }
+        Body::Gateway(_) | Body::GatewayReply(_) => false,
+        Body::Client(
+            ClientRequest::Repair { .. } | ClientRequest::DescribeRisks | ClientRequest::DescribeCuts,
+        ) => !is_node && to == Role::Syncer,
         Body::Client(ClientRequest::DescribeHints) => !is_node && to == Role::Hints,
         Body::Client(_) => !is_node && matches!(to, Role::Coordinator | Role::Membership),
         Body::Admin(AdminRequest::ChangeRing { change: Change::Access(change), .. }) => {
@@ -176,6 +183,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         // Only read counters and the disk state, which the metrics and `cluster status` show.
         ClientRequest::Repair { begin: false, .. }
         | ClientRequest::DescribeHints
+        | ClientRequest::DescribeCuts
         | ClientRequest::DescribeRisks => true,
         ClientRequest::Repair { keyspace: Some(keyspace), .. } => has(keyspace, Permission::Write),
         ClientRequest::Repair { keyspace: None, .. } => access.rights(name).is_none(),

@@ -6,6 +6,7 @@ mod failure;
 pub use failure::Failure;
 
 use crate::Version;
+use crate::cut::CutReport;
 use crate::gossip::PeerState;
 use crate::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::register::{ExecuteReply, ExecuteRequest};
@@ -74,6 +75,9 @@ pub enum ClientRequest {
     /// Asks for the risks to the cluster's data. Sent to the syncer. Needs
     /// [`crate::Capability::RiskReports`].
     DescribeRisks,
+    /// Asks for the partial cuts between members. Sent to the syncer. Needs
+    /// [`crate::Capability::CutReports`].
+    DescribeCuts,
 }
 
 /// A request to write or delete a key.
@@ -171,6 +175,8 @@ pub enum Outcome {
     Ticket(Option<Ticket>),
     /// The reply to [`ClientRequest::DescribeRisks`].
     Risks(Box<RisksReply>),
+    /// The reply to [`ClientRequest::DescribeCuts`]: the members that report a cut, sorted by node.
+    Cuts(Vec<(NodeId, CutReport)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -356,6 +362,7 @@ impl ClientRequest {
             | ClientRequest::DescribeDifferencesFrom(_)
             | ClientRequest::DescribeHints
             | ClientRequest::DescribeRisks
+            | ClientRequest::DescribeCuts
             | ClientRequest::DescribeModes
             | ClientRequest::DescribeGroups
             | ClientRequest::DescribeWanLinks
@@ -393,6 +400,7 @@ impl ClientReply {
             Outcome::Ring(RingReply { record, .. }) | Outcome::Record(record) => record.len(),
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Risks(risks) => risks.payload_bytes(),
+            Outcome::Cuts(cuts) => cuts.iter().map(|(_, cut)| size_of_val(cut.unreachable.as_slice())).sum(),
             Outcome::Hints(hints) => size_of_val(hints.as_slice()),
             Outcome::WanLinks(links) => size_of_val(links.as_slice()),
             Outcome::Cluster(_)

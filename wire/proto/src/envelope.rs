@@ -5,7 +5,7 @@
 
 use crate::address::Address;
 use crate::op_id::OpId;
-use crate::{admin, channel, client, gossip, register, relay, replicate, sync};
+use crate::{admin, channel, client, gateway, gossip, register, relay, replicate, sync};
 use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
@@ -90,6 +90,10 @@ pub enum Body {
     Channel(channel::ChannelRequest),
     /// The reply to a `Channel` request.
     ChannelReply(channel::ChannelReply),
+    /// A request between the gateways of two members.
+    Gateway(gateway::GatewayRequest),
+    /// The reply to a `Gateway` request.
+    GatewayReply(gateway::GatewayReply),
 }
 
 /// Why a request was not executed. Only after `Crashed` may it have been executed.
@@ -132,7 +136,7 @@ pub enum Refusal {
 
 impl Body {
     /// The kinds of messages, as metric label values.
-    pub const NAMES: [&str; 16] = [
+    pub const NAMES: [&str; 18] = [
         "gossip",
         "replicate",
         "replicated",
@@ -149,6 +153,8 @@ impl Body {
         "forward_execute",
         "channel",
         "channel_reply",
+        "gateway",
+        "gateway_reply",
     ];
 
     /// Whether the message asks for work, and can be refused. Only requests are subject to admission control.
@@ -161,6 +167,7 @@ impl Body {
             | Body::Admin(_)
             | Body::Sync(_)
             | Body::Channel(_)
+            | Body::Gateway(_)
             | Body::Relay(_) => true,
             Body::Gossip(_)
             | Body::Replicated(_)
@@ -169,6 +176,7 @@ impl Body {
             | Body::AdminReply(_)
             | Body::Refused(_)
             | Body::ChannelReply(_)
+            | Body::GatewayReply(_)
             | Body::Synced(_) => false,
         }
     }
@@ -204,6 +212,8 @@ impl Body {
             Body::ForwardExecute(_) => 13,
             Body::Channel(_) => 14,
             Body::ChannelReply(_) => 15,
+            Body::Gateway(_) => 16,
+            Body::GatewayReply(_) => 17,
         }
     }
 
@@ -225,6 +235,8 @@ impl Body {
             Body::Sync(request) => request.payload_bytes(),
             Body::Channel(request) => request.payload_bytes(),
             Body::ChannelReply(reply) => reply.payload_bytes(),
+            Body::Gateway(request) => request.payload_bytes(),
+            Body::GatewayReply(reply) => reply.payload_bytes(),
             Body::Gossip(gossip) => gossip.record_bytes(),
             Body::Admin(_) | Body::AdminReply(_) | Body::Refused(_) | Body::Synced(_) => 0,
         }

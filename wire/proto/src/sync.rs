@@ -5,6 +5,7 @@
 //!
 //! Invariant: syncers see only hashes. Key states travel from replica to replica ([`crate::replicate`]).
 
+use crate::cut::CutReport;
 use crate::risk::RiskReport;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -161,6 +162,9 @@ pub enum SyncReply {
     /// The risks to the sender's data. Goes to every member's syncer, and needs
     /// [`RiskReports`](crate::Capability::RiskReports).
     Risks(Box<RiskReport>),
+    /// The live members to which the sender cannot connect, repeated while there are any and sent once more
+    /// afterwards. Goes to every member's syncer, and needs [`CutReports`](crate::Capability::CutReports).
+    Cut(CutReport),
 }
 
 /// The problems of a running member, which failure detection does not reveal. The default has none. Only
@@ -229,6 +233,7 @@ impl SyncReply {
             | SyncReply::TreeFetched { .. }
             | SyncReply::BacklogArriving
             | SyncReply::Risks(_)
+            | SyncReply::Cut(_)
             | SyncReply::Condition(_) => true,
             SyncReply::DifferingTrees { .. }
             | SyncReply::TreeRepaired { .. }

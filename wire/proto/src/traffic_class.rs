@@ -33,7 +33,9 @@ impl Body {
                 TrafficClass::Control
             }
             // Goes to every member, and only the control connection is open to all of them.
-            Body::Synced(sync::SyncReply::Condition(_) | sync::SyncReply::Risks(_)) => TrafficClass::Control,
+            Body::Synced(
+                sync::SyncReply::Condition(_) | sync::SyncReply::Risks(_) | sync::SyncReply::Cut(_),
+            ) => TrafficClass::Control,
             Body::Relay(relay) if relay.origin.is_none() => TrafficClass::Backlog,
             _ => TrafficClass::Data,
         }

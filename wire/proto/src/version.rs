@@ -72,6 +72,10 @@ pub enum Capability {
     ReplacementTimes,
     /// Members report corruption, scrubbing and a paused tombstone GC to each other and to operators.
     RiskReports,
+    /// The messages of [`cut`](crate::cut).
+    CutReports,
+    /// The messages of [`gateway`](crate::gateway).
+    GatewayRequests,
     /// [`Failure::Declined`](crate::client::Failure::Declined).
     Objections,
     /// Requests that are [undone](anser_model::operation::KeyCommand::AllOrNothing) if they meet a limit.
@@ -98,6 +102,8 @@ impl Capability {
             | Capability::Stubs
             | Capability::ReplacementTimes
             | Capability::RiskReports
+            | Capability::CutReports
+            | Capability::GatewayRequests
             | Capability::Objections
             | Capability::AllOrNothing => Version::FIVE,
         }

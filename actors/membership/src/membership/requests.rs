@@ -71,6 +71,7 @@ impl Components {
                 | ClientRequest::Get(_)
                 | ClientRequest::DescribeHints
                 | ClientRequest::DescribeRisks
+                | ClientRequest::DescribeCuts
                 | ClientRequest::Execute(_)
                 | ClientRequest::Scan(_)
                 | ClientRequest::ScanRange(_)

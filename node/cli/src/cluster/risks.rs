@@ -1,5 +1,5 @@
 //! What threatens the cluster's data, for `cluster status` and `cluster ring`: replicas that are not live,
-//! blockers, and the members' risk reports.
+//! blockers, partial cuts, and the members' risk reports.
 
 use super::blockers;
 use crate::output::name_of;
@@ -7,7 +7,8 @@ use anser_client::ring::{Blocker, Ring};
 use anser_client::{Client, ClusterReply};
 use anser_model::NodeId;
 use anser_model::ring::LiveReplicas;
-use anser_node::runtime::{MemberRisks, Risk, RiskContext};
+use anser_node::runtime::{Cuts, MemberRisks, Risk, RiskContext};
+use anser_proto::gossip::PeerState;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -18,6 +19,8 @@ pub(super) struct Risks {
     pub blockers: Vec<Blocker>,
     /// The reports of the members that are up; `None` if no node supports them.
     pub members: Option<BTreeMap<NodeId, MemberRisks>>,
+    /// `None` if no node supports their reports.
+    pub cuts: Option<Cuts>,
 }
 
 /// The partitions of the keyspaces that share a replication setting.
@@ -32,8 +35,8 @@ pub(super) struct LiveReplicasJson {
 
 impl Risks {
     pub async fn find(client: &Client, cluster: &ClusterReply, ring: &Ring) -> Risks {
-        let (mut blockers, reply) =
-            tokio::join!(blockers::find(client, cluster, ring), client.risks(cluster));
+        let (mut blockers, reply, cuts) =
+            tokio::join!(blockers::find(client, cluster, ring), client.risks(cluster), client.cuts(cluster));
         blockers.extend(reply.iter().flat_map(|reply| reply.held_healing.clone()).map(Blocker::HealingHeld));
         let live_replicas = ring.live_replicas(cluster, reply.as_ref());
         let members = reply.map(|reply| {
@@ -48,7 +51,12 @@ impl Risks {
                 .map(|(node, report)| (*node, MemberRisks::new(node, report, &context)))
                 .collect()
         });
-        Risks { live_replicas: live_replicas.into_iter().map(Into::into).collect(), blockers, members }
+        let live_name = |node: &NodeId| {
+            let member = cluster.members.iter().find(|member| member.node == *node)?;
+            (member.state != PeerState::Dead).then(|| member.name.to_string())
+        };
+        let cuts = cuts.map(|cuts| Cuts::new(cuts.iter().map(|(node, report)| (node, report)), live_name));
+        Risks { live_replicas: live_replicas.into_iter().map(Into::into).collect(), blockers, members, cuts }
     }
 
     /// Whether every replica is live.
@@ -64,7 +72,8 @@ impl Risks {
 
     /// The risks that the members report.
     pub fn reported(&self) -> Option<Vec<Risk>> {
-        self.members.as_ref().map(|members| Risk::list(members.values()))
+        let cut = self.cuts.as_ref().and_then(Cuts::risk);
+        self.members.as_ref().map(|members| Risk::list(members.values()).into_iter().chain(cut).collect())
     }
 }
 

@@ -9,7 +9,7 @@ use crate::output::name_of;
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{ClusterReply, DataCentre, Differences, MemberView};
 use anser_model::NodeId;
-use anser_node::runtime::{MemberRisks, Risk};
+use anser_node::runtime::{Cuts, MemberRisks, Risk};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -34,6 +34,8 @@ pub struct StatusJson {
     live_replicas: Option<Vec<LiveReplicasJson>>,
     /// The risks that the members report; `None` if no node supports the reports.
     risks: Option<Vec<Risk>>,
+    /// The pairs of live members without a connection; `None` if no node supports their reports.
+    cuts: Option<Cuts>,
 }
 
 /// Version and clock differences between the members, by node name.
@@ -88,6 +90,7 @@ impl StatusJson {
             data_centres: ring.map(|_| centres.iter().map(DataCentreJson::from).collect()),
             live_replicas: ring.map(|_| risks.live_replicas.clone()),
             risks: risks.reported(),
+            cuts: risks.cuts.clone(),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::runtime::actors::budget;
 use crate::runtime::actors::clock::Clock;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::monitors::{
-    config_drift, disk_hang, disk_space, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
+    config_drift, disk_hang, disk_space, partial_cuts, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
 };
 use crate::runtime::network::{certificates, seeds, udp_buffers};
 use crate::runtime::status::console::ClusterOverview;
@@ -120,6 +120,7 @@ impl Node {
         monitors.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
         monitors.spawn_local(upgrade::watch(switchboard.clone()));
         monitors.spawn_local(wan_traffic::watch(switchboard.clone(), network.handle()));
+        monitors.spawn_local(partial_cuts::watch(switchboard.clone(), network.handle()));
         monitors.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
         monitors.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));
         monitors.spawn_local(certificates::watch(Arc::new(config), certificates, network.handle()));

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 pub(super) fn refresh(me: NodeId, peers: &PeerTracker) {
     let facts = peers.facts();
     metrics::gauge!("anser_stuttering_members").set(facts.stuttering.len() as f64);
+    metrics::gauge!("anser_unreachable_members").set(facts.unreachable.len() as f64);
     metrics::gauge!("anser_clock_ahead_seconds").set(clock_ahead_ms(&facts.clocks, me) as f64 / 1e3);
     if let Some(network) = peers.network() {
         refresh_wire(network);

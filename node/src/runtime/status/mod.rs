@@ -1,6 +1,7 @@
 //! The state that a node shows to operators: health checks, status documents and gauges.
 
 pub(super) mod console;
+pub(super) mod cuts;
 mod gauges;
 mod readiness;
 pub(super) mod risks;

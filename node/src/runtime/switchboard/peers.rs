@@ -97,6 +97,8 @@ impl PeerTracker {
             Fact::TombstoneGcPaused(pause) => facts.gc_pause = pause.clone(),
             Fact::ConditionsChanged(conditions) => facts.conditions = conditions.clone(),
             Fact::RisksChanged(reports) => facts.risks = reports.clone(),
+            Fact::UnreachableChanged(nodes) => facts.unreachable = nodes.clone(),
+            Fact::CutsChanged(reports) => facts.cuts = reports.clone(),
             Fact::PeerProtocol { node, version } => {
                 facts.peer_versions.insert(*node, *version);
             }

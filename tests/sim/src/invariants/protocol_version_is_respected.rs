@@ -23,7 +23,8 @@ fn since(body: &Body) -> Version {
         Body::ForwardPutReply(ClientReply { outcome: Outcome::Failed(Failure::Declined(_)), .. }) => {
             Version::FIVE
         }
-        Body::Synced(SyncReply::Risks(_)) => Version::FIVE,
+        Body::Synced(SyncReply::Risks(_) | SyncReply::Cut(_)) => Version::FIVE,
+        Body::Gateway(_) | Body::GatewayReply(_) => Version::FIVE,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)

@@ -370,6 +370,8 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::RisksChanged(_)
         | Fact::ScrubChanged(_)
         | Fact::LostPageRead(_)
+        | Fact::UnreachableChanged(_)
+        | Fact::CutsChanged(_)
         | Fact::HintsChanged { .. }
         | Fact::TombstoneGcPaused(_)
         | Fact::HintsRuledOut(_)

@@ -43,6 +43,8 @@ fn may_duplicate(body: &Body) -> bool {
         Body::Gossip(_)
         | Body::Replicated(_)
         | Body::Synced(_)
+        | Body::Gateway(_)
+        | Body::GatewayReply(_)
         | Body::Channel(_)
         | Body::ChannelReply(_) => true,
         Body::Replicate(request) => {

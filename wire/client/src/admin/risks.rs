@@ -5,6 +5,7 @@ use crate::ring::{Ring, dead_members};
 use anser_model::ring::LiveReplicas;
 use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
+use anser_proto::cut::CutReport;
 use anser_proto::retry::Attempt;
 use anser_proto::risk::RisksReply;
 use anser_proto::{Capability, Role};
@@ -21,21 +22,38 @@ impl Client {
     /// none replies, as before release 0.5.0. It may change in any release.
     #[doc(hidden)]
     pub async fn risks(&self, cluster: &ClusterReply) -> Option<RisksReply> {
+        match self.ask_syncer(cluster, Capability::RiskReports, ClientRequest::DescribeRisks).await? {
+            Outcome::Risks(risks) => Some(*risks),
+            _ => None,
+        }
+    }
+
+    /// Like [`Client::risks`], for the members that report a partial cut. It may change in any release.
+    #[doc(hidden)]
+    pub async fn cuts(&self, cluster: &ClusterReply) -> Option<Vec<(NodeId, CutReport)>> {
+        match self.ask_syncer(cluster, Capability::CutReports, ClientRequest::DescribeCuts).await? {
+            Outcome::Cuts(cuts) => Some(cuts),
+            _ => None,
+        }
+    }
+
+    async fn ask_syncer(
+        &self,
+        cluster: &ClusterReply,
+        needed: Capability,
+        request: ClientRequest,
+    ) -> Option<Outcome> {
         let dead = dead_members(cluster);
         let view = self.shared.view();
         let mut peers: Vec<_> = view.peers.iter().filter(|peer| !dead.contains(&peer.node)).collect();
         peers.sort_by_key(|peer| peer.node != cluster.seen_by);
         for peer in peers.into_iter().take(ATTEMPTS_MAX) {
             let ask = async {
-                peer.version(&self.shared.endpoint)
-                    .await
-                    .filter(|version| version.supports(Capability::RiskReports))?;
-                Some(self.shared.send(peer, Role::Syncer, ClientRequest::DescribeRisks, REPLY_TIMEOUT).await)
+                peer.version(&self.shared.endpoint).await.filter(|version| version.supports(needed))?;
+                Some(self.shared.send(peer, Role::Syncer, request.clone(), REPLY_TIMEOUT).await)
             };
-            if let Ok(Some(Attempt::Done(Outcome::Risks(risks)))) =
-                tokio::time::timeout(REPLY_TIMEOUT, ask).await
-            {
-                return Some(*risks);
+            if let Ok(Some(Attempt::Done(outcome))) = tokio::time::timeout(REPLY_TIMEOUT, ask).await {
+                return Some(outcome);
             }
         }
         None

@@ -9,6 +9,7 @@ use crate::access::{Denial, Sender, authorize, is_revoked};
 use crate::admin::AdminRequest;
 use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::ClientRequest;
+use crate::gateway::gateway_of;
 use crate::gossip::Gossip;
 use crate::replicate::ReplicaRequest;
 use crate::sync::SyncRequest;
@@ -73,32 +74,7 @@ const GOSSIPERS: &[Identity] = &[Member, MemberNamesake, NeverJoined, Removed, R
 /// The actor that handles a message, and the only identities that may send it.
 fn rule(body: &Body) -> (Role, &'static [Identity]) {
     match body {
-        Body::Client(ClientRequest::Execute(it)) if it.request.is_read() => (Role::Coordinator, READERS),
-        Body::Client(ClientRequest::Put(_) | ClientRequest::Execute(_)) => (Role::Coordinator, WRITERS),
-        Body::Client(
-            ClientRequest::Get(_)
-            | ClientRequest::Scan(_)
-            | ClientRequest::ScanRange(_)
-            | ClientRequest::ScanGroups(_)
-            | ClientRequest::Wait(_),
-        ) => (Role::Coordinator, READERS),
-        Body::Client(ClientRequest::DescribeHints) => (Role::Hints, SESSIONS),
-        Body::Client(ClientRequest::Repair { begin: false, .. } | ClientRequest::DescribeRisks) => {
-            (Role::Syncer, SESSIONS)
-        }
-        Body::Client(ClientRequest::Repair { keyspace: Some(_), .. }) => (Role::Syncer, WRITERS),
-        Body::Client(ClientRequest::Repair { keyspace: None, .. }) => (Role::Syncer, UNRESTRICTED),
-        Body::Client(
-            ClientRequest::DescribeRing
-            | ClientRequest::DescribeCluster
-            | ClientRequest::DescribeDifferences
-            | ClientRequest::DescribeDifferencesFrom(_)
-            | ClientRequest::DescribeWanLinks
-            | ClientRequest::DescribeKeyspaces
-            | ClientRequest::DescribeModes
-            | ClientRequest::DescribeGroups
-            | ClientRequest::DescribeRecord,
-        ) => (Role::Membership, SESSIONS),
+        Body::Client(request) => client_rule(request),
         Body::Admin(AdminRequest::ChangeRing { change: Change::Access(_), .. }) => {
             (Role::Membership, &[Operator])
         }
@@ -147,7 +123,36 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | SyncRequest::DropHints { .. },
         ) => (Role::Replica, &[]),
         Body::Channel(_) | Body::ChannelReply(_) => (Role::Coordinator, &[]),
+        // These may only go to the gateway, which has a test of its own.
+        Body::Gateway(_) | Body::GatewayReply(_) => (Role::Session, &[]),
         Body::ClientReply(_) | Body::AdminReply(_) => (Role::Session, &[]),
+    }
+}
+
+fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
+    match request {
+        ClientRequest::Execute(it) if it.request.is_read() => (Role::Coordinator, READERS),
+        ClientRequest::Put(_) | ClientRequest::Execute(_) => (Role::Coordinator, WRITERS),
+        ClientRequest::Get(_)
+        | ClientRequest::Scan(_)
+        | ClientRequest::ScanRange(_)
+        | ClientRequest::ScanGroups(_)
+        | ClientRequest::Wait(_) => (Role::Coordinator, READERS),
+        ClientRequest::DescribeHints => (Role::Hints, SESSIONS),
+        ClientRequest::Repair { begin: false, .. }
+        | ClientRequest::DescribeRisks
+        | ClientRequest::DescribeCuts => (Role::Syncer, SESSIONS),
+        ClientRequest::Repair { keyspace: Some(_), .. } => (Role::Syncer, WRITERS),
+        ClientRequest::Repair { keyspace: None, .. } => (Role::Syncer, UNRESTRICTED),
+        ClientRequest::DescribeRing
+        | ClientRequest::DescribeCluster
+        | ClientRequest::DescribeDifferences
+        | ClientRequest::DescribeDifferencesFrom(_)
+        | ClientRequest::DescribeWanLinks
+        | ClientRequest::DescribeKeyspaces
+        | ClientRequest::DescribeModes
+        | ClientRequest::DescribeGroups
+        | ClientRequest::DescribeRecord => (Role::Membership, SESSIONS),
     }
 }
 
@@ -249,6 +254,20 @@ fn every_message_is_accepted_from_its_senders_and_no_others() {
                     assert_eq!(decision, Ok(()), "{identity:?} sends {}", name(&body));
                 }
             }
+        }
+    }
+}
+
+#[test]
+fn gateway_accepts_only_the_messages_of_other_members_gateways() {
+    let record = record();
+    for body in bodies() {
+        let is_for_gateways = matches!(body, Body::Gateway(_) | Body::GatewayReply(_) | Body::Refused(_));
+        for (identity, sender) in identities() {
+            let envelope =
+                Envelope { to: gateway_of(node(2)), ..message(sender, body.clone(), Role::Session) };
+            let is_accepted = authorize(sender, &envelope, Some(&record)).is_ok();
+            assert_eq!(is_accepted, is_for_gateways && identity == Member, "{identity:?}: {}", name(&body));
         }
     }
 }

@@ -4,6 +4,7 @@ use super::register::{action_name, reply_name};
 use crate::admin::{AdminReply, AdminRequest, NotChanged};
 use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
+use crate::gateway::{GatewayReply, GatewayRequest};
 use crate::gossip::Gossip;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use crate::scan::WantedStates;
@@ -50,28 +51,9 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
             ReplicaRequest::ReadRange { range, .. } => format!("replicate read {}", range_name(range)),
         },
-        Body::Replicated(reply) => match reply {
-            ReplicaReply::Minted { .. } => "replicated minted".into(),
-            ReplicaReply::Durable => "replicated durable".into(),
-            ReplicaReply::InMemory => "replicated held".into(),
-            ReplicaReply::DurableAll { .. } => "replicated durable all".into(),
-            ReplicaReply::State { .. } => "replicated state".into(),
-            ReplicaReply::Digest { .. } => "replicated digest".into(),
-            ReplicaReply::Page { more: true, .. } => "replicated page".into(),
-            ReplicaReply::Page { more: false, .. } => "replicated last page".into(),
-            ReplicaReply::Applied(_) => "replicated applied".into(),
-            ReplicaReply::Stamp { .. } => "replicated stamp".into(),
-            ReplicaReply::Keys(_) => "replicated keys".into(),
-            ReplicaReply::Listed(_) => "replicated listed".into(),
-            ReplicaReply::PartialPage { more: Some(_), .. } => "replicated partial page".into(),
-            ReplicaReply::PartialPage { more: None, .. } => "replicated last partial page".into(),
-            ReplicaReply::Armed => "replicated armed".into(),
-            ReplicaReply::Changed => "replicated changed".into(),
-            ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),
-            ReplicaReply::Nodes { .. } => "replicated nodes".into(),
-            ReplicaReply::Range { more: Some(_), .. } => "replicated range".into(),
-            ReplicaReply::Range { more: None, .. } => "replicated last range".into(),
-        },
+        Body::Replicated(reply) => replica_reply_name(reply),
+        Body::Gateway(request) => format!("gateway {}", gateway_request_name(request)),
+        Body::GatewayReply(reply) => format!("gateway reply {}", gateway_reply_name(reply)),
         Body::Channel(ChannelRequest::Broadcast(_)) => "channel broadcast".into(),
         Body::Channel(ChannelRequest::Publish(_)) => "channel publish".into(),
         Body::Channel(ChannelRequest::Collect(_)) => "channel collect".into(),
@@ -118,6 +100,7 @@ fn client_name(request: &ClientRequest) -> String {
         ClientRequest::DescribeCluster => "client describe cluster".into(),
         ClientRequest::DescribeDifferences => "client describe differences".into(),
         ClientRequest::DescribeDifferencesFrom(_) => "client describe differences from".into(),
+        ClientRequest::DescribeCuts => "client describe cuts".into(),
         ClientRequest::DescribeRisks => "client describe risks".into(),
         ClientRequest::DescribeHints => "client describe hints".into(),
         ClientRequest::DescribeWanLinks => "client describe wan links".into(),
@@ -141,6 +124,7 @@ fn client_reply_name(outcome: &Outcome) -> String {
         Outcome::Ring(_) => "client reply ring".into(),
         Outcome::Cluster(_) => "client reply cluster".into(),
         Outcome::Differences(_) => "client reply differences".into(),
+        Outcome::Cuts(_) => "client reply cuts".into(),
         Outcome::Risks(_) => "client reply risks".into(),
         Outcome::Hints(_) => "client reply hints".into(),
         Outcome::WanLinks(_) => "client reply wan links".into(),
@@ -226,6 +210,7 @@ fn sync_reply_name(reply: &SyncReply) -> &'static str {
         SyncReply::FetchingTree { .. } => "fetching tree",
         SyncReply::TreeFetched { .. } => "tree fetched",
         SyncReply::BacklogArriving => "backlog arriving",
+        SyncReply::Cut(_) => "cut",
         SyncReply::Risks(_) => "risks",
         SyncReply::Condition(_) => "condition",
         SyncReply::GroupsListed { .. } => "groups listed",
@@ -304,5 +289,48 @@ fn refusal_name(refusal: &Refusal) -> &'static str {
         Refusal::Lost => "lost",
         Refusal::DiskFull => "disk full",
         Refusal::ClockBehind(_) => "clock behind",
+    }
+}
+
+fn replica_reply_name(reply: &ReplicaReply) -> String {
+    match reply {
+        ReplicaReply::Minted { .. } => "replicated minted".into(),
+        ReplicaReply::Durable => "replicated durable".into(),
+        ReplicaReply::InMemory => "replicated held".into(),
+        ReplicaReply::DurableAll { .. } => "replicated durable all".into(),
+        ReplicaReply::State { .. } => "replicated state".into(),
+        ReplicaReply::Digest { .. } => "replicated digest".into(),
+        ReplicaReply::Page { more: true, .. } => "replicated page".into(),
+        ReplicaReply::Page { more: false, .. } => "replicated last page".into(),
+        ReplicaReply::Applied(_) => "replicated applied".into(),
+        ReplicaReply::Stamp { .. } => "replicated stamp".into(),
+        ReplicaReply::Keys(_) => "replicated keys".into(),
+        ReplicaReply::Listed(_) => "replicated listed".into(),
+        ReplicaReply::PartialPage { more: Some(_), .. } => "replicated partial page".into(),
+        ReplicaReply::PartialPage { more: None, .. } => "replicated last partial page".into(),
+        ReplicaReply::Armed => "replicated armed".into(),
+        ReplicaReply::Changed => "replicated changed".into(),
+        ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),
+        ReplicaReply::Nodes { .. } => "replicated nodes".into(),
+        ReplicaReply::Range { more: Some(_), .. } => "replicated range".into(),
+        ReplicaReply::Range { more: None, .. } => "replicated last range".into(),
+    }
+}
+
+fn gateway_request_name(request: &GatewayRequest) -> &'static str {
+    match request {
+        GatewayRequest::Describe => "describe",
+        GatewayRequest::Expect(_) => "expect",
+        GatewayRequest::CountSubscribers { .. } => "count subscribers",
+        GatewayRequest::ListChannels { .. } => "list channels",
+    }
+}
+
+fn gateway_reply_name(reply: &GatewayReply) -> &'static str {
+    match reply {
+        GatewayReply::Described { .. } => "described",
+        GatewayReply::Subscribers(_) => "subscribers",
+        GatewayReply::Channels(_) => "channels",
+        GatewayReply::TooManyChannels => "too many channels",
     }
 }

@@ -3,6 +3,7 @@
 use super::samples::node;
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Outcome};
+use crate::cut::CutReport;
 use crate::frame::LANE_FRAME_BYTES_MAX;
 use crate::risk::{Corruption, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply, ScrubStatus};
 use crate::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
@@ -27,12 +28,17 @@ pub(super) fn samples() -> Vec<Body> {
         reports: vec![(node(1), risk_report())],
         rebuilding: vec![(node(2), vec![PartitionId(300)])],
     };
+    let cut = CutReport { unreachable: vec![node(3)] };
+    let cuts = Outcome::Cuts(vec![(node(1), cut.clone())]);
     vec![
         Body::Synced(SyncReply::BacklogArriving),
         notice(vec![PartitionId(1), PartitionId(300)]),
         Body::Synced(SyncReply::Risks(Box::new(risk_report()))),
         Body::Client(ClientRequest::DescribeRisks),
         Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: Outcome::Risks(Box::new(risks)) }),
+        Body::Synced(SyncReply::Cut(cut)),
+        Body::Client(ClientRequest::DescribeCuts),
+        Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: cuts }),
     ]
 }
 

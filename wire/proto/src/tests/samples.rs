@@ -469,6 +469,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::range_samples::ranges(),
         super::range_samples::watches(),
         super::channel_samples::samples(),
+        super::gateway_samples::samples(),
         super::hole_samples::samples(),
         super::objection_samples::samples(),
     ]

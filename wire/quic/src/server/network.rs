@@ -135,6 +135,11 @@ impl NetworkHandle {
         peers.iter().filter_map(|peer| Some((peer.node, peer.control.active()?.connection.rtt()))).collect()
     }
 
+    /// The peers without a control connection whose last dial has failed.
+    pub fn failing_peers(&self) -> Vec<NodeId> {
+        self.0.all_peers().iter().filter(|peer| peer.control.is_failing()).map(|peer| peer.node).collect()
+    }
+
     /// The replication backlog of each peer in another data centre.
     pub fn backlogs(&self) -> Vec<Backlog> {
         self.0.all_peers().iter().filter(|peer| peer.is_remote()).map(|peer| peer.backlog_status()).collect()

@@ -6,6 +6,7 @@
 mod health;
 mod survey;
 
+use super::cuts::Cuts;
 use super::risks::{MemberRisks, Risk, RiskContext};
 use crate::metrics::{Meter, PeerRepair, Progress};
 use crate::runtime::facts::Facts;
@@ -66,6 +67,9 @@ impl ClusterOverview {
         let keyspaces = record.keyspaces.iter().map(|one| keyspace(one, record, &survey, meter));
         let held = facts.held_healing.iter().map(ToString::to_string);
         let blockers = survey.blockers.iter().map(Blocker::to_string).chain(held);
+        let live_name =
+            |node: &NodeId| (*node == me || facts.is_live_member(node)).then(|| facts.name_of(node));
+        let cuts = Cuts::new(facts.cuts.iter().map(|(node, report)| (node, &**report)), live_name);
         Some(json!({
             "name": record.cluster_name,
             "ring_version": record.ring_version.0,
@@ -78,7 +82,7 @@ impl ClusterOverview {
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
             "blockers": blockers.collect::<Vec<_>>(),
             "clock_skews": skews.collect::<Vec<_>>(),
-            "risks": Risk::list(risks.values()),
+            "risks": Risk::list(risks.values()).into_iter().chain(cuts.risk()).collect::<Vec<_>>(),
         }))
     }
 

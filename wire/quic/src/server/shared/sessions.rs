@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETIRES_WITHIN: Duration = Duration::from_secs(60);
 
 /// The session number that no connection gets. The node uses it for a client within its own process.
-pub const LOCAL_SESSION: u32 = u32::MAX;
+pub const LOCAL_SESSION: u32 = anser_proto::gateway::GATEWAY_SESSION;
 
 /// A node's open sessions, by number.
 #[derive(Default)]

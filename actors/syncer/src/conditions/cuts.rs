@@ -1,0 +1,81 @@
+//! Reports the live members to which this node cannot connect, and collects the other members' reports.
+//!
+//! Invariant (I-123): no report is sent before every member can decode it. A report does not reach the
+//! members that it lists, but those notice the cut themselves.
+
+use super::reports::{Reports, interval_ms};
+use crate::context::Context;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use anser_machine::{Fact, Peers};
+use anser_model::NodeId;
+use anser_proto::cut::{CutReport, UNREACHABLE_MEMBERS_MAX};
+use anser_proto::sync::SyncReply;
+use anser_proto::{Capability, Tick};
+
+#[derive(Debug, Default)]
+pub(super) struct Cuts {
+    /// Whether every member can decode reports.
+    is_supported: bool,
+    own: CutReport,
+    /// `None` while this node reaches every live member, and has reported that.
+    report_at: Option<Tick>,
+    reports: Reports<CutReport>,
+}
+
+impl Cuts {
+    /// Follows the facts about this node.
+    pub fn on_fact(&mut self, cx: &mut Context, fact: &Fact) {
+        match fact {
+            Fact::ClusterProtocol(version) => self.is_supported = version.supports(Capability::CutReports),
+            Fact::UnreachableChanged(nodes) => {
+                self.own.unreachable = nodes.iter().copied().take(UNREACHABLE_MEMBERS_MAX).collect();
+                self.report_at.get_or_insert(cx.now);
+            }
+            // The reports that were published before a restart of the actor would never expire.
+            Fact::CutsChanged(published) if !published.is_empty() && self.reports.next_expiry().is_none() => {
+                self.publish(cx);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records a member's report.
+    pub fn on_notice(&mut self, cx: &mut Context, from: NodeId, mut report: CutReport) {
+        report.unreachable.truncate(UNREACHABLE_MEMBERS_MAX);
+        report.unreachable.shrink_to_fit();
+        if self.reports.insert(cx, from, report, interval_ms(cx)) {
+            self.publish(cx);
+        }
+    }
+
+    /// The reports, sorted by node.
+    pub fn reports(&self) -> Vec<(NodeId, CutReport)> {
+        self.reports
+            .snapshot()
+            .into_iter()
+            .map(|(node, report)| (node, Arc::unwrap_or_clone(report)))
+            .collect()
+    }
+
+    pub fn next_deadline(&self) -> Option<Tick> {
+        self.report_at.into_iter().chain(self.reports.next_expiry()).min()
+    }
+
+    pub fn on_timeout(&mut self, cx: &mut Context, peers: &Peers) {
+        if self.report_at.is_some_and(|at| at <= cx.now) {
+            self.report_at = (!self.own.unreachable.is_empty()).then(|| cx.now.plus_ms(interval_ms(cx)));
+            if self.is_supported {
+                cx.notify_members(peers, |_| true, &SyncReply::Cut(self.own.clone()));
+            }
+            self.on_notice(cx, cx.local.id, self.own.clone());
+        }
+        if self.reports.expire(cx.now) {
+            self.publish(cx);
+        }
+    }
+
+    fn publish(&self, cx: &mut Context) {
+        cx.out.publish(Fact::CutsChanged(Arc::new(self.reports.snapshot())));
+    }
+}

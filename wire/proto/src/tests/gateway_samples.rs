@@ -1,0 +1,21 @@
+//! Samples of the messages between gateways.
+
+use crate::Body;
+use crate::gateway::{GatewayReply, GatewayRequest, RedisAddress, Visitor};
+use anser_model::KeyspaceId;
+
+pub(super) fn samples() -> Vec<Body> {
+    let keyspace = KeyspaceId(2);
+    let visitor = Visitor { host: [10, 1, 2, 3].into(), library: "redis-py".into() };
+    let address = RedisAddress { host: "n1.example".into(), port: 6379 };
+    vec![
+        Body::Gateway(GatewayRequest::Describe),
+        Body::Gateway(GatewayRequest::Expect(visitor)),
+        Body::Gateway(GatewayRequest::CountSubscribers { keyspace, channels: vec!["news".into()] }),
+        Body::Gateway(GatewayRequest::ListChannels { keyspace, pattern: Some("n*".into()) }),
+        Body::GatewayReply(GatewayReply::Described { address, is_ready: true }),
+        Body::GatewayReply(GatewayReply::Subscribers(vec![300])),
+        Body::GatewayReply(GatewayReply::Channels(vec!["news".into()])),
+        Body::GatewayReply(GatewayReply::TooManyChannels),
+    ]
+}
