@@ -13,7 +13,7 @@ pub use probe::{get, get_within, status_of};
 use anser_gateway::http::AllowedHosts;
 use anyhow::Context;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get as on_get;
 use axum::{Json, Router};
@@ -33,6 +33,8 @@ pub trait View: Send + Sync + 'static {
     fn serves(&self) -> Result<(), String>;
     /// Checks that the node and all its replicas serve, so that another node may be stopped.
     fn ready(&self) -> Result<(), String>;
+    /// Checks that the node reaches a local quorum of replicas for some partition.
+    fn reaches_quorum(&self) -> Result<(), String>;
     /// Details for `/ready`, such as rebuild progress and quarantined directories.
     fn notes(&self) -> Value;
     /// The members and their states, the ring version and the partition count.
@@ -151,9 +153,11 @@ async fn slow_disk_page(
     StatusCode::NO_CONTENT
 }
 
-async fn ready_page(State(pages): State<Pages>) -> Response {
+async fn ready_page(State(pages): State<Pages>, uri: Uri) -> Response {
     let notes = pages.view.notes();
-    match pages.view.ready() {
+    let mut parameters = uri.query().into_iter().flat_map(|query| query.split('&'));
+    let needs_quorum = parameters.any(|parameter| parameter.split('=').next() == Some("quorum"));
+    match pages.view.ready().and_then(|()| if needs_quorum { pages.view.reaches_quorum() } else { Ok(()) }) {
         Ok(()) => Json(json!({ "ok": true, "serves": true, "notes": notes })).into_response(),
         Err(reason) => {
             let serves = pages.view.serves().is_ok();

@@ -63,6 +63,11 @@ impl Facts {
             && self.peers.get(node).is_some_and(|peer| peer.state != PeerState::Dead)
     }
 
+    /// Whether a peer is a live member that no partial cut separates from this node.
+    pub(crate) fn is_reachable(&self, node: &NodeId) -> bool {
+        self.is_live_member(node) && !self.unreachable.contains(node)
+    }
+
     /// The names of the members for which tombstone GC is waiting.
     pub(crate) fn gc_waits_for(&self) -> Vec<String> {
         self.gc_pause.iter().flat_map(|pause| &pause.members).map(|node| self.name_of(node)).collect()

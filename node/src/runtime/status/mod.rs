@@ -3,6 +3,7 @@
 pub(super) mod console;
 pub(super) mod cuts;
 mod gauges;
+mod quorum;
 mod readiness;
 pub(super) mod risks;
 pub(super) mod view;

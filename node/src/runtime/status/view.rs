@@ -2,6 +2,7 @@
 
 use super::console::ClusterOverview;
 use super::gauges;
+use super::quorum;
 use super::readiness::{check_replicas, unknown_cluster};
 use super::warnings::{self, StoreLimits};
 use crate::http::View;
@@ -99,6 +100,12 @@ impl View for NodeView {
         certificates::check_expiry(self.switchboard.peers().network(), &self.name)?;
         self.serves()?;
         check_replicas(&self.switchboard.peers().facts(), &self.quarantined)
+    }
+
+    fn reaches_quorum(&self) -> Result<(), String> {
+        let facts = self.switchboard.peers().facts();
+        let record = facts.record.as_ref().ok_or("this node has not joined a cluster")?;
+        quorum::check(record, self.me, |node| facts.is_reachable(node))
     }
 
     fn notes(&self) -> Value {
