@@ -11,9 +11,9 @@ from resp import Command, Connection, Reply
 
 MIB = 1 << 20
 KEY, OTHER = "limit:key", "limit:other"
-# With these, a list has about 3 MiB and about 5 MiB.
+# With these, a list has about 15 MiB and about 17 MiB.
 LARGE_ITEM = b"x" * (MIB // 4)
-BELOW_COMMAND_LIMIT, ABOVE_COMMAND_LIMIT = 12, 20
+BELOW_COMMAND_LIMIT, ABOVE_COMMAND_LIMIT = 60, 68
 PAGE_ITEMS = 8
 
 

@@ -21,7 +21,7 @@ fn large_collections_serve_commands_scripts_and_transactions() {
     let gateways = Gateways::start();
     let connection = &mut gateways.connect(0, LINEARIZABLE);
     let other = &mut gateways.connect(1, LINEARIZABLE);
-    queue_grows_beyond_one_reply(connection, other);
+    queue_grows_beyond_one_copy(connection, other);
     cursors_return_every_element_once(connection, other);
     scripts_stage_their_commands(connection);
     transactions_stage_their_commands(connection, other);
@@ -38,7 +38,7 @@ fn large_collections_serve_commands_scripts_and_transactions() {
     await_no_pages(&gateways.cluster, "db2");
 }
 
-fn queue_grows_beyond_one_reply(connection: &mut Connection, other: &mut Connection) {
+fn queue_grows_beyond_one_copy(connection: &mut Connection, other: &mut Connection) {
     other.send(&["BLPOP jobs 0"]);
     let pushes: Vec<String> = (0..LARGE).map(|number| format!("RPUSH jobs {}", element(number))).collect();
     // A debug build on a busy machine cannot write all of them within the timeout of one request.
@@ -47,12 +47,13 @@ fn queue_grows_beyond_one_reply(connection: &mut Connection, other: &mut Connect
     }
     assert_eq!(other.reply(), Reply::Array(vec![bulk("jobs"), bulk(element(0))]));
     assert_eq!(other.run("LINDEX jobs 99"), bulk(element(100)));
-    for line in ["LRANGE jobs 0 -1", "RENAME jobs renamed", "LREM jobs 0 absent"] {
-        other.run(line).is_error("ERR", "at most 4 MiB");
-    }
-    exec(other, &["LRANGE jobs 0 -1", "DEL jobs"]).is_error("EXECABORT", "at most 4 MiB");
-    let drain = "redis.pcall('lrange', KEYS[1], 0, -1) redis.call('del', KEYS[1])";
-    other.call(&["EVAL", drain, "1", "jobs"]).is_error("ERR", "at most 4 MiB");
+    let queued = Reply::Array((1..LARGE).map(|number| bulk(element(number))).collect());
+    assert!(other.run("LRANGE jobs 0 -1") == queued);
+    other.expect("LREM jobs 0 absent", "0");
+    other.run("RENAME jobs renamed").is_error("ERR", "at most 4 MiB");
+    exec(other, &["COPY jobs copy", "DEL jobs"]).is_error("EXECABORT", "at most 4 MiB");
+    let drain = "redis.pcall('copy', KEYS[1], KEYS[2]) redis.call('del', KEYS[1])";
+    other.call(&["EVAL", drain, "2", "jobs", "copy"]).is_error("ERR", "at most 4 MiB");
     other.expect("LLEN jobs", &(LARGE - 1).to_string());
 }
 

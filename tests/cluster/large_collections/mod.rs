@@ -6,7 +6,7 @@ mod gateway;
 
 use anser_testkit::{READY_WITHIN, TestCluster, wait_for};
 
-/// This many elements of [`ELEMENT_BYTES`] exceed the 4 MiB that one command can read.
+/// This many elements of [`ELEMENT_BYTES`] exceed the 4 MiB that one command can copy.
 const LARGE: usize = 220;
 const ELEMENT_BYTES: usize = 20_000;
 

@@ -80,6 +80,8 @@ pub enum Capability {
     Objections,
     /// Requests that are [undone](anser_model::operation::KeyCommand::AllOrNothing) if they meet a limit.
     AllOrNothing,
+    /// The [large budget](anser_model::pages::Budget::Large) for reads and removals in a paged collection.
+    LargeBudget,
 }
 
 impl Capability {
@@ -105,6 +107,7 @@ impl Capability {
             | Capability::CutReports
             | Capability::GatewayRequests
             | Capability::Objections
+            | Capability::LargeBudget
             | Capability::AllOrNothing => Version::FIVE,
         }
     }

@@ -24,7 +24,7 @@ use crate::pages::Base;
 use source::Source;
 use view::View;
 
-/// Largest [reply](Reply::payload_bytes) of a command that can repeat elements.
+/// Largest [reply](Reply::payload_bytes) of a command that can repeat elements of an unpaged collection.
 pub const REPLY_BYTES_MAX: usize = MERGED_BYTES_MAX;
 
 type Outcome = Result<(Reply, Edits), Rejection>;

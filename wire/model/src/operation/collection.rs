@@ -22,8 +22,10 @@ pub const COLLECTION_BYTES_MAX: usize = 1 << 20;
 /// Largest collection that may be written as a whole. Merging concurrent updates can exceed
 /// [`COLLECTION_BYTES_MAX`], and a backup of the result must be restorable.
 pub const MERGED_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX;
-/// Most bytes of elements that a command reads or changes in a paged collection. It covers any unpaged one.
+/// Most bytes of elements that a command adds to a paged collection, or copies. It covers any unpaged one.
 pub const COMMAND_BYTES_MAX: usize = MERGED_BYTES_MAX;
+/// Most bytes of elements that a command reads or removes, with the [large budget](crate::pages::Budget).
+pub const READ_BYTES_MAX: usize = 16 << 20;
 /// The bytes that each element counts towards [`COLLECTION_BYTES_MAX`], besides its name and content.
 pub const ELEMENT_OVERHEAD_BYTES: usize = 12;
 /// More changes than this rebuild the collection in one pass, since each may move half of its elements.

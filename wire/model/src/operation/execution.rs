@@ -4,10 +4,10 @@ use super::collection::element_bytes;
 use super::edit::Edit;
 use super::paged::{ElementChange, Paged, element_row};
 use super::{
-    COMMAND_BYTES_MAX, Command, Edits, Entry, Environment, KeyCommand, Rejection, Reply, Revision,
-    StringCommand, Value, apply, apply_over,
+    COMMAND_BYTES_MAX, Command, Edits, Entry, Environment, KeyCommand, READ_BYTES_MAX, Rejection, Reply,
+    Revision, StringCommand, Value, apply, apply_over,
 };
-use crate::pages::{Base, Rows};
+use crate::pages::{Base, Budget, Rows};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -15,9 +15,12 @@ use alloc::vec::Vec;
 /// into one message.
 pub const REQUEST_REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// A paged value with more edits accepts no further ones. Only one request or transaction can add so many,
+/// A paged value with more edits accepts no additions. Only one request or transaction can make so many,
 /// since the next waits for a flush. A sorted set has up to three edits per changed element.
 const EDITS_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
+/// The edits that a removal may leave, which are as many as an addition can leave. A register has up to three
+/// such layers, its frozen edits, its value and a draft, and must fit a frame of 64 MiB.
+const RESULTING_EDITS_BYTES_MAX: usize = EDITS_BYTES_MAX + 3 * COMMAND_BYTES_MAX;
 
 /// Executes a command on a plain value. Returns its reply, and the revision of its change if it made one.
 pub fn execute(
@@ -71,12 +74,38 @@ fn edit_paged(paged: &mut Paged, edits: Edits, base: &Base<'_>) -> Result<(), Re
         bytes += element_bytes(&name, new.as_deref().unwrap_or_default());
         changes.push(ElementChange { old: rows.get(&element_row(paged.kind, &name)), name, new });
     }
+    if base.budget() == Budget::Large && changes.iter().all(|change| change.new.is_none()) {
+        return remove_paged(paged, changes, bytes, base);
+    }
     if bytes > COMMAND_BYTES_MAX || paged.edits.bytes() > EDITS_BYTES_MAX {
         return Err(Rejection::TooManyElements);
     }
     if !base.has_faults() {
         paged.change(changes.into_iter());
     }
+    Ok(())
+}
+
+/// Removes elements whose names have the size `bytes`.
+fn remove_paged(
+    paged: &mut Paged,
+    removals: Vec<ElementChange>,
+    bytes: usize,
+    base: &Base<'_>,
+) -> Result<(), Rejection> {
+    if bytes > READ_BYTES_MAX {
+        return Err(Rejection::TooManyElements);
+    }
+    if base.has_faults() {
+        return Ok(());
+    }
+    let mut reduced = paged.clone();
+    reduced.change(removals.into_iter());
+    // An empty collection is deleted with its edits.
+    if reduced.length > 0 && reduced.edits.bytes() > RESULTING_EDITS_BYTES_MAX {
+        return Err(Rejection::TooManyElements);
+    }
+    *paged = reduced;
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use anser_machine::{Event, Fact};
 use anser_model::operation::{KeyCommand, PageCommand, SetCommand};
-use anser_model::pages::{PAGE_KEY_PREFIX, PageId, PageRef, PageSizes, Pages};
+use anser_model::pages::{Budget, PAGE_KEY_PREFIX, PageId, PageRef, PageSizes, Pages};
 use anser_model::state::register::Paging;
 use anser_proto::Version;
 use anser_proto::client::ClientReply;
@@ -83,6 +83,18 @@ fn missing_page_of_an_outdated_root_restarts_the_request() {
         matches!(&outcomes[..], [Outcome::Executed(done)] if done.replies == [Reply::Items(Vec::new())]),
         "{outcomes:?}"
     );
+}
+
+#[test]
+fn large_budget_waits_until_every_member_supports_it() {
+    for (version, expected) in [(Version::FOUR, Budget::Small), (Version::FIVE, Budget::Large)] {
+        let mut bank = owned();
+        bank.rig.handle(Event::Fact(Fact::ClusterProtocol(version)));
+        let sent = bank.start(POP).remove(0);
+        let Body::Replicate(ReplicaRequest::Register(request)) = &sent.body else { panic!("{sent:?}") };
+        let RegisterAction::Propose { pages, .. } = &request.action else { panic!("{request:?}") };
+        assert_eq!(pages.budget, expected);
+    }
 }
 
 #[test]

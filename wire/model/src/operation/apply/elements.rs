@@ -1,7 +1,7 @@
 //! The rules that all collections share: type checks, size limits, ranges and random choices.
 
 use super::source::Elements;
-use super::{Environment, Outcome, REPLY_BYTES_MAX, integer, signed, size};
+use super::{Environment, Outcome, integer, signed, size};
 use crate::operation::collection::element_bytes;
 use crate::operation::{ELEMENT_OVERHEAD_BYTES, Edit, Edits, Rejection};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -119,18 +119,19 @@ pub(super) fn choose(
     let seed = seed(collection, environment);
     let picks = (0..size(count.unsigned_abs()))
         .map(|index| collection.at(random(seed, index, collection.len())).unwrap_or_default());
-    bounded(picks, |(name, content)| name.len() + content.len())
+    bounded(collection, picks, |(name, content)| name.len() + content.len())
 }
 
-/// Collects the elements of a reply, up to [`REPLY_BYTES_MAX`].
+/// Collects the elements of a reply, up to [`Elements::reply_bytes_max`].
 pub(super) fn bounded<T>(
+    collection: Elements<'_>,
     items: impl Iterator<Item = T>,
     length: impl Fn(&T) -> usize,
 ) -> Result<Vec<T>, Rejection> {
     let mut bytes = 0;
     let admit = |item| {
         bytes += length(&item) + ELEMENT_OVERHEAD_BYTES;
-        if bytes > REPLY_BYTES_MAX { Err(Rejection::ReplyTooLarge) } else { Ok(item) }
+        if bytes > collection.reply_bytes_max() { Err(Rejection::ReplyTooLarge) } else { Ok(item) }
     };
     items.map(admit).collect()
 }

@@ -30,7 +30,7 @@ pub(super) fn apply(command: &MapCommand, source: Source<'_>, environment: &Envi
         }
         MapCommand::Get(fields) => {
             let values = fields.iter().map(|field| map.get(field));
-            let values = elements::bounded(values, |value| value.as_ref().map_or(0, Bytes::len))?;
+            let values = elements::bounded(map, values, |value| value.as_ref().map_or(0, Bytes::len))?;
             unchanged(Reply::OptionalItems(values))
         }
         MapCommand::All => unchanged(Reply::Pairs(map.whole().iter().cloned().collect())),

@@ -1,5 +1,6 @@
 //! Gives commands one interface to paged and unpaged collections.
 
+use super::REPLY_BYTES_MAX;
 use super::view::View;
 use crate::operation::{
     COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, Entry, Kind, PAGED_BYTES_MAX, Rejection, Value,
@@ -48,7 +49,7 @@ impl<'a> Source<'a> {
     /// The key's content, with all its elements.
     pub fn whole(self) -> Option<Entry> {
         let entry = self.entry?;
-        let value = self.view.map_or_else(|| entry.value.clone(), |view| Value::Collection(view.whole()));
+        let value = self.view.map_or_else(|| entry.value.clone(), |view| Value::Collection(view.copy()));
         Some(Entry { value, ..*entry })
     }
 }
@@ -76,6 +77,14 @@ impl<'a> Elements<'a> {
         match self {
             Elements::Unpaged { collection, .. } => collection.payload_bytes(),
             Elements::Paged(view) => view.paged.payload_bytes,
+        }
+    }
+
+    /// The limit on a reply that can repeat elements.
+    pub fn reply_bytes_max(self) -> usize {
+        match self {
+            Elements::Unpaged { .. } => REPLY_BYTES_MAX,
+            Elements::Paged(view) => view.bytes_max,
         }
     }
 

@@ -4,8 +4,8 @@
 
 use crate::operation::collection::element_bytes;
 use crate::operation::paged::{element_of, element_row};
-use crate::operation::{COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Paged};
-use crate::pages::{Base, Rows};
+use crate::operation::{COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Paged, READ_BYTES_MAX};
+use crate::pages::{Base, Budget, Rows};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cell::Cell;
@@ -16,13 +16,19 @@ use core::ops::Range;
 pub(super) struct View<'a> {
     pub paged: &'a Paged,
     pub rows: Rows<'a>,
+    /// The whole budget.
+    pub bytes_max: usize,
     /// `None` once the budget is exceeded.
     bytes_left: Cell<Option<usize>>,
 }
 
 impl<'a> View<'a> {
     pub fn new(paged: &'a Paged, base: &'a Base<'a>) -> View<'a> {
-        View { paged, rows: Rows::new(&paged.edits, base), bytes_left: Cell::new(Some(COMMAND_BYTES_MAX)) }
+        let bytes_max = match base.budget() {
+            Budget::Small => COMMAND_BYTES_MAX,
+            Budget::Large => READ_BYTES_MAX,
+        };
+        View { paged, rows: Rows::new(&paged.edits, base), bytes_max, bytes_left: Cell::new(Some(bytes_max)) }
     }
 
     pub fn is_over_budget(&self) -> bool {
@@ -70,6 +76,13 @@ impl<'a> View<'a> {
 
     pub fn whole(&self) -> Collection {
         self.collect(self.range(0..self.paged.length))
+    }
+
+    /// The collection as a value. It has the limit of additions, since its reader may write it back, or
+    /// expand it to JSON.
+    pub fn copy(&self) -> Collection {
+        self.bytes_left.update(|left| left.map(|left| left.min(COMMAND_BYTES_MAX)));
+        self.whole()
     }
 
     /// A collection of some of the elements.

@@ -28,6 +28,49 @@ fn commands_beyond_their_budget_are_rejected_and_change_nothing() {
 }
 
 #[test]
+fn large_budget_raises_the_limit_of_reads_and_removals_only() {
+    let mut store = Store { budget: Budget::Large, ..Store::new(PageSizes::default()) };
+    for first in [0, 4, 8, 12, 16] {
+        store.run(push(first..first + 4, 1_000_000));
+        store.settle();
+    }
+    let count = |reply| match reply {
+        Reply::Items(items) => items.len(),
+        other => panic!("{other:?}"),
+    };
+    let range = |last| Command::List(ListCommand::Range(0, last));
+    assert_eq!(count(store.run(range(15))), 16);
+    for command in [range(16), pop(17), push(0..5, 1_000_000)] {
+        assert!(store.run(command) == TOO_MANY);
+    }
+    assert_eq!(count(store.run(pop(15))), 15);
+    assert_eq!(count(store.run(range(-1))), 5);
+    assert!(store.run(Command::Get) == TOO_MANY);
+}
+
+#[test]
+fn removal_leaves_no_more_edits_than_a_register_can_hold() {
+    let mut store = Store { budget: Budget::Large, ..Store::new(PageSizes::default()) };
+    let member = |number: u8| (Bytes::from(vec![number; 100_000]), Score::new(number.into()).unwrap());
+    for first in [0, 40, 80] {
+        store.run(Command::SortedSet(SortedSetCommand::Add {
+            members: (first..first + 40).map(member).collect(),
+            presence: Presence::Any,
+            comparison: Comparison::Any,
+            counts_changed: false,
+        }));
+        store.settle();
+    }
+    // Each member has two rows, so 105 of them make over 20 MiB of edits.
+    let remove = |count| Command::SortedSet(SortedSetCommand::RemoveRange(MemberRange::Ranks(1, count)));
+    assert_eq!(store.run(remove(105)), TOO_MANY);
+    let steps = store.propose(vec![remove(100), remove(5), remove(4)]);
+    assert_eq!(steps, Verdict::Replied(vec![Reply::Integer(100), TOO_MANY, Reply::Integer(4)]));
+    store.settle();
+    assert_eq!(store.run(Command::SortedSet(SortedSetCommand::Length)), Reply::Integer(16));
+}
+
+#[test]
 fn collection_grows_exactly_to_its_limit() {
     let mut paged = Paged::of(&Collection::list(["item".into()]));
     paged.payload_bytes = PAGED_BYTES_MAX - 100;
