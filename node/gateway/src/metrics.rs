@@ -46,10 +46,12 @@ pub enum CloseReason {
     Gap,
     /// Its commands waited while the process did not run.
     Stall,
+    /// Its blocking command got no result from the replicas.
+    Unavailable,
 }
 
 impl CloseReason {
-    const ALL: [CloseReason; 8] = [
+    const ALL: [CloseReason; 9] = [
         CloseReason::Client,
         CloseReason::Protocol,
         CloseReason::Buffers,
@@ -58,6 +60,7 @@ impl CloseReason {
         CloseReason::Shutdown,
         CloseReason::Gap,
         CloseReason::Stall,
+        CloseReason::Unavailable,
     ];
 
     fn name(self) -> &'static str {
@@ -70,6 +73,7 @@ impl CloseReason {
             CloseReason::Shutdown => "shutdown",
             CloseReason::Gap => "gap",
             CloseReason::Stall => "stall",
+            CloseReason::Unavailable => "unavailable",
         }
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod fake;
 mod identities;
 mod large_reads;
 mod mailbox;
+mod persistence;
 mod request;
 mod scope;
 #[cfg(test)]
@@ -27,6 +28,7 @@ pub(crate) use access::Opened;
 pub use catalogue::{Keyspace, KeyspaceInfo};
 pub use error::StoreError;
 pub use mailbox::{Mailbox, Node};
+pub(crate) use persistence::{PERSISTENCE, Persistence};
 pub(crate) use request::transfer_time;
 pub use scope::{Scope, WatchLoop, Write};
 pub(crate) use transaction::Locks;
@@ -264,13 +266,26 @@ impl Store {
 
     /// Executes commands on a key, atomically and at most once. Dropping the future does not cancel them.
     /// They wait for admission until `start_by`.
-    pub async fn execute(
+    pub fn execute(
         &self,
         caller: &Caller,
         keyspace: &Keyspace,
         key: Key,
         commands: Vec<Command>,
         start_by: Instant,
+    ) -> impl Future<Output = Result<Executed, StoreError>> {
+        self.execute_persistently(caller, keyspace, key, commands, start_by, Persistence::after(start_by))
+    }
+
+    /// Like [`Store::execute`], with other limits on the repetitions of a write in doubt.
+    pub(crate) async fn execute_persistently(
+        &self,
+        caller: &Caller,
+        keyspace: &Keyspace,
+        key: Key,
+        commands: Vec<Command>,
+        start_by: Instant,
+        persistence: Persistence<'_>,
     ) -> Result<Executed, StoreError> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
@@ -283,6 +298,7 @@ impl Store {
             is_put: false,
             has_shared_id: false,
             timeout: None,
+            persistence: Some(persistence),
         };
         if commands.iter().any(|command| large_reads::may_list(command) || bulk_writes::is_scattered(command))
         {

@@ -19,6 +19,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+/// How long a blocking command outwaits temporary failures. A register remembers a pop's result for longer.
+pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(8);
 /// A watch outlives its last client by this time, since workers block again every second or two.
 const LINGER: Duration = Duration::from_secs(5);
 /// The interval between reads while the cluster issues no tickets, as during an upgrade.
@@ -52,6 +54,8 @@ struct Queue {
     unoffered: Cell<u64>,
     /// When a client last left.
     used_at: Cell<Instant>,
+    /// The start of the first count that has failed since the key was last read.
+    failing_since: Cell<Option<Instant>>,
 }
 
 struct Client {
@@ -82,7 +86,7 @@ impl Blocked {
         self.clients.get()
     }
 
-    /// Queues a client for each of its keys.
+    /// Queues a client for each of its keys, which it has just found empty.
     pub(crate) fn join(
         self: &Rc<Self>,
         scope: Scope,
@@ -105,6 +109,7 @@ impl Blocked {
         let client = Rc::new(Client { scope, state: RefCell::new(State::Busy), woken: Notify::new() });
         for queue in &queues {
             queue.clients.borrow_mut().insert(arrival, Rc::clone(&client));
+            queue.failing_since.set(None);
         }
         Ok(Places { blocked: Rc::clone(self), arrival, client, queues })
     }
@@ -122,6 +127,7 @@ impl Blocked {
             clients: RefCell::default(),
             unoffered: Cell::new(0),
             used_at: Cell::new(Instant::now()),
+            failing_since: Cell::new(None),
         });
         of_key.push(Rc::clone(&queue));
         self.bytes.update(|bytes| bytes + queue_bytes(key));
@@ -141,11 +147,16 @@ impl Blocked {
                 None if queue.used_at.get().elapsed() >= LINGER => break,
                 None => {}
             }
+            let started = Instant::now();
             match Box::pin(queue.count(&scope)).await {
                 Ok(elements) => {
+                    queue.failing_since.set(None);
                     watch.on_read(None);
                     queue.unoffered.set(elements);
                     queue.give_turns();
+                }
+                Err(error) if error.is_temporary() && queue.record_failure(started) < OUTAGE_MAX => {
+                    watch.on_read_failed();
                 }
                 Err(error) => {
                     watch.on_read_failed();
@@ -185,6 +196,13 @@ impl Queue {
             [Reply::Integer(elements)] => u64::try_from(*elements).unwrap_or(0),
             _ => 0,
         })
+    }
+
+    /// Records that the count which began at `started` has failed. Returns the length of the outage so far.
+    fn record_failure(&self, started: Instant) -> Duration {
+        let since = self.failing_since.get().unwrap_or(started);
+        self.failing_since.set(Some(since));
+        since.elapsed()
     }
 
     fn give_turns(self: &Rc<Queue>) {

@@ -25,7 +25,7 @@ use crate::redis::session::Session;
 use crate::redis::session::clients::Usage;
 use crate::redis::session::pubsub;
 use crate::stalls::InputWatch;
-use anser_resp::Frame;
+use anser_resp::{ErrorReply, Frame};
 use dispatch::{Dispatched, Dispatcher};
 use pipeline::Pipeline;
 use socket::Socket;
@@ -276,8 +276,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     fn encode_replies(&mut self, cx: &mut Context<'_>) -> bool {
         let unanswered = self.pipeline.replies.len();
         while let Some(mut due) = self.pipeline.replies.pop() {
-            if due.frame.is_error() {
-                due.frame = self.neighbours(cx).protect(due.frame);
+            if let Frame::Error(error) = &due.frame {
+                let neighbours = self.neighbours(cx);
+                if self.must_close_instead(neighbours) {
+                    self.close_for_outage(error);
+                    continue;
+                }
+                due.frame = neighbours.protect(due.frame);
             }
             if let Frame::Error(error) = &due.frame {
                 self.session.store().metrics().error(error.code());
@@ -287,6 +292,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.is_output_due |= due.ends_batch;
         }
         self.pipeline.replies.len() < unanswered
+    }
+
+    /// Whether the connection closes instead of sending the next reply, which is an error. Workers exit on an
+    /// error of their blocking command, but reconnect. Their libraries may then resend the whole pipeline, so
+    /// that must have no other write.
+    fn must_close_instead(&self, neighbours: Neighbours) -> bool {
+        let is_only_write = self.session.writes_before_outage.take() == Some(self.answered_writes);
+        is_only_write && !neighbours.is_followed && !self.session.ending.is_cancelled()
+    }
+
+    #[cold]
+    fn close_for_outage(&mut self, error: &ErrorReply) {
+        const WHY: &str = "its blocking command got no result";
+        if let Some(suppressed) = self.session.service.warnings.admit(WHY) {
+            let address = self.session.client.address;
+            tracing::warn!(
+                target: LOG_TARGET,
+                %address,
+                suppressed,
+                "closed a Redis client's connection: {WHY}: {error}"
+            );
+        }
+        self.closing = Some(CloseReason::Unavailable);
     }
 
     /// Writes the output if its batch is complete. Returns whether the commands are no longer paused.

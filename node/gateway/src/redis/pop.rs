@@ -1,15 +1,21 @@
 //! Pops from several keys, blocking pops, and the commands that move data between keys.
 //!
-//! Invariant: a timeout or a closed input ends only the wait for a turn, never a pop that has been sent.
+//! Invariants: a timeout or a closed input never ends an attempt of a pop that has been sent. A blocking
+//! command answers nil only after it has seen each of its keys empty.
 
-use crate::redis::session::Session;
+use crate::redis::blocked::OUTAGE_MAX;
+use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
-use crate::store::{Scope, StoreError};
-use anser_model::Key;
+use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
 use anser_model::operation::{Command, ListCommand, Reply};
+use anser_model::{Key, backoff};
 use anser_resp::{Blocking, Compound, Frame, Pop};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// The range of the pause before a blocking command tries again after a temporary failure.
+const PAUSE_MS_FIRST: u64 = 25;
+const PAUSE_MS_MAX: u64 = 250;
 
 /// The keys from which a command takes an element, and how it waits for one.
 struct Sources<'a> {
@@ -19,12 +25,20 @@ struct Sources<'a> {
     blocking: Blocking,
 }
 
+/// The time limits of one attempt to take an element.
+#[derive(Clone, Copy)]
+struct Timing<'a> {
+    start_by: Instant,
+    persistence: Persistence<'a>,
+}
+
 /// Runs a pop that was read at `arrival`. No other command of the connection may be running.
 pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Result<Frame, StoreError> {
     session.check(&pop.command)?;
-    let attempt = async |key: &Key, start_by| {
-        let reply = session.execute_one(key, pop.command.clone(), start_by).await?;
-        Ok(pop.frame(key, reply))
+    let attempt = async |key: &Key, Timing { start_by, persistence }: Timing<'_>| {
+        let commands = vec![pop.command.clone()];
+        let mut replies = session.execute_persistently(key.clone(), commands, start_by, persistence).await?;
+        Ok(pop.frame(key, replies.pop().ok_or_else(unexpected_reply)?))
     };
     let sources = Sources { keys: &pop.keys, probe: &pop.probe, blocking: pop.blocking };
     Ok(take(session, sources, arrival, attempt).await?.unwrap_or(Pop::NOTHING))
@@ -38,39 +52,91 @@ pub(crate) async fn run_compound(
     arrival: Instant,
 ) -> Result<Frame, StoreError> {
     session.check_transaction()?;
-    let source = compound.source_list().cloned();
-    let transact = async |start_by| transaction::run_compound(session, compound.clone(), start_by).await;
-    let Some(source) = source else { return transact(session.waits.start_by(arrival)).await };
+    let Some(source) = compound.source_list().cloned() else {
+        return transaction::run_compound(session, compound, session.waits.start_by(arrival)).await;
+    };
     let probe = Command::List(ListCommand::Length);
-    let attempt = async |key: &Key, start_by| {
+    let attempt = async |key: &Key, timing: Timing<'_>| {
         // Workers mostly find their queue empty, and a read then saves all writes.
-        if session.execute_one(key, probe.clone(), start_by).await? == Reply::Integer(0) {
+        if session.execute_one(key, probe.clone(), timing.start_by).await? == Reply::Integer(0) {
             return Ok(None);
         }
-        Ok(Some(transact(start_by).await?).filter(|frame| *frame != Frame::Null))
+        Ok(Some(transact(session, compound.clone(), timing).await?).filter(|frame| *frame != Frame::Null))
     };
     let moved = take(session, Sources { keys: &[source], probe: &probe, blocking }, arrival, attempt).await?;
     Ok(moved.unwrap_or(if blocking == Blocking::No { Frame::Null } else { Pop::NOTHING }))
 }
 
-/// Tries each key, and then any that gets an element, until `attempt` has a reply or the wait ends.
+/// Runs a move. Once it is abandoned, it gets the time to end in order, and is then dropped.
+async fn transact(session: &Session, compound: Compound, timing: Timing<'_>) -> Result<Frame, StoreError> {
+    let Persistence { until, abandoned } = timing.persistence;
+    // A transaction derives its persistence from its latest start.
+    let start_by = timing.start_by.max(until - PERSISTENCE);
+    let moved = transaction::run_compound(session, compound, start_by);
+    let Some(abandoned) = abandoned else { return moved.await };
+    let dropped = async {
+        abandoned.cancelled().await;
+        sleep(PERSISTENCE).await;
+    };
+    tokio::select! {
+        biased;
+        result = moved => result,
+        () = dropped => Err(StoreError::Unknown("its connection ended first".to_owned())),
+    }
+}
+
+/// Tries each key until `attempt` has a reply. A blocking command then waits for an element.
 async fn take(
     session: &Session,
     sources: Sources<'_>,
     arrival: Instant,
-    attempt: impl AsyncFn(&Key, Instant) -> Result<Option<Frame>, StoreError>,
+    attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
-    let started = Instant::now();
-    for key in sources.keys {
-        if let Some(frame) = attempt(key, session.waits.start_by(arrival)).await? {
-            return Ok(Some(frame));
-        }
-    }
     let limit = match sources.blocking {
-        Blocking::No => return Ok(None),
+        Blocking::No => return take_now(session, sources.keys, arrival, attempt).await,
         Blocking::ForMs(ms) => Duration::from_millis(ms),
         Blocking::Forever => Duration::MAX,
     };
+    let writes = session.writes();
+    let result = take_within(session, sources, limit, arrival, attempt).await;
+    if result.as_ref().is_err_and(|error| error.is_temporary() || error.is_unknown()) {
+        session.writes_before_outage.set(Some(writes));
+        // As after a wait that the end of the input has cut short.
+        session.has_quit.update(|has_quit| has_quit || session.ending.is_cancelled());
+    }
+    result
+}
+
+async fn take_now(
+    session: &Session,
+    keys: &[Key],
+    arrival: Instant,
+    attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
+) -> Result<Option<Frame>, StoreError> {
+    for key in keys {
+        let start_by = session.waits.start_by(arrival);
+        let timing = Timing { start_by, persistence: Persistence::after(start_by) };
+        if let Some(frame) = attempt(key, timing).await? {
+            return Ok(Some(frame));
+        }
+    }
+    Ok(None)
+}
+
+/// Tries each key, and then any that gets an element, until `attempt` has a reply or `limit` has passed.
+async fn take_within(
+    session: &Session,
+    sources: Sources<'_>,
+    limit: Duration,
+    arrival: Instant,
+    attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
+) -> Result<Option<Frame>, StoreError> {
+    let started = Instant::now();
+    for key in sources.keys {
+        if let Some(frame) = outwait(session, key, arrival, &attempt).await? {
+            return Ok(Some(frame));
+        }
+    }
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
     let places = session.service.blocked.join(scope, sources.keys, sources.probe)?;
     while let Some(remaining) = limit.checked_sub(started.elapsed()) {
@@ -85,7 +151,7 @@ async fn take(
             () = sleep(remaining) => break,
         };
         // Blocking is not a delay: the client has asked for it.
-        let popped = attempt(&key, session.waits.start_by(Instant::now())).await;
+        let popped = outwait(session, &key, Instant::now(), &attempt).await;
         if let Some(frame) = popped.inspect_err(|_| places.pass_on(&key))? {
             if frame.is_error() {
                 places.pass_on(&key);
@@ -96,4 +162,33 @@ async fn take(
     // The commands behind it have not been delayed either.
     session.waits.restart();
     Ok(None)
+}
+
+/// Repeats an attempt that was due at `due` while it fails temporarily, for [`OUTAGE_MAX`] or until the input
+/// ends.
+async fn outwait(
+    session: &Session,
+    key: &Key,
+    due: Instant,
+    attempt: &impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
+) -> Result<Option<Frame>, StoreError> {
+    let mut start_by = session.waits.start_by(due);
+    let until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
+    let persistence = Persistence { until, abandoned: Some(&session.ending) };
+    let mut failures = 0;
+    loop {
+        let error = match attempt(key, Timing { start_by, persistence }).await {
+            Err(error) if error.is_temporary() => error,
+            result => return result,
+        };
+        let pause = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, failures));
+        failures += 1;
+        if Instant::now() + pause >= until {
+            return Err(error);
+        }
+        if session.ending.run_until_cancelled(sleep(pause)).await.is_none() {
+            return Err(error);
+        }
+        start_by = session.waits.start_by(Instant::now()).min(until);
+    }
 }

@@ -17,7 +17,7 @@ use crate::auth::Caller;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::refusals::Refusals;
-use crate::store::{Keyspace, Store, StoreError};
+use crate::store::{Keyspace, Persistence, Store, StoreError};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply, Revision};
 use anser_quic::LogLimiter;
@@ -106,6 +106,9 @@ pub(crate) struct Session {
     pub(crate) ending: CancellationToken,
     /// Whether the connection must close without starting another command.
     pub(crate) has_quit: Cell<bool>,
+    /// Set while the next reply is that of a blocking command without a result: the [writes](Session::writes)
+    /// before that command.
+    pub(crate) writes_before_outage: Cell<Option<u64>>,
     /// The size of the running transaction's replies.
     pub(crate) transaction_bytes: Cell<usize>,
     /// Held while a script runs, so that one connection cannot occupy every script thread.
@@ -128,6 +131,7 @@ impl Session {
             confirmed: Cell::new(0),
             ending: CancellationToken::new(),
             has_quit: Cell::new(false),
+            writes_before_outage: Cell::new(None),
             transaction_bytes: Cell::new(0),
             script_turn: Mutex::new(()),
         };
@@ -220,11 +224,22 @@ impl Session {
 
     /// Executes checked commands as one request, unless it cannot start by `start_by`. Returns one reply per
     /// command.
-    pub(crate) async fn execute(
+    pub(crate) fn execute(
         &self,
         key: Key,
         commands: Vec<Command>,
         start_by: Instant,
+    ) -> impl Future<Output = Result<Vec<Reply>, StoreError>> {
+        self.execute_persistently(key, commands, start_by, Persistence::after(start_by))
+    }
+
+    /// Like [`Session::execute`], with other limits on the repetitions of a write in doubt.
+    pub(crate) async fn execute_persistently(
+        &self,
+        key: Key,
+        commands: Vec<Command>,
+        start_by: Instant,
+        persistence: Persistence<'_>,
     ) -> Result<Vec<Reply>, StoreError> {
         let started = Instant::now();
         if started >= start_by {
@@ -236,7 +251,8 @@ impl Session {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         self.writes.update(|writes| writes + u64::from(is_write));
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, &key);
-        let result = self.store().execute(&caller, &keyspace, key, commands, start_by).await;
+        let result =
+            self.store().execute_persistently(&caller, &keyspace, key, commands, start_by, persistence).await;
         let durable = match &result {
             Ok(executed) => {
                 if is_bulk {

@@ -9,7 +9,7 @@ use anser_model::ring::Permission;
 use anser_proto::client::Failure;
 use anser_proto::objection::Objection;
 use anser_proto::retry::{self, OpError};
-use anser_resp::Frame;
+use anser_resp::{ErrorClass, Frame};
 
 /// Why a request did not succeed. Nothing changed, except after [`StoreError::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,6 +90,11 @@ impl StoreError {
     /// Whether the request may have had an effect.
     pub fn is_unknown(&self) -> bool {
         matches!(self, StoreError::Unknown(_))
+    }
+
+    /// Whether the request had no effect, and may succeed later although nobody changes anything.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.cause().report().class == ErrorClass::Unavailable
     }
 
     /// Whether the error concerns the caller, so that another one could succeed.

@@ -3,10 +3,11 @@
 //! Invariant: every attempt is authorized by the rules of client sessions. A write that may have been applied
 //! is sent again only if it is a put or is linearizable, since its request ID then prevents a second effect.
 //!
-//! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas.
+//! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas. A
+//! linearizable write that is then in doubt gets that time again, within its [`Persistence`].
 
 use super::large_reads::Read;
-use super::{Keyspace, Store, StoreError};
+use super::{Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
 use anser_model::ring::Permission;
@@ -40,6 +41,8 @@ pub(super) struct Delivery<'a> {
     pub has_shared_id: bool,
     /// `None` for the default.
     pub timeout: Option<Duration>,
+    /// `None` if a write in doubt ends at its timeout.
+    pub persistence: Option<Persistence<'a>>,
 }
 
 impl Delivery<'_> {
@@ -50,6 +53,20 @@ impl Delivery<'_> {
             (false, true) => Kind::Update,
             (false, false) => Kind::Read,
         }
+    }
+
+    /// The time from now on in which the request is repeated if it is in doubt.
+    fn persistence_time(&self) -> Duration {
+        match self.persistence {
+            Some(Persistence { until, .. }) if self.is_write && self.keyspace.is_linearizable => {
+                (until + transfer_time(self.bytes)).saturating_duration_since(Instant::now())
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.persistence.is_some_and(Persistence::is_abandoned)
     }
 }
 
@@ -79,16 +96,18 @@ impl Store {
         let started = node.tick();
         let timeout_ms =
             delivery.timeout.map_or(DEADLINE_MS + transfer_ms(bytes), |timeout| timeout.as_millis() as u64);
-        let deadline = started.plus_ms(timeout_ms);
+        let timeout = Duration::from_millis(timeout_ms);
+        let persistence_time = delivery.persistence_time();
         let (mut rid, mut issued) = identities.issue(node.wall_ms());
         let route = Route::unmeasured(1);
-        let mut driver = Driver::new(delivery.kind(), bytes, Duration::from_millis(timeout_ms), route);
+        let mut driver = Driver::new(delivery.kind(), bytes, timeout, route);
         let mut now = started;
         let mut has_timed_out = false;
         let mut is_first_attempt = true;
         loop {
             let jitter = self.0.random.borrow_mut().f64();
-            match driver.next(Duration::from_micros(now.since_us(started)), jitter) {
+            let elapsed = Duration::from_micros(now.since_us(started));
+            match driver.next(elapsed, jitter) {
                 // Its client may have given up during the stall. Only a write in doubt needs an answer.
                 Step::Try { retry: false, .. }
                     if !std::mem::take(&mut is_first_attempt)
@@ -97,7 +116,12 @@ impl Store {
                 {
                     return Err(StoreError::WaitedTooLong);
                 }
+                // A repeated pop could take an element that nobody receives.
+                Step::Try { retry: true, .. } if delivery.is_abandoned() => {
+                    return Err(StoreError::of(driver.error().clone(), is_write, &keyspace.name));
+                }
                 Step::Try { retry, .. } => {
+                    let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
                     let attempt = match self.attempt(&delivery, request(rid, issued, retry), deadline).await {
                         Ok(attempt) => attempt,
                         Err(error) if retry && is_write => {
@@ -120,8 +144,10 @@ impl Store {
                 Step::Reissue { node_ms } => {
                     (rid, issued) = identities.reissue(issued, node_ms, node.wall_ms())
                 }
-                Step::Reroute(_) => driver.reroute(route, Duration::from_micros(now.since_us(started))),
+                Step::Reroute(_) => driver.reroute(route, elapsed),
                 Step::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
+                Step::GiveUp(_)
+                    if driver.prolong(persistence_time.saturating_sub(elapsed).min(timeout), elapsed) => {}
                 Step::GiveUp(error) => {
                     return Err(self.diagnose(StoreError::of(error, is_write, &keyspace.name), has_timed_out));
                 }

@@ -212,6 +212,8 @@ impl Scope {
             bytes: 0,
             start_by: Some(self.start_by()),
             timeout: self.timeout,
+            // The caller chooses its time limit, and can repeat a write with an idempotency key.
+            persistence: None,
         }
     }
 }

@@ -74,7 +74,12 @@ fn only_safe_requests_are_sent_again() {
         (false, READ, vec![crashed(), unavailable()], "NOREPLICAS", 2),
         (false, READ, vec![None], "TRYAGAIN", 1),
         (true, WRITE, vec![crashed()], "OK", 2),
-        (true, WRITE, vec![crashed(), unavailable()], "UNKNOWN", 2),
+        (true, WRITE, vec![crashed(), unavailable()], "OK", 3),
+        (true, WRITE, vec![None, unavailable(), unavailable()], "OK", 4),
+        (true, WRITE, vec![unavailable()], "NOREPLICAS", 1),
+        (true, WRITE, vec![None, failed(Failure::TooOld)], "UNKNOWN", 2),
+        (true, WRITE, vec![None, None, None], "UNKNOWN", 2),
+        (true, READ, vec![None], "TRYAGAIN", 1),
         (true, WRITE, vec![crashed(), failed(Failure::TooOld)], "UNKNOWN", 2),
     ] {
         let case = format!("{is_linearizable} {command:?} {replies:?}");

@@ -4,11 +4,11 @@
 //! behind those that wait for its keys.
 
 use super::request::{DEADLINE_MS, Delivery, transfer_time};
-use super::{Keyspace, Store, StoreError};
+use super::{Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
 use anser_model::Key;
-use anser_model::operation::{Command, Reply};
+use anser_model::operation::{Command, Reply, TransactionCommand};
 use anser_model::ring::Permission;
 use anser_proto::Capability;
 use anser_proto::transaction::{Driver, Ending, Part, PartError, Step};
@@ -28,6 +28,7 @@ pub(crate) struct Locks<'a> {
     keyspace: Keyspace,
     driver: Driver<StoreError>,
     durable: Cell<u8>,
+    start_by: Instant,
     _admitted: SemaphorePermit<'a>,
 }
 
@@ -69,7 +70,7 @@ impl Store {
         let _admitted = self.admit(ADMITTED_BYTES, start_by).await?;
         let (origin, began) = self.0.identities.issue(self.now_ms());
         let driver = Driver::new(origin, began, self.0.config.value_bytes_max);
-        Ok(Locks { store: self, caller, keyspace, driver, durable: Cell::new(0), _admitted })
+        Ok(Locks { store: self, caller, keyspace, driver, durable: Cell::new(0), start_by, _admitted })
     }
 }
 
@@ -122,6 +123,8 @@ impl Locks<'_> {
 
     async fn send(&self, Part { key, commands }: Part) -> Result<Vec<Reply>, PartError<StoreError>> {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
+        // Only a commit is worth repeating, since a restart recovers from any other step in doubt.
+        let is_commit = matches!(commands.first(), Some(Command::Transaction(step)) if matches!(**step, TransactionCommand::Commit { .. }));
         let delivery = Delivery {
             caller: &self.caller,
             keyspace: &self.keyspace,
@@ -130,6 +133,7 @@ impl Locks<'_> {
             start_by: None,
             is_put: false,
             has_shared_id: false,
+            persistence: is_commit.then(|| Persistence::after(self.start_by)),
             timeout: Some(self.driver.timeout(Duration::from_millis(DEADLINE_MS) + transfer_time(bytes))),
         };
         let result = self.store.deliver(delivery, key, commands).await;

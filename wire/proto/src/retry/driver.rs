@@ -34,6 +34,8 @@ const PAGE_ALLOWANCE_BYTES: usize = 4 << 20;
 const PAGE_RESERVED_PARTS: u32 = 4;
 /// The pause between two passes of a page.
 const PAGE_PAUSE: Duration = Duration::from_millis(100);
+/// A write in doubt is not prolonged for less time than this.
+const PROLONGATION_MIN: Duration = Duration::from_millis(20);
 
 /// Selects the retry rules of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,6 +181,20 @@ impl Driver {
             _ => self.pass.policy.resume(),
         }
         Step::Reissue { node_ms }
+    }
+
+    /// After [`Step::GiveUp`], lets a linearizable write in doubt continue under its request ID for `time`.
+    /// Returns false for any other request, and if a further attempt cannot learn the outcome.
+    pub fn prolong(&mut self, time: Duration, elapsed: Duration) -> bool {
+        let time = time.min(TIMEOUT_MAX.saturating_sub(elapsed));
+        let error = self.error();
+        let is_in_doubt = self.kind == Kind::Linearizable && error.maybe_applied;
+        if !is_in_doubt || matches!(error.cause, Cause::Denied(_)) || time < PROLONGATION_MIN {
+            return false;
+        }
+        self.pass.deadline = elapsed + time;
+        self.pass.policy.resume();
+        true
     }
 
     /// After [`Step::Reissue`], reports that nodes will accept the new timestamp only after `delay`.

@@ -115,7 +115,7 @@ impl RetryPolicy {
         RetryPolicy { first_max: time, ..self }
     }
 
-    /// Continues with the same candidate after a refusal whose cause the caller has removed.
+    /// Continues after a refusal whose cause the caller has removed, or wants to outwait.
     pub fn resume(&mut self) {
         self.denied = false;
     }

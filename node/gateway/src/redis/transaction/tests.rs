@@ -2,6 +2,7 @@
 
 mod examples;
 mod oracle;
+mod outages;
 mod programs;
 mod properties;
 mod replicas;

@@ -182,3 +182,22 @@ proptest! {
         prop_assert_eq!(driver.refused(), refused);
     }
 }
+
+#[test]
+fn only_a_linearizable_write_that_can_still_learn_its_outcome_is_prolonged() {
+    for (kind, answers, is_prolonged) in [
+        (Linearizable, vec![LOST], true),
+        (Linearizable, vec![LOST, DOWN, DOWN], true),
+        (Linearizable, vec![DOWN, DOWN], false),
+        (Linearizable, vec![LOST, TOO_OLD], false),
+        (Update, vec![LOST], false),
+    ] {
+        let mut driver = start(kind);
+        answers.iter().for_each(|answer| _ = driver.record(answer.clone()));
+        assert!(matches!(driver.next(TIMEOUT, 0.5), Step::GiveUp(_)));
+        assert!(!driver.prolong(ms(1), TIMEOUT));
+        assert_eq!(driver.prolong(ms(500), TIMEOUT), is_prolonged, "{kind:?} {answers:?}");
+        let is_retry = |step| matches!(step, Step::Try { retry: true, .. });
+        assert_eq!((0..2).any(|_| is_retry(driver.next(TIMEOUT, 0.5))), is_prolonged);
+    }
+}

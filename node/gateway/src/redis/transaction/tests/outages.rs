@@ -1,0 +1,224 @@
+//! Tests of pops and moves while the replicas fail. Time is virtual.
+
+use super::replicas::Replicas;
+use super::{Client, Setup, is_error};
+use crate::redis::connection::Connection;
+use crate::redis::session::{Service, Session};
+use crate::store::fake::{self, reply};
+use anser_model::KeyspaceId;
+use anser_model::operation::TransactionCommand;
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_resp::Frame;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The time limit of a whole test.
+const TEST_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The first request of an outage. The later ones find too few replicas.
+#[derive(Clone, Copy)]
+enum Onset {
+    /// It finds too few replicas as well.
+    Refusal,
+    /// It gets no reply, and has no effect.
+    LostRequest,
+    /// It is applied, and gets no reply.
+    LostReply,
+    /// Like `LostReply`, for the next commit of a transaction.
+    LostCommitReply,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Health {
+    #[default]
+    Up,
+    /// An outage of this length begins with the next request.
+    Failing(Onset, Duration),
+    DownUntil(Instant),
+}
+
+/// The failures of the replicas.
+#[derive(Clone, Default)]
+struct Outage(Rc<RefCell<Health>>);
+
+impl Outage {
+    fn begin(&self, onset: Onset, seconds: u64) {
+        self.0.replace(Health::Failing(onset, Duration::from_secs(seconds)));
+    }
+
+    /// The fate of a request; `None` if it succeeds.
+    fn strike(&self, request: &ClientRequest) -> Option<Onset> {
+        let ClientRequest::Execute(execute) = request else { return None };
+        let is_commit = matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }));
+        let mut health = self.0.borrow_mut();
+        match *health {
+            Health::Up => None,
+            Health::Failing(Onset::LostCommitReply, _) if !is_commit => None,
+            Health::Failing(onset, length) => {
+                *health = Health::DownUntil(Instant::now() + length);
+                Some(onset)
+            }
+            Health::DownUntil(end) => (Instant::now() < end).then_some(Onset::Refusal),
+        }
+    }
+}
+
+/// Runs a test with two connections to a linearizable keyspace, whose list `jobs` has the items a and b.
+fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
+    let mut replicas = Replicas::new(Setup::real(true));
+    let outage = Outage::default();
+    let shared = outage.clone();
+    let coordinator = move |request: &ClientRequest| match shared.strike(request) {
+        None => replicas.answer(request),
+        Some(Onset::Refusal) => reply(Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 })),
+        Some(Onset::LostRequest) => None,
+        Some(Onset::LostReply | Onset::LostCommitReply) => {
+            replicas.answer(request);
+            None
+        }
+    };
+    fake::run(coordinator, async |store, caller, fake| {
+        let mut record = fake::record();
+        record.linearizable.insert(KeyspaceId(1));
+        fake.join(record);
+        let service = Rc::new(Service::new(store.clone()));
+        let connect = || {
+            let client = service.clients.add(store.config().reported_address());
+            let session = Session::new(service.clone(), client, Some(caller.clone()));
+            let (near, far) = tokio::io::duplex(1 << 20);
+            tokio::task::spawn_local(Connection::new(session, far, store.sockets().watch_nothing()).run());
+            Client { stream: BufReader::new(near), fake }
+        };
+        let mut worker = connect();
+        let mut other = connect();
+        other.run("RPUSH jobs a b").await;
+        timeout(TEST_TIME_MAX, test(&mut worker, &mut other, &outage)).await.expect("a reply is missing");
+    });
+}
+
+async fn send(client: &mut Client<'_>, input: &str) {
+    client.stream.write_all(input.as_bytes()).await.unwrap();
+}
+
+/// Everything that a client receives until its connection closes.
+async fn remaining_output(client: &mut Client<'_>) -> String {
+    let mut output = String::new();
+    client.stream.read_to_string(&mut output).await.unwrap();
+    output
+}
+
+fn popped(item: &'static str) -> Frame {
+    Frame::Array(vec![Frame::bulk("jobs"), Frame::bulk(item)])
+}
+
+#[test]
+fn command_in_doubt_learns_its_result_after_an_outage() {
+    for (line, onset, seconds, expected) in [
+        ("LPOP jobs", Onset::LostReply, 4, Frame::bulk("a")),
+        ("LPOP jobs", Onset::LostRequest, 4, Frame::bulk("a")),
+        ("BLPOP jobs 1", Onset::LostReply, 7, popped("a")),
+        ("LMOVE jobs active LEFT LEFT", Onset::LostCommitReply, 4, Frame::bulk("a")),
+        ("BLMOVE jobs active LEFT LEFT 1", Onset::LostCommitReply, 7, Frame::bulk("a")),
+    ] {
+        run(async |worker, _, outage| {
+            outage.begin(onset, seconds);
+            assert_eq!(worker.run(line).await, expected, "{line}");
+            assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(1), "{line}");
+        });
+    }
+}
+
+#[test]
+fn write_in_doubt_is_answered_before_its_client_times_out() {
+    for (line, onset) in [("LPOP jobs", Onset::LostReply), ("RPOPLPUSH jobs active", Onset::LostCommitReply)]
+    {
+        run(async |worker, _, outage| {
+            outage.begin(onset, 30);
+            let sent = Instant::now();
+            assert!(is_error(&worker.run(line).await, "UNKNOWN"), "{line}");
+            assert_eq!(sent.elapsed().as_secs(), 4, "{line}");
+        });
+    }
+}
+
+#[test]
+fn blocking_command_outwaits_an_outage_beyond_its_own_timeout() {
+    for (line, expected) in [
+        ("BLPOP jobs 1", popped("a")),
+        ("BRPOPLPUSH jobs active 1", Frame::bulk("b")),
+        ("BLPOP empty 1", Frame::Null),
+    ] {
+        run(async |worker, _, outage| {
+            outage.begin(Onset::Refusal, 7);
+            let sent = Instant::now();
+            assert_eq!(worker.run(line).await, expected, "{line}");
+            assert_eq!(sent.elapsed().as_secs(), 7, "{line}");
+        });
+    }
+}
+
+#[test]
+fn blocked_client_outwaits_each_short_outage() {
+    run(async |worker, other, outage| {
+        other.run("DEL jobs").await;
+        send(worker, "BLPOP jobs 0\n").await;
+        for _ in 0..2 {
+            sleep(Duration::from_secs(3)).await;
+            outage.begin(Onset::Refusal, 6);
+            sleep(Duration::from_secs(7)).await;
+        }
+        other.run("RPUSH jobs c").await;
+        assert_eq!(worker.read().await, popped("c"));
+    });
+}
+
+#[test]
+fn long_outage_closes_the_connection_of_a_blocking_command() {
+    for onset in [Onset::Refusal, Onset::LostReply] {
+        run(async |worker, _, outage| {
+            worker.run("INCR earlier").await;
+            outage.begin(onset, 30);
+            let sent = Instant::now();
+            send(worker, "BLPOP jobs 1\n").await;
+            assert_eq!(remaining_output(worker).await, "");
+            assert_eq!(sent.elapsed().as_secs_f64().round(), 8.0);
+        });
+    }
+    run(async |worker, _, outage| {
+        send(worker, "BLPOP empty 0\n").await;
+        sleep(Duration::from_secs(1)).await;
+        outage.begin(Onset::Refusal, 30);
+        assert_eq!(remaining_output(worker).await, "");
+    });
+}
+
+#[test]
+fn blocking_command_keeps_its_error_in_a_pipeline_with_other_writes() {
+    run(async |worker, _, outage| {
+        send(worker, "INCR n\nBLPOP empty 0\n").await;
+        assert_eq!(worker.read().await, Frame::Integer(1));
+        sleep(Duration::from_secs(1)).await;
+        outage.begin(Onset::Refusal, 30);
+        assert!(is_error(&worker.read().await, "NOREPLICAS"));
+        send(worker, "BLPOP empty 0\nINCR n\n").await;
+        assert!(is_error(&worker.read().await, "ERR"));
+    });
+}
+
+#[test]
+fn pop_is_not_sent_again_after_its_input_has_ended() {
+    for (onset, code) in [(Onset::LostRequest, "-UNKNOWN"), (Onset::Refusal, "-NOREPLICAS")] {
+        run(async |worker, other, outage| {
+            outage.begin(onset, 2);
+            send(worker, "BLPOP jobs 0\n").await;
+            sleep(Duration::from_secs(1)).await;
+            worker.stream.shutdown().await.unwrap();
+            assert!(remaining_output(worker).await.starts_with(code));
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
+        });
+    }
+}

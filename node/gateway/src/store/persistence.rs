@@ -1,0 +1,32 @@
+//! The time for which the gateway asks again for the outcome of a linearizable write.
+//!
+//! A write that got no answer may have been applied, and a pop may then have taken a job. Its key's register
+//! remembers the result, so a repetition under the same request ID either returns that or runs the write.
+
+use std::time::Duration;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// How long after the latest start of its command a write is repeated. With the default `max_wait`, the reply
+/// then precedes the 5 s timeout of common libraries, which would send the command a second time.
+pub(crate) const PERSISTENCE: Duration = Duration::from_millis(2500);
+
+/// The limits on the repetitions of a write in doubt. Its first attempt has its usual time in any case.
+#[derive(Clone, Copy)]
+pub(crate) struct Persistence<'a> {
+    /// The end of the last attempt, without the time for the write's data.
+    pub until: Instant,
+    /// No attempt follows once this is cancelled.
+    pub abandoned: Option<&'a CancellationToken>,
+}
+
+impl Persistence<'_> {
+    /// The limits for a command that must start by `start_by`.
+    pub(crate) fn after(start_by: Instant) -> Persistence<'static> {
+        Persistence { until: start_by + PERSISTENCE, abandoned: None }
+    }
+
+    pub(super) fn is_abandoned(self) -> bool {
+        self.abandoned.is_some_and(CancellationToken::is_cancelled)
+    }
+}
