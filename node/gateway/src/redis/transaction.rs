@@ -7,7 +7,7 @@
 //!
 //! | module | part |
 //! |---|---|
-//! | `block`, `per_key` | `EXEC`, and its division by key |
+//! | `block`, `per_key`, `pace` | `EXEC`, its division by key, and the keys that run at once |
 //! | `call` | scripts and their cache |
 //! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
 //! | `commit` | the choice between committing by `request`, by `revision` and by `locks` |
@@ -17,6 +17,7 @@ mod call;
 mod commit;
 mod failure;
 mod locks;
+mod pace;
 mod per_key;
 mod plan;
 mod request;
@@ -50,7 +51,7 @@ use tokio::time::Instant;
 /// The memory of a queued command, besides its arguments.
 const QUEUED_OVERHEAD_BYTES: usize = 256;
 /// The additional time to start a transaction's requests, for each key. Its client gets no reply meanwhile,
-/// so progress does not extend it.
+/// so progress extends it only once a key has been written.
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
 const NO_KEYSPACE_COMMAND: &str = "a command on all keys cannot be atomic; send it outside the transaction";
 const NO_SESSION_COMMAND: &str =

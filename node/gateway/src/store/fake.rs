@@ -171,9 +171,12 @@ pub(crate) fn run_without_record(
     coordinator: impl FnMut(&ClientRequest) -> Option<Body> + 'static,
     test: impl AsyncFnOnce(&Store, &Caller, &Fake),
 ) {
-    let config =
-        Config { requests_max: 4, flush: true, conditional: Conditional::BestEffort, ..Config::default() };
-    run_with(config, coordinator, test);
+    run_with(config(), coordinator, test);
+}
+
+/// The settings of [`run`].
+pub(crate) fn config() -> Config {
+    Config { requests_max: 4, flush: true, conditional: Conditional::BestEffort, ..Config::default() }
 }
 
 /// Like [`run_without_record`], with other settings.

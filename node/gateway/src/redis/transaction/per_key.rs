@@ -5,6 +5,7 @@
 
 use super::commit;
 use super::failure::Failure;
+use super::pace::{self, Deadline, READ_WEIGHT, WEIGHT_MAX};
 use super::plan::{Answer, Item, Plan, Verdict};
 use super::revision::{self, Obstacle};
 use crate::redis::outcome::{Parts, frame_bytes};
@@ -22,8 +23,6 @@ use std::collections::VecDeque;
 use std::vec::IntoIter;
 use tokio::time::Instant;
 
-/// The greatest number of concurrent plans of a block.
-const PLANS_MAX: usize = 64;
 /// The memory of a refusal's error. Each command reserves it until its plan has committed.
 const REFUSAL_BYTES: usize = 320;
 
@@ -31,6 +30,8 @@ const REFUSAL_BYTES: usize = 320;
 struct Share {
     key: Option<Key>,
     items: Vec<Item>,
+    /// See [`pace::weight`].
+    weight: usize,
 }
 
 impl Share {
@@ -71,6 +72,9 @@ pub(super) struct Progress {
 /// The answers of a share that are still to be rendered, or its refusal.
 type Answers = Result<IntoIter<Answer>, StoreError>;
 
+/// A share that has no answers yet, and the place for them.
+type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
+
 impl<'a> Shares<'a> {
     /// Divides items, none of which may need several keys to be atomic.
     pub(super) async fn new(session: &'a Session, items: &'a [Item], watched: &'a Watched) -> Shares<'a> {
@@ -96,6 +100,9 @@ impl<'a> Shares<'a> {
         for key in watched.keys() {
             all.items_of(Some(key.clone()));
         }
+        for share in &mut all.shares {
+            share.weight = pace::weight(session, &share.items);
+        }
         all
     }
 
@@ -106,7 +113,7 @@ impl<'a> Shares<'a> {
     fn items_of(&mut self, key: Option<Key>) -> &mut Vec<Item> {
         let position = *self.positions.entry(key.clone()).or_insert(self.shares.len());
         if position == self.shares.len() {
-            self.shares.push(Share { key, items: Vec::new() });
+            self.shares.push(Share { key, items: Vec::new(), weight: 0 });
         }
         let Some(share) = self.shares.get_mut(position) else { unreachable!("every position has a share") };
         &mut share.items
@@ -139,7 +146,7 @@ impl<'a> Shares<'a> {
             let plan = Plan::new(self.session, &share.items, start_by);
             revision::rehearse(&plan, share.key.as_ref(), rehearsal.follows_flush).await
         };
-        let mut results = stream::iter(scripted.map(rehearse)).buffer_unordered(PLANS_MAX);
+        let mut results = stream::iter(scripted.map(rehearse)).buffer_unordered(WEIGHT_MAX / READ_WEIGHT);
         while let Some(result) = results.next().await {
             match result {
                 Err(Obstacle::LargeValue) if !rehearsal.reports_large => {}
@@ -173,44 +180,55 @@ impl<'a> Shares<'a> {
     /// After a failure that is no refusal, it starts no further plan, but awaits the running ones.
     async fn commit_all(&self, progress: &mut Progress, start_by: Instant) -> Result<Vec<Answers>, Frame> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
-        let mut waiting = self.shares.iter().zip(&mut all);
+        let mut waiting: VecDeque<Pending<'_>> = self.shares.iter().zip(&mut all).collect();
         // The plans that need more than their part of the room. Each runs again, alone.
         let mut postponed = VecDeque::new();
         let mut running = FuturesUnordered::new();
+        let mut free_weight = WEIGHT_MAX;
+        let mut deadline = Deadline::new(self.session, start_by);
         let mut is_full = false;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         loop {
-            let mut starting = Vec::new();
-            if postponed.is_empty() {
-                starting.extend(waiting.by_ref().take(PLANS_MAX - running.len()));
-            } else if running.is_empty() {
-                starting.extend(postponed.pop_front());
-            }
-            if is_full || progress.parts.has_failed() {
-                starting.clear();
-            }
+            let starting = match postponed.is_empty() {
+                _ if is_full || progress.parts.has_failed() => Vec::new(),
+                true => take_fitting(&mut waiting, free_weight),
+                false => Vec::from_iter(postponed.pop_front_if(|_| running.is_empty())),
+            };
             let is_alone = running.is_empty() && starting.len() == 1;
-            let room_bytes = progress.free_bytes / starting.len().max(1);
+            let weight: usize = starting.iter().map(|(share, _)| share.weight).sum();
+            let room_bytes_per_weight = progress.free_bytes / weight.max(1);
+            let start_by = deadline.start_by();
+            free_weight -= weight;
             for (share, place) in starting {
+                let room_bytes =
+                    if is_alone { progress.free_bytes } else { room_bytes_per_weight * share.weight };
                 progress.free_bytes -= room_bytes;
                 running.push(async move {
                     let result =
                         self.commit_share(share, room_bytes + share.reserved_bytes(), start_by).await;
-                    (share, place, Attempt { result, room_bytes, is_alone })
+                    (share, place, Attempt { result, room_bytes, is_alone, start_by })
                 });
             }
             let Some((share, place, attempt)) = running.next().await else { break };
+            free_weight += share.weight;
             progress.free_bytes += attempt.room_bytes;
             match attempt.result {
                 Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
                 Ok(Verdict::Committed { answers, has_written }) => {
                     progress.parts.record(has_written, Ok(()));
+                    if progress.parts.has_written() {
+                        deadline.extend();
+                    }
                     progress.free_bytes += share.reserved_bytes();
                     let bytes = answers.iter().map(Answer::bytes).sum();
                     // Replicas that cannot undo a request ignore its room.
                     is_full |= bytes > progress.free_bytes;
                     progress.spend(self.session, bytes);
                     *place = Some(Ok(answers.into_iter()));
+                }
+                // Other plans have advanced while it waited.
+                Err(Failure::Store(StoreError::WaitedTooLong)) if attempt.start_by < deadline.start_by() => {
+                    waiting.push_front((share, place))
                 }
                 Err(failure) if failure.lacks_room() && !attempt.is_alone => {
                     postponed.push_back((share, place))
@@ -225,7 +243,7 @@ impl<'a> Shares<'a> {
                 Err(failure) => _ = progress.parts.record::<()>(false, Err(failure.into())),
             }
         }
-        drop((running, postponed));
+        drop((running, waiting, postponed));
         progress.finish(all)
     }
 
@@ -303,6 +321,17 @@ struct Attempt {
     room_bytes: usize,
     /// Whether it had all the remaining room.
     is_alone: bool,
+    start_by: Instant,
+}
+
+/// Removes the first shares, as many as have at most this weight together.
+fn take_fitting<'a>(waiting: &mut VecDeque<Pending<'a>>, mut weight: usize) -> Vec<Pending<'a>> {
+    let mut taken = Vec::new();
+    while let Some((share, place)) = waiting.pop_front_if(|(share, _)| share.weight <= weight) {
+        weight -= share.weight;
+        taken.push((share, place));
+    }
+    taken
 }
 
 impl Progress {

@@ -38,7 +38,7 @@ pub(super) async fn send(
 }
 
 /// Whether a write can have a large reply.
-fn returns_data(command: &Command) -> bool {
+pub(super) fn returns_data(command: &Command) -> bool {
     use StringCommand::{BitFields, GetAndDelete, GetAndExpire, Set};
     command.is_pop()
         || matches!(

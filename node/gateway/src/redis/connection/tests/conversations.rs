@@ -2,6 +2,7 @@
 //! libraries retry on, and the time limits. Time is virtual.
 
 use super::{Connection, Fault, coordinator};
+use crate::config::{Conditional, Config};
 use crate::redis::session::{Service, Session};
 use crate::store::fake::{self, Fake};
 use anser_model::ring::{Change, ChangeId, Properties, Record};
@@ -54,7 +55,12 @@ impl Client {
 
 /// Runs a test, which can open connections, against a node that has no ring record yet.
 fn start(fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
-    fake::run_without_record(coordinator(fault), async |store, caller, fake| {
+    start_with(fake::config(), fault, test);
+}
+
+/// Like [`start`], with other settings.
+fn start_with(config: Config, fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
+    fake::run_with(config, coordinator(fault), async |store, caller, fake| {
         let service = Rc::new(Service::new(store.clone()));
         let connect = || {
             let (near, far) = tokio::io::duplex(1 << 20);
@@ -261,14 +267,65 @@ fn long_pipeline_continues_while_its_requests_succeed_promptly() {
     });
 }
 
+/// A block with one command for each of 1,000 keys.
+fn block_of(command: &str) -> String {
+    let commands: String = (0..1000).map(|key| format!("{command} {key}\n")).collect();
+    format!("MULTI\n{commands}EXEC\n")
+}
+
 #[test]
-fn transaction_on_many_keys_is_answered_before_its_client_times_out() {
+fn block_that_only_reads_is_answered_before_its_client_times_out() {
     converse(HEALTHY, async |client, fake| {
         fake.delay.set(Duration::from_millis(50));
-        let commands: String = (0..1000).map(|key| format!("INCR {key}\n")).collect();
-        client.send(&format!("MULTI\n{commands}EXEC\n")).await;
-        assert_eq!(client.words(1002).await.last().unwrap(), "-UNKNOWN");
+        client.send(&block_of("GET")).await;
+        assert_eq!(client.words(1002).await.last().unwrap(), "-TRYAGAIN");
     });
+}
+
+#[test]
+fn block_that_has_written_continues_while_it_advances() {
+    converse(HEALTHY, async |client, fake| {
+        fake.delay.set(Duration::from_millis(50));
+        client.send(&block_of("INCR")).await;
+        sleep(CLIENT_TIMEOUT * 3).await;
+        assert_eq!(client.words(2002).await[1002..], [":1"; 1000]);
+    });
+}
+
+#[test]
+fn block_is_not_prolonged_once_its_client_may_have_given_up() {
+    for has_stalled in [false, true] {
+        converse(HEALTHY, async |client, fake| {
+            fake.delay.set(Duration::from_millis(50));
+            client.send(&block_of("INCR")).await;
+            sleep(Duration::from_secs(1)).await;
+            match has_stalled {
+                true => fake.stall(CLIENT_TIMEOUT),
+                false => client.stream.shutdown().await.unwrap(),
+            }
+            sleep(CLIENT_TIMEOUT * 3).await;
+            assert!(targets(fake).len() < 500, "{has_stalled}");
+        });
+    }
+}
+
+#[test]
+fn block_sends_many_small_writes_at_once_and_fewer_reads_or_large_writes() {
+    let large = "x".repeat(40_000);
+    for (command, value, expected) in
+        [("SET", "v", 256), ("GET", "", 64), ("GETSET", "v", 64), ("SET", &large, 128)]
+    {
+        let config = Config { conditional: Conditional::BestEffort, ..Config::default() };
+        start_with(config, HEALTHY, async |connect, fake| {
+            fake.join(fake::record());
+            fake.is_holding.set(true);
+            let commands: String = (0..300).map(|key| format!("{command} {key} {value}\n")).collect();
+            let mut client = connect();
+            client.send(&format!("MULTI\n{commands}EXEC\n")).await;
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(targets(fake).len(), expected, "{command}");
+        });
+    }
 }
 
 #[test]

@@ -1,0 +1,61 @@
+//! Decides how many plans of a block run at once, and until when they may start.
+//!
+//! A block that stops after some of its keys has the worst outcome: its client cannot tell which were
+//! written. Once it has written, it therefore continues as long as it advances and its client waits.
+
+use super::plan::Item;
+use super::request::returns_data;
+use crate::redis::session::Session;
+use anser_proto::Tick;
+use tokio::time::Instant;
+
+/// The total weight of the running plans of a block.
+pub(super) const WEIGHT_MAX: usize = 256;
+/// The least weight of a plan that may return or copy a large value.
+pub(super) const READ_WEIGHT: usize = 4;
+/// A plan weighs one more for each multiple of this size, which bounds the data in flight.
+const BYTES_PER_WEIGHT: usize = 32 << 10;
+
+/// The weight of a plan with these items, from 1 to [`WEIGHT_MAX`].
+pub(super) fn weight(session: &Session, items: &[Item]) -> usize {
+    let mut is_plain_write = items.len() <= session.service.limits.request_commands_max;
+    let mut bytes = 0;
+    for item in items {
+        match item {
+            Item::Command(_, command) => {
+                is_plain_write &= !command.is_read() && !returns_data(command);
+                bytes += command.payload_bytes();
+            }
+            _ => is_plain_write = false,
+        }
+    }
+    let least = if is_plain_write { 1 } else { READ_WEIGHT };
+    (least + bytes / BYTES_PER_WEIGHT).min(WEIGHT_MAX)
+}
+
+/// The latest start of a block's remaining plans.
+pub(super) struct Deadline<'a> {
+    session: &'a Session,
+    start_by: Instant,
+    /// The end of the last stall of the process before the block.
+    last_stall: Tick,
+}
+
+impl<'a> Deadline<'a> {
+    pub(super) fn new(session: &'a Session, start_by: Instant) -> Deadline<'a> {
+        Deadline { session, start_by, last_stall: session.store().sockets().detector().last_end() }
+    }
+
+    pub(super) fn start_by(&self) -> Instant {
+        self.start_by
+    }
+
+    /// Starts the wait again, after a plan of a block that has written. Not if the client may have given up,
+    /// since its library then sends the block a second time.
+    pub(super) fn extend(&mut self) {
+        let store = self.session.store();
+        if !self.session.ending.is_cancelled() && store.sockets().detector().last_end() == self.last_stall {
+            self.start_by = self.start_by.max(Instant::now() + store.config().wait_max);
+        }
+    }
+}
