@@ -65,7 +65,10 @@ fn key_of(body: &Body) -> Option<&Key> {
     match body {
         Body::Client(ClientRequest::Get(get)) => Some(&get.key),
         Body::Client(ClientRequest::Put(put)) | Body::ForwardPut(put) => Some(&put.key),
-        Body::Client(ClientRequest::Execute(execute)) | Body::ForwardExecute(execute) => Some(&execute.key),
+        Body::Client(ClientRequest::Execute(execute))
+        | Body::ForwardExecute(execute)
+        | Body::Detour(execute) => Some(&execute.key),
+        Body::ForwardUpdate(update) => Some(&update.execute.key),
         Body::Client(ClientRequest::ScanRange(range)) if range.is_foreground => {
             Some(range.keys.group().as_key())
         }
@@ -78,10 +81,11 @@ fn key_of(body: &Body) -> Option<&Key> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::{Hlc, KeyspaceName, NodeId, RequestId, RingVersion};
+    use anser_model::{GcGeneration, Hlc, KeyspaceName, NodeId, RequestId, RingVersion};
     use anser_proto::client::{ContextArg, GetRequest, PutRequest};
     use anser_proto::register::ExecuteRequest;
     use anser_proto::replicate::ReplicaReply;
+    use anser_proto::update::{EarlyRead, ForwardUpdate};
     use anser_proto::{Address, OpId, Refusal, Role, Tick};
 
     fn groups() -> impl Iterator<Item = Group> {
@@ -94,7 +98,7 @@ mod tests {
         Envelope { from: to, to, op, ring_version: RingVersion(1), deadline: Tick(1), body }
     }
 
-    fn requests(key: u32) -> [Body; 5] {
+    fn requests(key: u32) -> [Body; 7] {
         let keyspace = KeyspaceName::new("a").unwrap();
         let key = Key::new(format!("key{key}")).unwrap();
         let execute = Box::new(ExecuteRequest::probe(keyspace.clone(), key.clone()));
@@ -109,7 +113,15 @@ mod tests {
             level: None,
             retry: false,
         });
+        let read = EarlyRead {
+            state: bytes::Bytes::new(),
+            epoch: RingVersion(1),
+            gc_generation: GcGeneration(0),
+            answered: 2,
+        };
         [
+            Body::ForwardUpdate(Box::new(ForwardUpdate { execute: (*execute).clone(), read })),
+            Body::Detour(execute.clone()),
             Body::Client(ClientRequest::Get(GetRequest { keyspace, key, level: None })),
             Body::Client(ClientRequest::Put(put.clone())),
             Body::Client(ClientRequest::Execute(execute.clone())),
@@ -125,7 +137,7 @@ mod tests {
             for key in 0..400 * group.size() {
                 let sent = requests(key).into_iter().zip(0..).map(|(body, sender)| message(sender, body));
                 let receivers: Vec<u32> = sent.map(|request| group.receiver(&request)).collect();
-                assert_eq!(receivers, [receivers[0]; 5], "{group:?} {key}");
+                assert_eq!(receivers, [receivers[0]; 7], "{group:?} {key}");
                 keys[receivers[0] as usize] += 1;
             }
             assert!(keys.iter().all(|count| (320..480).contains(count)), "{keys:?}");

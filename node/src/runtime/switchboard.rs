@@ -185,10 +185,10 @@ impl Switchboard {
 /// Whether a message is a client's write, or one that another coordinator has forwarded.
 fn starts_a_write(body: &Body) -> bool {
     match body {
-        Body::Client(ClientRequest::Put(_)) | Body::ForwardPut(_) => true,
-        Body::Client(ClientRequest::Execute(execute)) | Body::ForwardExecute(execute) => {
-            !execute.request.is_read()
-        }
+        Body::Client(ClientRequest::Put(_)) | Body::ForwardPut(_) | Body::ForwardUpdate(_) => true,
+        Body::Client(ClientRequest::Execute(execute))
+        | Body::ForwardExecute(execute)
+        | Body::Detour(execute) => !execute.request.is_read(),
         _ => false,
     }
 }

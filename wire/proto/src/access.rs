@@ -143,6 +143,10 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
             is_node && *with == envelope.from.node && envelope.from.role == Role::Hints
         }
         Body::Relay(_)
+        | Body::Blocked
+        | Body::Detour(_)
+        | Body::Indirect(_)
+        | Body::ForwardUpdate(_)
         | Body::Channel(ChannelRequest::Broadcast(_))
         | Body::ChannelReply(ChannelReply::Received(_)) => is_node && to == Role::Coordinator,
         // These stay between a coordinator and its own gateway, which checks the grants.

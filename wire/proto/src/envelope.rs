@@ -5,7 +5,7 @@
 
 use crate::address::Address;
 use crate::op_id::OpId;
-use crate::{admin, channel, client, gateway, gossip, register, relay, replicate, sync};
+use crate::{admin, channel, client, gateway, gossip, indirect, register, relay, replicate, sync, update};
 use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
@@ -94,6 +94,15 @@ pub enum Body {
     Gateway(gateway::GatewayRequest),
     /// The reply to a `Gateway` request.
     GatewayReply(gateway::GatewayReply),
+    /// A notice that precedes a `ForwardPutReply`: a decided proposal has found the request's key locked.
+    Blocked,
+    /// Commands for the receiver to route like a client's, since the sender cannot reach the key's proposer.
+    /// Reply: `ForwardPutReply`.
+    Detour(Box<register::ExecuteRequest>),
+    /// A message that crosses a cut link through a third member.
+    Indirect(Box<indirect::Indirect>),
+    /// An update for the receiver to execute, with its quorum read. Reply: `ForwardPutReply`.
+    ForwardUpdate(Box<update::ForwardUpdate>),
 }
 
 /// Why a request was not executed. Only after `Crashed` may it have been executed.
@@ -136,7 +145,7 @@ pub enum Refusal {
 
 impl Body {
     /// The kinds of messages, as metric label values.
-    pub const NAMES: [&str; 18] = [
+    pub const NAMES: [&str; 22] = [
         "gossip",
         "replicate",
         "replicated",
@@ -155,6 +164,10 @@ impl Body {
         "channel_reply",
         "gateway",
         "gateway_reply",
+        "blocked",
+        "detour",
+        "indirect",
+        "forward_update",
     ];
 
     /// Whether the message asks for work, and can be refused. Only requests are subject to admission control.
@@ -168,7 +181,10 @@ impl Body {
             | Body::Sync(_)
             | Body::Channel(_)
             | Body::Gateway(_)
+            | Body::Detour(_)
+            | Body::ForwardUpdate(_)
             | Body::Relay(_) => true,
+            Body::Indirect(indirect) => indirect.is_request(),
             Body::Gossip(_)
             | Body::Replicated(_)
             | Body::ForwardPutReply(_)
@@ -177,6 +193,7 @@ impl Body {
             | Body::Refused(_)
             | Body::ChannelReply(_)
             | Body::GatewayReply(_)
+            | Body::Blocked
             | Body::Synced(_) => false,
         }
     }
@@ -186,11 +203,13 @@ impl Body {
         matches!(self, Body::Client(client::ClientRequest::Wait(_)))
     }
 
-    /// Whether a request counts against its actor's capacity until it is answered. A relay gets no reply,
+    /// Whether a request counts against its actor's capacity until it is answered. A relay sends no reply,
     /// and a gateway always has one `Collect` waiting.
     pub fn holds_capacity(&self) -> bool {
-        !matches!(self, Body::Relay(_) | Body::Channel(channel::ChannelRequest::Collect(_)))
-            && !self.is_wait()
+        !matches!(
+            self,
+            Body::Relay(_) | Body::Indirect(_) | Body::Channel(channel::ChannelRequest::Collect(_))
+        ) && !self.is_wait()
     }
 
     /// The position of the message's kind in [`Body::NAMES`].
@@ -214,6 +233,10 @@ impl Body {
             Body::ChannelReply(_) => 15,
             Body::Gateway(_) => 16,
             Body::GatewayReply(_) => 17,
+            Body::Blocked => 18,
+            Body::Detour(_) => 19,
+            Body::Indirect(_) => 20,
+            Body::ForwardUpdate(_) => 21,
         }
     }
 
@@ -228,7 +251,9 @@ impl Body {
             Body::Replicate(request) => request.payload_bytes(),
             Body::Replicated(reply) => reply.payload_bytes(),
             Body::ForwardPut(put) => put.payload_bytes(),
-            Body::ForwardExecute(execute) => execute.payload_bytes(),
+            Body::ForwardExecute(execute) | Body::Detour(execute) => execute.payload_bytes(),
+            Body::ForwardUpdate(update) => update.payload_bytes(),
+            Body::Indirect(indirect) => indirect.payload_bytes(),
             Body::Relay(relay) => relay.payload_bytes(),
             Body::Client(request) => request.payload_bytes(),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => reply.payload_bytes(),
@@ -238,7 +263,7 @@ impl Body {
             Body::Gateway(request) => request.payload_bytes(),
             Body::GatewayReply(reply) => reply.payload_bytes(),
             Body::Gossip(gossip) => gossip.record_bytes(),
-            Body::Admin(_) | Body::AdminReply(_) | Body::Refused(_) | Body::Synced(_) => 0,
+            Body::Admin(_) | Body::AdminReply(_) | Body::Refused(_) | Body::Synced(_) | Body::Blocked => 0,
         }
     }
 }

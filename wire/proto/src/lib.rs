@@ -22,6 +22,7 @@ pub mod frame;
 pub mod gateway;
 pub mod gossip;
 pub mod hello;
+pub mod indirect;
 pub mod keep_alive;
 mod key_location;
 pub mod mismatch;

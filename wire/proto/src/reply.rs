@@ -31,7 +31,9 @@ impl Body {
     /// Whether this is the final reply to its request.
     pub fn is_final_reply(&self) -> bool {
         match self {
-            Body::Gossip(_) | Body::Replicated(ReplicaReply::Changed) => false,
+            Body::Gossip(_) | Body::Blocked | Body::Indirect(_) | Body::Replicated(ReplicaReply::Changed) => {
+                false
+            }
             Body::Replicated(reply) => !reply.precedes_durable(),
             Body::Synced(reply) => !reply.is_notice(),
             body => !body.is_request(),

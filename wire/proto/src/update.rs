@@ -13,7 +13,9 @@ use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_model::state::register::Request;
-use anser_model::{GcGeneration, Hlc, Key, KeyspaceName, Level, NodeId, RequestId, proposer_rank};
+use anser_model::{
+    GcGeneration, Hlc, Key, KeyspaceName, Level, NodeId, RequestId, RingVersion, proposer_rank,
+};
 use bytes::Bytes;
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,29 @@ use serde::{Deserialize, Serialize};
 const SILENCE_MAX: Duration = Duration::from_millis(20);
 /// A node is skipped if it has not answered a probe after this time plus a round trip.
 pub const PROBE_PATIENCE: Duration = Duration::from_millis(100);
+
+/// An update for an executor in another data centre, which need not read a quorum itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardUpdate {
+    /// The update, with explicit consistency levels.
+    pub execute: ExecuteRequest,
+    /// The read that the sender made while it probed the executor.
+    pub read: EarlyRead,
+}
+
+/// The result of a read at an update's read level. It began after the update had arrived, and counted no
+/// fallback node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlyRead {
+    /// The encoded merge of the replicas' states.
+    pub state: Bytes,
+    /// The key's epoch, in which the replicas answered.
+    pub epoch: RingVersion,
+    /// The lowest GC generation in which a part of the state was read.
+    pub gc_generation: GcGeneration,
+    /// The number of replicas that answered.
+    pub answered: u8,
+}
 
 /// Asks a replica on the coordinator's own node to merge a state and execute a batch, in one step.
 ///
@@ -66,6 +91,13 @@ pub struct Applied {
     pub newest: Hlc,
     /// The partition's GC generation on the replica.
     pub gc_generation: GcGeneration,
+}
+
+impl ForwardUpdate {
+    /// The approximate payload size, for admission control.
+    pub fn payload_bytes(&self) -> usize {
+        self.execute.payload_bytes() + self.read.state.len()
+    }
 }
 
 impl ApplyCommands {
@@ -113,6 +145,8 @@ fn anonymous(commands: Vec<Command>) -> Request {
 
 /// The sort key of a key's replicas as executors: the lowest live one executes. Only the replicas of the
 /// sender's data centre compete if [`stays_local`] holds.
+///
+/// Not by [majority](crate::register::majority_dc), since all releases must choose the same executor (I-49).
 pub fn executor_rank(key: &Key) -> impl Fn(&NodeId) -> (u64, NodeId) + use<> {
     proposer_rank(key)
 }

@@ -70,6 +70,14 @@ pub enum Capability {
     Stubs,
     /// Ring records that say when a member was replaced, for its automatic removal.
     ReplacementTimes,
+    /// Transactions wait two leases for a key, and proposers send [`Body::Blocked`](crate::Body::Blocked).
+    PatientWaiters,
+    /// [`Body::Detour`](crate::Body::Detour), and the messages of [`indirect`](crate::indirect).
+    Detours,
+    /// The proposers in a key's [majority data centre](crate::register::majority_dc) rank first.
+    MajorityProposers,
+    /// [`Body::ForwardUpdate`](crate::Body::ForwardUpdate).
+    EarlyReads,
     /// Members report corruption, scrubbing and a paused tombstone GC to each other and to operators.
     RiskReports,
     /// The messages of [`cut`](crate::cut).
@@ -103,6 +111,10 @@ impl Capability {
             Capability::Holes
             | Capability::Stubs
             | Capability::ReplacementTimes
+            | Capability::PatientWaiters
+            | Capability::Detours
+            | Capability::MajorityProposers
+            | Capability::EarlyReads
             | Capability::RiskReports
             | Capability::CutReports
             | Capability::GatewayRequests

@@ -15,6 +15,7 @@ use anser_proto::{Body, Version};
 fn since(body: &Body) -> Version {
     match body {
         _ if has_stubs(body) => Version::FIVE,
+        Body::Blocked | Body::Detour(_) | Body::Indirect(_) | Body::ForwardUpdate(_) => Version::FIVE,
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
         Body::Channel(_) | Body::ChannelReply(_) => Version::FOUR,
         Body::Replicate(ReplicaRequest::Register(request)) if has_pages(&request.action) => Version::FOUR,

@@ -45,6 +45,8 @@ fn may_duplicate(body: &Body) -> bool {
         | Body::Synced(_)
         | Body::Gateway(_)
         | Body::GatewayReply(_)
+        | Body::Blocked
+        | Body::Indirect(_)
         | Body::Channel(_)
         | Body::ChannelReply(_) => true,
         Body::Replicate(request) => {

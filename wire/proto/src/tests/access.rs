@@ -107,6 +107,10 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
         | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),
         Body::ForwardPut(_)
         | Body::Relay(_)
+        | Body::Blocked
+        | Body::Detour(_)
+        | Body::Indirect(_)
+        | Body::ForwardUpdate(_)
         | Body::Channel(ChannelRequest::Broadcast(_))
         | Body::ChannelReply(ChannelReply::Received(_))
         | Body::ForwardExecute(_)

@@ -2,6 +2,7 @@
 
 mod access;
 mod channel_samples;
+mod forwarding_samples;
 mod gateway_samples;
 mod golden;
 mod gossip_samples;

@@ -6,6 +6,7 @@ use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
 use crate::gateway::{GatewayReply, GatewayRequest};
 use crate::gossip::Gossip;
+use crate::indirect::Content;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use crate::scan::WantedStates;
 use crate::sync::{KeyRange, SyncReply, SyncRequest};
@@ -66,6 +67,8 @@ pub(super) fn name(body: &Body) -> String {
         Body::ForwardPut(_) => "forward put".into(),
         Body::ForwardExecute(execute) if execute.is_probe() => "forward execute probe".into(),
         Body::ForwardExecute(_) => "forward execute".into(),
+        Body::Blocked | Body::Detour(_) | Body::ForwardUpdate(_) => body.name().replace('_', " "),
+        Body::Indirect(indirect) => format!("indirect {}", content_name(&indirect.content)),
         Body::ForwardPutReply(_) => "forward put reply".into(),
         Body::Client(request) => client_name(request),
         Body::ClientReply(reply) => client_reply_name(&reply.outcome),
@@ -74,6 +77,15 @@ pub(super) fn name(body: &Body) -> String {
         Body::Refused(refusal) => format!("refused {}", refusal_name(refusal)),
         Body::Sync(request) => format!("sync {}", sync_name(request)),
         Body::Synced(reply) => format!("synced {}", sync_reply_name(reply)),
+    }
+}
+
+fn content_name(content: &Content) -> &'static str {
+    match content {
+        Content::Probe => "probe",
+        Content::ProbeAck => "probe ack",
+        Content::Broadcast(_) => "broadcast",
+        Content::Received(_) => "received",
     }
 }
 

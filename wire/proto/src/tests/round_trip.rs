@@ -197,11 +197,8 @@ fn wrong_version_and_wrong_length_are_rejected() {
 #[test]
 fn every_kind_of_message_is_named_after_its_variant() {
     for body in bodies() {
-        let variant = format!("{}(", body.name().replace('_', ""));
-        assert!(
-            format!("{body:?}").to_lowercase().starts_with(&variant),
-            "{body:?} is named {:?}",
-            body.name()
-        );
+        let text = format!("{body:?}").to_lowercase();
+        let variant = text.split('(').next().unwrap();
+        assert_eq!(variant, body.name().replace('_', ""), "{body:?}");
     }
 }

@@ -472,6 +472,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::gateway_samples::samples(),
         super::hole_samples::samples(),
         super::objection_samples::samples(),
+        super::forwarding_samples::samples(),
     ]
     .concat()
 }
