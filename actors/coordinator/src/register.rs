@@ -3,7 +3,7 @@
 //! A request is a [`call`]. It is answered by a fast [`read`], forwarded to the proposer that the key
 //! [prefers](preference), or queued at the local [`proposer`], which decides a batch of calls in one or two
 //! [rounds](round) of votes. [`request`] translates the messages of clients to commands. [`transactions`] and
-//! [`pages`] add locks and paged collections.
+//! [`pages`] add locks and paged collections, and each has a [`runner`] of background tasks.
 //!
 //! Invariants I-30, I-33 and I-35. Deliberately absent: a leader or lease. Any replica may propose at any
 //! time, and the preference only avoids contention.
@@ -16,6 +16,7 @@ mod proposer;
 mod read;
 pub(crate) mod request;
 mod round;
+mod runner;
 mod target;
 mod transactions;
 

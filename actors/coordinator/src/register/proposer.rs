@@ -184,15 +184,15 @@ impl Proposer {
 
     /// Finishes the key's committed transactions, and resolves its intent if a call may no longer wait.
     pub fn start_cleanups(&mut self, cleanups: &mut Cleanups, cx: &mut Cx<'_>) {
-        for task in self.parking.review(&self.queue, self.round_us, cx.now) {
-            cleanups.start(self.target.id(), task, self.round_us, cx);
+        for work in self.parking.review(&self.queue, self.round_us, cx.now) {
+            work.start(self.target.id(), self.round_us, cleanups, cx);
         }
     }
 
     /// Starts the flush and the sweep of a proposal that was just decided.
     pub fn start_upkeep(&mut self, upkeep: &mut Upkeep, cx: &mut Cx<'_>) {
         if let Some(due) = self.decided_upkeep.take() {
-            upkeep.start(&self.target, &due, self.round_us, cx);
+            due.start(&self.target, self.round_us, upkeep, cx);
         }
     }
 

@@ -7,7 +7,7 @@
 //! Invariant (I-61): cleanups start only from a decided state. That state may be outdated, which only delays
 //! calls, since the register itself decides which are blocked.
 
-use super::cleanup::Task;
+use super::cleanup::Work;
 use crate::operation::Cx;
 use crate::queue::{BatchSize, KeyQueue};
 use crate::register::call::Call;
@@ -143,12 +143,12 @@ impl Parking {
     }
 
     /// The cleanups that are due. `round_us` is the duration of the proposer's last round.
-    pub fn review(&mut self, queue: &KeyQueue<Call>, round_us: u64, now: Now) -> Vec<Task> {
+    pub fn review(&mut self, queue: &KeyQueue<Call>, round_us: u64, now: Now) -> Vec<Work> {
         let Some(pending) = self.decided.as_mut().filter(|_| self.review_at <= now.tick) else {
             return Vec::new();
         };
         self.review_at = NEVER;
-        let mut tasks: Vec<Task> = pending.records.drain(..).map(Task::Finish).collect();
+        let mut tasks: Vec<Work> = pending.records.drain(..).map(Work::Finish).collect();
         let Some(intent) = &pending.intent else { return tasks };
         let holder = &intent.claim;
         let requests = || queue.batched().chain(queue.waiting()).map(|call| &call.request);
@@ -159,7 +159,7 @@ impl Parking {
         let left_ms = lease_left_ms(intent, round_us, now.wall_ms);
         let is_expired = left_ms == 0;
         if is_expired || requests().filter_map(Request::new_claim).any(|claim| wounds(claim, holder)) {
-            tasks.push(Task::Resolve { claim: holder.clone(), is_expired });
+            tasks.push(Work::Resolve { claim: holder.clone(), is_expired });
         } else {
             self.review_at = now.tick.plus_ms(left_ms);
         }

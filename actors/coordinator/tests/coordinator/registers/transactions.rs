@@ -161,3 +161,21 @@ fn record_is_forgotten_only_after_every_release() {
     assert_eq!(bank.counted(RegisterCount::CleanupDeferred), 1);
     bank.assert_idle();
 }
+
+#[test]
+fn cleanup_tries_every_key_of_a_large_record_although_none_answers() {
+    let mut bank = locked(None);
+    let secondaries: Vec<Key> = (0..4095).map(|n| Key::new(format!("key{n}")).unwrap()).collect();
+    let commit = TransactionCommand::Commit { id: id(HOLDER), secondaries: secondaries.clone() };
+    bank.rival_writes(&[1, 2, 3], commit.into());
+    let mut sent = bank.run_command(INCREMENT);
+    sent.extend(pass_ms(&mut bank, 500));
+    assert_eq!(cleanups(&sent).len(), 128, "one wave");
+
+    sent.extend(bank.pass(60_000_000));
+    let tried = cleanups(&sent);
+    assert!(tried.iter().map(|(key, _)| key).take(secondaries.len()).eq(&secondaries));
+    assert!(tried.iter().all(|(_, command)| *command == release(true)), "the record stays");
+    assert_eq!(bank.counted(RegisterCount::CleanupDeferred), 1);
+    bank.assert_idle();
+}

@@ -6,30 +6,23 @@ use crate::dispatcher::KeyId;
 use crate::operation::Cx;
 use crate::register::answer::Answer;
 use crate::register::pages::wave::{PageRequest, Wave, count};
-use crate::register::target::{Target, transfer_us};
+use crate::register::runner::{Budget, Task, WaveEnd};
+use crate::register::target::Target;
+use crate::timers::OpNumber;
 use crate::view::Attempt;
 use alloc::vec;
 use alloc::vec::Vec;
-use anser_machine::PageCount;
+use anser_machine::{PageCount, RegisterCount};
+use anser_model::Hlc;
 use anser_model::operation::PageCommand;
 use anser_model::pages::{
     Flush, FlushId, FlushStep, PageId, PageMap, Pages, STEP_BYTES_MAX, Sweep, SweepStep,
 };
-use anser_model::{Hlc, backoff};
-
-/// A task is dropped after this many consecutive waves without progress.
-const SETBACKS_MAX: u32 = 16;
-/// The range of the pause after an incomplete wave.
-const PAUSE_MS_FIRST: u64 = 5;
-const PAUSE_MS_MAX: u64 = 500;
-/// A wave gets this many of the proposer's rounds, within the following range. A setback doubles its time.
-const TIMEOUT_ROUNDS: u64 = 10;
-const TIMEOUT_US_MIN: u64 = 1_000_000;
-const TIMEOUT_US_MAX: u64 = 10_000_000;
+use anser_proto::Tick;
 
 /// Identifies a task among those of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Goal {
+pub(in crate::register) enum Goal {
     Install(FlushId),
     Forget(PageId),
 }
@@ -41,9 +34,9 @@ pub(super) enum Work {
 }
 
 #[derive(Debug)]
-pub(super) struct Task {
+pub(in crate::register) struct PageTask {
     /// The size of the register whose buffer the task shares.
-    pub held_bytes: usize,
+    held_bytes: usize,
     target: Target,
     work: Work,
     /// The pages of the last load.
@@ -52,27 +45,21 @@ pub(super) struct Task {
     unsent: Vec<PageRequest>,
     wave: Option<Wave>,
     is_last_step: bool,
-    setbacks: u32,
-    timeout_us: u64,
 }
 
-impl Task {
-    pub fn new(target: &Target, work: Work, held_bytes: usize, round_us: u64) -> Task {
-        Task {
-            held_bytes,
-            target: target.clone(),
-            work,
-            loaded: PageMap::default(),
-            unsent: Vec::new(),
-            wave: None,
-            is_last_step: false,
-            setbacks: 0,
-            timeout_us: round_us.saturating_mul(TIMEOUT_ROUNDS).max(TIMEOUT_US_MIN)
-                + transfer_us(STEP_BYTES_MAX),
-        }
-    }
+impl Task for PageTask {
+    type Id = (KeyId, Goal);
+    const BUDGET: Budget = Budget {
+        tasks_max: 16 * 1024,
+        held_bytes_max: 128 << 20,
+        sending_max: 16,
+        wave_bytes_max: STEP_BYTES_MAX,
+        setbacks_max: 16,
+        doublings_max: u32::MAX,
+        deferred: RegisterCount::Page(PageCount::Deferred),
+    };
 
-    pub fn id(&self) -> (KeyId, Goal) {
+    fn id(&self) -> (KeyId, Goal) {
         let goal = match self.work {
             Work::Flush { id, .. } => Goal::Install(id),
             Work::Sweep { root, .. } => Goal::Forget(root),
@@ -80,39 +67,29 @@ impl Task {
         (self.target.id(), goal)
     }
 
-    pub fn is_sending(&self) -> bool {
-        self.wave.is_some()
+    fn held_bytes(&self) -> usize {
+        self.held_bytes
     }
 
-    /// Sends the next requests, unless the keyspace was dropped.
-    pub fn send_wave(&mut self, cx: &mut Cx<'_>) -> Option<&Wave> {
+    fn send_wave(&mut self, deadline: Tick, cx: &mut Cx<'_>) -> Option<OpNumber> {
         self.target.refresh(cx.view).ok()?;
         let requests =
             if self.unsent.is_empty() { self.next_step(cx) } else { core::mem::take(&mut self.unsent) };
         self.is_last_step = matches!(requests.as_slice(), [PageRequest::Root(_)]);
-        let deadline = cx.now.tick.plus_us(backoff(self.timeout_us, TIMEOUT_US_MAX, self.setbacks));
-        Some(self.wave.insert(Wave::send(requests, &self.target, deadline, cx)))
+        Some(self.wave.insert(Wave::send(requests, &self.target, deadline, cx)).op)
     }
 
-    /// Returns whether the wave is complete.
-    pub fn on_answer(&mut self, attempt: Attempt, answer: Answer, cx: &mut Cx<'_>) -> bool {
+    fn on_answer(&mut self, attempt: Attempt, answer: Answer, cx: &mut Cx<'_>) -> bool {
         let Some(wave) = &mut self.wave else { return false };
         wave.on_answer(attempt, answer, &self.target, cx);
         wave.is_complete()
     }
 
-    /// Takes the results of the wave, if there is one. Returns the pause before the next, unless the task
-    /// ends.
-    pub fn end_wave(&mut self, cx: &mut Cx<'_>) -> Option<u64> {
-        let Some(results) = self.wave.take().map(|mut wave| wave.finish()) else { return Some(0) };
-        if results.is_aborted {
-            count(PageCount::Deferred, cx);
-            return None;
-        }
+    fn end_wave(&mut self) -> WaveEnd {
+        let results = self.wave.take().map(|mut wave| wave.finish());
+        let Some(results) = results.filter(|results| !results.is_aborted) else { return WaveEnd::Aborted };
         results.loaded.into_iter().for_each(|page| self.loaded.insert(page));
-        if results.failed.len() < results.sent {
-            self.setbacks = 0;
-        }
+        let has_progressed = results.failed.len() < results.sent;
         self.unsent = results.failed;
         for page in results.missing {
             match &mut self.work {
@@ -121,15 +98,27 @@ impl Task {
                 Work::Sweep { sweep, .. } => sweep.on_missing(page),
             }
         }
-        if self.unsent.is_empty() {
-            return (!self.is_last_step).then_some(0);
+        if !self.unsent.is_empty() {
+            WaveEnd::Incomplete { has_progressed }
+        } else if self.is_last_step {
+            WaveEnd::Finished
+        } else {
+            WaveEnd::Complete
         }
-        self.setbacks += 1;
-        if self.setbacks >= SETBACKS_MAX {
-            count(PageCount::Deferred, cx);
-            return None;
+    }
+}
+
+impl PageTask {
+    pub(super) fn new(target: &Target, work: Work, held_bytes: usize) -> PageTask {
+        PageTask {
+            held_bytes,
+            target: target.clone(),
+            work,
+            loaded: PageMap::default(),
+            unsent: Vec::new(),
+            wave: None,
+            is_last_step: false,
         }
-        Some(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, self.setbacks - 1))
     }
 
     fn next_step(&mut self, cx: &mut Cx<'_>) -> Vec<PageRequest> {
