@@ -4,16 +4,17 @@
 //! *failed* only if none of this coordinator's attempts was or will be proposed.
 
 mod evaluation;
+mod forwarding;
 mod outcome;
 
 use super::answer::Answer;
-use super::preference::{Preference, SILENCE_US_MAX};
+use super::preference::Preference;
 use super::read::{FastRead, ReadStep};
 use super::request::{Form, Validated};
-use super::target::{Target, transfer_us};
+use super::target::Target;
 use crate::config::{MARGIN_US_MAX, RESTARTS_MAX};
 use crate::dispatcher::{self, KeyId, Routed};
-use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
+use crate::failure::Setback;
 use crate::operation::Cx;
 use crate::queue::Queued;
 use crate::requester::Requester;
@@ -21,45 +22,18 @@ use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_machine::{Count, RegisterCount};
 use anser_model::NodeId;
 use anser_model::operation::Reply;
 use anser_model::state::register::Request;
-use anser_proto::client::{ClientReply, Failure, Outcome};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::{Address, Body, Refusal, Role, Tick};
+use anser_proto::client::Failure;
+use anser_proto::{Address, Role, Tick};
 use evaluation::Evaluation;
+use forwarding::{Forward, Patience};
 
 /// Most fast reads and proposals that one call asks for.
 const ATTEMPTS_MAX: Attempt = Attempt(64);
-/// A call keeps its remaining time divided by this number for another proposer, unless the first is known to
-/// be slow. Not more, since a rival helps only if rounds are quick.
-const RESERVE_PARTS: u64 = 4;
-/// The first wait before a running proposer gets a request again, unless it is known to be slower. The wait
-/// then doubles. A request is lost with its connection, while probes succeed on the next one.
-const RESEND_US_FIRST: u64 = 2_000_000;
 
 type Next = dispatcher::Next<Vec<Reply>>;
-
-/// An attempt at another node's proposer that has not been answered.
-#[derive(Clone, Copy, Debug)]
-struct Forward {
-    node: NodeId,
-    attempt: Attempt,
-    sent: Tick,
-}
-
-/// When the call stops waiting for its latest forward.
-#[derive(Clone, Copy, Debug)]
-struct Patience {
-    forward: Forward,
-    /// The next check that the proposer is running.
-    until: Tick,
-    /// When a running proposer gets the request again.
-    resend_at: Tick,
-    /// From this time on, even a running proposer is replaced. It may be cut off from the other replicas.
-    limit: Tick,
-}
 
 #[derive(Debug)]
 pub(super) struct Call {
@@ -247,21 +221,7 @@ impl Call {
             let step = read.on_timeout(&self.target, cx);
             return self.after_read(step, preference, cx);
         }
-        let Some(patience) = self.patience.as_mut().filter(|patience| patience.until <= now) else {
-            return Next::Wait;
-        };
-        let Forward { node, sent, .. } = patience.forward;
-        match preference.check(node, sent, &self.target, cx) {
-            Some(check_at) if now < patience.limit => {
-                patience.until = check_at.min(patience.limit);
-                return self.resend_if_due(cx);
-            }
-            Some(_) => {}
-            None => preference.tracker.avoid(node, now),
-        }
-        preference.note_overdue(node, self.op, sent);
-        cx.out.count(Count::Register(RegisterCount::Failover));
-        self.route(preference, cx)
+        self.check_proposer(preference, cx)
     }
 
     /// Starts again if the key's epoch has changed, and stops waiting for a dead proposer.
@@ -297,103 +257,6 @@ impl Call {
             ReadStep::Restart => self.read(preference, cx),
             ReadStep::Slow => self.route(preference, cx),
         }
-    }
-
-    fn forward(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
-        let Some(forward) = self.send_forward(node, cx) else { return self.fail(Failure::UnknownKeyspace) };
-        let now = cx.now.tick;
-        let left_us = self.answer_by.since_us(now);
-        let share_us = left_us - left_us / RESERVE_PARTS;
-        let usual_us = preference.patience_us(&node);
-        let limit = now.plus_us(share_us.max(usual_us));
-        let sent_by = now.plus_us(transfer_us(self.request.payload_bytes()));
-        let until = sent_by.plus_us(SILENCE_US_MAX).min(limit);
-        let resend_at = sent_by.plus_us(RESEND_US_FIRST.max(usual_us));
-        self.patience = Some(Patience { forward, until, resend_at, limit });
-        self.tried.push(node);
-        Next::Wait
-    }
-
-    /// Repeats the latest forward. Not to the next proposer, since this one may only be waiting for a flush.
-    fn resend_if_due(&mut self, cx: &mut Cx<'_>) -> Next {
-        let now = cx.now.tick;
-        let is_due = |patience: &Patience| patience.resend_at <= now && self.attempt < ATTEMPTS_MAX;
-        let Some(patience) = self.patience.filter(is_due) else { return Next::Wait };
-        let Forward { node, sent, .. } = patience.forward;
-        self.attempt = self.attempt.next();
-        let Some(forward) = self.send_forward(node, cx) else { return self.fail(Failure::UnknownKeyspace) };
-        let resend_at = now.plus_us(2 * now.since_us(sent));
-        self.patience = Some(Patience { forward, resend_at, ..patience });
-        Next::Wait
-    }
-
-    /// Sends the current attempt to another node's proposer, unless the keyspace was dropped.
-    fn send_forward(&mut self, node: NodeId, cx: &mut Cx<'_>) -> Option<Forward> {
-        let request = ExecuteRequest {
-            keyspace: self.target.keyspace_name(cx.view)?,
-            key: self.target.key.clone(),
-            request: self.next_attempt(),
-            read_level: None,
-            write_level: None,
-        };
-        cx.view.forward(node, self.header(), Body::ForwardExecute(Box::new(request)), cx.out);
-        cx.out.count(Count::Register(RegisterCount::Forward));
-        let forward = Forward { node, attempt: self.attempt, sent: cx.now.tick };
-        self.forwards.push(forward);
-        Some(forward)
-    }
-
-    fn on_forwarded(
-        &mut self,
-        node: NodeId,
-        attempt: Attempt,
-        answer: Answer,
-        preference: &mut Preference,
-        cx: &mut Cx<'_>,
-    ) -> Next {
-        let is_answered = |forward: &mut Forward| forward.node == node && forward.attempt == attempt;
-        let Some(Forward { sent, .. }) = self.forwards.extract_if(.., is_answered).next() else {
-            return Next::Wait;
-        };
-        let setback = match answer {
-            Answer::Forwarded(ClientReply { outcome: Outcome::Executed(executed), clock }) => {
-                cx.view.learn_stamp(clock);
-                preference.sample(node, cx.now.tick.since_us(sent));
-                return Next::Done(Ok(executed.replies));
-            }
-            // Another proposer would compete with this one, and add to the overload.
-            Answer::Forwarded(ClientReply { outcome: Outcome::Failed(Failure::Overloaded), .. })
-            | Answer::Refused(Refusal::Busy) => Setback::Final(Failure::Overloaded),
-            // The proposer has another keyspace of this name, so one of the two rings is outdated.
-            Answer::Forwarded(ClientReply { outcome: Outcome::Failed(Failure::NotLinearizable), .. }) => {
-                Setback::Elsewhere(Failure::NotReady)
-            }
-            Answer::Forwarded(ClientReply { outcome: Outcome::Failed(failure), clock }) => {
-                cx.view.learn_stamp(clock);
-                classify_forward_failure(failure)
-            }
-            Answer::Refused(refusal) => {
-                if refusal == Refusal::NotSent {
-                    preference.tracker.avoid(node, cx.now.tick);
-                }
-                classify_mint_refusal(refusal, &cx.view.unavailable(&self.target.plan), cx.now.wall_ms)
-            }
-            Answer::Forwarded(_)
-            | Answer::Register(_)
-            | Answer::Durable
-            | Answer::State(_)
-            | Answer::Digest(..) => Setback::Open,
-        };
-        if self.patience.is_some_and(|patience| patience.forward.attempt != attempt) {
-            // A later attempt is in flight.
-            self.is_proposed |= setback == Setback::Open;
-            return Next::Wait;
-        }
-        // The proposer has refused a repetition, and may still be working on the original.
-        if matches!(setback, Setback::Final(_)) && self.forwards.iter().any(|forward| forward.node == node) {
-            return Next::Wait;
-        }
-        self.on_undecided(setback, preference, cx)
     }
 
     /// Continues after an attempt that brought no result.
