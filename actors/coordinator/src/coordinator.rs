@@ -189,7 +189,10 @@ impl Coordinator {
                     self.on_answer(from, OpId { seq, ..op }, durable, now, out);
                 }
             }
-            (_, body @ (Body::Replicated(_) | Body::ForwardPutReply(_) | Body::Refused(_))) => {
+            (
+                _,
+                body @ (Body::Replicated(_) | Body::ForwardPutReply(_) | Body::Blocked | Body::Refused(_)),
+            ) => {
                 self.on_answer(from, op, body, now, out);
             }
             (

@@ -116,6 +116,10 @@ impl<C: Queued> KeyQueue<C> {
         self.waiting.iter().map(|call| &**call)
     }
 
+    pub fn waiting_mut(&mut self) -> impl Iterator<Item = &mut C> {
+        self.waiting.iter_mut().map(|call| &mut **call)
+    }
+
     /// Moves the calls at the selected positions of the batch back to the front of the queue.
     pub fn put_back(&mut self, is_selected: impl Fn(usize) -> bool) {
         let slots = self.batch.iter_mut().enumerate().rev().filter(|(at, _)| is_selected(*at));

@@ -27,6 +27,11 @@ impl Requester {
         self.address.role == Role::Session
     }
 
+    /// Whether the request comes from another node's coordinator.
+    pub fn is_peer(&self, view: &View) -> bool {
+        !self.is_client() && self.address.node != view.config.me
+    }
+
     /// Sends the reply. A forwarded request is counted only by the coordinator that the client contacted.
     pub fn answer(self, outcome: Outcome, cx: &mut Cx<'_>) {
         if let Some(permit) = self.permit {

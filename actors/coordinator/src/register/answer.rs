@@ -18,6 +18,8 @@ pub(super) enum Answer {
     State(Bytes),
     /// Another proposer's answer to a forwarded request.
     Forwarded(ClientReply),
+    /// That proposer has found the key locked, and its answer follows.
+    Blocked,
     Refused(Refusal),
 }
 
@@ -32,6 +34,7 @@ impl Answer {
             }
             Body::Replicated(ReplicaReply::State { state, .. }) => Some(Answer::State(state)),
             Body::ForwardPutReply(reply) => Some(Answer::Forwarded(reply)),
+            Body::Blocked => Some(Answer::Blocked),
             Body::Refused(refusal) => Some(Answer::Refused(refusal)),
             _ => None,
         }

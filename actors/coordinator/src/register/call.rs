@@ -54,6 +54,8 @@ pub(super) struct Call {
     patience: Option<Patience>,
     /// Whether an attempt that is not in `forwards` may have been proposed.
     is_proposed: bool,
+    /// When the requester last learned that the key is locked, or else when the call arrived.
+    reported_at: Tick,
     /// The reason for which the last attempt failed.
     failure: Option<Failure>,
 }
@@ -131,6 +133,7 @@ impl Call {
             forwards: Vec::new(),
             patience: None,
             is_proposed: false,
+            reported_at: requester.since,
             failure: None,
         }
     }
@@ -171,7 +174,7 @@ impl Call {
         let me = cx.view.config.me;
         let now = cx.now.tick;
         // One hop at most, so that coordinators with different views cannot pass a request in a circle.
-        let is_forwarded = !self.requester.is_client() && self.requester.address.node != me;
+        let is_forwarded = self.requester.is_peer(cx.view);
         // Another proposer might find a quorum without the replica whose state GC needs decided.
         let may_forward = !is_forwarded && self.form != Form::GcRead;
         // A proposer that runs out of time says so within the margin. A rival could then only disrupt it.
@@ -203,6 +206,9 @@ impl Call {
         if let Some(mut evaluation) = self.evaluation.take() {
             let load = evaluation.working_set.on_answer(attempt, answer, &self.target, cx);
             return self.after_load(evaluation, load, preference, cx);
+        }
+        if matches!(answer, Answer::Blocked) {
+            return self.on_blocked(from.node, preference, cx);
         }
         if from.role == Role::Coordinator {
             return self.on_forwarded(from.node, attempt, answer, preference, cx);

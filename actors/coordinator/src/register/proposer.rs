@@ -184,7 +184,7 @@ impl Proposer {
 
     /// Finishes the key's committed transactions, and resolves its intent if a call may no longer wait.
     pub fn start_cleanups(&mut self, cleanups: &mut Cleanups, cx: &mut Cx<'_>) {
-        for work in self.parking.review(&self.queue, self.round_us, cx.now) {
+        for work in self.parking.review(&self.queue, self.round_us, cx) {
             work.start(self.target.id(), self.round_us, cleanups, cx);
         }
     }
@@ -232,11 +232,7 @@ impl Proposer {
             }
             Answer::Refused(refusal) if is_local => self.on_local_refusal(refusal, cx),
             Answer::Refused(refusal) => self.on_remote_refusal(node, refusal, cx),
-            Answer::Register(_)
-            | Answer::Durable
-            | Answer::State(_)
-            | Answer::Digest(..)
-            | Answer::Forwarded(_) => {}
+            _ => {}
         }
         self.end_round_if_won(cx);
     }
@@ -343,7 +339,7 @@ impl Proposer {
             (RegisterReply::Confirmed, Stage::Confirming(verdicts)) => {
                 let verdicts = core::mem::take(verdicts);
                 cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
-                self.parking.on_decided(&mut self.queue, &verdicts, cx);
+                self.parking.on_decided(&mut self.queue, &verdicts, self.round_us, cx);
                 self.queue.finish(verdicts, |call, verdict| result(call, verdict, cx));
                 self.faults.on_decided();
                 self.decided_upkeep = self.proposed_upkeep.take();

@@ -119,7 +119,11 @@ impl FastRead {
             Answer::Refused(Refusal::StaleStep(_)) => ReadStep::Slow,
             Answer::Refused(_) if is_local => ReadStep::Slow,
             Answer::Refused(_) => self.on_remote(target, node, Status::Differs, cx),
-            Answer::Register(_) | Answer::Durable | Answer::State(_) | Answer::Forwarded(_) => ReadStep::Wait,
+            Answer::Register(_)
+            | Answer::Durable
+            | Answer::State(_)
+            | Answer::Forwarded(_)
+            | Answer::Blocked => ReadStep::Wait,
         }
     }
 

@@ -10,7 +10,7 @@ mod transactions;
 mod typed;
 
 use crate::rig::*;
-use anser_machine::{Count, Machine, RegisterCount};
+use anser_machine::{Count, Event, Fact, Machine, RegisterCount};
 use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_model::ring::{Keyspace, QuorumKind, Record};
 use anser_model::state::register::{Ballot, Proposer, Register, Request, Step};
@@ -19,7 +19,7 @@ use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::register::{ExecuteRequest, RegisterAction, RegisterReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, Refusal, Role};
+use anser_proto::{Address, Body, Envelope, Refusal, Role, Version};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -77,6 +77,12 @@ impl Bank {
             log: Vec::new(),
             requests: 0,
         }
+    }
+
+    /// The same key in a cluster whose members all run the newest protocol.
+    fn upgraded(mut self) -> Bank {
+        self.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
+        self
     }
 
     /// A first attempt with a new request ID.

@@ -143,6 +143,7 @@ pub struct Rig {
     pub machine: Coordinator,
     pub record: Arc<Record>,
     pub tick: Tick,
+    pub wall_ms: u64,
     pub counts: Vec<Count>,
     pub lost_pages: Vec<anser_proto::risk::LostPage>,
     out: Outbox,
@@ -212,6 +213,7 @@ impl Rig {
             machine: Coordinator::new(config),
             record: Arc::new(record(3)),
             tick: Tick(1_000),
+            wall_ms: WALL_MS,
             counts: Vec::new(),
             lost_pages: Vec::new(),
             out: Outbox::new(),
@@ -220,7 +222,7 @@ impl Rig {
     }
 
     pub fn now(&self) -> Now {
-        Now { tick: self.tick, wall_ms: WALL_MS }
+        Now { tick: self.tick, wall_ms: self.wall_ms }
     }
 
     /// Delivers an event, and returns the messages sent.
@@ -255,7 +257,7 @@ impl Rig {
         while let Some((at, _)) = self.machine.next_timeout().filter(|(at, _)| *at <= end) {
             self.tick = self.tick.max(at);
             // Early and repeated calls must be harmless.
-            let early = Now { tick: Tick(self.tick.0 - 1), wall_ms: WALL_MS };
+            let early = Now { tick: Tick(self.tick.0 - 1), ..self.now() };
             self.machine.handle_timeout(early, &mut self.out);
             self.machine.handle_timeout(self.now(), &mut self.out);
             self.machine.handle_timeout(self.now(), &mut self.out);

@@ -12,7 +12,7 @@ use anser_machine::{Count, RegisterCount};
 use anser_model::NodeId;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Refusal, Tick};
+use anser_proto::{Body, Capability, Refusal, Tick};
 
 /// A call keeps its remaining time divided by this number for another proposer, unless the first is known to
 /// be slow. Not more, since a rival helps only if rounds are quick.
@@ -20,6 +20,11 @@ const RESERVE_PARTS: u64 = 4;
 /// The first wait before a running proposer gets a request again, unless it is known to be slower. The wait
 /// then doubles. A request is lost with its connection, while probes succeed on the next one.
 const RESEND_US_FIRST: u64 = 2_000_000;
+/// After a notice that the key is locked, the proposer gets neither a rival nor a repetition for this long.
+/// It exceeds the longest pause between the proposals of parked calls.
+const POSTPONEMENT_US: u64 = 2_000_000;
+/// Shortest interval between the notices for one call. A busy key changes hands far more often.
+const NOTICE_INTERVAL_MS: u64 = 50;
 
 /// An attempt at another node's proposer that has not been answered.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +65,27 @@ impl Call {
         preference.note_overdue(node, self.op, sent);
         cx.out.count(Count::Register(RegisterCount::Failover));
         self.route(preference, cx)
+    }
+
+    /// Tells the coordinator that has forwarded the call that a decided proposal has found its key locked.
+    pub fn report_blocked(&mut self, cx: &mut Cx<'_>) {
+        let is_due = self.reported_at.plus_ms(NOTICE_INTERVAL_MS) <= cx.now.tick;
+        if is_due && self.requester.is_peer(cx.view) && cx.view.supports(Capability::PatientWaiters) {
+            self.reported_at = cx.now.tick;
+            self.requester.send(Body::Blocked, cx.view, cx.out);
+        }
+    }
+
+    /// Postpones the failover, since the proposer has the request and reaches a quorum. A rival would find
+    /// the same lock, and delay its release.
+    pub(super) fn on_blocked(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        if let Some(patience) = self.patience.as_mut().filter(|patience| patience.forward.node == node) {
+            let postponed = cx.now.tick.plus_us(POSTPONEMENT_US.max(preference.patience_us(&node)));
+            patience.limit = patience.limit.max(postponed);
+            patience.resend_at = patience.resend_at.max(postponed);
+        }
+        self.report_blocked(cx);
+        Next::Wait
     }
 
     pub(super) fn forward(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
@@ -142,6 +168,7 @@ impl Call {
                 classify_mint_refusal(refusal, &cx.view.unavailable(&self.target.plan), cx.now.wall_ms)
             }
             Answer::Forwarded(_)
+            | Answer::Blocked
             | Answer::Register(_)
             | Answer::Durable
             | Answer::State(_)

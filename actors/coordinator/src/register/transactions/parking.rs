@@ -16,16 +16,20 @@ use crate::register::request::Form;
 use crate::table::NEVER;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_machine::{Count, Now, PageCount, RegisterCount};
+use anser_machine::{Count, PageCount, RegisterCount};
 use anser_model::backoff;
 use anser_model::operation::{Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TransactionId};
 use anser_model::state::register::{Intent, Pending, Register, Request, Verdict};
-use anser_proto::Tick;
+use anser_proto::{Capability, Tick};
 
 /// The range of the pause after which parked calls are proposed again. Another proposer may have ended the
 /// intent.
 const RETRY_MS_FIRST: u64 = 25;
 const RETRY_MS_MAX: u64 = 200;
+/// That pause lasts at least this many of the proposer's rounds, since each proposal is a write that delays
+/// the holder. The rounds count only up to a limit, since one may have been long because of an outage.
+const RETRY_ROUNDS: u64 = 4;
+const RETRY_ROUNDS_MS_MAX: u64 = 1_000;
 /// That pause if only tombstone GC waits. Its reads may be parked at every replica, and each of their ballots
 /// interrupts the proposer that releases the intent, which needs two rounds.
 const RETRY_MS_GC: u64 = 1_000;
@@ -34,6 +38,9 @@ const RETRY_MS_GC: u64 = 1_000;
 const BACKLOG_RETRY_MS_MAX: u64 = 1_600;
 /// A lease lasts at least this many of the proposer's rounds, so that transactions finish on slow disks too.
 const LEASE_ROUNDS_MIN: u64 = 8;
+/// A transaction waits for this many of the holder's leases, since the holder may itself be waiting for a
+/// key. Other requests wait for one, since their timeouts are shorter.
+const TRANSACTION_WAIT_LEASES: u64 = 2;
 
 #[derive(Debug)]
 pub(in crate::register) struct Parking {
@@ -44,6 +51,8 @@ pub(in crate::register) struct Parking {
     /// The number of batches in which the same intent has blocked calls.
     retries: u32,
     retry_at: Tick,
+    /// The shortest pause before that time, going by the last round.
+    pause_ms_min: u64,
     review_at: Tick,
     /// When the writes that wait for a flush are proposed again, unless it ends before.
     backlogged_until: Tick,
@@ -58,6 +67,7 @@ impl Parking {
             decided: None,
             retries: 0,
             retry_at: NEVER,
+            pause_ms_min: 0,
             review_at: NEVER,
             backlogged_until: Tick(0),
             backlog_retries: 0,
@@ -78,7 +88,7 @@ impl Parking {
     pub fn on_arrival(&mut self, now: Tick) {
         if self.holder().is_some() {
             self.review_at = now;
-            self.retry_at = self.retry_at.min(now.plus_ms(RETRY_MS_MAX));
+            self.retry_at = self.retry_at.min(now.plus_ms(RETRY_MS_MAX.max(self.pause_ms_min)));
         }
     }
 
@@ -87,8 +97,14 @@ impl Parking {
         self.proposed = Register::encoded_pending(state);
     }
 
-    /// The last proposal is decided. Its blocked calls return to the queue.
-    pub fn on_decided(&mut self, queue: &mut KeyQueue<Call>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
+    /// The last proposal is decided, in a round of `round_us`. Its blocked calls return to the queue.
+    pub fn on_decided(
+        &mut self,
+        queue: &mut KeyQueue<Call>,
+        verdicts: &[Verdict],
+        round_us: u64,
+        cx: &mut Cx<'_>,
+    ) {
         let previous = self.holder();
         self.decided = self.proposed.take();
         self.review_at = if self.decided.is_some() { cx.now.tick } else { NEVER };
@@ -98,6 +114,7 @@ impl Parking {
             (0..blocked).for_each(|_| cx.out.count(Count::Register(RegisterCount::Blocked)));
             queue.put_back(|at| matches!(verdicts.get(at), Some(Verdict::Blocked)));
             queue.sort_waiting(rank);
+            queue.waiting_mut().for_each(|call| call.report_blocked(cx));
         }
         let is_same_holder = self.holder() == previous;
         if blocked > 0 || !is_same_holder {
@@ -105,7 +122,8 @@ impl Parking {
             let is_gc_alone = blocked > 0 && queue.waiting().all(|call| call.form == Form::GcRead);
             let pause_ms =
                 if is_gc_alone { RETRY_MS_GC } else { backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.retries) };
-            self.retry_at = cx.now.tick.plus_ms(pause_ms);
+            self.pause_ms_min = (round_us.saturating_mul(RETRY_ROUNDS) / 1000).min(RETRY_ROUNDS_MS_MAX);
+            self.retry_at = cx.now.tick.plus_ms(pause_ms.max(self.pause_ms_min));
         }
     }
 
@@ -143,7 +161,8 @@ impl Parking {
     }
 
     /// The cleanups that are due. `round_us` is the duration of the proposer's last round.
-    pub fn review(&mut self, queue: &KeyQueue<Call>, round_us: u64, now: Now) -> Vec<Work> {
+    pub fn review(&mut self, queue: &KeyQueue<Call>, round_us: u64, cx: &Cx<'_>) -> Vec<Work> {
+        let now = cx.now;
         let Some(pending) = self.decided.as_mut().filter(|_| self.review_at <= now.tick) else {
             return Vec::new();
         };
@@ -156,7 +175,10 @@ impl Parking {
         if is_ending || !requests().any(|request| request.waits_for(holder.id)) {
             return tasks;
         }
-        let left_ms = lease_left_ms(intent, round_us, now.wall_ms);
+        let is_plain = |request: &Request| request.transaction().is_none() && request.waits_for(holder.id);
+        let is_patient = cx.view.supports(Capability::PatientWaiters) && !requests().any(is_plain);
+        let leases = if is_patient { TRANSACTION_WAIT_LEASES } else { 1 };
+        let left_ms = wait_left_ms(intent, leases, round_us, now.wall_ms);
         let is_expired = left_ms == 0;
         if is_expired || requests().filter_map(Request::new_claim).any(|claim| wounds(claim, holder)) {
             tasks.push(Work::Resolve { claim: holder.clone(), is_expired });
@@ -187,10 +209,10 @@ fn wounds(waiting: &Claim, holder: &Claim) -> bool {
     waiting.primary.is_some() && waiting.age < holder.age
 }
 
-/// The rest of an intent's lease. A time far in the future comes from a wrong clock, and ends the lease too.
-fn lease_left_ms(intent: &Intent, round_us: u64, now_ms: u64) -> u64 {
-    let lease_ms = effective_lease_ms(intent.claim.lease_ms, round_us);
-    lease_ms.saturating_sub(now_ms.abs_diff(intent.time_ms))
+/// The rest of a wait of some leases. A time far in the future comes from a wrong clock, and ends it too.
+fn wait_left_ms(intent: &Intent, leases: u64, round_us: u64, now_ms: u64) -> u64 {
+    let wait_ms = leases * effective_lease_ms(intent.claim.lease_ms, round_us);
+    wait_ms.saturating_sub(now_ms.abs_diff(intent.time_ms))
 }
 
 /// The minimum in rounds grows with the claimed lease. Where rounds are slow, the first restarts would

@@ -213,3 +213,15 @@ fn silence_of_all_proposers_is_unknown_in_time() {
     assert_eq!(outcome(&bank.pass_unanswered(1)), UNKNOWN);
     bank.assert_idle();
 }
+
+#[test]
+fn notices_of_a_locked_key_postpone_the_failover_until_they_cease() {
+    let mut bank = outsider();
+    let forward = start_patiently(&mut bank).remove(0);
+    for _ in 0..1_250 {
+        assert!(bank.rig.pass(40_000).iter().all(is_probe));
+        assert!(bank.rig.answer(&forward, Body::Blocked).is_empty());
+    }
+    let (sent, waited) = answer_probes(&mut bank);
+    assert_eq!((attempt(&sent), waited), ((3, true), 2));
+}

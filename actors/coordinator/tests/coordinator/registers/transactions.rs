@@ -1,9 +1,7 @@
 //! The proposer's part in transactions: parking calls, resolving intents and finishing records.
 
 use super::*;
-use anser_machine::{Event, Fact};
 use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
-use anser_proto::Version;
 use anser_proto::register::ExecuteReply;
 
 /// The transaction that holds the key. A lower number is older.
@@ -178,4 +176,42 @@ fn cleanup_tries_every_key_of_a_large_record_although_none_answers() {
     assert!(tried.iter().all(|(_, command)| *command == release(true)), "the record stays");
     assert_eq!(bank.counted(RegisterCount::CleanupDeferred), 1);
     bank.assert_idle();
+}
+
+#[test]
+fn transaction_waits_two_leases_and_a_plain_request_one() {
+    let table = [(lock(9, None), 499, 0), (lock(9, None), 500, 1), (INCREMENT, 249, 0), (INCREMENT, 250, 1)];
+    for (waiting, held_ms, resolutions) in table {
+        let mut bank = locked(None).upgraded();
+        bank.rig.wall_ms += held_ms;
+        let mut sent = bank.run_command(lock(8, None));
+        sent.extend(bank.run_command(waiting));
+        sent.extend(pass_ms(&mut bank, 1));
+        assert_eq!(cleanups(&sent).len(), resolutions, "after {held_ms} ms");
+    }
+}
+
+#[test]
+fn parked_call_is_proposed_again_only_after_four_rounds() {
+    let mut bank = locked_by(lease(HOLDER, None, 5000));
+    let accepts = bank.start_until(INCREMENT, "accept");
+    bank.rig.pass(100_000);
+    bank.finish(accepts);
+    bank.run_command(INCREMENT);
+    pass_ms(&mut bank, 399);
+    assert_eq!(bank.counted(RegisterCount::Blocked), 1);
+    pass_ms(&mut bank, 1);
+    assert_eq!(bank.counted(RegisterCount::Blocked), 3);
+}
+
+#[test]
+fn only_a_forwarding_coordinator_of_an_upgraded_cluster_is_told_that_the_key_is_locked() {
+    for (mut bank, notices) in [(locked(None), 0), (locked(None).upgraded(), 2)] {
+        bank.run_command(INCREMENT);
+        for sender in [1, 3] {
+            let sent = bank.start_from(coordinator_of(sender), INCREMENT);
+            assert!(bank.finish(sent).is_empty());
+        }
+        assert_eq!(labels(&pass_ms(&mut bank, 200)), vec![(3, "blocked"); notices]);
+    }
 }
