@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use anser_model::level::{ReplicaSite, UnsatisfiableLevel};
 use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, Requirement, RingVersion};
+use anser_proto::register::majority_dc;
 
 /// Most distinct quorums that partitions share. Small clusters have few, which then stay in the CPU cache.
 const SHARED_QUORUMS_MAX: usize = 128;
@@ -85,6 +86,8 @@ pub(crate) struct Quorum {
     pub replicas: Vec<Replica>,
     /// The replicas in each other data centre, sorted.
     pub remote_dcs: Vec<Vec<NodeId>>,
+    /// The current replicas outside the data centre that has a majority of them, if one has.
+    pub minority: Vec<NodeId>,
     /// The replies that the consistency level requires.
     pub need: Result<Requirement, UnsatisfiableLevel>,
     /// The replicas on which a strict read's result must be durable, so that every later read at this level
@@ -276,6 +279,7 @@ impl Quorum {
             epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
             remote_dcs: remote_dcs(&rows, dc),
+            minority: rows.first().map(|current| minority(current)).unwrap_or_default(),
             need: level.need_in_rows(&rows, dc),
             durable: rows.iter().map(durable).collect::<Option<Vec<Requirement>>>().map(Requirement::of_all),
             fallbacks: fallbacks(record, profile, partition, &rows, &replicas),
@@ -292,11 +296,18 @@ impl Quorum {
             level,
             replicas: Vec::new(),
             remote_dcs: Vec::new(),
+            minority: Vec::new(),
             need: Err(none),
             durable: None,
             fallbacks: Vec::new(),
         }
     }
+}
+
+fn minority(replicas: &[ReplicaSite]) -> Vec<NodeId> {
+    let dcs: Vec<&DcName> = replicas.iter().map(|site| &site.dc).collect();
+    let Some(majority) = majority_dc(&dcs) else { return Vec::new() };
+    replicas.iter().filter(|site| site.dc != *majority).map(|site| site.node).collect()
 }
 
 /// Groups the current and incoming replicas outside the `local` data centre by their data centre.

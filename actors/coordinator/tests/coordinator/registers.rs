@@ -50,7 +50,11 @@ impl Bank {
 
     /// A cluster of `members` nodes, and a key with these replicas in order of preference.
     fn with_proposers(members: u8, proposers: [u8; 3]) -> Bank {
-        let mut record = record(members);
+        Bank::in_ring(record(members), &proposers)
+    }
+
+    /// A key with these replicas in the order of their hashes.
+    fn in_ring(mut record: Record, proposers: &[u8]) -> Bank {
         let first = record.keyspaces[0].clone();
         record.keyspaces.push(Keyspace {
             id: BANK,
@@ -63,7 +67,7 @@ impl Bank {
         let has_proposers = |key: &Key| {
             let mut sites = record.placement.sites(&first.replicas, record.partition_of(BANK, key));
             sites.sort_by_key(|site| proposer_rank(key)(&site.node));
-            sites.iter().map(|site| site.node).eq(proposers.map(node))
+            sites.iter().map(|site| site.node).eq(proposers.iter().copied().map(node))
         };
         let key = (0..10_000).map(|n| Key::new(format!("k{n}")).unwrap()).find(has_proposers).unwrap();
         let rig = Rig::serving(record, VALUE_BYTES_MAX);

@@ -38,7 +38,7 @@ pub fn record(members: u8) -> Record {
     record_of(members, |_| dc())
 }
 
-fn record_of(members: u8, dc_of: impl Fn(u8) -> DcName) -> Record {
+pub fn record_of(members: u8, dc_of: impl Fn(u8) -> DcName) -> Record {
     let entry = |n: u8| RosterEntry {
         member: Member { node: node(n), folder: DirectoryId([n; 16]) },
         name: NodeName::new(format!("n{n}")).unwrap(),

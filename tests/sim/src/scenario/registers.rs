@@ -19,6 +19,7 @@ use anser_model::operation::{Command, Condition, Entry, Expiry, Reply, Revision,
 use anser_model::state::register::{Ballot, ProposalId, Register, Request};
 use anser_model::{RequestId, proposer_rank};
 use anser_proto::client::ClientRequest;
+use anser_proto::register::majority_dc;
 use anser_proto::register::{ExecuteRequest, RegisterAction, RegisterReply};
 use anser_proto::{Body, Envelope};
 use anser_storage::group_of;
@@ -114,7 +115,10 @@ impl Scenario {
         let known = &oracle.slots[self.special_slot()?];
         let mut replicas = known.nodes.clone();
         let rank = proposer_rank(&known.key);
-        replicas.sort_by_key(|n| rank(&oracle.ids[*n]));
+        let dc_of = |n: &usize| &self.world.cluster.nodes[*n].entry.dc;
+        let dcs: Vec<_> = known.nodes.iter().map(dc_of).collect();
+        let majority = majority_dc(&dcs).filter(|_| oracle.newest.is_linearizable(known.keyspace));
+        replicas.sort_by_key(|n| (Some(dc_of(n)) != majority, rank(&oracle.ids[*n])));
         let names: Vec<String> = replicas.into_iter().map(|n| self.names.node(n)).collect();
         self.lines.push(names.join(" "));
         Ok(())

@@ -2,6 +2,7 @@
 
 use super::forwarding::{FORWARD, PATIENCE_US, answer, attempt, deleted, outsider};
 use super::*;
+use anser_model::ring::DcName;
 
 /// How long the local replica may lag behind quick peers.
 const LAG_US: u64 = 300_000;
@@ -164,4 +165,26 @@ fn proposer_whose_replica_stays_busy_steps_aside() {
         sent = bank.rig.pass(1_000);
     }
     assert_eq!(labels(&sent).last(), Some(&(2, FORWARD)));
+}
+
+/// Node `alone` has the key's lowest hash, but the other three replicas share a data centre.
+fn with_minority(alone: u8, others: [u8; 3]) -> Bank {
+    let record = record_of(4, |n| DcName::new(if n == alone { "dc2" } else { "dc1" }).unwrap());
+    Bank::in_ring(record, &[[alone].as_slice(), &others].concat())
+}
+
+#[test]
+fn proposers_of_the_majority_data_centre_rank_first_after_the_upgrade() {
+    assert_eq!(attempt(&with_minority(4, [2, 3, 1]).start(INCREMENT)), (4, false));
+    assert_eq!(attempt(&with_minority(4, [2, 3, 1]).upgraded().start(INCREMENT)), (2, false));
+}
+
+#[test]
+fn proposer_outside_the_majority_data_centre_is_the_last_and_never_steps_aside() {
+    let mut bank = with_minority(1, [2, 3, 4]).upgraded();
+    let (propose, round) = unsynced(&mut bank);
+    bank.finish(round);
+    assert!(bank.rig.pass(LAG_US).iter().all(|message| message.to.role == Role::Replica));
+    let sent = bank.rig.durable(&propose);
+    assert_eq!(number(reply(&bank.finish(sent))), 1);
 }

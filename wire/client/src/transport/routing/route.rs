@@ -12,7 +12,9 @@
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::routing::rotation::Run;
 use crate::transport::routing::view::View;
+use anser_model::ring::DcName;
 use anser_model::{Key, KeyspaceName, NodeId, PartitionId, RequestId, minter_rank, proposer_rank};
+use anser_proto::register::majority_dc;
 use fastrand::Rng;
 use std::sync::Arc;
 
@@ -60,9 +62,15 @@ pub(crate) fn put_order(
 pub(crate) fn proposer_order(view: &View, keyspace: &KeyspaceName, key: &Key, run: Run) -> Vec<Arc<Peer>> {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
     let proposer_rank = proposer_rank(key);
+    let dc_of = |node: NodeId| view.record.entry(&node).map(|entry| &entry.dc);
+    let dcs: Vec<&DcName> = replicas(view, keyspace, key).filter_map(dc_of).collect();
+    let majority = majority_dc(&dcs);
+    let is_minority = |node| majority.is_some() && dc_of(node) != majority;
     // Another node would only forward the request to the overloaded proposer.
     candidates.iter_mut().for_each(|candidate| candidate.is_paused = false);
-    candidates.sort_unstable_by_key(|candidate| (candidate.rank(), proposer_rank(&candidate.node)));
+    candidates.sort_unstable_by_key(|candidate| {
+        (candidate.rank(), is_minority(candidate.node), proposer_rank(&candidate.node))
+    });
     peers(view, &candidates)
 }
 
@@ -218,9 +226,7 @@ fn peers(view: &View, candidates: &[Candidate]) -> Vec<Arc<Peer>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::ring::{
-        ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
-    };
+    use anser_model::ring::{ClusterSpec, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
     use anser_model::{ClusterId, DirectoryId, Member};
     use anser_proto::client::RingReply;
 
@@ -340,6 +346,18 @@ mod tests {
         for run in 0..100 {
             let all = candidates(&view, (1..=3).map(|id| NodeId([id; 16])), Run(run));
             assert_eq!(firsts(&all, run), (20, 20));
+        }
+    }
+
+    #[test]
+    fn proposers_of_the_majority_data_centre_come_first() {
+        let mut view = view_with_one_home_node();
+        view.home = None;
+        let minority = NodeId([20; 16]);
+        let keyspace = KeyspaceName::default();
+        for key in (0..50).map(|n| Key::new(format!("key{n}")).unwrap()) {
+            let order = proposer_order(&view, &keyspace, &key, Run(0));
+            assert_eq!(order.iter().position(|peer| peer.node == minority), Some(3), "{key:?}");
         }
     }
 
