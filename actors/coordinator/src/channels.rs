@@ -7,6 +7,7 @@ mod backlog;
 mod inbox;
 mod queue;
 
+use crate::indirect::Path;
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::timers::earlier;
@@ -16,6 +17,7 @@ use alloc::vec::Vec;
 use anser_machine::{ChannelCount, Count};
 use anser_model::NodeId;
 use anser_proto::channel::{self, Broadcast, ChannelReply, ChannelRequest, Message, Position};
+use anser_proto::indirect::Content;
 use anser_proto::{Body, Refusal, Tick};
 use backlog::Backlog;
 use inbox::Inbox;
@@ -66,7 +68,20 @@ impl Channels {
 
     pub fn on_reply(&mut self, from: NodeId, reply: &ChannelReply, cx: &mut Cx<'_>) {
         if let (Some(backlog), ChannelReply::Received(next)) = (&mut self.backlog, reply) {
-            backlog.acknowledge(from, *next, cx);
+            backlog.acknowledge(from, None, *next, cx);
+        }
+    }
+
+    pub fn on_relayed_ack(&mut self, path: Path, next: Position, cx: &mut Cx<'_>) {
+        if let Some(backlog) = &mut self.backlog {
+            backlog.acknowledge(path.origin, Some(path.relay), next, cx);
+        }
+    }
+
+    /// A batch that is refused gets no reply, and is sent again like a lost one.
+    pub fn on_relayed_batch(&mut self, path: Path, batch: Broadcast, cx: &mut Cx<'_>) {
+        if let Ok(ChannelReply::Received(next)) = self.receive(path.origin, batch, cx) {
+            path.reply(Content::Received(next), cx);
         }
     }
 

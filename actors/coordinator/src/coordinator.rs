@@ -7,6 +7,7 @@
 mod admission;
 mod facts;
 mod pages;
+mod relayed;
 
 use crate::channels::Channels;
 use crate::commands::{Receipt, are_supported, executed, kind, read_whole};
@@ -154,22 +155,22 @@ impl Coordinator {
             kind: Op::Get,
             keyspace: None,
             permit: None,
+            is_detour: matches!(body, Body::Detour(_)),
         };
+        let is_ahead = ring_version > self.view.ring_version() && self.view.ring.is_some();
         match (from.role, body) {
             (Role::Session, Body::Client(request)) => self.on_client_request(requester, request, now, out),
             (Role::Coordinator, Body::ForwardExecute(probe)) if probe.is_probe() => {
                 self.answer_probe(requester, out)
             }
-            (Role::Coordinator | Role::Replica, Body::ForwardPut(_) | Body::ForwardExecute(_))
-                if ring_version > self.view.ring_version() && self.view.ring.is_some() =>
-            {
+            (Role::Coordinator | Role::Replica, body) if is_forward(&body) && is_ahead => {
                 let own = self.view.ring_version();
                 requester.refuse(Refusal::FutureStep(own), &self.view, out);
             }
             (Role::Coordinator, Body::ForwardPut(request)) => {
                 self.put(requester, Minters::Own, *request, now, out)
             }
-            (Role::Coordinator | Role::Replica, Body::ForwardExecute(request)) => {
+            (Role::Coordinator | Role::Replica, Body::ForwardExecute(request) | Body::Detour(request)) => {
                 self.execute(requester, *request, now, out);
             }
             (Role::Coordinator, Body::Relay(relay)) => {
@@ -177,6 +178,7 @@ impl Coordinator {
                 Relayed { relay: *relay, epoch: ring_version, deadline }
                     .forward(op, &self.view, now.tick, out);
             }
+            (Role::Coordinator, Body::Indirect(message)) => self.on_indirect(requester, message, now, out),
             (_, Body::Channel(request)) => {
                 self.channels.on_request(requester, request, &mut Cx { view: &mut self.view, now, out });
             }
@@ -195,18 +197,7 @@ impl Coordinator {
             ) => {
                 self.on_answer(from, op, body, now, out);
             }
-            (
-                _,
-                Body::Client(_)
-                | Body::ForwardPut(_)
-                | Body::ForwardExecute(_)
-                | Body::Relay(_)
-                | Body::Replicate(_)
-                | Body::Admin(_)
-                | Body::Sync(_),
-            ) => {
-                requester.refuse(Refusal::NotAllowed, &self.view, out);
-            }
+            (_, body) if body.is_request() => requester.refuse(Refusal::NotAllowed, &self.view, out),
             _ => {}
         }
     }
@@ -467,4 +458,9 @@ impl Coordinator {
     fn answer(&mut self, requester: Requester, outcome: Outcome, now: Now, out: &mut Outbox) {
         requester.answer(outcome, &mut Cx { view: &mut self.view, now, out });
     }
+}
+
+/// Whether a message is a request that its sender has routed by its own ring record.
+fn is_forward(body: &Body) -> bool {
+    matches!(body, Body::ForwardPut(_) | Body::ForwardExecute(_) | Body::Detour(_) | Body::ForwardUpdate(_))
 }

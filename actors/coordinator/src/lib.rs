@@ -30,6 +30,7 @@ mod failure;
 mod fallbacks;
 mod get;
 mod group;
+mod indirect;
 mod latency;
 mod operation;
 mod page_cache;

@@ -10,6 +10,7 @@
 
 mod answer;
 mod call;
+mod detours;
 mod pages;
 mod preference;
 mod proposer;
@@ -21,6 +22,7 @@ mod target;
 mod transactions;
 
 use crate::dispatcher::Dispatcher;
+use crate::indirect::Path;
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::timers::{OpNumber, earlier};
@@ -59,6 +61,7 @@ impl Registers {
     /// Begins a request that must be answered by `answer_by`.
     pub fn start(&mut self, requester: Requester, answer_by: Tick, request: Validated, cx: &mut Cx<'_>) {
         let mut call = Box::new(Call::new(cx.view.next_number(), requester, answer_by, request));
+        self.dispatcher.router.review_detours(&call.target, cx);
         // A fast read would wait for the write in flight, and then find that the replicas differ.
         let is_changing = || self.dispatcher.worker_of(&call.target.id()).is_some_and(Proposer::has_writes);
         let next = match call.request.is_read() && !is_changing() {
@@ -99,6 +102,11 @@ impl Registers {
             });
         }
         self.dispatcher.resume_returned(cx);
+    }
+
+    /// A proposer has answered a probe through another node.
+    pub fn on_indirect_ack(&mut self, path: Path) {
+        self.dispatcher.router.detours.found(path.origin, path.relay);
     }
 
     pub fn on_timeout(&mut self, cx: &mut Cx<'_>) {

@@ -20,6 +20,8 @@ pub(crate) struct Requester {
     pub keyspace: Option<KeyspaceId>,
     /// Set for an admitted client request, which must end with [`Requester::answer`].
     pub permit: Option<Permit>,
+    /// Whether the sender cannot reach the key's proposer, and asks this coordinator to route the request.
+    pub is_detour: bool,
 }
 
 impl Requester {

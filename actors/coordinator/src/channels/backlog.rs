@@ -2,23 +2,29 @@
 //!
 //! Invariants: each member gets every message, or learns that it has missed some (I-87). The backlog's size
 //! and age are bounded, so no member can delay a publisher (I-88).
+//!
+//! A member that does not answer gets its batches through another member, until it answers directly.
 
 use super::queue::MessageQueue;
+use crate::indirect;
 use crate::operation::Cx;
 use crate::timers::earlier;
-use crate::view::{Attempt, RequestHeader};
+use crate::view::{Attempt, RequestHeader, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{ChannelCount, Count};
 use anser_model::{NodeId, backoff};
 use anser_proto::channel::{Broadcast, ChannelRequest, Message, Position};
-use anser_proto::{Body, Tick};
+use anser_proto::indirect::Content;
+use anser_proto::{Body, Capability, Tick};
 
 /// The range of the wait for an acknowledgement. The first exceeds a round trip between continents.
 const RESEND_US_FIRST: u64 = 400_000;
 const RESEND_US_MAX: u64 = 2_000_000;
 /// The additional wait for each byte, so that a link of 1 MB/s carries no batch twice.
 const RESEND_US_PER_BYTE: u64 = 1;
+/// A batch goes through a relay after this many unanswered sends.
+const DIRECT_TRIES: u32 = 2;
 
 #[derive(Debug)]
 pub(super) struct Backlog {
@@ -36,6 +42,8 @@ struct Receiver {
     /// Set while a batch is in flight.
     resend_at: Option<Tick>,
     tries: u32,
+    /// The member through which it got its last batch, unless it has answered directly since.
+    relay: Option<NodeId>,
 }
 
 impl Backlog {
@@ -75,13 +83,17 @@ impl Backlog {
         self.advance(cx);
     }
 
-    pub fn acknowledge(&mut self, node: NodeId, next: Position, cx: &mut Cx<'_>) {
+    /// Handles an acknowledgement that has arrived directly, or through `relay`.
+    pub fn acknowledge(&mut self, node: NodeId, relay: Option<NodeId>, next: Position, cx: &mut Cx<'_>) {
         let end = self.queue.end();
-        if let Some(receiver) = self.receivers.get_mut(&node)
-            && next.incarnation == end.incarnation
-            && next.number > receiver.next
-        {
-            *receiver = Receiver { next: next.number.min(end.number), ..Receiver::default() };
+        let Some(receiver) = self.receivers.get_mut(&node) else { return };
+        let has_progressed = next.incarnation == end.incarnation && next.number > receiver.next;
+        // The batch is then sent again at once, since its relay may be gone.
+        let is_link_restored = relay.is_none() && receiver.relay.is_some();
+        if has_progressed || is_link_restored {
+            let next = if has_progressed { next.number.min(end.number) } else { receiver.next };
+            let relay = relay.filter(|_| receiver.relay.is_some());
+            *receiver = Receiver { next, relay, ..Receiver::default() };
             self.advance(cx);
         }
     }
@@ -99,32 +111,67 @@ impl Backlog {
         if dropped > 0 {
             cx.out.count(Count::Channel(ChannelCount::Dropped(dropped)));
         }
-        self.wakes_at = expiry(&self.queue);
-        for (node, receiver) in &mut self.receivers {
-            if receiver.next < self.queue.end().number && receiver.resend_at.is_none_or(|at| at <= now) {
-                receiver.send(*node, &self.queue, cx);
+        let is_due = |receiver: &Receiver| {
+            receiver.next < self.queue.end().number && receiver.resend_at.is_none_or(|at| at <= now)
+        };
+        let due = self.receivers.iter().filter(|(_, receiver)| is_due(receiver));
+        let due: Vec<(NodeId, Option<NodeId>)> =
+            due.map(|(node, receiver)| (*node, self.choose_relay(node, receiver, cx.view))).collect();
+        for (node, relay) in due {
+            if let Some(receiver) = self.receivers.get_mut(&node) {
+                receiver.send(node, relay, &self.queue, cx);
             }
-            self.wakes_at = earlier(self.wakes_at, receiver.resend_at);
         }
+        let resend_at = self.receivers.values().filter_map(|receiver| receiver.resend_at).min();
+        self.wakes_at = earlier(expiry(&self.queue), resend_at);
+    }
+
+    /// The member through which a receiver gets its next batch, if any. Members that answer directly take
+    /// turns, starting with those in a third data centre, since a link between two fails for all their nodes.
+    fn choose_relay(&self, node: &NodeId, receiver: &Receiver, view: &View) -> Option<NodeId> {
+        if view.is_dead(node) || !view.supports(Capability::Detours) {
+            return None;
+        }
+        let Some(turn) = receiver.tries.checked_sub(DIRECT_TRIES) else { return receiver.relay };
+        let dc_of = |node: &NodeId| Some(&view.ring.as_ref()?.record().entry(node)?.dc);
+        let ends = [dc_of(node), dc_of(&view.config.me)];
+        let direct = self.receivers.iter().filter(|(_, other)| other.is_direct());
+        let mut relays: Vec<NodeId> =
+            direct.map(|(relay, _)| *relay).filter(|relay| !view.is_dead(relay)).collect();
+        relays.sort_by_key(|relay| ends.contains(&dc_of(relay)));
+        relays.get((turn as usize).checked_rem(relays.len())?).copied()
     }
 }
 
 impl Receiver {
-    fn send(&mut self, node: NodeId, queue: &MessageQueue, cx: &mut Cx<'_>) {
+    /// Whether the member is not known to miss direct sends.
+    fn is_direct(&self) -> bool {
+        self.relay.is_none() && self.tries < DIRECT_TRIES
+    }
+
+    fn send(&mut self, node: NodeId, relay: Option<NodeId>, queue: &MessageQueue, cx: &mut Cx<'_>) {
         let oldest = queue.first();
         let first = Position { number: self.next.max(oldest.number), ..oldest };
-        let request = ChannelRequest::Broadcast(Broadcast {
+        let mut batch = Broadcast {
             first,
             follows_gap: self.next < oldest.number,
             messages: queue.batch(first.number, cx.view.config.channels.batch_bytes),
-        });
-        let transfer_us = request.payload_bytes() as u64 * RESEND_US_PER_BYTE;
-        let deadline = cx.now.tick.plus_us(backoff(RESEND_US_FIRST, RESEND_US_MAX, self.tries) + transfer_us);
+        };
+        let bytes: usize = batch.messages.iter().map(Message::bytes).sum();
+        let hops = if relay.is_some() { 2 } else { 1 };
+        let wait_us = backoff(hops * RESEND_US_FIRST, RESEND_US_MAX, self.tries);
+        let deadline = cx.now.tick.plus_us(wait_us + hops * bytes as u64 * RESEND_US_PER_BYTE);
         self.resend_at = Some(deadline);
         self.tries = self.tries.saturating_add(1);
+        self.relay = relay;
+        if let Some(relay) = relay {
+            // The empty batch that remains probes the direct link.
+            let relayed = Broadcast { messages: core::mem::take(&mut batch.messages), ..batch };
+            indirect::send(relay, node, Content::Broadcast(relayed), deadline, cx);
+        }
         let op = cx.view.next_number();
         let header =
             RequestHeader { op, attempt: Attempt::default(), epoch: cx.view.ring_version(), deadline };
-        cx.view.forward(node, header, Body::Channel(request), cx.out);
+        cx.view.forward(node, header, Body::Channel(ChannelRequest::Broadcast(batch)), cx.out);
     }
 }

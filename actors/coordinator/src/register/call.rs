@@ -8,7 +8,7 @@ mod forwarding;
 mod outcome;
 
 use super::answer::Answer;
-use super::preference::Preference;
+use super::preference::{Preference, Route};
 use super::read::{FastRead, ReadStep};
 use super::request::{Form, Validated};
 use super::target::Target;
@@ -22,7 +22,6 @@ use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_model::NodeId;
 use anser_model::operation::Reply;
 use anser_model::state::register::Request;
 use anser_proto::client::Failure;
@@ -48,8 +47,8 @@ pub(super) struct Call {
     read: Option<FastRead>,
     /// Set while a fast read loads pages.
     evaluation: Option<Box<Evaluation>>,
-    /// The proposers that were asked in the key's current epoch.
-    tried: Vec<NodeId>,
+    /// The routes that were taken in the key's current epoch.
+    tried: Vec<Route>,
     forwards: Vec<Forward>,
     patience: Option<Patience>,
     /// Whether an attempt that is not in `forwards` may have been proposed.
@@ -105,7 +104,7 @@ impl Routed for Call {
                 // The failures of forwards were dropped while the proposer had the call.
                 self.is_proposed = self.may_be_proposed();
                 self.forwards.clear();
-                self.tried.push(cx.view.config.me);
+                self.tried.push(Route::direct(cx.view.config.me));
                 self.on_undecided(setback, preference, cx)
             }
         }
@@ -173,8 +172,9 @@ impl Call {
         }
         let me = cx.view.config.me;
         let now = cx.now.tick;
-        // One hop at most, so that coordinators with different views cannot pass a request in a circle.
-        let is_forwarded = self.requester.is_peer(cx.view);
+        // One detour and one forward at most, so that coordinators cannot pass a request in a circle.
+        let may_detour = !self.requester.is_peer(cx.view);
+        let is_forwarded = !may_detour && !self.requester.is_detour;
         // Another proposer might find a quorum without the replica whose state GC needs decided.
         let may_forward = !is_forwarded && self.form != Form::GcRead;
         // A proposer that runs out of time says so within the margin. A rival could then only disrupt it.
@@ -182,17 +182,17 @@ impl Call {
         let has_attempts = self.attempt < ATTEMPTS_MAX && now.plus_us(margin_us) < self.answer_by;
         // The sender of a declined request turns to the next proposer.
         let declines = is_forwarded && preference.steps_aside(&self.target, cx.view, now);
-        let is_eligible = |node: &NodeId| {
-            let may_ask = if *node == me { !declines } else { may_forward };
-            may_ask && !self.tried.contains(node)
+        let is_eligible = |route: &Route| {
+            let may_ask = if route.proposer == me { !declines } else { may_forward };
+            may_ask && !self.tried.contains(route)
         };
-        let Some(node) = preference.choose(&self.target, cx.view, now, is_eligible).filter(|_| has_attempts)
-        else {
+        let best = preference.choose(&self.target, cx.view, now, may_detour, is_eligible);
+        let Some(route) = best.filter(|_| has_attempts) else {
             let failure = self.failure.clone().unwrap_or(Failure::NotReady);
             return if self.forwards.is_empty() { self.fail(failure) } else { Next::Wait };
         };
         self.attempt = self.attempt.next();
-        if node == me { Next::Enqueue } else { self.forward(node, preference, cx) }
+        if route.proposer == me { Next::Enqueue } else { self.forward(route, preference, cx) }
     }
 
     pub fn on_answer(
@@ -236,7 +236,7 @@ impl Call {
             Ok(is_new_epoch) => is_new_epoch,
             Err(failure) => return self.fail(failure),
         };
-        let awaits_dead = self.patience.is_some_and(|patience| cx.view.is_dead(&patience.forward.node));
+        let awaits_dead = self.patience.is_some_and(|patience| cx.view.is_dead(&patience.receiver()));
         let has_new_proposers = is_new_epoch && self.patience.is_none();
         if is_new_epoch && self.read.is_some() {
             self.read(preference, cx)

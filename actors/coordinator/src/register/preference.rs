@@ -2,12 +2,13 @@
 //!
 //! Clients and coordinators rank a key's replicas alike, so that one proposer keeps its ballot and batches
 //! all writes. A proposer that falls silent is probed, since its coordinator answers without waiting for a
-//! disk. One that answers is only slow, and a rival would delay it further. One that does not is avoided long
-//! before gossip suspects it. Safety never depends on this choice.
+//! disk. One that answers is only slow, and a rival would delay it further. One that does not is reached by a
+//! [detour](super::detours), or else avoided long before gossip suspects it. Safety never depends on this.
 //!
 //! A proposer with a slow disk steps aside itself. Not its requesters, since they would decide at different
 //! times, and split the key between two proposers.
 
+use super::detours::Detours;
 use super::target::Target;
 use crate::latency::Latency;
 use crate::operation::Cx;
@@ -37,6 +38,25 @@ const LOCAL_ROUND_TRIP_TTL_MS: u64 = 10_000;
 /// A proposer gets this many times its p95 latency.
 const PATIENCE_LATENCIES: u64 = 4;
 
+/// A proposer, and the way to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Route {
+    pub proposer: NodeId,
+    /// The node that gets the request instead, and routes it itself.
+    pub via: Option<NodeId>,
+}
+
+impl Route {
+    pub fn direct(proposer: NodeId) -> Route {
+        Route { proposer, via: None }
+    }
+
+    /// The node that gets the request, and answers it.
+    pub fn receiver(self) -> NodeId {
+        self.via.unwrap_or(self.proposer)
+    }
+}
+
 /// Each map has at most one entry per ring member.
 #[derive(Debug, Default)]
 pub(super) struct Preference {
@@ -46,30 +66,35 @@ pub(super) struct Preference {
     /// slow proposer would never grow.
     overdue: Probes,
     pub tracker: PeerTracker,
+    pub detours: Detours,
 }
 
 impl Preference {
-    /// The best live replica of the current set among the eligible ones.
+    /// The best eligible route to a live replica of the current set.
     pub fn choose(
         &self,
         target: &Target,
         view: &View,
         now: Tick,
-        is_eligible: impl Fn(&NodeId) -> bool,
-    ) -> Option<NodeId> {
+        may_detour: bool,
+        is_eligible: impl Fn(&Route) -> bool,
+    ) -> Option<Route> {
         let rank = ranking(target, view);
         let is_avoided = |node: &NodeId| match *node == view.config.me {
             true => self.steps_aside(target, view, now),
-            false => self.tracker.is_avoided(node, now),
+            false => self.tracker.is_avoided(node, now) || self.detours.via(node).is_some(),
         };
-        let candidates =
-            target.plan.current_replicas().filter(|node| is_eligible(node) && !view.is_dead(node));
+        let is_usable = |via: &NodeId| may_detour && !is_avoided(via) && !view.is_dead(via);
+        let route_to =
+            |node: &NodeId| Route { proposer: *node, via: self.detours.via(node).filter(is_usable) };
+        let routes = target.plan.current_replicas().filter(|node| !view.is_dead(node)).map(route_to);
         // A page has a single writer, so a forward would only add a hop.
         let is_page = is_page_key(target.key.as_bytes());
-        let is_detour = |node: &NodeId| is_page && *node != view.config.me;
-        candidates
-            .min_by_key(|node| (is_avoided(node), view.peer_state(node), is_detour(node), rank(node)))
-            .copied()
+        routes.filter(is_eligible).min_by_key(|route| {
+            let node = &route.proposer;
+            let is_needless_hop = is_page && *node != view.config.me;
+            (is_avoided(&route.receiver()), view.peer_state(node), is_needless_hop, rank(node))
+        })
     }
 
     /// Whether this node leaves the key to the next proposer. The last one never does, so that a key keeps a
@@ -102,20 +127,38 @@ impl Preference {
             peer.round_trip_us = 0;
         }
         let patience_us = base_us + peer.round_trip_us * PROBE_ROUND_TRIPS;
+        // Two round trips remain for a probe through another replica.
+        let late_us = base_us / 2 + peer.round_trip_us;
         let silent_at = peer.probed_at.plus_us(patience_us);
+        let late_at = peer.probed_at.plus_us(late_us);
         // Calls share a probe, unless it had run out before the call was sent.
         if peer.is_probe_pending && silent_at > sent {
+            if now < late_at {
+                return Some(late_at);
+            }
+            self.detours.search(node, target, cx);
             return (now < silent_at).then_some(silent_at);
         }
         let op = send_probe(node, target, cx)?;
         peer.probed(op, now);
-        Some(now.plus_us(patience_us))
+        Some(now.plus_us(late_us))
+    }
+
+    /// Probes the key's proposers that have a detour, so that no call has to find out when it ends.
+    pub fn review_detours(&mut self, target: &Target, cx: &mut Cx<'_>) {
+        for node in target.plan.current_replicas() {
+            let has_detour = self.detours.via(node).is_some() && !cx.view.is_dead(node);
+            if has_detour && self.detours.search(*node, target, cx) {
+                send_probe(*node, target, cx);
+            }
+        }
     }
 
     /// Records a node's answer to operation `op`, which may have ended.
     pub fn answered(&mut self, node: NodeId, op: OpNumber, now: Tick) {
         let round_trip_us = self.tracker.peer(&node).round_trip_us;
         self.tracker.answered(node, op, round_trip_us - round_trip_us / ROUND_TRIP_DECAY_PARTS, now);
+        self.detours.end(&node);
         if let Some(us) = self.overdue.answered(node, op, now) {
             self.sample(node, us);
         }
@@ -136,6 +179,7 @@ impl Preference {
     pub fn retain_members(&mut self, view: &View) {
         self.latency.retain(|node| view.is_member(node));
         self.overdue.retain(|node| view.is_member(node));
+        self.detours.retain(|node| view.is_member(node));
         // A removed node proposes until its replicas have been moved.
         self.tracker.retain(|node| view.is_member(node) || *node == view.config.me);
     }

@@ -1,5 +1,6 @@
 //! Tests of linearizable keyspaces: node 1's coordinator, with replicas that hold real registers in memory.
 
+mod detours;
 mod forwarding;
 mod pages;
 mod proposing;
@@ -334,7 +335,7 @@ fn labels(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
 /// The requests in a `Propose` or a forward.
 fn attempts(message: &Envelope) -> Vec<Request> {
     match &message.body {
-        Body::ForwardExecute(execute) => vec![execute.request.clone()],
+        Body::ForwardExecute(execute) | Body::Detour(execute) => vec![execute.request.clone()],
         Body::Replicate(ReplicaRequest::Register(request)) => match &request.action {
             RegisterAction::Propose { requests, .. } => requests.clone(),
             other => panic!("{other:?}"),

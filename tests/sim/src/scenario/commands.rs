@@ -4,7 +4,8 @@
 //!
 //! - `cluster nodes=3 [dcs=1] [memtable=BYTES]` creates a cluster with `nodes` nodes per data centre.
 //!   `linearizable=3` adds a [register](super::registers) with three replicas, and `gc=on` starts
-//!   tombstone GC. `types=on` adds a [typed key](super::types).
+//!   tombstone GC. `types=on` adds a [typed key](super::types). `indirect=lost` drops the probes around a
+//!   cut link, so that a silent proposer gets a rival instead of a detour.
 //! - `trace [clients] [nodes] [disks] [facts] [gossip] [Kind…]` selects the traced categories and message
 //!   kinds. Without arguments it selects all categories except gossip.
 //! - `advance 500ms` advances virtual time.
@@ -96,6 +97,7 @@ fn cluster(named: &[&str]) -> Result<Scenario, String> {
             Some(("linearizable", replicas)) => options.linearizable = Some(number(replicas)?),
             Some(("gc", "on")) => options.has_gc = true,
             Some(("types", "on")) => options.has_types = true,
+            Some(("indirect", "lost")) => options.loses_indirect = true,
             _ => return Err(format!("unknown argument {word}")),
         }
     }

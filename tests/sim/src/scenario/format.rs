@@ -73,9 +73,9 @@ impl Names {
             Body::Replicated(ReplicaReply::Applied(applied)) => self.encoded(&applied.state),
             Body::Sync(request) => self.sync(request),
             Body::Synced(reply) => format_synced(reply),
-            Body::ForwardExecute(execute) | Body::Client(ClientRequest::Execute(execute)) => {
-                self.commands(&execute.request)
-            }
+            Body::ForwardExecute(execute)
+            | Body::Detour(execute)
+            | Body::Client(ClientRequest::Execute(execute)) => self.commands(&execute.request),
             Body::ForwardPut(put) | Body::Client(ClientRequest::Put(put)) => self.put(put),
             Body::Client(ClientRequest::Get(get)) => format_get(get),
             Body::Client(ClientRequest::Scan(scan)) => format!("of partition {}", scan.keys.partition.0),

@@ -76,6 +76,7 @@ struct ClusterOptions {
     has_gc: bool,
     /// Whether there is a keyspace for typed commands.
     has_types: bool,
+    loses_indirect: bool,
 }
 
 /// A running scenario: the simulated cluster, and the state of the script that controls it.
@@ -87,6 +88,8 @@ struct Scenario {
     events: BTreeMap<RequestId, usize>,
     /// Messages that match one of these filters are held.
     filters: Vec<Filter>,
+    /// Whether the messages around a cut link are dropped.
+    loses_indirect: bool,
     held: Vec<HeldMessage>,
     /// The stalled kinds of disk task, by node, and the tasks that wait.
     stalled: BTreeSet<(usize, DiskTask)>,
@@ -105,7 +108,8 @@ struct Scenario {
 impl Scenario {
     /// Creates an initialized cluster whose nodes have discovered each other.
     fn new(options: &ClusterOptions) -> Scenario {
-        let ClusterOptions { dcs, nodes_per_dc, memtable_bytes, linearizable, has_gc, has_types } = *options;
+        let ClusterOptions { dcs, nodes_per_dc, memtable_bytes, linearizable, has_gc, has_types, .. } =
+            *options;
         let nodes = nodes_per_dc as u64;
         let profile = Profile {
             extra_dcs: 0,
@@ -168,6 +172,7 @@ impl Scenario {
             clients: Default::default(),
             events: BTreeMap::new(),
             filters: Vec::new(),
+            loses_indirect: options.loses_indirect,
             held: Vec::new(),
             stalled: BTreeSet::new(),
             tasks: Vec::new(),

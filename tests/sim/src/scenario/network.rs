@@ -82,6 +82,9 @@ impl Scenario {
             _ => return self.run_traced(job),
         };
         let envelope = self.decode(from, to, &bytes);
+        if self.loses_indirect && matches!(envelope.body, Body::Indirect(_)) {
+            return;
+        }
         let kind = format::kind(&envelope.body);
         let is_gossip = matches!(envelope.body, Body::Gossip(_));
         if self.filters.iter().any(|filter| filter.matches(from, to, &kind, is_gossip)) {

@@ -4,7 +4,7 @@ use super::{ATTEMPTS_MAX, Call, Next};
 use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::operation::Cx;
 use crate::register::answer::Answer;
-use crate::register::preference::{Preference, SILENCE_US_MAX};
+use crate::register::preference::{Preference, Route, SILENCE_US_MAX};
 use crate::register::target::transfer_us;
 use crate::view::Attempt;
 use alloc::boxed::Box;
@@ -29,7 +29,7 @@ const NOTICE_INTERVAL_MS: u64 = 50;
 /// An attempt at another node's proposer that has not been answered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Forward {
-    pub node: NodeId,
+    route: Route,
     attempt: Attempt,
     sent: Tick,
 }
@@ -37,13 +37,19 @@ pub(super) struct Forward {
 /// When the call stops waiting for its latest forward.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    pub forward: Forward,
+    forward: Forward,
     /// The next check that the proposer is running.
     pub until: Tick,
     /// When a running proposer gets the request again.
     resend_at: Tick,
     /// From this time on, even a running proposer is replaced. It may be cut off from the other replicas.
     limit: Tick,
+}
+
+impl Patience {
+    pub fn receiver(&self) -> NodeId {
+        self.forward.route.receiver()
+    }
 }
 
 impl Call {
@@ -53,7 +59,8 @@ impl Call {
         let Some(patience) = self.patience.as_mut().filter(|patience| patience.until <= now) else {
             return Next::Wait;
         };
-        let Forward { node, sent, .. } = patience.forward;
+        let Forward { route, sent, .. } = patience.forward;
+        let node = route.receiver();
         match preference.check(node, sent, &self.target, cx) {
             Some(check_at) if now < patience.limit => {
                 patience.until = check_at.min(patience.limit);
@@ -62,7 +69,9 @@ impl Call {
             Some(_) => {}
             None => preference.tracker.avoid(node, now),
         }
-        preference.note_overdue(node, self.op, sent);
+        if route.via.is_none() {
+            preference.note_overdue(node, self.op, sent);
+        }
         cx.out.count(Count::Register(RegisterCount::Failover));
         self.route(preference, cx)
     }
@@ -79,7 +88,7 @@ impl Call {
     /// Postpones the failover, since the proposer has the request and reaches a quorum. A rival would find
     /// the same lock, and delay its release.
     pub(super) fn on_blocked(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
-        if let Some(patience) = self.patience.as_mut().filter(|patience| patience.forward.node == node) {
+        if let Some(patience) = self.patience.as_mut().filter(|patience| patience.receiver() == node) {
             let postponed = cx.now.tick.plus_us(POSTPONEMENT_US.max(preference.patience_us(&node)));
             patience.limit = patience.limit.max(postponed);
             patience.resend_at = patience.resend_at.max(postponed);
@@ -88,18 +97,18 @@ impl Call {
         Next::Wait
     }
 
-    pub(super) fn forward(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
-        let Some(forward) = self.send_forward(node, cx) else { return self.fail(Failure::UnknownKeyspace) };
+    pub(super) fn forward(&mut self, route: Route, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        let Some(forward) = self.send_forward(route, cx) else { return self.fail(Failure::UnknownKeyspace) };
         let now = cx.now.tick;
         let left_us = self.answer_by.since_us(now);
         let share_us = left_us - left_us / RESERVE_PARTS;
-        let usual_us = preference.patience_us(&node);
+        let usual_us = preference.patience_us(&route.proposer);
         let limit = now.plus_us(share_us.max(usual_us));
         let sent_by = now.plus_us(transfer_us(self.request.payload_bytes()));
         let until = sent_by.plus_us(SILENCE_US_MAX).min(limit);
         let resend_at = sent_by.plus_us(RESEND_US_FIRST.max(usual_us));
         self.patience = Some(Patience { forward, until, resend_at, limit });
-        self.tried.push(node);
+        self.tried.push(route);
         Next::Wait
     }
 
@@ -108,16 +117,16 @@ impl Call {
         let now = cx.now.tick;
         let is_due = |patience: &Patience| patience.resend_at <= now && self.attempt < ATTEMPTS_MAX;
         let Some(patience) = self.patience.filter(is_due) else { return Next::Wait };
-        let Forward { node, sent, .. } = patience.forward;
+        let Forward { route, sent, .. } = patience.forward;
         self.attempt = self.attempt.next();
-        let Some(forward) = self.send_forward(node, cx) else { return self.fail(Failure::UnknownKeyspace) };
+        let Some(forward) = self.send_forward(route, cx) else { return self.fail(Failure::UnknownKeyspace) };
         let resend_at = now.plus_us(2 * now.since_us(sent));
         self.patience = Some(Patience { forward, resend_at, ..patience });
         Next::Wait
     }
 
     /// Sends the current attempt to another node's proposer, unless the keyspace was dropped.
-    fn send_forward(&mut self, node: NodeId, cx: &mut Cx<'_>) -> Option<Forward> {
+    fn send_forward(&mut self, route: Route, cx: &mut Cx<'_>) -> Option<Forward> {
         let request = ExecuteRequest {
             keyspace: self.target.keyspace_name(cx.view)?,
             key: self.target.key.clone(),
@@ -125,9 +134,10 @@ impl Call {
             read_level: None,
             write_level: None,
         };
-        cx.view.forward(node, self.header(), Body::ForwardExecute(Box::new(request)), cx.out);
+        let body = if route.via.is_some() { Body::Detour } else { Body::ForwardExecute };
+        cx.view.forward(route.receiver(), self.header(), body(Box::new(request)), cx.out);
         cx.out.count(Count::Register(RegisterCount::Forward));
-        let forward = Forward { node, attempt: self.attempt, sent: cx.now.tick };
+        let forward = Forward { route, attempt: self.attempt, sent: cx.now.tick };
         self.forwards.push(forward);
         Some(forward)
     }
@@ -140,14 +150,15 @@ impl Call {
         preference: &mut Preference,
         cx: &mut Cx<'_>,
     ) -> Next {
-        let is_answered = |forward: &mut Forward| forward.node == node && forward.attempt == attempt;
-        let Some(Forward { sent, .. }) = self.forwards.extract_if(.., is_answered).next() else {
+        let is_at_node = |forward: &Forward| forward.route.receiver() == node;
+        let is_answered = |forward: &mut Forward| is_at_node(forward) && forward.attempt == attempt;
+        let Some(Forward { route, sent, .. }) = self.forwards.extract_if(.., is_answered).next() else {
             return Next::Wait;
         };
         let setback = match answer {
             Answer::Forwarded(ClientReply { outcome: Outcome::Executed(executed), clock }) => {
                 cx.view.learn_stamp(clock);
-                preference.sample(node, cx.now.tick.since_us(sent));
+                preference.sample(route.proposer, cx.now.tick.since_us(sent));
                 return Next::Done(Ok(executed.replies));
             }
             // Another proposer would compete with this one, and add to the overload.
@@ -164,6 +175,7 @@ impl Call {
             Answer::Refused(refusal) => {
                 if refusal == Refusal::NotSent {
                     preference.tracker.avoid(node, cx.now.tick);
+                    preference.detours.search(node, &self.target, cx);
                 }
                 classify_mint_refusal(refusal, &cx.view.unavailable(&self.target.plan), cx.now.wall_ms)
             }
@@ -180,7 +192,7 @@ impl Call {
             return Next::Wait;
         }
         // The proposer has refused a repetition, and may still be working on the original.
-        if matches!(setback, Setback::Final(_)) && self.forwards.iter().any(|forward| forward.node == node) {
+        if matches!(setback, Setback::Final(_)) && self.forwards.iter().any(is_at_node) {
             return Next::Wait;
         }
         self.on_undecided(setback, preference, cx)
