@@ -154,6 +154,39 @@ const COLLECTIONS: Profile = Profile {
     has_collections: true,
     ..REGISTERS
 };
+const CHANNELS: Profile = Profile {
+    name: "channels",
+    spares: 2,
+    partitions: 4,
+    clients: 2,
+    keys: 1,
+    think_ms: 400,
+    faults_ms: 12_000,
+    has_gc: true,
+    has_channels: true,
+    faults: mixes::CHANNELS,
+    ..FAULTS
+};
+/// The profiles with cut links are small, so that thousands of their seeds can run.
+const CUT_TRANSACTIONS: Profile = Profile {
+    name: "transactions_cuts",
+    nodes_per_dc: (3, 4),
+    spares: 0,
+    partitions: 4,
+    clients: 6,
+    keys: 3,
+    faults_ms: 5_000,
+    has_scanner: false,
+    faults: mixes::CUT_REGISTERS,
+    ..TRANSACTIONS
+};
+const CUT_COLLECTIONS: Profile = Profile {
+    name: "collections_cuts",
+    spares: 0,
+    faults_ms: 4_000,
+    faults: mixes::CUT_REGISTERS,
+    ..COLLECTIONS
+};
 const SLOW: Profile = Profile {
     name: "slow",
     partitions: 8,
@@ -214,7 +247,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 40] = [
+pub const PROFILES: [Profile; 45] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -316,18 +349,15 @@ pub const PROFILES: [Profile; 40] = [
     REGISTERS,
     // Rounds last long enough to overlap with each other, and with faults.
     Profile { name: "linearizable_dcs", dcs: 2, nodes_per_dc: (2, 3), ..REGISTERS },
+    CHANNELS,
     Profile {
-        name: "channels",
-        spares: 2,
-        partitions: 4,
-        clients: 2,
-        keys: 1,
-        think_ms: 400,
-        faults_ms: 12_000,
-        has_gc: true,
-        has_channels: true,
-        faults: mixes::CHANNELS,
-        ..FAULTS
+        name: "channels_cuts",
+        dcs: 3,
+        nodes_per_dc: (1, 2),
+        spares: 0,
+        faults_ms: 8_000,
+        faults: mixes::CUT_CHANNELS,
+        ..CHANNELS
     },
     TYPED,
     // Each data centre executes its own updates at the local levels.
@@ -350,7 +380,23 @@ pub const PROFILES: [Profile; 40] = [
         faults: mixes::GROUPED_REGISTERS,
         ..GROUPS
     },
+    CUT_TRANSACTIONS,
+    Profile {
+        name: "transactions_cuts_dcs",
+        dcs: 3,
+        nodes_per_dc: (1, 2),
+        faults_ms: 8_000,
+        ..CUT_TRANSACTIONS
+    },
     COLLECTIONS,
+    CUT_COLLECTIONS,
+    Profile {
+        name: "collections_cuts_dcs",
+        dcs: 3,
+        nodes_per_dc: (1, 2),
+        faults_ms: 8_000,
+        ..CUT_COLLECTIONS
+    },
     Profile {
         name: "collections_grouped",
         think_ms: 30,

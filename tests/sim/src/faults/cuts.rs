@@ -1,4 +1,4 @@
-//! Network partitions: symmetric, one-way, and between a client and a node.
+//! Network partitions: symmetric, one-way, of a single link, and between a client and a node.
 
 use super::Faults;
 use crate::cluster::Cluster;
@@ -13,6 +13,11 @@ const LONG_US: u64 = 25 * SECOND;
 const HALF_HOUR_US: u64 = 1800 * SECOND;
 /// Probability, per million, that a long partition lasts half an hour.
 const HALF_HOUR: u64 = 5_000;
+/// The range of the duration of a partial cut. The shortest outlasts the direct sends of a broadcast.
+const PARTIAL_US: (u64, u64) = (3 * SECOND / 2, 4 * SECOND);
+/// Probabilities, per million, that a partial cut separates whole data centres, and that it is one-way.
+const BETWEEN_SITES: u64 = 800_000;
+const PARTIAL_ONE_WAY: u64 = 200_000;
 
 impl Faults {
     /// Injects a network partition of the given kind.
@@ -57,6 +62,30 @@ impl Faults {
                 }
             }
         }
+        cluster.cut_for(lasts_us, cuts);
+    }
+
+    /// Cuts the link from node `n` to another node, or that between their data centres.
+    pub(super) fn cut_one_link(&mut self, cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
+        let is_between_sites = cluster.profile.dcs > 1 && rng.chance(BETWEEN_SITES);
+        let is_same_end =
+            |a: usize, b: usize| a == b || (is_between_sites && cluster.network.in_same_dc(a, b));
+        let others: Vec<usize> = cluster.in_service().filter(|other| !is_same_end(n, *other)).collect();
+        if others.is_empty() || cluster.now() < self.partial_cut_until {
+            return;
+        }
+        let other = others[rng.index(others.len())];
+        let is_one_way = rng.chance(PARTIAL_ONE_WAY);
+        let mut cuts = Vec::new();
+        for near in (0..cluster.nodes.len()).filter(|near| is_same_end(n, *near)) {
+            for far in (0..cluster.nodes.len()).filter(|far| is_same_end(other, *far)) {
+                cuts.push((near, far));
+                cuts.extend((!is_one_way).then_some((far, near)));
+            }
+        }
+        let lasts_us = rng.between(PARTIAL_US.0, PARTIAL_US.1);
+        self.partial_cut_until = cluster.now() + lasts_us;
+        cluster.recorder.count_fault(Injected::PartialCut);
         cluster.cut_for(lasts_us, cuts);
     }
 }

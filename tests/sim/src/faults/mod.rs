@@ -49,6 +49,8 @@ pub(crate) struct Faults {
     pub until: u64,
     /// Until this time no fault terminates a process or actor, so that a rebuild can run uninterrupted.
     spared_until: u64,
+    /// The end of the latest partial cut. They do not overlap, so that a way around the cut remains.
+    partial_cut_until: u64,
     pub write: WriteFault,
     pub relay: RelayFault,
     pub round: RoundFault,
@@ -91,6 +93,7 @@ impl Faults {
             Kind::Partition | Kind::LongPartition | Kind::OneWay | Kind::ClientCut => {
                 self.cut(cluster, kind, n, rng)
             }
+            Kind::PartialCut => self.cut_one_link(cluster, n, rng),
             Kind::Grey => {
                 cluster.recorder.count_fault(Injected::Grey);
                 cluster.nodes[n].grey_us = rng.between(100, 30_000);

@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     SlowLink,
     /// The link between two data centres is cut, or all links of one.
     LinkCut,
+    /// The link between two nodes or two data centres is cut for seconds, while both reach all others.
+    PartialCut,
     /// One direction of a link has less bandwidth than the clients' writes need.
     LinkOverload,
     /// All nodes of a data centre lose power.
@@ -126,6 +128,7 @@ impl Kind {
             | Kind::Pause
             | Kind::Stutter
             | Kind::LinkCut
+            | Kind::PartialCut
             | Kind::LinkOverload
             | Kind::RelayFailure
             | Kind::RoundFailure
@@ -201,6 +204,7 @@ impl Kind {
             | Kind::Misrouted
             | Kind::SlowLink
             | Kind::LinkCut
+            | Kind::PartialCut
             | Kind::LinkOverload
             | Kind::SlowDisk
             | Kind::Slowdown

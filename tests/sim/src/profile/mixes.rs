@@ -306,6 +306,29 @@ pub(super) const COLLECTIONS: &[(Kind, u64)] = &[
     (Kind::LowDiskSpace, 15_000),
     (Kind::Upgrade, 400),
 ];
+/// One link is cut most of the time. The other faults are rare enough to leave a way around it.
+pub(super) const CUT_REGISTERS: &[(Kind, u64)] = &[
+    (Kind::PartialCut, 300),
+    (Kind::RoundFailure, 2_500),
+    (Kind::Crash, 7_000),
+    (Kind::Partition, 15_000),
+    (Kind::ClientCut, 6_000),
+    (Kind::Pause, 10_000),
+    (Kind::Panic, 2_500),
+    (Kind::LossBurst, 10_000),
+    (Kind::SlowDisk, 8_000),
+    (Kind::ClockJump, 10_000),
+];
+/// The same for pub/sub.
+pub(super) const CUT_CHANNELS: &[(Kind, u64)] = &[
+    (Kind::PartialCut, 300),
+    (Kind::Crash, 6_000),
+    (Kind::OneWay, 8_000),
+    (Kind::Pause, 8_000),
+    (Kind::Panic, 2_000),
+    (Kind::LossBurst, 6_000),
+    (Kind::Upgrade, 400),
+];
 /// Faults of pub/sub.
 pub(super) const CHANNELS: &[(Kind, u64)] = &[
     (Kind::ChangeMembers, 4_000),

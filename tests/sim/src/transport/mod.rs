@@ -18,6 +18,7 @@ use crate::network::Delivery;
 use crate::node::Node;
 use crate::operator::{self, OPERATOR};
 use crate::recorder::{Injected, Situation, TraceEvent};
+use anser_proto::indirect::Content;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick, frame};
@@ -56,6 +57,19 @@ fn may_duplicate(body: &Body) -> bool {
     }
 }
 
+/// The situation that a message between two nodes shows.
+fn situation_of(body: &Body) -> Option<Situation> {
+    match body {
+        Body::ForwardPut(_) => Some(Situation::Forwarded),
+        Body::Blocked => Some(Situation::LockReported),
+        Body::Detour(_) => Some(Situation::Detoured),
+        Body::Indirect(message) if matches!(message.content, Content::Received(_)) => {
+            Some(Situation::MessagesRelayed)
+        }
+        _ => None,
+    }
+}
+
 /// Formats a message for the event log.
 fn line(envelope: &Envelope) -> String {
     let text = format!("{:?}", envelope.body);
@@ -78,7 +92,9 @@ pub(crate) fn send(cluster: &mut Cluster, faults: &mut Faults, n: usize, envelop
         return deliver(cluster, faults, n, envelope);
     }
     let to = cluster.oracle.node(&envelope.to.node);
-    cluster.recorder.sometimes_if(Situation::Forwarded, matches!(envelope.body, Body::ForwardPut(_)));
+    if let Some(situation) = situation_of(&envelope.body) {
+        cluster.recorder.sometimes(situation);
+    }
     let now = cluster.nodes[n].tick(cluster.now());
     let notified = envelope.body.is_request() && cluster.nodes[n].rng.chance(cluster.network.not_sent);
     if !transmit(cluster, faults, n, to, &envelope, now) && notified {
