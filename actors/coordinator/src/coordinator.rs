@@ -37,6 +37,7 @@ use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::ReplicaReply;
+use anser_proto::update::EarlyRead;
 use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick};
 
 /// Runs puts, gets, deletes, updates and scans against a quorum of replicas.
@@ -171,7 +172,10 @@ impl Coordinator {
                 self.put(requester, Minters::Own, *request, now, out)
             }
             (Role::Coordinator | Role::Replica, Body::ForwardExecute(request) | Body::Detour(request)) => {
-                self.execute(requester, *request, now, out);
+                self.execute(requester, *request, None, now, out);
+            }
+            (Role::Coordinator, Body::ForwardUpdate(update)) => {
+                self.execute(requester, update.execute, Some(Box::new(update.read)), now, out);
             }
             (Role::Coordinator, Body::Relay(relay)) => {
                 let op = self.view.next_number();
@@ -216,7 +220,7 @@ impl Coordinator {
             ClientRequest::Put(request) => self.put(requester, Minters::Any, *request, now, out),
             ClientRequest::Get(request) => self.get(requester, request, now, out),
             ClientRequest::Execute(probe) if probe.is_probe() => self.answer_probe(requester, out),
-            ClientRequest::Execute(request) => self.execute(requester, *request, now, out),
+            ClientRequest::Execute(request) => self.execute(requester, *request, None, now, out),
             ClientRequest::Scan(request) => self.scan(requester, PageRequest::of_scan(*request), now, out),
             ClientRequest::ScanGroups(request) => {
                 self.scan(requester, PageRequest::of_groups(*request), now, out)
@@ -343,7 +347,14 @@ impl Coordinator {
         self.add(op, requester, Box::new(get), progress, now, out);
     }
 
-    fn execute(&mut self, requester: Requester, mut request: ExecuteRequest, now: Now, out: &mut Outbox) {
+    fn execute(
+        &mut self,
+        requester: Requester,
+        mut request: ExecuteRequest,
+        early_read: Option<Box<EarlyRead>>,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let mut requester = Requester { kind: kind(&request.request), ..requester };
         let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
         let is_in_doubt = requester.kind != Op::Get && request.request.retry;
@@ -378,7 +389,7 @@ impl Coordinator {
             return self.read(requester, admitted, get, Some(request.commands), now, out);
         }
         let mut cx = Cx { view: &mut self.view, now, out };
-        match Update::new(cx.view, keyspace_info, request, is_purge) {
+        match Update::new(cx.view, keyspace_info, request, early_read, is_purge) {
             Ok(update) => self.updates.start(requester, answer_by, update, &mut cx),
             Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
         }

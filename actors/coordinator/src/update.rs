@@ -1,15 +1,17 @@
 //! Updates: typed commands that write to a key of an available keyspace.
 //!
 //! A [`request`] becomes a [`call`], which goes to the key's [`executor`]: on this node, or on another one
-//! that has shown its [`presence`]. The executor runs one batch at a time. A lone unconditional `Set`
-//! joins no batch, and becomes a [blind put](set) that the executor mints. An executor that times out or
-//! lags counts as [slow](crate::tracker::slow) until it has recovered.
+//! that has shown its [`presence`]. Across data centres, the quorum read may [`overlap`] with that probe.
+//! The executor runs one batch at a time. A lone unconditional `Set` joins no batch, and becomes a
+//! [blind put](set) that the executor mints. An executor that times out or lags counts as
+//! [slow](crate::tracker::slow) until it has recovered.
 //!
 //! Invariants I-41, I-43, I-47 and I-49. Deliberately absent: a lease or an election. Two executors of a key
 //! lose no update, since their states merge; one executor makes the replies agree, and batches a busy key.
 
 mod call;
 mod executor;
+mod overlap;
 mod presence;
 mod request;
 mod set;

@@ -4,6 +4,7 @@
 //! refusal without effect. Silence after a forward, and every other answer, end the call. A
 //! [blind set](super::set) has its own retries.
 
+use super::overlap::Overlap;
 use super::presence::Presence;
 use super::request::Update;
 use super::set::{BlindSet, SetEnd, SetProgress, is_lone_set};
@@ -22,6 +23,7 @@ use anser_model::NodeId;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteReply;
+use anser_proto::update::ForwardUpdate;
 use anser_proto::{Body, Capability, Refusal, Tick};
 
 type Next = dispatcher::Next<ExecuteReply>;
@@ -33,6 +35,8 @@ enum Stage {
     Setting(BlindSet),
     /// The node is skipped unless it answers the probe by this time.
     Probing(NodeId, Tick),
+    /// The node has answered the probe. It gets the update once the read has ended, or at this time.
+    AwaitingRead(NodeId, Tick),
     Forwarded(NodeId),
     /// The executor's ring differs from this node's. It is asked again at this time.
     Paused(Tick),
@@ -46,6 +50,7 @@ pub(super) struct Call {
     pub answer_by: Tick,
     pub update: Update,
     stage: Stage,
+    overlap: Overlap,
     /// Whether the update runs as a [`BlindSet`], and not in a batch.
     is_blind: bool,
     /// When the latest executor got the update.
@@ -84,11 +89,7 @@ impl Routed for Call {
     }
 
     fn wakes_at(&self) -> Tick {
-        match &self.stage {
-            Stage::Setting(set) => set.wakes_at(),
-            Stage::Probing(_, until) | Stage::Paused(until) => self.answer_by.min(*until),
-            Stage::Local | Stage::Forwarded(_) => self.answer_by,
-        }
+        self.stage_ends_at().min(self.overlap.wakes_at())
     }
 
     fn awaits_forwards(&self) -> bool {
@@ -122,6 +123,7 @@ impl Call {
             handed_at: requester.since,
             update,
             stage: Stage::Local,
+            overlap: Overlap::Nothing,
             tried: Vec::new(),
             reported_slow: Vec::new(),
             pauses: 0,
@@ -130,18 +132,29 @@ impl Call {
     }
 
     pub fn on(&mut self, input: Input<'_>, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
-        let is_due = self.wakes_at() <= cx.now.tick;
+        let is_due = self.stage_ends_at() <= cx.now.tick;
+        if !matches!(input, Input::Answer(_, Attempt::PRESENCE, _)) {
+            self.overlap.on(&input, &self.update, cx);
+        }
         match (&mut self.stage, input) {
             (Stage::Setting(set), input) => {
                 let progress = set.on(input, &mut self.update, presence, cx);
                 self.op = set.op;
                 self.after_set(progress, presence, cx)
             }
-            (&mut Stage::Probing(node, _), Input::Answer(from, _, body)) if from.node == node => {
+            (&mut Stage::Probing(node, _), Input::Answer(from, Attempt::PRESENCE, body))
+                if from.node == node =>
+            {
                 self.on_probed(node, &body, presence, cx)
             }
             (&mut Stage::Probing(node, until), _) if until <= cx.now.tick || cx.view.is_dead(&node) => {
                 self.skip(node, presence, cx)
+            }
+            (Stage::AwaitingRead(..), _) if self.answer_by <= cx.now.tick => {
+                Next::Done(Err(Failure::Overloaded))
+            }
+            (&mut Stage::AwaitingRead(node, _), _) if is_due || !self.overlap.is_reading() => {
+                self.forward(node, presence, cx)
             }
             (&mut Stage::Forwarded(node), Input::Answer(from, _, body)) if from.node == node => {
                 presence.end_forward(&node);
@@ -153,7 +166,17 @@ impl Call {
                 self.on_result(node, Err(Setback::Open), presence, cx)
             }
             (Stage::Probing(..) | Stage::Paused(_), _) if is_due => self.route(presence, cx),
-            (Stage::Local | Stage::Probing(..) | Stage::Forwarded(_) | Stage::Paused(_), _) => Next::Wait,
+            _ => Next::Wait,
+        }
+    }
+
+    fn stage_ends_at(&self) -> Tick {
+        match &self.stage {
+            Stage::Setting(set) => set.wakes_at(),
+            Stage::Probing(_, until) | Stage::AwaitingRead(_, until) | Stage::Paused(until) => {
+                self.answer_by.min(*until)
+            }
+            Stage::Local | Stage::Forwarded(_) => self.answer_by,
         }
     }
 
@@ -193,6 +216,7 @@ impl Call {
     /// Asks the best executor that has not refused, or fails if there is none.
     pub fn route(&mut self, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
         self.stage = Stage::Local;
+        self.overlap = Overlap::Nothing;
         if let Err(failure) = self.update.refresh(cx.view) {
             return Next::Done(Err(failure));
         }
@@ -227,6 +251,7 @@ impl Call {
         }
         self.op = cx.view.next_number();
         self.stage = Stage::Probing(node, presence.probe(node, self.op, &self.update, cx));
+        self.overlap = Overlap::begin(&self.update, &node, self.op, self.answer_by, cx);
         Next::Wait
     }
 
@@ -289,7 +314,11 @@ impl Call {
                 presence.tracker.slow.insert(node, cx.now.tick);
                 return self.route(presence, cx);
             }
-            self.forward(node, presence, cx)
+            let Some(until) = self.overlap.grace_end(cx.now.tick) else {
+                return self.forward(node, presence, cx);
+            };
+            self.stage = Stage::AwaitingRead(node, until);
+            Next::Wait
         } else {
             self.skip(node, presence, cx)
         }
@@ -311,7 +340,12 @@ impl Call {
         let epoch = self.update.keyspace_info.epoch(&self.update.write);
         let header =
             RequestHeader { op: self.op, attempt: Attempt::default(), epoch, deadline: self.answer_by };
-        cx.view.forward(node, header, Body::ForwardExecute(Box::new(self.update.forwarded())), cx.out);
+        let execute = self.update.forwarded();
+        let body = match self.overlap.take() {
+            Some(read) => Body::ForwardUpdate(Box::new(ForwardUpdate { execute, read })),
+            None => Body::ForwardExecute(Box::new(execute)),
+        };
+        cx.view.forward(node, header, body, cx.out);
         cx.out.count(Count::Update(UpdateCount::Forward));
         Next::Wait
     }

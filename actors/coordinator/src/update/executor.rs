@@ -5,11 +5,14 @@
 //!                                        \--- no edits ----/
 //! ```
 //!
+//! The read is skipped if every call [brings one](super::overlap).
+//!
 //! Invariant (I-43): a batch goes to the local replica again only if the replica refused it without effect.
 //! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only
 //! after `Applied`, so it is durable here first (I-45).
 
 use super::call::Call;
+use super::overlap::take_merged;
 use super::presence::Presence;
 use super::request::unexecuted;
 use crate::commands::{COSTLY_PER_BATCH_MAX, Receipt, executed, stores_value};
@@ -133,6 +136,11 @@ impl Worker<Call> for Executor {
                 // Not after the read, which has to see every write acknowledged before a call arrived.
                 let class = leader.update.class;
                 self.queue.fill(|call| call.update.class == class, fits);
+                if let Some(read) = take_merged(self.queue.batched_at(|_| true).map(|call| &mut call.update))
+                {
+                    self.after_read(Progress::Done(read), cx);
+                    continue;
+                }
             }
             let (Some(leader), Some(answer_by)) = (self.queue.batched().next(), self.queue.answer_by())
             else {

@@ -7,6 +7,7 @@ use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::OpNumber;
 use crate::tracker::slow::WrittenUpdate;
 use crate::view::View;
+use alloc::boxed::Box;
 use anser_model::operation::Command;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::register::Request;
@@ -14,6 +15,7 @@ use anser_model::{Key, KeyspaceName, Level, NodeId};
 use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::register::ExecuteRequest;
+use anser_proto::update::EarlyRead;
 
 /// A valid update with its route.
 #[derive(Debug)]
@@ -25,6 +27,8 @@ pub(crate) struct Update {
     pub(super) class: Class,
     pub(super) read: Plan,
     pub(super) write: Plan,
+    /// The quorum read that the forwarding coordinator has made, until a batch takes it.
+    pub(super) early_read: Option<Box<EarlyRead>>,
 }
 
 /// The properties that all updates of a batch share.
@@ -43,6 +47,7 @@ impl Update {
         view: &mut View,
         keyspace_info: KeyspaceInfo,
         execute: ExecuteRequest,
+        early_read: Option<Box<EarlyRead>>,
         is_purge: bool,
     ) -> Result<Update, Failure> {
         let ExecuteRequest { keyspace, key, request, read_level, write_level } = execute;
@@ -67,7 +72,7 @@ impl Update {
         };
         let (read, write) = plans(view, &keyspace_info, &key, class)?;
         view.learn_stamp(request.issued);
-        Ok(Update { keyspace, keyspace_info, key, request, class, read, write })
+        Ok(Update { keyspace, keyspace_info, key, request, class, read, write, early_read })
     }
 
     /// Follows the adopted ring record.

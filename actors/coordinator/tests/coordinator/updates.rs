@@ -4,6 +4,7 @@
 mod executing;
 mod forwarding;
 mod ordering;
+mod overlap;
 mod reading;
 mod setting;
 mod slow;
@@ -11,6 +12,7 @@ mod slow;
 use crate::rig::*;
 use anser_machine::{Count, Event, Fact, UpdateCount};
 use anser_model::operation::{Command, Expiry, Presence, Reply, SetCommand, StringCommand};
+use anser_model::ring::Record;
 use anser_model::state::Executor;
 use anser_model::state::register::Request;
 use anser_model::{DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, RequestId, RingVersion};
@@ -52,7 +54,10 @@ impl Store {
 
     /// A cluster of `members` nodes, and a key with these replicas in order of rank.
     fn with_executors(keyspace: &'static str, members: u8, executors: [u8; 3]) -> Store {
-        let record = record(members);
+        Store::in_ring(keyspace, record(members), executors)
+    }
+
+    fn in_ring(keyspace: &'static str, record: Record, executors: [u8; 3]) -> Store {
         let definition = record.keyspaces.iter().find(|it| it.name == name_of(keyspace)).unwrap();
         let has_executors = |key: &Key| {
             let mut sites =

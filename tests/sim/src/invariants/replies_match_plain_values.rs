@@ -95,8 +95,10 @@ pub(crate) fn check_read_first(oracle: &Oracle, before: &KeyState, writes: &[usi
 
 /// Checks that the coordinator of a node, which has sent `reads` reads of the key, sent one of them after a
 /// request of its batch arrived. An earlier read may lack a write that the request's client knew of.
+/// A read that was forwarded with the request counts too.
 pub(crate) fn check_read_began(request: &TypedRequest, node: usize, reads: u64) -> Result<(), String> {
-    if request.arrivals.iter().any(|arrival| arrival.0 == node && arrival.1 < reads) {
+    let has_read = request.arrivals.iter().any(|arrival| arrival.0 == node && arrival.1 < reads);
+    if has_read || request.read_for.contains(&node) {
         return Ok(());
     }
     Err(format!("{:?} joined a batch of node {node} after its read", request.commands))

@@ -41,6 +41,8 @@ pub(crate) struct TypedRequest {
     pub write: Option<usize>,
     /// By node, the number of reads of the key that its coordinator had sent when the request arrived.
     pub arrivals: Vec<(usize, u64)>,
+    /// The executors to which it was forwarded with a read that began after its arrival.
+    pub read_for: Vec<usize>,
     /// Whether it was last sent to a fallback node's replica actor.
     pub is_at_fallback: bool,
     /// Set if it ran in a batch that changed the key.

@@ -221,6 +221,7 @@ names! {
         ResolvedAsCommitted = "the resolution of an intent found its transaction's record",
         UpdatesBatched = "one batch held the edits of several requests",
         UpdateForwarded = "an update was forwarded to its executor",
+        UpdateReadEarly = "an update was forwarded with its quorum read",
         ExecutorProbed = "a silent executor was probed",
         ExecutorSkipped = "an executor that missed its probe was skipped",
         FallbackExecuted = "a fallback node executed a batch",

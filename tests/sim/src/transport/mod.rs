@@ -61,6 +61,7 @@ fn may_duplicate(body: &Body) -> bool {
 fn situation_of(body: &Body) -> Option<Situation> {
     match body {
         Body::ForwardPut(_) => Some(Situation::Forwarded),
+        Body::ForwardUpdate(_) => Some(Situation::UpdateReadEarly),
         Body::Blocked => Some(Situation::LockReported),
         Body::Detour(_) => Some(Situation::Detoured),
         Body::Indirect(message) if matches!(message.content, Content::Received(_)) => {

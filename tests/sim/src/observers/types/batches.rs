@@ -19,7 +19,7 @@ use anser_model::state::Write;
 use anser_model::{Body as Value, Hlc, KeyState, RingVersion};
 use anser_proto::client::ClientRequest;
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::update::{ApplyCommands, Batch};
+use anser_proto::update::{ApplyCommands, Batch, ForwardUpdate};
 use anser_proto::{Body, Envelope, OpId, Tick};
 use std::rc::Rc;
 
@@ -92,6 +92,9 @@ impl TypedKeys {
         {
             return self.observe_arrival(view, n, &execute.request.commands);
         }
+        if let Body::ForwardUpdate(update) = &envelope.body {
+            return self.observe_arrival(view, n, &update.execute.request.commands);
+        }
         let Body::Replicate(request) = &envelope.body else { return };
         let (place, key) = match request {
             ReplicaRequest::MintVersion { place, key, .. } | ReplicaRequest::ReadState { place, key, .. } => {
@@ -130,6 +133,24 @@ impl TypedKeys {
         let request = &mut view.oracle.types.requests[number];
         let reads = self.reads.get(&(n, request.slot)).copied().unwrap_or(0);
         request.arrivals.push((n, reads));
+    }
+
+    /// Checks the read with which the coordinator of node `n` forwards an update to `executor`.
+    pub(super) fn observe_early_read(
+        &self,
+        view: &mut View<'_>,
+        n: usize,
+        executor: usize,
+        update: &ForwardUpdate,
+    ) {
+        let Some(number) = view.oracle.types.request_with(&update.execute.request.commands) else { return };
+        let request = &mut view.oracle.types.requests[number];
+        let slot = request.slot;
+        let reads = self.reads.get(&(n, slot)).copied().unwrap_or(0);
+        let result = replies_match_plain_values::check_read_began(request, n, reads);
+        request.read_for.push(executor);
+        view.recorder.verify(Invariant::RepliesMatchPlainValues, result);
+        states::verify_sent(view, n, Some(slot), &update.read.state);
     }
 
     /// Checks one request of a batch that a replica of node `n` receives.

@@ -144,6 +144,10 @@ impl TypedKeys {
                     *self.reads.entry((n, slot)).or_default() += 1;
                 }
             }
+            Body::ForwardUpdate(update) => {
+                let executor = view.oracle.node(&envelope.to.node);
+                self.observe_early_read(view, n, executor, update);
+            }
             Body::ForwardExecute(execute) if envelope.from.role == Role::Coordinator => {
                 let is_probe = execute.is_probe();
                 view.recorder.sometimes(if is_probe {
