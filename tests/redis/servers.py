@@ -9,7 +9,7 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -99,9 +99,13 @@ class Cluster:
         wait_for(f"{self.names[node]} has stopped", lambda: not Path(f"/proc/{pid}").exists())
 
     def partition(self, boundary: int) -> None:
-        """Drops all packets between the nodes before `boundary` and the rest. Needs a network namespace."""
+        """Drops all packets between the nodes before `boundary` and the rest."""
+        self.cut(range(boundary), range(boundary, len(self.ports)))
+
+    def cut(self, first: Sequence[int], second: Sequence[int]) -> None:
+        """Drops all packets between two runs of consecutive nodes. Needs a network namespace."""
         assert INSIDE_NAMESPACE in os.environ
-        sides = [f"{ports[0]}:{ports[-1] + 1}" for ports in (self.ports[:boundary], self.ports[boundary:])]
+        sides = [f"{self.ports[nodes[0]]}:{self.ports[nodes[-1]] + 1}" for nodes in (first, second)]
         for source, destination in (sides, reversed(sides)):
             rule = ["INPUT", "-p", "udp", "--sport", source, "--dport", destination, "-j", "DROP"]
             subprocess.check_call(["iptables", "--append", *rule])

@@ -3,6 +3,7 @@
 //! Deliberately absent: parsing `node.toml`, which the node does.
 
 use anser_model::KeyspaceName;
+use anser_proto::gateway::RedisAddress;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,6 +18,8 @@ const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(2);
 pub struct Config {
     /// The listen address for Redis clients; `None` if they are not served.
     pub redis_address: Option<SocketAddr>,
+    /// The answers to the discovery commands of Sentinel.
+    pub sentinel: Sentinel,
     /// The listen address of the HTTP API; `None` if it is off.
     pub api_address: Option<SocketAddr>,
     /// The keyspaces of the first `SELECT` indexes. A later index N means the keyspace `dbN`.
@@ -43,6 +46,24 @@ pub struct Config {
     pub requests_max: usize,
     /// How long a command may wait before its request starts.
     pub wait_max: Duration,
+}
+
+/// How the gateway presents itself to the clients of Redis Sentinel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sentinel {
+    /// The name of the master that clients ask for.
+    pub name: String,
+    /// The address at which clients reach this gateway.
+    pub address: RedisAddress,
+    /// Whether other gateways may name that address. A loopback address would mislead other machines.
+    pub is_shared: bool,
+}
+
+impl Default for Sentinel {
+    fn default() -> Sentinel {
+        let address = RedisAddress { host: "127.0.0.1".to_owned(), port: 6379 };
+        Sentinel { name: "mymaster".to_owned(), address, is_shared: true }
+    }
 }
 
 /// How available keyspaces treat commands that are exclusive only if one node executes them, such as `SETNX`.
@@ -79,6 +100,7 @@ impl Default for Config {
     fn default() -> Config {
         Config {
             redis_address: None,
+            sentinel: Sentinel::default(),
             api_address: None,
             keyspaces: vec![KeyspaceName::default()],
             is_development: false,

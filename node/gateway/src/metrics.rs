@@ -48,10 +48,12 @@ pub enum CloseReason {
     Stall,
     /// Its blocking command got no result from the replicas.
     Unavailable,
+    /// Its client uses Sentinel, and this node can no longer serve it.
+    Failover,
 }
 
 impl CloseReason {
-    const ALL: [CloseReason; 9] = [
+    const ALL: [CloseReason; 10] = [
         CloseReason::Client,
         CloseReason::Protocol,
         CloseReason::Buffers,
@@ -61,6 +63,7 @@ impl CloseReason {
         CloseReason::Gap,
         CloseReason::Stall,
         CloseReason::Unavailable,
+        CloseReason::Failover,
     ];
 
     fn name(self) -> &'static str {
@@ -74,6 +77,7 @@ impl CloseReason {
             CloseReason::Gap => "gap",
             CloseReason::Stall => "stall",
             CloseReason::Unavailable => "unavailable",
+            CloseReason::Failover => "failover",
         }
     }
 }

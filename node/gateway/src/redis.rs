@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `listener` | accepting connections |
 //! | `connection` | reading, pipelining and writing |
-//! | `session` | the state of connections, the commands on it, and pub/sub |
+//! | `session` | the state of connections, the commands on it, pub/sub and Sentinel |
 //! | `transaction` | `MULTI` blocks, scripts, and transactions across keys |
 //! | `pop`, `blocked` | pops from several keys, and the queues of blocked pops |
 //! | [`keyspace`] | the commands on all keys |

@@ -10,6 +10,7 @@ mod memory;
 mod paths;
 mod raw;
 mod redis;
+mod sentinel;
 mod size;
 mod threads;
 mod timers;

@@ -64,6 +64,8 @@ section!(Redis {
     key: PathBuf,
     max_connections: NonZeroUsize,
     max_wait: OrOff,
+    advertise: HostPort,
+    sentinel_name: String,
     development: bool
 });
 section!(Api { max_connections: NonZeroUsize, idle_timeout: OrOff });

@@ -3,7 +3,7 @@
 //! Invariant: a listener beyond loopback has TLS, and therefore requires a login.
 
 use super::raw::{Conditional, Multi};
-use super::{Config, locate, raw};
+use super::{Config, locate, raw, sentinel};
 use crate::duration::{self, OrOff};
 use anser_gateway::config::{self as gateway, TlsFiles};
 use std::net::SocketAddr;
@@ -37,6 +37,7 @@ pub(super) fn validate(
     let buffer_bytes = (node.memory_bytes / 8).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
     let config = gateway::Config {
         redis_address,
+        sentinel: sentinel::validate(raw.sentinel_name, raw.advertise, redis_address, &node.advertise)?,
         api_address: node.api.as_ref().map(|api| api.address),
         keyspaces: raw.keyspaces.unwrap_or(usual.keyspaces),
         is_development: raw.development.unwrap_or(usual.is_development),

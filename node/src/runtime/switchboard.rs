@@ -172,6 +172,19 @@ impl Switchboard {
         }
     }
 
+    /// Moves the requests of other members' gateways from `batch` to this node's, or refuses them.
+    fn offer_to_gateway(&self, batch: &mut Vec<Envelope>) {
+        let is_request = |envelope: &Envelope| matches!(envelope.body, Body::Gateway(_));
+        if batch.iter().any(is_request) {
+            let requests = batch.extract_if(.., |envelope| is_request(envelope));
+            let refused = requests.filter_map(|request| match &self.gateway {
+                Some(gateway) => gateway.offer(request),
+                None => Some(request),
+            });
+            self.refuse(refused.collect());
+        }
+    }
+
     /// Answers requests that no actor of this node will serve.
     fn refuse(&self, batch: Vec<Envelope>) {
         let requests = batch.iter().filter(|envelope| envelope.body.is_request());
@@ -309,6 +322,9 @@ impl InboundSink for Switchboard {
         // The gateway finds its own stale input.
         if from != Source::Session(LOCAL_SESSION) && self.stalls.has_ended_within_ms(REFUSAL_AFTER_STALL_MS) {
             self.refuse(batch.extract_if(.., |envelope| starts_a_write(&envelope.body)).collect());
+        }
+        if matches!(from, Source::Node(_)) {
+            self.offer_to_gateway(&mut batch);
         }
         batch.iter_mut().for_each(|envelope| self.answer_from_meter(envelope));
         // Use `send`, because the network's own refusals may be addressed to a client session.

@@ -13,6 +13,7 @@ mod redis_crate;
 mod reports;
 mod scripts;
 pub mod security;
+mod sentinel;
 mod startup;
 mod transactions;
 

@@ -28,6 +28,7 @@ fn messages_reach_the_subscribers_of_every_node() {
     }
     messages_keep_their_order_and_keyspace(&gateways);
     each_protocol_has_its_frames(&gateways);
+    subscribers_are_counted_on_every_node(&gateways);
     messages_follow_successful_writes(&gateways);
     repeated_scripts_publish_once(&gateways);
     limits_refuse_whole_commands(&gateways);
@@ -62,6 +63,17 @@ fn each_protocol_has_its_frames(gateways: &Gateways) {
     old.expect_pipeline(&[("RESET", "RESET"), ("PUBSUB NUMSUB news", r#"["news", 0]"#)]);
     drop(new);
     wait_for("the subscription ends with its connection", SOON, || old.run("PUBSUB NUMPAT") == "0");
+}
+
+fn subscribers_are_counted_on_every_node(gateways: &Gateways) {
+    let _subscribers = [(0, "room:a"), (1, "room:a"), (1, "room:a"), (2, "room:b"), (2, "hall")]
+        .map(|(node, channel)| subscriber(gateways, node, LINEARIZABLE, channel));
+    for node in 0..3 {
+        let mut connection = gateways.connect(node, LINEARIZABLE);
+        connection.expect("PUBSUB NUMSUB room:b room:a none", r#"["room:b", 1, "room:a", 3, "none", 0]"#);
+        connection.expect("PUBSUB CHANNELS room:*", r#"["room:a", "room:b"]"#);
+        gateways.connect(node, AVAILABLE).expect("PUBSUB NUMSUB room:a", r#"["room:a", 0]"#);
+    }
 }
 
 fn messages_follow_successful_writes(gateways: &Gateways) {

@@ -79,12 +79,13 @@ fn passwords_are_required_reloaded_and_revocable() {
     password(&file, "remove nobody", "").refused(2, &["no password for nobody"]);
     assert!(!fs::read_to_string(&file).unwrap().contains(&generated));
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    let cluster = start(&[("ANSER_REDIS_PASSWORD_FILE", file.to_str().unwrap())]);
+    let advertise = ("ANSER_REDIS_ADVERTISE", "redis.example:16379");
+    let cluster = start(&[("ANSER_REDIS_PASSWORD_FILE", file.to_str().unwrap()), advertise]);
     let node = &cluster.nodes[0];
     let login = format!("AUTH web {generated}");
 
     let mut web = Connection::open(node.quic);
-    for line in ["GET k", "SET k v", "SELECT 1", "KEYS *", "INFO", "HELLO 3"] {
+    for line in ["GET k", "SET k v", "SELECT 1", "KEYS *", "INFO", "HELLO 3", "ROLE", "SENTINEL MASTERS"] {
         web.run(line).is_error("NOAUTH", "");
     }
     let wrong = web.run("AUTH web wrong");
@@ -92,6 +93,7 @@ fn passwords_are_required_reloaded_and_revocable() {
     assert_eq!(web.run(&format!("AUTH nobody {generated}")), wrong);
     web.expect(&login, "OK");
     web.expect("SET k v", "OK");
+    web.expect("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", r#"["redis.example", "16379"]"#);
     web.run("RESET");
     web.run("GET k").is_error("NOAUTH", "");
     web.expect(&login, "OK");

@@ -6,6 +6,7 @@ use crate::frame::{Frame, Protocol};
 use crate::pattern::Pattern;
 use crate::pubsub::{PubSubQuery, Publication, SubscriptionAction};
 use crate::render::{Render, type_name};
+use crate::sentinel::SentinelQuery;
 use anser_model::Key;
 use anser_model::operation::{Command, Kind, Reply};
 use bytes::Bytes;
@@ -204,6 +205,10 @@ pub enum ConnectionAction {
     Subscription(SubscriptionAction),
     /// `PUBSUB`.
     PubSub(PubSubQuery),
+    /// `SENTINEL`.
+    Sentinel(SentinelQuery),
+    /// `ROLE`.
+    Role,
     /// `INFO`, with the requested sections in lower case.
     Info(Vec<Bytes>),
     /// `CONFIG GET`, with patterns in lower case.

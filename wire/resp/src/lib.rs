@@ -22,6 +22,7 @@ mod parse;
 mod pattern;
 mod pubsub;
 mod render;
+mod sentinel;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -38,4 +39,5 @@ pub use frame::{Frame, Protocol, Scripted};
 pub use pattern::Pattern;
 pub use pubsub::{PubSubQuery, Publication, SubscriptionAction, TopicKind};
 pub use render::{Render, type_name};
+pub use sentinel::SentinelQuery;
 pub use table::{Spec, find, lookup, parse};

@@ -1,7 +1,6 @@
 //! The parsed requests of pub/sub, and the frames that subscribers receive.
 
 use crate::frame::Frame;
-use crate::pattern::Pattern;
 use bytes::Bytes;
 
 /// The arguments of `PUBLISH`.
@@ -30,7 +29,7 @@ impl Publication {
 pub enum TopicKind {
     /// One channel.
     Channel,
-    /// All channels that match a [`Pattern`].
+    /// All channels that match a [`Pattern`](crate::Pattern).
     Pattern,
 }
 
@@ -60,8 +59,8 @@ pub enum SubscriptionAction {
 /// A subcommand of `PUBSUB`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PubSubQuery {
-    /// `CHANNELS`.
-    Channels(Option<Pattern>),
+    /// `CHANNELS`, with the text of a valid [`Pattern`](crate::Pattern).
+    Channels(Option<Bytes>),
     /// `NUMSUB`.
     Subscribers(Vec<Bytes>),
     /// `NUMPAT`.

@@ -23,7 +23,7 @@ const CERTIFICATE_DAYS: u32 = 3650;
 const REDIS_SETTINGS: &str = "[redis]\ndevelopment = true\nconditional = \"best_effort\"\nflush = true\n";
 /// Settings that are unique to a node. Several nodes must not inherit them from the environment, where they
 /// may point to the data directory of an unrelated node.
-const PER_NODE_SETTINGS: [&str; 10] = [
+const PER_NODE_SETTINGS: [&str; 11] = [
     "ANSER_NODE_NAME",
     "ANSER_NODE_DATA_DIR",
     "ANSER_LISTEN_QUIC",
@@ -32,6 +32,7 @@ const PER_NODE_SETTINGS: [&str; 10] = [
     "ANSER_LISTEN_ADVERTISE",
     "ANSER_LISTEN_REDIS",
     "ANSER_LISTEN_API",
+    "ANSER_REDIS_ADVERTISE",
     "ANSER_TLS_CERT",
     "ANSER_TLS_KEY",
 ];

@@ -187,6 +187,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.session.service.clients.is_stopping() {
             self.closing.get_or_insert(CloseReason::Shutdown);
         }
+        if self.session.must_move(self.dispatcher.is_blocking()) {
+            self.closing.get_or_insert(CloseReason::Failover);
+        }
         if self.socket.has_ended() || self.closing.is_some() {
             self.session.ending.cancel();
         }
@@ -287,6 +290,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if let Frame::Error(error) = &due.frame {
                 self.session.store().metrics().error(error.code());
                 self.session.report_refusal(error);
+                self.session.note_error(error);
             }
             due.frame.encode(due.protocol, &mut self.socket.output.replies);
             self.is_output_due |= due.ends_batch;

@@ -6,7 +6,7 @@
 use crate::metrics::CloseReason;
 use crate::redis::connection::{Connection, LOGIN_TIMEOUT};
 use crate::redis::session::clients::Client;
-use crate::redis::session::{Service, Session};
+use crate::redis::session::{Service, Session, peer_requests, sentinel};
 use crate::stalls::{Accepted, ListenQueue};
 use crate::store::{Opened, Store};
 use socket2::{SockRef, TcpKeepalive};
@@ -36,6 +36,9 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
     };
     let mut queue = ListenQueue::new(store.sockets().detector().clone());
     let service = Rc::new(Service::new(store));
+    let mut background = JoinSet::new();
+    background.spawn_local(peer_requests::serve(service.clone()));
+    background.spawn_local(sentinel::monitor::run(service.clone()));
     let mut tasks = JoinSet::new();
     let mut shutdown = pin!(shutdown);
     let mut login_checks = interval(LOGIN_CHECK_INTERVAL);

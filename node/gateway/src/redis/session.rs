@@ -8,7 +8,9 @@ mod commands;
 mod info;
 mod key_locks;
 mod limits;
+pub(crate) mod peer_requests;
 pub(crate) mod pubsub;
+pub(crate) mod sentinel;
 mod waits;
 
 pub(crate) use limits::Limits;
@@ -26,6 +28,7 @@ use anser_script::Scripts;
 use clients::{Client, Clients};
 use key_locks::KeyLocks;
 use pubsub::PubSub;
+use sentinel::{Origin, Sentinel};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -43,6 +46,7 @@ pub(crate) struct Service {
     pub(crate) key_locks: KeyLocks,
     pub(crate) blocked: Rc<Blocked>,
     pub(crate) pubsub: PubSub,
+    sentinel: Sentinel,
     pub(crate) refusals: Refusals,
     /// Keyed by the message.
     pub(crate) warnings: LogLimiter<&'static str>,
@@ -58,6 +62,7 @@ impl Service {
             key_locks: KeyLocks::default(),
             blocked: Rc::default(),
             pubsub: PubSub::default(),
+            sentinel: Sentinel::default(),
             refusals: Refusals::default(),
             warnings: LogLimiter::default(),
             started: Instant::now(),
@@ -91,6 +96,7 @@ pub(crate) struct Session {
     is_logged_in: Cell<bool>,
     /// The caller at the time of connecting, to which `RESET` returns.
     first_caller: Option<Caller>,
+    origin: Cell<Origin>,
     pub(crate) watch: RefCell<Watch>,
     /// Whether a `WATCH` has failed, and the next command may have been sent without seeing that error. A
     /// transaction is then aborted. Later ones are not, since libraries send no `UNWATCH` after the error.
@@ -124,6 +130,7 @@ impl Session {
             caller: RefCell::new(None),
             is_logged_in: Cell::new(false),
             first_caller: caller.clone(),
+            origin: Cell::default(),
             watch: RefCell::default(),
             has_failed_watch: Cell::new(false),
             writes: Cell::new(0),

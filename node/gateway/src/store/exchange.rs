@@ -7,10 +7,11 @@
 //! call; one periodic sweep finds the lost ones.
 
 use super::mailbox::{Mailbox, Node};
-use anser_model::RingVersion;
+use anser_model::{NodeId, RingVersion};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use foldhash::HashMap;
 use std::cell::{Cell, RefCell};
+use std::collections::hash_map::Entry;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ const GRACE_MS: u64 = 250;
 
 /// A request that awaits its reply.
 struct Call {
+    /// The only node that may reply. Another one may still answer a request of this node's previous process.
+    to: NodeId,
     deadline: Tick,
     /// Set when the call ends: the reply, or `None` if there was none.
     result: Cell<Option<Option<Body>>>,
@@ -82,8 +85,12 @@ impl Exchange {
     /// Sends a request, and returns its future reply; `None` if there is none by its deadline. Dropping the
     /// future does not cancel the request.
     pub(super) fn call(&self, request: Envelope) -> impl Future<Output = Option<Body>> + use<> {
-        let call =
-            Rc::new(Call { deadline: request.deadline, result: Cell::new(None), waker: Cell::new(None) });
+        let call = Rc::new(Call {
+            to: request.to.node,
+            deadline: request.deadline,
+            result: Cell::new(None),
+            waker: Cell::new(None),
+        });
         self.calls.borrow_mut().insert(request.op.seq, Rc::clone(&call));
         let mut unsent = self.unsent.borrow_mut();
         if unsent.is_empty() {
@@ -116,8 +123,10 @@ impl Exchange {
             self.mailbox.take_replies(&mut replies);
             let mut calls = self.calls.borrow_mut();
             for reply in replies.drain(..) {
-                if let Some(call) = calls.remove(&reply.op.seq) {
-                    call.end(Some(reply.body));
+                if let Entry::Occupied(call) = calls.entry(reply.op.seq)
+                    && call.get().to == reply.from.node
+                {
+                    call.remove().end(Some(reply.body));
                 }
             }
             if is_sweep_due {

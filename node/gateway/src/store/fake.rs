@@ -1,6 +1,6 @@
 //! A node for tests, whose coordinator is a closure and whose time is virtual.
 
-use super::{Mailbox, Node, Store};
+use super::{Mailbox, Node, Standing, Store};
 use crate::auth::{Caller, Secrets};
 use crate::config::{Conditional, Config};
 use crate::stalls::StallDetector;
@@ -111,6 +111,14 @@ impl Node for Rc<Fake> {
 
     fn is_serving(&self) -> bool {
         self.is_serving.get()
+    }
+
+    fn standing(&self) -> Standing {
+        if self.is_serving.get() { Standing::Ready } else { Standing::Failing }
+    }
+
+    fn reachable_members(&self) -> Vec<NodeId> {
+        Vec::new()
     }
 
     fn tick(&self) -> Tick {

@@ -1,12 +1,27 @@
-//! The boundary between the gateway and its node: requests leave through [`Node`], and replies and ring
-//! records arrive in the [`Mailbox`].
+//! The boundary between the gateway and its node: requests leave through [`Node`]. Replies, ring records
+//! and the requests of other members' gateways arrive in the [`Mailbox`].
 
 use crate::stalls::StallDetector;
+use anser_model::NodeId;
 use anser_model::ring::Record;
 use anser_proto::{Address, Envelope, Tick, Version};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::Notify;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use tokio::sync::{Notify, mpsc};
+
+/// The most requests of other gateways that wait for their answer.
+const PEER_REQUESTS_MAX: usize = 1024;
+
+/// How well a node can serve its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It passes `/ready?quorum`.
+    Ready,
+    /// It serves and reaches a local quorum, but is not ready, for example during a rebuild.
+    Serving,
+    /// It does not serve, or reaches no local quorum.
+    Failing,
+}
 
 /// The node that hosts the gateway.
 pub trait Node {
@@ -16,6 +31,10 @@ pub trait Node {
     fn deliver(&self, batch: Vec<Envelope>);
     /// Whether the node answers requests, as its health check reports it. Too slow for every command.
     fn is_serving(&self) -> bool;
+    /// The result of the node's readiness checks. Too slow for every command.
+    fn standing(&self) -> Standing;
+    /// The other members that are not dead, nor behind a partial cut.
+    fn reachable_members(&self) -> Vec<NodeId>;
     /// The newest protocol version that every member supports.
     fn cluster_version(&self) -> Version;
     /// The monotonic clock of deadlines.
@@ -36,6 +55,8 @@ pub struct Mailbox {
     record: Mutex<Option<Arc<Record>>>,
     /// Counts the records, so that every command can check for a new one without a lock.
     records: AtomicU64,
+    /// Empty unless the gateway serves Redis clients.
+    peer_requests: OnceLock<mpsc::Sender<Envelope>>,
 }
 
 impl Mailbox {
@@ -43,6 +64,21 @@ impl Mailbox {
     pub fn push(&self, replies: impl IntoIterator<Item = Envelope>) {
         self.replies.lock().unwrap_or_else(PoisonError::into_inner).extend(replies);
         self.wake.notify_one();
+    }
+
+    /// Queues a request of another member's gateway. Returns it if this gateway will not answer it.
+    pub fn offer(&self, request: Envelope) -> Option<Envelope> {
+        match self.peer_requests.get() {
+            Some(queue) => queue.try_send(request).err().map(mpsc::error::TrySendError::into_inner),
+            None => Some(request),
+        }
+    }
+
+    /// Starts to accept the requests of other gateways. Only the first caller receives any.
+    pub(super) fn open_peer_requests(&self) -> mpsc::Receiver<Envelope> {
+        let (sender, receiver) = mpsc::channel(PEER_REQUESTS_MAX);
+        self.peer_requests.get_or_init(|| sender);
+        receiver
     }
 
     /// Sets the ring record, whose access list applies from the next command on.

@@ -15,8 +15,9 @@ use crate::runtime::switchboard::Switchboard;
 use anser_gateway::auth::Secrets;
 use anser_gateway::http::{self as api, Handover};
 use anser_gateway::stalls::{ListenQueue, StallDetector};
-use anser_gateway::store::{self, Mailbox, Store};
+use anser_gateway::store::{self, Mailbox, Standing, Store};
 use anser_host::runtime::Arbiter;
+use anser_model::NodeId;
 use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
 use anser_quic::{InboundSink, LOCAL_SESSION, Source};
 use anyhow::{Context, Result};
@@ -202,6 +203,20 @@ impl store::Node for Session {
 
     fn is_serving(&self) -> bool {
         self.view.get().is_some_and(|view| view.serves().is_ok())
+    }
+
+    fn standing(&self) -> Standing {
+        match self.view.get() {
+            Some(view) if view.reaches_quorum().is_err() => Standing::Failing,
+            Some(view) if view.ready().is_ok() => Standing::Ready,
+            Some(view) if view.serves().is_ok() => Standing::Serving,
+            _ => Standing::Failing,
+        }
+    }
+
+    fn reachable_members(&self) -> Vec<NodeId> {
+        let facts = self.switchboard.peers().facts();
+        facts.peers.keys().copied().filter(|node| facts.is_reachable(node)).collect()
     }
 
     fn tick(&self) -> Tick {

@@ -6,6 +6,7 @@ use crate::errors::{self, error, excerpt};
 use crate::frame::{Frame, Protocol};
 use crate::number;
 use crate::pattern::Pattern;
+use crate::sentinel::SentinelQuery;
 use bytes::Bytes;
 
 /// The longest name or version of a client, which the connection keeps and `CLIENT LIST` repeats.
@@ -15,6 +16,10 @@ const PATTERNS_MAX: usize = 64;
 
 pub(crate) fn client(action: ClientAction) -> Parsed {
     Ok(Action::Connection(ConnectionAction::Client(action)))
+}
+
+pub(crate) fn sentinel(query: SentinelQuery) -> Parsed {
+    Ok(Action::Connection(ConnectionAction::Sentinel(query)))
 }
 
 pub(crate) fn ping(request: &Request) -> Parsed {

@@ -47,7 +47,7 @@ pub(crate) fn query(query: PubSubQuery) -> Parsed {
 pub(crate) fn channels(request: &Request) -> Parsed {
     match request.rest(2) {
         [] => query(PubSubQuery::Channels(None)),
-        [pattern] => query(PubSubQuery::Channels(Some(Pattern::new(pattern)?))),
+        [pattern] => Pattern::new(pattern).and_then(|_| query(PubSubQuery::Channels(Some(pattern.clone())))),
         _ => Err(error(format_args!(
             "unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB HELP.",
             excerpt(request.at(1)?)

@@ -17,6 +17,7 @@ use crate::parse::{
 };
 use crate::pubsub::{PubSubQuery, TopicKind};
 use crate::render::Shape::{self, Plain};
+use crate::sentinel::SentinelQuery;
 use anser_model::operation::End::{Back, Front};
 use anser_model::operation::{
     KeyCommand, ListCommand, MapCommand, SetCommand, SortedSetCommand, StringCommand,
@@ -35,6 +36,7 @@ pub(super) static GROUPS: &[Group] = &[
     Group { name: "scripting", category: "@scripting", specs: SCRIPTS },
     Group { name: "connection", category: "@connection", specs: CONNECTION },
     Group { name: "server", category: "@connection", specs: SERVER },
+    Group { name: "sentinel", category: "@connection", specs: SENTINEL },
 ];
 
 static STRINGS: &[Spec] = &[
@@ -259,6 +261,7 @@ static CONNECTION: &[Spec] = &[
 static SERVER: &[Spec] = &[
     control("time", 1, connection::time).in_script(),
     control("info", -1, connection::info).in_script(),
+    control("role", 1, |_| Ok(Action::Connection(ConnectionAction::Role))),
     control("config|get", -3, connection::config_get),
     control("config|help", 2, introspection::help),
     control("command", -1, introspection::info),
@@ -268,4 +271,16 @@ static SERVER: &[Spec] = &[
     control("command|list", -2, introspection::list),
     control("command|getkeys", -3, introspection::keys),
     control("command|help", 2, introspection::help),
+];
+
+static SENTINEL: &[Spec] = &[
+    control("sentinel|get-master-addr-by-name", 3, |r| {
+        connection::sentinel(SentinelQuery::Address(r.bytes(2)?))
+    }),
+    control("sentinel|masters", 2, |_| connection::sentinel(SentinelQuery::Masters)),
+    control("sentinel|master", 3, |r| connection::sentinel(SentinelQuery::Master(r.bytes(2)?))),
+    control("sentinel|replicas", 3, |r| connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))),
+    control("sentinel|slaves", 3, |r| connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))),
+    control("sentinel|sentinels", 3, |r| connection::sentinel(SentinelQuery::Sentinels(r.bytes(2)?))),
+    control("sentinel|help", 2, introspection::help),
 ];

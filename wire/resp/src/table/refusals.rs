@@ -128,9 +128,15 @@ pub(super) static REFUSALS: &[Refusal] = &[
         class: Probe,
     },
     Refusal {
-        names: "replicaof slaveof replconf sync psync role failover waitaof shutdown swapdb module",
+        names: "replicaof slaveof replconf sync psync failover waitaof shutdown swapdb module",
         reason: "it administers a Redis server",
         remedy: "use the `anser` command line",
+        class: Unsupported,
+    },
+    Refusal {
+        names: "sentinel|failover sentinel|monitor sentinel|remove sentinel|reset sentinel|set sentinel|ckquorum",
+        reason: "every node is a master, and none is elected",
+        remedy: "use `anser cluster status`",
         class: Unsupported,
     },
     Refusal {

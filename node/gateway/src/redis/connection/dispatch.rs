@@ -141,6 +141,7 @@ impl Dispatcher {
         }
         let caller = self.session.caller().map_err(|_| Frame::error("NOAUTH Authentication required."))?;
         let action = parse();
+        self.session.note_command(&action);
         // Commands on keys get this check together with that of their grant, and `SELECT` when it runs.
         if !matches!(
             action,

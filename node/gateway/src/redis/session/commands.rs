@@ -3,7 +3,7 @@
 use super::{Session, Watch, info};
 use crate::cause::Cause;
 use crate::redis::session::clients::{Client, Details};
-use crate::redis::session::pubsub;
+use crate::redis::session::{pubsub, sentinel};
 use crate::store::StoreError;
 use anser_resp::{ClientAction, ConnectionAction, Credentials, Frame, Protocol};
 use bytes::Bytes;
@@ -37,10 +37,17 @@ impl Session {
             }
             ConnectionAction::Select(index) => self.select(index).await.map_err(|error| error.frame()),
             ConnectionAction::Client(action) => self.client_command(action),
-            ConnectionAction::Subscription(action) => pubsub::commands::change(self, action).await,
+            ConnectionAction::Subscription(action) => {
+                if pubsub::events::adds_only_events(&action) {
+                    sentinel::monitor::prepare_switches(&self.service).await;
+                }
+                pubsub::commands::change(self, action).await
+            }
             ConnectionAction::PubSub(query) => {
                 pubsub::commands::describe(self, query).await.map_err(|error| error.frame())
             }
+            ConnectionAction::Sentinel(query) => Ok(sentinel::discovery::answer(self, query).await),
+            ConnectionAction::Role => Ok(self.role()),
             ConnectionAction::Info(sections) => Ok(info::reply(&self.service.info(), &sections)),
             ConnectionAction::ConfigGet(patterns) => Ok(info::settings(self.store().config(), &patterns)),
             ConnectionAction::Wait { .. } => Ok(self.wait()),

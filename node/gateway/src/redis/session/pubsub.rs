@@ -5,7 +5,9 @@
 //! performs.
 
 pub(crate) mod broadcast;
+pub(crate) mod census;
 pub(crate) mod commands;
+pub(crate) mod events;
 mod publishing;
 pub(super) mod subscriber;
 mod topics;
@@ -19,6 +21,8 @@ use crate::store::StoreError;
 use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
 use anser_resp::{Protocol, Publication};
 use broadcast::Broadcast;
+use bytes::Bytes;
+use events::{EVENTS, SWITCH_MASTER};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,6 +48,16 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
+    /// Whether a client of this gateway waits for Sentinel's `+switch-master`.
+    pub(crate) fn awaits_switches(&self) -> bool {
+        self.topics.read().subscribers(EVENTS, &Bytes::from(SWITCH_MASTER)).is_some()
+    }
+
+    /// Sends `+switch-master` to those clients.
+    pub(crate) fn announce_switch(&self, payload: Bytes, service: &Service) {
+        self.deliver(Message { keyspace: EVENTS, channel: SWITCH_MASTER.into(), payload }, service);
+    }
+
     /// Waits until the local subscribers have the messages before `end`.
     async fn await_delivery(&self, end: Position) {
         let is_done = |at: &Option<Position>| {

@@ -4,12 +4,12 @@
 //! while it has a read grant.
 
 use super::broadcast::Broadcast;
-use super::open_inbox;
+use super::events::{EVENTS, adds_only_events, is_event};
 use super::topics::Topic;
+use super::{census, open_inbox};
 use crate::cause::Cause;
 use crate::metrics::CloseReason;
 use crate::redis::session::Session;
-use crate::redis::time_slice::TimeSlice;
 use crate::store::StoreError;
 use anser_model::KeyspaceId;
 use anser_model::ring::Permission;
@@ -23,7 +23,11 @@ const SUBSCRIPTIONS_MAX: usize = 65_536;
 
 /// Adds or removes subscriptions. Returns a confirmation for each.
 pub(crate) async fn change(session: &Session, action: SubscriptionAction) -> Result<Frame, Frame> {
+    let is_for_sentinel = adds_only_events(&action);
     let confirmations = match action {
+        SubscriptionAction::Add(kind, names) if is_for_sentinel => {
+            subscribe(session, named(EVENTS, kind, names))?
+        }
         SubscriptionAction::Add(kind, names) => {
             let keyspace = readable_keyspace(session).map_err(|error| error.frame())?;
             open_inbox(&session.service).await.map_err(|error| error.frame())?;
@@ -52,7 +56,11 @@ pub(crate) async fn change(session: &Session, action: SubscriptionAction) -> Res
 }
 
 fn named(keyspace: KeyspaceId, kind: TopicKind, names: Vec<Bytes>) -> Vec<Topic> {
-    names.into_iter().map(|name| Topic { keyspace, kind, name }).collect()
+    let topic = |name: Bytes| {
+        let keyspace = if is_event(kind, &name) { EVENTS } else { keyspace };
+        Topic { keyspace, kind, name }
+    };
+    names.into_iter().map(topic).collect()
 }
 
 fn readable_keyspace(session: &Session) -> Result<KeyspaceId, StoreError> {
@@ -92,39 +100,26 @@ fn unsubscribe(session: &Session, topics: Vec<Topic>) -> Vec<Frame> {
 pub(crate) fn take_messages(session: &Session) -> Result<Vec<Rc<Broadcast>>, CloseReason> {
     let mut subscriber = session.client.subscriber.borrow_mut();
     let caller = session.caller().map_err(|_| CloseReason::Access)?;
-    if !subscriber.keyspaces().all(|keyspace| session.store().may_read(&caller, keyspace)) {
+    if !subscriber
+        .keyspaces()
+        .all(|keyspace| keyspace == EVENTS || session.store().may_read(&caller, keyspace))
+    {
         return Err(CloseReason::Access);
     }
     subscriber.take_messages()
 }
 
-/// `PUBSUB`, for this node and the selected keyspace.
+/// `PUBSUB`, for the selected keyspace. Only `NUMPAT` is limited to this node.
 pub(crate) async fn describe(session: &Session, query: PubSubQuery) -> Result<Frame, StoreError> {
     let keyspace = readable_keyspace(session)?;
     let topics = &session.service.pubsub.topics;
-    let mut items = Vec::new();
-    match query {
-        PubSubQuery::Patterns => {
-            return Ok(Frame::count(topics.read().names(keyspace, TopicKind::Pattern).count()));
-        }
+    Ok(match query {
+        PubSubQuery::Patterns => Frame::count(topics.read().names(keyspace, TopicKind::Pattern).count()),
         PubSubQuery::Subscribers(channels) => {
-            for channel in channels {
-                let count = topics.read().subscribers(keyspace, &channel).map_or(0, BTreeSet::len);
-                items.extend([Frame::Bulk(channel), Frame::count(count)]);
-            }
+            census::count(session.store(), topics, keyspace, channels).await
         }
-        PubSubQuery::Channels(pattern) => {
-            let channels: Vec<Bytes> = topics.read().names(keyspace, TopicKind::Channel).cloned().collect();
-            let mut slice = TimeSlice::start();
-            for channel in channels {
-                if pattern.as_ref().is_none_or(|pattern| pattern.matches(&channel)) {
-                    items.push(Frame::Bulk(channel));
-                }
-                slice.yield_if_spent().await;
-            }
-        }
-    }
-    Ok(Frame::Array(items))
+        PubSubQuery::Channels(pattern) => census::list(session.store(), topics, keyspace, pattern).await,
+    })
 }
 
 /// Restricts a subscriber that speaks RESP2, in which most replies could be mistaken for messages.

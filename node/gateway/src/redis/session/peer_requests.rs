@@ -1,0 +1,44 @@
+//! Answers the requests of other members' gateways.
+
+use super::Service;
+use super::pubsub::census;
+use crate::store::Standing;
+use anser_proto::gateway::{GatewayReply, GatewayRequest};
+use anser_proto::{Body, Refusal};
+use std::rc::Rc;
+
+/// Answers until the task is aborted.
+pub(crate) async fn serve(service: Rc<Service>) {
+    let mut requests = service.store.open_peer_requests();
+    while let Some(envelope) = requests.recv().await {
+        let Body::Gateway(request) = &envelope.body else { continue };
+        let reply = answer(&service, request).await;
+        service
+            .store
+            .answer_peer(&envelope, reply.map_or(Body::Refused(Refusal::NotServing), Body::GatewayReply));
+    }
+}
+
+async fn answer(service: &Service, request: &GatewayRequest) -> Option<GatewayReply> {
+    let topics = &service.pubsub.topics;
+    match request {
+        GatewayRequest::Describe => describe(service),
+        GatewayRequest::Expect(visitor) => {
+            service.sentinel.expect(visitor.clone());
+            describe(service)
+        }
+        GatewayRequest::CountSubscribers { keyspace, channels } => {
+            Some(GatewayReply::Subscribers(census::count_locally(topics, *keyspace, channels)))
+        }
+        GatewayRequest::ListChannels { keyspace, pattern } => {
+            Some(census::list_locally(topics, *keyspace, pattern.as_ref()).await)
+        }
+    }
+}
+
+/// `None` if the clients of other gateways cannot use this one's address.
+fn describe(service: &Service) -> Option<GatewayReply> {
+    let config = &service.store.config().sentinel;
+    let is_ready = service.store.standing() == Standing::Ready;
+    config.is_shared.then(|| GatewayReply::Described { address: config.address.clone(), is_ready })
+}

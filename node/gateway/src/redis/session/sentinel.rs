@@ -1,0 +1,161 @@
+//! Redis Sentinel: every gateway is a Sentinel, and names itself as the master while its node is ready.
+//!
+//! A library asks again only when its connection closes, or when it is sent `+switch-master`. A node that
+//! stays up without a quorum therefore closes the connections of Sentinel's clients.
+//!
+//! Invariant: any other connection stays open, and gets its usual errors. Not `READONLY` errors, since some
+//! libraries ignore them, and others would repeat a pipeline that has written.
+
+pub(super) mod discovery;
+pub(crate) mod monitor;
+mod peers;
+mod referrals;
+mod switches;
+
+use super::Session;
+use super::pubsub::events::adds_only_events;
+use anser_proto::gateway::Visitor;
+use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, SubscriptionAction};
+use referrals::Referrals;
+use std::cell::{Cell, RefCell};
+use std::time::Instant;
+use switches::Switches;
+
+/// The state of Sentinel that all connections share.
+#[derive(Default)]
+pub(crate) struct Sentinel {
+    referrals: RefCell<Referrals>,
+    switches: RefCell<Switches>,
+    /// Whether any client has used Sentinel. Until then, the node's standing is not monitored.
+    is_used: Cell<bool>,
+    /// Whether the node has been unable to serve for a while.
+    is_failing: Cell<bool>,
+}
+
+impl Sentinel {
+    /// Notes that a client is being sent to this gateway, whose node was just found ready.
+    pub(super) fn expect(&self, visitor: Visitor) {
+        self.is_used.set(true);
+        // The client connects before the monitor's next check.
+        self.is_failing.set(false);
+        self.referrals.borrow_mut().add(visitor, Instant::now());
+    }
+}
+
+/// How a connection's client has found this gateway.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// It has sent only commands that a connection to a Sentinel would send too.
+    #[default]
+    Unknown,
+    /// By its own configuration.
+    Direct,
+    /// Probably through Sentinel, since the connection matches a referral.
+    Referred,
+    /// Like `Referred`, and a command has failed because the node cannot serve.
+    Stranded,
+    /// Through Sentinel, since it has sent `ROLE`.
+    Confirmed,
+}
+
+impl Origin {
+    /// Whether a failing node closes the connection. A referral alone is not enough, since it may have been
+    /// meant for another connection. One that waits for a message or an element would never see an error.
+    fn must_move(self, is_waiting: bool) -> bool {
+        match self {
+            Origin::Unknown | Origin::Direct => false,
+            Origin::Referred => is_waiting,
+            Origin::Stranded | Origin::Confirmed => true,
+        }
+    }
+}
+
+impl Session {
+    /// Determines the connection's origin at its first command on data.
+    pub(crate) fn note_command(&self, action: &Action) {
+        if self.origin.get() == Origin::Unknown && uses_data(action) {
+            let mut referrals = self.service.sentinel.referrals.borrow_mut();
+            let is_referred = referrals.claim(&self.visitor(), self.client.opened);
+            self.origin.set(if is_referred { Origin::Referred } else { Origin::Direct });
+        }
+    }
+
+    /// Notes an error that is being sent to the client.
+    pub(crate) fn note_error(&self, error: &ErrorReply) {
+        let is_outage = error.class == ErrorClass::Unavailable || error.code() == b"UNKNOWN";
+        if is_outage && self.service.sentinel.is_failing.get() && self.origin.get() == Origin::Referred {
+            self.origin.set(Origin::Stranded);
+        }
+    }
+
+    /// Whether the connection must close, so that its client asks for another master.
+    pub(crate) fn must_move(&self, is_blocking: bool) -> bool {
+        self.service.sentinel.is_failing.get()
+            && self.origin.get().must_move(is_blocking || self.client.is_subscribed())
+    }
+
+    /// `ROLE`, with which libraries check the master that a Sentinel has named.
+    pub(super) fn role(&self) -> Frame {
+        self.service.sentinel.is_used.set(true);
+        if self.origin.replace(Origin::Confirmed) == Origin::Unknown {
+            // No other connection may take its referral.
+            self.service.sentinel.referrals.borrow_mut().claim(&self.visitor(), self.client.opened);
+        }
+        Frame::Array(vec![Frame::bulk("master"), Frame::Integer(0), Frame::Array(Vec::new())])
+    }
+
+    fn visitor(&self) -> Visitor {
+        let library = &self.client.details.borrow().library_name;
+        // Frameworks add their own name in parentheses, but not on every connection.
+        let length = library.iter().position(|byte| *byte == b'(').unwrap_or(library.len());
+        Visitor { host: self.client.address.ip().to_canonical(), library: library.slice(..length) }
+    }
+}
+
+fn uses_data(action: &Action) -> bool {
+    match action {
+        Action::Connection(ConnectionAction::Subscription(action @ SubscriptionAction::Add(..))) => {
+            !adds_only_events(action)
+        }
+        Action::Connection(_) | Action::Reply(_) => false,
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_node_closes_only_the_connections_that_came_through_sentinel() {
+        for (origin, when_idle, when_waiting) in [
+            (Origin::Unknown, false, false),
+            (Origin::Direct, false, false),
+            (Origin::Referred, false, true),
+            (Origin::Stranded, true, true),
+            (Origin::Confirmed, true, true),
+        ] {
+            assert_eq!(
+                [origin.must_move(false), origin.must_move(true)],
+                [when_idle, when_waiting],
+                "{origin:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn handshake_and_commands_for_sentinel_claim_no_referral() {
+        let claims = |line: &'static str| {
+            let arguments: Vec<_> = line.split(' ').map(bytes::Bytes::from).collect();
+            uses_data(&anser_resp::parse(&arguments, 0).unwrap())
+        };
+        for line in
+            ["PING", "SELECT 2", "CLIENT SETINFO LIB-NAME a", "SENTINEL MASTERS", "SUBSCRIBE +switch-master"]
+        {
+            assert!(!claims(line), "{line}");
+        }
+        for line in ["GET k", "BRPOP k 1", "MULTI", "SUBSCRIBE news"] {
+            assert!(claims(line), "{line}");
+        }
+    }
+}

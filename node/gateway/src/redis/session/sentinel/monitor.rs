@@ -1,0 +1,62 @@
+//! Watches this node and its peers, and tells Sentinel's clients when they must move.
+//!
+//! Invariant: a gateway without such clients checks nothing, and asks no peer.
+
+use super::peers::{self, Description};
+use super::switches::{Gateway, Survey, Switch, Switches};
+use crate::redis::session::Service;
+use crate::store::{Standing, Store};
+use futures_util::StreamExt;
+use std::rc::Rc;
+use std::time::Duration;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Clients are sent away after this many failed checks in a row. The restart of an actor takes less.
+const FAILED_CHECKS_MIN: u32 = 2;
+
+/// Runs until the task is aborted.
+pub(crate) async fn run(service: Rc<Service>) {
+    let Service { store, clients, pubsub, sentinel, .. } = &*service;
+    let mut failed_checks: u32 = 0;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let has_failed = sentinel.is_used.get() && store.standing() == Standing::Failing;
+        failed_checks = if has_failed { failed_checks.saturating_add(1) } else { 0 };
+        let is_failing = failed_checks >= FAILED_CHECKS_MIN;
+        let was_failing = sentinel.is_failing.replace(is_failing);
+        if is_failing && !was_failing {
+            tracing::warn!("this node cannot serve; closing the connections of Sentinel's clients");
+            clients.wake_all();
+        }
+        if !pubsub.awaits_switches() {
+            continue;
+        }
+        let name = &store.config().sentinel.name;
+        let survey = survey(store).await;
+        let switches = sentinel.switches.borrow_mut().update(&survey);
+        for Switch { from, to } in switches {
+            let payload = format!("{name} {} {} {} {}", from.host, from.port, to.host, to.port);
+            pubsub.announce_switch(payload.into(), &service);
+        }
+    }
+}
+
+/// Finds the ready gateways before the first subscription to `+switch-master` is confirmed, so that no later
+/// loss goes unannounced.
+pub(crate) async fn prepare_switches(service: &Service) {
+    if !service.pubsub.awaits_switches() {
+        service.sentinel.switches.replace(Switches::default());
+        let survey = survey(&service.store).await;
+        service.sentinel.switches.borrow_mut().update(&survey);
+    }
+}
+
+async fn survey(store: &Store) -> Survey {
+    // The clients of a data centre with one node have their other Sentinels elsewhere.
+    let watched = if store.local_members().is_empty() { store.peers() } else { peers::local(store) };
+    let answers = peers::describe(store, watched).map(|(peer, answer)| (Gateway::Peer(peer), answer));
+    let mut survey: Survey = answers.collect().await;
+    let address = store.config().sentinel.address.clone();
+    survey.insert(Gateway::Own, Some(Description { address, is_ready: store.standing() == Standing::Ready }));
+    survey
+}

@@ -1,0 +1,63 @@
+//! The requests to the gateways of other members, and the replies to theirs.
+
+use super::{Standing, Store};
+use anser_model::NodeId;
+use anser_proto::gateway::{GatewayReply, GatewayRequest, gateway_of};
+use anser_proto::{Body, Capability, Envelope, Role};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+impl Store {
+    /// How well this node can serve its clients. Too slow for every command.
+    pub(crate) fn standing(&self) -> Standing {
+        self.0.exchange.node.standing()
+    }
+
+    /// The members whose gateways can be asked. There are none until every member can decode the requests.
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
+        let node = &self.0.exchange.node;
+        if node.cluster_version().supports(Capability::GatewayRequests) {
+            node.reachable_members()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// The other members of this node's data centre, whether they are up or not.
+    pub(crate) fn local_members(&self) -> Vec<NodeId> {
+        let me = self.0.exchange.node.address().node;
+        let catalogue = self.catalogue();
+        let Ok(record) = catalogue.record() else { return Vec::new() };
+        let dc = record.entry(&me).map(|entry| &entry.dc);
+        let local = record.roster.iter().filter(|entry| Some(&entry.dc) == dc);
+        local.map(|entry| entry.member.node).filter(|node| *node != me).collect()
+    }
+
+    /// Sends a request once. `None` if the peer does not answer in time, or serves no Redis clients.
+    pub(crate) async fn ask_peer(
+        &self,
+        peer: NodeId,
+        request: GatewayRequest,
+        timeout_ms: u64,
+    ) -> Option<GatewayReply> {
+        let exchange = &self.0.exchange;
+        let deadline = exchange.node.tick().plus_ms(timeout_ms);
+        let envelope = exchange.envelope(Role::Session, deadline, Body::Gateway(request));
+        let reply = exchange.call(Envelope { to: gateway_of(peer), ..envelope });
+        match tokio::time::timeout(Duration::from_millis(timeout_ms), reply).await {
+            Ok(Some(Body::GatewayReply(reply))) => Some(reply),
+            _ => None,
+        }
+    }
+
+    /// Starts to accept the requests of other gateways.
+    pub(crate) fn open_peer_requests(&self) -> mpsc::Receiver<Envelope> {
+        self.0.exchange.mailbox.open_peer_requests()
+    }
+
+    /// Sends the reply to another gateway's request.
+    pub(crate) fn answer_peer(&self, request: &Envelope, body: Body) {
+        let reply = Envelope { from: request.to, to: request.from, body, ..*request };
+        self.0.exchange.node.deliver(vec![reply]);
+    }
+}

@@ -1,0 +1,90 @@
+//! Sentinel's discovery, and what its clients see when a node dies or loses its quorum.
+//!
+//! `tests/redis/cuts.py` cuts real links, with real client libraries.
+
+use super::{Connection, Gateways, LINEARIZABLE, Reply};
+use anser_testkit::{SOON, Setup, http_get, wait_for};
+
+const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME jobs";
+
+fn address_of(gateways: &Gateways, node: usize) -> String {
+    format!(r#"["127.0.0.1", "{}"]"#, gateways.address(node).port())
+}
+
+fn open(gateways: &Gateways, node: usize) -> Connection {
+    Connection::open(gateways.address(node))
+}
+
+/// Connects as redis-py does: it asks a Sentinel, and leaves no mark on the connection that follows.
+fn referred(gateways: &Gateways, first_command: &str) -> Connection {
+    open(gateways, 0).expect(ADDRESS, &address_of(gateways, 0));
+    let mut connection = gateways.connect(0, LINEARIZABLE);
+    assert!(!matches!(connection.run(first_command), Reply::Error(_)));
+    connection
+}
+
+#[test]
+fn clients_of_sentinel_are_sent_away_from_a_failed_node() {
+    let settings = &[("ANSER_REDIS_SENTINEL_NAME", "jobs")];
+    let gateways = Gateways::start_as(Setup { words: &["--no-restart"], settings, ..Setup::default() });
+    node_without_a_quorum_closes_only_their_connections(&gateways);
+    each_gateway_names_itself(&gateways);
+    loss_of_a_peer_is_announced(&gateways);
+}
+
+fn node_without_a_quorum_closes_only_their_connections(gateways: &Gateways) {
+    let nodes = &gateways.cluster.nodes;
+    let status = |path| http_get(nodes[0].http, path).expect("a response").0;
+    assert_eq!(status("/ready?quorum"), 200);
+    let mut idle = referred(gateways, "GET k");
+    let mut subscriber = referred(gateways, "SUBSCRIBE news");
+    let mut checked = open(gateways, 0);
+    checked.expect("ROLE", r#"["master", 0, []]"#);
+    let mut direct = gateways.connect(0, LINEARIZABLE);
+    direct.expect("GET k", "nil");
+    let mut direct_subscriber = gateways.connect(0, LINEARIZABLE);
+    direct_subscriber.run("SUBSCRIBE news");
+
+    let _paused = [nodes[1].pause(), nodes[2].pause()];
+    assert_eq!([checked.try_reply(), subscriber.try_reply()], [None, None]);
+    assert_eq!([status("/ready"), status("/ready?quorum")], [200, 503]);
+    open(gateways, 0).expect(ADDRESS, "nil");
+    assert!(open(gateways, 0).run("SENTINEL MASTERS").to_string().contains("s_down"));
+    assert!(matches!(idle.run("GET k"), Reply::Error(_)));
+    assert_eq!(idle.try_reply(), None);
+    assert!(matches!(direct.run("GET k"), Reply::Error(_)));
+    direct.expect("PING", "PONG");
+    direct_subscriber.expect("PING", r#"["pong", ""]"#);
+}
+
+fn each_gateway_names_itself(gateways: &Gateways) {
+    gateways.cluster.wait_healthy();
+    for node in 0..3 {
+        let mut sentinel = open(gateways, node);
+        wait_for("the gateway names itself", SOON, || {
+            sentinel.run(ADDRESS) == address_of(gateways, node).as_str()
+        });
+        wait_for("it lists the others", SOON, || {
+            let others = sentinel.run("SENTINEL SENTINELS jobs").to_string();
+            (0..3).all(|other| {
+                others.contains(&format!(r#""{}""#, gateways.address(other).port())) == (other != node)
+            })
+        });
+        sentinel.expect("SENTINEL REPLICAS jobs", "[]");
+        sentinel.expect("SENTINEL GET-MASTER-ADDR-BY-NAME other", "nil");
+        sentinel.run("SENTINEL MASTER other").is_error("ERR", "No such master");
+    }
+}
+
+fn loss_of_a_peer_is_announced(gateways: &Gateways) {
+    gateways.cluster.anser(&["access", "grant", "default", "db2", "write"]).exits(0);
+    let mut listener = open(gateways, 0);
+    listener.expect("SUBSCRIBE +switch-master", r#"["subscribe", "+switch-master", 1]"#);
+    let mut bystander = gateways.connect(0, LINEARIZABLE);
+    bystander.run("PSUBSCRIBE *");
+    gateways.cluster.nodes[1].kill();
+    let [from, to] = [1, 0].map(|node| gateways.address(node).port());
+    let event = format!(r#"["message", "+switch-master", "jobs 127.0.0.1 {from} 127.0.0.1 {to}"]"#);
+    assert_eq!(listener.reply(), event.as_str());
+    bystander.expect("PING", r#"["pong", ""]"#);
+}

@@ -1,0 +1,18 @@
+//! The parsed discovery commands of Redis Sentinel.
+
+use bytes::Bytes;
+
+/// A subcommand of `SENTINEL`, with the name of the master that it asks about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SentinelQuery {
+    /// `MASTERS`.
+    Masters,
+    /// `MASTER`.
+    Master(Bytes),
+    /// `GET-MASTER-ADDR-BY-NAME`.
+    Address(Bytes),
+    /// `REPLICAS` and `SLAVES`.
+    Replicas(Bytes),
+    /// `SENTINELS`.
+    Sentinels(Bytes),
+}
