@@ -22,7 +22,8 @@ LOG_LINES = 30
 
 
 def run(binary, name):
-    with servers.anser(binary) as cluster, tempfile.TemporaryDirectory() as directory:
+    options = ["--no-restart"] if name.endswith("_sentinel") else []
+    with servers.anser(binary, *options) as cluster, tempfile.TemporaryDirectory() as directory:
         database = servers.DATABASES["linearizable"]
         environment = os.environ | {
             "NODE_URLS": " ".join(f"redis://127.0.0.1:{port}/{database}" for port in cluster.ports),
