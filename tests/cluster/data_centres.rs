@@ -58,14 +58,22 @@ fn init_and_join_advise_local_quorum_while_quorum_needs_one_site() {
     }
     let nodes = [1, 2, 3].map(|node| site.start(node, site.node_command(node)));
     let [one, two] = [1, 2].map(|node| format!("--member=n{node}={}", site.address(node)));
-    site.anser(&["init", "--profile=alice.toml", "--partitions=16", &one, &two])
-        .exits(0)
-        .reports(&["while dc1 or dc2 is down", ADVISED]);
+    site.anser(&["init", "--profile=alice.toml", "--partitions=16", &one, &two]).exits(0).reports(&[
+        "reads and writes wait for the WAN",
+        "while dc1 or dc2 is down",
+        ADVISED,
+    ]);
 
     wait_for("the members are ready", READY_WITHIN, || nodes[..2].iter().all(|node| node.answers("/ready")));
     wait_for("the ring can change", SOON, || {
         site.anser(&["keyspace", "create", "probe", "--profile=alice.toml"]).code == 0
     });
+    site.anser(&["keyspace", "create", "carts", "--profile=alice.toml"])
+        .exits(0)
+        .reports(&["wait for the WAN", "keyspace alter carts --read local_quorum"]);
+    site.anser(&["keyspace", "create", "locks", "--mode=linearizable", "--profile=alice.toml"])
+        .exits(0)
+        .reports(&["waits for the WAN", "MULTI is atomic only per key"]);
     site.anser(&["join", &site.address(3), "--profile=alice.toml", "--no-wait"])
         .exits(0)
         .reports(&["while dc2 is down", ADVISED]);

@@ -1,15 +1,14 @@
 //! Tells an operator who sets up several data centres which keyspaces stop serving when one of them is down,
-//! and how to prevent that.
+//! and how to prevent that. The notes on waiting for the WAN are printed with these.
 //!
 //! Only `quorum` is reported, because it is the default. Any other level was the operator's own choice.
 
+use super::wan_advice::{self, Counts};
 use crate::definition::Definition;
 use crate::output;
 use anser_client::Client;
 use anser_client::linearizable::Mode;
-use anser_model::Level;
-use anser_model::ring::{DcName, Keyspace, Replicas};
-use std::collections::BTreeMap;
+use anser_model::ring::{DcName, Keyspace};
 
 /// The most keyspaces that get a command of their own.
 const COMMANDS_MAX: usize = 3;
@@ -36,23 +35,29 @@ pub fn print_for_new_cluster<'a>(members: impl Iterator<Item = &'a DcName>) {
 
 /// Prints the advice on stderr, if there is any. `members` has the data centre of each member.
 fn print<'a>(members: impl Iterator<Item = &'a DcName>, keyspaces: &[Definition]) {
-    let mut nodes = BTreeMap::new();
+    let mut nodes = Counts::new();
     members.for_each(|dc| *nodes.entry(dc).or_default() += 1);
     lines(&nodes, keyspaces).iter().for_each(|line| output::note(line));
 }
 
-fn lines(nodes: &BTreeMap<&DcName, usize>, keyspaces: &[Definition]) -> Vec<String> {
-    let at_quorum =
-        keyspaces.iter().filter(|one| [one.keyspace.read, one.keyspace.write].contains(&Level::Quorum));
-    let needs = at_quorum.map(|one| (one, needed_by_quorum(nodes, &one.keyspace.replicas)));
-    let affected: Vec<_> = needs.filter(|(_, needed)| !needed.is_empty()).collect();
-    let shown = affected.iter().take(COMMANDS_MAX);
-    let mut lines: Vec<String> = shown.map(|(one, needed)| advice(one, &needed.join(" or "))).collect();
+fn lines(nodes: &Counts<'_>, keyspaces: &[Definition]) -> Vec<String> {
+    let affected: Vec<String> = keyspaces.iter().filter_map(|keyspace| notes(nodes, keyspace)).collect();
+    let mut lines: Vec<String> = affected.iter().take(COMMANDS_MAX).cloned().collect();
     if affected.len() > COMMANDS_MAX {
         let more = affected.len() - COMMANDS_MAX;
         lines.push(format!("note: the same applies to {more} more; see `anser keyspace list`"));
     }
     lines
+}
+
+/// The notes on one keyspace. One that needs a particular data centre also waits for the WAN.
+fn notes(nodes: &Counts<'_>, definition: &Definition) -> Option<String> {
+    let waiting = wan_advice::note(nodes, definition)?;
+    let needed = needed_by_quorum(&wan_advice::replicas(nodes, definition));
+    if needed.is_empty() {
+        return Some(waiting);
+    }
+    Some(format!("{waiting}\n{}", advice(definition, &needed.join(" or "))))
 }
 
 /// The note on a keyspace that stops serving without the data centres in `needed`.
@@ -66,23 +71,23 @@ fn advice(definition: &Definition, needed: &str) -> String {
         );
     }
     format!(
-        "note: keyspace {keyspace} uses the consistency level quorum, which stops serving while {needed} is down. \
-         To keep serving, at the cost of reads that can miss another data centre's latest writes, run:\n  \
-         anser keyspace alter {keyspace} --read local_quorum --write local_quorum"
+        "note: at quorum, keyspace {keyspace} also stops serving while {needed} is down; local_quorum does not."
     )
 }
 
 /// The data centres that hold at least half of the replicas, but not all: without replicas elsewhere, no
 /// level would help.
-fn needed_by_quorum<'a>(nodes: &BTreeMap<&'a DcName, usize>, setting: &Replicas) -> Vec<&'a str> {
-    let replicas = || nodes.iter().map(|(dc, nodes)| (*dc, usize::from(setting.in_dc(dc)).min(*nodes)));
-    let total: usize = replicas().map(|(_, count)| count).sum();
-    replicas().filter(|(_, count)| 2 * count >= total && *count < total).map(|(dc, _)| dc.as_str()).collect()
+fn needed_by_quorum<'a>(replicas: &Counts<'a>) -> Vec<&'a str> {
+    let total: usize = replicas.values().sum();
+    let needed = replicas.iter().filter(|(_, count)| 2 * **count >= total && **count < total);
+    needed.map(|(dc, _)| dc.as_str()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use anser_model::Level;
+    use anser_model::ring::Replicas;
 
     fn dcs() -> [DcName; 3] {
         ["a", "b", "c"].map(|name| DcName::new(name).unwrap())
@@ -104,7 +109,10 @@ mod tests {
         ];
         for (sizes, setting, expected) in cases {
             let nodes = dcs.iter().zip(sizes.iter().copied()).collect();
-            assert_eq!(needed_by_quorum(&nodes, &setting), expected, "{sizes:?} {setting:?}");
+            let keyspace = Keyspace { replicas: setting.clone(), ..Keyspace::first() };
+            let definition = Definition { keyspace, mode: Mode::Available, is_grouped: false };
+            let replicas = wan_advice::replicas(&nodes, &definition);
+            assert_eq!(needed_by_quorum(&replicas), expected, "{sizes:?} {setting:?}");
         }
     }
 
@@ -127,6 +135,8 @@ mod tests {
             [Definition { keyspace: Keyspace::first(), mode: Mode::Linearizable, is_grouped: false }];
         let advice = lines(&dcs.iter().zip([3, 3]).collect(), &linearizable).concat();
         assert!(advice.contains("while a or b is down") && !advice.contains("local_quorum"), "{advice}");
-        assert!(lines(&dcs.iter().zip([3, 3, 1]).collect(), &linearizable).is_empty());
+        assert!(
+            !lines(&dcs.iter().zip([3, 3, 1]).collect(), &linearizable).concat().contains("stops serving")
+        );
     }
 }

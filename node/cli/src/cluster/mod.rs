@@ -16,6 +16,7 @@ mod ring;
 mod risks;
 mod status;
 mod status_json;
+mod wan_advice;
 
 use crate::failure::Failure;
 
