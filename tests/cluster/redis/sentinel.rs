@@ -38,6 +38,7 @@ fn node_without_a_quorum_closes_only_their_connections(gateways: &Gateways) {
     assert_eq!(status("/ready?quorum"), 200);
     let mut idle = referred(gateways, "GET k");
     let mut subscriber = referred(gateways, "SUBSCRIBE news");
+    let mut worker = referred(gateways, "GET k");
     let mut checked = open(gateways, 0);
     checked.expect("ROLE", r#"["master", 0, []]"#);
     let mut direct = gateways.connect(0, LINEARIZABLE);
@@ -46,7 +47,10 @@ fn node_without_a_quorum_closes_only_their_connections(gateways: &Gateways) {
     direct_subscriber.run("SUBSCRIBE news");
 
     let _paused = [nodes[1].pause(), nodes[2].pause()];
-    assert_eq!([checked.try_reply(), subscriber.try_reply()], [None, None]);
+    // A worker may exit on an error, but reconnects after a closed connection.
+    worker.send(&["BRPOP jobs 0"]);
+    assert_eq!([checked.try_reply(), subscriber.try_reply(), worker.try_reply()], [None, None, None]);
+    assert_eq!(nodes[0].metric("anser_redis_connections_closed_total", &[("reason", "unavailable")]), 0.0);
     assert_eq!([status("/ready"), status("/ready?quorum")], [200, 503]);
     open(gateways, 0).expect(ADDRESS, "nil");
     assert!(open(gateways, 0).run("SENTINEL MASTERS").to_string().contains("s_down"));

@@ -303,7 +303,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// that must have no other write.
     fn must_close_instead(&self, neighbours: Neighbours) -> bool {
         let is_only_write = self.session.writes_before_outage.take() == Some(self.answered_writes);
-        is_only_write && !neighbours.is_followed && !self.session.ending.is_cancelled()
+        let will_reconnect =
+            !self.session.ending.is_cancelled() || self.closing == Some(CloseReason::Failover);
+        is_only_write && !neighbours.is_followed && will_reconnect
     }
 
     #[cold]
@@ -318,7 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 "closed a Redis client's connection: {WHY}: {error}"
             );
         }
-        self.closing = Some(CloseReason::Unavailable);
+        self.closing.get_or_insert(CloseReason::Unavailable);
     }
 
     /// Writes the output if its batch is complete. Returns whether the commands are no longer paused.
