@@ -26,15 +26,18 @@ pub(crate) fn create(lua: &Lua) -> mlua::Result<Table> {
 
 /// The functions with which `sandbox.lua` raises the errors that Redis lacks.
 fn refusals(lua: &Lua) -> mlua::Result<Table> {
-    let library = lua.create_function(|lua, name: String| -> mlua::Result<()> {
-        let reason = Stop::MissingLibrary(name);
-        let has_written = session(lua)?.has_written;
-        Err(if has_written { budget::stop(lua, reason) } else { Error::external(Missing(reason)) })
-    })?;
-    let unpack = lua.create_function(|lua, limit: usize| -> mlua::Result<()> {
-        Err(budget::stop(lua, Stop::Library { limit, unit: "results of `unpack`" }))
+    let library = lua.create_function(|lua, name: String| refuse(lua, Stop::MissingLibrary(name)))?;
+    // Dramatiq probes this limit with `pcall`.
+    let unpack = lua.create_function(|lua, limit: usize| {
+        refuse(lua, Stop::Library { limit, unit: "results of `unpack`" })
     })?;
     lua.create_table_from([("library", library), ("unpack", unpack)])
+}
+
+/// Raises an error that a script can catch only before its first write.
+fn refuse(lua: &Lua, reason: Stop) -> mlua::Result<()> {
+    let has_written = session(lua)?.has_written;
+    Err(if has_written { budget::stop(lua, reason) } else { Error::external(Missing(reason)) })
 }
 
 /// Not the native random numbers, since the whole process shares their state.

@@ -22,7 +22,8 @@ const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from s
 #[error("{}", String::from_utf8_lossy(.0))]
 pub(crate) struct CommandError(pub(crate) ErrorReply);
 
-/// The error of a missing command or library. It stops the run, unless the script catches it.
+/// The error of a missing command or library, or of too many results of `unpack`. It stops the run, unless
+/// the script catches it.
 #[derive(Debug)]
 pub(crate) struct Missing(pub(crate) Stop);
 

@@ -79,7 +79,7 @@ fn limit_stops_the_script_even_inside_pcall() {
         "redis.pcall('publish', 'news', ('x'):rep(2e6))",
         "redis.pcall('sscan', KEYS[1], 0, 'match', ('?'):rep(2000))",
         "for i = 1, 70 do redis.pcall('set', KEYS[1], ('x'):rep(1e6)) end",
-        "unpack({}, 1, 7001)",
+        "redis.call('incr', KEYS[1]) unpack({}, 1, 7001)",
     ] {
         let result = client.run(&format!("pcall(function() {body} end) return 1"), &[]);
         assert!(result.is_err(), "{body}: {result:?}");
@@ -109,6 +109,16 @@ fn missing_command_or_library_can_be_caught_only_before_the_first_write() {
         client.eval("return redis.pcall('xlen', 'stream')", &[]).starts_with("-ERR XLEN is not supported")
     );
     assert!(client.run(&format!("{write} redis.pcall('xlen', 'stream')"), &[]).is_err());
+}
+
+#[test]
+fn script_can_probe_the_limit_of_unpack() {
+    let mut client = Client::new(patient());
+    let probe = "local size = 999
+        while pcall(function() unpack({}, 1, 2 * size) end) do size = 2 * size end
+        return size";
+    assert_eq!(client.eval(probe, &[]), ":3996");
+    assert!(matches!(client.run("unpack({}, 1, 7001)", &[]), Err(Stop::Library { .. })));
 }
 
 #[test]
