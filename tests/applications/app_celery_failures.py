@@ -9,12 +9,11 @@ from pathlib import Path
 import redis
 
 import harness
-from app_celery import app, square, worker
+import queues
+from app_celery import app, pool, square
 
-TASKS = 10_000
+TASKS = len(queues.BACKLOG)
 WITHIN_S = 900
-# The run ends early if no task completes for this long.
-STALL_S = 60
 KILL_PAUSE_S = 3
 
 
@@ -36,9 +35,9 @@ def check():
     kills = 0
     done = 0
     started = progressed = time.monotonic()
-    with worker("first", node=0), worker("second", node=0), ThreadPoolExecutor() as pool:
-        ids = pool.submit(lambda: [square.delay(number).id for number in range(TASKS)])
-        while done < TASKS and time.monotonic() < min(started + WITHIN_S, progressed + STALL_S):
+    with queues.workers(lambda count, _: pool(count, node=0)), ThreadPoolExecutor() as producer:
+        ids = producer.submit(lambda: queues.produce(lambda job: square.delay(job).id, queues.BACKLOG))
+        while done < TASKS and time.monotonic() < min(started + WITHIN_S, progressed + queues.STALL_S):
             kill_and_await(1 + kills % 2)
             kills += 1
             time.sleep(KILL_PAUSE_S)

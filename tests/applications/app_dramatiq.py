@@ -1,11 +1,16 @@
-"""Dramatiq: enqueue and work, with a delayed message."""
+"""Dramatiq: the full workload. Its maintenance is off, since that runs `KEYS` in a script."""
+
+import math
+import time
+from contextlib import contextmanager
 
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 
 import harness
+import queues
 
-broker = RedisBroker(url=harness.url())
+broker = RedisBroker(url=harness.url(), maintenance_chance=0)
 dramatiq.set_broker(broker)
 
 
@@ -14,11 +19,27 @@ def work(job):
     harness.record(job)
 
 
-def check():
-    with harness.module("dramatiq", "app_dramatiq"):
-        for number in range(200):
-            work.send(number)
-        work.send_with_options(args=("late",), delay=2000)
-        harness.wait_completed([*range(200), "late"])
+def process(count, node):
+    return harness.module("dramatiq", "app_dramatiq", "--processes", "1", "--threads", str(count), node=node)
+
+
+def enqueue(jobs):
+    queues.produce(work.send, jobs)
+
+
+def schedule(jobs, due):
+    def send(job):
+        work.send_with_options(args=(job,), delay=math.ceil((due - time.time()) * 1000) + 1)
+
+    queues.produce(send, jobs)
+
+
+@contextmanager
+def workers_that_acknowledge():
+    with queues.workers(process):
+        yield
         broker.join(work.queue_name, timeout=harness.WITHIN_S * 1000)
-    harness.assert_no_duplicates()
+
+
+def check():
+    queues.exercise(enqueue, schedule, workers_that_acknowledge())

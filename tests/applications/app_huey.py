@@ -1,8 +1,11 @@
-"""Huey: results, and a scheduled task."""
+"""Huey: the full workload, with its results."""
+
+from datetime import UTC, datetime
 
 from huey import RedisHuey
 
 import harness
+import queues
 
 huey = RedisHuey(url=harness.url())
 
@@ -13,9 +16,20 @@ def square(number):
     return number * number
 
 
+def consumer(count, node):
+    return harness.module("huey.bin.huey_consumer", "app_huey.huey", "--workers", str(count), node=node)
+
+
 def check():
-    with harness.module("huey.bin.huey_consumer", "app_huey.huey"):
-        results = [square(number) for number in range(200)] + [square.schedule((200,), delay=2)]
-        for number, result in enumerate(results):
-            assert result.get(blocking=True, timeout=harness.WITHIN_S) == number * number
-    harness.assert_no_duplicates()
+    results = []
+
+    def enqueue(jobs):
+        results.extend(queues.produce(square, jobs))
+
+    def schedule(jobs, due):
+        eta = datetime.fromtimestamp(due, UTC)
+        results.extend(queues.produce(lambda job: square.schedule((job,), eta=eta), jobs))
+
+    queues.exercise(enqueue, schedule, queues.workers(consumer))
+    squares = queues.produce(lambda result: result.get(preserve=True), results)
+    assert squares == [number * number for number in range(len(results))]

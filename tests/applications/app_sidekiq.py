@@ -1,10 +1,11 @@
-"""Sidekiq: a backlog of several MiB, a scheduled job, and the statistics of its API."""
+"""Sidekiq: the full workload, and the statistics of its API."""
 
+from contextlib import contextmanager
 from pathlib import Path
 
 import harness
+import queues
 
-JOBS = 10_000
 JOB = """
 require "sidekiq"
 Redis.silence_deprecations = true
@@ -12,13 +13,11 @@ class Job
   include Sidekiq::Worker
   def perform(job) = File.write("completed", "#{job}\\n", mode: "a")
 end
-"""
-ENQUEUE = f"""
-Job.perform_in(2, "late")
-(0...{JOBS}).map {{ |job| [job] }}.each_slice(500) do |arguments|
-  Sidekiq::Client.push_bulk("class" => Job, "args" => arguments)
+def push(jobs, options = {})
+  jobs.map { |job| [job] }.each_slice(500) do |arguments|
+    Sidekiq::Client.push_bulk({"class" => Job, "args" => arguments}.merge(options))
+  end
 end
-exit Sidekiq::Stats.new.enqueued == {JOBS}
 """
 
 
@@ -27,10 +26,25 @@ def ruby(text):
         assert process.wait(harness.WITHIN_S) == 0
 
 
+def enqueue(jobs):
+    ruby(f"push({jobs.start}...{jobs.stop}); exit Sidekiq::Stats.new.enqueued == {len(jobs)}")
+
+
+def schedule(jobs, due):
+    ruby(f"push({jobs.start}...{jobs.stop}, 'at' => {due})")
+
+
+def server(count, node):
+    return harness.program("sidekiq", "-r", "./job.rb", "--concurrency", str(count), node=node)
+
+
+@contextmanager
+def servers_with_statistics():
+    with queues.workers(server):
+        yield
+        ruby("exit Sidekiq::ProcessSet.new.size == 2 && Sidekiq::Stats.new.enqueued == 0")
+
+
 def check():
     Path("job.rb").write_text(JOB)
-    ruby(ENQUEUE)
-    with harness.program("sidekiq", "-r", "./job.rb"):
-        harness.wait_completed([*range(JOBS), "late"])
-        ruby("exit Sidekiq::ProcessSet.new.size == 1 && Sidekiq::Stats.new.enqueued == 0")
-    harness.assert_no_duplicates()
+    queues.exercise(enqueue, schedule, servers_with_statistics())

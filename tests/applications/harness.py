@@ -6,6 +6,8 @@ The cluster's nodes have the numbers 0 to 2. Completions go to a file, so that t
 import os
 import sys
 import time
+import urllib.parse
+import urllib.request
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -18,6 +20,15 @@ WITHIN_S = 120
 def url(node=None):
     """The address of a node; by default, of the one that this process was started for."""
     return os.environ["NODE_URLS"].split()[int(os.environ.get("NODE_NUMBER", 0)) if node is None else node]
+
+
+def metric(node, name):
+    """The sum of a node's series that start with `name`."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    port = urllib.parse.urlsplit(url(node)).port + 1
+    with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=30) as page:
+        lines = page.read().decode().splitlines()
+    return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
 
 
 def record(job):

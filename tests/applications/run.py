@@ -1,11 +1,14 @@
 #!/usr/bin/env python3
-"""Runs unmodified Redis applications, with their default settings, in a linearizable keyspace.
+"""Runs unmodified Redis applications in a linearizable keyspace.
 
-Each `app_NAME.py` runs in its own process and directory. Producers and workers use different nodes. The
-Python packages are in requirements.txt; Debian has ruby-sidekiq and prometheus-redis-exporter.
+Each `app_NAME.py` runs in its own process and directory. Producers and workers use different nodes. Each job
+queue runs the workload of queues.py. The Python packages are in requirements.txt; Debian has ruby-sidekiq and
+prometheus-redis-exporter.
 """
 
+import contextlib
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -21,19 +24,38 @@ WITHIN_S = 1200
 LOG_LINES = 30
 
 
-def run(binary, name):
+def variables(cluster):
+    """The environment variables from which harness.py learns about a cluster."""
+    database = servers.DATABASES["linearizable"]
+    return {
+        "NODE_URLS": " ".join(f"redis://127.0.0.1:{port}/{database}" for port in cluster.ports),
+        "NODE_PID_FILES": " ".join(str(cluster.directory / node / "pid") for node in cluster.names),
+        "SPARE_PORT": str(servers.free_ports()),
+        "PYTHONPATH": str(HERE),
+        "PYTHONDONTWRITEBYTECODE": "1",
+    }
+
+
+def call(command, directory, environment):
+    """Returns the exit status of a check. None of its workers outlives it, even if it runs out of time."""
+    with subprocess.Popen(command, cwd=directory, env=environment, process_group=0) as process:
+        try:
+            return process.wait(WITHIN_S)
+        except subprocess.TimeoutExpired:
+            print(f"timed out after {WITHIN_S} s")
+            return 1
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def run(binary, name, scale):
     options = ["--no-restart"] if name.endswith("_sentinel") else []
     with servers.anser(binary, *options) as cluster, tempfile.TemporaryDirectory() as directory:
-        database = servers.DATABASES["linearizable"]
-        environment = os.environ | {
-            "NODE_URLS": " ".join(f"redis://127.0.0.1:{port}/{database}" for port in cluster.ports),
-            "NODE_PID_FILES": " ".join(str(cluster.directory / node / "pid") for node in cluster.names),
-            "SPARE_PORT": str(servers.free_ports()),
-            "PYTHONPATH": str(HERE),
-        }
+        environment = os.environ | variables(cluster) | {"JOBS_SCALE": str(scale)}
         command = [sys.executable, "-B", "-c", f"import app_{name}; app_{name}.check()"]
         started = time.monotonic()
-        status = subprocess.call(command, cwd=directory, env=environment, timeout=WITHIN_S)
+        status = call(command, directory, environment)
         log = Path(directory, "workers.log")
         if status and log.exists():
             print(*log.read_text().splitlines()[-LOG_LINES:], sep="\n")
@@ -48,9 +70,15 @@ def run(binary, name):
 def main():
     parser = servers.arguments(__doc__)
     parser.add_argument("names", nargs="*", default=NAMES, help=f"default: {' '.join(NAMES)}")
+    parser.add_argument("--scale", type=float, default=1, help="multiplies the numbers of jobs; default: 1")
     options = parser.parse_args()
-    passed = [run(options.anser, name) for name in options.names]
-    return 0 if all(passed) else 1
+    started = time.monotonic()
+    failed = [name for name in options.names if not run(options.anser, name, options.scale)]
+    print(
+        f"{len(options.names)} applications in {time.monotonic() - started:.0f} s; failed:",
+        *failed or ["none"],
+    )
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":

@@ -1,0 +1,84 @@
+"""The workload that every job queue must pass: a backlog, and then delayed jobs that are due at once."""
+
+import math
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import harness
+
+SCALE = float(os.environ.get("JOBS_SCALE", 1))
+BACKLOG = range(math.ceil(10_000 * SCALE))
+DELAYED = range(BACKLOG.stop, BACKLOG.stop + math.ceil(1_000 * SCALE))
+# 25 workers, in two programs.
+WORKERS_BY_NODE = {1: 13, 2: 12}
+PRODUCERS = 8
+POLL_S = 0.2
+# A queue has failed if it completes no job for this long.
+STALL_S = 60
+# The time to schedule the delayed jobs, beyond that which as many jobs of the backlog took.
+LEAD_S = 3
+
+
+def produce(send, jobs):
+    """Calls `send` for each job, from several threads."""
+    with ThreadPoolExecutor(PRODUCERS) as pool:
+        return list(pool.map(send, jobs))
+
+
+@contextmanager
+def workers(start):
+    """Runs all workers. `start(count, node)` is a context in which some of them run."""
+    first, second = (start(count, node) for node, count in WORKERS_BY_NODE.items())
+    with first, second:
+        yield
+
+
+def wait_for_count(count):
+    """Waits until this many distinct jobs are complete, as long as their number grows."""
+    done = 0
+    while done < count:
+        what = f"more than {done} of {count} jobs are complete"
+        harness.wait_for(what, lambda done=done: len(set(harness.completed())) > done, STALL_S)
+        done = len(set(harness.completed()))
+        time.sleep(POLL_S)
+
+
+def exercise(enqueue, schedule, running_workers):
+    """Checks that each job runs once, no delayed job runs early, and no command fails or is refused.
+
+    `enqueue(jobs)` adds numbered jobs, and `schedule(jobs, due)` adds them for a Unix time. Each job must
+    record its number. The workers run in the context `running_workers`.
+    """
+    started = time.time()
+    enqueue(BACKLOG)
+    enqueued = time.time()
+    with running_workers:
+        wait_for_count(len(BACKLOG))
+        drained = time.time()
+        due = drained + LEAD_S + (drained - started) * len(DELAYED) / len(BACKLOG)
+        schedule(DELAYED, due)
+        assert time.time() < due, "the jobs were due before all were scheduled"
+        while len(harness.completed()) == len(BACKLOG) and time.time() < due:
+            time.sleep(POLL_S)
+        assert time.time() >= due, "a job ran early or twice"
+        wait_for_count(len(BACKLOG) + len(DELAYED))
+        print(
+            f"{len(BACKLOG)} jobs enqueued in {enqueued - started:.1f} s",
+            f"and run in {drained - enqueued:.1f} s;",
+            f"{len(DELAYED)} delayed jobs run in {time.time() - due:.1f} s",
+        )
+    assert sorted(map(int, harness.completed())) == [*BACKLOG, *DELAYED], "a job ran twice"
+    assert_no_failures()
+
+
+def assert_no_failures():
+    """Asks the nodes, since libraries swallow errors. Refusals include temporary failures."""
+
+    def total(name):
+        return sum(harness.metric(node, f"anser_redis_{name}") for node in range(3))
+
+    assert total("refusals_total") == total('refusals_total{reason="probe"}'), "a command was refused"
+    assert total('errors_total{code="UNKNOWN"}') == 0, "a write had an unknown outcome"
+    assert total('connections_closed_total{reason="unavailable"}') == 0, "a blocking command got no result"
