@@ -18,6 +18,7 @@ mod paged;
 mod position;
 mod score;
 mod value;
+mod value_codec;
 
 pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, apply_over, is_absent_delete};
 pub use collection::{
@@ -38,6 +39,7 @@ pub use kind::Kind;
 pub use paged::{PAGED_BYTES_MAX, Paged};
 pub use score::Score;
 pub use value::Value;
+pub(crate) use value_codec::{put_value, read_value};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

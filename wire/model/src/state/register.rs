@@ -12,7 +12,6 @@ mod codec;
 mod pending;
 mod propose;
 mod recent;
-mod value;
 
 pub use backing::{Backing, RETIRED_MAX, Retired};
 pub(super) use codec::KIND;

@@ -6,7 +6,7 @@
 //! ```text
 //! kind 3 | flags 1 | promised: time 8, owner 8
 //!        | if proposal: ballot 16 if unclean, seq, revision 8, recent requests,
-//!        |              if value: expires?, value (see `value.rs`),
+//!        |              if value: expires?, value (see `value_codec.rs`),
 //!        |              if pending: intent and records (see `pending.rs`),
 //!        |              if backed: trees and frozen edits (see `backing.rs`)
 //! ```
@@ -16,11 +16,10 @@
 use super::backing::Backing;
 use super::pending::Pending;
 use super::recent::RecentRequests;
-use super::value::{put_value, read_value};
 use super::{Ballot, Proposal, ProposalId, Register};
 use crate::encoding::{ByteReader, put_varint};
 use crate::hlc::Hlc;
-use crate::operation::{Entry, Revision};
+use crate::operation::{Entry, Revision, put_value, read_value};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -8,11 +8,10 @@
 //!         | count | (ID 16, time, count, secondary keys)*
 //! ```
 
-use super::value::{put_value, read_value};
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::key::Key;
-use crate::operation::{Age, Claim, Entry, Revision, TransactionId};
+use crate::operation::{Age, Claim, Entry, Revision, TransactionId, put_value, read_value};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

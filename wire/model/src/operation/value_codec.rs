@@ -8,8 +8,8 @@
 //!
 //! Elements are sorted by name. A collection is empty only in a state whose values were stripped.
 
+use super::{Collection, Kind, PAGED_BYTES_MAX, Paged, Value};
 use crate::encoding::{ByteReader, put_length, put_length_prefixed};
-use crate::operation::{Collection, Kind, PAGED_BYTES_MAX, Paged, Value};
 use crate::pages::Layer;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 /// Marks the type of a paged collection.
 const PAGED: u8 = 16;
 
-pub(super) fn put_value(out: &mut Vec<u8>, value: &Value) {
+pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value) {
     let kind = match value.kind() {
         Kind::String => 0,
         Kind::Map => 1,
@@ -44,7 +44,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &Value) {
 }
 
 /// `keep` returns its argument, whose buffer all elements then share, or nothing to strip the value.
-pub(super) fn read_value(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Value> {
+pub(crate) fn read_value(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Value> {
     let kinds = [Kind::String, Kind::Map, Kind::SortedSet, Kind::Set, Kind::List];
     let tag = reader.byte()?;
     let kind = *kinds.get(usize::from(tag & !PAGED))?;
