@@ -21,7 +21,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
     ("anser-quic", &["anser-model", "anser-proto"]),
     ("anser-client", &["anser-model", "anser-proto", "anser-quic"]),
     ("anser-resp", &["anser-model"]),
-    ("anser-workspace", &["anser-model", "anser-resp"]),
+    ("anser-workspace", &["anser-model", "anser-proto", "anser-resp"]),
     ("anser-script", &["anser-model", "anser-resp", "anser-workspace"]),
     (
         "anser-gateway",
@@ -50,6 +50,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
             "anser-compactor",
             "anser-syncer",
             "anser-hints",
+            "anser-workspace",
         ],
     ),
     (

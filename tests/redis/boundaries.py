@@ -106,7 +106,7 @@ def script_cases(is_linearizable: bool) -> Iterator[Case]:
         yield Case(f"a script with {name}", [call], is_refused)
         yield Case(f"a script with {name}, in a block", in_block(call), is_refused)
     yield Case("an unused empty key", [script("return redis.call('INCR', KEYS[2])", "", KEY)], False)
-    for count, is_refused in ((256, not is_linearizable), (257, True)):
+    for count, is_refused in ((4096, not is_linearizable), (4097, True)):
         keys = [KEY, *[f"limit:{number}" for number in range(1, count)]]
         call = script(f"redis.call('INCR', KEYS[1]) {many_keys.format(count)}", *keys)
         yield Case(f"a script on {count} keys", [call], is_refused)

@@ -15,6 +15,7 @@ use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteReply;
+use anser_proto::transaction::needs_guesses;
 
 /// Most bytes of values in the replies to one request, which must fit a frame.
 const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
@@ -61,6 +62,9 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
 
 /// Whether every member can decode the commands.
 pub(crate) fn are_supported(commands: &[Command], view: &View) -> bool {
+    if !view.supports(Capability::Guesses) && needs_guesses(commands) {
+        return false;
+    }
     commands.iter().all(|command| match command {
         Command::Transaction(_) => view.supports(Capability::Transactions),
         Command::Piece(_) => view.supports(Capability::Pages),

@@ -7,6 +7,7 @@
 mod admission;
 mod facts;
 mod pages;
+mod peeks;
 mod relayed;
 
 use crate::channels::Channels;
@@ -220,6 +221,9 @@ impl Coordinator {
             ClientRequest::Put(request) => self.put(requester, Minters::Any, *request, now, out),
             ClientRequest::Get(request) => self.get(requester, request, now, out),
             ClientRequest::Execute(probe) if probe.is_probe() => self.answer_probe(requester, out),
+            ClientRequest::Execute(peek) if peek.request.commands.iter().any(Command::is_peek) => {
+                self.peek(requester, *peek, now, out)
+            }
             ClientRequest::Execute(request) => self.execute(requester, *request, None, now, out),
             ClientRequest::Scan(request) => self.scan(requester, PageRequest::of_scan(*request), now, out),
             ClientRequest::ScanGroups(request) => {

@@ -3,7 +3,8 @@
 //! A request is a [`call`]. It is answered by a fast [`read`], forwarded to the proposer that the key
 //! [prefers](preference), or queued at the local [`proposer`], which decides a batch of calls in one or two
 //! [rounds](round) of votes. [`request`] translates the messages of clients to commands. [`transactions`] and
-//! [`pages`] add locks and paged collections, and each has a [`runner`] of background tasks.
+//! [`pages`] add locks and paged collections, and each has a [`runner`] of background tasks. A [`peek`] reads
+//! a single replica.
 //!
 //! Invariants I-30, I-33 and I-35. Deliberately absent: a leader or lease. Any replica may propose at any
 //! time, and the preference only avoids contention.
@@ -12,6 +13,7 @@ mod answer;
 mod call;
 mod detours;
 mod pages;
+pub(crate) mod peek;
 mod preference;
 mod proposer;
 mod read;

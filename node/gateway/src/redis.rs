@@ -12,6 +12,7 @@
 //!
 //! Deliberately absent: the protocol's syntax and command table, which are in `anser_resp`.
 
+mod batches;
 mod blocked;
 mod connection;
 pub mod keyspace;

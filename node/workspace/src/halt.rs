@@ -2,6 +2,7 @@
 
 use anser_model::Key;
 use anser_model::operation::{Command, Rejection};
+use anser_proto::transaction::Limit;
 use anser_resp::ErrorReply;
 
 /// The size limit of the replies to one command or block.
@@ -12,7 +13,7 @@ pub const WRITTEN_BYTES_MAX: usize = 64 << 20;
 /// Why an evaluation has no changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It needs a key that its snapshot lacks.
+    /// It needs a key that its snapshot lacks, or pages of that key.
     Missing(Key),
     /// It needs the replies of these commands on large collections.
     Unstaged(Vec<(Key, Command)>),
@@ -35,6 +36,9 @@ pub enum Refusal {
     /// The writes exceed their limit.
     #[error("the writes exceed the limit of {} MiB; split them", WRITTEN_BYTES_MAX >> 20)]
     Writes,
+    /// The keys exceed a limit of transactions.
+    #[error("{0}; split it")]
+    Keys(Limit),
     /// A repeated evaluation has issued other commands than before.
     #[error("a script on a large collection runs several times, and must issue the same commands each time")]
     Diverged,

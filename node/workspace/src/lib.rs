@@ -5,12 +5,16 @@
 //! 3. The evaluation ends with its [`Changes`], which the caller commits if the keys are unchanged or locked.
 //!    Or it [halts](Halt), and the caller extends the snapshot and starts again, or gives up.
 //!
+//! In a linearizable keyspace, a [`batch`] does all this for the calls that wait for one key together.
+//!
 //! Invariant (I-64): an evaluation that meets a limit which Redis lacks has no changes. An evaluation depends
 //! only on its snapshot, environment and steps, so it can be abandoned or repeated at any point.
 //!
-//! Deliberately absent: I/O, clocks, Lua, and the way in which changes are committed.
+//! Deliberately absent: I/O, clocks and Lua.
 
+pub mod batch;
 mod changes;
+mod footprint;
 mod halt;
 mod replay;
 mod snapshot;

@@ -1,4 +1,4 @@
-//! The recorded commands of a key that is too large to copy.
+//! The recorded commands of a large collection, while a member runs release 0.4.0, which sends no images.
 //!
 //! An evaluation halts at each new command on such a key. Its caller stages the command in a transaction,
 //! records the reply, and evaluates again. Invariant: a command gets only the reply that it produced.

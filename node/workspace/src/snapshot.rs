@@ -1,8 +1,9 @@
-//! The keys that an evaluation can use: copies of values, and the staged commands of large collections.
+//! The keys that an evaluation can use: copies of their contents, with the loaded pages of large collections.
 
 use crate::replay::Replay;
 use anser_model::Key;
-use anser_model::operation::{Command, Entry, Reply};
+use anser_model::operation::{Command, Content, Entry, Reply};
+use anser_model::pages::Pages;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,21 +11,24 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     pub(crate) sources: BTreeMap<Key, Source>,
+    /// Whether any other key is guessed to be absent. Otherwise it halts the evaluation.
+    pub(crate) is_open: bool,
 }
 
 /// Provides the replies to the commands on one key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Source {
-    /// Set for a large collection, and used first.
+    /// Set for a large collection whose root is not available, and used first.
     pub(crate) replay: Option<Replay>,
-    /// The key's content after the commands of the replay. The inner `None` is an absent key.
-    pub(crate) copy: Option<Arc<Option<Entry>>>,
+    /// The key's content after the commands of the replay.
+    pub(crate) copy: Option<Arc<Content>>,
+    pub(crate) pages: Pages,
 }
 
 impl Snapshot {
     /// Adds a key's content, which includes the effects of its recorded commands. `None` is an absent key.
     pub fn add_copy(&mut self, key: Key, entry: Option<Entry>) {
-        self.sources.entry(key).or_default().copy = Some(Arc::new(entry));
+        self.sources.entry(key).or_default().copy = Some(Arc::new(Content::unpaged(entry)));
     }
 
     /// Adds a key that is too large to copy. Its commands must be staged at its replicas.

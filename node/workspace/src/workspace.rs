@@ -3,12 +3,13 @@
 //! Invariant: no step sees the rejection of a limit, whether a copy or a replica produced it.
 
 use crate::changes::{Changes, overwrite, replayable};
+use crate::footprint::Footprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
 use crate::snapshot::{Snapshot, Source};
 use crate::step::Step;
 use anser_model::Key;
 use anser_model::operation::{
-    COMMANDS_MAX, Command, Environment, KeyCommand, Reply, apply, execute, is_absent_delete,
+    COMMANDS_MAX, Command, Content, Environment, KeyCommand, Reply, is_absent_delete,
 };
 use anser_resp::{Frame, Pop};
 use std::collections::BTreeMap;
@@ -46,7 +47,8 @@ pub struct Workspace {
     state: Snapshot,
     environment: Environment,
     limits: Limits,
-    /// The keys that were loaded with an expired value.
+    footprint: Footprint,
+    /// The used keys that were loaded with an expired value.
     expired: Vec<Key>,
     writes: BTreeMap<Key, Vec<Command>>,
     /// The commands on large collections whose replies are still unknown.
@@ -58,20 +60,12 @@ pub struct Workspace {
 impl Workspace {
     /// Begins an evaluation. Its time stands still, and its random choices follow from the environment.
     pub fn new(snapshot: &Snapshot, environment: Environment, limits: Limits) -> Workspace {
-        let mut state = snapshot.clone();
-        let mut expired = Vec::new();
-        for (key, source) in &mut state.sources {
-            let entry = source.copy.as_deref().and_then(Option::as_ref);
-            if entry.is_some_and(|entry| entry.is_expired(environment.now_ms)) {
-                source.copy = Some(Arc::new(None));
-                expired.push(key.clone());
-            }
-        }
         Workspace {
-            state,
+            state: snapshot.clone(),
             environment,
             limits,
-            expired,
+            footprint: Footprint::default(),
+            expired: Vec::new(),
             writes: BTreeMap::new(),
             deferred: Vec::new(),
             reply_bytes: 0,
@@ -91,6 +85,7 @@ impl Workspace {
 
     /// Runs a step whose reply may decide the later steps.
     pub fn call(&mut self, step: &Step) -> Result<Frame, Halt> {
+        self.footprint.count_call()?;
         let frame = self.run(step)?;
         self.require_replies()?;
         Ok(frame)
@@ -129,6 +124,7 @@ impl Workspace {
     /// Like [`Workspace::run`], for one command.
     pub fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Halt> {
         self.advance_seed();
+        self.prepare(key)?;
         let source = self.state.sources.get_mut(key).ok_or_else(|| Halt::Missing(key.clone()))?;
         let recorded = match &mut source.replay {
             Some(replay) => replay.repeat(&command)?,
@@ -142,14 +138,18 @@ impl Workspace {
             }
             // Only a write needs its own copy of the value.
             (None, Some(copy)) if command.is_read() => {
-                apply(&command, Option::as_ref(copy), &self.environment).0
+                let (reply, faults) = copy.read(&command, &source.pages, &self.environment);
+                self.footprint.add_faults(key, faults);
+                reply
             }
             (None, Some(copy)) => {
-                let entry = Arc::make_mut(copy);
-                let needs_tombstone = is_absent_delete(&command, entry.as_ref(), &self.environment);
-                let (reply, revision) = execute(&command, entry, &self.environment);
+                let content = Arc::make_mut(copy);
+                let needs_tombstone = is_absent_delete(&command, content.entry.as_ref(), &self.environment);
+                let (reply, faults, has_changed) =
+                    content.execute(&command, &source.pages, &self.environment);
+                self.footprint.add_faults(key, faults);
                 let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&command);
-                if revision.is_some() || (needs_tombstone && !is_repeated) {
+                if has_changed || (needs_tombstone && !is_repeated) {
                     self.add_write(key, replayable(command, &reply))?;
                 }
                 reply
@@ -159,6 +159,21 @@ impl Workspace {
             Reply::Rejected(rejection) if rejection.is_limit() => Err(Refusal::Rejected(rejection).into()),
             reply => Ok(reply),
         }
+    }
+
+    /// A key that the steps of this call have used, and that is not among `known`.
+    pub fn key_besides(&self, known: &[Key]) -> Option<Key> {
+        self.footprint.key_besides(known)
+    }
+
+    /// Whether a step of this workspace or fork has written.
+    pub fn has_written(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
+    /// Sets the room for the replies of this workspace or fork.
+    pub fn limit_replies(&mut self, bytes_max: usize) {
+        self.limits.reply_bytes_max = bytes_max;
     }
 
     /// Counts a reply that the caller keeps until the commit.
@@ -171,14 +186,36 @@ impl Workspace {
     /// [joined](Workspace::join) before any further step.
     pub fn fork(&mut self) -> Result<Workspace, Halt> {
         self.require_replies()?;
+        Ok(self.continuation())
+    }
+
+    /// A fork for another call, which has its own limits. Also returns the footprint of that call.
+    pub(crate) fn fork_call(&mut self) -> (Workspace, Footprint) {
+        let footprint = Footprint::default();
+        let fork = Workspace {
+            footprint: footprint.clone(),
+            reply_bytes: 0,
+            written_bytes: 0,
+            ..self.continuation()
+        };
+        (fork, footprint)
+    }
+
+    fn continuation(&mut self) -> Workspace {
         self.advance_seed();
-        Ok(Workspace {
+        Workspace {
             state: self.state.clone(),
+            footprint: self.footprint.clone(),
             expired: Vec::new(),
             writes: BTreeMap::new(),
             deferred: Vec::new(),
             ..*self
-        })
+        }
+    }
+
+    /// The memory of the writes of this call.
+    pub(crate) fn written_bytes(&self) -> usize {
+        self.written_bytes
     }
 
     /// Adopts the steps of a fork.
@@ -186,6 +223,7 @@ impl Workspace {
         for (key, writes) in fork.writes {
             self.writes.entry(key).or_default().extend(writes);
         }
+        self.expired.extend(fork.expired);
         self.state = fork.state;
         self.environment = fork.environment;
         self.deferred = fork.deferred;
@@ -220,9 +258,28 @@ impl Workspace {
         let bytes: usize = writes.iter().map(Command::payload_bytes).sum();
         let fits = writes.len() <= self.limits.key_writes_max && bytes <= self.environment.value_bytes_max;
         match self.state.sources.get(key) {
-            Some(Source { replay: None, copy: Some(copy) }) if !fits => vec![overwrite(Option::as_ref(copy))],
+            Some(Source { replay: None, copy: Some(copy), .. }) if !fits && !is_paged(copy) => {
+                vec![overwrite(copy.entry.as_ref())]
+            }
             _ => writes,
         }
+    }
+
+    /// Records the use of a key. It becomes absent if it has expired, or if an open snapshot lacks it.
+    fn prepare(&mut self, key: &Key) -> Result<(), Refusal> {
+        if self.state.is_open {
+            self.footprint.add_key(key)?;
+        }
+        let source = self.state.sources.get(key);
+        let entry = source.and_then(|source| source.copy.as_ref()?.entry.as_ref());
+        let is_expired = entry.is_some_and(|entry| entry.is_expired(self.environment.now_ms));
+        if is_expired {
+            self.expired.push(key.clone());
+        }
+        if is_expired || (source.is_none() && self.state.is_open) {
+            self.state.add_copy(key.clone(), None);
+        }
+        Ok(())
     }
 
     fn pop(&mut self, pop: &Pop) -> Result<Frame, Halt> {
@@ -266,4 +323,8 @@ impl Workspace {
         self.writes.entry(key.clone()).or_default().push(write);
         Ok(())
     }
+}
+
+fn is_paged(content: &Content) -> bool {
+    content.entry.as_ref().is_some_and(|entry| entry.value.is_paged())
 }

@@ -1,6 +1,7 @@
 //! Transactions are atomic per key, and `WATCH` detects every change of its key.
 
 mod across_keys;
+mod contention;
 
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
 use anser_testkit::Setup;

@@ -1,9 +1,10 @@
-//! Fuzzes pages, and the layers of paged registers. Decoding does not check their rows, so every read, edit
-//! and flush must end without a panic, whatever the rows are.
+//! Fuzzes pages, images, and the layers of paged registers. Decoding does not check their rows, so every
+//! read, edit and flush must end without a panic, whatever the rows are.
 #![no_main]
 
 use anser_model::operation::{
-    Command, End, ListCommand, MapCommand, PageCommand, PieceCommand, SortedSetCommand,
+    Command, End, Environment, Image, ListCommand, MapCommand, PageCommand, PieceCommand, Reply, Revision,
+    SortedSetCommand,
 };
 use anser_model::pages::{Flush, FlushId, FlushStep, Page, Pages};
 use anser_model::state::register::{Paging, Proposer, Register, Request};
@@ -18,6 +19,18 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     }
     if let Ok(state) = KeyState::decode(input) {
         exercise(state.into_register());
+    }
+    if let Some(content) = postcard::from_bytes::<Image>(input).ok().and_then(|image| image.decode()) {
+        let environment = Environment {
+            next_revision: Revision(1),
+            now_ms: 0,
+            default_ttl_ms: None,
+            writer: 0,
+            value_bytes_max: 0,
+            can_page: true,
+        };
+        let (reply, _) = content.read(&Command::Piece(PieceCommand::Image), &Pages::default(), &environment);
+        assert!(matches!(reply, Reply::Image(image) if image.decode() == Some(content)));
     }
 });
 

@@ -48,6 +48,10 @@ pub(crate) enum Job {
     Gateway(usize),
     /// A gateway gets the reply to its request for messages.
     Collected { node: usize, boot: u32, reply: Box<Envelope> },
+    /// A node's gateway gets some calls.
+    Calls(usize),
+    /// The calls of a gateway get a reply, or their timer fires.
+    CallsResume { node: usize, boot: u32, reply: Option<Box<Envelope>> },
     /// An operator's request to remove a dead node times out.
     RemovalExpires(ChangeId),
     /// The next occurrence of the profile's fault with this index.
@@ -66,6 +70,7 @@ impl Job {
             | Job::BacklogEnds { node, boot }
             | Job::Mail { node, boot, .. }
             | Job::Collected { node, boot, .. }
+            | Job::CallsResume { node, boot, .. }
             | Job::Wake { node, boot, .. }
             | Job::RestartActor { node, boot, .. }
             | Job::Disk { node, boot, .. }
@@ -85,6 +90,7 @@ impl Job {
                 | Job::Wake { .. }
                 | Job::RestartActor { .. }
                 | Job::Disk { .. }
+                | Job::CallsResume { .. }
         )
     }
 
@@ -113,6 +119,8 @@ impl Job {
             Job::Strike { node, .. } => (20, *node, &[]),
             Job::Gateway(node) => (21, *node, &[]),
             Job::Collected { node, .. } => (22, *node, &[]),
+            Job::Calls(node) => (23, *node, &[]),
+            Job::CallsResume { node, .. } => (24, *node, &[]),
         };
         (kind << 32 | index as u64, content)
     }

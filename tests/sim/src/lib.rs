@@ -8,6 +8,8 @@
 
 mod actor;
 pub mod args;
+mod callers;
+mod calls;
 mod clients;
 mod cluster;
 mod disk;

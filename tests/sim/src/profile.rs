@@ -230,6 +230,11 @@ impl Profile {
         Profile { faults_ms, ..self }
     }
 
+    /// Whether each node's gateway combines calls into batches.
+    pub(crate) fn has_calls(&self) -> bool {
+        self.has_transactions || self.has_collections
+    }
+
     /// Whether requests must succeed during the faults.
     pub(crate) fn has_slowdowns(&self) -> bool {
         self.slow_sync_ms.is_some()

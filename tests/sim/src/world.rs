@@ -2,6 +2,7 @@
 //!
 //! The seed determines everything. The world makes no decisions for the machines.
 
+use crate::calls;
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::host::{Host, startup};
@@ -124,6 +125,8 @@ impl World {
             }
             Job::Gateway(node) => gateways::take_turn(cluster, node),
             Job::Collected { node, reply, .. } => gateways::on_collected(cluster, node, *reply),
+            Job::Calls(node) => calls::take_turn(cluster, node),
+            Job::CallsResume { node, reply, .. } => calls::resume(cluster, node, reply),
             Job::RemovalExpires(id) => cluster.oracle.rings.expire_removal(id),
             Job::Fault(_) | Job::Strike { .. } | Job::Stop { .. } | Job::LongCrash { .. }
                 if cluster.is_healed => {}

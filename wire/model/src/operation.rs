@@ -8,10 +8,12 @@
 mod apply;
 mod collection;
 mod command;
+mod content;
 pub mod decimal;
 mod edit;
 mod environment;
 mod execution;
+mod image;
 mod json;
 mod kind;
 mod paged;
@@ -28,19 +30,22 @@ pub use collection::{
 pub use command::{
     Age, BitField, BitRange, Bookmark, Bound, Claim, Comparison, End, FieldAction, KeyCommand,
     LEASE_MS_FIRST, LEASE_MS_MAX, ListCommand, MapCommand, MemberRange, Overflow, PageCommand, Piece,
-    PieceCommand, Presence, SetCommand, SortedSetCommand, StringCommand, Summary, TRANSACTION_KEY_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
+    PieceCommand, Presence, SetCommand, SortedSetCommand, StringCommand, Summary, TransactionCommand,
+    TransactionId,
 };
+pub use content::Content;
 pub use edit::{Edit, Edits};
 pub use environment::Environment;
 pub use execution::{REQUEST_REPLY_BYTES_MAX, count_commands, execute, run_request};
 pub(crate) use execution::{execute_over, is_all_or_nothing, is_refused};
+pub use image::{Image, ImageDigest};
 pub use kind::Kind;
 pub use paged::{PAGED_BYTES_MAX, Paged};
 pub use score::Score;
 pub use value::Value;
 pub(crate) use value_codec::{put_value, read_value};
 
+use crate::pages::PageMap;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -257,6 +262,10 @@ pub enum Reply {
     },
     /// A part of a collection.
     Piece(Box<Piece>),
+    /// The key's content, without its pages.
+    Image(Box<Image>),
+    /// Pages of a collection. They are shared in memory, and never encoded.
+    Pages(#[serde(skip)] PageMap),
 }
 
 impl Reply {
@@ -283,6 +292,7 @@ impl Reply {
             Reply::Bytes(bytes) => bytes.len(),
             Reply::Scanned { elements, .. } => elements.payload_bytes(),
             Reply::Piece(piece) => piece.elements.payload_bytes(),
+            Reply::Image(image) => image.bytes(),
             Reply::Integers(numbers) => numbers.len() * ELEMENT_OVERHEAD_BYTES,
             Reply::OptionalScores(scores) => scores.len() * ELEMENT_OVERHEAD_BYTES,
             Reply::Items(items) => items_bytes(items),
@@ -309,6 +319,7 @@ impl Reply {
             | Reply::Kind(_)
             | Reply::Observed(_)
             | Reply::Summary(_)
+            | Reply::Pages(_)
             | Reply::Committed
             | Reply::Aborted => 0,
         }

@@ -51,7 +51,7 @@ impl Default for PageSizes {
     fn default() -> PageSizes {
         PageSizes {
             unpaged_bytes: 32 << 10,
-            edits_bytes: 16 << 10,
+            edits_bytes: 8 << 10,
             backlog_bytes: 1 << 20,
             page_bytes: 8 << 10,
         }

@@ -10,6 +10,7 @@ use crate::client::ClientRequest;
 use crate::gateway::gateway_of;
 use crate::sync::SyncRequest;
 use crate::{Body, Envelope, Refusal, Role};
+use anser_model::operation::Command;
 use anser_model::ring::{AccessList, Change, Permission, Record};
 use anser_model::{NodeId, RingVersion};
 
@@ -71,6 +72,21 @@ impl Denial {
 
 /// Decides whether a message may reach its actor, given the receiver's newest ring record.
 pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record>) -> Result<(), Denial> {
+    // Its reply may be a value that is never committed.
+    if let Body::Client(ClientRequest::Execute(execute)) = &envelope.body
+        && execute.request.commands.iter().any(Command::is_peek)
+    {
+        return Err(Denial::WrongKind);
+    }
+    authorize_locally(sender, envelope, record)
+}
+
+/// Like [`authorize`], for a request that the node's own gateway sends on behalf of a client. It may peek.
+pub fn authorize_locally(
+    sender: Sender<'_>,
+    envelope: &Envelope,
+    record: Option<&Record>,
+) -> Result<(), Denial> {
     check_kind(sender, envelope)?;
     let Some(record) = record else {
         // The actor may load the record while the message is queued, and would then serve a revoked sender.

@@ -1,35 +1,45 @@
 //! The transaction driver: every decision between a transaction's first command and its outcome, without I/O
 //! or clocks. The SDK, the Redis gateway and the simulator run it.
 //!
-//! The caller [stages](Driver::stage) commands any number of times, and then [commits](Driver::commit) or
-//! [cancels](Driver::cancel). After each of these it performs [`Step`]s until one is not a `Send`.
+//! The caller [stages](Driver::stage) commands or [replaces](Driver::replace) drafts any number of times, and
+//! then [commits](Driver::commit) or [cancels](Driver::cancel). After each of these it performs [`Step`]s
+//! until one is not a `Send`.
 //!
 //! Invariants (I-60, I-61):
 //!
 //! - No secondary is staged before the primary has answered, and `Commit` follows the answers of all keys.
+//!   Not all keys together, since a late primary could commit after a secondary was discarded.
 //! - Replies are provisional until the commit, even without writes: an intent may have been resolved.
 //! - After a `Commit` that may have been applied, nothing is released and the transaction never restarts.
 
 mod batch;
+mod run;
 mod step;
 #[cfg(test)]
 mod tests;
 
-pub use step::{COMMAND_BYTES_MAX, Ending, Limit, Part, PartError, REPLY_BYTES_MAX, Step};
+pub use step::{
+    COMMAND_BYTES_MAX, Ending, KeyLimits, Limit, Part, PartError, REPLY_BYTES_MAX, Replacement, Step,
+    needs_guesses,
+};
 
+use crate::{Capability, Version};
+use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::operation::{
-    Age, Claim, Command, LEASE_MS_FIRST, LEASE_MS_MAX, Reply, TRANSACTION_KEY_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
+    Age, Claim, Command, LEASE_MS_FIRST, LEASE_MS_MAX, Reply, TransactionCommand, TransactionId,
 };
 use anser_model::{Hlc, Key, RequestId, backoff};
 use batch::Batch;
-use core::mem;
 use core::time::Duration;
+use core::{iter, mem};
+use run::Run;
 
 /// Most requests of one step.
-const PARTS_MAX: usize = 32;
+const PARTS_MAX: usize = 128;
+/// A run claims the first lease once for each so many keys.
+const KEYS_PER_LEASE: usize = 256;
 /// Most restarts. Usually the caller's timeout ends a transaction sooner.
 const RESTARTS_MAX: u32 = 100;
 /// The range of the longest random pause before a restart.
@@ -42,40 +52,45 @@ pub struct Driver<E> {
     origin: RequestId,
     age: Age,
     request_bytes_max: usize,
+    version: Version,
     restarts: u32,
+    /// The greatest number of keys that a run has had, or is expected to have.
+    keys: usize,
     run: Run,
     phase: Phase<E>,
 }
 
-/// The footprint of the current run.
-#[derive(Debug, Default)]
-struct Run {
-    /// The keys that may have an intent. The first is the primary.
-    keys: Vec<Key>,
-    command_bytes: usize,
-    reply_bytes: usize,
-    has_writes: bool,
-    /// Whether a `Stage` had an unknown outcome. On a busy key, its retry may simply have waited too long.
-    has_unconfirmed_stage: bool,
-}
-
 #[derive(Debug)]
 enum Phase<E> {
-    /// Every `Stage` so far has succeeded.
+    /// Every request so far has succeeded.
     Open,
-    Staging(Batch),
-    Committing,
+    /// If the primary's last writes are set, the commit follows.
+    Staging(Batch, Option<Vec<Command>>),
+    /// The unsent replacements, and the verdicts so far.
+    Replacing(VecDeque<Replacement>, Vec<Reply>),
+    /// With the primary's last writes.
+    Committing(Vec<Command>),
     /// The run can no longer commit, and releases its keys.
     Discarding(Ending<E>),
     Ended(Ending<E>),
 }
 
+type Results<E> = Vec<Result<Vec<Reply>, PartError<E>>>;
+
 impl<E: Clone> Driver<E> {
     /// Begins a transaction. No other one may have the same `origin`. The commands of a key are split into
-    /// requests of at most `request_bytes_max`.
-    pub fn new(origin: RequestId, began: Hlc, request_bytes_max: usize) -> Driver<E> {
-        let age = Age { began, tiebreak: origin.hash64() };
-        Driver { origin, age, request_bytes_max, restarts: 0, run: Run::default(), phase: Phase::Open }
+    /// requests of at most `request_bytes_max`. Every member must support `version`.
+    pub fn new(origin: RequestId, began: Hlc, request_bytes_max: usize, version: Version) -> Driver<E> {
+        Driver {
+            origin,
+            age: Age { began, tiebreak: origin.hash64() },
+            request_bytes_max,
+            version,
+            restarts: 0,
+            keys: 1,
+            run: Run::default(),
+            phase: Phase::Open,
+        }
     }
 
     /// The ID of the current run.
@@ -83,21 +98,44 @@ impl<E: Clone> Driver<E> {
         TransactionId::new(self.origin, self.restarts)
     }
 
+    /// Makes the next leases long enough for this many keys.
+    pub fn expect_keys(&mut self, keys: usize) {
+        self.keys = self.keys.max(keys);
+    }
+
+    /// The number of leading commands that fit one request.
+    pub fn fitting(&self, commands: &[Command]) -> usize {
+        batch::fitting(commands.iter(), self.request_bytes_max)
+    }
+
     /// Locks the commands' keys, and runs the commands of each key in order. Leads to [`Step::Staged`],
     /// unless the run ends. The least key of a run's first call becomes its primary.
     pub fn stage(&mut self, commands: Vec<(Key, Command)>) {
-        self.run.command_bytes += commands.iter().map(|(_, command)| command.payload_bytes()).sum::<usize>();
-        self.run.has_writes |= commands.iter().any(|(_, command)| !command.is_read());
-        let batch = Batch::new(commands);
-        self.enter(match self.exceeded_limit(&batch) {
-            Some(limit) => Phase::Discarding(Ending::TooLarge(limit)),
-            None => Phase::Staging(batch),
-        });
+        self.begin_staging(commands, None);
     }
 
-    /// Ends the run with all its changes, if it still holds all its keys.
-    pub fn commit(&mut self) {
-        self.enter(Phase::Committing);
+    /// Locks distinct secondaries, and replaces their drafts. The run must have its primary. Leads to
+    /// [`Step::Staged`] with the reply of each [`Replace`](TransactionCommand::Replace), unless the run ends.
+    pub fn replace(&mut self, replacements: Vec<Replacement>) {
+        self.run.has_writes |= replacements.iter().any(|replacement| !replacement.writes.is_empty());
+        let phase = match self.admit(replacements.iter().map(|replacement| &replacement.key)) {
+            Ok(()) => Phase::Replacing(replacements.into(), Vec::new()),
+            Err(limit) => Phase::Discarding(Ending::TooLarge(limit)),
+        };
+        self.enter(phase);
+    }
+
+    /// Stages the last writes, and ends the run with all its changes, if it still holds all its keys. The
+    /// primary's writes need no request of their own. A rejected write aborts the run.
+    pub fn commit(&mut self, mut writes: Vec<(Key, Command)>) {
+        let is_primary = |key: &Key| self.run.primary.as_ref() == Some(key);
+        let of_primary = || writes.iter().filter(|(key, _)| is_primary(key)).map(|(_, write)| write);
+        let can_carry = self.version.supports(Capability::Guesses)
+            && batch::fitting(of_primary(), self.request_bytes_max) == of_primary().count();
+        let carried: Vec<Command> =
+            writes.extract_if(.., |(key, _)| can_carry && is_primary(key)).map(|(_, write)| write).collect();
+        carried.iter().for_each(|write| self.run.count(write));
+        self.begin_staging(writes, Some(carried));
     }
 
     /// Ends the run without effect. Its replies remain unconfirmed.
@@ -105,11 +143,12 @@ impl<E: Clone> Driver<E> {
         self.enter(Phase::Discarding(Ending::Cancelled));
     }
 
-    /// Begins another run if the last one ended in a conflict or an unconfirmed `Stage`, and returns the
-    /// pause before it. `jitter` is a random number from 0 to 1.
+    /// Begins another run if the last one ended in a conflict or an unconfirmed request, or was cancelled.
+    /// Returns the pause before it. `jitter` is a random number from 0 to 1.
     pub fn restart(&mut self, jitter: f64) -> Option<Duration> {
         let Phase::Ended(ending) = &self.phase else { return None };
-        let is_repeatable = matches!(ending, Ending::Conflict) || self.run.has_unconfirmed_stage;
+        let is_repeatable =
+            matches!(ending, Ending::Conflict | Ending::Cancelled) || self.run.has_unconfirmed_stage;
         if !is_repeatable || self.restarts >= RESTARTS_MAX {
             return None;
         }
@@ -125,28 +164,37 @@ impl<E: Clone> Driver<E> {
         let id = self.id();
         match &mut self.phase {
             Phase::Open => Step::Staged(Vec::new()),
-            Phase::Staging(batch) if batch.is_complete() => {
+            Phase::Staging(batch, last_writes) if batch.is_complete() => {
                 let replies = batch.take_replies();
-                self.phase = Phase::Open;
-                Step::Staged(replies)
+                let Some(last_writes) = last_writes.take() else { return self.open(replies) };
+                self.phase = rejection(&replies).map_or(Phase::Committing(last_writes), Phase::Discarding);
+                self.step()
             }
-            Phase::Staging(batch) => {
-                let width = if self.run.keys.is_empty() { 1 } else { PARTS_MAX };
-                let mut parts = batch.next_parts(width, self.request_bytes_max);
-                parts.iter_mut().for_each(|part| self.add_claim(part));
-                Step::Send(parts)
+            Phase::Staging(batch, _) => {
+                let width = if self.run.primary.is_none() { 1 } else { PARTS_MAX };
+                let parts = batch.next_parts(width, self.request_bytes_max);
+                Step::Send(parts.into_iter().map(|part| self.staging(part)).collect())
             }
-            Phase::Committing => match self.run.keys.split_first() {
-                Some((primary, secondaries)) => {
-                    let commit = TransactionCommand::Commit { id, secondaries: secondaries.to_vec() };
-                    Step::Send(vec![Part { key: primary.clone(), commands: vec![commit.into()] }])
+            Phase::Replacing(unsent, verdicts) if unsent.is_empty() => {
+                let verdicts = mem::take(verdicts);
+                self.open(verdicts)
+            }
+            Phase::Replacing(unsent, _) => {
+                let wave: Vec<Replacement> = unsent.drain(..unsent.len().min(PARTS_MAX)).collect();
+                Step::Send(wave.into_iter().map(|replacement| self.replacing(replacement)).collect())
+            }
+            Phase::Committing(last_writes) => match &self.run.primary {
+                Some(primary) => {
+                    let secondaries = self.run.secondaries.iter().cloned().collect();
+                    let commit = TransactionCommand::Commit { id, secondaries };
+                    Step::Send(vec![Part::of_step(primary.clone(), commit, last_writes.clone())])
                 }
                 None => self.end(Ending::Committed),
             },
-            Phase::Discarding(_) if !self.run.keys.is_empty() => {
-                let release = Command::from(TransactionCommand::Release { id, commits: false });
-                let keys = self.run.keys.drain(..self.run.keys.len().min(PARTS_MAX));
-                Step::Send(keys.map(|key| Part { key, commands: vec![release.clone()] }).collect())
+            Phase::Discarding(_) if self.run.primary.is_some() || !self.run.secondaries.is_empty() => {
+                let release =
+                    |key| Part::of_step(key, TransactionCommand::Release { id, commits: false }, []);
+                Step::Send(iter::from_fn(|| self.run.take_key()).take(PARTS_MAX).map(release).collect())
             }
             Phase::Discarding(ending) | Phase::Ended(ending) => {
                 let ending = ending.clone();
@@ -157,10 +205,23 @@ impl<E: Clone> Driver<E> {
 
     /// Records the result of each part of the last [`Step::Send`], in the same order. A success must have one
     /// reply per command.
-    pub fn record(&mut self, mut results: Vec<Result<Vec<Reply>, PartError<E>>>) {
+    pub fn record(&mut self, mut results: Results<E>) {
         self.phase = match mem::replace(&mut self.phase, Phase::Open) {
-            Phase::Staging(batch) => self.after_stage(batch, results),
-            Phase::Committing => results.pop().map_or(Phase::Committing, |result| self.after_commit(result)),
+            Phase::Staging(mut batch, last_writes) => match self.replies_of(results) {
+                Ok(all) => {
+                    all.into_iter().for_each(|replies| batch.add_replies(replies.into_iter().skip(1)));
+                    Phase::Staging(batch, last_writes)
+                }
+                Err(ending) => Phase::Discarding(ending),
+            },
+            Phase::Replacing(unsent, mut verdicts) => match self.replies_of(results) {
+                Ok(all) => {
+                    verdicts.extend(all.into_iter().filter_map(|replies| replies.into_iter().next()));
+                    Phase::Replacing(unsent, verdicts)
+                }
+                Err(ending) => Phase::Discarding(ending),
+            },
+            phase @ Phase::Committing(_) => results.pop().map_or(phase, |result| self.after_commit(result)),
             // Each further step could take another timeout. The next request for a key resolves its intent.
             Phase::Discarding(ending) if results.iter().any(Result::is_err) => Phase::Ended(ending),
             phase => phase,
@@ -177,16 +238,38 @@ impl<E: Clone> Driver<E> {
     }
 
     fn lease_ms(&self) -> u64 {
-        backoff(LEASE_MS_FIRST, LEASE_MS_MAX, self.restarts)
+        backoff(LEASE_MS_FIRST * self.keys.div_ceil(KEYS_PER_LEASE) as u64, LEASE_MS_MAX, self.restarts)
+    }
+
+    fn begin_staging(&mut self, commands: Vec<(Key, Command)>, last_writes: Option<Vec<Command>>) {
+        commands.iter().for_each(|(_, command)| self.run.count(command));
+        let batch = Batch::new(commands);
+        let phase = match self.admit(batch.keys()) {
+            Ok(()) => Phase::Staging(batch, last_writes),
+            Err(limit) => Phase::Discarding(Ending::TooLarge(limit)),
+        };
+        self.enter(phase);
+    }
+
+    /// Checks the limits of the run with some distinct keys.
+    fn admit<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) -> Result<(), Limit> {
+        let count = self.run.check(keys, KeyLimits::at(self.version))?;
+        self.expect_keys(count);
+        Ok(())
     }
 
     fn enter(&mut self, phase: Phase<E>) {
         match self.phase {
             Phase::Open => self.phase = phase,
             // The caller has abandoned requests, which may or may not take effect.
-            Phase::Staging(_) => self.phase = Phase::Discarding(Ending::Conflict),
-            Phase::Committing | Phase::Discarding(_) | Phase::Ended(_) => {}
+            Phase::Staging(..) | Phase::Replacing(..) => self.phase = Phase::Discarding(Ending::Conflict),
+            Phase::Committing(_) | Phase::Discarding(_) | Phase::Ended(_) => {}
         }
+    }
+
+    fn open(&mut self, replies: Vec<Reply>) -> Step<E> {
+        self.phase = Phase::Open;
+        Step::Staged(replies)
     }
 
     fn end(&mut self, ending: Ending<E>) -> Step<E> {
@@ -194,57 +277,62 @@ impl<E: Clone> Driver<E> {
         Step::Ended(ending)
     }
 
-    fn exceeded_limit(&self, batch: &Batch) -> Option<Limit> {
-        let keys = || batch.keys().filter(|key| !self.run.keys.contains(key)).chain(&self.run.keys);
-        if keys().nth(TRANSACTION_KEYS_MAX).is_some() {
-            Some(Limit::Keys)
-        } else if keys().map(|key| key.as_bytes().len()).sum::<usize>() > TRANSACTION_KEY_BYTES_MAX {
-            Some(Limit::KeyBytes)
-        } else {
-            (self.run.command_bytes > COMMAND_BYTES_MAX).then_some(Limit::CommandBytes)
-        }
+    /// Adds a key to the run. Returns the claim on it, and whether that is its first.
+    fn claim(&mut self, key: &Key) -> (Claim, bool) {
+        let is_first = self.run.add(key);
+        let primary = self.run.primary.clone().filter(|primary| primary != key);
+        (Claim { id: self.id(), age: self.age, primary, lease_ms: self.lease_ms() }, is_first)
     }
 
-    /// Puts `Stage` before the commands of a part.
-    fn add_claim(&mut self, part: &mut Part) {
-        let is_first = !self.run.keys.contains(&part.key);
-        if is_first {
-            self.run.keys.push(part.key.clone());
-        }
-        let primary = self.run.keys.first().filter(|primary| **primary != part.key).cloned();
-        let claim = Claim { id: self.id(), age: self.age, primary, lease_ms: self.lease_ms() };
-        part.commands.insert(0, TransactionCommand::Stage { claim, is_first }.into());
+    fn staging(&mut self, Part { key, commands }: Part) -> Part {
+        let (claim, is_first) = self.claim(&key);
+        Part::of_step(key, TransactionCommand::Stage { claim, is_first }, commands)
     }
 
-    fn after_stage(&mut self, mut batch: Batch, results: Vec<Result<Vec<Reply>, PartError<E>>>) -> Phase<E> {
+    fn replacing(&mut self, Replacement { key, guess, writes }: Replacement) -> Part {
+        let (claim, is_first) = self.claim(&key);
+        assert!(claim.primary.is_some(), "only the draft of a secondary is replaced");
+        Part::of_step(key, TransactionCommand::Replace { claim, guess: is_first.then_some(guess) }, writes)
+    }
+
+    /// The replies of requests that lock or use their keys, unless one of them ends the run.
+    fn replies_of(&mut self, results: Results<E>) -> Result<Vec<Vec<Reply>>, Ending<E>> {
+        let mut all = Vec::with_capacity(results.len());
         for result in results {
-            match result {
-                Ok(replies) if replies.first() == Some(&Reply::Done) => {
-                    self.run.reply_bytes += replies.iter().map(Reply::payload_bytes).sum::<usize>();
-                    batch.add_replies(replies.into_iter().skip(1));
-                }
-                Ok(_) => return Phase::Discarding(Ending::Conflict),
-                // Even if the request takes effect, its intent is never committed.
-                Err(PartError { error, maybe_applied }) => {
-                    self.run.has_unconfirmed_stage = maybe_applied;
-                    return Phase::Discarding(Ending::Failed(error));
-                }
+            // Even if the request takes effect, its intent is never committed.
+            let replies = result.map_err(|PartError { error, maybe_applied }| {
+                self.run.has_unconfirmed_stage = maybe_applied;
+                Ending::Failed(error)
+            })?;
+            if !matches!(replies.first(), Some(Reply::Done | Reply::Image(_) | Reply::Rejected(_))) {
+                return Err(Ending::Conflict);
             }
+            self.run.reply_bytes += replies.iter().map(Reply::payload_bytes).sum::<usize>();
+            all.push(replies);
         }
         if self.run.reply_bytes > REPLY_BYTES_MAX {
-            return Phase::Discarding(Ending::TooLarge(Limit::ReplyBytes));
+            Err(Ending::TooLarge(Limit::ReplyBytes))
+        } else {
+            Ok(all)
         }
-        Phase::Staging(batch)
     }
 
     fn after_commit(&self, result: Result<Vec<Reply>, PartError<E>>) -> Phase<E> {
         match result {
-            Ok(replies) if replies == [Reply::Committed] => Phase::Ended(Ending::Committed),
-            Ok(_) => Phase::Discarding(Ending::Conflict),
+            Ok(replies) if replies.first() == Some(&Reply::Committed) => Phase::Ended(Ending::Committed),
+            Ok(replies) => Phase::Discarding(rejection(&replies).unwrap_or(Ending::Conflict)),
             Err(PartError { error, maybe_applied: false }) => Phase::Discarding(Ending::Failed(error)),
             Err(PartError { error, .. }) if self.run.has_writes => Phase::Ended(Ending::Unknown(error)),
             // Without writes, both outcomes leave the same data.
             Err(PartError { error, .. }) => Phase::Ended(Ending::Failed(error)),
         }
     }
+}
+
+/// The ending of a run in which one of these replies is a rejection.
+fn rejection<E>(replies: &[Reply]) -> Option<Ending<E>> {
+    replies.iter().find_map(|reply| match reply {
+        Reply::Rejected(why) => Some(Ending::Rejected(*why)),
+        _ => None,
+    })
 }

@@ -90,6 +90,8 @@ pub enum Capability {
     AllOrNothing,
     /// The [large budget](anser_model::pages::Budget::Large) for reads and removals in a paged collection.
     LargeBudget,
+    /// Transactions that rely on guesses, commit with their primary's writes, or have more than 256 keys.
+    Guesses,
 }
 
 impl Capability {
@@ -119,6 +121,7 @@ impl Capability {
             | Capability::CutReports
             | Capability::GatewayRequests
             | Capability::Objections
+            | Capability::Guesses
             | Capability::LargeBudget
             | Capability::AllOrNothing => Version::FIVE,
         }

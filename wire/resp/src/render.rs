@@ -135,6 +135,8 @@ pub(crate) fn plain(reply: Reply) -> Frame {
         Reply::Value(_)
         | Reply::Summary(_)
         | Reply::Piece(_)
+        | Reply::Image(_)
+        | Reply::Pages(_)
         | Reply::Written { .. }
         | Reply::Deleted { .. }
         | Reply::ConditionFailed { .. }

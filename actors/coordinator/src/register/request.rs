@@ -9,9 +9,7 @@ use crate::route::{KeyspaceInfo, Ring};
 use crate::view::View;
 use alloc::string::ToString;
 use alloc::vec;
-use anser_model::operation::{
-    Command, Condition, Expiry, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, TransactionCommand, Value,
-};
+use anser_model::operation::{Command, Condition, Expiry, TransactionCommand, Value};
 use anser_model::state::register::Request;
 use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Body, Hlc, Key, KeyspaceId, RequestId};
@@ -20,6 +18,7 @@ use anser_proto::client::{ContextArg, Failure, PutRequest};
 use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
+use anser_proto::transaction::KeyLimits;
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,17 +89,12 @@ impl Validated {
 /// Refuses a step of a transaction that no driver sends.
 fn check_transaction(request: &Request) -> Result<(), Failure> {
     let rest = request.commands.get(1..).unwrap_or_default();
-    let is_valid = match request.transaction() {
-        None | Some(TransactionCommand::Stage { .. }) => {
-            !rest.iter().any(|command| matches!(command, Command::Transaction(_)))
-        }
-        Some(step @ TransactionCommand::Commit { secondaries, .. }) => {
-            rest.is_empty()
-                && secondaries.len() < TRANSACTION_KEYS_MAX
-                && step.payload_bytes() <= TRANSACTION_KEY_BYTES_MAX
-        }
+    let is_valid_step = match request.transaction() {
         Some(TransactionCommand::Release { .. } | TransactionCommand::Forget { .. }) => rest.is_empty(),
+        Some(step) => KeyLimits::NEWEST.allow(step),
+        None => true,
     };
+    let is_valid = is_valid_step && !rest.iter().any(|command| matches!(command, Command::Transaction(_)));
     if is_valid { Ok(()) } else { Err(Objection::InvalidStep.into()) }
 }
 

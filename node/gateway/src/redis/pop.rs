@@ -57,8 +57,10 @@ pub(crate) async fn run_compound(
     };
     let probe = Command::List(ListCommand::Length);
     let attempt = async |key: &Key, timing: Timing<'_>| {
-        // Workers mostly find their queue empty, and a read then saves all writes.
-        if session.execute_one(key, probe.clone(), timing.start_by).await? == Reply::Integer(0) {
+        // Workers mostly find their queue empty, and a read then saves all writes. A batch reads by itself.
+        if !session.can_combine()
+            && session.execute_one(key, probe.clone(), timing.start_by).await? == Reply::Integer(0)
+        {
             return Ok(None);
         }
         Ok(Some(transact(session, compound.clone(), timing).await?).filter(|frame| *frame != Frame::Null))

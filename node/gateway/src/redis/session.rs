@@ -16,6 +16,7 @@ mod waits;
 pub(crate) use limits::Limits;
 
 use crate::auth::Caller;
+use crate::redis::batches::Batches;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::refusals::Refusals;
@@ -44,6 +45,7 @@ pub(crate) struct Service {
     pub(crate) scripts: Scripts,
     pub(crate) limits: Limits,
     pub(crate) key_locks: KeyLocks,
+    pub(crate) batches: Batches,
     pub(crate) blocked: Rc<Blocked>,
     pub(crate) pubsub: PubSub,
     sentinel: Sentinel,
@@ -60,6 +62,7 @@ impl Service {
             scripts: Scripts::new(anser_script::Limits::default()),
             limits: Limits::default(),
             key_locks: KeyLocks::default(),
+            batches: Batches::default(),
             blocked: Rc::default(),
             pubsub: PubSub::default(),
             sentinel: Sentinel::default(),
@@ -217,6 +220,11 @@ impl Session {
     /// Checks that the keyspace and the grant allow transactions across keys.
     pub(crate) fn check_transaction(&self) -> Result<(), StoreError> {
         self.store().check_transaction(&self.caller()?, &self.keyspace()?)
+    }
+
+    /// Whether scripts, moves and atomic blocks are combined into batches.
+    pub(crate) fn can_combine(&self) -> bool {
+        self.is_linearizable() && self.store().can_guess() && self.check_transaction().is_ok()
     }
 
     pub(crate) fn is_linearizable(&self) -> bool {

@@ -10,18 +10,19 @@
 //! | `block`, `per_key`, `pace` | `EXEC`, its division by key, and the keys that run at once |
 //! | `call` | scripts and their cache |
 //! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
-//! | `commit` | the choice between committing by `request`, by `revision` and by `locks` |
+//! | `commit` | the choice between one `request`, a `combined` call, a `revision` and `staged` commands |
 
 mod block;
 mod call;
+mod combined;
 mod commit;
 mod failure;
-mod locks;
 mod pace;
 mod per_key;
 mod plan;
 mod request;
 mod revision;
+mod staged;
 #[cfg(test)]
 mod tests;
 
@@ -35,7 +36,7 @@ use crate::redis::session::pubsub::Audience;
 use crate::redis::session::{Limits, Session, Watch, Watched, unexpected_reply};
 use crate::store::{StoreError, transfer_time};
 use anser_model::Key;
-use anser_model::operation::{Command, KeyCommand, Reply, TRANSACTION_KEYS_MAX};
+use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_model::ring::Permission;
 use anser_proto::transaction::Limit;
 use anser_resp::{
@@ -92,10 +93,11 @@ async fn add_watch(session: &Session, keys: &[Key], start_by: Instant) -> Result
         Watch::Broken(why) => return refuse(Cause::InvalidRequest, format!("{why}; send UNWATCH first")),
     };
     let added: BTreeSet<&Key> = keys.iter().filter(|key| !watched.contains_key(key)).collect();
+    let keys_max = session.store().key_limits().keys_max;
     match watched.len() + added.len() {
         ..=1 => {}
-        2..=TRANSACTION_KEYS_MAX => session.check_transaction()?,
-        _ => return refuse(Cause::Limit, format!("{}; watch fewer", Limit::Keys)),
+        count if count <= keys_max => session.check_transaction()?,
+        _ => return refuse(Cause::Limit, format!("{}; watch fewer", Limit::Keys(keys_max))),
     }
     let command = Command::Key(KeyCommand::Observe);
     session.check(&command)?;

@@ -36,6 +36,12 @@ pub enum StoreError {
          reduce concurrency"
     )]
     WaitedTooLong,
+    /// Transactions held a key of the command until its time limit.
+    #[error(
+        "the key is locked by other transactions; nothing was changed; retry later, or let fewer clients or nodes \
+         use the key"
+    )]
+    Locked,
     /// The cluster's queues stayed full until the deadline.
     #[error("the cluster is overloaded; nothing was changed; retry later or reduce concurrency")]
     Overloaded,
@@ -107,7 +113,7 @@ impl StoreError {
         match self {
             StoreError::Unavailable { .. } | StoreError::ReplicasNotReady => Cause::TooFewReplicas,
             StoreError::TimedOut { .. } => Cause::TimedOut,
-            StoreError::WaitedTooLong | StoreError::Overloaded => Cause::Overloaded,
+            StoreError::WaitedTooLong | StoreError::Locked | StoreError::Overloaded => Cause::Overloaded,
             StoreError::NotReady => Cause::NotServing,
             StoreError::Unknown(_) => Cause::UnknownOutcome,
             StoreError::DiskFull => Cause::DiskFull,
@@ -131,6 +137,11 @@ impl StoreError {
         }
         let remedy = format!("there is no keyspace {name}; create it with `anser keyspace create {name}`");
         StoreError::Refused(Cause::UnknownKeyspace, format!("{OUT_OF_RANGE}: {remedy}"))
+    }
+
+    /// The error of a command that needs a page which no majority has.
+    pub(crate) fn lost_page() -> StoreError {
+        StoreError::Denied(Objection::LostPage.into(), Objection::LostPage.to_string())
     }
 
     pub(super) fn too_large(limit: u64) -> StoreError {

@@ -222,7 +222,9 @@ impl Store {
             self.check_login(caller)?;
             let catalogue = self.catalogue();
             let record = catalogue.record()?;
-            if let Err(denial) = access::authorize(Sender::Client(caller.name()), &envelope, Some(record)) {
+            if let Err(denial) =
+                access::authorize_locally(Sender::Client(caller.name()), &envelope, Some(record))
+            {
                 let needed = if is_write { Permission::Write } else { Permission::Read };
                 return Err(self.deny(denial, caller, &keyspace.name, needed));
             }

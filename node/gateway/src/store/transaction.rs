@@ -1,17 +1,17 @@
-//! Performs the steps of a transaction's [`Driver`] at the local coordinator.
+//! Performs the requests of transactions and batches at the local coordinator.
 //!
 //! Invariant: a transaction is admitted once, as a whole. Its requests could otherwise wait for admission
 //! behind those that wait for its keys.
 
 use super::request::{DEADLINE_MS, Delivery, transfer_time};
-use super::{Keyspace, Persistence, Store, StoreError};
+use super::{Executed, Keyspace, PERSISTENCE, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
-use anser_model::Key;
-use anser_model::operation::{Command, Reply, TransactionCommand};
+use anser_model::operation::{Command, Environment, Reply, Revision, TransactionCommand};
 use anser_model::ring::Permission;
-use anser_proto::Capability;
-use anser_proto::transaction::{Driver, Ending, Part, PartError, Step};
+use anser_model::{Hlc, Key};
+use anser_proto::transaction::{Driver, Ending, KeyLimits, Part, PartError, Step};
+use anser_proto::{Capability, Tick};
 use futures_util::future::join_all;
 use std::cell::Cell;
 use std::time::Duration;
@@ -67,10 +67,89 @@ impl Store {
         start_by: Instant,
     ) -> Result<Locks<'_>, StoreError> {
         self.check_transaction(&caller, &keyspace)?;
-        let _admitted = self.admit(ADMITTED_BYTES, start_by).await?;
-        let (origin, began) = self.0.identities.issue(self.now_ms());
-        let driver = Driver::new(origin, began, self.0.config.value_bytes_max);
+        let _admitted = self.admit_transaction(start_by).await?;
+        let driver = self.driver(self.stamp());
         Ok(Locks { store: self, caller, keyspace, driver, durable: Cell::new(0), start_by, _admitted })
+    }
+
+    /// Waits until `start_by` for the admission of one transaction at a time.
+    pub(crate) async fn admit_transaction(
+        &self,
+        start_by: Instant,
+    ) -> Result<SemaphorePermit<'_>, StoreError> {
+        self.admit(ADMITTED_BYTES, start_by).await
+    }
+
+    /// Whether every member supports transactions that rely on guesses.
+    pub(crate) fn can_guess(&self) -> bool {
+        self.0.exchange.node.cluster_version().supports(Capability::Guesses)
+    }
+
+    /// The limits on the keys of a transaction.
+    pub(crate) fn key_limits(&self) -> KeyLimits {
+        KeyLimits::at(self.0.exchange.node.cluster_version())
+    }
+
+    /// The node's monotonic clock.
+    pub(crate) fn tick(&self) -> Tick {
+        self.0.exchange.node.tick()
+    }
+
+    /// A timestamp after all earlier ones of this gateway.
+    pub(crate) fn stamp(&self) -> Hlc {
+        self.0.identities.issue(self.now_ms()).1
+    }
+
+    /// A random number from 0 to 1.
+    pub(crate) fn jitter(&self) -> f64 {
+        self.0.random.borrow_mut().f64()
+    }
+
+    /// The current time, and a new seed, for an evaluation in a keyspace.
+    pub(crate) fn environment(&self, keyspace: Option<&Keyspace>) -> Environment {
+        Environment {
+            next_revision: Revision(1),
+            now_ms: self.now_ms(),
+            default_ttl_ms: keyspace.and_then(|keyspace| keyspace.ttl_ms),
+            writer: self.random(),
+            value_bytes_max: self.0.config.value_bytes_max,
+            can_page: keyspace.is_some_and(|keyspace| self.can_page(keyspace)),
+        }
+    }
+
+    /// The driver of a new transaction with this priority.
+    pub(crate) fn driver(&self, began: Hlc) -> Driver<StoreError> {
+        let (origin, _) = self.0.identities.issue(self.now_ms());
+        Driver::new(origin, began, self.0.config.value_bytes_max, self.0.exchange.node.cluster_version())
+    }
+
+    /// Runs one request of an admitted transaction. If it decides the transaction and is in doubt, it is
+    /// repeated until `persists_until`.
+    pub(crate) async fn send_part(
+        &self,
+        caller: &Caller,
+        keyspace: &Keyspace,
+        Part { key, commands }: Part,
+        timeout: Duration,
+        persists_until: Instant,
+    ) -> Result<Executed, PartError<StoreError>> {
+        let bytes = commands.iter().map(Command::payload_bytes).sum();
+        // A restart recovers from any other step in doubt.
+        let is_decisive = matches!(commands.first(), Some(Command::Transaction(step))
+            if matches!(**step, TransactionCommand::Commit { .. } | TransactionCommand::Apply { .. }));
+        let delivery = Delivery {
+            caller,
+            keyspace,
+            is_write: !commands.iter().all(Command::is_read),
+            bytes,
+            start_by: None,
+            is_put: false,
+            has_shared_id: false,
+            persistence: is_decisive.then_some(Persistence { until: persists_until, abandoned: None }),
+            timeout: Some(timeout + transfer_time(bytes)),
+        };
+        let result = self.deliver(delivery, key, commands).await;
+        result.map_err(|error| PartError { maybe_applied: error.is_unknown(), error })
     }
 }
 
@@ -84,9 +163,9 @@ impl Locks<'_> {
         self.drive().await
     }
 
-    /// Commits the run, or else returns how it ended.
-    pub(crate) async fn commit(&mut self) -> Result<(), Ending<StoreError>> {
-        self.driver.commit();
+    /// Commits the run with its last writes, or else returns how it ended.
+    pub(crate) async fn commit(&mut self, writes: Vec<(Key, Command)>) -> Result<(), Ending<StoreError>> {
+        self.driver.commit(writes);
         match self.drive().await {
             Err(Ending::Committed) => Ok(()),
             Err(ending) => Err(ending),
@@ -102,7 +181,7 @@ impl Locks<'_> {
 
     /// Begins another run after a conflict, and returns the pause before it.
     pub(crate) fn restart(&mut self) -> Option<Duration> {
-        self.driver.restart(self.store.0.random.borrow_mut().f64())
+        self.driver.restart(self.store.jitter())
     }
 
     /// The number of replicas that confirmed the last request.
@@ -121,23 +200,11 @@ impl Locks<'_> {
         }
     }
 
-    async fn send(&self, Part { key, commands }: Part) -> Result<Vec<Reply>, PartError<StoreError>> {
-        let bytes = commands.iter().map(Command::payload_bytes).sum();
-        // Only a commit is worth repeating, since a restart recovers from any other step in doubt.
-        let is_commit = matches!(commands.first(), Some(Command::Transaction(step)) if matches!(**step, TransactionCommand::Commit { .. }));
-        let delivery = Delivery {
-            caller: &self.caller,
-            keyspace: &self.keyspace,
-            is_write: true,
-            bytes,
-            start_by: None,
-            is_put: false,
-            has_shared_id: false,
-            persistence: is_commit.then(|| Persistence::after(self.start_by)),
-            timeout: Some(self.driver.timeout(Duration::from_millis(DEADLINE_MS) + transfer_time(bytes))),
-        };
-        let result = self.store.deliver(delivery, key, commands).await;
-        let executed = result.map_err(|error| PartError { maybe_applied: error.is_unknown(), error })?;
+    async fn send(&self, part: Part) -> Result<Vec<Reply>, PartError<StoreError>> {
+        let timeout = self.driver.timeout(Duration::from_millis(DEADLINE_MS));
+        let persists_until = self.start_by + PERSISTENCE;
+        let executed =
+            self.store.send_part(&self.caller, &self.keyspace, part, timeout, persists_until).await?;
         self.durable.set(executed.durable);
         Ok(executed.replies)
     }

@@ -58,8 +58,8 @@ fn blocked_move_takes_a_later_push(connection: &mut Connection, other: &mut Conn
 }
 
 fn oversized_transaction_changes_nothing(connection: &mut Connection) {
-    let pairs: String = (0..257).map(|key| format!(" many{key} 1")).collect();
-    connection.run(&format!("MSETNX{pairs}")).is_error("ERR", "at most 256 keys");
+    let pairs: String = (0..4097).map(|key| format!(" many{key} 1")).collect();
+    connection.run(&format!("MSETNX{pairs}")).is_error("ERR", "at most 4096 keys");
     connection.expect("EXISTS many0", "0");
 }
 

@@ -2,6 +2,7 @@
 
 use anser_model::operation::{Command, Reply};
 use anser_model::{Hlc, RequestId};
+use anser_proto::Version;
 use anser_proto::retry::OpError;
 use anser_proto::transaction::{Driver, Part, PartError};
 use std::collections::VecDeque;
@@ -24,6 +25,8 @@ pub(crate) struct Program {
 pub(crate) struct Transaction {
     pub program: Program,
     pub driver: Driver<OpError>,
+    /// The protocol version that the client takes the cluster to have.
+    pub version: Version,
     /// The number of calls of the current run: its reads, its writes and its commit.
     pub calls: usize,
     /// The staged commands of the current run, with their slots, and the replies so far.
@@ -41,10 +44,11 @@ pub(crate) struct Transaction {
 type PartResult = Result<Vec<Reply>, PartError<OpError>>;
 
 impl Transaction {
-    pub fn new(program: Program, rid: RequestId, issued: Hlc) -> Transaction {
+    pub fn new(program: Program, rid: RequestId, issued: Hlc, version: Version) -> Transaction {
         Transaction {
             program,
-            driver: Driver::new(rid, issued, usize::MAX),
+            driver: Driver::new(rid, issued, usize::MAX, version),
+            version,
             calls: 0,
             commands: Vec::new(),
             replies: Vec::new(),

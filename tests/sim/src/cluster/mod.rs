@@ -7,6 +7,7 @@ mod gaps;
 mod processes;
 
 use crate::actor::Mail;
+use crate::callers::Callers;
 use crate::clients::{Client, RegisterClient};
 use crate::disk::{Disk, Health};
 use crate::job::{Job, Undo};
@@ -54,6 +55,7 @@ pub(crate) struct Cluster {
     pub network: Network,
     pub wan: Wan,
     pub gateways: Gateways,
+    pub callers: Callers,
     pub clients: Vec<Client>,
     /// The clients that only read, whose numbers follow those of the others. The first scans. In a profile
     /// with groups, the second queries ranges, and the rest watch.
@@ -152,6 +154,7 @@ impl Cluster {
             activated: 0,
             is_healed: false,
             gateways: Gateways::new(seed),
+            callers: Callers::new(seed),
             recorder: Recorder::new(START_US, options.log),
             schedule: Schedule::starting_at(START_US),
             seed,

@@ -2,7 +2,8 @@
 //! members are durably known to support it.
 
 use anser_model::KeyState;
-use anser_model::state::register::Register;
+use anser_model::operation::{Command, PieceCommand, TransactionCommand};
+use anser_model::state::register::{Register, Request};
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::gossip::Gossip;
 use anser_proto::register::RegisterAction;
@@ -30,6 +31,8 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)
         | Body::Synced(SyncReply::GroupsListed { .. }) => Version::FOUR,
+        Body::ForwardExecute(execute) if execute.request.commands.iter().any(is_for_guesses) => Version::FIVE,
+        Body::ForwardExecute(execute) if is_long_commit(&execute.request) => Version::FIVE,
         Body::ForwardExecute(execute) if execute.request.transaction().is_some() => Version::FOUR,
         Body::Replicate(ReplicaRequest::Register(request)) => match &request.action {
             RegisterAction::Accept { state } if Register::encoded_pending(state).is_some() => Version::FOUR,
@@ -37,6 +40,19 @@ fn since(body: &Body) -> Version {
         },
         _ => Version::OLDEST,
     }
+}
+
+fn is_for_guesses(command: &Command) -> bool {
+    match command {
+        Command::Transaction(step) => {
+            matches!(**step, TransactionCommand::Replace { .. } | TransactionCommand::Apply { .. })
+        }
+        command => command.is_peek() || *command == Command::Piece(PieceCommand::Image),
+    }
+}
+
+fn is_long_commit(request: &Request) -> bool {
+    matches!(request.transaction(), Some(TransactionCommand::Commit { .. })) && request.commands.len() > 1
 }
 
 fn has_stubs(body: &Body) -> bool {

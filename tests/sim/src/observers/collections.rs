@@ -70,7 +70,12 @@ impl PagedKeys {
     pub(super) fn observe_message(&mut self, view: &mut View<'_>, n: usize, envelope: &Envelope) {
         match &envelope.body {
             Body::Replicate(ReplicaRequest::Register(request))
-                if is_collection(&request.key) || is_page_key(request.key.as_bytes()) =>
+                if view
+                    .oracle
+                    .collections
+                    .as_ref()
+                    .is_some_and(|it| it.keyspace == request.place.keyspace)
+                    && (is_collection(&request.key) || is_page_key(request.key.as_bytes())) =>
             {
                 self.observe_asked(n, envelope.op, &request.key, &request.action);
             }

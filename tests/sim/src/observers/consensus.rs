@@ -169,15 +169,15 @@ fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId
     let mut steps = Vec::new();
     for (request, verdict) in batch.requests.iter().zip(verdicts).filter(|(request, _)| !request.is_read()) {
         if let (Some(step), Verdict::Replied(replies)) = (request.transaction(), verdict) {
-            steps.push((step.clone(), replies[0].clone()));
+            steps.push((step.clone(), replies.clone()));
         }
         if request.is_cleanup() {
             continue;
         }
         observe_verdict(view, request, verdict);
         if let Verdict::Replied(replies) = verdict {
-            // The retry of a locking read reads again, and may find its intent gone.
-            results.push((request.rid, if request.is_locking_read() { Vec::new() } else { replies.clone() }));
+            // The retry of a step gets only this part again.
+            results.push((request.rid, request.recorded_part(replies).to_vec()));
         }
     }
     let slot = batch.slot;

@@ -58,8 +58,7 @@ impl Queues {
         let mailbox = queues_are_bounded::check("a mailbox", host.queued, MAILBOX_MAX);
         let result = match &host.actor {
             Some(Actor::Coordinator(machine)) => mailbox.and_then(|()| {
-                let has_follow_ups =
-                    !view.oracle.registers.runs.is_empty() || view.oracle.collections.is_some();
+                let has_follow_ups = !view.oracle.registers.runs.is_empty() || view.profile.has_calls();
                 let reserve = if has_follow_ups { FOLLOW_UP_RESERVE } else { 0 };
                 queues_are_bounded::check(
                     "a coordinator's operations",

@@ -52,8 +52,10 @@ impl Observers {
             log_record.lsn,
             record.key.as_bytes().len() + record.state.len(),
         );
-        if view.profile.has_collections {
+        if view.profile.has_calls() {
             self.queues.note_state(record.key.as_bytes().len() + record.state.len());
+        }
+        if view.profile.has_collections {
             self.paged_keys.observe_append(n, &record.key, &record.state);
         }
         let Some(slot) = view.oracle.slot_of(record.key.as_bytes()) else { return };

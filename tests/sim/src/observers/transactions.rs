@@ -2,6 +2,8 @@
 
 use super::View;
 use crate::invariants::{records_outlive_intents, transactions_are_atomic};
+use crate::linearizability::{Event, Outcome};
+use crate::oracle::translation::reply_of;
 use crate::recorder::{Invariant, Situation};
 use anser_model::operation::{Reply, TransactionCommand, TransactionId};
 use anser_model::state::register::ProposalId;
@@ -14,15 +16,26 @@ pub(super) fn observe_effective(view: &mut View<'_>, slot: usize, id: ProposalId
     let parent = proposals.get(&proposal.parent).map(|parent| &parent.content);
     let mut recorded: Vec<TransactionId> =
         parent.iter().flat_map(|parent| parent.records()).map(|record| record.id).collect();
-    for (step, reply) in &proposal.steps {
+    for (step, replies) in &proposal.steps {
         let (TransactionCommand::Commit { id, .. } | TransactionCommand::Release { id, .. }) = step else {
             continue;
         };
         let run = registers.runs.entry(*id).or_default();
         let was_locked = run.locked.remove(&slot);
-        match (step, reply) {
+        match (step, &replies[0]) {
             (TransactionCommand::Commit { .. }, Reply::Committed) => {
                 run.is_committed = true;
+                if let Some(reply) = reply_of(&replies[1..])
+                    && let Some((key, command, at)) = run.last_write.take()
+                {
+                    run.events.push(Event {
+                        key,
+                        command,
+                        invoked: at,
+                        outcome: Outcome::Replied { at, reply },
+                    });
+                    view.recorder.sometimes(Situation::CommitCarriedWrite);
+                }
                 recorded.push(*id);
             }
             (TransactionCommand::Release { commits: true, .. }, _) if was_locked => run.installed.push(slot),

@@ -11,6 +11,7 @@ mod hints;
 mod history;
 mod holes;
 pub(crate) mod keys;
+pub(crate) mod ledgers;
 mod losses;
 mod registers;
 mod replica_sets;

@@ -45,6 +45,9 @@ pub(crate) fn init_cluster(world: &mut World) {
     if world.cluster.profile.has_collections {
         collections::assign(&mut world.cluster);
     }
+    if world.cluster.profile.has_calls() {
+        create_ledgers(world);
+    }
     if world.cluster.profile.has_types {
         create_typed_keyspaces(world);
         races::race_commands(world);
@@ -62,6 +65,14 @@ pub(crate) fn create_linearizable(world: &mut World, keyspaces: &[(&str, u64)]) 
         create_keyspace(world, &name, Change::CreateLinearizable { name: name.clone(), properties });
     }
     world.cluster.oracle.test_new_keyspaces(world.cluster.profile.keys);
+}
+
+/// Creates the keyspace of the ledgers. They have their own history, and so no slots.
+fn create_ledgers(world: &mut World) {
+    let name = KeyspaceName::new("ledgers").expect("a valid name");
+    let properties = operator::spread(&world.cluster.oracle, 3);
+    create_keyspace(world, &name, Change::CreateLinearizable { name: name.clone(), properties });
+    world.cluster.callers.keyspace = Some(name);
 }
 
 /// Creates two grouped keyspaces in a new cluster, and puts their keys under test.

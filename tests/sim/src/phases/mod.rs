@@ -7,6 +7,7 @@ mod collections;
 mod conditions;
 mod expiry;
 pub(crate) mod init;
+mod ledgers;
 mod races;
 mod recovery;
 mod unattended;
@@ -72,9 +73,10 @@ fn run_phases(world: &mut World) {
     } else {
         run_each(world, &[recovery::recover]);
     }
-    let final_checks: [fn(&mut World); 5] = [
+    let final_checks: [fn(&mut World); 6] = [
         channels::check_channels,
         watches::check_watches,
+        ledgers::check_ledgers,
         collections::check_collections,
         availability::check_availability,
         availability::check_final_state,
@@ -96,6 +98,11 @@ fn run_faults(world: &mut World) {
     if world.cluster.profile.has_channels {
         for n in 0..world.cluster.nodes.len() {
             world.cluster.schedule.after(0, Job::Gateway(n));
+        }
+    }
+    if world.cluster.profile.has_calls() {
+        for n in 0..world.cluster.nodes.len() {
+            world.cluster.schedule.after(0, Job::Calls(n));
         }
     }
     if world.cluster.profile.has_scanner {

@@ -51,6 +51,8 @@ names! {
         TransactionsAreAtomic = "transactions_are_atomic",
         RecordsOutliveIntents = "records_outlive_intents",
         TransactionsFinish = "transactions_finish",
+        GuessesAreConfirmed = "guesses_are_confirmed",
+        CallsAreSerializable = "calls_are_serializable",
         MergesAreLawful = "merges_are_lawful",
         RepliesMatchPlainValues = "replies_match_plain_values",
         UpdatesSurvive = "updates_survive",

@@ -9,6 +9,7 @@ mod tests;
 pub(crate) mod wan;
 
 use crate::actor::{HINTS, MEMBERSHIP, Mail, SYNCER, coordinator_actor, replica_actor};
+use crate::calls::{self, CALLS};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::gateways::{self, GATEWAY};
@@ -202,6 +203,9 @@ pub(crate) fn arrive(cluster: &mut Cluster, faults: &mut Faults, from: usize, to
 fn send_to_session(cluster: &mut Cluster, n: usize, envelope: &Envelope) {
     if envelope.to.slot == OPERATOR {
         return operator::observe_reply(cluster, n, envelope);
+    }
+    if envelope.to.slot == CALLS {
+        return calls::observe_reply(cluster, n, envelope);
     }
     if envelope.to.slot == GATEWAY {
         return gateways::observe_reply(cluster, n, envelope);

@@ -12,6 +12,7 @@ use crate::invariants::{transactions_are_atomic, transactions_finish};
 use crate::kernel::MS;
 use crate::recorder::{Invariant, Situation};
 use anser_model::state::register::Request;
+use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Kind, OpError};
@@ -48,7 +49,9 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
         let program = scripted
             .or_else(|| (may_choose && env.client.rng.chance(TRANSACTIONS)).then(|| program::random(env)))?;
         let (rid, issued) = env.stamp();
-        advance(env, Transaction::new(program, rid, issued));
+        // While a member is old, its coordinators must refuse the steps of the newest version.
+        let version = [Version::FOUR, Version::NEWEST][env.client.rng.index(2)];
+        advance(env, Transaction::new(program, rid, issued, version));
     }
     // The clients that stop leave intents that only tombstone GC can find.
     let Transaction { program, calls, .. } = current(env.client);

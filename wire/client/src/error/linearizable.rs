@@ -40,6 +40,10 @@ impl Error {
                 let message = format!("{limit}; nothing was written; split the transaction");
                 Details { exceeds_limit: true, ..Details::new(ErrorKind::InvalidInput, message) }.build()
             }
+            Ending::Rejected(why) => {
+                let details = Details::new(ErrorKind::InvalidInput, format!("{why}; nothing was written"));
+                Details { exceeds_limit: why.is_limit(), ..details }.build()
+            }
             Ending::Failed(last) => Error::of_failed_transaction(last, keyspace),
             Ending::Unknown(last) => {
                 let message = format!(

@@ -8,6 +8,7 @@ mod run;
 use crate::codec::{Codec, Encode, IntoBytes, Raw};
 use crate::error::{Error, Result};
 use crate::handle::KeyspaceHandle;
+use crate::operations::versions::cluster_version;
 use anser_model::Key;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Expiry, Value};
@@ -19,6 +20,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
+
+/// A transaction waits for the cluster protocol version for its timeout divided by this number.
+const VERSION_PARTS: u32 = 4;
 
 /// The future of [`Transaction::get_many`].
 type Values<'a, V> = Pin<Box<dyn Future<Output = Result<Vec<Option<V>>>> + Send + 'a>>;
@@ -35,8 +39,8 @@ pub struct Transaction<C: Codec = Raw> {
 }
 
 impl<C: Codec> KeyspaceHandle<C> {
-    /// Runs `body` as a strictly serializable transaction on up to 256 keys of a linearizable keyspace, and
-    /// returns its result. If that is an error, nothing is written.
+    /// Runs `body` as a strictly serializable transaction on up to 4,096 keys of a linearizable keyspace,
+    /// and returns its result. If that is an error, nothing is written.
     ///
     /// After a conflict, `body` runs again, until the handle's timeout has passed. A run that is going to be
     /// repeated may read values that never existed together, so **`body` must have no side effects**. It
@@ -107,7 +111,8 @@ impl<C: Codec> KeyspaceHandle<C> {
         let name = target.name()?;
         let shared = &target.client.shared;
         let started = Instant::now();
-        let mut driver = Driver::new(shared.request_ids(1), shared.clock.stamp(), VALUE_BYTES_MAX);
+        let version = Box::pin(cluster_version(shared, target.options.timeout / VERSION_PARTS)).await;
+        let mut driver = Driver::new(shared.request_ids(1), shared.clock.stamp(), VALUE_BYTES_MAX, version);
         loop {
             let slot = Arc::new(Mutex::new(Some(Run::new(driver))));
             let result = body(Transaction { keyspace: self.clone(), run: Arc::clone(&slot) }).await;

@@ -35,6 +35,15 @@ pub(crate) async fn confirmed_old_members(
     }
 }
 
+/// A protocol version that every member supports. It is the oldest one if no node says within `timeout`.
+pub(crate) async fn cluster_version(shared: &Shared, timeout: Duration) -> Version {
+    if let Some(version) = shared.cluster_version.known() {
+        return version;
+    }
+    let old = tokio::time::timeout(timeout, old_members(shared, Version::NEWEST)).await;
+    shared.cluster_version.learn(matches!(old, Ok(Ok(old)) if old.is_empty()))
+}
+
 /// The members that are not known to support `needed`, according to the first node that replies.
 async fn old_members(shared: &Shared, needed: Version) -> Result<Vec<NodeId>, RingError> {
     for peer in order(shared) {

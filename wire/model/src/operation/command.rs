@@ -20,10 +20,7 @@ pub use piece::{Bookmark, Piece, PieceCommand, Summary};
 pub use set::SetCommand;
 pub use sorted_set::{Bound, MemberRange, SortedSetCommand};
 pub use string::{BitRange, StringCommand};
-pub use transaction::{
-    Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX,
-    TransactionCommand, TransactionId,
-};
+pub use transaction::{Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TransactionCommand, TransactionId};
 
 use super::{Command, Condition, ELEMENT_OVERHEAD_BYTES};
 use alloc::boxed::Box;
@@ -105,8 +102,15 @@ impl Command {
                 | Command::Restore { .. }
                 | Command::Transaction(_)
                 | Command::Page(_)
-                | Command::Piece(PieceCommand::Read(_))
+                | Command::Piece(
+                    PieceCommand::Read(_) | PieceCommand::Image | PieceCommand::Peek | PieceCommand::Load(_)
+                )
         )
+    }
+
+    /// Whether the command reads a single replica, and so may not come from a client.
+    pub fn is_peek(&self) -> bool {
+        matches!(self, Command::Piece(PieceCommand::Peek | PieceCommand::Load(_)))
     }
 
     /// Whether the reply depends on [`Entry::revision`](super::Entry::revision).

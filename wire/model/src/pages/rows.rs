@@ -44,6 +44,11 @@ impl<'a> Base<'a> {
         self.pages.budget
     }
 
+    /// The root of the tree, and the frozen edits.
+    pub(crate) fn layers(&self) -> (Option<PageRef>, &'a Layer) {
+        (self.tree, self.frozen)
+    }
+
     pub(crate) fn has_faults(&self) -> bool {
         !self.faults.borrow().is_empty()
     }
@@ -104,6 +109,10 @@ impl Reading {
 impl<'a> Rows<'a> {
     pub fn new(edits: &'a Layer, base: &'a Base<'a>) -> Rows<'a> {
         Rows { base, layers: [edits, base.frozen], growth: OnceCell::new() }
+    }
+
+    pub fn base(&self) -> &'a Base<'a> {
+        self.base
     }
 
     /// The content of a row.

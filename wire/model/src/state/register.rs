@@ -15,13 +15,13 @@ mod recent;
 
 pub use backing::{Backing, RETIRED_MAX, Retired};
 pub(super) use codec::KIND;
-pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_MAX};
+pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_BYTES_MAX, RECORDS_MAX};
 pub use propose::{Paging, Proposer, Request, Step, Verdict};
 pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 
 use super::KeyState;
 use crate::hlc::Hlc;
-use crate::operation::{Collection, Entry, Revision, Value};
+use crate::operation::{Collection, Entry, Image, Revision, Value};
 use crate::pages::{Base, Layer, Pages};
 use alloc::boxed::Box;
 use recent::RecentRequests;
@@ -147,6 +147,14 @@ impl Register {
     /// The layers below [`Register::entry`], if that is paged.
     pub fn base<'a>(&'a self, pages: &'a Pages) -> Base<'a> {
         Backing::base(self.backing(), pages)
+    }
+
+    /// The likely next content of the key: the accepted one, or that of its draft. It may never be decided.
+    pub fn guess(&self) -> Image {
+        let entry = self.accepted().and_then(Proposal::tentative_entry);
+        let mut image = Image::of(entry, &self.base(&Pages::default()));
+        image.is_locked = self.accepted().and_then(Proposal::intent).is_some();
+        image
     }
 
     /// Whether the replica has seen no ballot.

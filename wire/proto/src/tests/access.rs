@@ -15,6 +15,7 @@ use crate::replicate::ReplicaRequest;
 use crate::sync::SyncRequest;
 use crate::{Address, Body, Envelope, Refusal, Role};
 use Identity::*;
+use anser_model::operation::{Command, PieceCommand};
 use anser_model::ring::{
     AccessAction, AccessChange, CertificateName, Change, ChangeId, ClusterSpec, DcName, MemberState,
     NodeName, Permission, Record, RosterEntry, Weight, ZoneName,
@@ -273,6 +274,19 @@ fn gateway_accepts_only_the_messages_of_other_members_gateways() {
             let is_accepted = authorize(sender, &envelope, Some(&record)).is_ok();
             assert_eq!(is_accepted, is_for_gateways && identity == Member, "{identity:?}: {}", name(&body));
         }
+    }
+}
+
+#[test]
+fn only_the_local_gateway_may_peek() {
+    let Body::Client(ClientRequest::Execute(mut execute)) = sample("client execute read") else { panic!() };
+    let operator = Sender::Operator("alice");
+    for peek in [PieceCommand::Peek, PieceCommand::Load(Vec::new())] {
+        execute.request.commands = vec![Command::Piece(peek)];
+        let envelope =
+            message(operator, Body::Client(ClientRequest::Execute(execute.clone())), Role::Coordinator);
+        assert_eq!(authorize(operator, &envelope, Some(&record())), Err(Denial::WrongKind));
+        assert_eq!(crate::access::authorize_locally(operator, &envelope, Some(&record())), Ok(()));
     }
 }
 

@@ -18,6 +18,16 @@ pub(super) struct Batch {
     replies: Vec<Reply>,
 }
 
+/// The number of leading commands that fit one request beside a step. A single one always does.
+pub(super) fn fitting<'a>(commands: impl Iterator<Item = &'a Command>, bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |(position, command): &(usize, &Command)| {
+        bytes += command.payload_bytes();
+        bytes <= bytes_max || *position == 0
+    };
+    commands.take(COMMANDS_MAX - 1).enumerate().take_while(fits).count()
+}
+
 impl Batch {
     pub fn new(commands: Vec<(Key, Command)>) -> Batch {
         let replies = vec![Reply::Skipped; commands.len()];
@@ -38,16 +48,11 @@ impl Batch {
         self.unsent.is_empty()
     }
 
-    /// The next request of each of the least `width` keys. It leaves room for one more command.
+    /// The next request of each of the least `width` keys.
     pub fn next_parts(&mut self, width: usize, bytes_max: usize) -> Vec<Part> {
         let mut parts = Vec::new();
         for (key, queue) in self.unsent.iter_mut().take(width) {
-            let mut bytes = 0;
-            let fitting = queue.iter().take(COMMANDS_MAX - 1).take_while(|(_, command)| {
-                bytes += command.payload_bytes();
-                bytes <= bytes_max
-            });
-            let count = fitting.count().max(1);
+            let count = fitting(queue.iter().map(|(_, command)| command), bytes_max);
             let (positions, commands): (Vec<_>, Vec<_>) = queue.drain(..count).unzip();
             self.awaited.extend(positions);
             parts.push(Part { key: key.clone(), commands });

@@ -1,13 +1,63 @@
 //! The actions that the transaction driver asks of its caller, and the outcomes that it reports.
 
+use crate::{Capability, Version};
 use alloc::vec::Vec;
 use anser_model::Key;
-use anser_model::operation::{Command, Reply, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX};
+use anser_model::operation::{Command, ImageDigest, PieceCommand, Rejection, Reply, TransactionCommand};
 
 /// Most data in the commands of one run.
 pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 /// Most data in the replies of one run.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// The limits on the keys of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyLimits {
+    /// Their number.
+    pub keys_max: usize,
+    /// Their total length.
+    pub bytes_max: usize,
+}
+
+impl KeyLimits {
+    /// The limits once every member runs this release.
+    pub const NEWEST: KeyLimits = KeyLimits { keys_max: 4096, bytes_max: 256 << 10 };
+    /// The limits while a member may run release 0.4.0.
+    pub const OLDEST: KeyLimits = KeyLimits { keys_max: 256, bytes_max: 64 << 10 };
+
+    /// The limits at a cluster protocol version.
+    pub fn at(version: Version) -> KeyLimits {
+        if version.supports(Capability::Guesses) { KeyLimits::NEWEST } else { KeyLimits::OLDEST }
+    }
+
+    /// Whether a step names no more keys than a run may have.
+    pub fn allow(self, step: &TransactionCommand) -> bool {
+        let TransactionCommand::Commit { secondaries, .. } = step else { return true };
+        self.check(secondaries.len() + 1, step.payload_bytes()).is_ok()
+    }
+
+    /// Checks a number of keys, and their total length.
+    pub fn check(self, keys: usize, bytes: usize) -> Result<(), Limit> {
+        if keys > self.keys_max {
+            Err(Limit::Keys(self.keys_max))
+        } else if bytes > self.bytes_max {
+            Err(Limit::KeyBytes(self.bytes_max))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The writes that make the whole draft of a secondary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replacement {
+    /// The key.
+    pub key: Key,
+    /// The content on which the writes were evaluated. It is compared unless the run holds the key already.
+    pub guess: ImageDigest,
+    /// As many writes as [fit one request](super::Driver::fitting). None only locks the key.
+    pub writes: Vec<Command>,
+}
 
 /// The caller's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +77,13 @@ pub struct Part {
     pub key: Key,
     /// The commands.
     pub commands: Vec<Command>,
+}
+
+impl Part {
+    /// A step of a transaction, and the commands that follow it.
+    pub fn of_step(key: Key, step: TransactionCommand, commands: impl IntoIterator<Item = Command>) -> Part {
+        Part { key, commands: [step.into()].into_iter().chain(commands).collect() }
+    }
 }
 
 /// The end of a request that has no replies.
@@ -49,6 +106,8 @@ pub enum Ending<E> {
     Cancelled,
     /// The run exceeded a limit. Nothing changed.
     TooLarge(Limit),
+    /// A replica rejected one of the last writes. Nothing changed.
+    Rejected(Rejection),
     /// A request did not succeed. Nothing changed, even if that request's own outcome is unknown.
     Failed(E),
     /// The commit was not confirmed. Either all changes take effect, or none does.
@@ -58,16 +117,29 @@ pub enum Ending<E> {
 /// A limit on the size of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Limit {
-    /// The number of keys.
-    #[error("a transaction has at most {TRANSACTION_KEYS_MAX} keys")]
-    Keys,
-    /// The total length of the keys.
-    #[error("the key names of a transaction have at most {} KiB in all", TRANSACTION_KEY_BYTES_MAX >> 10)]
-    KeyBytes,
+    /// The number of keys, with its maximum.
+    #[error("a transaction has at most {0} keys")]
+    Keys(usize),
+    /// The total length of the keys, with its maximum.
+    #[error("the key names of a transaction have at most {} KiB in all", .0 >> 10)]
+    KeyBytes(usize),
     /// The data in the commands.
     #[error("a transaction writes at most {} MiB", COMMAND_BYTES_MAX >> 20)]
     CommandBytes,
     /// The data in the replies.
     #[error("a transaction reads at most {} MiB", REPLY_BYTES_MAX >> 20)]
     ReplyBytes,
+}
+
+/// Whether a request needs [`Capability::Guesses`] at every member.
+pub fn needs_guesses(commands: &[Command]) -> bool {
+    commands.iter().any(|command| match command {
+        Command::Transaction(step) => match **step {
+            TransactionCommand::Replace { .. } | TransactionCommand::Apply { .. } => true,
+            TransactionCommand::Commit { .. } => commands.len() > 1 || !KeyLimits::OLDEST.allow(step),
+            _ => false,
+        },
+        Command::Piece(PieceCommand::Image) => true,
+        _ => false,
+    })
 }

@@ -1,12 +1,16 @@
 //! The requests and outcomes of the transaction driver.
 
 use super::*;
-use anser_model::operation::{Condition, Expiry, Value};
+use anser_model::operation::{Condition, Expiry, ImageDigest, Rejection, Value};
 
 const WRITE: Command = Command::Increment { by: 1 };
 
 fn driver() -> Driver<()> {
-    Driver::new(RequestId { writer: 1, seq: 1 }, Hlc(1), 100)
+    driver_at(Version::NEWEST)
+}
+
+fn driver_at(version: Version) -> Driver<()> {
+    Driver::new(RequestId { writer: 1, seq: 1 }, Hlc(1), 100, version)
 }
 
 fn on(keys: &str, command: Command) -> Vec<(Key, Command)> {
@@ -26,6 +30,15 @@ fn parts(driver: &mut Driver<()>) -> Vec<Part> {
     parts
 }
 
+fn step_of(part: &Part) -> &TransactionCommand {
+    let Command::Transaction(step) = &part.commands[0] else { panic!("{part:?}") };
+    step
+}
+
+fn keys(count: usize, width: usize) -> String {
+    (0..count).map(|n| format!("{n:0width$}")).collect::<Vec<_>>().join(" ")
+}
+
 /// Answers every command with its key. Returns the keys of each `Send`, and the step after them.
 fn serve(driver: &mut Driver<()>) -> (String, Step<()>) {
     let mut sent = Vec::new();
@@ -34,8 +47,9 @@ fn serve(driver: &mut Driver<()>) -> (String, Step<()>) {
         let Step::Send(parts) = step else { return (sent.join(" "), step) };
         sent.push(parts.iter().map(|part| part.key.to_string()).collect::<String>());
         let replies = |part: Part| {
+            let is_commit = matches!(step_of(&part), TransactionCommand::Commit { .. });
             let mut replies = vec![Reply::Bytes(part.key.into()); part.commands.len()];
-            replies[0] = Reply::Done;
+            replies[0] = if is_commit { Reply::Committed } else { Reply::Done };
             Ok(replies)
         };
         driver.record(parts.into_iter().map(replies).collect());
@@ -67,7 +81,7 @@ fn only_an_aborted_commit_restarts_and_an_unknown_one_releases_nothing() {
         let mut driver = driver();
         driver.stage(on("a b", command));
         serve(&mut driver);
-        driver.commit();
+        driver.commit(Vec::new());
         parts(&mut driver);
         driver.record(vec![result]);
         driver.cancel();
@@ -83,7 +97,7 @@ fn abandoned_run_restarts_with_its_age_a_new_id_and_a_longer_lease() {
         driver.stage(on("a", WRITE));
         let Command::Transaction(step) = parts(&mut driver).remove(0).commands.remove(0) else { panic!() };
         let TransactionCommand::Stage { claim, is_first: true } = *step else { panic!() };
-        driver.commit();
+        driver.commit(Vec::new());
         assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(Ending::Conflict)));
         driver.restart(0.0).unwrap();
         claim
@@ -94,16 +108,17 @@ fn abandoned_run_restarts_with_its_age_a_new_id_and_a_longer_lease() {
 
 #[test]
 fn exceeded_limit_releases_the_keys() {
-    let keys = |count, width| (0..count).map(|n| format!("{n:0width$}")).collect::<Vec<_>>().join(" ");
-    for (commands, limit) in [
-        (on(&keys(256, 1), WRITE), Limit::Keys),
-        (on(&keys(64, 1024), WRITE), Limit::KeyBytes),
-        (on("b", put(COMMAND_BYTES_MAX)), Limit::CommandBytes),
+    for (version, commands, limit) in [
+        (Version::FOUR, on(&keys(256, 1), WRITE), Limit::Keys(256)),
+        (Version::FOUR, on(&keys(64, 1024), WRITE), Limit::KeyBytes(64 << 10)),
+        (Version::FIVE, on(&keys(4096, 1), WRITE), Limit::Keys(4096)),
+        (Version::FIVE, on(&keys(256, 1024), WRITE), Limit::KeyBytes(256 << 10)),
+        (Version::FIVE, on("b", put(COMMAND_BYTES_MAX)), Limit::CommandBytes),
     ] {
-        let mut fitting = driver();
+        let mut fitting = driver_at(version);
         fitting.stage(commands.clone());
         assert!(matches!(serve(&mut fitting).1, Step::Staged(_)));
-        let mut driver = driver();
+        let mut driver = driver_at(version);
         driver.stage(on("a", put(1)));
         serve(&mut driver);
         driver.stage(commands);
@@ -120,5 +135,52 @@ fn unconfirmed_stage_may_restart_unlike_a_refused_one() {
         driver.record(vec![Err(PartError { error: (), maybe_applied })]);
         assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(Ending::Failed(()))));
         assert_eq!(driver.restart(0.0).is_some(), maybe_applied);
+    }
+}
+
+#[test]
+fn commit_carries_the_writes_of_the_primary_if_they_fit_and_every_member_can_run_them() {
+    for (version, writes, sent) in [
+        (Version::FIVE, on("a", WRITE), "a"),
+        (Version::FIVE, on("a b", WRITE), "b a"),
+        (Version::FIVE, on("a a", put(60)), "a a a"),
+        (Version::FOUR, on("a b", WRITE), "ab a"),
+    ] {
+        let mut driver = driver_at(version);
+        driver.stage(on("a", Command::Get));
+        serve(&mut driver);
+        driver.commit(writes);
+        assert_eq!(serve(&mut driver), (sent.into(), Step::Ended(Ending::Committed)));
+    }
+}
+
+#[test]
+fn rejected_last_write_aborts_the_run() {
+    let rejected = Reply::Rejected(Rejection::WrongType);
+    for (key, replies) in [("a", [rejected.clone(), Reply::Skipped]), ("b", [Reply::Done, rejected])] {
+        let mut driver = driver();
+        driver.stage(on("a b", Command::Get));
+        serve(&mut driver);
+        driver.commit(on(key, WRITE));
+        parts(&mut driver);
+        driver.record(vec![Ok(replies.into())]);
+        assert_eq!(serve(&mut driver), ("ab".into(), Step::Ended(Ending::Rejected(Rejection::WrongType))));
+    }
+}
+
+#[test]
+fn replacements_go_in_waves_with_a_longer_lease_and_compare_only_their_first_guess() {
+    let guess = ImageDigest([1; 16]);
+    let replacement = |(key, write)| Replacement { key, guess, writes: vec![write] };
+    let mut driver = driver();
+    driver.stage(on("a", Command::Get));
+    serve(&mut driver);
+    for expected in [Some(guess), None] {
+        driver.replace(on(&keys(300, 1), WRITE).into_iter().map(replacement).collect());
+        let wave = parts(&mut driver);
+        let TransactionCommand::Replace { claim, guess } = step_of(&wave[0]) else { panic!() };
+        assert_eq!((wave.len(), claim.lease_ms, *guess), (128, 500, expected));
+        driver.record(vec![Ok(vec![Reply::Done, Reply::Skipped]); 128]);
+        assert_eq!(serve(&mut driver).1, Step::Staged(vec![Reply::Done; 300]));
     }
 }

@@ -42,7 +42,12 @@ pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut C
 
 fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome, Failure> {
     match (call.form, replies.as_mut_slice()) {
-        (Form::Execute | Form::GcRead, _) => {
+        (Form::Execute | Form::GcRead, all) => {
+            for reply in all {
+                if let Reply::Image(image) = reply {
+                    image.pages = view.page_cache.pages(call.target.keyspace, &call.target.key);
+                }
+            }
             let (replicas, durable) = participants(&call.target);
             let receipt =
                 Receipt { replicas, durable, fallbacks: 0, ring_version: call.target.plan.ring_version };

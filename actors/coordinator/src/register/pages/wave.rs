@@ -179,7 +179,7 @@ pub(in crate::register) fn count(count: PageCount, cx: &mut Cx<'_>) {
 }
 
 /// The stored page, if it has the expected hash. It is copied, since it may share the buffer of a block.
-fn verified(wanted: PageRef, entry: &Entry) -> Option<Page> {
+pub(in crate::register) fn verified(wanted: PageRef, entry: &Entry) -> Option<Page> {
     let Value::Bytes(encoded) = &entry.value else { return None };
     Page::decode(wanted.id.flush, Bytes::copy_from_slice(encoded)).filter(|page| page.reference() == wanted)
 }

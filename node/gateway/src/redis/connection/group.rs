@@ -85,6 +85,7 @@ pub(super) fn may_spare_some(error: &StoreError) -> bool {
         StoreError::Unavailable { .. }
         | StoreError::TimedOut { .. }
         | StoreError::WaitedTooLong
+        | StoreError::Locked
         | StoreError::Overloaded
         | StoreError::NotReady
         | StoreError::ReplicasNotReady

@@ -1,4 +1,5 @@
-//! Runs the scripts of one key in sequence, so that the connections of one node do not compete.
+//! Runs the scripts of one key in sequence where they are not combined into batches, as in an available
+//! keyspace, so that the connections of one node do not compete.
 //!
 //! Correctness does not depend on these locks: a script's write is conditional anyway. Invariant: a key has
 //! an entry only while a script holds or awaits its lock.

@@ -4,11 +4,11 @@
 //! key's commands then get its error, and so does everything from the next command on the whole keyspace on.
 
 use super::call::{self, Prepared};
+use super::commit;
 use super::failure::Failure;
 use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Answer, Item, Plan, Verdict};
 use super::revision::Obstacle;
-use super::{commit, locks};
 use crate::redis::keyspace;
 use crate::redis::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, reply_too_large};
 use crate::redis::retry_codes::Neighbours;
@@ -16,7 +16,6 @@ use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, Watched};
 use crate::store::StoreError;
 use anser_model::Key;
-use anser_model::operation::TRANSACTION_KEYS_MAX;
 use anser_resp::{Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction};
 use anser_workspace::{Refusal, Step};
 use std::time::Duration;
@@ -152,7 +151,7 @@ impl<'a> Block<'a> {
             return replies(commit::on_key(&self.plan(), keys.first()).await);
         }
         let shares = Shares::new(self.session, &self.items, watched).await;
-        let may_lock = self.stages.is_empty() && keys.len() <= TRANSACTION_KEYS_MAX;
+        let may_lock = self.stages.is_empty() && keys.len() <= self.session.store().key_limits().keys_max;
         if may_lock && shares.writes_an_operand() && self.session.check_transaction().is_ok() {
             return self.commit_across_keys(None).await;
         }
@@ -203,7 +202,7 @@ impl<'a> Block<'a> {
     }
 
     async fn commit_across_keys(&self, added: Option<Key>) -> Result<Vec<Frame>, Frame> {
-        replies(Box::pin(locks::commit(&self.plan(), added)).await)
+        replies(Box::pin(commit::across_keys(&self.plan(), added)).await)
     }
 
     /// Runs the items between two commands on the whole keyspace concurrently, and each such command alone.

@@ -3,14 +3,15 @@
 //! | plan | commit |
 //! |---|---|
 //! | commands that fit one request | that [request](super::request) |
+//! | any other, in a linearizable keyspace | [combined](super::combined) with other waiting plans |
 //! | any other on one small value | by [revision](super::revision) |
-//! | any other | by [locks](super::locks) |
+//! | any other, while a member runs release 0.4.0 | [staged](super::staged) under locks |
 
 use super::call::{self, Call, Prepared};
 use super::failure::Failure;
 use super::plan::{Item, Plan, Verdict};
 use super::revision::Obstacle;
-use super::{locks, request, revision};
+use super::{combined, request, revision, staged};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
@@ -32,6 +33,9 @@ pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
 }
 
 async fn on_copies(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
+    if plan.session.can_combine() {
+        return combined::commit(plan).await;
+    }
     let added = match revision::commit(plan, key).await {
         Ok(verdict) => return Ok(verdict),
         Err(Obstacle::Failed(failure)) => return Err(failure),
@@ -41,7 +45,15 @@ async fn on_copies(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failur
             Some(other)
         }
     };
-    locks::commit(plan, added).await
+    staged::commit(plan, added).await
+}
+
+/// Commits a plan atomically, whatever its keys. `added` is a key that a script is already known to use.
+pub(super) async fn across_keys(plan: &Plan<'_>, added: Option<Key>) -> Result<Verdict, Failure> {
+    match plan.session.can_combine() {
+        true => combined::commit(plan).await,
+        false => Box::pin(staged::commit(plan, added)).await,
+    }
 }
 
 /// The commands of a plan that has no other items, if they fit one request.
@@ -88,7 +100,7 @@ pub(crate) async fn run_compound(
     start_by: Instant,
 ) -> Result<Frame, StoreError> {
     let items = [Item::Step(Step::Compound(compound))];
-    only_reply(locks::commit(&Plan::new(session, &items, start_by), None).await)
+    only_reply(across_keys(&Plan::new(session, &items, start_by), None).await)
 }
 
 fn only_reply(result: Result<Verdict, Failure>) -> Result<Frame, StoreError> {

@@ -254,7 +254,8 @@ impl<'a> Shares<'a> {
         start_by: Instant,
     ) -> Result<Verdict, Failure> {
         let plan = Plan {
-            watched: self.watched.clone(),
+            // The share of the scripts without a key must not see the writes of the watched key's share.
+            watched: if share.key.is_some() { self.watched.clone() } else { Watched::new() },
             reply_bytes_max: room_bytes,
             may_add_keys: false,
             ..Plan::new(self.session, &share.items, start_by)

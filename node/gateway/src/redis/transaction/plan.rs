@@ -13,7 +13,8 @@ use anser_model::Key;
 use anser_model::operation::{Command, Environment, Reply, Revision};
 use anser_resp::Frame;
 use anser_script::Stop;
-use anser_workspace::{Changes, Halt, Limits, Snapshot, Step, Workspace};
+use anser_workspace::{Changes, Halt, Snapshot, Step, Workspace};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -159,16 +160,13 @@ impl<'a> Plan<'a> {
 
     /// The current time, and a new seed.
     pub(super) fn environment(&self) -> Environment {
-        let store = self.session.store();
-        let keyspace = self.session.keyspace().ok();
-        Environment {
-            next_revision: Revision(1),
-            now_ms: store.now_ms(),
-            default_ttl_ms: keyspace.as_ref().and_then(|keyspace| keyspace.ttl_ms),
-            writer: store.random(),
-            value_bytes_max: store.config().value_bytes_max,
-            can_page: keyspace.is_some_and(|keyspace| store.can_page(&keyspace)),
-        }
+        self.session.store().environment(self.session.keyspace().ok().as_ref())
+    }
+
+    /// The distinct keys that the items name, and the watched ones.
+    pub(super) fn declared_keys(&self) -> Vec<Key> {
+        let named = self.items.iter().flat_map(Item::keys).chain(self.watched.keys().cloned());
+        Vec::from_iter(BTreeSet::from_iter(named))
     }
 
     /// Checks that a script may use a key that no item names.
@@ -188,9 +186,14 @@ impl<'a> Plan<'a> {
         snapshot: &Snapshot,
         environment: Environment,
     ) -> Result<Evaluation, Incomplete> {
-        let limits =
-            Limits { reply_bytes_max: self.reply_bytes_max, ..self.session.service.limits.workspace };
-        let mut workspace = Workspace::new(snapshot, environment, limits);
+        let mut workspace = Workspace::new(snapshot, environment, self.session.service.limits.workspace);
+        let answers = self.run(&mut workspace).await?;
+        Ok(Evaluation { answers, changes: workspace.finish()? })
+    }
+
+    /// Runs the items in a workspace. Returns one answer per item.
+    pub(super) async fn run(&self, workspace: &mut Workspace) -> Result<Vec<Answer>, Incomplete> {
+        workspace.limit_replies(self.reply_bytes_max);
         let mut answers = Vec::with_capacity(self.items.len());
         let mut slice = TimeSlice::start();
         for item in self.items {
@@ -209,6 +212,6 @@ impl<'a> Plan<'a> {
             workspace.count_reply(answer.bytes())?;
             answers.push(answer);
         }
-        Ok(Evaluation { answers, changes: workspace.finish()? })
+        Ok(answers)
     }
 }

@@ -3,9 +3,9 @@
 //! Invariant: an evaluation is repeated only after a write that definitely had no effect.
 
 use super::failure::Failure;
-use super::locks::read_up_to;
 use super::plan::{Answer, Evaluation, Incomplete, Item, Plan, Verdict};
 use super::request;
+use super::staged::read_up_to;
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
 use anser_model::Key;
@@ -19,8 +19,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// The range of the random pause after a conflict.
 const BACKOFF_US_FIRST: u64 = 1000;
 const BACKOFF_US_MAX: u64 = 50_000;
-/// An evaluation that runs longer gives up its key's lock, so that it delays no other script.
-const LOCKED_RUN_MAX: Duration = Duration::from_millis(20);
 
 /// Why a plan was not committed by revision.
 pub(super) enum Obstacle {
@@ -66,13 +64,14 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
             return Ok(Verdict::WatchFailed);
         }
         let mut running = pin!(evaluate(plan, &snapshot));
-        let Evaluation { answers, changes } = match timeout(LOCKED_RUN_MAX, &mut running).await {
-            Ok(evaluation) => evaluation?,
-            Err(_) => {
-                held = None;
-                running.await?
-            }
-        };
+        let Evaluation { answers, changes } =
+            match timeout(session.service.limits.shared_run_max, &mut running).await {
+                Ok(evaluation) => evaluation?,
+                Err(_) => {
+                    held = None;
+                    running.await?
+                }
+            };
         let has_written = changes.has_written;
         if !has_written || write_if_unchanged(plan, key, revision, changes.writes).await? {
             return Ok(Verdict::Committed { answers, has_written });

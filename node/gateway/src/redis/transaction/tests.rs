@@ -13,6 +13,7 @@ use crate::redis::session::{Limits, Service, Session};
 use crate::store::fake::{self, Fake};
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, ChangeId, Properties};
+use anser_proto::Version;
 use anser_resp::{Frame, Protocol};
 use anser_script::Scripts;
 use bytes::{Bytes, BytesMut};
@@ -28,6 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug)]
 struct Setup {
     is_linearizable: bool,
+    /// The cluster protocol version.
+    version: Version,
     value_bytes_max: usize,
     /// A larger collection is paged.
     unpaged_bytes: usize,
@@ -40,9 +43,10 @@ impl Setup {
     fn real(is_linearizable: bool) -> Setup {
         Setup {
             is_linearizable,
+            version: Version::NEWEST,
             value_bytes_max: Config::default().value_bytes_max,
             unpaged_bytes: anser_model::pages::PageSizes::default().unpaged_bytes,
-            limits: Limits::default(),
+            limits: Limits { shared_run_max: PATIENCE, ..Limits::default() },
             scripts: anser_script::Limits { time_max: PATIENCE, ..anser_script::Limits::default() },
         }
     }
@@ -64,6 +68,7 @@ impl Setup {
             async |store, caller, fake| {
                 // Virtual time would jump to the next timeout whenever a script runs on its thread.
                 tokio::time::resume();
+                fake.version.set(self.version);
                 let properties = Properties::default();
                 let change = match self.is_linearizable {
                     true => Change::CreateLinearizable { name, properties },

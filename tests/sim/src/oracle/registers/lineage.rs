@@ -17,8 +17,8 @@ pub(crate) struct ProposalHistory {
     pub revision_before: Revision,
     /// The results of its write requests, whether it applied them or found them recorded.
     pub results: Vec<(RequestId, Vec<Reply>)>,
-    /// The steps of transactions that it answered, each with its own reply.
-    pub steps: Vec<(TransactionCommand, Reply)>,
+    /// The steps of transactions that it answered, each with the replies of its request.
+    pub steps: Vec<(TransactionCommand, Vec<Reply>)>,
     /// Whether its proposer has reported it to the coordinator.
     pub is_reported: bool,
     /// Whether it or a descendant was decided.

@@ -1,6 +1,6 @@
 //! The fate of each run of a transaction, as its client and the decided proposals show it.
 
-use crate::linearizability::Event;
+use crate::linearizability::{Command, Event};
 use std::collections::BTreeSet;
 
 /// The history of one run.
@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 pub(crate) struct RunHistory {
     /// Its reads and writes, once its client has decided to commit.
     pub events: Vec<Event>,
+    /// The key, the command and the time of the write that its commit carries. It joins the events once a
+    /// proposal shows its reply.
+    pub last_write: Option<(u64, Command, u64)>,
     /// Whether a decided proposal has committed it.
     pub is_committed: bool,
     /// Whether its client takes it as committed; `None` if it does not know.

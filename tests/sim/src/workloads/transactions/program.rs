@@ -2,10 +2,11 @@
 
 use crate::clients::{Program, Transaction, is_counter, put, unique_value};
 use crate::kernel::MS;
-use crate::linearizability::{Event, Outcome, Reply as Checked};
+use crate::linearizability::{Command as CheckedCommand, Event, Outcome, Reply as Checked};
 use crate::oracle::translation::{command_of, reply_of};
 use crate::workloads::env::Env;
 use anser_model::operation::{Command, Condition, Expiry, Reply};
+use anser_proto::Capability;
 use std::slice;
 
 /// Most keys of a transaction.
@@ -37,21 +38,37 @@ pub(super) fn random(env: &mut Env<'_>) -> Program {
 /// Makes the program's next call to the driver.
 pub(super) fn call(env: &mut Env<'_>, transaction: &mut Transaction) {
     let Program { reads, writes, .. } = &transaction.program;
-    let run = env.oracle.registers.run(transaction.driver.id());
+    let last_slot = last_slot(env, transaction);
     let commands: Vec<(usize, Command)> = match reads.get(transaction.calls) {
         Some(slots) => slots.iter().map(|slot| (*slot, Command::Get)).collect(),
         None if transaction.calls == reads.len() => {
-            writes.iter().map(|slot| (*slot, write(env, transaction, *slot))).collect()
+            let staged = writes.iter().filter(|slot| Some(**slot) != last_slot);
+            staged.map(|slot| (*slot, write(env, transaction, *slot))).collect()
         }
-        None => {
-            run.events = events(transaction, env.recorder.now());
-            return transaction.driver.commit();
-        }
+        None => return commit(env, transaction, last_slot),
     };
     let keyed = commands.iter().map(|(slot, command)| (env.oracle.slots[*slot].key.clone(), command.clone()));
     transaction.driver.stage(keyed.collect());
     transaction.commands.extend(commands);
     transaction.calls += 1;
+}
+
+/// The slot whose write the commit carries: the primary, if the program reads and writes it.
+fn last_slot(env: &Env<'_>, transaction: &Transaction) -> Option<usize> {
+    let Program { reads, writes, .. } = &transaction.program;
+    let primary = reads.first()?.iter().min_by_key(|slot| &env.oracle.slots[**slot].key)?;
+    (transaction.version.supports(Capability::Guesses) && writes.contains(primary)).then_some(*primary)
+}
+
+fn commit(env: &mut Env<'_>, transaction: &mut Transaction, last_slot: Option<usize>) {
+    let at = env.recorder.now();
+    let last = last_slot.map(|slot| (slot, write(env, transaction, slot)));
+    let run = env.oracle.registers.run(transaction.driver.id());
+    run.events = events(transaction, at);
+    run.last_write =
+        last.as_ref().map(|(slot, write)| (*slot as u64, checked(transaction, *slot, write), at));
+    let keyed = last.map(|(slot, write)| (env.oracle.slots[slot].key.clone(), write));
+    transaction.driver.commit(Vec::from_iter(keyed));
 }
 
 /// An unconditional write, which relies on the lock.
@@ -73,19 +90,24 @@ fn write(env: &mut Env<'_>, transaction: &Transaction, slot: usize) -> Command {
 /// The operations of a run as [I-60](crate::invariants::transactions_are_serializable) checks them.
 fn events(transaction: &Transaction, at: u64) -> Vec<Event> {
     let event = |((slot, command), reply): (&(usize, Command), &Reply)| {
-        let mut command = command.clone();
-        if let Command::Put { condition, .. } | Command::Delete { condition } = &mut command
-            && let Some(Reply::Value(read)) = transaction.read_of(*slot)
-        {
-            *condition = read.as_ref().map_or(Condition::Absent, |entry| Condition::Revision(entry.revision));
-        }
         let reply = reply_of(slice::from_ref(reply)).expect("the reply to a get, a put or a delete");
         Event {
             key: *slot as u64,
-            command: command_of(&command),
+            command: checked(transaction, *slot, command),
             invoked: at,
             outcome: Outcome::Replied { at, reply },
         }
     };
     transaction.commands.iter().zip(&transaction.replies).map(event).collect()
+}
+
+/// A command as the checker gets it. A write is conditional on the revision that the run has read.
+fn checked(transaction: &Transaction, slot: usize, command: &Command) -> CheckedCommand {
+    let mut command = command.clone();
+    if let Command::Put { condition, .. } | Command::Delete { condition } = &mut command
+        && let Some(Reply::Value(read)) = transaction.read_of(slot)
+    {
+        *condition = read.as_ref().map_or(Condition::Absent, |entry| Condition::Revision(entry.revision));
+    }
+    command_of(&command)
 }

@@ -65,13 +65,8 @@ impl Run {
     pub async fn commit(&mut self, target: &Target, keeps_writes: bool) -> Result<Ending<OpError>> {
         let name = target.name()?;
         let shared = &target.client.shared;
-        if keeps_writes {
-            self.driver.stage(Vec::from_iter(std::mem::take(&mut self.writes)));
-            if let Err(ending) = shared.drive(&mut self.driver, name, target.options.timeout).await {
-                return Ok(ending);
-            }
-        }
-        self.driver.commit();
+        let writes = std::mem::take(&mut self.writes).into_iter().filter(|_| keeps_writes);
+        self.driver.commit(writes.collect());
         match shared.drive(&mut self.driver, name, target.options.timeout).await {
             Ok(replies) => Err(unexpected(&replies, true)),
             Err(ending) => Ok(ending),

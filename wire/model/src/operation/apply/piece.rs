@@ -8,7 +8,9 @@ use super::view::View;
 use super::{Environment, Outcome, evaluate, size, unchanged};
 use crate::group::successor;
 use crate::operation::paged::{element_row, hash_prefix, name_hash};
-use crate::operation::{Bookmark, Entry, Kind, Paged, Piece, PieceCommand, Rejection, Reply, Summary, Value};
+use crate::operation::{
+    Bookmark, Entry, Image, Kind, Paged, Piece, PieceCommand, Rejection, Reply, Summary, Value,
+};
 use crate::pages::{Base, Pages};
 use alloc::boxed::Box;
 
@@ -26,6 +28,15 @@ pub(super) fn apply(command: &PieceCommand, source: Source<'_>, environment: &En
             source.elements(*kind)?;
             unchanged(scan(view, *cursor, size(*count)))
         }
+        (PieceCommand::Image, entry, Some(view)) => {
+            unchanged(Reply::Image(Box::new(Image::of(entry, view.rows.base()))))
+        }
+        (PieceCommand::Image, entry, None) => {
+            let image = Image::of(entry, &Base::new(None, None, &Pages::default()));
+            unchanged(Reply::Image(Box::new(image)))
+        }
+        // A coordinator answers these itself, and only as the sole command of a request.
+        (PieceCommand::Peek | PieceCommand::Load(_), ..) => unchanged(Reply::Skipped),
         (PieceCommand::Read(_), None, _) => unchanged(Reply::Nil),
         (PieceCommand::Read(bookmark), Some(entry), Some(view)) => read(entry, view, bookmark.as_ref()),
         (PieceCommand::Read(bookmark), Some(entry), None) => {

@@ -2,8 +2,10 @@
 
 use super::{End, KeyCommand, MapCommand, MemberRange, SetCommand, SortedSetCommand};
 use crate::operation::{Collection, Command, Entry, Kind, Revision, Value};
+use crate::pages::PageRef;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +28,14 @@ pub enum PieceCommand {
     /// Reads about 512 KiB of a collection, from its start or from a bookmark. Reply: `Piece`, or `Nil` if
     /// the key is absent.
     Read(Option<Bookmark>),
+    /// Reads the key's content without its pages. Reply: `Image`.
+    Image,
+    /// Guesses the key's content: the nearest replica's value, or its draft. It needs no quorum, and waits
+    /// for no transaction. Only a node's own gateway sends it. Reply: `Image`.
+    Peek,
+    /// Loads at most [one step](crate::pages::one_step) of the key's pages. Only a node's own gateway sends
+    /// it. Reply: `Pages`, or `Nil` if one of them has been deleted.
+    Load(Vec<PageRef>),
 }
 
 /// The part of a collection that is still to be read. It stays valid while the collection changes.
@@ -93,7 +103,9 @@ impl PieceCommand {
     /// nodes before 0.4.0 know no other.
     pub fn unpaged(&self) -> Command {
         match self {
-            Self::ReadUpTo(_) | Self::Read(_) => Command::Key(KeyCommand::Read),
+            Self::ReadUpTo(_) | Self::Read(_) | Self::Image | Self::Peek | Self::Load(_) => {
+                Command::Key(KeyCommand::Read)
+            }
             Self::Scan { kind: Kind::Set, .. } => Command::Set(SetCommand::Members),
             Self::Scan { kind: Kind::SortedSet, .. } => {
                 let range = MemberRange::Ranks(0, -1);
@@ -106,6 +118,7 @@ impl PieceCommand {
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::Read(Some(bookmark)) => bookmark.after.len() + bookmark.through.len(),
+            Self::Load(pages) => size_of_val(pages.as_slice()),
             _ => 0,
         }
     }

@@ -1,18 +1,15 @@
 //! The commands with which a transaction locks, changes and releases a key of a linearizable keyspace.
 //!
-//! Each is the first command of its request, and only `Stage` may be followed by others.
+//! Each is the first command of its request. `Release` and `Forget` are the only one.
 
 use crate::hlc::Hlc;
 use crate::id::RequestId;
 use crate::key::Key;
+use crate::operation::ImageDigest;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// Most keys of a transaction.
-pub const TRANSACTION_KEYS_MAX: usize = 256;
-/// Largest total length of a transaction's keys.
-pub const TRANSACTION_KEY_BYTES_MAX: usize = 64 << 10;
 /// The lease of a transaction's first run. It doubles with each restart.
 pub const LEASE_MS_FIRST: u64 = 250;
 /// The longest time for which an intent makes other requests wait before they resolve it.
@@ -63,7 +60,8 @@ pub enum TransactionCommand {
         /// Whether to create the intent. Otherwise it must exist.
         is_first: bool,
     },
-    /// Installs the primary's intent, which decides the transaction. Reply: `Committed` or `Aborted`.
+    /// Runs the request's other commands on the primary's draft, and installs it, which decides the
+    /// transaction. Reply: `Committed` or `Aborted`; or the rejection of a command, which aborts the run.
     Commit {
         /// The transaction.
         id: TransactionId,
@@ -83,15 +81,32 @@ pub enum TransactionCommand {
         /// The transaction.
         id: TransactionId,
     },
+    /// Discards the intent's draft, and makes a new one with the request's other commands. Reply: `Done` or
+    /// `Aborted`. It keeps the lock without a draft if the guess is wrong, or a command is rejected. The
+    /// reply is then the key's `Image`, or that rejection.
+    Replace {
+        /// The transaction.
+        claim: Claim,
+        /// The content that the commands rely on, if the step creates the intent. Otherwise that must exist.
+        guess: Option<ImageDigest>,
+    },
+    /// Runs the request's other commands without a lock, all or none of them, if the guess is right. It waits
+    /// for an intent like any plain request. Reply: `Done`, `ConditionFailed`, or the rejection of a command.
+    Apply {
+        /// The content that the commands rely on.
+        guess: ImageDigest,
+    },
 }
 
 impl TransactionCommand {
     /// The total length of the keys that the command names.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            Self::Stage { claim, .. } => claim.primary.as_ref().map_or(0, |key| key.as_bytes().len()),
+            Self::Stage { claim, .. } | Self::Replace { claim, .. } => {
+                claim.primary.as_ref().map_or(0, |key| key.as_bytes().len())
+            }
             Self::Commit { secondaries, .. } => secondaries.iter().map(|key| key.as_bytes().len()).sum(),
-            Self::Release { .. } | Self::Forget { .. } => 0,
+            Self::Release { .. } | Self::Forget { .. } | Self::Apply { .. } => 0,
         }
     }
 }

@@ -34,6 +34,28 @@ fn samples() -> [Store; 2] {
     [sample(|number| push(number..number + 1, 1), pop(1)), sample(add, lowest)]
 }
 
+/// An absent key, an expiring string, and the paged samples.
+fn images() -> Vec<Image> {
+    let string = Entry { value: Value::Bytes("text".into()), revision: Revision(1), expires_at_ms: Some(2) };
+    let unpaged =
+        [None, Some(&string)].map(|entry| Image::of(entry, &Base::new(None, None, &Pages::default())));
+    unpaged.into_iter().chain(samples().map(|store| store.register.guess())).collect()
+}
+
+#[test]
+fn damaged_images_are_refused_or_differ() {
+    for image in images() {
+        let content = image.decode().unwrap();
+        let encoded = postcard::to_allocvec(&image).unwrap();
+        for at in 0..encoded.len() {
+            let mut damaged = encoded.clone();
+            damaged[at] ^= 0x11;
+            let decoded = postcard::from_bytes::<Image>(&damaged).ok().and_then(|image| image.decode());
+            assert_ne!(decoded.as_ref(), Some(&content));
+        }
+    }
+}
+
 #[test]
 fn pages_and_their_registers_have_their_golden_bytes() {
     let mut text = String::new();
@@ -57,6 +79,13 @@ fn pages_and_their_registers_have_their_golden_bytes() {
     let scan = PieceCommand::Scan { kind: Kind::SortedSet, cursor: 1, count: 2 };
     for read in [PieceCommand::ReadUpTo(1), scan, PieceCommand::Read(Some(bookmark))].map(Command::Piece) {
         text += &line("read", &postcard::to_allocvec(&(read.clone(), store.run(read))).unwrap());
+    }
+    let load = PieceCommand::Load(Vec::from_iter(store.backing().tree));
+    let reads = [PieceCommand::Image, PieceCommand::Peek, load].map(Command::Piece);
+    text += &line("commands", &postcard::to_allocvec(&reads).unwrap());
+    for image in images() {
+        text += &line("image", &postcard::to_allocvec(&image).unwrap());
+        text += &line("digest", &image.digest().0);
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/pages/tests/golden.txt");
     if std::env::var_os("UPDATE").is_some() {

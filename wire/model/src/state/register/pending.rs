@@ -17,6 +17,8 @@ use bytes::Bytes;
 
 /// A key with this many records refuses to become a primary.
 pub const RECORDS_MAX: usize = 64;
+/// So does one whose records name keys of this total length, since every proposal stores and sends them.
+pub const RECORDS_BYTES_MAX: usize = 1 << 20;
 
 const FLAG_INTENT: u8 = 1;
 const FLAG_SECONDARY: u8 = 2;
@@ -69,6 +71,13 @@ pub struct Pending {
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
         self.intent.is_none() && self.records.is_empty()
+    }
+
+    /// Whether the key may decide a further transaction.
+    pub(super) fn has_room_for_record(&self) -> bool {
+        let keys = self.records.iter().flat_map(|record| &record.secondaries);
+        let bytes: usize = keys.map(|key| key.as_bytes().len()).sum();
+        self.records.len() < RECORDS_MAX && bytes < RECORDS_BYTES_MAX
     }
 
     /// The time of the oldest intent or record.

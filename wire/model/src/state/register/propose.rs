@@ -217,10 +217,8 @@ impl Proposal {
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         if let Some(recorded) = self.recent.find(request) {
-            if request.is_locking_read() {
-                return Verdict::Replied(self.read_again(batch, request));
-            }
-            return recorded.map_or(Verdict::TooOld { after }, Verdict::Replied);
+            let replies = recorded.map(|recorded| self.repeat(batch, request, recorded));
+            return replies.map_or(Verdict::TooOld { after }, Verdict::Replied);
         }
         if request.issued <= after {
             return Verdict::TooOld { after };
@@ -238,7 +236,7 @@ impl Proposal {
         }
         let replies = self.apply(batch, request);
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
-        self.recent.record(request, if request.is_locking_read() { &[] } else { &replies });
+        self.recent.record(request, request.recorded_part(&replies));
         Verdict::Replied(replies)
     }
 

@@ -62,12 +62,10 @@ fn refused_key_keeps_the_replies_of_other_keys_and_stops_a_later_flush() {
 
 #[test]
 fn refused_set_operation_keeps_all_its_sets() {
-    Setup::real(true).run(async |client| {
-        for letter in b'a'..=b'e' {
-            client
-                .call(request("SADD large").into_iter().chain([vec![letter; 1_000_000].into()]).collect())
-                .await;
-        }
+    let mut setup = Setup::real(true);
+    setup.limits.workspace.reply_bytes_max = 10_000;
+    setup.run(async |client| {
+        client.run(&format!("SADD large {}", "x".repeat(20_000))).await;
         client.run("SADD small member").await;
         let reply = client.exec(["SUNION large small", "DEL large small"].map(request)).await;
         assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
@@ -161,6 +159,15 @@ fn block_becomes_atomic_before_any_write_if_its_script_uses_another_key() {
     Setup::real(false).run(async |client| {
         assert!(is_error(&client.exec(block.clone()).await, "EXECABORT"));
         assert_eq!(client.run("GET n").await, Frame::Null);
+    });
+}
+
+#[test]
+fn script_without_keys_does_not_fail_the_watch_of_its_block() {
+    Setup::real(true).run(async |client| {
+        client.run("WATCH n").await;
+        let reply = client.exec([request("INCR n"), eval("return 7", "0")]).await;
+        assert_eq!(reply, Frame::Array([1, 7].map(Frame::Integer).into()));
     });
 }
 

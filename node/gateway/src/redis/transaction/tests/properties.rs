@@ -6,6 +6,7 @@ use super::programs::{
 };
 use super::{Client, Setup, is_error};
 use crate::redis::session::Limits;
+use anser_proto::Version;
 use anser_resp::Frame;
 use bytes::Bytes;
 use fastrand::Rng;
@@ -60,6 +61,7 @@ fn programs_complete_or_are_refused_without_effect_at_low_limits() {
 fn small_programs_meet_no_real_limit() {
     for seed in 0..SEEDS / 3 {
         let mut setup = Setup::real(seed % 4 > 0);
+        setup.version = if seed % 4 == 1 { Version::FOUR } else { Version::NEWEST };
         setup.unpaged_bytes = VALUE_UNITS_MAX;
         setup.limits.copied_bytes_max = VALUE_UNITS_MAX;
         setup.limits.rounds_before_copy = 3;
@@ -89,6 +91,7 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
         copied_bytes_max: random.usize(1..4) * value_bytes,
         rounds_before_copy: random.usize(2..6),
         rounds_max: random.usize(2..10),
+        ..real.limits
     };
     let scripts = anser_script::Limits {
         memory_bytes_max: if is_large { 4 * HOARD_BYTES } else { HOARD_BYTES / 2 },

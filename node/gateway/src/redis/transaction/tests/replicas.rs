@@ -4,7 +4,9 @@
 
 use super::Setup;
 use crate::store::fake::{WALL_MS, reply};
-use anser_model::operation::{COMMANDS_MAX, Command, Reply, TransactionCommand, count_commands};
+use anser_model::operation::{
+    COMMANDS_MAX, Command, PieceCommand, Reply, TransactionCommand, count_commands,
+};
 use anser_model::pages::{PageSizes, Pages};
 use anser_model::state::Executor;
 use anser_model::state::register::{Paging, Proposer, Register, Request, Step, Verdict};
@@ -41,6 +43,10 @@ impl Replicas {
             return reply(Outcome::Failed(Failure::ValueTooLarge { limit: limit as u64 }));
         }
         let replies = match self.setup.is_linearizable {
+            true if *commands == [Command::Piece(PieceCommand::Peek)] => {
+                let guess = self.registers.get(&execute.key).map(Register::guess);
+                vec![Reply::Image(Box::new(guess.unwrap_or_default()))]
+            }
             true => self.decide(&execute.key, &execute.request),
             false => self.update(&execute.key, &execute.request),
         };
@@ -78,7 +84,7 @@ impl Replicas {
     fn decide(&mut self, key: &Key, request: &Request) -> Vec<Reply> {
         let replies = self.propose(key, request.clone());
         if let Some(TransactionCommand::Commit { id, secondaries }) = request.transaction() {
-            assert_eq!(replies, [Reply::Committed]);
+            assert_eq!(replies[0], Reply::Committed);
             let step = |step: TransactionCommand| Request { commands: vec![step.into()], ..request.clone() };
             for secondary in secondaries {
                 self.propose(secondary, step(TransactionCommand::Release { id: *id, commits: true }));

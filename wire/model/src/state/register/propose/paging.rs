@@ -25,9 +25,9 @@ impl Request {
     /// Whether the request must wait while its key has too many edits. A transaction waits before it locks
     /// the key, since a locked key freezes none.
     pub fn waits_for_flush(&self) -> bool {
-        match self.transaction() {
-            Some(_) => self.new_claim().is_some(),
-            None => self.commands.iter().any(Command::edits_elements),
+        match self.is_under_lock() {
+            true => self.new_claim().is_some(),
+            false => self.commands.iter().any(Command::edits_elements),
         }
     }
 }

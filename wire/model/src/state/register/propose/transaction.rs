@@ -8,10 +8,13 @@
 
 use super::{Batch, Request};
 use crate::key::Key;
-use crate::operation::{Claim, Command, Reply, TransactionCommand, TransactionId};
-use crate::state::register::{CommitRecord, Draft, Intent, Proposal, RECORDS_MAX};
+use crate::operation::{Claim, Command, Image, ImageDigest, Reply, TransactionCommand, TransactionId};
+use crate::pages::Pages;
+use crate::state::register::{Backing, CommitRecord, Draft, Intent, Pending, Proposal};
+use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::slice;
 
 impl Request {
     /// The step of a transaction that the request takes, if any.
@@ -25,14 +28,20 @@ impl Request {
     /// The claim of a request that asks for a new intent.
     pub fn new_claim(&self) -> Option<&Claim> {
         match self.transaction()? {
-            TransactionCommand::Stage { claim, is_first: true } => Some(claim),
+            TransactionCommand::Stage { claim, is_first: true }
+            | TransactionCommand::Replace { claim, guess: Some(_) } => Some(claim),
             _ => None,
         }
     }
 
+    /// Whether the request creates, uses or ends an intent or a record.
+    pub(super) fn is_under_lock(&self) -> bool {
+        self.transaction().is_some_and(|step| !matches!(step, TransactionCommand::Apply { .. }))
+    }
+
     /// Whether the request must wait while the transaction `holder` has an intent on the key.
     pub fn waits_for(&self, holder: TransactionId) -> bool {
-        let is_ordinary = self.transaction().is_none() && self.page_command().is_none();
+        let is_ordinary = !self.is_under_lock() && self.page_command().is_none();
         is_ordinary || self.new_claim().is_some_and(|claim| claim.id != holder)
     }
 
@@ -45,7 +54,7 @@ impl Request {
     /// Whether the request continues a transaction on a key that it has locked, or maintains pages. It never
     /// waits, and others may be waiting for it.
     pub fn is_follow_up(&self) -> bool {
-        (self.transaction().is_some() && self.new_claim().is_none()) || self.page_command().is_some()
+        (self.is_under_lock() && self.new_claim().is_none()) || self.page_command().is_some()
     }
 
     /// Whether the request is a `Release` or a `Forget`, or maintains pages. These are idempotent, so they
@@ -55,9 +64,22 @@ impl Request {
         matches!(self.transaction(), Some(Release { .. } | Forget { .. })) || self.page_command().is_some()
     }
 
-    /// Whether the request is a `Stage` that only reads. It is recorded without its replies, which may be
-    /// large, and a retry reads the locked value again.
-    pub fn is_locking_read(&self) -> bool {
+    /// The replies that a register keeps for a retry.
+    ///
+    /// A step that has read keeps none, since they may be large, and a retry reads the locked value again. A
+    /// step whose writes were evaluated elsewhere keeps only its own.
+    pub fn recorded_part<'a>(&self, replies: &'a [Reply]) -> &'a [Reply] {
+        match (self.transaction(), replies) {
+            (None, _) => replies,
+            _ if self.is_locking_read() => &[],
+            (Some(TransactionCommand::Stage { .. }), _) => replies,
+            (Some(_), [Reply::Image(_), ..] | []) => &[],
+            (Some(_), [verdict, ..]) => slice::from_ref(verdict),
+        }
+    }
+
+    /// Whether the request is a `Stage` that only reads.
+    fn is_locking_read(&self) -> bool {
         matches!(self.transaction(), Some(TransactionCommand::Stage { .. }))
             && self.commands.iter().skip(1).all(Command::is_read)
     }
@@ -72,42 +94,74 @@ impl Proposal {
         commands: &[Command],
     ) -> Vec<Reply> {
         let now_ms = batch.proposer.clock.ms();
-        let reply = match step {
+        let replies = match step {
             TransactionCommand::Stage { claim, is_first } => {
                 if *is_first {
                     self.lock(claim, now_ms);
                 }
                 return self.stage(batch, claim.id, commands);
             }
-            TransactionCommand::Commit { id, secondaries } => self.commit(*id, secondaries, now_ms),
+            TransactionCommand::Replace { claim, guess } => {
+                if guess.is_some() {
+                    self.lock(claim, now_ms);
+                }
+                return self.replace(batch, claim.id, *guess, commands);
+            }
+            TransactionCommand::Apply { guess } => self.apply_on_guess(batch, *guess, commands),
+            TransactionCommand::Commit { id, secondaries } => self.commit(batch, *id, secondaries, commands),
             TransactionCommand::Release { id, commits } => {
                 self.unlock(*id, *commits);
                 let has_record = self.records().iter().any(|record| record.id == *id);
-                if has_record { Reply::Committed } else { Reply::Done }
+                skipping(if has_record { Reply::Committed } else { Reply::Done }, commands)
             }
             TransactionCommand::Forget { id } => {
                 if let Some(pending) = &mut self.pending {
                     pending.records.retain(|record| record.id != *id);
                 }
-                Reply::Done
+                skipping(Reply::Done, commands)
             }
         };
         self.pending.take_if(|pending| pending.is_empty());
         self.expire(now_ms);
-        skipping(reply, commands)
+        replies
     }
 
-    /// Answers a repeated [locking read](Request::is_locking_read), without creating its intent again.
-    pub(super) fn read_again(&mut self, batch: &mut Batch<'_>, request: &Request) -> Vec<Reply> {
+    /// Answers a repeated request from its [recorded part](Request::recorded_part). It changes nothing, and
+    /// in particular creates no intent again.
+    pub(super) fn repeat(
+        &mut self,
+        batch: &mut Batch<'_>,
+        request: &Request,
+        mut recorded: Vec<Reply>,
+    ) -> Vec<Reply> {
         let commands = request.commands.get(1..).unwrap_or_default();
         match request.transaction() {
-            Some(TransactionCommand::Stage { claim, .. }) => self.stage(batch, claim.id, commands),
-            _ => skipping(Reply::Aborted, commands),
+            Some(TransactionCommand::Stage { claim, .. }) if request.is_locking_read() => {
+                self.stage(batch, claim.id, commands)
+            }
+            None | Some(TransactionCommand::Stage { .. }) => recorded,
+            Some(TransactionCommand::Replace { claim, .. }) if recorded.is_empty() => {
+                let image = self.intent_of(claim.id).is_some().then(|| Box::new(self.image()));
+                skipping(image.map_or(Reply::Aborted, Reply::Image), commands)
+            }
+            Some(_) => {
+                recorded.resize(request.commands.len(), Reply::Skipped);
+                recorded
+            }
         }
     }
 
+    /// The key's content, without the draft of its intent.
+    fn image(&self) -> Image {
+        Image::of(self.entry(), &Backing::base(self.backing.as_deref(), &Pages::default()))
+    }
+
+    fn intent_of(&mut self, id: TransactionId) -> Option<&mut Intent> {
+        self.pending.as_mut()?.intent.as_mut().filter(|intent| intent.claim.id == id)
+    }
+
     fn lock(&mut self, claim: &Claim, time_ms: u64) {
-        if claim.primary.is_some() || self.records().len() < RECORDS_MAX {
+        if claim.primary.is_some() || self.pending.as_deref().is_none_or(Pending::has_room_for_record) {
             let intent = Intent { claim: claim.clone(), time_ms, draft: None };
             self.pending.get_or_insert_default().intent.get_or_insert(intent);
         }
@@ -132,28 +186,97 @@ impl Proposal {
         replies
     }
 
-    fn commit(&mut self, id: TransactionId, secondaries: &[Key], time_ms: u64) -> Reply {
-        let is_held =
-            self.intent().is_some_and(|intent| intent.claim.id == id && intent.claim.primary.is_none());
-        if !is_held {
-            return Reply::Aborted;
+    fn replace(
+        &mut self,
+        batch: &mut Batch<'_>,
+        id: TransactionId,
+        guess: Option<ImageDigest>,
+        commands: &[Command],
+    ) -> Vec<Reply> {
+        if self.intent_of(id).is_none() {
+            return skipping(Reply::Aborted, commands);
+        }
+        self.discard_draft(id);
+        if let Some(guess) = guess {
+            let image = self.image();
+            if image.digest() != guess {
+                return skipping(Reply::Image(Box::new(image)), commands);
+            }
+        }
+        let replies = self.stage(batch, id, commands);
+        let Some(rejection) = first_rejection(&replies) else { return replies };
+        self.discard_draft(id);
+        skipping(rejection, commands)
+    }
+
+    fn discard_draft(&mut self, id: TransactionId) {
+        if let Some(intent) = self.intent_of(id) {
+            intent.draft = None;
+        }
+    }
+
+    fn apply_on_guess(
+        &mut self,
+        batch: &mut Batch<'_>,
+        guess: ImageDigest,
+        commands: &[Command],
+    ) -> Vec<Reply> {
+        if self.image().digest() != guess {
+            let current = self.entry().map(|entry| entry.revision);
+            return skipping(Reply::ConditionFailed { current }, commands);
+        }
+        let mut draft = Draft { entry: self.entry.clone(), revision: self.revision };
+        let now_ms = batch.proposer.clock.ms();
+        let mut replies =
+            batch.run(commands, &mut draft.entry, &mut draft.revision, self.backing.as_deref(), now_ms);
+        if let Some(rejection) = first_rejection(&replies) {
+            return skipping(rejection, commands);
+        }
+        self.install(draft);
+        replies.insert(0, Reply::Done);
+        replies
+    }
+
+    fn commit(
+        &mut self,
+        batch: &mut Batch<'_>,
+        id: TransactionId,
+        secondaries: &[Key],
+        commands: &[Command],
+    ) -> Vec<Reply> {
+        if self.intent_of(id).is_none_or(|intent| intent.claim.primary.is_some()) {
+            return skipping(Reply::Aborted, commands);
+        }
+        let staged = if commands.is_empty() { Vec::new() } else { self.stage(batch, id, commands) };
+        if let Some(rejection) = first_rejection(&staged) {
+            self.unlock(id, false);
+            return skipping(rejection, commands);
         }
         self.unlock(id, true);
         if !secondaries.is_empty() {
+            let time_ms = batch.proposer.clock.ms();
             let record = CommitRecord { id, time_ms, secondaries: secondaries.to_vec() };
             self.pending.get_or_insert_default().records.push(record);
         }
-        Reply::Committed
+        [Reply::Committed].into_iter().chain(staged.into_iter().skip(1)).collect()
     }
 
     fn unlock(&mut self, id: TransactionId, installs: bool) {
         let Some(pending) = &mut self.pending else { return };
         let ended = pending.intent.take_if(|intent| intent.claim.id == id);
         if let Some(draft) = ended.and_then(|intent| intent.draft).filter(|_| installs) {
-            self.entry = draft.entry;
-            self.revision = draft.revision;
+            self.install(draft);
         }
     }
+
+    fn install(&mut self, draft: Draft) {
+        self.entry = draft.entry;
+        self.revision = draft.revision;
+    }
+}
+
+fn first_rejection(replies: &[Reply]) -> Option<Reply> {
+    replies.iter().find(|reply| matches!(reply, Reply::Rejected(_))).cloned()
 }
 
 /// The replies of a step whose `commands` do not run.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::Key;
-use crate::operation::{Age, Claim, TransactionCommand, TransactionId};
+use crate::operation::{Age, Claim, Image, ImageDigest, Rejection, TransactionCommand, TransactionId};
 
 /// A register with a clock, and a client that numbers its requests.
 #[derive(Default)]
@@ -159,4 +159,98 @@ fn unfinished_transactions_attract_tombstone_gc_and_survive_it() {
         assert!(!register.is_collectable(Hlc(u64::MAX)));
         assert_eq!(KeyState::encoded_dead_from_ms(&KeyState::from(register).encode()), Some(NOW_MS));
     }
+}
+
+/// The step of a secondary that relies on a guess, or that is locked already.
+fn replace(number: u8, guess: Option<ImageDigest>) -> Command {
+    let Command::Transaction(stage) = stage(number, Some("p"), true) else { panic!() };
+    let TransactionCommand::Stage { claim, .. } = *stage else { panic!() };
+    TransactionCommand::Replace { claim, guess }.into()
+}
+
+const WRONG_TYPE: Command = Command::List(ListCommand::Length);
+
+#[test]
+fn wrong_guess_keeps_the_lock_and_returns_the_value() {
+    let mut key = Subject::default();
+    key.run(&[INCREMENT]);
+    let image = Reply::Image(Box::new(key.register.guess()));
+    let request =
+        Request { retry: true, ..key.request(&[replace(1, Some(Image::default().digest())), INCREMENT]) };
+    let mismatch = Verdict::Replied(vec![image, Reply::Skipped]);
+    assert_eq!(key.send(request.clone()), mismatch);
+    assert_eq!(key.run(&[Command::Get]), []);
+    key.run(&[replace(1, None), INCREMENT]);
+    assert_eq!(key.send(request.clone()), mismatch, "a retry neither reads nor clears the draft");
+    key.run(&[release(1, true)]);
+    assert_eq!(key.value().unwrap(), "2");
+    assert_eq!(key.send(request), Verdict::Replied(vec![Reply::Aborted, Reply::Skipped]));
+}
+
+#[test]
+fn replacement_discards_the_previous_draft() {
+    for (commands, value) in
+        [(vec![INCREMENT], Some("1")), (vec![], None), (vec![INCREMENT, WRONG_TYPE], None)]
+    {
+        let mut key = Subject::default();
+        let first =
+            Request { retry: true, ..key.request(&[replace(1, Some(Image::default().digest())), INCREMENT]) };
+        key.send(first.clone());
+        key.run(&[vec![replace(1, None)], commands].concat());
+        assert_eq!(key.send(first), Verdict::Replied(vec![Reply::Done, Reply::Skipped]));
+        key.run(&[release(1, true)]);
+        assert_eq!(key.value(), value.map(Bytes::from));
+    }
+}
+
+#[test]
+fn guess_is_the_draft_and_differs_between_values_of_one_revision() {
+    let [mut one, mut other] = [(); 2].map(|()| Subject::default());
+    one.run(&[INCREMENT]);
+    other.run(&[Command::Increment { by: 2 }]);
+    assert_eq!(one.register.entry().unwrap().revision, other.register.entry().unwrap().revision);
+    assert_ne!(one.register.guess().digest(), other.register.guess().digest());
+
+    one.run(&[stage(1, Some("p"), true), INCREMENT]);
+    let guess = one.register.guess();
+    one.run(&[release(1, true)]);
+    assert!(guess.is_locked && !one.register.guess().is_locked);
+    assert_eq!(guess.digest(), one.register.guess().digest());
+    assert_eq!(guess.decode().unwrap().entry.as_ref(), one.register.entry());
+}
+
+#[test]
+fn commit_runs_its_writes_once_and_a_rejection_aborts_it() {
+    let mut key = Subject::default();
+    key.run(&[lock(1)]);
+    let request = Request { retry: true, ..key.request(&[commit(1), INCREMENT]) };
+    key.send(request.clone());
+    assert_eq!(key.send(request), Verdict::Replied(vec![Reply::Committed, Reply::Skipped]));
+    key.run(&[lock(2)]);
+    assert_eq!(key.run(&[commit(2), INCREMENT, WRONG_TYPE])[0], Reply::Rejected(Rejection::WrongType));
+    assert_eq!(key.run(&[release(2, false)]), [Reply::Done]);
+    assert_eq!(key.value().unwrap(), "1");
+}
+
+#[test]
+fn apply_needs_the_right_guess_and_no_intent() {
+    let apply =
+        |key: &Subject| Command::from(TransactionCommand::Apply { guess: key.register.guess().digest() });
+    let mut key = Subject::default();
+    let on_absent = apply(&key);
+    assert_eq!(key.run(&[on_absent.clone(), INCREMENT])[0], Reply::Done);
+    assert!(matches!(key.run(&[on_absent, INCREMENT])[0], Reply::ConditionFailed { .. }));
+    assert_eq!(key.run(&[apply(&key), INCREMENT, WRONG_TYPE])[0], Reply::Rejected(Rejection::WrongType));
+    key.run(&[lock(1)]);
+    assert_eq!(key.run(&[apply(&key), INCREMENT]), []);
+    assert_eq!(key.value().unwrap(), "1");
+}
+
+#[test]
+fn key_with_large_records_can_only_be_a_secondary() {
+    let mut key = Subject::default();
+    let secondaries = vec![Key::new(vec![b'k'; 1024]).unwrap(); RECORDS_BYTES_MAX / 1024];
+    key.run(&[lock(1)]);
+    key.run(&[TransactionCommand::Commit { id: id(1), secondaries }.into()]);
+    assert_eq!(key.run(&[lock(2)]), [Reply::Aborted]);
 }

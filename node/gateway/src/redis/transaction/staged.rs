@@ -1,4 +1,4 @@
-//! Commits by locks: one transaction across the keys of a linearizable keyspace.
+//! Commits a plan as a transaction of its own, while a member runs release 0.4.0 and so cannot check guesses.
 //!
 //! A run locks and reads its keys, evaluates its plan on the copies, stages the writes and commits. A script
 //! that reaches another key is evaluated again, once that key is locked too. A large collection is not
@@ -7,7 +7,7 @@
 //! Invariant (I-60, I-61): no reply leaves before the commit, and only a run without effect is repeated.
 
 use super::failure::Failure;
-use super::plan::{Evaluation, Incomplete, Item, Plan, Verdict};
+use super::plan::{Evaluation, Incomplete, Plan, Verdict};
 use crate::cause::Cause;
 use crate::redis::session::unexpected_reply;
 use crate::store::{Locks, StoreError};
@@ -46,8 +46,7 @@ impl From<StoreError> for Interruption {
 pub(super) async fn commit(plan: &Plan<'_>, added: Option<Key>) -> Result<Verdict, Failure> {
     let Plan { session, start_by, .. } = *plan;
     let started = Instant::now();
-    let named = plan.items.iter().flat_map(Item::keys).chain(plan.watched.keys().cloned());
-    let keys: BTreeSet<Key> = named.chain(added).collect();
+    let keys: BTreeSet<Key> = plan.declared_keys().into_iter().chain(added).collect();
     let mut locks = session.store().begin(session.caller()?, session.keyspace()?, start_by).await?;
     while Instant::now() < start_by {
         let run = Run { plan, locks: &mut locks, snapshot: Snapshot::default(), rounds: 0 };
@@ -71,6 +70,8 @@ pub(super) async fn commit(plan: &Plan<'_>, added: Option<Key>) -> Result<Verdic
             Ending::TooLarge(limit) => {
                 Err(StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it")))
             }
+            // The replica may have lower limits than this node.
+            Ending::Rejected(why) => return Err(why.into()),
             Ending::Failed(error) => Err(error),
             Ending::Unknown(error) => {
                 session.record_transaction(0);
@@ -100,13 +101,7 @@ impl Run<'_, '_> {
         }
         let Evaluation { answers, changes } = self.evaluate().await?;
         let needs_record = changes.has_written || !changes.writes.is_empty();
-        for reply in self.locks.stage(changes.writes).await? {
-            // The replica may have lower limits than this node.
-            if let Reply::Rejected(why) = reply {
-                return Err(Interruption::Failed(why.into()));
-            }
-        }
-        self.locks.commit().await?;
+        self.locks.commit(changes.writes).await?;
         if needs_record {
             self.plan.session.record_transaction(self.locks.durable());
         }

@@ -1,0 +1,193 @@
+//! The queues of the calls that are combined into batches, and the tasks that perform their effects.
+//!
+//! A task serves one queue, or runs one call alone. It is no part of a connection, so a client that leaves
+//! or stalls holds up no other call.
+
+use crate::auth::Caller;
+use crate::cause::Cause;
+use crate::store::{Keyspace, PERSISTENCE, Store, StoreError};
+use anser_model::operation::{Environment, Reply};
+use anser_model::{Hlc, Key, KeyspaceId};
+use anser_proto::Tick;
+use anser_proto::transaction::{Driver, Part, PartError};
+use anser_workspace::batch::{self, Call, ErrorClass, Evaluated, Host, Outcome};
+use anser_workspace::{Limits, Workspace};
+use futures_util::future::join_all;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout};
+
+/// A call waits for locks, and restarts, until this long after the latest start of its command.
+pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
+
+/// The calls of a gateway that wait for a batch, by keyspace and client name.
+#[derive(Default)]
+pub(crate) struct Batches(batch::Queues<(KeyspaceId, Rc<str>), Ticket>);
+
+/// A batch's message to one of its calls.
+pub(super) enum Message {
+    Evaluate {
+        fork: Box<Workspace>,
+        reply: oneshot::Sender<Evaluated>,
+    },
+    Finish {
+        outcome: Outcome<StoreError>,
+        /// The number of replicas that confirmed the last request.
+        durable: u8,
+    },
+}
+
+/// A batch's handle of one of its calls.
+struct Ticket {
+    caller: Caller,
+    /// It holds at most two messages, since a batch awaits each evaluation unless it gives the call up.
+    messages: mpsc::UnboundedSender<Message>,
+}
+
+/// A call, without its commands.
+pub(super) struct Submission {
+    pub caller: Caller,
+    pub keyspace: Keyspace,
+    pub limits: Limits,
+    /// A longer evaluation makes the call run alone.
+    pub shared_run_max: Duration,
+    /// See [`Call::keys`].
+    pub keys: Vec<Key>,
+    pub source: Option<Key>,
+    pub deadline: Instant,
+    pub is_alone: bool,
+}
+
+impl Batches {
+    /// Queues a call, and returns the receiver of its messages.
+    pub(super) fn submit(&self, store: &Store, submission: Submission) -> mpsc::UnboundedReceiver<Message> {
+        let Submission { caller, keyspace, limits, shared_run_max, keys, source, deadline, is_alone } =
+            submission;
+        let scope = (keyspace.id, Rc::from(caller.name()));
+        let runner = Runner {
+            store: store.clone(),
+            keyspace,
+            caller: RefCell::new(caller.clone()),
+            limits,
+            shared_run_max,
+            durable: Cell::new(0),
+        };
+        let (messages, inbox) = mpsc::unbounded_channel();
+        let left = deadline.saturating_duration_since(Instant::now());
+        let call = Call {
+            ticket: Ticket { caller, messages },
+            keys,
+            source,
+            began: store.stamp(),
+            deadline: store.tick().plus_us(left.as_micros() as u64),
+        };
+        let queued = if is_alone { Err(call) } else { self.0.add(scope, call) };
+        match queued {
+            Ok(None) => {}
+            Ok(Some(turn)) => drop(spawn_local(async move {
+                if let Ok(_admitted) = runner.store.admit_transaction(deadline).await {
+                    turn.serve(&runner).await;
+                }
+            })),
+            Err(call) => runner.separate(call),
+        }
+        inbox
+    }
+}
+
+#[derive(Clone)]
+struct Runner {
+    store: Store,
+    keyspace: Keyspace,
+    /// The login of the last evaluated call. All calls have the same name, but a login can expire.
+    caller: RefCell<Caller>,
+    limits: Limits,
+    shared_run_max: Duration,
+    durable: Cell<u8>,
+}
+
+impl Runner {
+    async fn send_part(&self, part: Part, timeout: Duration) -> Result<Vec<Reply>, PartError<StoreError>> {
+        let caller = self.caller.borrow().clone();
+        let persists_until = Instant::now() + timeout + PERSISTENCE.saturating_sub(LOCK_WAIT);
+        let executed = self.store.send_part(&caller, &self.keyspace, part, timeout, persists_until).await?;
+        self.durable.set(executed.durable);
+        if matches!(executed.replies.first(), Some(Reply::ConditionFailed { .. })) {
+            self.store.metrics().script_retry();
+        }
+        Ok(executed.replies)
+    }
+}
+
+impl Host for Runner {
+    type Ticket = Ticket;
+    type Error = StoreError;
+
+    fn now(&self) -> Tick {
+        self.store.tick()
+    }
+
+    fn environment(&self) -> Environment {
+        self.store.environment(Some(&self.keyspace))
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    fn begin(&self, began: Hlc) -> Driver<StoreError> {
+        self.store.driver(began)
+    }
+
+    fn classify(&self, error: &StoreError) -> ErrorClass {
+        match error.cause() {
+            Cause::Overloaded | Cause::UnknownOutcome => ErrorClass::Timeout,
+            // A call that only deletes may free the space that the others lack.
+            Cause::DiskFull | Cause::Limit | Cause::ValueTooLarge | Cause::LoginRequired => {
+                ErrorClass::OfOneCall
+            }
+            _ => ErrorClass::OfCluster,
+        }
+    }
+
+    async fn evaluate(&self, ticket: &Ticket, fork: Workspace, is_alone: bool) -> Evaluated {
+        let (reply, evaluated) = oneshot::channel();
+        if ticket.messages.send(Message::Evaluate { fork: Box::new(fork), reply }).is_err() {
+            return Evaluated::Gone;
+        }
+        self.caller.replace(ticket.caller.clone());
+        let evaluated =
+            if is_alone { Ok(evaluated.await) } else { timeout(self.shared_run_max, evaluated).await };
+        evaluated.map_or(Evaluated::Slow, |evaluated| evaluated.unwrap_or(Evaluated::Gone))
+    }
+
+    async fn send(
+        &self,
+        parts: Vec<Part>,
+        timeout: Duration,
+    ) -> Vec<Result<Vec<Reply>, PartError<StoreError>>> {
+        join_all(parts.into_iter().map(|part| self.send_part(part, timeout))).await
+    }
+
+    async fn pause(&self, longest: Duration) {
+        sleep(longest.mul_f64(self.store.jitter())).await;
+    }
+
+    fn finish(&self, ticket: Ticket, outcome: Outcome<StoreError>) {
+        let _gone = ticket.messages.send(Message::Finish { outcome, durable: self.durable.get() });
+    }
+
+    fn separate(&self, call: Call<Ticket>) {
+        let runner = Runner { caller: RefCell::new(call.ticket.caller.clone()), ..self.clone() };
+        spawn_local(async move {
+            let left = Duration::from_micros(call.deadline.since_us(runner.now()));
+            match runner.store.admit_transaction(Instant::now() + left).await {
+                Ok(_admitted) => batch::run_alone(&runner, call).await,
+                Err(error) => runner.finish(call.ticket, Outcome::Failed(batch::Failure::Request(error))),
+            }
+        });
+    }
+}

@@ -1,0 +1,172 @@
+//! Commits a plan as one call of a [batch](anser_workspace::batch), in a linearizable keyspace.
+//!
+//! The task of the call's queue sends the requests. The call evaluates its own plan whenever that task asks,
+//! and keeps the result until it learns the outcome.
+//!
+//! Invariant (I-65): a call that has been evaluated ends only with the outcome of its batch.
+
+use super::failure::Failure;
+use super::plan::{Answer, Incomplete, Item, Plan, Verdict};
+use crate::cause::Cause;
+use crate::redis::batches::{LOCK_WAIT, Message, Submission};
+use crate::redis::session::unexpected_reply;
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::operation::{Command, KeyCommand, Reply};
+use anser_proto::transaction::{KeyLimits, Limit};
+use anser_workspace::batch::{self, Evaluated, Outcome};
+use anser_workspace::{Step, Workspace};
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// Commits a plan. No other command of the connection may be running on its keys.
+pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
+    let session = plan.session;
+    let started = Instant::now();
+    if started >= plan.start_by {
+        return Err(StoreError::WaitedTooLong.into());
+    }
+    check_named_keys(plan).map_err(|limit| failure_of_batch(batch::Failure::TooLarge(limit)))?;
+    let deadline = plan.start_by + LOCK_WAIT;
+    let submission = Submission {
+        caller: session.caller()?,
+        keyspace: session.keyspace()?,
+        limits: session.service.limits.workspace,
+        shared_run_max: session.service.limits.shared_run_max,
+        keys: plan.declared_keys(),
+        source: source(plan),
+        deadline,
+        // Any earlier write of its batch to a watched key would make it fail.
+        is_alone: !plan.watched.is_empty(),
+    };
+    let mut inbox = session.service.batches.submit(session.store(), submission);
+    let mut message = match session.store().wait_to_start(deadline, inbox.recv()).await {
+        Ok(message) => message,
+        Err(_) if Instant::now() >= deadline => return Err(StoreError::Locked.into()),
+        Err(error) => return Err(error.into()),
+    };
+    let mut result = None;
+    loop {
+        match message {
+            Some(Message::Evaluate { fork, mut reply }) => {
+                let evaluated = tokio::select! {
+                    biased;
+                    () = reply.closed() => None,
+                    evaluated = evaluate(plan, *fork) => Some(evaluated),
+                };
+                if let Some((evaluated, verdict)) = evaluated {
+                    result = Some(verdict);
+                    // A batch that no longer waits evaluates the call again.
+                    let _unawaited = reply.send(evaluated);
+                }
+            }
+            Some(Message::Finish { outcome, durable }) => {
+                return conclude(plan, outcome, durable, result, started);
+            }
+            None if result.is_none() => return Err(StoreError::WaitedTooLong.into()),
+            None => return Err(StoreError::Unknown("the node is stopping".to_owned()).into()),
+        }
+        message = inbox.recv().await;
+    }
+}
+
+/// Refuses too many keys before any is locked. A script may declare keys that it does not use.
+fn check_named_keys(plan: &Plan<'_>) -> Result<(), Limit> {
+    let commands = plan.items.iter().filter(|item| !item.is_script());
+    let keys: BTreeSet<Key> = commands.flat_map(Item::keys).chain(plan.watched.keys().cloned()).collect();
+    KeyLimits::NEWEST.check(keys.len(), keys.iter().map(|key| key.as_bytes().len()).sum())
+}
+
+/// The list from which a plan moves an item, if that is all it does.
+fn source(plan: &Plan<'_>) -> Option<Key> {
+    match plan.items {
+        [Item::Step(Step::Compound(compound))] => compound.source_list().cloned(),
+        _ => None,
+    }
+}
+
+async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Verdict, Failure>) {
+    match run(plan, &mut fork).await {
+        Ok(verdict) => (Evaluated::Completed(Box::new(fork)), Ok(verdict)),
+        Err(failure) => (Evaluated::Undone, Err(failure)),
+    }
+}
+
+async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> {
+    // The requests of the batch may carry the login of another connection.
+    plan.session.check_transaction()?;
+    if has_watched_change(plan, fork).map_err(failure_of)? {
+        return Ok(Verdict::WatchFailed);
+    }
+    let answers = run_items(plan, fork).await?;
+    if !plan.may_add_keys && fork.key_besides(&plan.declared_keys()).is_some() {
+        plan.check_added_key()?;
+    }
+    Ok(Verdict::Committed { answers, has_written: fork.has_written() })
+}
+
+async fn run_items(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Vec<Answer>, Failure> {
+    let evaluate_by = plan.evaluate_by().max(Instant::now() + LOCK_WAIT);
+    let running = tokio::time::timeout_at(evaluate_by, plan.run(fork));
+    running.await.map_err(|_| StoreError::WaitedTooLong)?.map_err(failure_of)
+}
+
+/// Reads every watched key, even after a change, so that all of them are peeked at together.
+fn has_watched_change(plan: &Plan<'_>, fork: &mut Workspace) -> Result<bool, Incomplete> {
+    let mut has_changed = false;
+    for key in plan.watched.keys() {
+        let observed = fork.execute(key, Command::Key(KeyCommand::Observe))?;
+        has_changed |= !matches!(observed, Reply::Observed(revision) if !plan.has_changed(key, revision));
+    }
+    Ok(has_changed)
+}
+
+fn failure_of(incomplete: Incomplete) -> Failure {
+    match incomplete {
+        Incomplete::Failed(failure) => failure,
+        // The batch loads the pages, and evaluates the call again.
+        Incomplete::Missing(_) | Incomplete::Unstaged(_) => StoreError::WaitedTooLong.into(),
+    }
+}
+
+/// `result` is that of the call's last evaluation.
+fn conclude(
+    plan: &Plan<'_>,
+    outcome: Outcome<StoreError>,
+    durable: u8,
+    result: Option<Result<Verdict, Failure>>,
+    started: Instant,
+) -> Result<Verdict, Failure> {
+    let session = plan.session;
+    match outcome {
+        Outcome::Confirmed => {
+            let verdict = result.ok_or_else(unexpected_reply)??;
+            if matches!(verdict, Verdict::Committed { has_written: true, .. }) {
+                session.record_transaction(durable);
+            }
+            session.waits.record_success(started, 0);
+            Ok(verdict)
+        }
+        Outcome::Failed(failure) => Err(failure_of_batch(failure)),
+        Outcome::Unknown(error) => {
+            session.record_transaction(0);
+            Err(error.into())
+        }
+    }
+}
+
+fn failure_of_batch(failure: batch::Failure<StoreError>) -> Failure {
+    let error = match failure {
+        batch::Failure::Rejected(why) => return why.into(),
+        batch::Failure::Locked => StoreError::Locked,
+        batch::Failure::Expired => StoreError::WaitedTooLong,
+        batch::Failure::TooLarge(limit) => {
+            StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it"))
+        }
+        batch::Failure::LostPage => StoreError::lost_page(),
+        // The request may have left an intent, which is never committed.
+        batch::Failure::Request(StoreError::Unknown(_)) => StoreError::TimedOut { needed: 0, answered: 0 },
+        batch::Failure::Request(error) => error,
+    };
+    error.into()
+}

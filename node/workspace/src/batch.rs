@@ -1,0 +1,34 @@
+//! Combines the scripts, moves and atomic blocks that wait for one key of a linearizable keyspace.
+//!
+//! A gateway [queues](Queues) its calls by key. It takes the waiting calls as a *batch*, evaluates them in
+//! order on *guesses* of their keys, and confirms all guesses and writes in one step:
+//!
+//! | the batch | is confirmed by | writes |
+//! |---|---|---|
+//! | uses no key | nothing | 0 |
+//! | only reads one key | a quorum read | 0 |
+//! | changes one key that nobody else wants | `Apply` | 1 |
+//! | any other | a transaction: lock the primary, `Replace` the secondaries' drafts, `Commit` | 2 or 3 |
+//!
+//! Invariants:
+//!
+//! - I-65: no reply, error or message of a call leaves an unconfirmed guess. At the commit, every used key is
+//!   locked, and every draft comes from the last evaluation.
+//! - I-66: every call joins its batch before the confirming request begins, and is answered after it. The
+//!   order within a batch therefore agrees with real time. An unknown commit is unknown for all its calls,
+//!   and none of them runs again.
+//!
+//! The gateway and the simulator provide the effects, as a [`Host`]. Deliberately absent: keeping a lock
+//! between batches, which would starve the other gateways.
+
+mod attempt;
+mod drafts;
+mod evaluation;
+mod guesses;
+mod host;
+mod queues;
+#[cfg(test)]
+mod tests;
+
+pub use host::{Call, ErrorClass, Evaluated, Failure, Host, Outcome};
+pub use queues::{Queues, Turn, run_alone};

@@ -1,0 +1,391 @@
+//! One batch, from its first evaluation to its confirmation.
+//!
+//! Invariant (I-66): calls join only before a confirming request is sent. A batch continues after such a
+//! request only if that has definitely had no effect.
+
+use super::drafts::Drafts;
+use super::evaluation::{Evaluation, Evaluator, Member};
+use super::guesses::{Guesses, LoadError, part};
+use super::host::{Call, ErrorClass, Failure, Host, Outcome};
+use anser_model::Key;
+use anser_model::operation::{Command, Environment, Image, PieceCommand, Reply, TransactionCommand};
+use anser_proto::Tick;
+use anser_proto::transaction::{COMMAND_BYTES_MAX, Driver, Ending, Limit, Part, PartError, Step};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Most calls of a batch.
+const CALLS_MAX: usize = 64;
+/// Most keys that are peeked at before an evaluation has used them.
+const PREFETCHED_MAX: usize = 128;
+/// A request that follows the primary's lock gets at least this time, even after the deadline. A large
+/// transaction has many waves of them.
+const FOLLOW_UP_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The request that confirms a batch gets at least this time, since its timeout leaves all calls unknown.
+const CONFIRMATION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+
+/// The last evaluation in a queue, which predicts the next one.
+#[derive(Default)]
+pub(super) struct Precedent {
+    /// The used keys.
+    keys: BTreeSet<Key>,
+    /// Whether no call has declared one of them.
+    has_undeclared: bool,
+    has_written: bool,
+}
+
+/// The calls that may still join a batch.
+pub(super) trait Waiting<T> {
+    /// The key of their queue; `None` for a call that runs alone.
+    fn key(&self) -> Option<&Key>;
+    /// Removes the oldest call.
+    fn take(&mut self) -> Option<Call<T>>;
+}
+
+/// Why a run has not committed.
+enum Interruption<E> {
+    /// It has had no effect, and may start again. Otherwise the batch fails like this.
+    Restart(Failure<E>),
+    Ended(Outcome<E>),
+}
+
+impl<E> From<Failure<E>> for Interruption<E> {
+    fn from(failure: Failure<E>) -> Interruption<E> {
+        Interruption::Ended(Outcome::Failed(failure))
+    }
+}
+
+impl<E> From<LoadError<E>> for Interruption<E> {
+    fn from(error: LoadError<E>) -> Interruption<E> {
+        match error {
+            LoadError::Swept => Interruption::Restart(Failure::Expired),
+            LoadError::Failed(failure) => failure.into(),
+        }
+    }
+}
+
+impl<E> From<Ending<E>> for Interruption<E> {
+    fn from(ending: Ending<E>) -> Interruption<E> {
+        match ending {
+            Ending::Committed => Interruption::Ended(Outcome::Confirmed),
+            Ending::Conflict | Ending::Cancelled => Interruption::Restart(Failure::Locked),
+            Ending::TooLarge(limit) => Failure::TooLarge(limit).into(),
+            Ending::Rejected(why) => Failure::Rejected(why).into(),
+            Ending::Failed(error) => Interruption::Restart(Failure::Request(error)),
+            Ending::Unknown(error) => Interruption::Ended(Outcome::Unknown(error)),
+        }
+    }
+}
+
+pub(super) struct Attempt<'a, H: Host, W> {
+    host: &'a H,
+    waiting: &'a mut W,
+    precedent: &'a mut Precedent,
+    members: Vec<Member<H::Ticket>>,
+    guesses: Guesses,
+    environment: Environment,
+    driver: Driver<H::Error>,
+    /// The primary after a restart; `None` before the first run of a transaction.
+    next_primary: Option<Key>,
+    /// Whether a run has lost a key to another transaction.
+    has_conflict: bool,
+}
+
+impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
+    /// Begins a batch, which has the priority of its oldest call.
+    pub fn new(
+        host: &'a H,
+        first: Call<H::Ticket>,
+        waiting: &'a mut W,
+        precedent: &'a mut Precedent,
+    ) -> Self {
+        Attempt {
+            host,
+            waiting,
+            precedent,
+            driver: host.begin(first.began),
+            members: vec![Member { call: first, is_postponed: false }],
+            guesses: Guesses::new(),
+            environment: host.environment(),
+            next_primary: None,
+            has_conflict: false,
+        }
+    }
+
+    /// Returns the calls, and the outcome of those that are not postponed.
+    pub async fn run(mut self) -> (Vec<Member<H::Ticket>>, Outcome<H::Error>) {
+        self.fill();
+        let mut result = self.first_run().await;
+        let outcome = loop {
+            self.driver.cancel();
+            let _ended = self.drive(FOLLOW_UP_TIMEOUT_MIN).await;
+            let failure = match result {
+                Ok(()) => break Outcome::Confirmed,
+                Err(Interruption::Ended(outcome)) => break outcome,
+                Err(Interruption::Restart(failure)) => failure,
+            };
+            self.has_conflict |= matches!(failure, Failure::Locked);
+            let pause = self.driver.restart(1.0).filter(|_| self.host.now() < self.deadline());
+            let Some((longest, primary)) = pause.zip(self.next_primary.take()) else {
+                break Outcome::Failed(failure);
+            };
+            self.host.pause(longest).await;
+            self.guesses.forget();
+            result = self.transact(primary, None).await;
+        };
+        let outcome = match outcome {
+            Outcome::Failed(failure) => Outcome::Failed(self.explain(failure)),
+            outcome => outcome,
+        };
+        (self.members, outcome)
+    }
+
+    async fn first_run(&mut self) -> Result<(), Interruption<H::Error>> {
+        if self.members.is_empty() {
+            return Ok(());
+        }
+        if let Some(key) = self.waiting.key().cloned()
+            && self.expects_locks(&key).await?
+        {
+            return self.transact(key, None).await;
+        }
+        self.prefetch().await?;
+        let mut evaluation = self.evaluate().await?;
+        if let Some(key) = evaluation.only_key().filter(|_| evaluation.writes.is_empty()).cloned() {
+            let image = self.read(&key).await?;
+            let digest = image.digest();
+            if digest != self.guesses.digest(&key) {
+                self.adopt(&key, &image)?;
+                evaluation = self.evaluate().await?;
+            }
+            let is_same_read = evaluation.only_key() == Some(&key) && self.guesses.digest(&key) == digest;
+            if is_same_read && evaluation.writes.is_empty() {
+                return Ok(());
+            }
+        }
+        if evaluation.keys.is_empty() || self.apply(&evaluation).await? {
+            return Ok(());
+        }
+        let Some(primary) = self.primary(&evaluation).cloned() else { unreachable!("a key is used") };
+        self.transact(primary, Some(evaluation)).await
+    }
+
+    /// Whether the batch will need locks like the previous one, so that evaluating it first would be in vain.
+    async fn expects_locks(&mut self, key: &Key) -> Result<bool, Failure<H::Error>> {
+        if !self.precedent.has_written || self.precedent.keys.len() > 1 {
+            return Ok(self.precedent.has_written);
+        }
+        self.guesses.peek(self.host, [key]).await?;
+        Ok(self.guesses.is_busy(key))
+    }
+
+    async fn read(&self, key: &Key) -> Result<Box<Image>, Failure<H::Error>> {
+        let result = self.send(part(key, PieceCommand::Image)).await;
+        match result.map_err(|error| Failure::Request(error.error))?.pop() {
+            Some(Reply::Image(image)) => Ok(image),
+            _ => Err(Failure::Expired),
+        }
+    }
+
+    /// Tries to write the only key without a lock. Returns false if that has had no effect.
+    async fn apply(&mut self, evaluation: &Evaluation) -> Result<bool, Interruption<H::Error>> {
+        let Some(key) = evaluation.only_key().filter(|key| !self.guesses.is_busy(key)) else {
+            return Ok(false);
+        };
+        let writes = evaluation.writes_of(key);
+        if writes.is_empty() || self.driver.fitting(writes) < writes.len() {
+            return Ok(false);
+        }
+        let step = TransactionCommand::Apply { guess: self.guesses.digest(key) };
+        match self.send(Part::of_step(key.clone(), step, writes.to_vec())).await.as_deref() {
+            Ok([Reply::Done, ..]) => Ok(true),
+            Ok([Reply::Rejected(why), ..]) => Err(Failure::Rejected(*why).into()),
+            Ok(_) => {
+                self.has_conflict = true;
+                Ok(false)
+            }
+            Err(PartError { error, maybe_applied: true }) => {
+                Err(Interruption::Ended(Outcome::Unknown(error.clone())))
+            }
+            Err(PartError { error, .. }) => Err(Failure::Request(error.clone()).into()),
+        }
+    }
+
+    /// One run of a transaction. `rehearsal` is the last evaluation, if it has the current guesses.
+    async fn transact(
+        &mut self,
+        primary: Key,
+        rehearsal: Option<Evaluation>,
+    ) -> Result<(), Interruption<H::Error>> {
+        self.next_primary = self.waiting.key().or(Some(&primary)).cloned();
+        let mut evaluation = self.lock(&primary, rehearsal).await?;
+        let mut drafts = Drafts::new(primary);
+        let mut is_late = false;
+        // Each repetition has locked a further key.
+        while self.replace(&mut drafts, &evaluation).await? {
+            if is_late {
+                return Err(Failure::Expired.into());
+            }
+            is_late = self.host.now() >= self.deadline();
+            evaluation = self.evaluate().await?;
+        }
+        self.driver.commit(drafts.remaining(evaluation));
+        self.drive(CONFIRMATION_TIMEOUT_MIN).await.map(drop).map_err(Interruption::from)
+    }
+
+    /// The key of the queue, unless a rehearsal has not used it. Under contention even an unused one, so that
+    /// all gateways wait for the same key instead of wounding each other.
+    fn primary<'key>(&'key self, rehearsal: &'key Evaluation) -> Option<&'key Key> {
+        let is_contended = self.members.len() > 1 || self.has_conflict;
+        let queued = self.waiting.key().filter(|key| is_contended || rehearsal.keys.contains(*key));
+        queued.or(rehearsal.keys.first())
+    }
+
+    /// Locks the primary, and closes the batch. Returns its evaluation.
+    async fn lock(
+        &mut self,
+        primary: &Key,
+        rehearsal: Option<Evaluation>,
+    ) -> Result<Evaluation, Interruption<H::Error>> {
+        self.driver.expect_keys(self.precedent.keys.len());
+        self.driver.stage(vec![(primary.clone(), Command::Piece(PieceCommand::Image))]);
+        let Some(Reply::Image(image)) = self.drive(Duration::ZERO).await?.pop() else {
+            return Err(Interruption::Restart(Failure::Expired));
+        };
+        let has_changed = self.fill() || image.digest() != self.guesses.digest(primary);
+        if let Some(evaluation) = rehearsal.filter(|_| !has_changed && self.guesses.has(primary)) {
+            self.guesses.hold(primary.clone());
+            return Ok(evaluation);
+        }
+        self.environment = self.host.environment();
+        self.guesses.forget();
+        self.adopt(primary, &image)?;
+        self.guesses.hold(primary.clone());
+        self.prefetch().await?;
+        Ok(self.evaluate().await?)
+    }
+
+    /// Locks the secondaries, and sends them their writes. Returns whether a guess was wrong.
+    async fn replace(
+        &mut self,
+        drafts: &mut Drafts,
+        evaluation: &Evaluation,
+    ) -> Result<bool, Interruption<H::Error>> {
+        let bytes: usize = evaluation.writes.values().flatten().map(Command::payload_bytes).sum();
+        let mut refusal = (bytes > COMMAND_BYTES_MAX).then_some(Failure::TooLarge(Limit::CommandBytes));
+        let mut due = drafts.due(evaluation, &self.guesses, &self.driver);
+        if refusal.is_some() {
+            // The size may follow from a wrong guess, so the keys are locked before it is reported.
+            due.iter_mut().for_each(|replacement| replacement.writes.clear());
+        }
+        self.driver.replace(due.clone());
+        let mut is_wrong = false;
+        for (mut replacement, verdict) in due.into_iter().zip(self.drive(FOLLOW_UP_TIMEOUT_MIN).await?) {
+            if verdict != Reply::Done {
+                replacement.writes.clear();
+            }
+            match verdict {
+                Reply::Image(image) => {
+                    self.adopt(&replacement.key, &image)?;
+                    is_wrong = true;
+                }
+                Reply::Rejected(why) => refusal = Some(Failure::Rejected(why)),
+                _ => {}
+            }
+            self.guesses.hold(replacement.key.clone());
+            drafts.record(replacement.key, replacement.writes);
+        }
+        refusal.filter(|_| !is_wrong).map_or(Ok(is_wrong), |failure| Err(failure.into()))
+    }
+
+    /// Adds waiting calls, and fails those whose time has ended. Returns whether the calls have changed.
+    fn fill(&mut self) -> bool {
+        let now = self.host.now();
+        let mut has_changed = false;
+        loop {
+            let failure = self.explain(Failure::Expired);
+            for expired in self.members.extract_if(.., |member| member.call.deadline <= now) {
+                self.host.finish(expired.call.ticket, Outcome::Failed(failure.clone()));
+                has_changed = true;
+            }
+            let has_room = self.members.len() < CALLS_MAX;
+            let Some(call) = has_room.then(|| self.waiting.take()).flatten() else { return has_changed };
+            self.members.push(Member { call, is_postponed: false });
+            has_changed = true;
+        }
+    }
+
+    /// Peeks at the keys that the calls are likely to use, which saves an evaluation.
+    async fn prefetch(&mut self) -> Result<(), Failure<H::Error>> {
+        let declared = self.members.iter().flat_map(|member| &member.call.keys);
+        // The declared keys of earlier calls say nothing about these calls.
+        let used_before = self.precedent.keys.iter().filter(|_| self.precedent.has_undeclared);
+        let keys: BTreeSet<&Key> = declared.chain(used_before).collect();
+        self.guesses.peek(self.host, keys.into_iter().take(PREFETCHED_MAX)).await
+    }
+
+    async fn evaluate(&mut self) -> Result<Evaluation, LoadError<H::Error>> {
+        let evaluator = Evaluator {
+            host: self.host,
+            members: &mut self.members,
+            guesses: &mut self.guesses,
+            environment: self.environment,
+            is_alone: self.waiting.key().is_none(),
+        };
+        let evaluation = evaluator.evaluate().await?;
+        let declared: BTreeSet<&Key> = self.members.iter().flat_map(|member| &member.call.keys).collect();
+        *self.precedent = Precedent {
+            keys: evaluation.keys.clone(),
+            has_undeclared: evaluation.keys.iter().any(|key| !declared.contains(key)),
+            has_written: !evaluation.writes.is_empty(),
+        };
+        Ok(evaluation)
+    }
+
+    /// Replaces a guess with an image that a quorum has decided.
+    fn adopt(&mut self, key: &Key, image: &Image) -> Result<(), Failure<H::Error>> {
+        if self.guesses.adopt(key, image) { Ok(()) } else { Err(Failure::Expired) }
+    }
+
+    /// Sends requests until the driver has replies, or the run ends.
+    async fn drive(&mut self, timeout_min: Duration) -> Result<Vec<Reply>, Ending<H::Error>> {
+        loop {
+            let parts = match self.driver.step() {
+                Step::Send(parts) => parts,
+                Step::Staged(replies) => return Ok(replies),
+                Step::Ended(ending) => return Err(ending),
+            };
+            let timeout = self.driver.timeout(self.time_left().max(timeout_min));
+            self.driver.record(self.host.send(parts, timeout).await);
+        }
+    }
+
+    /// Sends a request that confirms the batch without a transaction.
+    async fn send(&self, part: Part) -> Result<Vec<Reply>, PartError<H::Error>> {
+        let timeout = self.time_left().max(CONFIRMATION_TIMEOUT_MIN);
+        let result = self.host.send(vec![part], timeout).await.pop();
+        result.unwrap_or_else(|| unreachable!("every request has a result"))
+    }
+
+    /// The last deadline. Not the first, or a batch would fail with its oldest call, and so would the next.
+    fn deadline(&self) -> Tick {
+        self.members.iter().map(|member| member.call.deadline).max().unwrap_or_default()
+    }
+
+    fn time_left(&self) -> Duration {
+        Duration::from_micros(self.deadline().since_us(self.host.now()))
+    }
+
+    /// Attributes a lack of time to locks, if the batch has met one.
+    fn explain(&self, failure: Failure<H::Error>) -> Failure<H::Error> {
+        let is_timeout = match &failure {
+            Failure::Request(error) => self.host.classify(error) == ErrorClass::Timeout,
+            failure => matches!(failure, Failure::Expired),
+        };
+        if is_timeout && (self.has_conflict || self.guesses.has_met_lock()) {
+            Failure::Locked
+        } else {
+            failure
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The drafts of a run's secondaries, and the requests that bring them in line with an evaluation.
+//!
+//! Invariant (I-65): once no replacement is due, every used key is locked, and every draft has exactly the
+//! leading writes of that evaluation. A key that it no longer writes has no draft.
+
+use super::evaluation::Evaluation;
+use super::guesses::Guesses;
+use anser_model::Key;
+use anser_model::operation::Command;
+use anser_proto::transaction::{Driver, Replacement};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) struct Drafts {
+    primary: Key,
+    /// The writes in the draft of each locked secondary.
+    staged: BTreeMap<Key, Vec<Command>>,
+}
+
+impl Drafts {
+    pub fn new(primary: Key) -> Drafts {
+        Drafts { primary, staged: BTreeMap::new() }
+    }
+
+    /// The secondaries that are not locked yet, or have another draft.
+    pub fn due<E: Clone>(
+        &self,
+        evaluation: &Evaluation,
+        guesses: &Guesses,
+        driver: &Driver<E>,
+    ) -> Vec<Replacement> {
+        let keys: BTreeSet<&Key> = evaluation.keys.iter().chain(self.staged.keys()).collect();
+        let replacement = |key: &Key| {
+            let writes = evaluation.writes_of(key);
+            let leading = writes.get(..driver.fitting(writes))?;
+            let is_due = self.staged.get(key).is_none_or(|staged| staged != leading);
+            is_due.then(|| Replacement {
+                key: key.clone(),
+                guess: guesses.digest(key),
+                writes: leading.to_vec(),
+            })
+        };
+        keys.into_iter().filter(|key| **key != self.primary).filter_map(replacement).collect()
+    }
+
+    /// Records that a secondary is locked, with a draft of these writes.
+    pub fn record(&mut self, key: Key, writes: Vec<Command>) {
+        self.staged.insert(key, writes);
+    }
+
+    /// The writes of the primary, and those of secondaries that have not fit one request.
+    pub fn remaining(&self, evaluation: Evaluation) -> Vec<(Key, Command)> {
+        let mut remaining = Vec::new();
+        for (key, writes) in evaluation.writes {
+            let staged = self.staged.get(&key).map_or(0, Vec::len);
+            remaining.extend(writes.into_iter().skip(staged).map(|write| (key.clone(), write)));
+        }
+        remaining
+    }
+}

@@ -1,0 +1,153 @@
+//! Evaluates the calls of a batch in order, and again until no key or page is missing.
+//!
+//! Invariant (I-65): an evaluation names every key on which the result of one of its calls depends, also of a
+//! call that was undone. No call fails because of the writes of others: it is postponed instead.
+
+use super::guesses::{Guesses, LoadError};
+use super::host::{Call, Evaluated, Failure, Host};
+use crate::footprint::Faults;
+use crate::workspace::Workspace;
+use anser_model::Key;
+use anser_model::operation::{Command, Environment};
+use anser_proto::transaction::{KeyLimits, Limit};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Only the writes of a single call may exceed this memory. More would delay the other calls, and bring them
+/// near the limits of a transaction.
+const SHARED_WRITTEN_BYTES_MAX: usize = 1 << 20;
+/// An evaluation may continue for this long after the last deadline, or else after its own start.
+const GRACE_MS: u64 = 1500;
+
+/// A call in a batch.
+pub(super) struct Member<T> {
+    pub call: Call<T>,
+    /// Whether the last evaluation has left the call for the next batch.
+    pub is_postponed: bool,
+}
+
+/// The result of evaluating all calls.
+#[derive(Default)]
+pub(super) struct Evaluation {
+    /// The keys that the calls have used.
+    pub keys: BTreeSet<Key>,
+    pub writes: BTreeMap<Key, Vec<Command>>,
+}
+
+impl Evaluation {
+    /// The used key, if there is exactly one.
+    pub fn only_key(&self) -> Option<&Key> {
+        self.keys.first().filter(|_| self.keys.len() == 1)
+    }
+
+    pub fn writes_of(&self, key: &Key) -> &[Command] {
+        self.writes.get(key).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// The inputs of an evaluation.
+pub(super) struct Evaluator<'a, H: Host> {
+    pub host: &'a H,
+    pub members: &'a mut Vec<Member<H::Ticket>>,
+    pub guesses: &'a mut Guesses,
+    /// The same in every pass, so that a script names the same keys again.
+    pub environment: Environment,
+    pub is_alone: bool,
+}
+
+/// One run through all calls.
+struct Pass {
+    workspace: Workspace,
+    keys: BTreeSet<Key>,
+    key_bytes: usize,
+    written_bytes: usize,
+    /// The keys that any call has used without a copy, and the pages that any call has lacked.
+    unknown: BTreeSet<Key>,
+    faults: Faults,
+}
+
+impl<H: Host> Evaluator<'_, H> {
+    /// Each repetition has more keys or pages than the one before, and both are limited.
+    pub async fn evaluate(mut self) -> Result<Evaluation, LoadError<H::Error>> {
+        let deadlines = self.members.iter().map(|member| member.call.deadline);
+        let ends_at = deadlines.fold(self.host.now(), Ord::max).plus_ms(GRACE_MS);
+        loop {
+            let pass = self.pass().await;
+            if pass.faults.is_empty() && pass.unknown.is_empty() {
+                return pass.finish().map_err(LoadError::Failed);
+            }
+            if self.host.now() >= ends_at {
+                return Err(LoadError::Failed(Failure::Expired));
+            }
+            // After a fault the replies are arbitrary, and so are the keys that a script derives from them.
+            if pass.faults.is_empty() {
+                self.guesses.peek(self.host, &pass.unknown).await.map_err(LoadError::Failed)?;
+            } else {
+                self.guesses.load(self.host, pass.faults).await?;
+            }
+        }
+    }
+
+    async fn pass(&mut self) -> Pass {
+        let mut pass = Pass {
+            workspace: Workspace::new(&self.guesses.snapshot, self.environment, self.host.limits()),
+            keys: BTreeSet::new(),
+            key_bytes: 0,
+            written_bytes: 0,
+            unknown: BTreeSet::new(),
+            faults: Faults::new(),
+        };
+        for Member { call, .. } in std::mem::take(self.members) {
+            let (fork, footprint) = pass.workspace.fork_call();
+            let fork = match self.host.evaluate(&call.ticket, fork, self.is_alone).await {
+                Evaluated::Completed(fork) => Some(*fork),
+                Evaluated::Undone => None,
+                Evaluated::Slow => {
+                    self.host.separate(call);
+                    continue;
+                }
+                Evaluated::Gone => continue,
+            };
+            let usage = footprint.take();
+            pass.unknown.extend(usage.keys.iter().filter(|key| !self.guesses.has(key)).cloned());
+            for (key, pages) in usage.faults {
+                pass.faults.entry(key).or_default().extend(pages);
+            }
+            let is_postponed = !pass.include(usage.keys, fork);
+            self.members.push(Member { call, is_postponed });
+        }
+        pass
+    }
+}
+
+impl Pass {
+    /// Adds a call's keys, and its writes unless it was undone. Returns false if it must be postponed. The
+    /// first call never is.
+    fn include(&mut self, mut keys: BTreeSet<Key>, fork: Option<Workspace>) -> bool {
+        keys.retain(|key| !self.keys.contains(key));
+        let key_bytes = self.key_bytes + keys.iter().map(|key| key.as_bytes().len()).sum::<usize>();
+        let written_bytes = self.written_bytes + fork.as_ref().map_or(0, Workspace::written_bytes);
+        let may_be_hindered = fork.is_none() || written_bytes > SHARED_WRITTEN_BYTES_MAX;
+        if KeyLimits::NEWEST.check(self.keys.len() + keys.len(), key_bytes).is_err()
+            || (may_be_hindered && self.workspace.has_written())
+        {
+            return false;
+        }
+        self.keys.extend(keys);
+        self.key_bytes = key_bytes;
+        self.written_bytes = written_bytes;
+        if let Some(fork) = fork {
+            self.workspace.join(fork);
+        }
+        true
+    }
+
+    fn finish<E>(self) -> Result<Evaluation, Failure<E>> {
+        // Only a snapshot with staged commands can halt here.
+        let changes = self.workspace.finish().map_err(|_| Failure::TooLarge(Limit::CommandBytes))?;
+        let mut evaluation = Evaluation { keys: self.keys, writes: BTreeMap::new() };
+        for (key, write) in changes.writes {
+            evaluation.writes.entry(key).or_default().push(write);
+        }
+        Ok(evaluation)
+    }
+}

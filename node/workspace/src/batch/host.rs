@@ -1,0 +1,118 @@
+//! The interface between a batch and the gateway that performs its effects.
+
+use crate::workspace::{Limits, Workspace};
+use anser_model::operation::{Environment, Rejection, Reply};
+use anser_model::{Hlc, Key};
+use anser_proto::Tick;
+use anser_proto::transaction::{Driver, Limit, Part, PartError};
+use std::time::Duration;
+
+/// A script, a move or an atomic block.
+#[derive(Debug)]
+pub struct Call<T> {
+    /// The host's handle of the call.
+    pub ticket: T,
+    /// The keys that it declares. It may use others, and need not use these.
+    pub keys: Vec<Key>,
+    /// The key from which it moves an item, if it is a move.
+    pub source: Option<Key>,
+    /// The time of its arrival, which is its priority for locks.
+    pub began: Hlc,
+    /// The end of all its waits for locks, and of its restarts.
+    pub deadline: Tick,
+}
+
+/// The end of one evaluation of a call. The host keeps the call's reply or error.
+#[derive(Debug)]
+pub enum Evaluated {
+    /// It has a reply, which may be an error of its own, and these writes.
+    Completed(Box<Workspace>),
+    /// It has met a limit, and must have no effect.
+    Undone,
+    /// It takes too long to share a batch.
+    Slow,
+    /// Its client no longer waits.
+    Gone,
+}
+
+/// The end of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome<E> {
+    /// Its last evaluation has taken effect, and its reply or error may leave.
+    Confirmed,
+    /// It has had no effect.
+    Failed(Failure<E>),
+    /// Its last evaluation may have taken effect.
+    Unknown(E),
+}
+
+/// Why a call has had no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure<E> {
+    /// Other transactions held its keys until its deadline.
+    Locked,
+    /// Its deadline passed for another reason.
+    Expired,
+    /// It exceeds a limit of transactions.
+    TooLarge(Limit),
+    /// A replica rejected one of its writes.
+    Rejected(Rejection),
+    /// A page of one of its collections exists on no majority.
+    LostPage,
+    /// A request did not succeed.
+    Request(E),
+}
+
+/// What the error of a request says about the calls of its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorClass {
+    /// The request ran out of time, as it does if it waits for a lock.
+    Timeout,
+    /// A single call may be the cause, for example by its size or its login.
+    OfOneCall,
+    /// Any other call would fail too.
+    OfCluster,
+}
+
+/// The effects of a batch. All its calls have the same keyspace and the same client name.
+#[expect(async_fn_in_trait, reason = "a batch stays on one thread, so its futures need not be `Send`")]
+pub trait Host {
+    /// Identifies a call.
+    type Ticket;
+    /// The error of a request.
+    type Error: Clone;
+
+    /// The monotonic clock.
+    fn now(&self) -> Tick;
+
+    /// The current time, and a new seed.
+    fn environment(&self) -> Environment;
+
+    /// The limits of one call's evaluation.
+    fn limits(&self) -> Limits;
+
+    /// The driver of a new transaction with this priority.
+    fn begin(&self, began: Hlc) -> Driver<Self::Error>;
+
+    /// Classifies an error.
+    fn classify(&self, error: &Self::Error) -> ErrorClass;
+
+    /// Runs a call in a fork of the batch's workspace. A call that `is_alone` is never [`Evaluated::Slow`].
+    async fn evaluate(&self, ticket: &Self::Ticket, fork: Workspace, is_alone: bool) -> Evaluated;
+
+    /// Runs requests concurrently, each with retries under one request ID. Returns their results in order.
+    async fn send(
+        &self,
+        parts: Vec<Part>,
+        timeout: Duration,
+    ) -> Vec<Result<Vec<Reply>, PartError<Self::Error>>>;
+
+    /// Waits for a random time of at most `longest`.
+    async fn pause(&self, longest: Duration);
+
+    /// Ends a call.
+    fn finish(&self, ticket: Self::Ticket, outcome: Outcome<Self::Error>);
+
+    /// Starts [`run_alone`](super::run_alone) for a call that has had no effect.
+    fn separate(&self, call: Call<Self::Ticket>);
+}

@@ -1,0 +1,172 @@
+//! The calls that wait at one gateway, by the key that they will lock first.
+//!
+//! Invariant: a queue exists exactly while one task [serves](Turn::serve) it, one batch at a time.
+//! Correctness does not depend on the choice of a queue. Their length is bounded by the connections, each of
+//! which has a bounded number of calls.
+
+use super::attempt::{Attempt, Precedent, Waiting};
+use super::evaluation::Member;
+use super::host::{Call, ErrorClass, Failure, Host, Outcome};
+use anser_model::Key;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+/// The queues of a gateway. Only calls with the same scope `S` share a batch. Clones share the queues.
+pub struct Queues<S, T>(Rc<RefCell<State<S, T>>>);
+
+struct State<S, T> {
+    queues: BTreeMap<(S, Key), VecDeque<Call<T>>>,
+    /// The number of waiting or running calls that declare a key.
+    users: BTreeMap<(S, Key), usize>,
+}
+
+/// The duty to serve a new queue. Dropping it drops the waiting calls.
+#[must_use]
+pub struct Turn<S: Clone + Ord, T> {
+    queues: Queues<S, T>,
+    name: (S, Key),
+    /// The declared keys of the calls in the current batch.
+    running: Vec<Key>,
+}
+
+impl<S, T> Default for Queues<S, T> {
+    fn default() -> Queues<S, T> {
+        Queues(Rc::new(RefCell::new(State { queues: BTreeMap::new(), users: BTreeMap::new() })))
+    }
+}
+
+impl<S, T> Clone for Queues<S, T> {
+    fn clone(&self) -> Queues<S, T> {
+        Queues(Rc::clone(&self.0))
+    }
+}
+
+impl<S: Clone + Ord, T> Queues<S, T> {
+    /// Queues a call, and returns a turn if its queue is new. A call that declares no key is returned
+    /// instead, and must [run alone](run_alone).
+    pub fn add(&self, scope: S, call: Call<T>) -> Result<Option<Turn<S, T>>, Call<T>> {
+        let mut state = self.0.borrow_mut();
+        let Some(key) = state.choose(&scope, &call) else { return Err(call) };
+        state.count(&scope, &call.keys);
+        let name = (scope, key);
+        let is_new = !state.queues.contains_key(&name);
+        state.queues.entry(name.clone()).or_default().push_back(call);
+        Ok(is_new.then(|| Turn { queues: self.clone(), name, running: Vec::new() }))
+    }
+
+    /// Whether no call waits or runs.
+    pub fn is_empty(&self) -> bool {
+        let state = self.0.borrow();
+        state.queues.is_empty() && state.users.is_empty()
+    }
+}
+
+impl<S: Clone + Ord, T> State<S, T> {
+    /// A key that has a queue; else one that another call declares; else a move's source; else the least.
+    fn choose(&self, scope: &S, call: &Call<T>) -> Option<Key> {
+        let rank = |key: &&Key| {
+            let name = (scope.clone(), (*key).clone());
+            let is_source = call.source.as_ref() == Some(key);
+            (!self.queues.contains_key(&name), !self.users.contains_key(&name), !is_source, name.1)
+        };
+        call.keys.iter().min_by_key(rank).cloned()
+    }
+
+    fn count(&mut self, scope: &S, keys: &[Key]) {
+        for key in keys {
+            *self.users.entry((scope.clone(), key.clone())).or_default() += 1;
+        }
+    }
+
+    fn uncount(&mut self, scope: &S, keys: Vec<Key>) {
+        for key in keys {
+            let name = (scope.clone(), key);
+            match self.users.get_mut(&name) {
+                Some(users) if *users > 1 => *users -= 1,
+                _ => _ = self.users.remove(&name),
+            }
+        }
+    }
+}
+
+impl<S: Clone + Ord, T> Turn<S, T> {
+    /// Runs batches until the queue is empty.
+    pub async fn serve<H: Host<Ticket = T>>(mut self, host: &H) {
+        let mut precedent = Precedent::default();
+        while let Some(first) = self.take() {
+            let (members, outcome) = Attempt::new(host, first, &mut self, &mut precedent).run().await;
+            let (postponed, included): (Vec<_>, _) = members.into_iter().partition(|it| it.is_postponed);
+            self.end_batch(postponed);
+            let is_of_one_call = is_of_one_call(host, &outcome);
+            for Member { call, .. } in included {
+                match is_of_one_call {
+                    true => host.separate(call),
+                    false => host.finish(call.ticket, outcome.clone()),
+                }
+            }
+        }
+    }
+
+    /// Returns calls to the front of the queue.
+    fn end_batch(&mut self, postponed: Vec<Member<T>>) {
+        let mut state = self.queues.0.borrow_mut();
+        state.uncount(&self.name.0, std::mem::take(&mut self.running));
+        for Member { call, .. } in postponed.into_iter().rev() {
+            state.count(&self.name.0, &call.keys);
+            state.queues.entry(self.name.clone()).or_default().push_front(call);
+        }
+    }
+}
+
+impl<S: Clone + Ord, T> Waiting<T> for Turn<S, T> {
+    fn key(&self) -> Option<&Key> {
+        Some(&self.name.1)
+    }
+
+    fn take(&mut self) -> Option<Call<T>> {
+        let call = self.queues.0.borrow_mut().queues.get_mut(&self.name)?.pop_front()?;
+        self.running.extend_from_slice(&call.keys);
+        Some(call)
+    }
+}
+
+impl<S: Clone + Ord, T> Drop for Turn<S, T> {
+    fn drop(&mut self) {
+        while self.take().is_some() {}
+        self.end_batch(Vec::new());
+        self.queues.0.borrow_mut().queues.remove(&self.name);
+    }
+}
+
+/// Whether the calls of a failed batch may succeed on their own.
+fn is_of_one_call<H: Host>(host: &H, outcome: &Outcome<H::Error>) -> bool {
+    match outcome {
+        Outcome::Failed(Failure::TooLarge(_) | Failure::Rejected(_) | Failure::LostPage) => true,
+        Outcome::Failed(Failure::Request(error)) => host.classify(error) == ErrorClass::OfOneCall,
+        Outcome::Failed(Failure::Locked | Failure::Expired) | Outcome::Confirmed | Outcome::Unknown(_) => {
+            false
+        }
+    }
+}
+
+/// The queue of a call that runs alone.
+struct Nobody;
+
+impl<T> Waiting<T> for Nobody {
+    fn key(&self) -> Option<&Key> {
+        None
+    }
+
+    fn take(&mut self) -> Option<Call<T>> {
+        None
+    }
+}
+
+/// Runs a call as a batch of its own, outside any queue.
+pub async fn run_alone<H: Host>(host: &H, call: Call<H::Ticket>) {
+    let (members, outcome) = Attempt::new(host, call, &mut Nobody, &mut Precedent::default()).run().await;
+    for Member { call, .. } in members {
+        host.finish(call.ticket, outcome.clone());
+    }
+}

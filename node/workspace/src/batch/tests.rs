@@ -1,0 +1,216 @@
+//! Batches against real registers, one request at a time.
+
+mod host;
+
+use super::{Failure, Outcome};
+use anser_model::operation::Rejection;
+use anser_proto::transaction::Limit;
+use anser_resp::Frame;
+use host::Gateway;
+
+const CONFIRMED: Outcome<()> = Outcome::Confirmed;
+
+fn integers<const N: usize>(numbers: [i64; N]) -> Vec<Frame> {
+    numbers.map(Frame::Integer).into()
+}
+
+#[test]
+fn calls_on_one_key_share_one_write() {
+    let gateway = Gateway::default();
+    gateway.run(&["INCR n"; 3]);
+    assert_eq!(gateway.requests(), ["apply n"]);
+    assert_eq!(gateway.replies(), integers([1, 2, 3]));
+    assert_eq!(gateway.plain("GET n"), Frame::bulk("3"));
+}
+
+#[test]
+fn batch_has_at_most_64_calls() {
+    let gateway = Gateway::default();
+    gateway.run(&["INCR n"; 65]);
+    assert_eq!(gateway.requests(), ["apply n", "apply n"]);
+}
+
+#[test]
+fn moves_share_three_writes_and_lock_their_source_first() {
+    let gateway = Gateway::default();
+    gateway.plain("RPUSH z 1 2");
+    gateway.run(&["LMOVE z a LEFT LEFT", "LMOVE z b LEFT LEFT", "LMOVE z c LEFT LEFT"]);
+    assert_eq!(gateway.requests(), ["lock z", "replace a, replace b", "commit z"]);
+    assert_eq!(gateway.replies(), [Frame::bulk("1"), Frame::bulk("2"), Frame::Null]);
+    assert_eq!(gateway.plain("LPOP b"), Frame::bulk("2"));
+}
+
+#[test]
+fn move_from_an_empty_list_is_only_a_read() {
+    let gateway = Gateway::default();
+    gateway.run(&["LMOVE z a LEFT LEFT"]);
+    assert_eq!(gateway.requests(), ["read z"]);
+}
+
+#[test]
+fn stale_guess_never_becomes_a_reply() {
+    for (call, requests, reply) in [
+        ("GET n", vec!["read n"], Frame::bulk("7")),
+        ("INCR n", vec!["apply n", "lock n", "commit n"], Frame::Integer(8)),
+        ("INCR m; GET n", vec!["lock m", "replace n", "commit m"], Frame::bulk("7")),
+        ("INCR m; INCR n", vec!["lock m", "replace n", "replace n", "commit m"], Frame::Integer(8)),
+    ] {
+        let gateway = Gateway::default();
+        gateway.plain("SET n 1");
+        gateway.freeze_peeks();
+        gateway.plain("SET n 7");
+        gateway.run(&[call]);
+        assert_eq!(gateway.requests(), requests, "{call}");
+        assert_eq!(gateway.replies(), [reply], "{call}");
+    }
+}
+
+#[test]
+fn draft_that_the_last_evaluation_does_not_write_is_cleared() {
+    let gateway = Gateway::default();
+    gateway.plain("RPUSH source job");
+    gateway.freeze_peeks();
+    gateway.plain("DEL source");
+    gateway.run(&["INCR a; LMOVE source target LEFT LEFT"]);
+    assert_eq!(
+        gateway.requests(),
+        ["lock a", "replace source, replace target", "replace target", "commit a"]
+    );
+    assert_eq!(gateway.plain("LLEN target"), Frame::Integer(0));
+}
+
+#[test]
+fn undeclared_keys_share_one_round_and_an_unused_key_is_not_locked() {
+    let gateway = Gateway::default();
+    gateway.run_declaring("a-prefix", &["INCR b; INCR c; INCR d"]);
+    assert_eq!(gateway.requests(), ["lock b", "replace c, replace d", "commit b"]);
+}
+
+#[test]
+fn call_that_meets_a_limit_is_undone_alone_and_never_because_of_another() {
+    let gateway = Gateway::default();
+    gateway.run(&["INCR n", "INCR n; SETRANGE n 5000 x", "INCR n"]);
+    assert_eq!(gateway.requests(), ["apply n", "read n"]);
+    assert_eq!(gateway.plain("GET n"), Frame::bulk("2"));
+
+    let long = format!("APPEND text {}", "x".repeat(600));
+    gateway.run(&[&long, &long, "DEL text"]);
+    assert_eq!(gateway.plain("STRLEN text"), Frame::Integer(600));
+}
+
+#[test]
+fn limit_on_a_stale_guess_is_not_reported() {
+    let gateway = Gateway::default();
+    gateway.plain("SETRANGE text 999 x");
+    gateway.freeze_peeks();
+    gateway.plain("DEL text");
+    gateway.run(&["APPEND text y"]);
+    assert_eq!(gateway.replies(), integers([1]));
+}
+
+#[test]
+fn rejection_by_a_replica_aborts_the_run_and_separates_the_calls() {
+    let too_large = Outcome::Failed(Failure::Rejected(Rejection::ValueTooLarge { limit: 100 }));
+    for rejected in ["SETRANGE a 500 x", "SETRANGE a 500 x; INCR b", "INCR a; SETRANGE b 500 x"] {
+        let gateway = Gateway::default();
+        gateway.replica_bytes_max.set(100);
+        gateway.run(&["INCR a", rejected, "INCR a"]);
+        assert_eq!(gateway.outcomes(), [CONFIRMED, too_large.clone(), CONFIRMED], "{rejected}");
+        assert_eq!(gateway.plain("MGET a b"), Frame::Array(vec![Frame::bulk("2"), Frame::Null]));
+    }
+}
+
+#[test]
+fn unknown_confirmation_is_unknown_for_all_calls_and_none_runs_again() {
+    for (call, lost) in [("INCR a", "apply a"), ("INCR a; INCR b", "commit a")] {
+        let gateway = Gateway::default();
+        gateway.loses_reply_to.set(Some(lost));
+        gateway.run(&[call; 2]);
+        assert_eq!(gateway.outcomes(), [Outcome::Unknown(()), Outcome::Unknown(())]);
+        assert_eq!(gateway.plain("GET a"), Frame::bulk("2"));
+    }
+}
+
+#[test]
+fn unconfirmed_replacement_restarts_the_run() {
+    let gateway = Gateway::default();
+    gateway.loses_reply_to.set(Some("replace b"));
+    gateway.run(&["INCR a; INCR b"]);
+    assert_eq!(gateway.outcomes(), [CONFIRMED]);
+    assert_eq!(gateway.plain("GET b"), Frame::bulk("1"));
+}
+
+#[test]
+fn call_joins_until_the_lock_arrives_but_not_during_a_read() {
+    let gateway = Gateway::default();
+    gateway.arrives_during.set(Some(("lock a", "INCR a")));
+    gateway.run(&["INCR a; INCR b"]);
+    assert_eq!(gateway.requests(), ["lock a", "replace b", "commit a"]);
+    assert_eq!(gateway.plain("GET a"), Frame::bulk("2"));
+
+    gateway.arrives_during.set(Some(("read a", "GET a")));
+    gateway.run(&["GET a"]);
+    assert_eq!(gateway.requests(), ["read a", "read a"]);
+}
+
+#[test]
+fn call_that_waits_for_a_lock_until_its_deadline_says_so() {
+    let gateway = Gateway::default();
+    gateway.lock_forever("a");
+    gateway.run(&["INCR a"]);
+    assert_eq!(gateway.outcomes(), [Outcome::Failed(Failure::Locked)]);
+}
+
+#[test]
+fn slow_call_runs_alone() {
+    let gateway = Gateway::default();
+    gateway.run(&["INCR n", "slow INCR n", "INCR n"]);
+    assert_eq!(gateway.replies(), integers([1, 3, 2]));
+}
+
+#[test]
+fn expired_value_is_deleted_only_if_it_is_used() {
+    let gateway = Gateway::default();
+    gateway.plain("SET old 7 PX 500");
+    gateway.clock_ahead_ms.set(1000);
+    gateway.run_declaring("old", &["INCR a"]);
+    assert_eq!(gateway.requests(), ["apply a"]);
+    gateway.run(&["GET old"]);
+    assert_eq!(gateway.replies(), [Frame::Null]);
+    assert_eq!(gateway.plain("GET old"), Frame::Null);
+}
+
+#[test]
+fn paged_collection_is_evaluated_on_its_pages() {
+    let gateway = Gateway::default();
+    gateway.fill_paged("jobs", 1000);
+    gateway.run(&[&["LMOVE jobs taken LEFT RIGHT"; 600].join("; ")]);
+    assert_eq!(gateway.replies(), [Frame::bulk("599")]);
+    assert_eq!(gateway.plain("LINDEX jobs 0"), Frame::bulk("600"));
+    assert_eq!(gateway.plain("LLEN taken"), Frame::Integer(600));
+    assert!(gateway.requests().len() <= 8);
+}
+
+#[test]
+fn missing_page_is_lost_only_if_the_locked_root_needs_it_twice() {
+    for (failed_loads, outcome) in [(2, CONFIRMED), (usize::MAX, Outcome::Failed(Failure::LostPage))] {
+        let gateway = Gateway::default();
+        gateway.fill_paged("jobs", 100);
+        gateway.failed_loads.set(failed_loads);
+        gateway.run(&["LPOP jobs"]);
+        assert_eq!(gateway.outcomes(), [outcome]);
+    }
+}
+
+#[test]
+fn call_uses_at_most_4096_keys_and_the_next_one_gets_its_own_batch() {
+    let deletes = |range: std::ops::Range<usize>| {
+        format!("DEL a{}", String::from_iter(range.map(|n| format!(" k{n}"))))
+    };
+    let gateway = Gateway::default();
+    gateway.run(&[&deletes(0..4095), &deletes(5000..5001)]);
+    assert_eq!(gateway.outcomes(), [CONFIRMED, CONFIRMED]);
+    assert_eq!(gateway.requests().iter().filter(|requests| *requests == "commit a").count(), 2);
+    gateway.run(&[&deletes(0..4096)]);
+    assert_eq!(gateway.replies(), [Frame::error(format!("{}; split it", Limit::Keys(4096)))]);
+}

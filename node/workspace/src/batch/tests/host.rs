@@ -1,0 +1,329 @@
+//! A host whose keys have one register each, and whose effects complete at once.
+
+use crate::batch::{Call, ErrorClass, Evaluated, Host, Outcome, Queues, Turn, run_alone};
+use crate::{Halt, Limits, Step, Workspace};
+use anser_model::operation::{
+    Command, Environment, PageCommand, PieceCommand, Reply, Revision, TransactionCommand,
+};
+use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
+use anser_model::state::register::{self, Paging, Proposer, Register, Request, Verdict};
+use anser_model::{Hlc, Key, RequestId};
+use anser_proto::transaction::{self, Driver, Part, PartError};
+use anser_proto::{Tick, Version};
+use anser_resp::Frame;
+use bytes::Bytes;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+const NOW_MS: u64 = 1_000_000;
+const VALUE_BYTES_MAX: usize = 1000;
+const SIZES: PageSizes =
+    PageSizes { unpaged_bytes: 2000, edits_bytes: usize::MAX, backlog_bytes: usize::MAX, page_bytes: 200 };
+
+/// A call's number, and its steps, which a semicolon separates.
+pub struct Ticket(usize, String);
+
+#[derive(Default)]
+pub struct Gateway {
+    /// The replicas' limit on strings, if it is lower than the gateway's.
+    pub replica_bytes_max: Cell<usize>,
+    pub clock_ahead_ms: Cell<u64>,
+    /// The request that is applied once without an answer.
+    pub loses_reply_to: Cell<Option<&'static str>>,
+    /// A request, and the call that arrives while it runs.
+    pub arrives_during: Cell<Option<(&'static str, &'static str)>>,
+    /// The number of further loads that find their pages deleted.
+    pub failed_loads: Cell<usize>,
+    registers: RefCell<BTreeMap<Key, Register>>,
+    /// The registers that peeks see, if they are stale.
+    frozen: RefCell<Option<BTreeMap<Key, Register>>>,
+    pages: RefCell<Pages>,
+    queues: Queues<(), Ticket>,
+    separated: RefCell<Vec<Call<Ticket>>>,
+    results: RefCell<Vec<(Frame, Option<Outcome<()>>)>>,
+    requests: RefCell<Vec<String>>,
+    last_seq: Cell<u64>,
+    tick: Cell<Tick>,
+}
+
+fn key(name: &str) -> Key {
+    Key::new(name.to_owned()).unwrap()
+}
+
+fn steps(text: &str) -> impl Iterator<Item = Step> {
+    text.trim_start_matches("slow ").split("; ").map(|line| {
+        let arguments: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+        anser_resp::parse(&arguments, NOW_MS).unwrap().try_into().unwrap()
+    })
+}
+
+fn complete(future: impl Future<Output = ()>) {
+    assert!(pin!(future).poll(&mut Context::from_waker(Waker::noop())).is_ready());
+}
+
+/// The name of a request that needs a quorum.
+fn name(Part { key, commands }: &Part) -> Option<String> {
+    let verb = match &commands[0] {
+        Command::Transaction(step) => match **step {
+            TransactionCommand::Stage { is_first: true, .. } => "lock",
+            TransactionCommand::Stage { .. } => "stage",
+            TransactionCommand::Replace { .. } => "replace",
+            TransactionCommand::Apply { .. } => "apply",
+            TransactionCommand::Commit { .. } => "commit",
+            TransactionCommand::Release { .. } | TransactionCommand::Forget { .. } => "release",
+        },
+        command if command.is_peek() => return None,
+        _ => "read",
+    };
+    Some(format!("{verb} {key}"))
+}
+
+impl Gateway {
+    /// Queues calls together, and serves them.
+    pub fn run(&self, calls: &[&str]) {
+        self.run_all(None, calls);
+    }
+
+    /// Like [`Gateway::run`], for calls that declare only this key.
+    pub fn run_declaring(&self, declared: &str, calls: &[&str]) {
+        self.run_all(Some(key(declared)), calls);
+    }
+
+    fn run_all(&self, declared: Option<Key>, calls: &[&str]) {
+        self.results.take();
+        self.requests.take();
+        for turn in Vec::from_iter(calls.iter().filter_map(|text| self.add(declared.clone(), text))) {
+            complete(turn.serve(self));
+        }
+        for call in self.separated.take() {
+            complete(run_alone(self, call));
+        }
+        assert!(self.queues.is_empty());
+    }
+
+    fn add(&self, declared: Option<Key>, text: &str) -> Option<Turn<(), Ticket>> {
+        let named =
+            || steps(text).flat_map(|step| Vec::from_iter(step.keys().into_iter().cloned())).collect();
+        let source = match steps(text).next() {
+            Some(Step::Compound(compound)) => compound.source_list().cloned(),
+            _ => None,
+        };
+        let ticket = Ticket(self.results.borrow().len(), text.to_owned());
+        self.results.borrow_mut().push((Frame::Null, None));
+        let keys = declared.map_or_else(named, |key| vec![key]);
+        let call = Call { ticket, keys, source, began: Hlc(1), deadline: self.now().plus_ms(4000) };
+        self.queues.add((), call).unwrap_or_else(|_| panic!("{text} has no key"))
+    }
+
+    /// The requests of the last calls, besides peeks. Concurrent ones share a line.
+    pub fn requests(&self) -> Vec<String> {
+        self.requests.borrow().clone()
+    }
+
+    pub fn outcomes(&self) -> Vec<Outcome<()>> {
+        self.results.borrow().iter().map(|(_, outcome)| outcome.clone().unwrap()).collect()
+    }
+
+    /// The reply to the last step of each call, all of which must be confirmed.
+    pub fn replies(&self) -> Vec<Frame> {
+        assert!(self.outcomes().iter().all(|outcome| *outcome == Outcome::Confirmed));
+        self.results.borrow().iter().map(|(reply, _)| reply.clone()).collect()
+    }
+
+    /// Runs a command without a batch. No key may be locked.
+    pub fn plain(&self, line: &str) -> Frame {
+        let execute = |key: &Key, command| self.propose(key, vec![command]).unwrap().remove(0);
+        match steps(line).next().unwrap() {
+            Step::Key { key, command, render } => render.frame(execute(&key, command)),
+            Step::Keys { parts, combine } => {
+                combine.frame(parts.into_iter().map(|(key, command)| execute(&key, command)).collect())
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Lets all later peeks see the current state.
+    pub fn freeze_peeks(&self) {
+        self.frozen.replace(Some(self.registers.borrow().clone()));
+    }
+
+    pub fn lock_forever(&self, name: &str) {
+        let mut driver = self.begin(Hlc(0));
+        driver.stage(vec![(key(name), Command::Get)]);
+        let transaction::Step::Send(mut parts) = driver.step() else { panic!() };
+        self.propose(&key(name), parts.remove(0).commands).unwrap();
+    }
+
+    /// Creates a list of the numbers below `length`, all of which are in pages.
+    pub fn fill_paged(&self, name: &str, length: usize) {
+        self.plain(&format!("RPUSH {name}{}", String::from_iter((0..length).map(|n| format!(" {n}")))));
+        let frozen = self.registers.borrow()[&key(name)].backing().unwrap().frozen.clone().unwrap();
+        let mut flush = Flush::new(None, &frozen);
+        let tree = loop {
+            let step = flush.advance(&self.pages.borrow());
+            match step {
+                FlushStep::Write(built) => {
+                    built.into_iter().for_each(|it| self.pages.borrow_mut().pinned.insert(it))
+                }
+                FlushStep::Done(tree) => break tree,
+                FlushStep::Load(_) => panic!("there is no old tree"),
+            }
+        };
+        self.propose(&key(name), vec![PageCommand::Install { flush: frozen.flush, tree }.into()]).unwrap();
+    }
+
+    fn request_id(&self) -> RequestId {
+        self.last_seq.update(|seq| seq + 1);
+        RequestId { writer: 1, seq: self.last_seq.get() }
+    }
+
+    /// `None` if the key is locked.
+    fn propose(&self, key: &Key, commands: Vec<Command>) -> Option<Vec<Reply>> {
+        let clock = Hlc::from_ms(NOW_MS);
+        let proposer = Proposer {
+            owner: 1,
+            clock,
+            floor: Hlc::default(),
+            issued_max: Hlc(u64::MAX),
+            default_ttl_ms: None,
+            value_bytes_max: Some(self.replica_bytes_max.get())
+                .filter(|it| *it > 0)
+                .unwrap_or(VALUE_BYTES_MAX),
+        };
+        let rid = self.request_id();
+        let requests = [Request { rid, issued: Hlc(clock.0 + rid.seq), retry: false, commands }];
+        let pages = self.pages.borrow();
+        let paging = Paging { sizes: Some(SIZES), pages: &pages };
+        let mut registers = self.registers.borrow_mut();
+        let register = registers.entry(key.clone()).or_default();
+        if register.is_empty() {
+            register.propose_paged(&proposer, None, &[], paging);
+        }
+        let step = register.propose_paged(&proposer, Some(register.promised()), &requests, paging);
+        let register::Step::Proposed(mut verdicts) = step else { panic!("{step:?}") };
+        if let Verdict::Replied(replies) = verdicts.remove(0) { Some(replies) } else { None }
+    }
+
+    fn answer(&self, Part { key, commands }: Part) -> Option<Vec<Reply>> {
+        match &commands[0] {
+            Command::Piece(PieceCommand::Peek) => {
+                let guess =
+                    |all: &BTreeMap<Key, Register>| all.get(&key).map(Register::guess).unwrap_or_default();
+                let image =
+                    self.frozen.borrow().as_ref().map_or_else(|| guess(&self.registers.borrow()), guess);
+                Some(vec![Reply::Image(Box::new(image))])
+            }
+            Command::Piece(PieceCommand::Load(_)) => {
+                let failed_loads = self.failed_loads.replace(self.failed_loads.get().saturating_sub(1));
+                Some(vec![if failed_loads > 0 {
+                    Reply::Nil
+                } else {
+                    Reply::Pages(self.pages.borrow().pinned.clone())
+                }])
+            }
+            _ => {
+                let replies = self.propose(&key, commands)?;
+                self.finish_records(&key);
+                Some(replies)
+            }
+        }
+    }
+
+    /// Does the work of a primary's coordinator.
+    fn finish_records(&self, primary: &Key) {
+        let records = self.registers.borrow()[primary].accepted().unwrap().records().to_vec();
+        for record in records {
+            for secondary in &record.secondaries {
+                self.propose(
+                    secondary,
+                    vec![TransactionCommand::Release { id: record.id, commits: true }.into()],
+                );
+            }
+            self.propose(primary, vec![TransactionCommand::Forget { id: record.id }.into()]);
+        }
+    }
+}
+
+impl Host for Gateway {
+    type Ticket = Ticket;
+    type Error = ();
+
+    fn now(&self) -> Tick {
+        self.tick.get()
+    }
+
+    fn environment(&self) -> Environment {
+        Environment {
+            next_revision: Revision(1),
+            now_ms: NOW_MS + self.clock_ahead_ms.get(),
+            default_ttl_ms: None,
+            writer: 1,
+            value_bytes_max: VALUE_BYTES_MAX,
+            can_page: true,
+        }
+    }
+
+    fn limits(&self) -> Limits {
+        Limits::default()
+    }
+
+    fn begin(&self, began: Hlc) -> Driver<()> {
+        Driver::new(self.request_id(), began, usize::MAX, Version::NEWEST)
+    }
+
+    fn classify(&self, (): &()) -> ErrorClass {
+        ErrorClass::Timeout
+    }
+
+    async fn evaluate(
+        &self,
+        Ticket(number, text): &Ticket,
+        mut fork: Workspace,
+        is_alone: bool,
+    ) -> Evaluated {
+        if text.starts_with("slow ") && !is_alone {
+            return Evaluated::Slow;
+        }
+        let (reply, evaluated) = match steps(text).try_fold(Frame::Null, |_, step| fork.call(&step)) {
+            Ok(reply) => (reply, Evaluated::Completed(Box::new(fork))),
+            Err(Halt::Refused(refusal)) => (Frame::error(refusal.to_string()), Evaluated::Undone),
+            Err(_) => (Frame::error("a page is missing"), Evaluated::Undone),
+        };
+        self.results.borrow_mut()[*number].0 = reply;
+        evaluated
+    }
+
+    async fn send(&self, parts: Vec<Part>, timeout: Duration) -> Vec<Result<Vec<Reply>, PartError<()>>> {
+        let names = Vec::from_iter(parts.iter().filter_map(name)).join(", ");
+        if let Some((_, text)) = self.arrives_during.get().filter(|(during, _)| *during == names) {
+            self.arrives_during.take();
+            assert!(self.add(None, text).is_none());
+        }
+        let is_lost = self.loses_reply_to.get() == Some(&names) && self.loses_reply_to.take().is_some();
+        self.requests.borrow_mut().extend(Some(names).filter(|names| !names.is_empty()));
+        let send = |part| match self.answer(part) {
+            Some(replies) if !is_lost => Ok(replies),
+            Some(_) => Err(PartError { error: (), maybe_applied: true }),
+            None => {
+                self.tick.update(|tick| tick.plus_us(timeout.as_micros() as u64));
+                Err(PartError { error: (), maybe_applied: false })
+            }
+        };
+        parts.into_iter().map(send).collect()
+    }
+
+    async fn pause(&self, longest: Duration) {
+        self.tick.update(|tick| tick.plus_us(longest.as_micros() as u64));
+    }
+
+    fn finish(&self, Ticket(number, _): Ticket, outcome: Outcome<()>) {
+        assert_eq!(self.results.borrow_mut()[number].1.replace(outcome), None, "a call ends once");
+    }
+
+    fn separate(&self, call: Call<Ticket>) {
+        self.separated.borrow_mut().push(call);
+    }
+}

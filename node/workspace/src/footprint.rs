@@ -1,0 +1,71 @@
+//! The keys and pages that the evaluation of one call has needed.
+//!
+//! All forks of the call share one footprint. It therefore survives a script that is stopped, whose fork is
+//! lost: the stop is a result too, and depends on those keys.
+
+use crate::halt::{Halt, Refusal};
+use anser_model::Key;
+use anser_model::pages::PageRef;
+use anser_proto::transaction::KeyLimits;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A script continues for this many commands after a fault, to find further missing pages. Not for longer,
+/// since it gets arbitrary replies, and may loop forever on them.
+const CALLS_AFTER_FAULT_MAX: usize = 1024;
+
+/// The pages that commands have lacked, by collection.
+pub(crate) type Faults = BTreeMap<Key, BTreeSet<PageRef>>;
+
+/// A handle to a call's [`Usage`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Footprint(Arc<Mutex<Usage>>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    pub keys: BTreeSet<Key>,
+    pub faults: Faults,
+    key_bytes: usize,
+    calls_after_fault: usize,
+}
+
+impl Footprint {
+    /// Adds a key, unless a transaction could not lock it too.
+    pub(crate) fn add_key(&self, key: &Key) -> Result<(), Refusal> {
+        let mut usage = self.usage();
+        if !usage.keys.contains(key) {
+            let key_bytes = usage.key_bytes + key.as_bytes().len();
+            KeyLimits::NEWEST.check(usage.keys.len() + 1, key_bytes).map_err(Refusal::Keys)?;
+            usage.key_bytes = key_bytes;
+            usage.keys.insert(key.clone());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_faults(&self, key: &Key, faults: BTreeSet<PageRef>) {
+        if !faults.is_empty() {
+            self.usage().faults.entry(key.clone()).or_default().extend(faults);
+        }
+    }
+
+    /// Counts a step whose reply may decide the later steps.
+    pub(crate) fn count_call(&self) -> Result<(), Halt> {
+        let mut usage = self.usage();
+        let Some(key) = usage.faults.keys().next().cloned() else { return Ok(()) };
+        usage.calls_after_fault += 1;
+        if usage.calls_after_fault > CALLS_AFTER_FAULT_MAX { Err(Halt::Missing(key)) } else { Ok(()) }
+    }
+
+    /// A used key that is not among `known`.
+    pub(crate) fn key_besides(&self, known: &[Key]) -> Option<Key> {
+        self.usage().keys.iter().find(|key| !known.contains(key)).cloned()
+    }
+
+    pub(crate) fn take(&self) -> Usage {
+        std::mem::take(&mut self.usage())
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

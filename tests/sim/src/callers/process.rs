@@ -1,0 +1,248 @@
+//! One life of a node's gateway: its queues, its tasks, and the effects of their batches.
+
+use super::Record;
+use super::program::{Program, number_of};
+use super::requests::{Wiring, send_all, sleep};
+use crate::oracle::ledgers::{CallHistory, Fate, LEDGERS, ledger_key};
+use crate::recorder::Situation;
+use crate::rng::SimRng;
+use anser_machine::Now;
+use anser_model::operation::{
+    Command, Environment, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
+};
+use anser_model::{Hlc, KeyspaceName};
+use anser_proto::retry::{Cause, OpError};
+use anser_proto::transaction::{Driver, Part, PartError};
+use anser_proto::{Tick, Version};
+use anser_workspace::batch::{Call, ErrorClass, Evaluated, Host, Outcome, Queues, run_alone};
+use anser_workspace::{Limits, Workspace};
+use std::cell::{RefCell, RefMut};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+/// The timeout of the final reads.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest evaluation. Other calls arrive meanwhile.
+const EVALUATION_US_MAX: u64 = 200;
+
+type Task = Pin<Box<dyn Future<Output = ()>>>;
+
+struct Ticket {
+    number: usize,
+    program: Program,
+}
+
+pub(crate) struct Process {
+    pub boot: u32,
+    /// The virtual time of the next job that resumes its tasks.
+    pub resumes_at: Option<u64>,
+    gateway: Gateway,
+    queues: Queues<(), Ticket>,
+    tasks: Vec<Task>,
+}
+
+/// The host of the batches. Clones share their state.
+#[derive(Clone)]
+struct Gateway {
+    wiring: Rc<RefCell<Wiring>>,
+    record: Rc<RefCell<Record>>,
+    /// The calls that must run alone, until the process starts their tasks.
+    separated: Rc<RefCell<Vec<Call<Ticket>>>>,
+    /// These are low in some processes, so that writes are condensed, or take several requests.
+    key_writes_max: usize,
+    request_bytes_max: usize,
+}
+
+impl Process {
+    pub fn new(
+        boot: u32,
+        keyspace: KeyspaceName,
+        now: Now,
+        record: Rc<RefCell<Record>>,
+        mut rng: SimRng,
+    ) -> Process {
+        let gateway = Gateway {
+            key_writes_max: [1, 255][rng.index(2)],
+            request_bytes_max: [20, usize::MAX, usize::MAX][rng.index(3)],
+            wiring: Rc::new(RefCell::new(Wiring::new(keyspace, now, rng))),
+            record,
+            separated: Rc::default(),
+        };
+        Process { boot, resumes_at: None, gateway, queues: Queues::default(), tasks: Vec::new() }
+    }
+
+    pub fn wiring(&self) -> RefMut<'_, Wiring> {
+        self.gateway.wiring.borrow_mut()
+    }
+
+    /// Whether no call waits or runs.
+    pub fn is_idle(&self) -> bool {
+        self.tasks.is_empty() && self.queues.is_empty()
+    }
+
+    /// Queues a call that may wait for `patience_us`.
+    pub fn submit(&mut self, program: Program, patience_us: u64) {
+        let (_, began) = self.wiring().stamp();
+        let deadline = self.wiring().now.tick.plus_us(patience_us);
+        let history = CallHistory { invoked: self.wiring().at, fate: Fate::Unknown, visits: Vec::new() };
+        let number = self.gateway.record.borrow().calls.len();
+        self.gateway.record.borrow_mut().calls.push(history);
+        let keys = program.declared_keys();
+        let call = Call { ticket: Ticket { number, program }, keys, source: None, began, deadline };
+        let gateway = self.gateway.clone();
+        match self.queues.add((), call) {
+            Ok(None) => {}
+            Ok(Some(turn)) => self.tasks.push(Box::pin(async move { turn.serve(&gateway).await })),
+            Err(call) => gateway.separate(call),
+        }
+    }
+
+    /// Starts to read the final ledgers with plain requests.
+    pub fn read_ledgers(&mut self) {
+        let gateway = self.gateway.clone();
+        let read = |ledger| Part {
+            key: ledger_key(ledger),
+            commands: vec![Command::List(ListCommand::Range(0, -1))],
+        };
+        let items = |result: Result<Vec<Reply>, _>| match result.as_deref() {
+            Ok([Reply::Items(items)]) => items.iter().map(|item| number_of(item)).collect::<Option<Vec<_>>>(),
+            _ => None,
+        };
+        self.tasks.push(Box::pin(async move {
+            let results = send_all(&gateway.wiring, (0..LEDGERS).map(read).collect(), READ_TIMEOUT).await;
+            gateway.record.borrow_mut().ledgers = results.into_iter().map(items).collect();
+        }));
+    }
+
+    /// Runs all tasks until each waits for a reply or a timer.
+    pub fn poll(&mut self) {
+        let context = &mut Context::from_waker(Waker::noop());
+        self.wiring().wakes_at = None;
+        loop {
+            self.tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
+            let separated = self.gateway.separated.take();
+            if separated.is_empty() {
+                return;
+            }
+            for call in separated {
+                let gateway = self.gateway.clone();
+                self.tasks.push(Box::pin(async move { run_alone(&gateway, call).await }));
+            }
+        }
+    }
+}
+
+impl Gateway {
+    fn note(&self, situation: Situation) {
+        self.wiring.borrow_mut().situations.push(situation);
+    }
+
+    fn history(&self, ticket: &Ticket) -> RefMut<'_, CallHistory> {
+        RefMut::map(self.record.borrow_mut(), |record| &mut record.calls[ticket.number])
+    }
+}
+
+/// The coverage situation that a request and its replies show.
+fn situation_of(commands: &[Command], replies: &[Reply]) -> Option<Situation> {
+    use TransactionCommand::{Apply, Commit, Replace};
+    let step = match (commands.first()?, replies.first()?) {
+        (Command::Piece(PieceCommand::Image), _) => return Some(Situation::BatchRead),
+        (Command::Piece(PieceCommand::Load(_)), Reply::Nil) => return Some(Situation::GuessedPageSwept),
+        (Command::Piece(PieceCommand::Load(_)), _) => return Some(Situation::GuessedPageLoaded),
+        (Command::Transaction(step), _) => &**step,
+        _ => return None,
+    };
+    match (step, replies.first()?) {
+        (Apply { .. }, Reply::Done) => Some(Situation::BatchApplied),
+        (Replace { .. }, Reply::Image(_)) => Some(Situation::GuessWrong),
+        (Replace { guess: None, .. }, Reply::Done) if commands.len() == 1 => Some(Situation::DraftCleared),
+        (Commit { .. }, Reply::Committed) if commands.len() > 2 => Some(Situation::CallsCombined),
+        _ => None,
+    }
+}
+
+impl Host for Gateway {
+    type Ticket = Ticket;
+    type Error = OpError;
+
+    fn now(&self) -> Tick {
+        self.wiring.borrow().now.tick
+    }
+
+    fn environment(&self) -> Environment {
+        let mut wiring = self.wiring.borrow_mut();
+        Environment {
+            next_revision: Revision(1),
+            now_ms: wiring.now.wall_ms,
+            default_ttl_ms: None,
+            writer: wiring.rng.u64(),
+            value_bytes_max: usize::MAX,
+            can_page: true,
+        }
+    }
+
+    fn limits(&self) -> Limits {
+        Limits { key_writes_max: self.key_writes_max, ..Limits::default() }
+    }
+
+    fn begin(&self, began: Hlc) -> Driver<OpError> {
+        let (origin, _) = self.wiring.borrow_mut().stamp();
+        Driver::new(origin, began, self.request_bytes_max, Version::NEWEST)
+    }
+
+    fn classify(&self, error: &OpError) -> ErrorClass {
+        match error.cause {
+            Cause::Denied(_) => ErrorClass::OfOneCall,
+            Cause::Overloaded | Cause::Unconfirmed(_) => ErrorClass::Timeout,
+            _ => ErrorClass::OfCluster,
+        }
+    }
+
+    async fn evaluate(&self, ticket: &Ticket, mut fork: Workspace, is_alone: bool) -> Evaluated {
+        let us = self.wiring.borrow_mut().rng.below(EVALUATION_US_MAX);
+        sleep(&self.wiring, us).await;
+        if self.wiring.borrow_mut().mishap() {
+            if !is_alone {
+                return Evaluated::Slow;
+            }
+            self.history(ticket).fate = Fate::Failed;
+            return Evaluated::Gone;
+        }
+        let (visits, is_undone) = ticket.program.run(ticket.number, &mut fork).expect("no real limit is met");
+        self.history(ticket).visits = visits;
+        if is_undone { Evaluated::Undone } else { Evaluated::Completed(Box::new(fork)) }
+    }
+
+    async fn send(&self, parts: Vec<Part>, timeout: Duration) -> Vec<Result<Vec<Reply>, PartError<OpError>>> {
+        let results = send_all(&self.wiring, parts.clone(), timeout).await;
+        let answered =
+            parts.iter().zip(&results).filter_map(|(part, result)| Some((part, result.as_ref().ok()?)));
+        answered
+            .filter_map(|(part, replies)| situation_of(&part.commands, replies))
+            .for_each(|it| self.note(it));
+        results
+    }
+
+    async fn pause(&self, longest: Duration) {
+        let us = self.wiring.borrow_mut().rng.below(longest.as_micros() as u64 + 1);
+        sleep(&self.wiring, us).await;
+    }
+
+    fn finish(&self, ticket: Ticket, outcome: Outcome<OpError>) {
+        let fate = match outcome {
+            Outcome::Confirmed => Fate::Confirmed(self.wiring.borrow().at),
+            Outcome::Failed(_) => Fate::Failed,
+            Outcome::Unknown(_) => {
+                self.note(Situation::BatchUnknown);
+                Fate::Unknown
+            }
+        };
+        self.history(&ticket).fate = fate;
+    }
+
+    fn separate(&self, call: Call<Ticket>) {
+        self.separated.borrow_mut().push(call);
+    }
+}

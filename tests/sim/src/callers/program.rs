@@ -1,0 +1,120 @@
+//! A random script on the ledgers. Its keys and writes depend on its reads, so a wrong guess changes both.
+
+use crate::oracle::ledgers::{LEDGERS, Visit, ledger_key};
+use crate::rng::SimRng;
+use anser_model::Key;
+use anser_model::operation::{Command, End, ListCommand, Reply};
+use anser_workspace::{Halt, Workspace};
+
+/// Most steps of a program.
+const STEPS_MAX: usize = 3;
+/// A program that can meet a limit does so if its last length is a multiple of this.
+const LIMIT_PERIOD: usize = 3;
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Read,
+    Append,
+    AppendIfEven,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    /// `None` for an undeclared ledger, which follows from the previous length.
+    ledger: Option<usize>,
+    action: Action,
+    /// Selects the item that it reads besides the last.
+    salt: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Program {
+    steps: Vec<Step>,
+    /// A ledger that it declares without using it.
+    unused: Option<usize>,
+    can_meet_limit: bool,
+}
+
+impl Program {
+    /// Draws a program. Most begin with the ledger `hot`, so that they share batches.
+    pub fn random(hot: usize, rng: &mut SimRng) -> Program {
+        let is_read_only = rng.below(4) == 0;
+        let count = 1 + rng.index(STEPS_MAX).min(rng.index(2 * STEPS_MAX));
+        let step = |position| Step {
+            ledger: match rng.below(8) {
+                0..6 if position == 0 => Some(hot),
+                0..=2 | 6 => None,
+                _ => Some(rng.index(LEDGERS)),
+            },
+            action: [Action::Read, Action::Append, Action::AppendIfEven]
+                [if is_read_only { 0 } else { rng.index(3) }],
+            salt: rng.index(1 << 16),
+        };
+        let steps = (0..count).map(step).collect();
+        let unused = (rng.below(8) == 0).then(|| rng.index(LEDGERS));
+        Program { steps, unused, can_meet_limit: rng.below(10) == 0 }
+    }
+
+    pub fn declared_keys(&self) -> Vec<Key> {
+        self.steps.iter().filter_map(|step| step.ledger).chain(self.unused).map(ledger_key).collect()
+    }
+
+    /// Runs as the call with this number. Returns its visits, and whether it must be undone.
+    pub fn run(&self, number: usize, workspace: &mut Workspace) -> Result<(Vec<Visit>, bool), Halt> {
+        let mut visits: Vec<Visit> = Vec::new();
+        let mut length = 0;
+        for step in &self.steps {
+            let ledger = step.ledger.unwrap_or((length + step.salt) % LEDGERS);
+            if visits.iter().all(|visit| visit.ledger != ledger) {
+                let visit = step.visit(ledger, length, number, workspace)?;
+                length = visit.length;
+                visits.push(visit);
+            }
+        }
+        let is_undone = self.can_meet_limit && length.is_multiple_of(LIMIT_PERIOD);
+        visits.iter_mut().for_each(|visit| visit.has_appended &= !is_undone);
+        Ok((visits, is_undone))
+    }
+}
+
+impl Step {
+    /// `previous` is the length that the previous step has read.
+    fn visit(
+        self,
+        ledger: usize,
+        previous: usize,
+        number: usize,
+        workspace: &mut Workspace,
+    ) -> Result<Visit, Halt> {
+        let key = ledger_key(ledger);
+        let mut run = |command| workspace.execute(&key, Command::List(command));
+        let Reply::Integer(length) = run(ListCommand::Length)? else { panic!("a ledger is a list") };
+        let length = length as usize;
+        let mut samples = Vec::new();
+        for index in length.checked_sub(1).into_iter().flat_map(|last| [last, self.salt % length]) {
+            samples.push((index, item_of(&run(ListCommand::Get(index as i64))?)));
+        }
+        let has_appended = match self.action {
+            Action::Read => false,
+            Action::Append => true,
+            Action::AppendIfEven => (previous + length).is_multiple_of(2),
+        };
+        if has_appended {
+            run(ListCommand::Push {
+                end: End::Back,
+                items: vec![number.to_string().into()],
+                needs_key: false,
+            })?;
+        }
+        Ok(Visit { ledger, length, samples, has_appended })
+    }
+}
+
+fn item_of(reply: &Reply) -> Option<usize> {
+    if let Reply::Bytes(item) = reply { number_of(item) } else { None }
+}
+
+/// The number of the call that has appended an item.
+pub(super) fn number_of(item: &[u8]) -> Option<usize> {
+    str::from_utf8(item).ok()?.parse().ok()
+}

@@ -1,0 +1,100 @@
+//! Connects the [callers](crate::callers) to their nodes: starts random calls, and passes on requests,
+//! replies and timers.
+
+use crate::actor::{Mail, coordinator_actor};
+use crate::callers::{Process, Program};
+use crate::cluster::Cluster;
+use crate::job::Job;
+use crate::kernel::{MS, SECOND};
+use crate::operator::OPERATOR;
+use crate::oracle::ledgers::LEDGERS;
+use crate::rng::SimRng;
+use anser_model::RingVersion;
+use anser_proto::{Address, Body, Envelope, OpId, Role};
+use std::rc::Rc;
+
+/// The session number of a node's calls.
+pub(crate) const CALLS: u32 = OPERATOR - 2;
+/// The mean time between two turns of a gateway, in each of which it gets some calls.
+const TURN_US: u64 = 220 * MS;
+const CALLS_PER_TURN_MAX: u64 = 4;
+/// The range of the time for which a call may wait.
+const PATIENCE_US: (u64, u64) = (300 * MS, 4 * SECOND);
+/// All calls turn to another ledger at this interval.
+const FOCUS_US: u64 = 1500 * MS;
+
+/// Starts some calls at a node, and schedules its next turn, until the faults end.
+pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
+    if cluster.is_healed {
+        return;
+    }
+    let mut rng = SimRng::new(cluster.callers.rng.u64(), "turn");
+    cluster.schedule.after(rng.wait(TURN_US), Job::Calls(n));
+    let node = &cluster.nodes[n];
+    if !node.up || node.paused || node.is_old() {
+        return;
+    }
+    let hot = (cluster.now() / FOCUS_US) as usize % LEDGERS;
+    run(cluster, n, |process| {
+        for _ in 0..rng.between(1, CALLS_PER_TURN_MAX) {
+            process.submit(Program::random(hot, &mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
+        }
+    });
+}
+
+/// Passes a coordinator's reply to the calls of its node.
+pub(crate) fn observe_reply(cluster: &mut Cluster, n: usize, reply: &Envelope) {
+    let boot = cluster.nodes[n].boot;
+    cluster.schedule.after(1, Job::CallsResume { node: n, boot, reply: Some(Box::new(reply.clone())) });
+}
+
+/// Continues the calls of a node after a reply or a timer.
+pub(crate) fn resume(cluster: &mut Cluster, n: usize, reply: Option<Box<Envelope>>) {
+    run(cluster, n, |process| process.wiring().replies.extend(reply.map(|reply| (reply.op.seq, reply.body))));
+}
+
+/// Lets the process of a running node handle an event, and carries out its effects.
+pub(crate) fn run(cluster: &mut Cluster, n: usize, event: impl FnOnce(&mut Process)) {
+    let at = cluster.now();
+    let mut process = take_process(cluster, n);
+    let node = &cluster.nodes[n];
+    process.wiring().now = node.now(at);
+    process.wiring().at = at;
+    process.wiring().is_healed = cluster.is_healed;
+    event(&mut process);
+    process.poll();
+    let wakes_at = process.wiring().wakes_at.map(|tick| node.when(tick).max(at + 1));
+    process.resumes_at.take_if(|resumes_at| *resumes_at <= at);
+    if let Some(wakes_at) = wakes_at.filter(|new| process.resumes_at.is_none_or(|old| *new < old)) {
+        process.resumes_at = Some(wakes_at);
+        cluster.schedule.at(wakes_at, Job::CallsResume { node: n, boot: process.boot, reply: None });
+    }
+    process.wiring().situations.drain(..).for_each(|situation| cluster.recorder.sometimes(situation));
+    for (seq, deadline, request) in process.wiring().outbox.drain(..) {
+        cluster.recorder.log(|| format!("the calls of node {n} send {seq}: {request:?}"));
+        let node = &cluster.nodes[n];
+        let envelope = Envelope {
+            from: Address { node: node.id(), role: Role::Session, slot: CALLS },
+            to: Address { node: node.id(), role: Role::Coordinator, slot: 0 },
+            op: OpId { generation: 0, seq },
+            ring_version: RingVersion(0),
+            deadline,
+            body: Body::Client(request),
+        };
+        let receiver = coordinator_actor(node.coordinators.receiver(&envelope));
+        cluster.post(n, receiver, Mail::Message(Box::new(envelope)));
+    }
+    cluster.callers.processes.insert(n, process);
+}
+
+/// The process of the node's current boot. The calls of an earlier one remain unknown.
+fn take_process(cluster: &mut Cluster, n: usize) -> Process {
+    let now = cluster.nodes[n].now(cluster.now());
+    let boot = cluster.nodes[n].boot;
+    let callers = &mut cluster.callers;
+    callers.processes.remove(&n).filter(|process| process.boot == boot).unwrap_or_else(|| {
+        let keyspace = callers.keyspace.clone().expect("a profile with calls");
+        let rng = SimRng::new(callers.rng.u64(), "process");
+        Process::new(boot, keyspace, now, Rc::clone(&callers.record), rng)
+    })
+}

@@ -1,0 +1,71 @@
+//! I-66: the calls of all batches take effect in one serial order, which agrees with real time.
+//!
+//! A call follows the writer of the last item that it has read, and precedes the writer of the next one. The
+//! check builds an order that respects these dependencies, and fails if they form a cycle.
+
+use crate::oracle::ledgers::{CallHistory, Fate, Ledgers};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Checks calls whose [guesses are confirmed](super::guesses_are_confirmed).
+pub(crate) fn check(calls: &[CallHistory], ledgers: &Ledgers) -> Result<(), String> {
+    let mut unordered = predecessors(calls, ledgers);
+    let answered = |number: &usize| match calls[*number].fate {
+        Fate::Confirmed(at) => at,
+        Fate::Unknown | Fate::Failed => u64::MAX,
+    };
+    while let Some(first_answer) = unordered.keys().map(answered).min() {
+        let is_ready = |(number, before): &(&usize, &BTreeSet<usize>)| {
+            calls[**number].invoked <= first_answer && before.iter().all(|it| !unordered.contains_key(it))
+        };
+        let Some((&next, _)) = unordered.iter().find(is_ready) else {
+            let stuck = unordered.iter().filter(|(number, _)| calls[**number].invoked <= first_answer);
+            let stuck = Vec::from_iter(stuck.map(|(number, before)| (number, &calls[*number], before)));
+            return Err(format!("each of these calls must follow another one: {stuck:?}"));
+        };
+        unordered.remove(&next);
+    }
+    Ok(())
+}
+
+/// The calls that have taken effect, each with those that must precede it because of the ledgers.
+fn predecessors(calls: &[CallHistory], ledgers: &Ledgers) -> BTreeMap<usize, BTreeSet<usize>> {
+    let mut predecessors: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
+    let effective = calls.iter().enumerate().filter(|(number, call)| call.has_taken_effect(*number, ledgers));
+    for (number, call) in effective {
+        predecessors.entry(number).or_default();
+        for visit in &call.visits {
+            let (read, unread) = ledgers[visit.ledger].split_at(visit.length);
+            predecessors.entry(number).or_default().extend(read.last());
+            if let Some(next) = unread.first().filter(|next| **next != number) {
+                predecessors.entry(*next).or_default().insert(number);
+            }
+        }
+    }
+    predecessors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oracle::ledgers::Visit;
+
+    /// A call that runs from `invoked` to `answered`, and visits ledgers with these lengths.
+    fn call(invoked: u64, answered: u64, visits: &[(usize, usize, bool)]) -> CallHistory {
+        let visit =
+            |&(ledger, length, has_appended)| Visit { ledger, length, samples: Vec::new(), has_appended };
+        CallHistory { invoked, fate: Fate::Confirmed(answered), visits: visits.iter().map(visit).collect() }
+    }
+
+    #[test]
+    fn stale_read_is_allowed_only_while_the_write_runs() {
+        let with_read_at = |at| [call(1, 5, &[(0, 0, true)]), call(at, 9, &[(0, 0, false)])];
+        assert_eq!(check(&with_read_at(5), &vec![vec![0]]), Ok(()));
+        assert!(check(&with_read_at(6), &vec![vec![0]]).is_err());
+    }
+
+    #[test]
+    fn write_skew_is_found() {
+        let calls = [call(1, 9, &[(0, 0, true), (1, 0, false)]), call(1, 9, &[(0, 0, false), (1, 0, true)])];
+        assert!(check(&calls, &vec![vec![0], vec![1]]).is_err());
+    }
+}

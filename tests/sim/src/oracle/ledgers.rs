@@ -1,0 +1,54 @@
+//! The history of the calls that gateways combine into batches.
+//!
+//! The calls work on *ledgers*: lists to which each appends only its own number. The final lists therefore
+//! show the order of all writes, and a length identifies the state that a call has read. Source: Kingsbury
+//! and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (2020).
+
+use anser_model::Key;
+
+/// The number of ledgers.
+pub(crate) const LEDGERS: usize = 4;
+
+/// The numbers of the calls in each ledger.
+pub(crate) type Ledgers = Vec<Vec<usize>>;
+
+/// The key of a ledger.
+pub(crate) fn ledger_key(ledger: usize) -> Key {
+    Key::new(format!("ledger-{ledger}")).expect("a short key")
+}
+
+/// One call's use of one ledger.
+#[derive(Clone, Debug)]
+pub(crate) struct Visit {
+    pub ledger: usize,
+    /// The length that the call has read.
+    pub length: usize,
+    /// The items that it has read, with their indices. `None` is a missing or malformed item.
+    pub samples: Vec<(usize, Option<usize>)>,
+    pub has_appended: bool,
+}
+
+/// The end of a call, as its client sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It has not ended, or its outcome is unknown.
+    Unknown,
+    /// Its reply has left at this time.
+    Confirmed(u64),
+    Failed,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct CallHistory {
+    pub invoked: u64,
+    pub fate: Fate,
+    /// Those of its last evaluation.
+    pub visits: Vec<Visit>,
+}
+
+impl CallHistory {
+    /// Whether the call with this number must have a place in the serial order.
+    pub fn has_taken_effect(&self, number: usize, ledgers: &Ledgers) -> bool {
+        matches!(self.fate, Fate::Confirmed(_)) || ledgers.iter().any(|ledger| ledger.contains(&number))
+    }
+}
