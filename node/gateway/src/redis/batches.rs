@@ -144,7 +144,9 @@ impl Host for Runner {
 
     fn classify(&self, error: &StoreError) -> ErrorClass {
         match error.cause() {
-            Cause::Overloaded | Cause::UnknownOutcome => ErrorClass::Timeout,
+            Cause::Overloaded | Cause::TimedOut | Cause::UnknownOutcome => ErrorClass::Timeout,
+            // A coordinator says so too if a request has no time left for another proposer.
+            _ if *error == StoreError::ReplicasNotReady => ErrorClass::Timeout,
             // A call that only deletes may free the space that the others lack.
             Cause::DiskFull | Cause::Limit | Cause::ValueTooLarge | Cause::LoginRequired => {
                 ErrorClass::OfOneCall
