@@ -253,7 +253,8 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             return Err(Interruption::Restart(Failure::Expired));
         };
         let has_changed = self.fill() || image.digest() != self.guesses.digest(primary);
-        if let Some(evaluation) = rehearsal.filter(|_| !has_changed && self.guesses.has(primary)) {
+        // After a wait for the lock, the time that the rehearsal has seen is outdated.
+        if let Some(evaluation) = rehearsal.filter(|_| !has_changed && !self.guesses.is_busy(primary)) {
             self.guesses.hold(primary.clone());
             return Ok(evaluation);
         }
