@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The kinds of events other than messages.
 const OTHER_KINDS: [&str; 3] = ["feedback", "fact", "timeout"];
+/// The messages between gateways, which get no series since they never reach an actor.
+const GATEWAY_KINDS: [&str; 2] = ["gateway", "gateway_reply"];
 const FEEDBACK: usize = Body::NAMES.len();
 const FACT: usize = FEEDBACK + 1;
 /// Index of timeouts in [`kinds`].
@@ -37,6 +39,9 @@ impl Meter {
     pub(crate) fn new(actor: &str) -> Meter {
         let actor = actor.to_owned();
         let register = |kind: &str| {
+            if GATEWAY_KINDS.contains(&kind) {
+                return Counter::noop();
+            }
             let labels = [("actor", actor.clone()), ("message", kind.to_owned())];
             metrics::counter!("anser_actor_messages_total", &labels)
         };
@@ -171,8 +176,9 @@ mod tests {
         metrics::with_local_recorder(&registry, || {
             let _ = (Meter::new("replica"), Gauges::new("replica"));
         });
+        let counted = kinds().into_iter().filter(|kind| !GATEWAY_KINDS.contains(kind));
         let mut expected: Vec<String> =
-            kinds().iter().map(|kind| format!("anser_actor_messages_total replica {kind}")).collect();
+            counted.map(|kind| format!("anser_actor_messages_total replica {kind}")).collect();
         for cause in ["panic", "build", "effects"] {
             expected.push(format!("anser_actor_restarts_total replica {cause}"));
         }
