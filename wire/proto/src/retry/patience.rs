@@ -20,6 +20,9 @@ const OVERDUE_WAIT_LATENCIES: u32 = 2;
 /// From this payload size, a node is left only once the transfer stalls: silence is expected on a slow link,
 /// and a concurrent retry would compete for it.
 const LARGE_BYTES: usize = 64 << 10;
+/// The node gets this long for such a request, or half of the remaining time. If its time ended during a round
+/// between distant sites, it would report too few replicas, and two such reports end the request.
+const LARGE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A node that completes other requests is waited for up to this many times as long as a silent one.
 const BUSY_PATIENCES: u32 = 8;
 
@@ -36,7 +39,8 @@ impl Patience {
     /// The limits of an attempt with this `slice`, in a request that has `bytes` of payload and `left`.
     pub fn new(bytes: usize, slice: Duration, left: Duration) -> Patience {
         if bytes >= LARGE_BYTES {
-            return Patience { timeout: slice, silence_max: left, total_max: left };
+            let timeout = slice.max(LARGE_TIMEOUT_MIN.min(left / 2));
+            return Patience { timeout, silence_max: left, total_max: left };
         }
         // Half of the time is kept for other nodes.
         let total_max = slice.saturating_mul(BUSY_PATIENCES).min(left / 2).max(slice).min(left);
@@ -84,5 +88,13 @@ mod tests {
         ] {
             assert_eq!(Patience::new(0, ms(100), ms(limit)).left(ms(waited), ms(silence)), ms(expected));
         }
+    }
+
+    #[test]
+    fn large_write_has_time_for_rounds_between_distant_sites() {
+        let ms = Duration::from_millis;
+        assert_eq!(Patience::new(LARGE_BYTES, ms(100), ms(5000)).timeout, ms(2000));
+        assert_eq!(Patience::new(LARGE_BYTES, ms(100), ms(1000)).timeout, ms(500));
+        assert_eq!(Patience::new(LARGE_BYTES, ms(3000), ms(5000)).timeout, ms(3000));
     }
 }
