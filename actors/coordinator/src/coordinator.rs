@@ -15,6 +15,7 @@ use crate::commands::{Receipt, are_supported, executed, kind, read_whole};
 use crate::config::Config;
 use crate::get::Get;
 use crate::operation::{Cx, Input, Operation, Progress};
+use crate::precedence::Precedence;
 use crate::put::{Minters, Put, ValidatedPut};
 use crate::read::{QuorumRead, Scope};
 use crate::register::Registers;
@@ -284,7 +285,7 @@ impl Coordinator {
             level: request.level,
             bytes: request.payload_bytes(),
             is_in_doubt: request.retry,
-            is_follow_up: false,
+            precedence: Precedence::Ordinary,
         };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
@@ -315,7 +316,7 @@ impl Coordinator {
             level: request.level,
             bytes: 0,
             is_in_doubt: false,
-            is_follow_up: false,
+            precedence: Precedence::Ordinary,
         };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
@@ -367,7 +368,7 @@ impl Coordinator {
             level,
             bytes: request.payload_bytes(),
             is_in_doubt,
-            is_follow_up: request.request.is_follow_up(),
+            precedence: Precedence::of(&request.request),
         };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;

@@ -34,6 +34,7 @@ mod indirect;
 mod latency;
 mod operation;
 mod page_cache;
+mod precedence;
 mod probes;
 mod put;
 mod queue;

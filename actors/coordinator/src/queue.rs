@@ -3,8 +3,8 @@
 //! Invariant: a call leaves only through [`KeyQueue::take_returned`], with a result or a setback.
 
 use crate::commands::is_costly;
-use crate::config::FOLLOW_UP_RESERVE;
 use crate::failure::Setback;
+use crate::precedence::Precedence;
 use crate::table::NEVER;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -69,7 +69,7 @@ impl<C: Queued> KeyQueue<C> {
     }
 
     pub fn enqueue(&mut self, call: Box<C>) {
-        let reserve = if call.request().is_follow_up() { FOLLOW_UP_RESERVE } else { 0 };
+        let reserve = Precedence::of(call.request()).reserve();
         if self.waiting.len() >= C::WAITING_MAX + reserve {
             return self.returned.push((call, Err(Setback::Final(Failure::Overloaded))));
         }

@@ -4,7 +4,7 @@
 //! refusing it would waste the work done so far. The same holds for the follow-ups of a transaction.
 
 use super::Coordinator;
-use crate::config::FOLLOW_UP_RESERVE;
+use crate::precedence::Precedence;
 use crate::requester::Requester;
 use crate::route::KeyspaceInfo;
 use crate::shedding::Class;
@@ -22,8 +22,7 @@ pub(super) struct Demand<'a> {
     pub bytes: usize,
     /// Whether it retries a write that may have been applied.
     pub is_in_doubt: bool,
-    /// Whether it continues a transaction on a key that the transaction has locked.
-    pub is_follow_up: bool,
+    pub precedence: Precedence,
 }
 
 /// The time limit and the keyspace of an admitted request.
@@ -57,10 +56,10 @@ impl Coordinator {
         now: Now,
         out: &mut Outbox,
     ) -> Option<Admitted> {
-        let reserve = if demand.is_follow_up { FOLLOW_UP_RESERVE } else { 0 };
+        let reserve = demand.precedence.reserve();
         let admitted = self.admit_with_reserve(requester, reserve, now).and_then(|answer_by| {
             let keyspace_info = self.view.keyspace(demand.keyspace)?;
-            if requester.is_client() && !demand.is_follow_up {
+            if requester.is_client() && demand.precedence != Precedence::FollowUp {
                 self.take_permit(demand, &keyspace_info, requester)?;
             }
             Ok(Admitted { answer_by, keyspace_info })

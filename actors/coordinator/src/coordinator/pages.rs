@@ -5,6 +5,7 @@
 use super::Coordinator;
 use super::admission::Demand;
 use crate::operation::{Cx, Input, Operation};
+use crate::precedence::Precedence;
 use crate::requester::Requester;
 use crate::scan::{PAGES_MAX, PageRequest, ScanPage};
 use crate::validate::validate_scan;
@@ -49,7 +50,7 @@ impl Coordinator {
                 level: scan.level,
                 bytes: 0,
                 is_in_doubt: false,
-                is_follow_up: false,
+                precedence: Precedence::Ordinary,
             };
             self.take_permit(&demand, &keyspace_info, requester)?;
         } else {

@@ -120,6 +120,14 @@ fn full_queue_still_admits_the_end_of_the_transaction() {
 }
 
 #[test]
+fn older_transaction_wounds_although_the_queue_is_full() {
+    let mut bank = locked(Some("primary"));
+    assert!((0..5000).any(|_| !bank.run_command(INCREMENT).is_empty()));
+    assert!(bank.run_command(lock(4, Some("other"))).is_empty(), "it is not refused");
+    assert_eq!(cleanups(&pass_ms(&mut bank, 1)).len(), 1);
+}
+
+#[test]
 fn expired_intent_follows_its_primary() {
     for (answer, commits) in [(Reply::Done, false), (Reply::Committed, true)] {
         let mut bank = locked_by(lease(HOLDER, Some("primary"), 0));
