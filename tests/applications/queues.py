@@ -19,6 +19,8 @@ POLL_S = 0.2
 STALL_S = 60
 # The time to schedule the delayed jobs, beyond that which as many jobs of the backlog took.
 LEAD_S = 3
+# Scheduling may be this many times slower than enqueueing, since the workers compete for the keys.
+LEAD_FACTOR = 6
 
 
 def produce(send, jobs):
@@ -57,9 +59,11 @@ def exercise(enqueue, schedule, running_workers):
     with running_workers:
         wait_for_count(len(BACKLOG))
         drained = time.time()
-        due = drained + LEAD_S + (drained - started) * len(DELAYED) / len(BACKLOG)
+        backlog_s = max(LEAD_FACTOR * (enqueued - started), drained - started)
+        due = drained + LEAD_S + backlog_s * len(DELAYED) / len(BACKLOG)
         schedule(DELAYED, due)
-        assert time.time() < due, "the jobs were due before all were scheduled"
+        scheduled = time.time()
+        assert scheduled < due, "the jobs were due before all were scheduled"
         while len(harness.completed()) == len(BACKLOG) and time.time() < due:
             time.sleep(POLL_S)
         assert time.time() >= due, "a job ran early or twice"
@@ -67,7 +71,8 @@ def exercise(enqueue, schedule, running_workers):
         print(
             f"{len(BACKLOG)} jobs enqueued in {enqueued - started:.1f} s",
             f"and run in {drained - enqueued:.1f} s;",
-            f"{len(DELAYED)} delayed jobs run in {time.time() - due:.1f} s",
+            f"{len(DELAYED)} delayed jobs scheduled in {scheduled - drained:.1f} s",
+            f"and run in {time.time() - due:.1f} s",
         )
     assert sorted(map(int, harness.completed())) == [*BACKLOG, *DELAYED], "a job ran twice"
     assert_no_failures()
