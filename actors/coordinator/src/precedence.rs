@@ -1,6 +1,6 @@
 //! Which requests may exceed the limits of a coordinator and of a key's queue.
 //!
-//! The requests that wait for a transaction's keys can fill both, and must not keep that transaction from ending.
+//! The requests that wait for a transaction's keys can fill both, and must not keep it from ending.
 
 use crate::config::FOLLOW_UP_RESERVE;
 use anser_model::state::register::Request;

@@ -299,7 +299,7 @@ fn await_reply(cluster: &mut Cluster, c: usize, reply: Awaited, slice: Duration)
             (patience.left(Duration::ZERO, Duration::MAX), patience.timeout)
         }
         None if delivery.plan.workload == Workload::ParkedWait => (left, left),
-        // A gateway gives its node the whole timeout. Short attempts serve only to cause retries during faults.
+        // A gateway gives its node the whole timeout. During faults, short attempts cause more retries.
         None if client.collections.as_ref().is_some_and(|client| client.must_succeed) => (left, left),
         _ => (slice, slice),
     };
