@@ -51,13 +51,14 @@ def partial_cut_is_visible(cluster: servers.Cluster) -> None:
     assert status()["cuts"] == []
     cluster.cut([0], [2])
     servers.wait_for("the status lists the cut", lambda: status()["cuts"] == [["n1", "n3"]])
-    assert "partial cut: no connection between n1 and n3" in cluster.run("cluster", "status")
     for node, unreachable in enumerate([1, 0, 1]):
         servers.wait_for("the console shows it", lambda: "partial_cut" in console(cluster, node))  # noqa: B023
         servers.wait_for(
             "the metric counts it",
             lambda: cluster.metric(node, "anser_unreachable_members") == unreachable,  # noqa: B023
         )
+    # Any node may answer, so all must have learned of the cut first.
+    assert "partial cut: no connection between n1 and n3" in cluster.run("cluster", "status")
     cluster.heal()
     servers.wait_for("the status lists no cut", lambda: status()["cuts"] == [])
     print("a partial cut is visible", flush=True)
