@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 /// Most gossip messages in one mailbox. Gossip is repeated, so dropping the excess is harmless.
 pub(crate) const GOSSIP_QUEUED_MAX: usize = 1024;
+/// Most [urgent](Body::is_urgent) requests in one mailbox.
+pub(crate) const URGENT_QUEUED_MAX: usize = 1024;
 /// Most replies in one mailbox. An actor receives only replies that it asked for, so only a faulty peer
 /// reaches this.
 pub(crate) const REPLIES_QUEUED_MAX: usize = 64 * 1024;
@@ -18,6 +20,8 @@ pub(crate) const REPLIES_QUEUED_MAX: usize = 64 * 1024;
 pub(crate) enum MessageKind {
     /// Limited by count and bytes, and refused when over the limit.
     Request,
+    /// Refused when over [`URGENT_QUEUED_MAX`]. It takes no capacity from other requests, nor they from it.
+    Urgent,
     /// Dropped when over [`GOSSIP_QUEUED_MAX`].
     Gossip,
     /// Dropped when over [`REPLIES_QUEUED_MAX`].
@@ -39,6 +43,7 @@ pub(crate) enum Decision {
 pub(crate) struct Admission {
     requests: AtomicUsize,
     request_bytes: AtomicUsize,
+    urgent: AtomicUsize,
     gossip: AtomicUsize,
     replies: AtomicUsize,
     requests_max: usize,
@@ -51,6 +56,7 @@ pub(crate) struct Admission {
 pub(crate) struct Freed {
     pub(crate) requests: usize,
     pub(crate) request_bytes: usize,
+    pub(crate) urgent: usize,
     pub(crate) gossip: usize,
     pub(crate) replies: usize,
 }
@@ -82,6 +88,8 @@ impl Admission {
                 }
                 Decision::Admitted
             }
+            MessageKind::Urgent if take(&self.urgent, 1, URGENT_QUEUED_MAX) => Decision::Admitted,
+            MessageKind::Urgent => Decision::Refused,
             MessageKind::Gossip if take(&self.gossip, 1, GOSSIP_QUEUED_MAX) => Decision::Admitted,
             MessageKind::Reply if take(&self.replies, 1, REPLIES_QUEUED_MAX) => Decision::Admitted,
             MessageKind::Gossip | MessageKind::Reply => Decision::Dropped,
@@ -99,6 +107,7 @@ impl Admission {
         let counts = [
             (&self.requests, freed.requests),
             (&self.request_bytes, freed.request_bytes),
+            (&self.urgent, freed.urgent),
             (&self.gossip, freed.gossip),
             (&self.replies, freed.replies),
         ];
@@ -129,6 +138,7 @@ fn take(held: &AtomicUsize, wanted: usize, max: usize) -> bool {
 pub(crate) fn kind_of(body: &Body) -> MessageKind {
     match body {
         Body::Gossip(_) => MessageKind::Gossip,
+        body if body.is_urgent() => MessageKind::Urgent,
         body if body.is_request() => MessageKind::Request,
         _ => MessageKind::Reply,
     }

@@ -62,6 +62,7 @@ impl Host {
     fn take(&mut self, now: Now, event: Event) {
         if let Event::Message(envelope) = &event {
             match kind_of(&envelope.body) {
+                MessageKind::Urgent => self.freed.urgent += 1,
                 MessageKind::Gossip => self.freed.gossip += 1,
                 MessageKind::Reply => self.freed.replies += 1,
                 MessageKind::Request if envelope.deadline < now.tick => {

@@ -79,6 +79,7 @@ impl Host {
             self.taken += 1;
             let Event::Message(envelope) = event else { continue };
             match kind_of(&envelope.body) {
+                MessageKind::Urgent => self.freed.urgent += 1,
                 MessageKind::Gossip => self.freed.gossip += 1,
                 MessageKind::Reply => self.freed.replies += 1,
                 MessageKind::Request => {

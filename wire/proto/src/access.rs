@@ -195,6 +195,9 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         ClientRequest::ScanRange(range) => has(&range.keyspace, Permission::Read),
         ClientRequest::ScanGroups(request) => has(&request.scan.keyspace, Permission::Read),
         ClientRequest::Wait(wait) => has(&wait.keyspace, Permission::Read),
+        ClientRequest::Snapshot(request) => {
+            request.keyspaces().into_iter().all(|keyspace| has(keyspace, Permission::Read))
+        }
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
         ClientRequest::Execute(execute) if execute.request.is_read() => {
             has(&execute.keyspace, Permission::Read)

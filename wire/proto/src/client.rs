@@ -13,6 +13,7 @@ use crate::register::{ExecuteReply, ExecuteRequest};
 use crate::risk::RisksReply;
 use crate::scan::{ScanReply, ScanRequest};
 pub use crate::shown_version::ShownVersion;
+use crate::snapshot::{SnapshotReply, SnapshotRequest};
 use crate::watch::{Ticket, WaitRequest};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -78,6 +79,8 @@ pub enum ClientRequest {
     /// Asks for the partial cuts between members. Sent to the syncer. Needs
     /// [`crate::Capability::CutReports`].
     DescribeCuts,
+    /// Takes, reads or ends a snapshot. Sent to a coordinator. Needs [`crate::Capability::Snapshots`].
+    Snapshot(Box<SnapshotRequest>),
 }
 
 /// A request to write or delete a key.
@@ -177,6 +180,8 @@ pub enum Outcome {
     Risks(Box<RisksReply>),
     /// The reply to [`ClientRequest::DescribeCuts`]: the members that report a cut, sorted by node.
     Cuts(Vec<(NodeId, CutReport)>),
+    /// The reply to [`ClientRequest::Snapshot`].
+    Snapshot(Box<SnapshotReply>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -356,6 +361,7 @@ impl ClientRequest {
             ClientRequest::ScanRange(range) => range.keys.payload_bytes(),
             ClientRequest::ScanGroups(request) => request.scan.keys.prefix.len() + request.from.len(),
             ClientRequest::Wait(wait) => wait.selection.payload_bytes(),
+            ClientRequest::Snapshot(request) => request.payload_bytes(),
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
@@ -391,6 +397,7 @@ impl ClientReply {
             Outcome::Put(put) => put.context.len(),
             Outcome::Scan(page) => page.payload_bytes(),
             Outcome::Range(page) => page.payload_bytes(),
+            Outcome::Snapshot(reply) => reply.payload_bytes(),
             Outcome::Groups(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Executed(executed) => executed.payload_bytes(),
             Outcome::Modes(keyspaces) => size_of_val(keyspaces.as_slice()),

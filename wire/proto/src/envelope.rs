@@ -203,6 +203,12 @@ impl Body {
         matches!(self, Body::Client(client::ClientRequest::Wait(_)))
     }
 
+    /// Whether this is a request that is admitted even if its actor is at capacity. The writes that a
+    /// [hold](crate::pin) queues may take all capacity, and must not keep out the request that ends the hold.
+    pub fn is_urgent(&self) -> bool {
+        matches!(self, Body::Replicate(replicate::ReplicaRequest::Pin(request)) if request.action.is_urgent())
+    }
+
     /// Whether a request counts against its actor's capacity until it is answered. A relay sends no reply,
     /// and a gateway always has one `Collect` waiting.
     pub fn holds_capacity(&self) -> bool {

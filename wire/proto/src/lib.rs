@@ -28,6 +28,7 @@ mod key_location;
 pub mod mismatch;
 pub mod objection;
 mod op_id;
+pub mod pin;
 pub mod range;
 pub mod register;
 pub mod relay;
@@ -38,6 +39,7 @@ pub mod retry;
 pub mod risk;
 pub mod scan;
 mod shown_version;
+pub mod snapshot;
 pub mod sync;
 #[cfg(test)]
 mod tests;

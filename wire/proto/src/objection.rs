@@ -43,6 +43,9 @@ pub enum Objection {
     /// Only nodes may use the key or the command.
     #[error("the key or command is reserved for the pages of collections")]
     Reserved,
+    /// No reader of snapshots sends such a request.
+    #[error("the request is no valid step of a snapshot")]
+    InvalidSnapshot,
 }
 
 #[cfg(test)]

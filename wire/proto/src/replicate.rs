@@ -7,6 +7,7 @@
 //! its key.
 
 pub use crate::key_location::KeyLocation;
+use crate::pin::{PinReply, PinRequest};
 use crate::range::{ListRange, RangeListing};
 use crate::register::{RegisterReply, RegisterRequest};
 use crate::scan::{KeyListing, ListKeys};
@@ -116,6 +117,8 @@ pub enum ReplicaRequest {
         /// The keys that remain to be read.
         span: Box<KeySpan>,
     },
+    /// Takes, reads or ends a pin of a snapshot. Reply: `Pin` or `Listed`.
+    Pin(Box<PinRequest>),
 }
 
 /// Consecutive keys of a partition, in any of its keyspaces.
@@ -254,6 +257,8 @@ pub enum ReplicaReply {
         /// The key after which the next page starts; `None` if this is the last.
         more: Option<PageKey>,
     },
+    /// The reply to a request about a pin.
+    Pin(PinReply),
 }
 
 impl PageKey {
@@ -278,6 +283,7 @@ impl ReplicaRequest {
             ReplicaRequest::ListRange(request) => request.list.keys.partition,
             ReplicaRequest::Arm(request) => request.partition,
             ReplicaRequest::ReadSpan { span, .. } => span.partition,
+            ReplicaRequest::Pin(request) => request.partition,
             ReplicaRequest::Register(request) => request.place.partition,
             ReplicaRequest::ApplyCommands(request) => request.place.partition,
         }
@@ -296,6 +302,7 @@ impl ReplicaRequest {
             ReplicaRequest::ListRange(request) => request.payload_bytes(),
             ReplicaRequest::Arm(request) => request.selection.payload_bytes(),
             ReplicaRequest::ReadSpan { span, .. } => span.from.len() + span.to.len(),
+            ReplicaRequest::Pin(request) => request.action.payload_bytes(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
             ReplicaRequest::ApplyCommands(request) => request.payload_bytes(),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
@@ -323,6 +330,7 @@ impl ReplicaReply {
             | ReplicaReply::Armed
             | ReplicaReply::Changed
             | ReplicaReply::Applied(_)
+            | ReplicaReply::Pin(_)
             | ReplicaReply::Stamp { .. }
             | ReplicaReply::Range { .. } => false,
         }
@@ -343,6 +351,7 @@ impl ReplicaReply {
             ReplicaReply::Keys(listing) => listing.payload_bytes(),
             ReplicaReply::Listed(listing) => listing.payload_bytes(),
             ReplicaReply::Register(reply) => reply.payload_bytes(),
+            ReplicaReply::Pin(reply) => reply.payload_bytes(),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
             ReplicaReply::Page { entries, .. }
             | ReplicaReply::PartialPage { entries, .. }

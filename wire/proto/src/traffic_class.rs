@@ -2,10 +2,12 @@
 
 use crate::envelope::Body;
 use crate::frame::LANE_FRAME_BYTES_MAX;
+use crate::pin::PinReply;
+use crate::replicate::ReplicaReply;
 use crate::sync;
 
-/// Maximum size of the ring records in a message on the control lane.
-const CONTROL_RECORD_BYTES_MAX: usize = LANE_FRAME_BYTES_MAX / 2;
+/// Maximum payload size of a message on the control lane.
+const CONTROL_PAYLOAD_BYTES_MAX: usize = LANE_FRAME_BYTES_MAX / 2;
 
 /// The transport that carries a message between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +28,7 @@ impl Body {
         match self {
             Body::Gossip(gossip) if gossip.fits_datagram() => TrafficClass::Datagram,
             // The record of a ring with many partitions is too large for the control lane.
-            Body::Gossip(gossip) if gossip.record_bytes() > CONTROL_RECORD_BYTES_MAX => TrafficClass::Data,
+            Body::Gossip(gossip) if gossip.record_bytes() > CONTROL_PAYLOAD_BYTES_MAX => TrafficClass::Data,
             Body::Gossip(_) | Body::Admin(_) | Body::AdminReply(_) => TrafficClass::Control,
             // These must not wait behind a backlog of data.
             Body::Synced(sync::SyncReply::PageInTransit | sync::SyncReply::PageCancelled) => {
@@ -36,6 +38,14 @@ impl Body {
             Body::Synced(
                 sync::SyncReply::Condition(_) | sync::SyncReply::Risks(_) | sync::SyncReply::Cut(_),
             ) => TrafficClass::Control,
+            // Writes wait while a cut lasts, so it must wait neither behind data nor for a connection.
+            Body::Replicate(_) if self.is_urgent() => TrafficClass::Control,
+            Body::Replicated(ReplicaReply::Pin(PinReply::States(_))) => TrafficClass::Data,
+            Body::Replicated(ReplicaReply::Pin(reply))
+                if reply.payload_bytes() <= CONTROL_PAYLOAD_BYTES_MAX =>
+            {
+                TrafficClass::Control
+            }
             Body::Relay(relay) if relay.origin.is_none() => TrafficClass::Backlog,
             _ => TrafficClass::Data,
         }

@@ -92,6 +92,8 @@ pub enum Capability {
     LargeBudget,
     /// Transactions that rely on guesses, commit with their primary's writes, or have more than 256 keys.
     Guesses,
+    /// The messages of [`snapshot`](crate::snapshot) and [`pin`](crate::pin).
+    Snapshots,
 }
 
 impl Capability {
@@ -122,6 +124,7 @@ impl Capability {
             | Capability::GatewayRequests
             | Capability::Objections
             | Capability::Guesses
+            | Capability::Snapshots
             | Capability::LargeBudget
             | Capability::AllOrNothing => Version::FIVE,
         }

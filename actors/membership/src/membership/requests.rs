@@ -76,6 +76,7 @@ impl Components {
                 | ClientRequest::Scan(_)
                 | ClientRequest::ScanRange(_)
                 | ClientRequest::ScanGroups(_)
+                | ClientRequest::Snapshot(_)
                 | ClientRequest::Wait(_)
                 | ClientRequest::Repair { .. },
                 _,

@@ -173,6 +173,7 @@ impl Requests {
                     out,
                 );
             }
+            ReplicaRequest::Pin(_) => return shard.refuse(&requester, Refusal::NotServing, out),
             ReplicaRequest::Arm(arm) => return shard.arm(now, requester, *arm, out),
             ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
                 shard.follow_gc_generation(&requester.from.node, gc_generation, out);

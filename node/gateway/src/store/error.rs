@@ -226,9 +226,11 @@ fn cause_of_failure(failure: &Failure) -> Cause {
             | Objection::TooManyCommands
             | Objection::Unreadable(_)
             | Objection::BoundTooLong => Cause::Limit,
-            Objection::OutsideRing | Objection::Grouped(_) | Objection::InvalidStep | Objection::Reserved => {
-                Cause::InvalidRequest
-            }
+            Objection::OutsideRing
+            | Objection::Grouped(_)
+            | Objection::InvalidStep
+            | Objection::InvalidSnapshot
+            | Objection::Reserved => Cause::InvalidRequest,
         },
     }
 }

@@ -26,6 +26,7 @@ fn since(body: &Body) -> Version {
             Version::FIVE
         }
         Body::Synced(SyncReply::Risks(_) | SyncReply::Cut(_)) => Version::FIVE,
+        Body::Replicate(ReplicaRequest::Pin(_)) | Body::Replicated(ReplicaReply::Pin(_)) => Version::FIVE,
         Body::Gateway(_) | Body::GatewayReply(_) => Version::FIVE,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))

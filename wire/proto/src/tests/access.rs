@@ -12,6 +12,7 @@ use crate::client::ClientRequest;
 use crate::gateway::gateway_of;
 use crate::gossip::Gossip;
 use crate::replicate::ReplicaRequest;
+use crate::snapshot::SnapshotRequest;
 use crate::sync::SyncRequest;
 use crate::{Address, Body, Envelope, Refusal, Role};
 use Identity::*;
@@ -101,6 +102,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ListKeys(_)
             | ReplicaRequest::ListRange(_)
             | ReplicaRequest::Arm(_)
+            | ReplicaRequest::Pin(_)
             | ReplicaRequest::Register(_)
             | ReplicaRequest::ApplyCommands(_)
             | ReplicaRequest::PurgeState { .. },
@@ -138,6 +140,12 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
     match request {
         ClientRequest::Execute(it) if it.request.is_read() => (Role::Coordinator, READERS),
         ClientRequest::Put(_) | ClientRequest::Execute(_) => (Role::Coordinator, WRITERS),
+        ClientRequest::Snapshot(request) => match **request {
+            SnapshotRequest::Take(_) | SnapshotRequest::ReadKeys(_) | SnapshotRequest::ReadPages(_) => {
+                (Role::Coordinator, READERS)
+            }
+            SnapshotRequest::Renew(_) | SnapshotRequest::Release(_) => (Role::Coordinator, SESSIONS),
+        },
         ClientRequest::Get(_)
         | ClientRequest::Scan(_)
         | ClientRequest::ScanRange(_)

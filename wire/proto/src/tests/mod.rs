@@ -17,4 +17,5 @@ mod relay;
 mod round_trip;
 pub(crate) mod samples;
 mod scan_samples;
+mod snapshot_samples;
 mod update;

@@ -1,6 +1,7 @@
 //! The name of every message variant in `golden.txt`. A new variant does not compile until it has one.
 
 use super::register::{action_name, reply_name};
+use super::snapshot_samples::{self, pin_action_name, pin_reply_name};
 use crate::admin::{AdminReply, AdminRequest, NotChanged};
 use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
@@ -49,6 +50,7 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaRequest::ListRange(_) => "replicate list range".into(),
             ReplicaRequest::ReadSpan { .. } => "replicate read span".into(),
             ReplicaRequest::Arm(_) => "replicate arm".into(),
+            ReplicaRequest::Pin(request) => format!("replicate pin {}", pin_action_name(&request.action)),
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
             ReplicaRequest::ReadRange { range, .. } => format!("replicate read {}", range_name(range)),
         },
@@ -107,6 +109,9 @@ fn client_name(request: &ClientRequest) -> String {
         ClientRequest::ScanRange(_) => "client scan range".into(),
         ClientRequest::ScanGroups(_) => "client scan groups".into(),
         ClientRequest::Wait(_) => "client wait".into(),
+        ClientRequest::Snapshot(request) => {
+            format!("client snapshot {}", snapshot_samples::request_name(request))
+        }
         ClientRequest::DescribeGroups => "client describe groups".into(),
         ClientRequest::DescribeRing => "client describe ring".into(),
         ClientRequest::DescribeCluster => "client describe cluster".into(),
@@ -131,6 +136,7 @@ fn client_reply_name(outcome: &Outcome) -> String {
         Outcome::Scan(_) => "client reply scan".into(),
         Outcome::Groups(_) => "client reply groups".into(),
         Outcome::Range(_) => "client reply range".into(),
+        Outcome::Snapshot(reply) => format!("client reply snapshot {}", snapshot_samples::reply_name(reply)),
         Outcome::Ticket(Some(_)) => "client reply ticket".into(),
         Outcome::Ticket(None) => "client reply no ticket".into(),
         Outcome::Ring(_) => "client reply ring".into(),
@@ -321,6 +327,7 @@ fn replica_reply_name(reply: &ReplicaReply) -> String {
         ReplicaReply::PartialPage { more: Some(_), .. } => "replicated partial page".into(),
         ReplicaReply::PartialPage { more: None, .. } => "replicated last partial page".into(),
         ReplicaReply::Armed => "replicated armed".into(),
+        ReplicaReply::Pin(reply) => format!("replicated pin {}", pin_reply_name(reply)),
         ReplicaReply::Changed => "replicated changed".into(),
         ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),
         ReplicaReply::Nodes { .. } => "replicated nodes".into(),

@@ -17,6 +17,7 @@ pub(super) fn samples() -> Vec<Body> {
         Objection::Grouped(KeyspaceName::default()),
         Objection::InvalidStep,
         Objection::Reserved,
+        Objection::InvalidSnapshot,
     ];
     let reply =
         |objection: Objection| ClientReply { clock: Hlc(7), outcome: Outcome::Failed(objection.into()) };
@@ -34,5 +35,6 @@ pub(super) fn name(objection: &Objection) -> &'static str {
         Objection::Grouped(_) => "grouped",
         Objection::InvalidStep => "invalid step",
         Objection::Reserved => "reserved",
+        Objection::InvalidSnapshot => "invalid snapshot",
     }
 }

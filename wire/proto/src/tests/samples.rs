@@ -473,6 +473,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::hole_samples::samples(),
         super::objection_samples::samples(),
         super::forwarding_samples::samples(),
+        super::snapshot_samples::samples(),
     ]
     .concat()
 }

@@ -58,6 +58,7 @@ impl Remote {
             }
             Some(Body::Client(ClientRequest::ScanRange(range))) => ("range", Some(range.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Wait(wait))) => ("watch", Some(wait.keyspace.as_str())),
+            Some(Body::Client(ClientRequest::Snapshot(_))) => ("snapshot", None),
             Some(other) => (other.name(), None),
             None => ("connect", None),
         };
