@@ -6,9 +6,13 @@
 //! the cut. All requests need [`crate::Capability::Snapshots`] on every member. They also need a read grant
 //! on each keyspace that they name; to renew or release a pin, its token suffices.
 
+mod content;
 mod quorum;
+mod resolver;
 
+pub use content::{ContentReader, ReadStep, WholeContent};
 pub use quorum::{Cut, PINS_MAX, Pin, PinQuorum, PinnedSet};
+pub use resolver::{ResolvedKey, Resolver, UNRESOLVED_BYTES_MAX, Unresolvable};
 
 use crate::pin::PinObstacle;
 use crate::range::Boundary;
