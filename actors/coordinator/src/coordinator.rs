@@ -9,6 +9,7 @@ mod facts;
 mod pages;
 mod peeks;
 mod relayed;
+mod snapshots;
 
 use crate::channels::Channels;
 use crate::commands::{Receipt, are_supported, executed, kind, read_whole};
@@ -23,6 +24,7 @@ use crate::register::request::Validated;
 use crate::relay::Relayed;
 use crate::requester::Requester;
 use crate::scan::PageRequest;
+use crate::snapshot::release_uncounted;
 use crate::tickets::Tickets;
 use crate::timers::{OpNumber, Timers, earlier};
 use crate::update::{Update, Updates};
@@ -37,6 +39,7 @@ use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox
 use anser_model::operation::Command;
 use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
+use anser_proto::pin::PinReply;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::update::EarlyRead;
@@ -231,6 +234,7 @@ impl Coordinator {
                 self.scan(requester, PageRequest::of_groups(*request), now, out)
             }
             ClientRequest::ScanRange(request) => self.range(requester, *request, now, out),
+            ClientRequest::Snapshot(request) => self.snapshot(requester, *request, now, out),
             ClientRequest::Wait(request) => {
                 self.tickets.on_wait(requester, *request, &mut Cx { view: &mut self.view, now, out })
             }
@@ -240,7 +244,13 @@ impl Coordinator {
 
     fn on_answer(&mut self, from: Address, op: OpId, body: Body, now: Now, out: &mut Outbox) {
         let (number, attempt) = split_seq(op.seq);
-        if op.generation != self.view.config.generation {
+        let is_own = op.generation == self.view.config.generation;
+        if let Body::Replicated(ReplicaReply::Pin(PinReply::Held(held))) = &body
+            && !(is_own && self.operations.contains_key(&number))
+        {
+            return release_uncounted(from, held.token, &mut Cx { view: &mut self.view, now, out });
+        }
+        if !is_own {
             return;
         }
         if attempt == Attempt::RELAYED && matches!(body, Body::Refused(_)) {

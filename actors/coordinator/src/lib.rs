@@ -14,6 +14,7 @@
 //! - I-33: a request to a linearizable keyspace takes effect at most once, and never if it *failed*.
 //! - I-35: every quorum of a register is durable, of one epoch, and includes the proposer's replica.
 //! - I-43: an update in an available keyspace is executed at most once, and never if it *failed*.
+//! - I-160: every pin that a cut counts equals its replica's state at one instant.
 //!
 //! Minting and storage belong to the replica actor, failure detection to membership, and hinted handoff to
 //! the hint store.
@@ -46,6 +47,7 @@ mod requester;
 mod route;
 mod scan;
 mod shedding;
+mod snapshot;
 mod table;
 mod tickets;
 mod timers;

@@ -4,8 +4,10 @@
 //! flush renews the paths that are in use.
 
 use alloc::collections::BTreeMap;
-use anser_model::pages::{Page, PageId, PageMap};
+use anser_model::operation::{Entry, Value};
+use anser_model::pages::{Page, PageId, PageMap, PageRef};
 use anser_model::{Key, KeyspaceId};
+use bytes::Bytes;
 
 /// The memory of an entry, besides its page and its key.
 const ENTRY_BYTES: usize = 320;
@@ -74,11 +76,16 @@ fn entry_bytes(key: &Key, page: &Page) -> usize {
     ENTRY_BYTES + key.as_bytes().len() + page.memory_bytes()
 }
 
+/// The stored page, if it has the expected hash. It is copied, since it may share the buffer of a block.
+pub(crate) fn verified(wanted: PageRef, entry: &Entry) -> Option<Page> {
+    let Value::Bytes(encoded) = &entry.value else { return None };
+    Page::decode(wanted.id.flush, Bytes::copy_from_slice(encoded)).filter(|page| page.reference() == wanted)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use anser_model::pages::FlushId;
-    use bytes::Bytes;
 
     #[test]
     fn oldest_pages_are_evicted_and_leave_nothing_behind() {

@@ -12,6 +12,7 @@ use anser_model::level::{ReplicaSite, UnsatisfiableLevel};
 use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, Requirement, RingVersion};
 use anser_proto::register::majority_dc;
+use anser_proto::snapshot::{Pin, PinQuorum, PinnedSet};
 
 /// Most distinct quorums that partitions share. Small clusters have few, which then stay in the CPU cache.
 const SHARED_QUORUMS_MAX: usize = 128;
@@ -221,6 +222,29 @@ impl Ring {
             None => Arc::new(Quorum::nowhere(self.record.ring_version, level)),
         };
         Plan { partition, quorum }
+    }
+
+    /// The route to a partition's pins. It follows the ring at their cut, and has no epoch that could end.
+    pub fn pinned_plan(&self, partition: PartitionId, pins: &PinQuorum) -> Plan {
+        let replica =
+            |pin: Pin| Replica { node: pin.node, local: self.is_local(&pin.node), is_incoming: false };
+        // A majority does not depend on data centres.
+        let site = |pin: &Pin| ReplicaSite { node: pin.node, dc: self.dc.clone() };
+        let need = |set: &PinnedSet| {
+            Requirement::of_row(&set.pins.iter().map(site).collect::<Vec<_>>(), set.majority())
+        };
+        let quorum = Quorum {
+            epoch: RingVersion::default(),
+            replicas: pins.pins().into_iter().map(replica).collect(),
+            need: Ok(Requirement::of_all(pins.sets.iter().map(need).collect())),
+            ..Quorum::nowhere(self.record.ring_version, Level::Quorum)
+        };
+        Plan { partition, quorum: Arc::new(quorum) }
+    }
+
+    /// Whether a node is a member in the coordinator's data centre.
+    pub fn is_local(&self, node: &NodeId) -> bool {
+        self.record.entry(node).is_some_and(|entry| entry.dc == self.dc)
     }
 }
 

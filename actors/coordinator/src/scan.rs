@@ -6,6 +6,9 @@
 //! In a linearizable keyspace, a majority is listed in a fixed order ([`anchor`]), and states are never
 //! merged: a key on which the listings differ is read through consensus ([`registers`]).
 //!
+//! A page of a [snapshot](anser_proto::snapshot) lists a quorum of pins instead of replicas, and returns each
+//! key's highest proposal. It never writes, and waits for no lock.
+//!
 //! Invariant: a page is merged from intact replicas that meet the consistency level, all read in one epoch
 //! and one GC generation. Otherwise it fails, so a scan never has a gap.
 //!
@@ -25,16 +28,18 @@ use crate::operation::{Cx, Input, Operation, Progress};
 use crate::read::selection::{arrange, candidates};
 use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::{OpNumber, take_due};
-use crate::validate::validate_scan;
 use crate::view::{Attempt, RequestHeader};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anchor::Phase;
 use anser_model::{GcGeneration, NodeId, PartitionId};
-use anser_proto::client::Failure;
+use anser_proto::client::{Failure, Outcome};
+use anser_proto::pin::PinReply;
 use anser_proto::range::{Boundary, RangeReply};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::scan::WantedStates;
+use anser_proto::snapshot::{KeyPage, Pin, SnapshotReply};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 pub(crate) use request::PageRequest;
 use states::{Listing, States};
@@ -42,7 +47,7 @@ use states::{Listing, States};
 /// Most pages in flight, apart from foreground ones.
 pub(crate) const PAGES_MAX: usize = 64;
 /// A replica is late after the page's timeout divided by this number. It may still answer.
-const LATE_PARTS: u64 = 8;
+pub(crate) const LATE_PARTS: u64 = 8;
 /// A page that reads all reachable replicas stops waiting for the surplus ones when its timeout divided by
 /// this number is left.
 const SURPLUS_WAIT_PARTS: u64 = 4;
@@ -89,6 +94,8 @@ enum Status {
     Listed(Listing),
     /// The replica is down, or not intact.
     Unusable,
+    /// The pin has ended.
+    Gone,
 }
 
 impl ScanPage {
@@ -128,7 +135,7 @@ impl Operation for ScanPage {
         let sources = self.sources.iter().filter_map(|source| match source.status {
             Status::Asked { late_at, .. } => late_at,
             Status::RetryAt(at) => Some(at),
-            Status::Unasked | Status::Listed(_) | Status::Unusable => None,
+            Status::Unasked | Status::Listed(_) | Status::Unusable | Status::Gone => None,
         });
         let confirmed_by =
             if let Phase::Confirming { late_at, .. } = self.phase { Some(late_at) } else { None };
@@ -188,7 +195,14 @@ impl ScanPage {
             match self.sources.get_mut(at).map(|source| &mut source.status) {
                 Some(Status::Asked { late_at, .. }) => *late_at = late_at.filter(|late_at| now < *late_at),
                 Some(Status::RetryAt(due)) if *due <= now => self.ask(at, cx),
-                Some(Status::RetryAt(_) | Status::Unasked | Status::Listed(_) | Status::Unusable) | None => {}
+                Some(
+                    Status::RetryAt(_)
+                    | Status::Unasked
+                    | Status::Listed(_)
+                    | Status::Unusable
+                    | Status::Gone,
+                )
+                | None => {}
             }
         }
         self.advance(cx)
@@ -199,7 +213,7 @@ impl ScanPage {
             return self.start(cx);
         }
         for source in &mut self.sources {
-            if cx.view.is_dead(&source.node) && !matches!(source.status, Status::Listed(_)) {
+            if cx.view.is_dead(&source.node) && !matches!(source.status, Status::Listed(_) | Status::Gone) {
                 source.status = Status::Unusable;
             }
         }
@@ -216,7 +230,7 @@ impl ScanPage {
     /// Restarts the page if the new ring record changed its epoch.
     fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress {
         let epoch = self.keyspace_info.epoch(&self.plan);
-        match validate_scan(cx.view, &self.request.scan) {
+        match self.request.route(cx.view) {
             Ok((keyspace_info, plan)) if keyspace_info.epoch(&plan) == epoch => Progress::Wait,
             Ok(_) | Err(_) => self.start(cx),
         }
@@ -230,7 +244,7 @@ impl ScanPage {
         if self.attempt > Attempt(RESTARTS_MAX) {
             return Progress::Failed(self.timed_out());
         }
-        (self.keyspace_info, self.plan) = match validate_scan(cx.view, &self.request.scan) {
+        (self.keyspace_info, self.plan) = match self.request.route(cx.view) {
             Ok(route) => route,
             Err(failure) => return Progress::Failed(failure),
         };
@@ -239,7 +253,7 @@ impl ScanPage {
             arrange(need, &Fallbacks::default(), &mut nodes);
         }
         if !self.plan.need.as_ref().is_ok_and(|need| need.met_by(&nodes)) {
-            return Progress::Failed(cx.view.unavailable(&self.plan));
+            return self.without_quorum(cx.view.unavailable(&self.plan), cx);
         }
         self.sources =
             nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
@@ -263,6 +277,12 @@ impl ScanPage {
         let listing = match reply {
             ReplicaReply::Keys(listing) => self.states.add_keys(listing),
             ReplicaReply::Listed(listing) => self.states.add_range(*listing),
+            ReplicaReply::Pin(PinReply::Gone) => {
+                if let Some(source) = self.sources.get_mut(at) {
+                    source.status = Status::Gone;
+                }
+                return;
+            }
             _ => return,
         };
         let awaits_anchor = self.awaits_anchor();
@@ -315,7 +335,7 @@ impl ScanPage {
         }
         if !self.meets_level(Source::is_usable) {
             let alive = count_u32(self.sources.iter().filter(|source| source.is_usable()).count());
-            return Progress::Failed(Failure::Unavailable { needed: self.plan.needed(), alive });
+            return self.without_quorum(Failure::Unavailable { needed: self.plan.needed(), alive }, cx);
         }
         while let Some(at) = self.next_to_ask(next) {
             self.ask(at, cx);
@@ -334,7 +354,7 @@ impl ScanPage {
         self.sources.iter().position(|source| match &source.status {
             Status::Unasked => needs_more,
             Status::Listed(listing) => may_fetch && !self.states.cover(listing, next),
-            Status::Asked { .. } | Status::RetryAt(_) | Status::Unusable => false,
+            Status::Asked { .. } | Status::RetryAt(_) | Status::Unusable | Status::Gone => false,
         })
     }
 
@@ -345,7 +365,12 @@ impl ScanPage {
         let late_at = Some(cx.now.tick.plus_us(self.late_after_us));
         source.status = Status::Asked { for_states, late_at };
         let states = if for_states { WantedStates::Except(self.states.known()) } else { WantedStates::None };
-        cx.view.ask(source.node, header, self.request.listing(self.gc_generation, states), cx.out);
+        cx.view.ask(
+            source.node,
+            header,
+            self.request.listing(source.node, self.gc_generation, states),
+            cx.out,
+        );
     }
 
     fn header(&self) -> RequestHeader {
@@ -357,6 +382,10 @@ impl ScanPage {
         if let Phase::Anchored { anchor, owner } = self.phase {
             return self.confirm(anchor, owner, next, cx);
         }
+        if self.request.pins().is_some() {
+            let page = KeyPage { entries: self.states.highest_proposals(next), next: next.cloned() };
+            return Progress::Done(Outcome::Snapshot(Box::new(SnapshotReply::Keys(page))));
+        }
         let is_read = |node: &NodeId| {
             self.sources.iter().any(|source| source.node == *node && self.is_read(source, next))
         };
@@ -365,6 +394,21 @@ impl ScanPage {
         let form = self.request.form();
         let entries = self.states.merge(next, form, cx.now.wall_ms);
         Progress::Done(form.reply(RangeReply { entries, next: next.cloned(), unread }))
+    }
+
+    /// Ends a page that too few replicas can serve. A snapshot is lost only if its pins can never return.
+    fn without_quorum(&self, failure: Failure, cx: &Cx<'_>) -> Progress {
+        let is_gone = |pin: &Pin| {
+            let has_ended =
+                |source: &Source| source.node == pin.node && matches!(source.status, Status::Gone);
+            cx.view.is_removed(&pin.node) || self.sources.iter().any(has_ended)
+        };
+        match self.request.pins() {
+            Some(pins) if !pins.is_met_if(|pin| !is_gone(pin)) => {
+                Progress::Done(Outcome::Snapshot(Box::new(SnapshotReply::Lost)))
+            }
+            Some(_) | None => Progress::Failed(failure),
+        }
     }
 
     /// The end of the page: the nearest end of a listing. Beyond it, that replica may hold a tombstone.
@@ -403,7 +447,7 @@ impl Source {
     }
 
     fn is_usable(&self) -> bool {
-        !matches!(self.status, Status::Unusable)
+        !matches!(self.status, Status::Unusable | Status::Gone)
     }
 
     /// Whether the replica has answered, or is likely to answer soon.

@@ -4,18 +4,20 @@ use crate::commands::check_limits;
 use crate::failure::{behind, too_large, unmeetable};
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
+use alloc::collections::BTreeSet;
 use alloc::string::ToString;
-use anser_model::Body;
-use anser_model::Token;
+use alloc::vec::Vec;
 use anser_model::operation::Command;
-use anser_model::pages::is_page_key;
+use anser_model::pages::{is_page_key, one_step};
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_model::token::BadToken;
+use anser_model::{Body, KeyspaceId, KeyspaceName, PartitionId, Token};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 use anser_proto::objection::Objection;
 use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
+use anser_proto::snapshot::{PinQuorum, ReadPages};
 
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
@@ -83,14 +85,7 @@ pub(crate) fn validate_get(
 pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let keys = &request.keys;
-    if keys.keyspace > ring.record().last_keyspace {
-        // The client has seen a newer ring record.
-        return Err(Failure::NotReady);
-    }
-    // Grants were checked by name, so the ID must be that keyspace's.
-    let keyspace_info =
-        ring.keyspace(&request.keyspace).filter(|keyspace_info| keyspace_info.id == keys.keyspace);
-    let keyspace_info = keyspace_info.ok_or(Failure::UnknownKeyspace)?;
+    let keyspace_info = identify(ring, &request.keyspace, keys.keyspace)?;
     if keys.partition.0 >= ring.record().partitions || keys.first > keys.last {
         return Err(Objection::OutsideRing.into());
     }
@@ -99,6 +94,63 @@ pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(K
         Ok(_) => Ok((keyspace_info, plan)),
         Err(why) => Err(unmeetable(*why)),
     }
+}
+
+/// The keyspace that a request names by both its name and its ID.
+fn identify(ring: &Ring, name: &KeyspaceName, id: KeyspaceId) -> Result<KeyspaceInfo, Failure> {
+    if id > ring.record().last_keyspace {
+        // The client has seen a newer ring record.
+        return Err(Failure::NotReady);
+    }
+    // Grants were checked by name, so the ID must be that keyspace's.
+    ring.keyspace(name).filter(|keyspace_info| keyspace_info.id == id).ok_or(Failure::UnknownKeyspace)
+}
+
+/// Validates the keyspaces of a cut, and returns their IDs.
+pub(crate) fn validate_cut(
+    view: &View,
+    keyspaces: &[(KeyspaceId, KeyspaceName)],
+) -> Result<Vec<KeyspaceId>, Failure> {
+    let ring = view.ring.as_ref().ok_or(Failure::NotReady)?;
+    let mut ids = BTreeSet::new();
+    for (id, name) in keyspaces {
+        if !identify(ring, name, *id)?.is_linearizable {
+            return Err(Failure::NotLinearizable);
+        }
+        if !ids.insert(*id) {
+            return Err(Objection::InvalidSnapshot.into());
+        }
+    }
+    // Without a keyspace, no grant would have been checked.
+    if ids.is_empty() { Err(Objection::InvalidSnapshot.into()) } else { Ok(ids.into_iter().collect()) }
+}
+
+/// Validates a read of a partition's pins, and returns its route.
+pub(crate) fn validate_pins(
+    view: &View,
+    keyspace_info: &KeyspaceInfo,
+    partition: PartitionId,
+    quorum: &PinQuorum,
+) -> Result<Plan, Failure> {
+    let ring = view.ring.as_ref().ok_or(Failure::NotReady)?;
+    if !keyspace_info.is_linearizable {
+        return Err(Failure::NotLinearizable);
+    }
+    if !quorum.is_well_formed() {
+        return Err(Objection::InvalidSnapshot.into());
+    }
+    Ok(ring.pinned_plan(partition, quorum))
+}
+
+/// Validates a read of the pinned pages of a collection, and returns its route.
+pub(crate) fn validate_pinned_pages(view: &View, request: &ReadPages) -> Result<Plan, Failure> {
+    let ring = view.ring.as_ref().ok_or(Failure::NotReady)?;
+    let keyspace_info = identify(ring, &request.keyspace, request.keyspace_id)?;
+    let is_one_step = one_step(request.pages.iter().copied()).len() == request.pages.len();
+    if !is_one_step || ring.record().partition_of(keyspace_info.id, &request.key) != request.partition {
+        return Err(Objection::InvalidSnapshot.into());
+    }
+    validate_pins(view, &keyspace_info, request.partition, &request.quorum)
 }
 
 /// The versions that a write supersedes, from its context or the keyspace's rule for blind writes.

@@ -124,6 +124,11 @@ impl View {
         self.ring.as_ref().is_some_and(|ring| ring.record().entry(node).is_some())
     }
 
+    /// Whether the node has left the cluster for good.
+    pub fn is_removed(&self, node: &NodeId) -> bool {
+        self.ring.as_ref().is_some_and(|ring| ring.record().removed.contains(node))
+    }
+
     pub fn is_dead(&self, node: &NodeId) -> bool {
         self.gossip_state(node) == PeerState::Dead
     }

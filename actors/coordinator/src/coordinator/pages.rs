@@ -8,7 +8,7 @@ use crate::operation::{Cx, Input, Operation};
 use crate::precedence::Precedence;
 use crate::requester::Requester;
 use crate::scan::{PAGES_MAX, PageRequest, ScanPage};
-use crate::validate::validate_scan;
+use crate::timers::OpNumber;
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_proto::client::{Failure, Outcome};
@@ -31,7 +31,7 @@ impl Coordinator {
         }
     }
 
-    fn start_page(
+    pub(super) fn start_page(
         &mut self,
         requester: &mut Requester,
         request: PageRequest,
@@ -40,11 +40,10 @@ impl Coordinator {
     ) -> Result<(), Failure> {
         let scan = &request.scan;
         let answer_by = self.admit(requester, now)?;
-        let (keyspace_info, plan) = validate_scan(&mut self.view, scan)?;
+        let (keyspace_info, plan) = request.route(&mut self.view)?;
         requester.keyspace = Some(keyspace_info.id);
         request.check_grouping(keyspace_info.is_grouped)?;
-        let op = self.view.next_number();
-        if request.is_foreground() {
+        let op = if request.is_foreground() {
             let demand = Demand {
                 keyspace: &scan.keyspace,
                 level: scan.level,
@@ -53,16 +52,24 @@ impl Coordinator {
                 precedence: Precedence::Ordinary,
             };
             self.take_permit(&demand, &keyspace_info, requester)?;
+            self.view.next_number()
         } else {
-            self.pages.retain(|page| self.operations.contains_key(page));
-            if self.pages.len() >= PAGES_MAX {
-                return Err(Failure::Overloaded);
-            }
-            self.pages.push(op);
-        }
+            self.admit_background_page()?
+        };
         let mut page = Box::new(ScanPage::new(op, now.tick, answer_by, request, keyspace_info, plan));
         let progress = page.on(Input::Timeout, &mut Cx { view: &mut self.view, now, out });
         self.add(op, *requester, page, progress, now, out);
         Ok(())
+    }
+
+    /// Numbers an operation that counts against the limit on pages.
+    pub(super) fn admit_background_page(&mut self) -> Result<OpNumber, Failure> {
+        let op = self.view.next_number();
+        self.pages.retain(|page| self.operations.contains_key(page));
+        if self.pages.len() >= PAGES_MAX {
+            return Err(Failure::Overloaded);
+        }
+        self.pages.push(op);
+        Ok(op)
     }
 }

@@ -5,12 +5,13 @@
 //! for a guess, since a transaction compares it under its lock, and any wait for an intent, which could
 //! deadlock.
 
-use super::pages::wave::{count, verified};
+use super::pages::wave::count;
 use super::request::Validated;
 use super::target::Target;
 use crate::commands::{Receipt, executed};
 use crate::config::HEDGE_US_MIN;
 use crate::operation::{Cx, Input, Operation, Progress};
+use crate::page_cache::verified;
 use crate::read::selection::candidates;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};

@@ -35,7 +35,10 @@ pub(super) enum Phase {
 impl ScanPage {
     /// Whether the next listing to arrive is the anchor's.
     pub(super) fn awaits_anchor(&self) -> bool {
-        self.keyspace_info.is_linearizable && matches!(self.phase, Phase::Listing)
+        // Pins need no anchor, since they all show one instant.
+        self.keyspace_info.is_linearizable
+            && self.request.pins().is_none()
+            && matches!(self.phase, Phase::Listing)
     }
 
     /// The next replica to ask as the anchor, if those asked so far are late or have refused.

@@ -7,6 +7,7 @@ use anser_model::{Key, KeyState};
 use anser_proto::range::{Boundary, PageOrder, RangeEntry, RangeListing};
 use anser_proto::replicate::FINGERPRINTS_MAX;
 use anser_proto::scan::{KeyFingerprint, KeyListing, ListedKey, ScannedKey};
+use anser_proto::snapshot::PinnedKey;
 use bytes::Bytes;
 
 /// The fingerprints that one replica has listed.
@@ -136,8 +137,8 @@ impl States {
         keys
     }
 
-    /// Takes and merges the states of each key up to `end`. Returns the keys that have a value at `now_ms`.
-    pub fn merge(&mut self, end: Option<&Boundary>, form: Form, now_ms: u64) -> Vec<ScannedKey> {
+    /// Takes and merges the states of each key up to `end`.
+    fn take_merged(&mut self, end: Option<&Boundary>) -> Vec<Received> {
         let mut states = self.take_page(end);
         states.dedup_by(|other, kept| {
             let is_same_key = other.key == kept.key;
@@ -146,6 +147,20 @@ impl States {
             }
             is_same_key
         });
+        states
+    }
+
+    /// Takes each key up to `end` with its highest proposal, which merging its registers yields.
+    pub fn highest_proposals(&mut self, end: Option<&Boundary>) -> Vec<PinnedKey> {
+        let pinned = |Received { fingerprint, key, state }| {
+            PinnedKey::of(fingerprint.position, key, state.register()?)
+        };
+        self.take_merged(end).into_iter().filter_map(pinned).collect()
+    }
+
+    /// Takes and merges the states of each key up to `end`. Returns the keys that have a value at `now_ms`.
+    pub fn merge(&mut self, end: Option<&Boundary>, form: Form, now_ms: u64) -> Vec<ScannedKey> {
+        let states = self.take_merged(end);
         let scanned = |Received { fingerprint, key, state }| {
             Some(ScannedKey { position: fingerprint.position, key, content: form.of_state(&state, now_ms)? })
         };

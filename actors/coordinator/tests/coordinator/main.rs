@@ -13,5 +13,6 @@ mod relays;
 mod rig;
 mod scans;
 mod shedding;
+mod snapshots;
 mod updates;
 mod watches;

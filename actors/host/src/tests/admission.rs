@@ -1,11 +1,12 @@
 //! Tests of admission control: a full mailbox rejects requests immediately and stays bounded.
 
 use super::*;
-use crate::admission::GOSSIP_QUEUED_MAX;
+use crate::admission::{Admission, Decision, GOSSIP_QUEUED_MAX, URGENT_QUEUED_MAX};
 use anser_model::{KeyspaceId, PartitionId};
 use anser_proto::gossip::Gossip;
+use anser_proto::pin::{PinAction, PinRequest, PinToken};
 use anser_proto::relay::Relay;
-use anser_proto::replicate::KeyLocation;
+use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::watch::{Selection, WaitRequest};
 
 #[test]
@@ -186,4 +187,16 @@ fn siblings_share_their_capacity_and_close_together() {
         assert_eq!(fixture.recorder.answers(), answers(&[(2, "ok"), (3, "Busy"), (4, "NotServing")]));
         assert_eq!(sibling.requests(), 1);
     });
+}
+
+#[test]
+fn request_that_ends_a_hold_is_admitted_at_capacity() {
+    let admission = Admission::new(1, usize::MAX);
+    let action = PinAction::Resume(PinToken([1; 16]));
+    let request = ReplicaRequest::Pin(Box::new(PinRequest { partition: PartitionId(0), action }));
+    let resume = message(3, Body::Replicate(request));
+    assert_eq!(admission.admit(&ask(1, "a")), Decision::Admitted);
+    assert_eq!(admission.admit(&ask(2, "a")), Decision::Refused);
+    assert!((0..URGENT_QUEUED_MAX).all(|_| admission.admit(&resume) == Decision::Admitted));
+    assert_eq!(admission.admit(&resume), Decision::Refused);
 }

@@ -131,7 +131,8 @@ impl PinQuorum {
 }
 
 impl<P> PinnedSet<P> {
-    fn majority(&self) -> usize {
+    /// The number of pins that a read needs from this set.
+    pub fn majority(&self) -> usize {
         usize::from(self.replicas) / 2 + 1
     }
 }

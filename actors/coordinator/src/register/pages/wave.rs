@@ -4,6 +4,7 @@
 //! only the second kind of read reports a page as missing. Deliberately absent: retries and timers.
 
 use crate::operation::Cx;
+use crate::page_cache::verified;
 use crate::register::answer::Answer;
 use crate::register::request::read;
 use crate::register::target::Target;
@@ -14,7 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{Count, PageCount, RegisterCount};
-use anser_model::operation::{Command, Entry, PageCommand, Reply, Value};
+use anser_model::operation::{Command, PageCommand, Reply};
 use anser_model::pages::{Page, PageId, PageKeys, PageRef, STEP_PAGES_MAX};
 use anser_model::state::register::Request;
 use anser_model::{Hlc, Key, KeyState};
@@ -22,7 +23,6 @@ use anser_proto::client::{ClientReply, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::{ReadMode, ReplicaRequest};
 use anser_proto::{Body, Tick};
-use bytes::Bytes;
 
 /// Added to the attempt number of a load that the local replica could not serve.
 const THROUGH_CONSENSUS: u8 = STEP_PAGES_MAX as u8;
@@ -176,10 +176,4 @@ impl Wave {
 
 pub(in crate::register) fn count(count: PageCount, cx: &mut Cx<'_>) {
     cx.out.count(Count::Register(RegisterCount::Page(count)));
-}
-
-/// The stored page, if it has the expected hash. It is copied, since it may share the buffer of a block.
-pub(in crate::register) fn verified(wanted: PageRef, entry: &Entry) -> Option<Page> {
-    let Value::Bytes(encoded) = &entry.value else { return None };
-    Page::decode(wanted.id.flush, Bytes::copy_from_slice(encoded)).filter(|page| page.reference() == wanted)
 }
