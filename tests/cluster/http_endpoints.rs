@@ -127,6 +127,8 @@ const GAUGES: &[(&str, Labels)] = &[
     ("anser_tombstone_gc_paused_seconds", &[("cause", &["member_down", "refused", "slow_link", "no_reply"])]),
     ("anser_disk_bytes", &[]),
     ("anser_disk_vacant_bytes", &[]),
+    ("anser_snapshot_pins", &[]),
+    ("anser_snapshot_pinned_bytes", &[]),
     ("anser_volumes", &[]),
     ("anser_volume_garbage_bytes", &[]),
     ("anser_migration_remaining_bytes", &[]),

@@ -176,6 +176,29 @@ pub enum UpdateCount {
     Purge,
 }
 
+/// The reason why a snapshot's pin ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinEnd {
+    /// Its coordinator or client released it.
+    Released,
+    /// Its hold was not resumed in time.
+    HoldExpired,
+    /// Too many writes waited for its hold.
+    HoldOverflowed,
+    /// A pinned replica changed its epoch, or was lost or dropped, during the hold.
+    ReplicaChanged,
+    /// It was not renewed in time.
+    LeaseExpired,
+    /// The disk is short of space, or accepts no writes.
+    LowDiskSpace,
+    /// The shard found corrupt or unreadable data.
+    Corruption,
+    /// A compaction had dropped one of its tables before the disk learned of the pin.
+    TableDropped,
+    /// The shard stopped.
+    ShardStopped,
+}
+
 /// A collection that is close to its size limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LargeCollection {
@@ -237,6 +260,13 @@ pub enum Count {
     Register(RegisterCount),
     /// An event in an update.
     Update(UpdateCount),
+    /// A snapshot's pin has ended.
+    PinEnded {
+        /// The shard.
+        shard: u32,
+        /// The reason.
+        cause: PinEnd,
+    },
     /// A retried write had already been minted.
     RetryKnown,
     /// An operation was executed on a head, without reading the state from its value table.

@@ -5,7 +5,7 @@ use crate::compaction::CompactionInputs;
 use crate::damage::{Damage, DamagedTable, Repair};
 use crate::lsn::Lsn;
 use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
-use crate::table::{Group, StoredTable, TableId};
+use crate::table::{Group, PinnedTables, StoredTable, TableId};
 use crate::ticket::Ticket;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -56,7 +56,7 @@ pub struct LogRecord {
 #[derive(Clone, Debug)]
 pub enum DiskRequest {
     /// Recover this shard's SSTables and commit log. Replies: any number of `RecoveredTables`, then one or
-    /// more `RecoveredLog`, all ordered after the shard's earlier requests.
+    /// more `RecoveredLog`, all ordered after the shard's earlier requests. It also ends the shard's pins.
     Recover,
     /// Append to this shard's commit log. Reply: one `Durable` per group commit.
     Append(LogRecord),
@@ -120,6 +120,21 @@ pub enum DiskRequest {
         /// Whether all other records up to `through` are in SSTables, or in flushes requested earlier.
         is_log_done: bool,
     },
+    /// Keep tables of this shard readable, even after the manifest has stopped listing them. This takes
+    /// effect at once, and is not persisted. There is no reply, except `TableGone` if one was already dropped.
+    PinTables {
+        /// Names the pin. An earlier pin of that name is replaced.
+        ticket: Ticket,
+        /// The tables.
+        tables: PinnedTables,
+    },
+    /// End a pin, and drop the unlisted tables that only it has kept. There is no reply.
+    UnpinTables {
+        /// The name of the pin.
+        ticket: Ticket,
+        /// Its memtables. The disk frees them, since that would stall the shard.
+        memtables: Vec<Arc<FrozenMemtable>>,
+    },
     /// Replace the content of a slot. Reply: `Saved`.
     Save {
         /// The slot.
@@ -177,9 +192,10 @@ pub enum Feedback {
         /// The ticket of the fetch.
         ticket: Ticket,
     },
-    /// The table of a fetch was compacted away. The shard has already been notified of its replacement.
+    /// The table of a fetch or of a new pin was compacted away. The shard has already been notified of its
+    /// replacement.
     TableGone {
-        /// The ticket of the fetch.
+        /// The ticket of the fetch or pin.
         ticket: Ticket,
     },
     /// A flush has finished, and its SSTables are installed.

@@ -28,7 +28,8 @@ pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
 pub use compaction::{CompactionInputs, compactions_max};
 pub use count::{
-    ChannelCount, Count, LargeCollection, Op, OutcomeKind, PageCount, RegisterCount, TicketEnd, UpdateCount,
+    ChannelCount, Count, LargeCollection, Op, OutcomeKind, PageCount, PinEnd, RegisterCount, TicketEnd,
+    UpdateCount,
 };
 pub use damage::{Damage, DamagedPart, DamagedTable, Repair};
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName};
@@ -45,7 +46,7 @@ pub use memtable::{
 };
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
-pub use table::{Group, GroupTrees, StoredTable, TableId, TableSummary, ValueReference};
+pub use table::{Group, GroupTrees, PinnedTables, StoredTable, TableId, TableSummary, ValueReference};
 pub use ticket::Ticket;
 
 /// Re-exported for [`DiskRequest::UpgradeFormat`], so that a disk need not depend on `anser-proto`.

@@ -11,6 +11,9 @@ use core::ops::RangeInclusive;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TableId(pub u64);
 
+/// The SSTables and value tables of a snapshot's pin, each with its size on disk.
+pub type PinnedTables = Arc<BTreeMap<TableId, u64>>;
+
 /// A partition group: 16 adjacent partitions that share SSTables, and are compacted, dropped and rebuilt
 /// together.
 pub type Group = u16;

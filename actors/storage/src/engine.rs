@@ -11,6 +11,7 @@ mod dropping;
 mod expiry;
 mod lookup;
 mod merkle;
+mod pinned;
 mod scan;
 mod tables;
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub use damage::Extent;
 use dropping::{DROPS_MAX, is_dropped, trees_in};
 pub use lookup::{Lookup, Search};
 use merkle::MerkleTrees;
+pub use pinned::PinnedData;
 pub use scan::{NeedsValues, Page, Scan, ScanStep};
 use tables::Tables;
 
@@ -81,7 +83,7 @@ impl Default for Limits {
 }
 
 /// A frozen memtable that awaits its flush.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct PendingFlush {
     frozen: Arc<FrozenMemtable>,
     bytes: usize,

@@ -27,7 +27,7 @@ pub mod table;
 
 pub use engine::{
     BATCH_KEYS_MAX, Batch, BatchStep, BlockId, BlockRange, Engine, Extent, Found, LOG_PER_MEMTABLE, Limits,
-    Lookup, NeedsValues, Page, Scan, ScanStep, Search,
+    Lookup, NeedsValues, Page, PinnedData, Scan, ScanStep, Search,
 };
 pub use memtable::Memtable;
 pub use merkle_deltas::{MerkleDeltas, fingerprint_of};

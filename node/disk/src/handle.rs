@@ -4,6 +4,7 @@
 use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
 use super::port::Port;
 use anser_machine::{DiskClient, DiskRequest, Feedback};
+use anser_storage::store::TablePins;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -76,8 +77,20 @@ impl DiskHandle {
         let mut fetches = Vec::new();
         for request in requests {
             match request {
+                DiskRequest::Recover => {
+                    self.change_pins(client, TablePins::unpin_shard);
+                    commits.push(CommitJob::Request(origin, request));
+                }
+                DiskRequest::PinTables { ticket, tables } => {
+                    if self.change_pins(client, |pins, shard| pins.pin(shard, ticket, tables)) != Some(true) {
+                        self.port.feed(origin, vec![Feedback::TableGone { ticket }]);
+                    }
+                }
+                DiskRequest::UnpinTables { ticket, memtables } => {
+                    self.change_pins(client, |pins, shard| pins.unpin(shard, ticket));
+                    self.port.tables.push([TableJob::FreeMemtables(memtables)]);
+                }
                 DiskRequest::Append(_)
-                | DiskRequest::Recover
                 | DiskRequest::Save { .. }
                 | DiskRequest::Load { .. }
                 | DiskRequest::DropTrees { .. }
@@ -104,5 +117,17 @@ impl DiskHandle {
         } else if !written || self.port.has_failed() {
             self.port.refuse(origin);
         }
+    }
+
+    /// Changes the pins of a shard, and has the tables dropped that this releases. Other actors have no pins.
+    fn change_pins<T>(&self, client: DiskClient, change: impl FnOnce(&mut TablePins, u32) -> T) -> Option<T> {
+        let DiskClient::Shard(shard) = client else { return None };
+        let (result, has_deferred) =
+            self.port.pins.with(|pins| (change(pins, shard), !pins.deferred().is_empty()));
+        if has_deferred {
+            // If writes have stopped, the next start drops the tables.
+            self.port.tables.push([TableJob::DropReleased]);
+        }
+        Some(result)
     }
 }

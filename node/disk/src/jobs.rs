@@ -75,6 +75,10 @@ pub(super) enum TableJob {
         origin: Origin,
         trees: DroppedTrees,
     },
+    /// Drop the unlisted tables whose pins have ended.
+    DropReleased,
+    /// Free the memtables of a pin that has ended, unless they are still in use.
+    FreeMemtables(Vec<Arc<FrozenMemtable>>),
     /// Preallocate the next log segment.
     Prepare,
     /// Release disk space that holds no live data.

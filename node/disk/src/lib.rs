@@ -21,7 +21,7 @@
 //! - `table_store` keeps the tables in `volumes` and the manifest in the `catalogue`. Before data format 11,
 //!   it keeps both in the `table_database`.
 //! - `sled_trees` makes a sled database durable.
-//! - `jobs`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free space and
+//! - `jobs`, `pins`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free space and
 //!   injected delays.
 //!
 //! Invariants:
@@ -47,6 +47,7 @@ pub mod fuzzing;
 mod handle;
 pub mod inspect;
 mod jobs;
+mod pins;
 mod port;
 mod probes;
 mod progress;

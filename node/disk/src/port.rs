@@ -3,6 +3,7 @@
 
 use super::affinity_queue::AffinityQueue;
 use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, TableJob};
+use super::pins::SharedPins;
 use super::probes::Probes;
 use super::queue::Queue;
 use super::volumes::Volumes;
@@ -33,6 +34,7 @@ pub(super) struct Port {
     /// Reads to retry after an I/O error.
     pub retry: Queue<FetchJob>,
     pub probes: Probes,
+    pub pins: SharedPins,
     /// Reusable bytes within the table database, while that is written.
     pub vacant_bytes: AtomicU64,
     /// Whether the number of SSTables is near the store's limit.
@@ -58,6 +60,7 @@ impl Port {
             fetch: AffinityQueue::new(),
             retry: Queue::new(),
             probes: Probes::default(),
+            pins: SharedPins::default(),
             vacant_bytes: AtomicU64::new(0),
             is_near_table_limit: AtomicBool::new(false),
             volumes: RwLock::new(None),

@@ -8,6 +8,7 @@ mod directories;
 mod formats;
 mod killed;
 mod migration;
+mod pins;
 mod power;
 mod read_only;
 mod reclaim;

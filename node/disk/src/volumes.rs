@@ -33,9 +33,9 @@ use bytes::Bytes;
 use descriptors::Descriptors;
 use directory::VolumeDirectory;
 use index::Index;
-use map::total_length;
+use map::{Extent, total_length};
 use reader::{VolumeReader, Wait, read_error};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -103,11 +103,16 @@ impl Volumes {
         VolumeWriter::new(self.directory.clone(), self.probes.clone(), volume_bytes_max)
     }
 
-    /// Applies a change that both catalogues have recorded.
-    pub fn apply(&self, change: VolumeChange, is_live: impl Fn(TableId) -> bool) {
+    /// Applies a change that both catalogues have recorded. A table that only a pin keeps is not listed, but
+    /// moves with a rewrite too.
+    pub fn apply(&self, change: VolumeChange, is_listed: impl Fn(TableId) -> bool) {
         self.change_index(|index| {
+            let extents = change.added.iter().flat_map(|map| &map.extents);
+            let moved: BTreeSet<TableId> =
+                extents.map(Extent::table).filter(|id| index.has_table(*id)).collect();
+            let is_live = |table| is_listed(table) || moved.contains(&table);
             change.replaced.iter().for_each(|id| index.vacate(*id));
-            change.added.into_iter().for_each(|map| index.add(map, &is_live));
+            change.added.into_iter().for_each(|map| index.add(map, is_live));
         });
     }
 

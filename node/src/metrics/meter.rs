@@ -4,6 +4,7 @@
 use super::channels::ChannelMeter;
 use super::collections::CollectionMeter;
 use super::gc_pause::GcPauseAge;
+use super::pins::PinLog;
 use super::rebalancing::{Progress, Rebalancing};
 use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
@@ -40,6 +41,7 @@ pub struct Meter {
     updates: UpdateMeter,
     channels: ChannelMeter,
     collections: CollectionMeter,
+    pins: PinLog,
     retries_known: Counter,
     body_clashes: Counter,
     value_reads_avoided: Counter,
@@ -110,6 +112,7 @@ impl Meter {
             updates: UpdateMeter::new(),
             channels: ChannelMeter::new(),
             collections: CollectionMeter::new(),
+            pins: PinLog::default(),
             retries_known: counter!("anser_retries_known_total"),
             body_clashes: counter!("anser_body_clashes_total"),
             value_reads_avoided: counter!("anser_value_reads_avoided_total"),
@@ -213,6 +216,7 @@ impl Meter {
             Count::LargeCollection(collection) => self.collections.warn(&collection, || {
                 Some(self.cluster().record.as_ref()?.keyspace_by_id(collection.keyspace)?.name.to_string())
             }),
+            Count::PinEnded { shard, cause } => self.pins.on_ended(shard, cause),
             Count::RetryKnown => self.retries_known.increment(1),
             Count::ValueReadAvoided => self.value_reads_avoided.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),

@@ -7,6 +7,7 @@ mod collections;
 mod gc_pause;
 mod meter;
 mod names;
+mod pins;
 pub(crate) mod process;
 mod rebalancing;
 mod registers;

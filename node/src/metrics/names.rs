@@ -128,6 +128,11 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_sstables", "SSTables on disk"),
     ("anser_table_bytes", "Bytes of the current SSTables and value tables"),
     (
+        "anser_snapshot_pins",
+        "Pins that keep the data of a backup's snapshot readable, one per shard and backup",
+    ),
+    ("anser_snapshot_pinned_bytes", "Bytes of obsolete SSTables and value tables that only those pins keep"),
+    (
         "anser_stubs",
         "Stored states of expired keys whose values have been freed, until tombstone GC and compaction remove them",
     ),

@@ -3,6 +3,7 @@
 use super::shard::{Shard, noise, state, tree};
 pub use super::under_test::DiskUnderTest;
 use crate::{Limits, StoreKey};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
     DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Separation, SlotName, StoredTable, TableId, Ticket,
@@ -20,6 +21,7 @@ const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_byt
 pub fn check<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
     format_upgrade_is_permanent(fresh());
     value_table_lasts_until_its_last_reference(fresh());
+    pinned_tables_outlast_their_listing(fresh());
     for version in [Version::THREE, Version::FOUR] {
         check_format(|| {
             let mut disk = fresh();
@@ -243,5 +245,44 @@ fn value_table_lasts_until_its_last_reference<P: DiskUnderTest>(mut disk: P) {
             Feedback::TableGone { .. } if group == 2 => {}
             other => panic!("after the wipe of group {group}: {other:?}"),
         }
+    }
+}
+
+fn pinned_tables_outlast_their_listing<P: DiskUnderTest>(mut disk: P) {
+    upgrade_format(&mut disk, Version::NEWEST);
+    let mut disk = with_tables(disk).disk;
+    let (stored, ..) = recover(&mut disk, SHARD);
+    let first_of = |group| stored.iter().find(|table| table.group == group).unwrap().id;
+    let pin = |ticket, table| DiskRequest::PinTables { ticket, tables: Arc::new([(table, 1)].into()) };
+    let unpin = |ticket| DiskRequest::UnpinTables { ticket, memtables: Vec::new() };
+    let wipe = |disk: &mut P, group| {
+        disk.ask(SHARD, DiskRequest::Wipe { group });
+        assert!(matches!(disk.answer(SHARD), Feedback::Wiped { .. }));
+    };
+    let is_readable = |disk: &mut P, table| {
+        // The reply follows every drop that was due earlier.
+        wipe(disk, 9);
+        disk.ask(SHARD, DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1, chunks: 1 });
+        match disk.answer(SHARD) {
+            Feedback::Fetched { .. } => true,
+            Feedback::TableGone { ticket: Ticket(7) } => false,
+            other => panic!("{other:?}"),
+        }
+    };
+    for group in 0..3 {
+        let table = first_of(group);
+        disk.ask(SHARD, pin(Ticket(1), table));
+        disk.ask(SHARD, pin(Ticket(2), table));
+        wipe(&mut disk, group);
+        disk.ask(SHARD, unpin(Ticket(1)));
+        assert!(is_readable(&mut disk, table), "the second pin keeps it");
+        match group {
+            0 => disk.ask(SHARD, unpin(Ticket(2))),
+            1 => drop(recover(&mut disk, SHARD)),
+            _ => disk = disk.killed(),
+        }
+        assert!(!is_readable(&mut disk, table), "group {group}");
+        disk.ask(SHARD, pin(Ticket(3), table));
+        assert!(matches!(disk.answer(SHARD), Feedback::TableGone { ticket: Ticket(3) }));
     }
 }

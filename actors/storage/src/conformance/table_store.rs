@@ -4,7 +4,7 @@
 use crate::compaction::{Compaction, RemainingTables, replacement};
 use crate::store::row::{ROW_CHUNKS, begins};
 use crate::store::{
-    CompactionError, Manifest, Part, StoreError, TreeName, TreeStore, Visit, install, recovery,
+    CompactionError, Manifest, Part, StoreError, TablePins, TreeName, TreeStore, Visit, install, recovery,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -80,6 +80,8 @@ pub struct TableStore {
     pub trees: CompressedTrees,
     /// The list of the tables.
     pub manifest: Manifest,
+    /// The pins, which defer the drops of compactions.
+    pub pins: TablePins,
 }
 
 /// A completed compaction.
@@ -111,6 +113,7 @@ impl TableStore {
     pub fn flush(&mut self, frozen: &FrozenMemtable, through: Lsn) -> Vec<StoredTable> {
         let written = install::write_frozen(&self.trees, &mut self.unused_ids(), 0, frozen).unwrap();
         let tables = written.iter().map(|(entry, meta)| entry.with(meta.clone())).collect();
+        self.pins.on_listed(written.iter().flat_map(|(entry, _)| entry.ids()));
         self.manifest.install(0, written.into_iter().map(|(entry, _)| entry), through);
         tables
     }
@@ -128,18 +131,29 @@ impl TableStore {
         let bytes = compacted.bytes();
         let mut added: Vec<StoredTable> =
             compacted.added.iter().map(|(entry, meta)| entry.with(meta.clone())).collect();
+        self.pins.on_listed(compacted.added.iter().flat_map(|(entry, _)| entry.ids()));
         let entries = compacted.added.into_iter().map(|(entry, _)| entry);
-        for table in self.manifest.replace(&compacted.removed, entries, compacted.clear_through) {
+        let unlisted = self.manifest.replace(&compacted.removed, entries, compacted.clear_through);
+        for table in self.pins.on_unlisted(&unlisted) {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
         self.manifest.fill_dropped(&mut added);
         Ok(Replacement { removed: compacted.removed, added, bytes, remaining })
     }
 
+    /// Ends a pin, and drops the tables that only it has kept.
+    pub fn unpin(&mut self, ticket: Ticket) {
+        self.pins.unpin(0, ticket);
+        for table in self.pins.take_released() {
+            self.trees.drop_tree(TreeName::Table(table)).unwrap();
+        }
+    }
+
     /// Reads adjacent blocks, as a disk does.
     pub fn fetch(&self, ticket: Ticket, table: TableId, block: u32, count: u32) -> Feedback {
+        let exists = self.manifest.lists(TreeName::Table(table)) || self.pins.deferred().contains_key(&table);
         match recovery::read_blocks(&self.trees, table, block, count) {
-            _ if !self.manifest.lists(TreeName::Table(table)) => Feedback::TableGone { ticket },
+            _ if !exists => Feedback::TableGone { ticket },
             Ok(blocks) => Feedback::Fetched { ticket, blocks },
             Err(_) => Feedback::FetchFailed { ticket },
         }

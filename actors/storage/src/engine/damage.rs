@@ -102,7 +102,7 @@ impl Engine {
         let group = group_of_key(key);
         let mask = move |damaged: &'a DamagedTable| {
             let open = self.tables.in_group(damaged.group).iter().find(|open| open.table.id() == damaged.id);
-            Mask { damaged, table: open.map(|open| &open.table) }
+            Mask { damaged, table: open.map(|open| &*open.table) }
         };
         self.damaged.iter().filter(move |damaged| Some(damaged.group) == group).map(mask)
     }

@@ -20,7 +20,8 @@ pub(super) use runs::covering;
 /// An SSTable's in-memory metadata and statistics.
 #[derive(Debug)]
 pub(super) struct OpenTable {
-    pub table: Table,
+    /// Shared with the pins that include the SSTable.
+    pub table: Arc<Table>,
     /// Its statistics. `coarse` is not kept here, since it depends on the other SSTables of the group.
     summary: TableSummary,
     /// For each Merkle tree that it changes: the depth of the delta and the change in key count.
@@ -81,6 +82,23 @@ impl OpenTable {
         self.summary.age
     }
 
+    /// A copy that serves reads, without the Merkle deltas.
+    fn copy_for_reads(&self) -> OpenTable {
+        OpenTable {
+            table: self.table.clone(),
+            summary: self.summary.clone(),
+            trees: Vec::new(),
+            deltas: MerkleDeltas::default(),
+            hidden: self.hidden.clone(),
+            sequence_end: self.sequence_end,
+        }
+    }
+
+    /// The size on disk, without the value tables.
+    pub fn bytes(&self) -> u64 {
+        self.summary.bytes
+    }
+
     /// Whether a key is within the SSTable's range, and not dropped.
     pub fn covers(&self, key: &[u8]) -> bool {
         let (smallest, greatest) = self.table.range();
@@ -137,6 +155,7 @@ impl Tables {
                 dropped_values: 0,
                 awaits_repair: false,
             };
+            let table = Arc::new(table);
             let mut open =
                 OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default(), sequence_end: 0 };
             let hidden = DroppedTrees::of(hidden);
@@ -160,9 +179,16 @@ impl Tables {
         Ok(())
     }
 
+    /// A copy of the SSTables of some groups. It serves reads, but has no Merkle deltas.
+    pub fn copy_for_reads(&self, groups: &BTreeSet<Group>) -> Tables {
+        let copy =
+            |group: &Group| (*group, self.in_group(*group).iter().map(OpenTable::copy_for_reads).collect());
+        Tables { groups: groups.iter().map(copy).collect() }
+    }
+
     /// All SSTables.
     pub fn iter(&self) -> impl Iterator<Item = &Table> {
-        self.groups.values().flatten().map(|open| &open.table)
+        self.groups.values().flatten().map(|open| &*open.table)
     }
 
     /// The first position at or after `key` in a block that an index lists. `listed` returns the separator of

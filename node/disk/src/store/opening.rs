@@ -78,10 +78,10 @@ impl Store {
         }
         trees.tables.delete_unlisted()?;
         let next_table = opened.manifest.next_table.max(trees.tables.volumes.next_table_min());
-        let live = opened.manifest.tables.iter().flat_map(|entry| entry.ids()).collect();
+        let tables = opened.manifest.tables.clone();
         let store = Store {
             port,
-            live: RwLock::new(live),
+            live: RwLock::default(),
             next_table: AtomicU64::new(next_table),
             trees,
             config: config.clone(),
@@ -96,6 +96,7 @@ impl Store {
             witness: Mutex::new(witness),
             identity: Mutex::new(directory.identity),
         };
+        store.tables_added(&tables);
         store.port.set_volumes(Some(store.trees.tables.volumes.clone()));
         store.trees.segments.seal_all()?;
         store.prepare_segment()?;

@@ -1,11 +1,11 @@
 //! Tracks the live SSTables and value tables. A table is live from its listing in the manifest until it is
-//! dropped.
+//! dropped. A pin defers the drop.
 
 use super::Store;
 use crate::table_store::TableStore;
 use crate::volumes::{VolumeChange, VolumeWriter};
 use anser_machine::{StoredTable, TableId};
-use anser_storage::store::{Part, StoreError, TableEntry, TreeStore as _};
+use anser_storage::store::{Part, StoreError, TableEntry, TablePins, TreeStore as _};
 use bytes::Bytes;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -36,12 +36,31 @@ impl Store {
 
     /// Makes SSTables and their value tables readable.
     pub fn tables_added(&self, tables: &[TableEntry]) {
+        self.port.pins.with(|pins| pins.on_listed(tables.iter().flat_map(TableEntry::ids)));
         let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
         live.extend(tables.iter().flat_map(TableEntry::ids));
     }
 
-    /// Drops tables that the manifest no longer lists.
+    /// Drops tables that the manifest no longer lists. Those that are pinned stay readable for now.
     pub fn drop_tables(&self, tables: &[TableId]) -> Result<(), StoreError> {
+        self.drop_unpinned(&self.port.pins.with(|pins| pins.on_unlisted(tables)))
+    }
+
+    /// Drops the unlisted tables whose pins have ended.
+    pub fn drop_released_tables(&self) -> Result<(), StoreError> {
+        self.drop_unpinned(&self.port.pins.with(TablePins::take_released))
+    }
+
+    /// Whether a pin keeps an unlisted table that is in the table database.
+    pub fn pins_need_database(&self) -> bool {
+        let deferred = self.port.pins.with(|pins| pins.deferred().clone());
+        deferred.keys().any(|table| !self.trees.tables.volumes.has_table(*table))
+    }
+
+    fn drop_unpinned(&self, tables: &[TableId]) -> Result<(), StoreError> {
+        if tables.is_empty() {
+            return Ok(());
+        }
         self.live.write().unwrap_or_else(PoisonError::into_inner).retain(|live| !tables.contains(live));
         self.trees.tables.drop_tables(tables)?;
         // Sync, so that a restart after a kill need not drop them again.

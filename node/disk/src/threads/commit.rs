@@ -188,6 +188,8 @@ impl Group {
             | DiskRequest::Flush { .. }
             | DiskRequest::Scrub { .. }
             | DiskRequest::Wipe { .. }
+            | DiskRequest::PinTables { .. }
+            | DiskRequest::UnpinTables { .. }
             | DiskRequest::Compaction { .. } => {}
         }
         Ok(())

@@ -180,6 +180,11 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
         TableJob::Recover { origin } => return recover(store, origin),
         TableJob::Wipe { origin, group } => wipe(store, origin, group, &background.compactions)?,
         TableJob::DropTrees { origin, trees } => drop_trees(store, origin, trees)?,
+        TableJob::DropReleased => store.drop_released_tables()?,
+        TableJob::FreeMemtables(memtables) => {
+            memtables.into_iter().for_each(|frozen| background.flushed.hold(frozen));
+            return Ok(());
+        }
         TableJob::Prepare => store.prepare_segment()?,
         TableJob::Reclaim => {
             background.rewrites.on_low_space();

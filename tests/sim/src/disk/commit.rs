@@ -78,6 +78,8 @@ impl Disk {
             | DiskRequest::Flush { .. }
             | DiskRequest::Scrub { .. }
             | DiskRequest::Wipe { .. }
+            | DiskRequest::PinTables { .. }
+            | DiskRequest::UnpinTables { .. }
             | DiskRequest::Compaction { .. } => {
                 unreachable!("not a request of the commit queue")
             }

@@ -17,7 +17,9 @@ use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
 use anser_proto::Version;
 use anser_storage::store::cell::DurableCell;
 use anser_storage::store::recovery::Unflushed;
-use anser_storage::store::{Manifest, Segments, StoreError, TreeName, TreeStore, log, recovery};
+use anser_storage::store::{
+    Manifest, Segments, StoreError, TableEntry, TablePins, TreeName, TreeStore, log, recovery,
+};
 use commit::Batch;
 pub(crate) use damage::{Block, Damage, Found, Position, RotSite, Span, position_of, span_of, span_of_range};
 use std::collections::{BTreeMap, VecDeque};
@@ -106,6 +108,7 @@ pub struct Disk {
     rng: SimRng,
     trees: SimTrees,
     manifest: Manifest,
+    pins: TablePins,
     segments: Segments,
     /// Log records found at startup, kept until their shard recovers.
     unflushed: Unflushed,
@@ -140,6 +143,7 @@ impl Disk {
             rng,
             trees: SimTrees::default(),
             manifest: Manifest::default(),
+            pins: TablePins::default(),
             segments: Segments::default(),
             unflushed: Unflushed::default(),
             tail: None,
@@ -173,6 +177,8 @@ impl Disk {
             self.note_corrupt_read(fine, || "the manifest".to_owned());
         }
         self.manifest = opened.manifest;
+        self.pins = TablePins::default();
+        self.pins.on_listed(self.manifest.tables.iter().flat_map(TableEntry::ids));
         self.segments = opened.segments;
         self.tail = None;
         self.unflushed = opened.unflushed;
@@ -317,14 +323,32 @@ impl Disk {
     /// Queues a request, and starts a task for it if the disk is idle.
     pub fn submit(&mut self, origin: Origin, request: DiskRequest) -> Outcome {
         let mut outcome = Outcome::default();
-        if self.failed || (self.read_only && !matches!(request, DiskRequest::Fetch { .. })) {
+        let is_write = !matches!(
+            request,
+            DiskRequest::Fetch { .. } | DiskRequest::PinTables { .. } | DiskRequest::UnpinTables { .. }
+        );
+        if self.failed || (self.read_only && is_write) {
             outcome.answers.push((origin, self.refusal(origin.0)));
             return outcome;
         }
         self.requesters.insert(origin.0, origin.1);
         let taken = match request {
+            DiskRequest::Recover => {
+                self.pins.unpin_shard(shard_of(origin.0));
+                self.waiting.push_back((origin, request));
+                self.drop_released().and_then(|()| self.begin_batch(&mut outcome))
+            }
+            DiskRequest::PinTables { ticket, tables } => {
+                if !self.pins.pin(shard_of(origin.0), ticket, tables) {
+                    outcome.answers.push((origin, Feedback::TableGone { ticket }));
+                }
+                self.drop_released()
+            }
+            DiskRequest::UnpinTables { ticket, .. } => {
+                self.pins.unpin(shard_of(origin.0), ticket);
+                self.drop_released()
+            }
             DiskRequest::Append(_)
-            | DiskRequest::Recover
             | DiskRequest::Save { .. }
             | DiskRequest::Load { .. }
             | DiskRequest::DropTrees { .. }
@@ -426,7 +450,8 @@ impl Disk {
             self.fetches.pop_front()
         {
             let bad = self.rng.chance(self.health.bad_blocks);
-            let gone = !self.manifest.lists(TreeName::Table(table));
+            let gone =
+                !self.manifest.lists(TreeName::Table(table)) && !self.pins.deferred().contains_key(&table);
             let read = recovery::read_blocks(&self.trees, table, block, count);
             if let Some(written) = self.trees.as_written()
                 && let Ok(content) = &read

@@ -130,6 +130,7 @@ impl Disk {
             Some(TableStep::Synced { origin, through, tables }) => {
                 let (entries, tables) = listed(tables);
                 let shard = shard_of(origin.0);
+                self.pins.on_listed(entries.iter().flat_map(TableEntry::ids));
                 self.drop_obsolete(|manifest| manifest.install(shard, entries, through))?;
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
@@ -171,6 +172,7 @@ impl Disk {
         let clear_through = merged.clear_through;
         let removed = merged.removed;
         let (entries, mut added) = listed(merged.added);
+        self.pins.on_listed(entries.iter().flat_map(TableEntry::ids));
         let mut unlisted = Vec::new();
         self.change_manifest(|manifest| unlisted = manifest.replace(&removed, entries, clear_through))?;
         self.manifest.fill_dropped(&mut added);
@@ -179,7 +181,7 @@ impl Disk {
             let feedback = replacement(removed, added, remaining);
             outcome.answers.push(((index, *generation), feedback));
         }
-        for table in unlisted {
+        for table in self.pins.on_unlisted(&unlisted) {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
         outcome.answers.push((origin, Feedback::Compacted { shard, bytes: Some(bytes) }));
@@ -239,11 +241,24 @@ impl Disk {
         }
         let mut wiped = Vec::new();
         self.change_manifest(|manifest| wiped = manifest.wipe(shard, group))?;
-        for table in wiped {
+        for table in self.pins.on_unlisted(&wiped) {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
         outcome.answers.push((origin, Feedback::Wiped { group }));
         Ok(())
+    }
+
+    /// Drops the unlisted tables whose pins have ended. A read-only disk leaves them to the next start.
+    pub(super) fn drop_released(&mut self) -> Result<(), StoreError> {
+        for table in self.pins.take_released().into_iter().filter(|_| !self.read_only) {
+            self.trees.drop_tree(TreeName::Table(table))?;
+        }
+        Ok(())
+    }
+
+    /// The number of pins, and of the unlisted tables that they keep.
+    pub fn pins(&self) -> (usize, usize) {
+        (self.pins.count(), self.pins.deferred().len())
     }
 
     fn drop_trees(

@@ -255,6 +255,8 @@ impl Names {
             } => "rewrites an SSTable".to_owned(),
             DiskRequest::Wipe { group } => format!("drops the SSTables of partition group {}", group),
             DiskRequest::DropTrees { trees, .. } => format!("drops the data of {} Merkle trees", trees.len()),
+            DiskRequest::PinTables { tables, .. } => format!("pins {} tables", tables.len()),
+            DiskRequest::UnpinTables { .. } => "unpins its tables".into(),
             DiskRequest::Recover => "recovers its log and SSTables".into(),
             DiskRequest::Save { slot: SlotName::Incarnation, .. } => "saves its new incarnation".into(),
             DiskRequest::Save { slot: SlotName::ReplicaStatus, .. } => "saves its rebuild state".into(),

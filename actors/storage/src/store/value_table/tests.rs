@@ -176,7 +176,7 @@ impl Fixture {
 
     /// Checks the store with its Merkle sums, that it has no unlisted table, and every kind of read.
     fn verify(&mut self) {
-        let TableStore { trees, manifest } = &self.store;
+        let TableStore { trees, manifest, .. } = &self.store;
         save(manifest, trees);
         assert_eq!(corruptions(trees), []);
         assert!(trees.names().unwrap().iter().all(|name| manifest.lists(*name)), "a table has leaked");
@@ -384,4 +384,44 @@ fn flush_with_a_value_table_matches_golden_bytes() {
     let block = recovery::read_block(&fixture.store.trees, TableId(1), 0).unwrap();
     let found = format!("value_table_row {:x}\nsstable_block {block:x}\nsstable_metadata {meta:x}\n", row(0));
     assert_eq!(found, include_str!("golden.txt"));
+}
+
+#[test]
+fn pin_keeps_its_values_and_dropped_trees_through_relocations_and_drops() {
+    let mut fixture = Fixture::flushed();
+    fixture.drop_partition(1);
+    fixture.put([0, 3], LARGE);
+    let trees = BTreeSet::from([tree(0), tree(1)]);
+    assert!(fixture.engine.pin(&trees).is_none(), "the memtable must be frozen first");
+    let (frozen, through) = fixture.engine.freeze_early().unwrap();
+    let mut pin = fixture.engine.pin(&trees).unwrap();
+    assert!(fixture.store.pins.pin(0, Ticket(1), pin.tables().clone()));
+    let mut expected = fixture.expected.clone();
+    expected.retain(|key, _| key.parts().unwrap().0 == PartitionId(0));
+
+    fixture.engine.flushed(fixture.store.flush(&frozen, through), through).unwrap();
+    fixture.put([0, 1, 6], LARGE);
+    fixture.flush();
+    fixture.relocate(0).unwrap();
+    fixture.relocate(1).unwrap();
+    fixture.drop_partition(0);
+    assert_eq!(fixture.store.pins.deferred().len(), 2, "one SSTable and the value table");
+
+    let mut found = BTreeMap::new();
+    for partition in [0, 1].map(PartitionId) {
+        let mut scan = Scan::new(partition, None, usize::MAX, usize::MAX);
+        let page = loop {
+            match pin.scan_heads(&mut scan, &|_, _| true) {
+                ScanStep::Page(page) => break page,
+                ScanStep::Fetch(ranges) => {
+                    ranges
+                        .iter()
+                        .for_each(|range| scan.hold(range, fixture.fetch(&range.request(Ticket(0)))));
+                }
+                ScanStep::Corrupt(damage) => panic!("{damage:?}"),
+            }
+        };
+        found.extend(page.entries.into_iter().map(|(key, stored)| (key, stored.state().unwrap().clone())));
+    }
+    assert!(found == expected);
 }

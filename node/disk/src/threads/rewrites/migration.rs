@@ -70,13 +70,16 @@ impl Migration {
     }
 
     /// The next tables to copy, as far as they fit into one volume. After the last, deletes the table
-    /// database.
+    /// database, once no pin needs it.
     pub fn next_tables(&mut self, store: &Store, unreadable: &BTreeSet<TableId>) -> Vec<Span> {
         let tables = &store.trees.tables;
         if tables.database().is_none() {
             return Vec::new();
         }
         let unmigrated = tables.unmigrated();
+        if unmigrated.is_empty() && store.pins_need_database() {
+            return Vec::new();
+        }
         if unmigrated.is_empty() {
             tables.finish_migration();
             store.publish_size();
