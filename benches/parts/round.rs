@@ -227,6 +227,7 @@ impl Node {
                 shards: 1,
                 generation: 1,
                 instance_id: InstanceId(u64::from(n) + 1),
+                token_key: [0; 32],
                 limits: Limits { engine, ..Limits::default() },
             }),
         }

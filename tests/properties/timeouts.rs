@@ -397,6 +397,7 @@ fn replica(seed: u64) -> u32 {
         shards: 1,
         generation: 2,
         instance_id: InstanceId(seed),
+        token_key: [0; 32],
         limits: Limits::default(),
     };
     let mut pair = Pair::new(seed, || Replica::new(config()));

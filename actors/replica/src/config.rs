@@ -20,6 +20,9 @@ pub struct ReplicaConfig {
     /// The first replica instance ID. It must be drawn at random for each shard, at every process start *and*
     /// every actor restart: dots are unique only because no two machines share an ID.
     pub instance_id: InstanceId,
+    /// A secret that makes the tokens of pins unguessable. They also depend on the instance ID, so they never
+    /// repeat.
+    pub token_key: [u8; 32],
     /// Memory and time limits.
     pub limits: Limits,
 }

@@ -10,10 +10,11 @@ use crate::tombstone_gc::{self, TombstoneGc};
 use crate::transfer::{RootsReport, Transfers};
 use alloc::vec::Vec;
 use anser_machine::{
-    DamagedTable, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, SlotName, SpaceLevel, Ticket,
+    DamagedTable, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, PinEnd, SlotName, SpaceLevel, Ticket,
 };
 use anser_model::merkle::{Tree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
+use anser_proto::pin::PinToken;
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};
 use anser_storage::StoreKey;
@@ -51,6 +52,26 @@ impl Replica {
     /// The number of waiters of watches.
     pub fn waiters(&self) -> usize {
         self.shard.waiters.len()
+    }
+
+    /// The pins of snapshots.
+    pub fn pins(&self) -> impl Iterator<Item = PinToken> {
+        self.shard.pins.tokens()
+    }
+
+    /// Whether a pin exists, and its hold still lasts.
+    pub fn is_holding(&self, token: PinToken) -> bool {
+        self.shard.pins.is_holding(token)
+    }
+
+    /// Whether the changes to a keyspace wait for a hold.
+    pub fn holds_keyspace(&self, keyspace: KeyspaceId) -> bool {
+        self.shard.pins.holds(keyspace)
+    }
+
+    /// The number of operations that wait for a hold.
+    pub fn held_operations(&self) -> usize {
+        self.requests.held()
     }
 
     /// The total size of the memtables.
@@ -159,7 +180,11 @@ impl Replica {
             Feedback::ReadOnly => shard.on_read_only(out),
             Feedback::DiskFailed => shard.stop(Refusal::DiskFailed, out),
             Feedback::Fetched { ticket, blocks } => self.on_fetched(now, ticket, blocks, out),
-            Feedback::TableGone { ticket } => self.on_fetched(now, ticket, Vec::new(), out),
+            Feedback::TableGone { ticket } => {
+                shard.on_pinned_table_gone(ticket, out);
+                requests.end_pin_of(shard, ticket, PinEnd::TableDropped, out);
+                self.on_fetched(now, ticket, Vec::new(), out);
+            }
             Feedback::FetchFailed { ticket } => self.on_fetch_failed(now, ticket, true, out),
             Feedback::BlockUnreadable { ticket } => self.on_fetch_failed(now, ticket, false, out),
             Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes } => {
@@ -201,12 +226,13 @@ impl Replica {
     /// refused otherwise.
     fn on_fetch_failed(&mut self, now: Now, ticket: Ticket, is_corrupt: bool, out: &mut Outbox) {
         let Replica { shard, requests, recovery, .. } = self;
+        requests.end_pin_of(shard, ticket, PinEnd::Corruption, out);
         let damage = requests.damage_of(ticket).or_else(|| recovery.suspects.damage_of(ticket));
         // Without a description, no request needs the block any more.
         if damage.is_none_or(|damage| recovery.on_bad_block(shard, now, damage, is_corrupt, out)) {
             self.on_fetched(now, ticket, Vec::new(), out);
         } else {
-            requests.on_fetch_failed(shard, ticket, out);
+            requests.on_fetch_failed(shard, now, ticket, out);
         }
     }
 
@@ -216,12 +242,14 @@ impl Replica {
             Fact::RingAdopted(record) if record.ring_version > shard.ring_version() => {
                 shard.adopt_ring(record);
                 recovery.on_ring(shard, out);
+                shard.break_outdated_holds(out);
             }
             Fact::DiskSpaceChanged(room) if !shard.log.is_closed() => {
                 if room.level == SpaceLevel::Low && !shard.disk_space.is_low() {
                     gc.walk.hurry();
                 }
                 shard.disk_space.set(now, room);
+                shard.check_space_for_pins(out);
             }
             Fact::ClocksCompared(clocks) => shard.expiry_clock.confirmed_base_ms = clocks.confirmed_base_ms,
             Fact::TombstoneGcPaused(pause) => gc.on_pause_changed(now, pause.is_some()),
@@ -279,6 +307,7 @@ impl Replica {
                     shard.report_serving(out);
                     transfers.schedule(shard, now, out);
                 }
+                Notice::HoldEnded => requests.release_held(shard, now, out),
                 Notice::Stopped(refusal) => {
                     let aborted = requests.abort(shard).chain(transfers.abort()).chain(gc.abort());
                     aborted.for_each(|requester| shard.refuse(&requester, refusal, out));
@@ -289,7 +318,7 @@ impl Replica {
     }
 
     /// The timers of a serving shard, each with its reason.
-    pub(crate) fn timers(&self) -> [(Option<Tick>, &'static str); 7] {
+    pub(crate) fn timers(&self) -> [(Option<Tick>, &'static str); 8] {
         let shard = &self.shard;
         [
             (self.transfers.wakes_at(shard), "transfer"),
@@ -299,6 +328,7 @@ impl Replica {
             (self.gc.wakes_at(shard), "tombstone gc"),
             (shard.frees_space_at(), "disk space"),
             (shard.waiters.due_at(), "waiters"),
+            (shard.pins.due_at(), "pins"),
         ]
     }
 }
@@ -330,6 +360,7 @@ impl Machine for Replica {
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         recovery::start(&mut self.shard, out);
         if self.shard.is_serving() {
+            self.shard.expire_pins(now, out);
             self.transfers.on_timeout(&mut self.shard, now, out);
             // A new status summary makes the roots report due.
             self.deliver_notices(now, out);

@@ -352,6 +352,7 @@ impl Node {
                     shards: SHARDS,
                     generation,
                     instance_id: self.instances[shard],
+                    token_key: [0; 32],
                     limits: self.bounds.replica,
                 })))
             }

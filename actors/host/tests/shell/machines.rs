@@ -168,6 +168,7 @@ impl Boot {
                     shards: SHARDS,
                     generation,
                     instance_id: InstanceId(rng.u64()),
+                    token_key: [0; 32],
                     limits: Limits { engine, ..Limits::default() },
                 }))
             }

@@ -7,11 +7,14 @@
 //! Other replicas also read pages of keys ([`scans`]) and Merkle
 //! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback
 //! node are tracked in [`hints`].
+//!
+//! Snapshots create and read [`pins`]. While they hold a keyspace, its writes wait in [`held`].
 
 mod admission;
 mod execution;
 mod fetches;
 mod footprint;
+mod held;
 mod hints;
 mod listing;
 mod merge;
@@ -19,6 +22,8 @@ mod merkle_nodes;
 mod mint;
 mod operation;
 mod page;
+mod pinned_pages;
+mod pins;
 mod register;
 mod scans;
 mod throttle;
@@ -28,18 +33,21 @@ use crate::recovery::on_corrupt_part;
 use crate::requester::Requester;
 use crate::shard::{Notice, Shard, StoredState};
 use alloc::vec::Vec;
-use anser_machine::{Count, Damage, Now, Outbox, Ticket};
+use anser_machine::{Count, Damage, Now, Outbox, PinEnd, Ticket};
+use anser_proto::pin::{PinAction, PinReply};
 use anser_proto::register::RegisterAction;
-use anser_proto::replicate::ReplicaRequest;
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal, Role};
 use anser_storage::{Lookup, Search, StoreKey, Stored};
 use bytes::Bytes;
 use fetches::Fetches;
+use held::HeldOperations;
 pub(crate) use hints::Hints;
 use operation::OperationError;
 pub(crate) use operation::{Action, Operation};
 pub(crate) use page::partition_end;
 use page::{PageFilter, PageRequest};
+use pinned_pages::{PagesRequest, PinnedPages};
 pub(crate) use scans::Scans;
 
 /// The requests in progress.
@@ -53,6 +61,8 @@ pub(crate) struct Requests {
     ranges: Scans,
     pub hints: Hints,
     fetches: Fetches,
+    held: HeldOperations,
+    pinned_pages: PinnedPages,
 }
 
 /// The outcome of one step of a key lookup.
@@ -146,21 +156,17 @@ impl Requests {
                 (request.place, request.key.clone(), Action::Update(request))
             }
             ReplicaRequest::ReadPage { gc_generation, after, .. } => {
-                let request = PageRequest { requester, gc_generation, filter: PageFilter::After(after) };
+                let request = PageRequest::new(requester, gc_generation, PageFilter::After(after));
                 return self.scans.on_request(shard, now, request, out);
             }
             ReplicaRequest::ReadSpan { gc_generation, span } => {
-                let request = PageRequest { requester, gc_generation, filter: PageFilter::Span(*span) };
+                let request = PageRequest::new(requester, gc_generation, PageFilter::Span(*span));
                 return self.scans.on_request(shard, now, request, out);
             }
             ReplicaRequest::ReadRange { gc_generation, range, except, .. } => {
                 let filter = PageFilter::Range { range, except: except.into_iter().collect() };
-                return self.scans.on_request(
-                    shard,
-                    now,
-                    PageRequest { requester, gc_generation, filter },
-                    out,
-                );
+                let request = PageRequest::new(requester, gc_generation, filter);
+                return self.scans.on_request(shard, now, request, out);
             }
             ReplicaRequest::ListKeys(list) => {
                 return self.list(shard, now, PageRequest::listing(requester, *list, None), out);
@@ -173,7 +179,7 @@ impl Requests {
                     out,
                 );
             }
-            ReplicaRequest::Pin(_) => return shard.refuse(&requester, Refusal::NotServing, out),
+            ReplicaRequest::Pin(pin) => return self.on_pin_request(shard, now, requester, pin.action, out),
             ReplicaRequest::Arm(arm) => return shard.arm(now, requester, *arm, out),
             ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
                 shard.follow_gc_generation(&requester.from.node, gc_generation, out);
@@ -199,10 +205,77 @@ impl Requests {
         }
     }
 
-    /// Admits an operation and executes it, immediately or once its key has been read from disk.
+    fn on_pin_request(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        requester: Requester,
+        action: PinAction,
+        out: &mut Outbox,
+    ) {
+        if let Err(refusal) = pins::admit(shard, &requester) {
+            return shard.refuse(&requester, refusal, out);
+        }
+        // The timer may be late. The writes that it frees must not wait for a new hold too.
+        if shard.pins.due_at().is_some_and(|at| at <= now.tick) {
+            shard.expire_pins(now, out);
+            self.release_held(shard, now, out);
+        }
+        let status = |exists| if exists { PinReply::Kept } else { PinReply::Gone };
+        let reply = match action {
+            PinAction::CountShards => {
+                PinReply::Shards(u16::try_from(shard.config.shards).unwrap_or(u16::MAX))
+            }
+            // Nobody would resume this hold. A duplicate is not answered with the existing pin, since a
+            // restarted coordinator may reuse the ID for a later cut.
+            PinAction::Hold(_) if requester.has_expired(now) || shard.pins.has_pin_for(&requester) => return,
+            PinAction::Hold(keyspaces) => {
+                match pins::hold(shard, &self.hints, now, &requester, &keyspaces, out) {
+                    Ok(reply) => reply,
+                    Err(refusal) => return shard.refuse(&requester, refusal, out),
+                }
+            }
+            PinAction::Resume(token) => status(shard.resume(token)),
+            PinAction::Renew(token) => status(shard.pins.renew(now, token)),
+            PinAction::Release(token) => {
+                shard.end_pin(token, PinEnd::Released, out);
+                PinReply::Gone
+            }
+            PinAction::List(token, range) => {
+                return self.list(shard, now, PageRequest::pinned(requester, token, *range), out);
+            }
+            PinAction::ReadPages { token, keyspace, keys } => {
+                return self.pinned_pages.on_request(
+                    shard,
+                    PagesRequest { requester, token, keyspace },
+                    &keys,
+                    out,
+                );
+            }
+        };
+        requester.reply(ReplicaReply::Pin(reply), out);
+    }
+
+    /// Submits the held operations again, after a hold may have ended.
+    pub fn release_held(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) {
+        shard.pins.on_hold_ended(now);
+        for operation in self.held.take() {
+            self.submit(shard, now, operation, out);
+        }
+    }
+
+    /// The number of operations that wait for a hold.
+    pub fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Admits an operation and executes it: immediately, after a hold, or once its key has been read from disk.
     pub fn submit(&mut self, shard: &mut Shard, now: Now, operation: Operation, out: &mut Outbox) {
         if !self.admit(shard, now, &operation, out) {
             return;
+        }
+        if HeldOperations::must_wait(shard, &operation) {
+            return self.held.push(shard, operation, out);
         }
         let Some(ring) = &shard.assignment else { return };
         let key = ring.store_key(operation.place.partition, operation.place.keyspace, &operation.key);
@@ -286,7 +359,14 @@ impl Requests {
     pub fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
         let scanned =
             || [&self.scans, &self.listings, &self.ranges].iter().find_map(|scans| scans.damage_of(ticket));
-        self.fetches.damage_of(ticket).or_else(scanned)
+        self.fetches.damage_of(ticket).or_else(scanned).or_else(|| self.pinned_pages.damage_of(ticket))
+    }
+
+    /// Ends the pin for which a block was read with `ticket`, if any, since it cannot do without the block.
+    pub fn end_pin_of(&self, shard: &mut Shard, ticket: Ticket, cause: PinEnd, out: &mut Outbox) {
+        if let Some(token) = self.listings.pin_of(ticket).or_else(|| self.pinned_pages.pin_of(ticket)) {
+            shard.end_pin(token, cause, out);
+        }
     }
 
     /// The scans among which one may have issued `ticket`.
@@ -305,7 +385,10 @@ impl Requests {
         out: &mut Outbox,
     ) {
         let Some(search) = self.fetches.take_search(ticket) else {
-            return self.scans_of(ticket).on_fetched(shard, now, ticket, blocks, out);
+            return match self.pinned_pages.pin_of(ticket) {
+                Some(_) => self.pinned_pages.on_fetched(shard, now, ticket, blocks, out),
+                None => self.scans_of(ticket).on_fetched(shard, now, ticket, blocks, out),
+            };
         };
         let key = search.key().clone();
         let mut lookup = match blocks.into_iter().next() {
@@ -322,13 +405,14 @@ impl Requests {
                 LookupStep::Corrupt { is_recorded: false } => return self.fetches.fail(shard, &key, out),
             };
         };
-        let operations = self.fetches.dequeue(shard, &key).into_iter();
+        let mut operations = self.fetches.dequeue(shard, &key);
+        self.held.take_writes(shard, &mut operations, out);
         let finishes = |operation: &Operation| {
             !self.admit(shard, now, operation, out)
                 || self.execute(shard, now, operation, &key, &mut stored, out) == Execution::Finished
         };
         // The operations behind one that needs the values wait with it, which keeps their order.
-        let waiting: Vec<Operation> = operations.skip_while(finishes).collect();
+        let waiting: Vec<Operation> = operations.into_iter().skip_while(finishes).collect();
         if let Some(search) = rest.filter(|_| !waiting.is_empty()) {
             self.fetches.requeue(shard, key, waiting);
             self.fetches.read_block(shard, search, out);
@@ -336,9 +420,12 @@ impl Requests {
     }
 
     /// Refuses the requests that waited for a block that cannot be read.
-    pub fn on_fetch_failed(&mut self, shard: &mut Shard, ticket: Ticket, out: &mut Outbox) {
+    pub fn on_fetch_failed(&mut self, shard: &mut Shard, now: Now, ticket: Ticket, out: &mut Outbox) {
         match self.fetches.take_search(ticket) {
             Some(search) => self.fetches.fail(shard, search.key(), out),
+            None if self.pinned_pages.pin_of(ticket).is_some() => {
+                self.pinned_pages.on_fetched(shard, now, ticket, Vec::new(), out);
+            }
             None => self.scans_of(ticket).on_fetch_failed(shard, ticket, out),
         }
     }
@@ -351,5 +438,7 @@ impl Requests {
             .chain(self.listings.abort())
             .chain(self.ranges.abort())
             .chain(self.hints.abort())
+            .chain(self.pinned_pages.abort())
+            .chain(self.held.take().into_iter().map(|operation| operation.requester))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::admission::{admit_listing, admit_transfer, check_intact};
 use super::listing;
+use super::pins::{Unreadable, admit_read};
 use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::shard::assignment::Assignment;
@@ -14,7 +15,8 @@ use anser_model::ring::KeyPosition;
 use anser_model::state::BadState;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::Refusal;
-use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX};
+use anser_proto::pin::PinToken;
+use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
 use anser_proto::replicate::{KeySpan, PageEntry, PageKey, ReplicaReply};
 use anser_proto::scan::{KeySelection, ListKeys};
 use anser_proto::sync::KeyRange;
@@ -30,6 +32,8 @@ pub(super) struct PageRequest {
     pub requester: Requester,
     pub gc_generation: GcGeneration,
     pub filter: PageFilter,
+    /// The pin to read. `None` for the current data.
+    pub pin: Option<PinToken>,
 }
 
 /// Selects the keys of a page.
@@ -57,12 +61,20 @@ pub(crate) fn partition_end(partition: PartitionId) -> Option<Bytes> {
 }
 
 impl PageRequest {
+    /// A request for the current data.
+    pub fn new(requester: Requester, gc_generation: GcGeneration, filter: PageFilter) -> PageRequest {
+        PageRequest { requester, gc_generation, filter, pin: None }
+    }
+
     pub fn listing(requester: Requester, list: ListKeys, bounds: Option<KeyBounds>) -> PageRequest {
-        PageRequest {
-            requester,
-            gc_generation: list.gc_generation,
-            filter: PageFilter::Listing(list, bounds),
-        }
+        PageRequest::new(requester, list.gc_generation, PageFilter::Listing(list, bounds))
+    }
+
+    /// A listing of a pin. It is never in the foreground, and has no GC generation.
+    pub fn pinned(requester: Requester, token: PinToken, range: ListRange) -> PageRequest {
+        let bounds = KeyBounds { is_foreground: false, ..range.bounds };
+        let filter = PageFilter::Listing(range.list, Some(bounds));
+        PageRequest { requester, gc_generation: GcGeneration(0), filter, pin: Some(token) }
     }
 
     pub fn is_listing(&self) -> bool {
@@ -84,7 +96,18 @@ impl PageRequest {
         if keys.is_foreground { scan.in_foreground() } else { scan }
     }
 
-    pub fn admit(&self, shard: &Shard) -> Result<(), Refusal> {
+    pub fn admit(&self, shard: &Shard) -> Result<(), Unreadable> {
+        let (Some(token), PageFilter::Listing(request, _)) = (self.pin, &self.filter) else {
+            return self.admit_current(shard).map_err(Unreadable::Refused);
+        };
+        let KeySelection { keyspace, partition, .. } = request.keys;
+        if partition != self.requester.partition {
+            return Err(Unreadable::Refused(Refusal::NotAllowed));
+        }
+        admit_read(shard, token, TreeId { partition, keyspace })
+    }
+
+    fn admit_current(&self, shard: &Shard) -> Result<(), Refusal> {
         let keyspace = match &self.filter {
             PageFilter::After(_) | PageFilter::Span(_) => None,
             PageFilter::Range { range, .. } => Some(range.keyspace),

@@ -1,4 +1,5 @@
-//! Serves pages of key states: the source side of every transfer, and the replica's side of quorum scans.
+//! Serves pages of key states: the source side of every transfer, and the replica's side of quorum scans
+//! and of snapshots.
 //!
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
@@ -6,6 +7,7 @@
 //! is sent only once all of it is durable. The numbers of active, idle and waiting scans are bounded.
 
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
+use super::pins::Unreadable;
 use super::throttle::Throttle;
 use crate::recovery::on_corrupt_part;
 use crate::requester::Requester;
@@ -13,10 +15,11 @@ use crate::shard::Shard;
 use crate::span;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use anser_machine::{Damage, Now, Outbox, Ticket};
+use anser_machine::{Damage, Now, Outbox, PinEnd, Ticket};
+use anser_proto::pin::PinToken;
 use anser_proto::replicate::KeySpan;
 use anser_proto::{Refusal, Tick};
-use anser_storage::{BlockRange, Scan, ScanStep};
+use anser_storage::{BlockRange, Scan, ScanStep, StoreKey, Stored};
 use bytes::Bytes;
 
 /// Maximum number of pages assembled concurrently.
@@ -42,6 +45,33 @@ struct OpenScan {
     last_used: Tick,
 }
 
+/// A block read in flight.
+#[derive(Debug)]
+struct BlockRead {
+    /// The ID of its scan.
+    scan: u64,
+    range: BlockRange,
+    /// The pin for which it was requested, if any.
+    pin: Option<PinToken>,
+}
+
+/// Takes the next step of a scan, in the current data or in the request's pin. `None` if that has ended.
+fn step(shard: &mut Shard, open: &mut OpenScan, request: &PageRequest) -> Option<ScanStep<Stored>> {
+    let due_by_ms = open.due_by_ms;
+    let needs_values = |key: &StoreKey, head: &Stored| request.needs_values(key, head, due_by_ms);
+    Some(match request.pin {
+        Some(token) => shard.pins.data(token)?.scan_heads(&mut open.scan, &needs_values),
+        None => shard.engine.scan_heads(&mut open.scan, &needs_values),
+    })
+}
+
+/// Answers a request that has met corrupt data. That ends its pin.
+fn fail(shard: &mut Shard, request: &PageRequest, refusal: Refusal, out: &mut Outbox) {
+    let Some(token) = request.pin else { return shard.refuse(&request.requester, refusal, out) };
+    shard.end_pin(token, PinEnd::Corruption, out);
+    Unreadable::Gone.answer(shard, &request.requester, out);
+}
+
 /// The keys that a page covers, given those that remained before it, and after it unless it is the last.
 fn covered(before: KeySpan, after: Option<KeySpan>) -> KeySpan {
     match after {
@@ -55,8 +85,7 @@ fn covered(before: KeySpan, after: Option<KeySpan>) -> KeySpan {
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
     open: BTreeMap<u64, OpenScan>,
-    /// The block reads in flight, each with the ID of its scan.
-    reads: BTreeMap<Ticket, (u64, BlockRange)>,
+    reads: BTreeMap<Ticket, BlockRead>,
     last_id: u64,
     pub(super) throttle: Throttle,
     /// The requests that the throttle delays, oldest first.
@@ -111,8 +140,7 @@ impl Scans {
         from: Bytes,
         out: &mut Outbox,
     ) {
-        let request =
-            PageRequest { requester, gc_generation: shard.gc_generation(), filter: PageFilter::After(None) };
+        let request = PageRequest::new(requester, shard.gc_generation(), PageFilter::After(None));
         self.start(shard, now, request, Bounds { from, to: partition_end(requester.partition) }, out);
     }
 
@@ -152,20 +180,21 @@ impl Scans {
             return;
         };
         let requester = request.requester;
-        if let Err(refusal) = request.admit(shard) {
-            return shard.refuse(&requester, refusal, out);
+        if let Err(unreadable) = request.admit(shard) {
+            return unreadable.answer(shard, &requester, out);
         }
         let due_by_ms = open.due_by_ms;
         let remaining = |scan: &Scan| {
             let (from, to) = scan.remaining();
             span::within(requester.partition, from, to)
         };
-        let before = (!shard.status.holes.is_empty()).then(|| remaining(&open.scan));
+        // A pinned replica has no holes.
+        let before = (request.pin.is_none() && !shard.status.holes.is_empty()).then(|| remaining(&open.scan));
         let stays_open = loop {
-            match shard
-                .engine
-                .scan_heads(&mut open.scan, &|key, head| request.needs_values(key, head, due_by_ms))
-            {
+            let Some(step) = step(shard, &mut open, &request) else {
+                return Unreadable::Gone.answer(shard, &requester, out);
+            };
+            match step {
                 ScanStep::Page(page) => {
                     self.throttle.on_page_read(now.tick, &page);
                     let is_too_large =
@@ -177,7 +206,7 @@ impl Scans {
                     let has_hole = covered.is_some_and(|keys| shard.status.holes.lacks_part_of(&keys));
                     match request.reply(page, has_hole, shard, due_by_ms) {
                         Ok(reply) => shard.log.return_when_synced(&requester, reply, lsn, out),
-                        Err(refusal) => return shard.refuse(&requester, refusal, out),
+                        Err(refusal) => return fail(shard, &request, refusal, out),
                     }
                     break continues;
                 }
@@ -185,7 +214,7 @@ impl Scans {
                     for range in ranges {
                         let ticket = shard.ids.ticket();
                         out.disk(range.request(ticket));
-                        self.reads.insert(ticket, (id, range));
+                        self.reads.insert(ticket, BlockRead { scan: id, range, pin: request.pin });
                     }
                     if !open.scan.is_ready() {
                         open.request = Some(request);
@@ -195,7 +224,7 @@ impl Scans {
                 ScanStep::Corrupt(damage) => {
                     // The page fails whether or not the loss can be recorded.
                     let _ = on_corrupt_part(shard, damage, out);
-                    return shard.refuse(&requester, Refusal::NotServing, out);
+                    return fail(shard, &request, Refusal::NotServing, out);
                 }
             }
         };
@@ -208,10 +237,15 @@ impl Scans {
         self.reads.contains_key(&ticket)
     }
 
+    /// The pin for which a block is read with `ticket`.
+    pub(super) fn pin_of(&self, ticket: Ticket) -> Option<PinToken> {
+        self.reads.get(&ticket)?.pin
+    }
+
     /// The damage, should the first block that a scan reads with `ticket` be bad.
     pub(super) fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
-        let (id, range) = self.reads.get(&ticket)?;
-        self.open.get(id)?.scan.damage_in(range)
+        let read = self.reads.get(&ticket)?;
+        self.open.get(&read.scan)?.scan.damage_in(&read.range)
     }
 
     pub(super) fn on_fetched(
@@ -222,7 +256,7 @@ impl Scans {
         blocks: Vec<Bytes>,
         out: &mut Outbox,
     ) {
-        let Some((id, range)) = self.reads.remove(&ticket) else { return };
+        let Some(BlockRead { scan: id, range, .. }) = self.reads.remove(&ticket) else { return };
         let Some(open) = self.open.get_mut(&id) else { return };
         open.scan.hold(&range, blocks);
         if open.request.is_some() && open.scan.is_ready() {
@@ -230,9 +264,11 @@ impl Scans {
         }
     }
 
-    pub(super) fn on_fetch_failed(&mut self, shard: &Shard, ticket: Ticket, out: &mut Outbox) {
-        if let Some(request) = self.reads.remove(&ticket).and_then(|(id, _)| self.open.remove(&id)?.request) {
-            shard.refuse(&request.requester, Refusal::DiskFailed, out);
+    pub(super) fn on_fetch_failed(&mut self, shard: &mut Shard, ticket: Ticket, out: &mut Outbox) {
+        if let Some(request) =
+            self.reads.remove(&ticket).and_then(|read| self.open.remove(&read.scan)?.request)
+        {
+            fail(shard, &request, Refusal::DiskFailed, out);
         }
     }
 

@@ -50,6 +50,11 @@ impl DiskSpace {
         self.level == SpaceLevel::Enough
     }
 
+    /// Whether `bytes` are free beyond the reserve.
+    pub fn has_spare(&self, bytes: u64) -> bool {
+        self.is_enough() && self.free_bytes >= bytes
+    }
+
     /// Whether only removals are accepted.
     pub fn is_low(&self) -> bool {
         self.level == SpaceLevel::Low

@@ -1,7 +1,7 @@
 //! The consequences of losing stored data, be it a hole or a partition group.
 
 use super::Shard;
-use anser_machine::Outbox;
+use anser_machine::{Outbox, PinEnd};
 use anser_model::PartitionId;
 use anser_proto::Refusal;
 
@@ -9,6 +9,7 @@ impl Shard {
     /// Saves and publishes a loss that the status has just recorded, ahead of any write that no longer builds
     /// on the lost data.
     pub fn announce_loss(&mut self, is_affected: impl Fn(PartitionId) -> bool, out: &mut Outbox) {
+        self.end_all_pins(PinEnd::Corruption, out);
         self.minter.renew();
         // Whether the writes that await a sync have survived is unknown.
         let ring_version = self.ring_version();

@@ -10,6 +10,7 @@
 mod acks;
 pub(crate) mod assignment;
 pub(crate) mod disk_space;
+mod drops;
 mod early_flush;
 mod expiry;
 pub(crate) mod fence;
@@ -17,6 +18,7 @@ pub(crate) mod hashes;
 mod log_tail;
 mod loss;
 pub(crate) mod pending;
+mod pins;
 mod reports;
 mod status;
 pub(crate) mod tombstones;
@@ -25,11 +27,12 @@ mod waiters;
 use crate::config::ReplicaConfig;
 use crate::ids::Ids;
 use crate::requester::Requester;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    DiskRequest, FrozenMemtable, Group, Lsn, Now, Outbox, StoredTable, Superseded, TableId, TableIndexes,
+    DiskRequest, FrozenMemtable, Group, Lsn, Now, Outbox, PinEnd, StoredTable, Superseded, TableId,
+    TableIndexes,
 };
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Record;
@@ -45,13 +48,11 @@ use expiry::ExpiryClock;
 use fence::Fence;
 use log_tail::LogTail;
 use pending::Budget;
+use pins::Pins;
 use reports::Reports;
 pub(crate) use status::{HoleId, ReplicaStatus};
 use tombstones::TombstoneIndex;
 use waiters::Waiters;
-
-/// Maximum number of trees of deleted keyspaces dropped in one step, during which no request is served.
-const DROP_BATCH_MAX: usize = 512;
 
 /// The life cycle of a shard, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +84,8 @@ pub(crate) enum Notice {
     Reassigned,
     /// The status summary, or the set of transfers that are needed, may have changed.
     StatusChanged,
+    /// The hold of a pin has ended, so queued operations may be able to run.
+    HoldEnded,
     /// The shard stopped. Pending requests must be refused.
     Stopped(Refusal),
 }
@@ -141,6 +144,7 @@ pub(crate) struct Shard {
     pub tombstones: TombstoneIndex,
     pub expiry_clock: ExpiryClock,
     pub waiters: Waiters,
+    pub pins: Pins,
     /// Whether every member supports paged collections.
     pub can_page: bool,
     /// Whether every member supports holes.
@@ -167,6 +171,7 @@ impl Shard {
             tombstones: TombstoneIndex::default(),
             expiry_clock: ExpiryClock::default(),
             waiters: Waiters::default(),
+            pins: Pins::default(),
             can_page: false,
             can_keep_holes: false,
             minter: Minter { author, counter: 0 },
@@ -341,6 +346,7 @@ impl Shard {
         stored: &mut StoredState,
         out: &mut Outbox,
     ) {
+        assert!(!self.pins.holds_key(key), "a key of a held keyspace must not change");
         self.tombstones.update(key, state.dead_from_ms(), state.has_value());
         // The caller has decoded the old state, so its fingerprint can be computed.
         let compute = || stored.entry.as_ref()?.fingerprint(key.as_bytes()).ok();
@@ -430,39 +436,6 @@ impl Shard {
         }
     }
 
-    /// Drops a batch of trees whose keyspaces are not in the ring record. Compaction reclaims the space.
-    ///
-    /// Keyspace IDs are never reused, so this also works on a node that was down during the deletion. No
-    /// request for such a keyspace is admitted. Nothing is dropped from a data directory that may be stale.
-    pub fn drop_deleted_keyspaces(&mut self, out: &mut Outbox) {
-        let Ok(ring) = self.serving() else { return };
-        if !self.log.is_closed() {
-            let deleted = self.engine.trees().filter(|tree| !ring.has_keyspace(tree.keyspace));
-            let trees: BTreeSet<TreeId> = deleted.take(DROP_BATCH_MAX).collect();
-            if !trees.is_empty() {
-                self.drop_trees(trees, out);
-            }
-        }
-    }
-
-    /// Deletes all keys of some trees. The caller must refuse writes to them until the drop is durable.
-    pub fn drop_trees(&mut self, trees: BTreeSet<TreeId>, out: &mut Outbox) {
-        trees.iter().for_each(|tree| self.status.writers.discard(tree.partition));
-        self.status.save_writers(out);
-        self.tombstones.remove_trees(&trees);
-        out.disk(self.engine.drop_trees(Arc::new(trees), self.log.last()));
-        self.reports.storage(&self.engine, out);
-    }
-
-    /// A drop of trees is durable.
-    pub fn on_trees_dropped(&mut self, out: &mut Outbox) {
-        if self.has_tables() {
-            self.engine.trees_dropped();
-            self.flush_if_due(out);
-            self.drop_deleted_keyspaces(out);
-        }
-    }
-
     /// The disk accepts no more writes. Durable data stays readable; requests that await a sync are refused.
     pub fn on_read_only(&mut self, out: &mut Outbox) {
         if !matches!(self.phase, Phase::Recovered | Phase::Serving) {
@@ -471,6 +444,7 @@ impl Shard {
         }
         self.disk_space = DiskSpace::NONE;
         self.log.close(self.ring_version(), out);
+        self.end_all_pins(PinEnd::LowDiskSpace, out);
     }
 
     /// Stops the shard permanently. Nothing more is acknowledged.
@@ -488,6 +462,7 @@ impl Shard {
         // A stopped shard has no timer that would expire them.
         self.waiters = Waiters::default();
         self.notify(Notice::Stopped(refusal));
+        self.end_all_pins(PinEnd::ShardStopped, out);
     }
 
     /// Reports to the node whether the shard serves requests, once recovery has started.

@@ -65,6 +65,16 @@ impl FakeDisk {
                 assert!(last.max(self.dropped) < Some(record.lsn), "log positions increase");
                 self.unsynced.push(record);
             }
+            DiskRequest::PinTables { ticket, tables } => {
+                if let Some(store) = &self.store
+                    && !store.borrow_mut().pins.pin(0, ticket, tables.clone())
+                {
+                    self.asked.push_back(DiskRequest::PinTables { ticket, tables });
+                }
+            }
+            DiskRequest::UnpinTables { ticket, .. } => {
+                self.store.iter().for_each(|store| store.borrow_mut().unpin(ticket))
+            }
             other => self.asked.push_back(other),
         }
     }
@@ -174,6 +184,8 @@ impl FakeDisk {
                 self.drop_from_log(&trees, through);
                 Feedback::TreesDropped { trees }
             }
+            // Only an incomplete pin is queued.
+            DiskRequest::PinTables { ticket, .. } => Feedback::TableGone { ticket },
             DiskRequest::Wipe { group } => {
                 self.tables.retain(|data_bytes| data_bytes.listed.group != group);
                 Feedback::Wiped { group }

@@ -81,6 +81,7 @@ pub fn config(instance_id: u64) -> ReplicaConfig {
         shards: 1,
         generation: u32::try_from(instance_id).unwrap(),
         instance_id: InstanceId(instance_id),
+        token_key: [0; 32],
         limits: Limits::default(),
     }
 }

@@ -3,6 +3,7 @@
 mod admission;
 mod listings;
 mod pages;
+mod pins;
 mod proposing;
 mod rebuild;
 mod tombstone_gc;

@@ -169,8 +169,17 @@ fn replica(config: &Config, member: Member, shard: u32, shards: u32, budget: Bud
     Arc::new(move |generation| {
         // A new instance ID for every start and restart ensures that no dot is minted twice.
         let instance_id = InstanceId(random_u64());
-        Box::new(Replica::new(ReplicaConfig { member, shard, shards, generation, instance_id, limits }))
+        let token_key = random_key();
+        let config = ReplicaConfig { member, shard, shards, generation, instance_id, token_key, limits };
+        Box::new(Replica::new(config))
     })
+}
+
+/// A secret key from the OS.
+fn random_key() -> [u8; 32] {
+    let mut key = [0; 32];
+    getrandom::fill(&mut key).unwrap_or_else(|error| panic!("cannot get random bytes from the OS: {error}"));
+    key
 }
 
 /// A random number from the OS. Instance IDs must not repeat, even for two starts at the same instant.
