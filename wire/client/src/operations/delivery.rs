@@ -38,6 +38,8 @@ pub(crate) enum Subject<'a> {
     Range { keyspace: &'a KeyspaceName, group: &'a Key, is_foreground: bool },
     /// A watch's request for a ticket, when it has none.
     Ticket(&'a KeyspaceName, &'a Key),
+    /// The cut of a snapshot, or the renewal or release of its pins, through any coordinator.
+    Snapshot,
     /// The cluster's status, from the membership actor of one of these nodes.
     Status(&'a [Arc<Peer>]),
 }
@@ -56,7 +58,7 @@ impl Subject<'_> {
         match self {
             Subject::Get(..) | Subject::Query(..) | Subject::Status(_) => Kind::Read,
             Subject::Range { is_foreground: true, .. } | Subject::Ticket(..) => Kind::Read,
-            Subject::Range { is_foreground: false, .. } => Kind::Page,
+            Subject::Range { is_foreground: false, .. } | Subject::Snapshot => Kind::Page,
             Subject::Put(..) => Kind::Put,
             Subject::Update(..) => Kind::Update,
             Subject::Linearizable { .. } | Subject::Transaction(..) => Kind::Linearizable,
@@ -72,6 +74,7 @@ impl Subject<'_> {
             | Subject::Page { .. }
             | Subject::Range { .. }
             | Subject::Ticket(..)
+            | Subject::Snapshot
             | Subject::Status(_) => 0,
             Subject::Query(..)
             | Subject::Update(..)
@@ -114,6 +117,7 @@ impl Subject<'_> {
             Subject::Ticket(keyspace, key) => {
                 (None, route::get_order(&view, keyspace, key, Run(random.usize(..)), random).1)
             }
+            Subject::Snapshot => (None, route::any_order(&view, random)),
             Subject::Status(peers) => (None, peers.to_vec()),
         };
         let latency = peers.first().zip(measure).map(|(peer, kind)| self.expected_latency(peer, kind));

@@ -11,6 +11,7 @@ use crate::transport::shared::Shared;
 use anser_model::{Hlc, RequestId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Attempt, Cause, Driver, Kind, OpError, Step};
+use anser_proto::snapshot::{NoCut, SnapshotReply};
 use anser_proto::{Capability, Role};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -100,6 +101,10 @@ impl<'a> Sending<'a> {
                         Subject::Ticket(..) => {
                             let answer = Box::pin(call.if_supported(Capability::Watch, request)).await;
                             Some(answer.unwrap_or(Attempt::Done(Outcome::Ticket(None))))
+                        }
+                        Subject::Snapshot => {
+                            let answer = Box::pin(call.if_supported(Capability::Snapshots, request)).await;
+                            Some(answer.unwrap_or_else(older_member))
                         }
                         Subject::Status(_) => Some(call.plain(Role::Membership, request).await),
                         Subject::Query(keyspace, key) | Subject::Update(keyspace, key) => {
@@ -208,6 +213,11 @@ impl Drop for Sending<'_> {
             self.shared.refused.fetch_add(self.driver.refused(), Ordering::Relaxed);
         }
     }
+}
+
+/// The answer in place of a node that has no snapshots.
+fn older_member() -> Attempt {
+    Attempt::Done(Outcome::Snapshot(Box::new(SnapshotReply::NotTaken(NoCut::OlderMember))))
 }
 
 /// Whether no node was reached, and one of them refused the client's certificate.

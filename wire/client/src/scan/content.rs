@@ -7,9 +7,10 @@ use crate::handle::KeyspaceHandle;
 use crate::revision::{Revision, revision_of};
 use crate::types::{LargeCollection, StoredCollection};
 use anser_model::Key;
-use anser_model::operation::{Entry, Rejection, Summary, Value};
+use anser_model::operation::{Entry, Kind, Rejection, Summary, Value};
 use anser_proto::client::ShownVersion;
 use anser_proto::scan::{KeyContent, ScannedKey};
+use anser_proto::snapshot::WholeContent;
 use bytes::Bytes;
 
 /// A key that a [`Scan`](super::Scan) or a [`Range`](super::Range) has found.
@@ -48,6 +49,22 @@ pub(super) struct StoredKey {
 
 impl StoredKey {
     pub fn new(ScannedKey { key, content, .. }: ScannedKey, is_linearizable: bool) -> StoredKey {
+        StoredKey::of_content(key, content, is_linearizable)
+    }
+
+    /// A key of a linearizable keyspace, as a typed scan returns it.
+    pub fn of_register(key: Key, content: WholeContent) -> StoredKey {
+        let content = match content {
+            WholeContent::Entry(entry) if entry.value.kind() == Kind::String => {
+                KeyContent::Values(vec![entry.into()])
+            }
+            WholeContent::Entry(entry) => KeyContent::Collection(entry),
+            WholeContent::Large(summary) => KeyContent::Large(summary),
+        };
+        StoredKey::of_content(key, content, true)
+    }
+
+    fn of_content(key: Key, content: KeyContent, is_linearizable: bool) -> StoredKey {
         let (entry, hidden, versions) = match content {
             KeyContent::Omitted | KeyContent::Kind(_) => (None, Vec::new(), Vec::new()),
             KeyContent::Large(summary) => {

@@ -5,6 +5,8 @@ mod content;
 mod cursor;
 mod range;
 mod reader;
+#[doc(hidden)]
+pub mod snapshot;
 mod source;
 mod window;
 
@@ -23,6 +25,7 @@ use reader::Reader;
 use source::{PageOptions, Source};
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -259,7 +262,7 @@ impl<C: Codec> Scan<C> {
                     Key::new(options.prefix.clone())?;
                 }
                 let (index, count) = part;
-                Reader::new(Source::open(client, name?, options).await?, index, count, after)
+                Reader::new(Arc::new(Source::open(client, name?, options).await?), index, count, after)
             })
         });
         let opened = ready!(open.as_mut().poll(cx));

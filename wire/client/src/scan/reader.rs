@@ -2,12 +2,10 @@
 
 use super::UnreadReplica;
 use super::cursor::{Cursor, PARTITION_WIDTH};
-use super::source::Source;
+use super::source::{Fetched, PageSource, Source};
 use super::window::{Fetch, Window};
 use crate::error::{Error, ErrorKind, Result};
 use anser_model::NodeId;
-use anser_proto::range::RangeReply;
-use anser_proto::scan::ScannedKey;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,39 +15,42 @@ use tokio::task::JoinSet;
 /// The memory of a page or key, beyond its payload.
 const OVERHEAD_BYTES: usize = 128;
 
-#[derive(Default)]
-struct Page {
+struct Page<E> {
     /// The offset of the page's partition.
     base: u64,
-    entries: VecDeque<ScannedKey>,
+    entries: VecDeque<E>,
     /// The offset at which the next page starts.
     next: u64,
     unread: Vec<NodeId>,
 }
 
+/// A fetch with its result.
+type Completed<E> = (Fetch, Result<Fetched<E>>);
+
 /// The state of a started scan. Dropping it cancels its fetches.
-pub(super) struct Reader {
-    source: Arc<Source>,
+pub(super) struct Reader<S: PageSource = Source> {
+    source: Arc<S>,
     /// The offsets of the scanned part, including those before the initial cursor.
     part: Range<u64>,
-    window: Window<Page>,
-    fetches: JoinSet<(Fetch, Result<RangeReply>)>,
+    window: Window<Page<S::Entry>>,
+    fetches: JoinSet<Completed<S::Entry>>,
     /// The page being returned.
-    page: Page,
+    page: Page<S::Entry>,
     /// The offset of the last key returned.
     last: Option<u64>,
     /// For each unread replica, the number of its partitions, and the last of them.
     unread: BTreeMap<NodeId, (u32, Option<u64>)>,
 }
 
-impl Reader {
+impl<S: PageSource> Reader<S> {
     /// Starts at `after`, in one of several equal parts of the hash space.
-    pub fn new(source: Source, index: u32, count: u32, after: Cursor) -> Result<Reader> {
+    pub fn new(source: Arc<S>, index: u32, count: u32, after: Cursor) -> Result<Reader<S>> {
+        let space = source.scope().space;
         let invalid = |message: String| Error::new(ErrorKind::InvalidInput, message);
-        let part = source.space.part(index, count).ok_or_else(|| {
+        let part = space.part(index, count).ok_or_else(|| {
             invalid(format!("there is no part {index} of {count}; the index must be below the count"))
         })?;
-        let start = if after == Cursor::START { Some(part.start) } else { source.space.offset(after) };
+        let start = if after == Cursor::START { Some(part.start) } else { space.offset(after) };
         let start = start.filter(|start| (part.start..=part.end).contains(start)).ok_or_else(|| {
             invalid(format!(
                 "the cursor {after} is invalid, or belongs to another keyspace, cluster or part; copy it again, or \
@@ -57,16 +58,16 @@ impl Reader {
             ))
         })?;
         // A prefix that includes a whole group selects one offset.
-        let part = source.group_offset().map_or(part.clone(), |group| {
+        let part = source.scope().group_offset().map_or(part.clone(), |group| {
             group.clamp(part.start, part.end)..(group + 1).clamp(part.start, part.end)
         });
         let start = start.clamp(part.start, part.end);
         Ok(Reader {
-            source: Arc::new(source),
+            source,
             window: Window::new(start..part.end),
             part,
             fetches: JoinSet::new(),
-            page: Page { next: start, ..Page::default() },
+            page: Page { base: 0, entries: VecDeque::new(), next: start, unread: Vec::new() },
             last: None,
             unread: BTreeMap::new(),
         })
@@ -74,15 +75,18 @@ impl Reader {
 
     /// The offset before which every key has been returned.
     fn offset(&self) -> u64 {
-        self.page.entries.front().map_or(self.page.next, |entry| self.page.base + u64::from(entry.position))
+        self.page
+            .entries
+            .front()
+            .map_or(self.page.next, |entry| self.page.base + u64::from(S::position(entry)))
     }
 
     pub fn cursor(&self) -> Cursor {
-        self.source.space.cursor(self.offset())
+        self.source.scope().space.cursor(self.offset())
     }
 
     pub fn is_linearizable(&self) -> bool {
-        self.source.is_linearizable()
+        self.source.scope().is_linearizable()
     }
 
     pub fn is_complete(&self) -> bool {
@@ -102,7 +106,7 @@ impl Reader {
     pub fn unread(&self) -> Vec<UnreadReplica> {
         let replica = |(node, (partitions, _)): (&NodeId, &(u32, _))| UnreadReplica {
             node: *node,
-            name: self.source.name_of(node),
+            name: self.source.scope().name_of(node),
             partitions: *partitions,
         };
         let mut unread: Vec<UnreadReplica> = self.unread.iter().map(replica).collect();
@@ -116,7 +120,7 @@ impl Reader {
         self.window = Window::new(0..0);
     }
 
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<ScannedKey>>> {
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<S::Entry>>> {
         let offset = self.offset();
         if let Some(entry) = self.page.entries.pop_front() {
             self.last = Some(offset);
@@ -154,7 +158,7 @@ impl Reader {
     }
 
     /// Only the failure of the page that the reader needs ends the scan. A prefetch is repeated in its turn.
-    fn on_fetched(&mut self, fetch: &Fetch, reply: Result<RangeReply>) -> Result<()> {
+    fn on_fetched(&mut self, fetch: &Fetch, reply: Result<Fetched<S::Entry>>) -> Result<()> {
         let Range { start, end } = fetch.offsets;
         let base = start - start % PARTITION_WIDTH;
         let boundary = reply.as_ref().ok().and_then(|reply| reply.next.as_ref());
@@ -162,7 +166,7 @@ impl Reader {
         let from = boundary.map(|next| next.key.clone()).unwrap_or_default();
         match reply {
             Ok(reply) if next > start || from > fetch.from => {
-                let bytes = reply.payload_bytes() + OVERHEAD_BYTES * (reply.entries.len() + 1);
+                let bytes = reply.payload_bytes + OVERHEAD_BYTES * (reply.entries.len() + 1);
                 let page = Page { base, entries: reply.entries.into(), next, unread: reply.unread };
                 self.window.add(fetch, next, from, page, bytes);
             }
@@ -172,7 +176,7 @@ impl Reader {
         Ok(())
     }
 
-    fn enter(&mut self, page: Page) {
+    fn enter(&mut self, page: Page<S::Entry>) {
         for node in &page.unread {
             let (partitions, last) = self.unread.entry(*node).or_default();
             *partitions += u32::from(last.replace(page.base) != Some(page.base));

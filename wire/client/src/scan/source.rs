@@ -7,11 +7,11 @@ use crate::error::{Error, ErrorKind, Result, RingError};
 use crate::operations::delivery::{Delivery, Subject};
 use anser_model::group::KeyGroup;
 use anser_model::ring::Record;
-use anser_model::{KeyspaceName, Level, NodeId};
-use anser_proto::client::{ClientRequest, Failure};
-use anser_proto::range::{Boundary, InvalidPage, RangeReply};
+use anser_model::{KeyspaceName, Level, NodeId, PartitionId};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::range::{Boundary, InvalidPage};
 use anser_proto::retry::{Cause, OpError};
-use anser_proto::scan::{KeySelection, ScanRequest};
+use anser_proto::scan::{KeySelection, ScanRequest, ScannedKey};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
@@ -29,13 +29,36 @@ pub(super) struct PageOptions {
     pub timeout: Duration,
 }
 
-/// The source of a scan's pages.
+/// A page of entries of type `E`.
+pub(super) struct Fetched<E> {
+    pub entries: Vec<E>,
+    /// The start of the next page; `None` if this one reached the end of its fetch.
+    pub next: Option<Boundary>,
+    pub unread: Vec<NodeId>,
+    pub payload_bytes: usize,
+}
+
+/// Fetches the pages of a scan: from the replicas, or from the pins of a snapshot.
+pub(super) trait PageSource: Send + Sync + 'static {
+    type Entry: Send + 'static;
+
+    /// The keyspace and the options.
+    fn scope(&self) -> &Source;
+
+    /// An entry's position in its partition.
+    fn position(entry: &Self::Entry) -> u32;
+
+    /// Fetches a page, with retries.
+    fn page(&self, fetch: &Fetch) -> impl Future<Output = Result<Fetched<Self::Entry>>> + Send;
+}
+
+/// A keyspace that is being scanned, and the source of its current keys.
 pub(super) struct Source {
-    client: Client,
-    name: KeyspaceName,
+    pub client: Client,
+    pub name: KeyspaceName,
     options: PageOptions,
     /// The ring record at the scan's start.
-    record: Record,
+    pub record: Record,
     pub space: HashSpace,
 }
 
@@ -51,6 +74,11 @@ impl Source {
             }
             tokio::time::sleep(PAUSE).await;
         };
+        Source::new(client, name, options, record)
+    }
+
+    /// Looks up the keyspace in a given ring record.
+    pub fn new(client: Client, name: KeyspaceName, options: PageOptions, record: Record) -> Result<Source> {
         let keyspace = record.keyspace(&name).ok_or_else(|| denied(Failure::UnknownKeyspace, &name))?;
         Ok(Source { space: HashSpace::new(&record, keyspace.id), client, name, options, record })
     }
@@ -66,22 +94,22 @@ impl Source {
         name_in(if view.record.entry(node).is_some() { &view.record } else { &self.record }, node)
     }
 
-    /// Fetches a page.
-    pub async fn page(&self, fetch: &Fetch) -> Result<RangeReply> {
-        let request = self.request(fetch);
+    /// Sends a request about one partition, with the retries of a page.
+    pub async fn send(
+        &self,
+        partition: PartitionId,
+        fetch: Option<&Fetch>,
+        request: ClientRequest,
+    ) -> Result<Outcome> {
         let subject = Subject::Page {
             keyspace: &self.name,
-            partition: request.keys.partition,
-            segment: fetch.segment,
-            is_prefetch: fetch.is_prefetch,
+            partition,
+            segment: fetch.map_or(0, |fetch| fetch.segment),
+            is_prefetch: fetch.is_some_and(|fetch| fetch.is_prefetch),
         };
         let delivery = Delivery { subject, bytes: 0, timeout: self.options.timeout };
-        let is_grouped = self.record.is_grouped(self.space.keyspace);
-        let attempt = |_, _, _| ClientRequest::scan_page(request.clone(), is_grouped, fetch.from.clone());
-        let outcome = self.client.shared.execute(delivery, attempt).await;
-        let page = outcome.map_err(|last| Error::of_read(last, &self.name))?.into_page();
-        page.filter(|page| is_valid(page, &request.keys, &fetch.from))
-            .ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage))
+        let outcome = self.client.shared.execute(delivery, |_, _, _| request.clone()).await;
+        outcome.map_err(|last| Error::of_read(last, &self.name))
     }
 
     /// The offset of the only group that can have keys with the scan's prefix, if there is one.
@@ -92,22 +120,54 @@ impl Source {
         Some(u64::from(partition.0) * PARTITION_WIDTH + u64::from(position.0))
     }
 
-    fn request(&self, fetch: &Fetch) -> ScanRequest {
-        let PageOptions { prefix, has_values, is_typed, level, all_reachable, .. } = self.options.clone();
+    /// The keys that a fetch may return.
+    pub fn selection(&self, fetch: &Fetch) -> KeySelection {
         let (partition, first) = locate(fetch.offsets.start);
         let (_, last) = locate(fetch.offsets.end - 1);
-        let keyspace = self.space.keyspace;
-        let defers_large = fetch.is_prefetch;
-        let keys = KeySelection { keyspace, partition, first, last, prefix, has_values, defers_large };
-        ScanRequest { keyspace: self.name.clone(), keys, level, all_reachable, is_typed }
+        KeySelection {
+            keyspace: self.space.keyspace,
+            partition,
+            first,
+            last,
+            prefix: self.options.prefix.clone(),
+            has_values: self.options.has_values,
+            defers_large: fetch.is_prefetch,
+        }
     }
 }
 
-/// Whether a page ends within its range, and advances unless it may defer a large value.
-fn is_valid(page: &RangeReply, keys: &KeySelection, from: &Bytes) -> bool {
+impl PageSource for Source {
+    type Entry = ScannedKey;
+
+    fn scope(&self) -> &Source {
+        self
+    }
+
+    fn position(entry: &ScannedKey) -> u32 {
+        entry.position
+    }
+
+    async fn page(&self, fetch: &Fetch) -> Result<Fetched<ScannedKey>> {
+        let keys = self.selection(fetch);
+        let PageOptions { is_typed, level, all_reachable, .. } = self.options;
+        let scan =
+            ScanRequest { keyspace: self.name.clone(), keys: keys.clone(), level, all_reachable, is_typed };
+        let is_grouped = self.record.is_grouped(self.space.keyspace);
+        let request = ClientRequest::scan_page(scan, is_grouped, fetch.from.clone());
+        let page = self.send(keys.partition, Some(fetch), request).await?.into_page();
+        let page = page.ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage))?;
+        check_end(page.next.as_ref(), &keys, &fetch.from)?;
+        let payload_bytes = page.payload_bytes();
+        Ok(Fetched { entries: page.entries, next: page.next, unread: page.unread, payload_bytes })
+    }
+}
+
+/// Checks that a page ends within its range, and advances unless it may defer a large value.
+pub(super) fn check_end(next: Option<&Boundary>, keys: &KeySelection, from: &Bytes) -> Result<()> {
     let start = Boundary { position: keys.first, key: from.clone() };
     let has_advanced = |next: &Boundary| *next > start || (*next == start && keys.defers_large);
-    page.next.as_ref().is_none_or(|next| has_advanced(next) && next.position <= keys.last)
+    let is_valid = next.is_none_or(|next| has_advanced(next) && next.position <= keys.last);
+    if is_valid { Ok(()) } else { Err(Error::new(ErrorKind::Internal, InvalidPage)) }
 }
 
 fn name_in(record: &Record, node: &NodeId) -> String {
@@ -119,6 +179,6 @@ fn of_ring(error: RingError, name: &KeyspaceName) -> Error {
     if error == RingError::NotAllowed { denied(Failure::NotAllowed, name) } else { error.into() }
 }
 
-fn denied(failure: Failure, name: &KeyspaceName) -> Error {
+pub(super) fn denied(failure: Failure, name: &KeyspaceName) -> Error {
     Error::of_read(OpError { maybe_applied: false, acked: 0, needed: 0, cause: Cause::Denied(failure) }, name)
 }

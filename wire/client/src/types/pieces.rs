@@ -9,8 +9,10 @@ use crate::codec::IntoBytes;
 use crate::error::{Error, Result, unexpected};
 use crate::handle::KeyspaceHandle;
 use crate::request::operation::Unfit;
+use anser_model::Key;
 use anser_model::operation::{
-    Bookmark, Command, Entry, KeyCommand, Kind, MERGED_BYTES_MAX, PieceCommand, Rejection, Reply, Value,
+    Bookmark, Command, Entry, KeyCommand, Kind, MERGED_BYTES_MAX, PieceCommand, Rejection, Reply, Revision,
+    Value,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -19,12 +21,15 @@ use std::collections::VecDeque;
 ///
 /// A collection of up to 4 MiB is one piece. A larger one is **not a snapshot**: an element that exists
 /// throughout the read is returned exactly once, and the items of a list are in order. Other elements may or
-/// may not be returned.
+/// may not be returned. [`Pieces::has_changed`] tells whether that may have happened.
 #[derive(Debug)]
 #[must_use = "nothing is read until `next` is called"]
 pub struct Pieces {
     place: Place,
     progress: Progress,
+    /// The revision of the first piece of a large collection.
+    revision: Option<Revision>,
+    has_changed: bool,
 }
 
 #[derive(Debug)]
@@ -52,11 +57,27 @@ impl KeyspaceHandle {
     /// # Ok(()) }
     /// ```
     pub fn collection_pieces(&self, key: impl IntoBytes) -> Pieces {
-        Pieces { place: Place::new(&self.target, key), progress: Progress::Unread }
+        Pieces::new(Place::new(&self.target, key))
+    }
+
+    /// Continues a read whose earlier pieces came from a snapshot, and so may be of another state.
+    pub(crate) fn remaining_pieces(&self, key: &Key, bookmark: Bookmark) -> Pieces {
+        let pieces = self.collection_pieces(key);
+        Pieces { progress: Progress::Paged(Some(bookmark)), has_changed: true, ..pieces }
     }
 }
 
 impl Pieces {
+    fn new(place: Place) -> Pieces {
+        Pieces { place, progress: Progress::Unread, revision: None, has_changed: false }
+    }
+
+    /// Whether the collection was changed or deleted between the pieces read so far. Together they may then
+    /// form a state that never existed.
+    pub fn has_changed(&self) -> bool {
+        self.has_changed
+    }
+
     /// Returns the next piece, which is never empty, or `None` at the end. After an error or a cancellation,
     /// the next call repeats the request.
     pub async fn next(&mut self) -> Option<Result<StoredCollection>> {
@@ -77,6 +98,11 @@ impl Pieces {
             [Reply::Rejected(Rejection::WrongType)] if bookmark.is_some() => None,
             [other] => return Err(self.place.error_of(other, false)),
         };
+        let revision = piece.as_ref().map(|piece| piece.summary.revision);
+        match bookmark {
+            None => self.revision = revision,
+            Some(_) => self.has_changed |= revision != self.revision,
+        }
         let next = piece.as_ref().and_then(|piece| piece.next.clone());
         self.progress = next.map_or(Progress::Ended, |next| Progress::Paged(Some(next)));
         let piece = piece.filter(|piece| !piece.elements.is_empty());
@@ -129,7 +155,7 @@ type Decode<T> = fn(Bytes, Bytes) -> Result<T, Unfit>;
 
 impl<T> Elements<T> {
     pub(super) fn new(place: &Place, kind: Kind, decode: Decode<T>) -> Elements<T> {
-        let pieces = Pieces { place: place.clone(), progress: Progress::Unread };
+        let pieces = Pieces::new(place.clone());
         Elements { pieces, kind, buffered: VecDeque::new(), decode }
     }
 

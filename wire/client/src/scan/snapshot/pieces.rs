@@ -1,0 +1,47 @@
+//! Reads a large collection from a snapshot, in pieces that all belong to one state.
+
+use super::pins::Pins;
+use crate::error::Result;
+use crate::handle::KeyspaceHandle;
+use crate::types::{Pieces, StoredCollection};
+use anser_model::Key;
+use anser_model::operation::Bookmark;
+use anser_proto::snapshot::ContentReader;
+use std::sync::Arc;
+
+/// The pieces of one collection in a snapshot.
+pub struct SnapshotPieces {
+    pins: Arc<Pins>,
+    key: Key,
+    reader: ContentReader,
+    /// `None` before the first piece, and after the last.
+    bookmark: Option<Bookmark>,
+    has_ended: bool,
+}
+
+impl SnapshotPieces {
+    pub(super) fn new(pins: Arc<Pins>, key: Key, reader: ContentReader) -> SnapshotPieces {
+        SnapshotPieces { pins, key, reader, bookmark: None, has_ended: false }
+    }
+
+    /// Returns the next piece, which is never empty, or `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<StoredCollection>> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let bookmark = self.bookmark.as_ref();
+        let piece = self.pins.read(&self.key, &mut self.reader, |reader| reader.piece(bookmark)).await?;
+        self.has_ended = piece.next.is_none();
+        self.bookmark = piece.next;
+        let collection = StoredCollection::new(piece.elements, piece.summary.expires_at_ms);
+        Ok(Some(collection).filter(|collection| !collection.is_empty()))
+    }
+
+    /// After an error, the remaining pieces of the collection as it is now.
+    pub fn remainder(&self, keyspace: &KeyspaceHandle) -> Pieces {
+        match self.bookmark.clone() {
+            None => keyspace.collection_pieces(&self.key),
+            Some(bookmark) => keyspace.remaining_pieces(&self.key, bookmark),
+        }
+    }
+}
