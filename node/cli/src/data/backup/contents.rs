@@ -93,10 +93,11 @@ impl Contents {
         })
     }
 
-    /// Warns of the replicas, hints and keyspaces that a backup could not include.
+    /// Warns of the replicas, hints, collections and keyspaces that a backup could not include.
     pub(in crate::data) fn warn_of_omissions(summary: &Summary) {
         let unread_nodes = summary.unread_nodes.iter().cloned().collect();
-        Omissions { unread_nodes, undelivered_hints: summary.undelivered_hints }.warn();
+        let torn = summary.torn.clone();
+        Omissions { unread_nodes, undelivered_hints: summary.undelivered_hints, torn }.warn();
         for name in &summary.dropped_keyspaces {
             output::note(&format!(
                 "warning: keyspace {name} was dropped during the backup, which holds at most some of its keys"
@@ -109,6 +110,9 @@ impl Contents {
         let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
         let keyspaces =
             keyspaces.map(|(keyspace, keys)| json!({ "name": keyspace.name.as_str(), "mode": keyspace.mode().to_string(), "keys": keys.all, "collections": keys.with_collections }));
+        let snapshot = self.summary.snapshot.as_ref();
+        let snapshot =
+            snapshot.map(|taken| json!({ "time_ms": taken.time_ms, "keyspaces": taken.keyspaces }));
         json!({
             "file": file.to_string_lossy(),
             "cluster": self.header.cluster_name,
@@ -122,6 +126,8 @@ impl Contents {
             "unread_nodes": self.summary.unread_nodes,
             "undelivered_hints": self.summary.undelivered_hints,
             "dropped_keyspaces": self.summary.dropped_keyspaces,
+            "snapshot": snapshot,
+            "torn_collections": self.summary.torn.count,
             "access": {
                 "revoked": self.revoked_names(),
                 "restricted": self.restricted_names(),
@@ -171,8 +177,12 @@ impl Contents {
     fn keyspace_lines(&self) -> String {
         let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
         let line = |(keyspace, keys): (&Definition, &KeyCounts)| {
-            let mode = if keyspace.is_linearizable { " (linearizable)" } else { "" };
-            format!("\n  {}: {} keys{mode}", keyspace.name, keys.all)
+            let kind = match (keyspace.is_linearizable, self.summary.is_snapshot(&keyspace.name)) {
+                (false, _) => "",
+                (true, true) => " (linearizable), a snapshot",
+                (true, false) => " (linearizable), not a snapshot",
+            };
+            format!("\n  {}: {} keys{kind}", keyspace.name, keys.all)
         };
         keyspaces.map(line).collect()
     }

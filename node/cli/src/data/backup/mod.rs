@@ -1,7 +1,7 @@
 //! `anser backup`: streams keyspace definitions, access rules and keys into one file while the cluster
 //! serves, or verifies such a file.
 //!
-//! A backup is consistent per key, and is no snapshot across keys.
+//! Linearizable keyspaces are saved as one snapshot where possible. The others are consistent per key.
 
 mod access;
 mod base;
@@ -13,8 +13,8 @@ mod partial;
 mod retention;
 mod series;
 
-use super::backup_file::{Definition, Encoder, Header, Summary};
-use super::full_scan::{FullScan, FullScanArgs};
+use super::backup_file::{Definition, Encoder, Header, Part, Summary};
+use super::full_scan::{FullScan, FullScanArgs, SnapshotChoice, Snapshots};
 use super::preflight::no_keyspace;
 use super::sink::Sink;
 use crate::failure::Failure;
@@ -49,9 +49,13 @@ Examples:
   anser backup --verify nightly.anser
 
 The cluster keeps serving. The backup holds every write that was acknowledged before it started and
-reached one of the replicas read, or a newer version of that key. It is no snapshot across keys.
-Nodes that could not be read, undelivered hints and keyspaces that were dropped meanwhile are
-reported, and recorded in the file. Grants and revocations are saved with an operator's certificate.
+reached one of the replicas read, or a newer version of that key. Nodes that could not be read,
+undelivered hints and keyspaces that were dropped meanwhile are reported, and recorded in the file.
+Grants and revocations are saved with an operator's certificate.
+
+Linearizable keyspaces are saved as one snapshot, with whole transactions and collections. Their
+writes pause for a moment. A snapshot may include a write whose outcome was unknown. Available
+keyspaces, and backups with --part, are consistent per key only. The file records which it holds.
 
 With --base, the file holds only the keys that differ from that backup, and a restore needs both.
 The cluster still reads every key. --keep never deletes the base of a file in the same directory.
@@ -74,8 +78,14 @@ pub struct BackupArgs {
     /// After a complete backup, delete all but the newest N files whose names match FILE and its {time}
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
+    /// Whether linearizable keyspaces are saved as a snapshot
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
+    snapshot: SnapshotChoice,
     /// Instead of writing, check that FILE is complete and intact; needs no cluster
-    #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every"])]
+    #[arg(
+        long,
+        conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every", "snapshot"]
+    )]
     verify: bool,
     #[command(flatten)]
     incremental: BaseArgs,
@@ -95,6 +105,11 @@ impl BackupArgs {
         if self.keep.is_some() && series.is_none() {
             return Err(failed(Failure::usage(
                 "--keep needs {time} in the file name, as in shop-{time}.anser",
+            )));
+        }
+        if self.snapshot == SnapshotChoice::Required && self.scan.part != Part::ALL {
+            return Err(failed(Failure::usage(
+                "a backup with --part is no snapshot; omit one of the options",
             )));
         }
         let (contents, file) = match self.verify {
@@ -137,8 +152,16 @@ impl BackupArgs {
         series: Option<&Series<'_>>,
     ) -> Result<(Contents, PathBuf), Failure> {
         let (destination, file) = Destination::open(path, series)?;
-        let write = async |client: &Client| self.write(client, Sink::start(file)).await;
-        match (interruptible(self.client.run(write)).await, destination) {
+        let mut snapshots = Snapshots::new(self.snapshot);
+        let write = async |client: &Client| {
+            let written = self.write(client, &mut snapshots, Sink::start(file)).await;
+            snapshots.release().await;
+            written
+        };
+        let written = interruptible(self.client.run(write)).await;
+        // After a signal, the snapshot's client is still connected.
+        snapshots.release().await;
+        match (written, destination) {
             (Ok(contents), destination) => {
                 let replaces = matches!(destination, Destination::File { .. });
                 let orphans = if replaces { dependencies::dependents_of(path) } else { Vec::new() };
@@ -159,7 +182,12 @@ impl BackupArgs {
         }
     }
 
-    async fn write(&self, client: &Client, mut sink: Sink) -> Result<Contents, Failure> {
+    async fn write(
+        &self,
+        client: &Client,
+        snapshots: &mut Snapshots,
+        mut sink: Sink,
+    ) -> Result<Contents, Failure> {
         let ring = explain(client, client.newest_ring().await).await?;
         let mut keyspaces = self.keyspaces(&ring)?;
         let (access, access_omitted) = match access::fetch(&self.client).await {
@@ -178,6 +206,7 @@ impl BackupArgs {
         let (mut encoder, first) = Encoder::start(header.clone());
         sink.write(first).await?;
         let mut scan = FullScan::prepare(client, &self.scan, &header.keyspaces).await;
+        snapshots.select(&header.keyspaces, header.part == Part::ALL);
         let mut keys = Vec::new();
         let mut dropped_keyspaces = BTreeSet::new();
         for (index, (definition, current)) in header.keyspaces.iter().zip(&keyspaces).enumerate() {
@@ -197,7 +226,7 @@ impl BackupArgs {
             };
             let mut has_file_failed = false;
             let write = async |saved| save(saved).await.inspect_err(|_| has_file_failed = true);
-            if let Err(failure) = scan.read(definition, write).await {
+            if let Err(failure) = scan.read(definition, snapshots, write).await {
                 if has_file_failed || !was_dropped(client, id).await {
                     return Err(failure);
                 }
@@ -214,6 +243,8 @@ impl BackupArgs {
             unread_nodes: scan.omissions.unread_nodes.into_iter().collect(),
             undelivered_hints: scan.omissions.undelivered_hints,
             dropped_keyspaces,
+            snapshot: snapshots.saved.clone(),
+            torn: scan.omissions.torn,
         };
         sink.write(encoder.finish(summary.clone())).await?;
         let bases = base_files.into_iter().map(|(_, path)| path).collect();

@@ -109,6 +109,12 @@ impl Encoder {
         for name in &summary.dropped_keyspaces {
             self.append(&Record::Dropped(name.clone()));
         }
+        if let Some(snapshot) = &summary.snapshot {
+            self.append(&Record::Snapshot(snapshot.clone()));
+        }
+        if summary.torn.count > 0 {
+            self.append(&Record::Torn(summary.torn.clone()));
+        }
         self.append(&Record::End(summary));
         self.close_block()
     }

@@ -23,4 +23,4 @@ pub use blocks::{BadBackup, MAGIC};
 pub use chain::{CHAIN_FILES_MAX, Chain};
 pub use encoder::Encoder;
 pub use reader::Reader;
-pub use records::{Definition, Header, Part, Summary};
+pub use records::{Definition, Header, Part, SavedSnapshot, Summary, TornCollections};

@@ -80,7 +80,8 @@ pub struct Reader<R> {
     /// A copy or skip that follows the key which was returned last.
     pending: Option<Edit>,
     keys: u64,
-    dropped_keyspaces: BTreeSet<KeyspaceName>,
+    /// The parts of the summary that have records of their own.
+    trailer: Summary,
     /// The keyspaces that end within a collection, which only a dropped one may.
     interrupted: BTreeSet<usize>,
     summary: Option<Summary>,
@@ -107,7 +108,7 @@ impl<R: Read> Reader<R> {
             open_bytes: 0,
             pending: None,
             keys: 0,
-            dropped_keyspaces: BTreeSet::new(),
+            trailer: Summary::default(),
             interrupted: BTreeSet::new(),
             summary: None,
         })
@@ -187,8 +188,8 @@ impl<R: Read> Reader<R> {
                     self.open.take()
                 }
                 Record::Access(_) => return Err(self.corrupt("its access rules are out of place")),
-                Record::Dropped(name) => {
-                    self.add_dropped(name)?;
+                Record::Dropped(_) | Record::Snapshot(_) | Record::Torn(_) => {
+                    self.add_to_trailer(record)?;
                     self.open.take()
                 }
                 Record::End(summary) => {
@@ -213,11 +214,20 @@ impl<R: Read> Reader<R> {
         Ok(keyspace)
     }
 
-    fn add_dropped(&mut self, name: KeyspaceName) -> Result<(), BadBackup> {
-        if self.header.keyspaces.iter().all(|known| known.name != name) {
-            return Err(self.corrupt("a keyspace is not in the header"));
+    fn add_to_trailer(&mut self, record: Record) -> Result<(), BadBackup> {
+        let find = |name: &KeyspaceName| self.header.keyspaces.iter().find(|known| known.name == *name);
+        let is_linearizable = |name| find(name).is_some_and(|known| known.is_linearizable);
+        match record {
+            Record::Dropped(name) if find(&name).is_some() => {
+                self.trailer.dropped_keyspaces.insert(name);
+            }
+            Record::Dropped(_) => return Err(self.corrupt("a keyspace is not in the header")),
+            Record::Snapshot(ref snapshot) if snapshot.keyspaces.iter().all(is_linearizable) => {
+                self.trailer.snapshot = Some(snapshot.clone());
+            }
+            Record::Torn(torn) if torn.is_valid() => self.trailer.torn = torn,
+            _ => return Err(self.corrupt("its snapshot or its torn collections are invalid")),
         }
-        self.dropped_keyspaces.insert(name);
         Ok(())
     }
 
@@ -226,11 +236,12 @@ impl<R: Read> Reader<R> {
             return Err(self.corrupt("the number of keys differs from its summary"));
         }
         let mut interrupted = self.interrupted.iter().filter_map(|index| self.header.keyspaces.get(*index));
-        if interrupted.any(|keyspace| !self.dropped_keyspaces.contains(&keyspace.name)) {
+        if interrupted.any(|keyspace| !self.trailer.dropped_keyspaces.contains(&keyspace.name)) {
             return Err(self.corrupt(MISSING_PIECE));
         }
         self.records.end()?;
-        self.summary = Some(Summary { dropped_keyspaces: mem::take(&mut self.dropped_keyspaces), ..summary });
+        let Summary { dropped_keyspaces, snapshot, torn, .. } = mem::take(&mut self.trailer);
+        self.summary = Some(Summary { dropped_keyspaces, snapshot, torn, ..summary });
         Ok(())
     }
 

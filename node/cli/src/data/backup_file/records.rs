@@ -17,6 +17,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+/// Most torn collections that a backup names. Their keys must fit one block.
+const TORN_NAMED_MAX: usize = 100;
+
 /// One record of a backup.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Record {
@@ -58,6 +61,10 @@ pub(super) enum Record {
     Copy(u64),
     /// This many next keys or pieces of the base are left out, as are all that remain at the end.
     Skip(u64),
+    /// The keyspaces that are a snapshot. It precedes the summary, since a snapshot can be lost.
+    Snapshot(SavedSnapshot),
+    /// The collections that changed between their pieces, if there are any.
+    Torn(TornCollections),
 }
 
 /// The origin and scope of a backup.
@@ -105,6 +112,28 @@ pub struct Summary {
     /// [`Record::Dropped`].
     #[serde(skip)]
     pub dropped_keyspaces: BTreeSet<KeyspaceName>,
+    /// `None` if no keyspace is a snapshot. Encoded apart, in [`Record::Snapshot`].
+    #[serde(skip)]
+    pub snapshot: Option<SavedSnapshot>,
+    /// Encoded apart, in [`Record::Torn`].
+    #[serde(skip)]
+    pub torn: TornCollections,
+}
+
+/// The linearizable keyspaces that a backup holds as they were at one instant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedSnapshot {
+    /// The time of the cut, as Unix time in milliseconds.
+    pub time_ms: u64,
+    pub keyspaces: Vec<KeyspaceName>,
+}
+
+/// The large collections that were changed or deleted between their pieces.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TornCollections {
+    pub count: u64,
+    /// The first [`TORN_NAMED_MAX`] of them.
+    pub named: Vec<(KeyspaceName, Key)>,
 }
 
 /// One of `count` equal shares of the hash space, numbered from 1.
@@ -157,6 +186,26 @@ impl Header {
             header.keyspaces.get_mut(index)?.is_linearizable = true;
         }
         header.part.is_valid().then_some(header)
+    }
+}
+
+impl Summary {
+    /// Whether a keyspace is a snapshot.
+    pub fn is_snapshot(&self, keyspace: &KeyspaceName) -> bool {
+        self.snapshot.as_ref().is_some_and(|snapshot| snapshot.keyspaces.contains(keyspace))
+    }
+}
+
+impl TornCollections {
+    pub fn add(&mut self, keyspace: &KeyspaceName, key: Key) {
+        self.count += 1;
+        if self.named.len() < TORN_NAMED_MAX {
+            self.named.push((keyspace.clone(), key));
+        }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.count > 0 && self.named.len() <= TORN_NAMED_MAX
     }
 }
 

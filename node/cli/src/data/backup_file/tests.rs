@@ -28,6 +28,8 @@ const GOLDEN_TYPED: &str = include_str!("golden_typed.txt");
 const GOLDEN_ACCESS: &str = include_str!("golden_access.txt");
 /// The records of [`pieces_sample`]. Every release must read them.
 const GOLDEN_PIECES: &str = include_str!("golden_pieces.txt");
+/// The records of [`snapshot_sample`]. Every release from 0.5.0 must read them.
+const GOLDEN_SNAPSHOT: &str = include_str!("golden_snapshot.txt");
 
 fn header() -> Header {
     let carts = Keyspace {
@@ -140,6 +142,15 @@ fn pieces_sample() -> Content {
     (linearizable_sample().0, (0..3).map(piece).collect(), Summary { keys: 1, ..Summary::default() })
 }
 
+/// A backup with a snapshot, and with a torn collection in another keyspace.
+fn snapshot_sample() -> Content {
+    let (header, entries, mut summary) = linearizable_sample();
+    let keyspaces = vec![header.keyspaces[1].name.clone()];
+    summary.snapshot = Some(SavedSnapshot { time_ms: 1_700_000_000_123, keyspaces });
+    summary.torn.add(&KeyspaceName::default(), Key::new("jobs").unwrap());
+    (header, entries, summary)
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -169,10 +180,13 @@ fn samples_encode_to_their_golden_bytes_and_back() {
 }
 
 #[test]
-fn collections_and_access_rules_encode_to_their_golden_bytes_and_back() {
-    for (sample, golden) in
-        [(typed_sample(), GOLDEN_TYPED), (access_sample(), GOLDEN_ACCESS), (pieces_sample(), GOLDEN_PIECES)]
-    {
+fn later_records_encode_to_their_golden_bytes_and_back() {
+    for (sample, golden) in [
+        (typed_sample(), GOLDEN_TYPED),
+        (access_sample(), GOLDEN_ACCESS),
+        (pieces_sample(), GOLDEN_PIECES),
+        (snapshot_sample(), GOLDEN_SNAPSHOT),
+    ] {
         let file = encode(&sample);
         let mut reader = BlockReader::open(file.as_slice()).unwrap();
         let records: Vec<u8> = std::iter::from_fn(|| reader.next().ok()).flatten().collect();
@@ -191,6 +205,15 @@ fn only_a_dropped_keyspace_may_lack_its_last_pieces() {
             let is_valid = decode(&encode(&(header, entries, summary))).is_ok();
             assert_eq!(is_valid, missing == 2 && dropped == Some("carts"), "{missing} {dropped:?}");
         }
+    }
+}
+
+#[test]
+fn only_a_linearizable_keyspace_can_be_a_snapshot() {
+    for name in ["default", "unknown"] {
+        let (header, entries, mut summary) = snapshot_sample();
+        summary.snapshot.as_mut().unwrap().keyspaces.push(KeyspaceName::new(name).unwrap());
+        assert!(matches!(decode(&encode(&(header, entries, summary))), Err(BadBackup::Corrupt { .. })));
     }
 }
 

@@ -2,7 +2,7 @@
 
 pub(super) mod row;
 
-use super::full_scan::{FullScan, FullScanArgs};
+use super::full_scan::{FullScan, FullScanArgs, SnapshotChoice, Snapshots};
 use super::preflight::{definitions, no_keyspace};
 use super::saved::SavedKey;
 use super::siblings;
@@ -39,7 +39,8 @@ revision as a string. Binary data is given as key_base64 and value_base64.
 The third form is a map, set, sorted set or list. A counter is its decimal text. A collection of over
 4 MiB takes several consecutive lines, each with the offset of its items.
 
-An export reads the cluster like `anser backup`, but has no checksums: check the exit status.")]
+An export reads the cluster like `anser backup --snapshot off`, but has no checksums: check the exit
+status.")]
 pub struct ExportArgs {
     /// Keyspace to export
     #[arg(value_parser = parse::keyspace, default_value = parse::KEYSPACE_DEFAULT)]
@@ -70,7 +71,8 @@ impl ExportArgs {
         let mut oversized = 0_u64;
         let mut listed = Vec::new();
         let mut clashes = 0_u64;
-        let read = scan.read(&definition, async |saved: SavedKey| {
+        let mut snapshots = Snapshots::new(SnapshotChoice::Off);
+        let read = scan.read(&definition, &mut snapshots, async |saved: SavedKey| {
             row::append(&mut lines, &saved, allows_plain).map_err(Failure::bug)?;
             keys += u64::from(!saved.is_continuation());
             clashes += u64::from(saved.hidden() > 0);

@@ -5,6 +5,7 @@
 //! one; and files, unlike pipes, are verified completely before anything changes.
 
 mod access;
+mod consistency;
 mod keys;
 mod parts;
 mod source;
@@ -21,6 +22,7 @@ use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
 use access::AccessReport;
 use anser_client::{Client, HostProfile, KeyspaceName, Level};
+use consistency::Consistency;
 use indicatif::ProgressBar;
 use keys::{BackupKeys, Counts};
 use serde_json::json;
@@ -193,12 +195,12 @@ impl RestoreArgs {
         let mut counts = Counts::default();
         let written = self.write(client, sources, &targets, &bar, &mut counts).await;
         bar.finish_and_clear();
-        written.map_err(|failure| {
+        let consistency = written.map_err(|failure| {
             let restored = counts.restored;
             failure
                 .and(format!("the restore is incomplete after {restored} keys; repeat it with --overwrite"))
         })?;
-        self.report(&counts, &targets, &access, started.elapsed())
+        self.report(&counts, &targets, &access, &consistency, started.elapsed())
     }
 
     /// Removes the keyspaces that were dropped during every backup that has them, unless they were named.
@@ -295,19 +297,26 @@ impl RestoreArgs {
         targets: &BTreeMap<KeyspaceName, Target>,
         bar: &ProgressBar,
         counts: &mut Counts,
-    ) -> Result<(), Failure> {
+    ) -> Result<Consistency, Failure> {
         let mut writer = Writer::new(self.concurrency)?;
+        let mut consistency = Consistency::default();
         for source in sources {
             let path = source.path.clone();
             let at = |failure: Failure| failure.at(path.display());
             let target = |definition| Some(self.open(client, targets.get(self.target_name(definition)?)?));
             let targets = source.header().keyspaces.iter().map(target).collect();
+            let saved = source.header().keyspaces.clone();
             let mut keys = BackupKeys { batches: source.read(), targets, bar, counts };
             writer.run(&mut keys).await.map_err(at)?;
             let summary = keys.batches.finish().await.map_err(at)?;
             bar.suspend(|| Contents::warn_of_omissions(&summary));
+            for (definition, target) in saved.iter().zip(&keys.targets) {
+                if let Some(target) = target {
+                    consistency.add(&target.name, definition, &summary);
+                }
+            }
         }
-        Ok(())
+        Ok(consistency)
     }
 
     fn open(&self, client: &Client, target: &Target) -> Arc<bulk::Target> {
@@ -327,6 +336,7 @@ impl RestoreArgs {
         counts: &Counts,
         targets: &BTreeMap<KeyspaceName, Target>,
         access: &AccessReport,
+        consistency: &Consistency,
         took: Duration,
     ) -> Result<(), Failure> {
         let Counts { restored, expired, resolved, failed, first_failure } = counts;
@@ -341,9 +351,11 @@ impl RestoreArgs {
             output::json(&json!({
                 "restored": restored, "expired": expired, "resolved": resolved, "failed": failed,
                 "created": created, "access": access.json(), "seconds": seconds,
+                "snapshots": consistency.snapshots(), "scans": consistency.scans(),
             }))?;
         } else {
             created.iter().try_for_each(|name| output::line(&format!("created keyspace {name}")))?;
+            consistency.lines().iter().try_for_each(|line| output::line(line))?;
             output::line(&access.line())?;
             let rate = *restored as f64 / seconds.max(f64::EPSILON);
             output::line(&format!(

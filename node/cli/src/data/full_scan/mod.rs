@@ -2,16 +2,22 @@
 //!
 //! Invariant: it returns every earlier acknowledged write that reached one of the replicas read, or a newer
 //! version. The replicas and hints that it could not include are recorded in [`Omissions`]. A linearizable
-//! keyspace has none: it uses no hints, and a majority of its replicas has every acknowledged write.
+//! keyspace has none: it uses no hints, and a majority of its replicas has every acknowledged write. A
+//! collection that changes between its pieces is recorded too.
 
-use super::backup_file::{Definition, Part};
+mod snapshots;
+mod source;
+
+use super::backup_file::{Definition, Part, TornCollections};
 use super::saved::{Piece, SavedKey};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::parse;
 use anser_client::scan::ScanEntry;
-use anser_client::{Client, ErrorKind, Key, KeyspaceHandle, KeyspaceName, Level};
+use anser_client::{Client, ErrorKind, KeyspaceName, Level};
 use anser_model::operation::MERGED_BYTES_MAX;
+pub use snapshots::{SnapshotChoice, Snapshots};
+use source::{KeySource, Keys};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -38,13 +44,14 @@ pub struct FullScanArgs {
     timeout: Duration,
 }
 
-/// The places that may hold acknowledged writes which a scan did not return.
+/// The ways in which a scan may differ from the data.
 #[derive(Debug, Default)]
 pub(super) struct Omissions {
     /// The nodes whose replicas or hints were not all read.
     pub unread_nodes: BTreeSet<String>,
     /// The hints that no live replica had fetched.
     pub undelivered_hints: u64,
+    pub torn: TornCollections,
 }
 
 /// A scan of some keyspaces.
@@ -78,45 +85,76 @@ impl<'a> FullScan<'a> {
             hints = client.undelivered_hints(&keyspaces).await;
         }
         let unread_nodes = hints.silent.iter().map(ToString::to_string).collect();
-        FullScan { omissions: Omissions { unread_nodes, undelivered_hints: hints.count }, ..scan }
+        let omissions = Omissions { unread_nodes, undelivered_hints: hints.count, ..Omissions::default() };
+        FullScan { omissions, ..scan }
     }
 
-    /// Passes each key of a keyspace to `each`.
+    /// Passes each key of a keyspace to `each`. The keys come from the snapshot if that includes them.
     pub async fn read(
         &mut self,
-        Definition { name: keyspace, is_linearizable, .. }: &Definition,
-        mut each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
+        definition: &Definition,
+        snapshots: &mut Snapshots,
+        each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let FullScanArgs { consistency, part, timeout, .. } = *self.args;
-        let scan =
-            self.client.keyspace(keyspace.as_str()).scan().with_large().all_reachable().level(consistency);
-        let mut scan = scan.timeout(timeout).part(u32::from(part.number) - 1, u32::from(part.count));
+        let read = self.read_keys(definition, snapshots, each).await;
+        snapshots.close(&definition.name, matches!(read, Ok(Keys::Snapshot(_)))).await;
+        let Keys::Scan(scan) = read? else { return Ok(()) };
+        if !scan.is_complete() {
+            return Err(Failure::bug(format!("the scan of keyspace {} ended early", definition.name)));
+        }
+        self.omissions.unread_nodes.extend(scan.unread().into_iter().map(|replica| replica.name));
+        Ok(())
+    }
+
+    /// Returns the source of the last key.
+    async fn read_keys(
+        &mut self,
+        Definition { name: keyspace, is_linearizable, .. }: &Definition,
+        snapshots: &mut Snapshots,
+        mut each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
+    ) -> Result<Keys, Failure> {
+        let at = |failure: Failure| failure.at(format_args!("keyspace {keyspace}"));
+        let mut source = self.open(keyspace, snapshots).await.map_err(at)?;
         let bar = self.shows_progress.then(|| progress::Share::new(keyspace.to_string()));
         let mut keys = 0;
-        while let Some(entry) = scan.next().await {
-            let entry =
-                entry.map_err(|error| Failure::from(error).at(format_args!("keyspace {keyspace}")))?;
+        while let Some(entry) = source.next_key().await.map_err(at)? {
             if entry.revision().is_some() != *is_linearizable {
                 let line =
                     format!("keyspace {keyspace} was dropped and created again in another mode; try again");
                 return Err(Failure::usage(line));
             }
             if needs_pieces(&entry) {
-                let handle = self.client.keyspace(keyspace.as_str()).with_timeout(timeout);
-                read_pieces(&handle, entry.into(), timeout, &mut each).await?;
+                let key = entry.key.clone();
+                read_pieces(&mut source, entry.into(), &mut each).await?;
+                if source.is_torn() {
+                    self.omissions.torn.add(keyspace, key);
+                }
             } else {
                 each(entry.into()).await?;
             }
             keys += 1;
             if let Some(bar) = bar.as_ref().filter(|_| keys % KEYS_PER_UPDATE == 1) {
-                bar.set(scan.progress(), keys);
+                bar.set(source.progress(), keys);
             }
         }
-        if !scan.is_complete() {
-            return Err(Failure::bug(format!("the scan of keyspace {keyspace} ended early")));
-        }
-        self.omissions.unread_nodes.extend(scan.unread().into_iter().map(|replica| replica.name));
-        Ok(())
+        Ok(source.keys)
+    }
+
+    async fn open<'s>(
+        &self,
+        keyspace: &KeyspaceName,
+        snapshots: &'s mut Snapshots,
+    ) -> Result<KeySource<'s>, Failure> {
+        let FullScanArgs { consistency, part, timeout, .. } = *self.args;
+        let handle = self.client.keyspace(keyspace.as_str()).with_timeout(timeout);
+        let keys = match snapshots.open(self.client, keyspace, timeout).await? {
+            Some(scan) => Keys::Snapshot(Box::new(scan)),
+            None => {
+                let scan = handle.scan().with_large().all_reachable().level(consistency).timeout(timeout);
+                Keys::Scan(Box::new(scan.part(u32::from(part.number) - 1, u32::from(part.count))))
+            }
+        };
+        Ok(KeySource::new(handle, keys, snapshots))
     }
 }
 
@@ -129,22 +167,20 @@ fn needs_pieces(entry: &ScanEntry) -> bool {
 
 /// Passes on the pieces of a large collection, all with the expiry time of the first.
 async fn read_pieces(
-    keyspace: &KeyspaceHandle,
+    source: &mut KeySource<'_>,
     SavedKey { key, revision, .. }: SavedKey,
-    page_timeout: Duration,
     each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut pieces = keyspace.collection_pieces(&key);
-    let mut next = match pieces.next().await {
-        Some(Err(error)) if error.kind() == ErrorKind::WrongType => {
-            return read_replacement(keyspace, &key, page_timeout, each).await;
+    let mut next = match source.next_piece(&key).await? {
+        Err(error) if error.kind() == ErrorKind::WrongType => {
+            return read_replacement(source.keyspace.scan_entry(&key).await?, each).await;
         }
-        first => first.transpose()?,
+        first => first?,
     };
     let expires_at_ms = next.as_ref().and_then(|first| first.expires_at_ms);
     let mut offset = 0;
     while let Some(mut collection) = next {
-        next = pieces.next().await.transpose()?;
+        next = source.next_piece(&key).await??;
         collection.expires_at_ms = expires_at_ms;
         let piece = Some(Piece { offset, is_last: next.is_none() });
         offset += collection.len();
@@ -161,26 +197,18 @@ async fn read_pieces(
 }
 
 /// Passes on the value that has replaced a large collection since the scan listed it.
-///
-/// This rare case pays for a prefix scan. Not a get, which would show a newer collection as a JSON string.
 async fn read_replacement(
-    keyspace: &KeyspaceHandle,
-    key: &Key,
-    page_timeout: Duration,
+    entry: Option<ScanEntry>,
     each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut scan = keyspace.scan().with_large().prefix(key.as_bytes()).timeout(page_timeout);
-    while let Some(entry) = scan.next().await.transpose()? {
-        if entry.key != *key {
-            continue;
-        }
-        if needs_pieces(&entry) {
+    match entry {
+        Some(entry) if needs_pieces(&entry) => {
             let line = "a large collection changed its type twice while it was read; try again";
-            return Err(Failure::new(FailureKind::Conflict, line));
+            Err(Failure::new(FailureKind::Conflict, line))
         }
-        return each(entry.into()).await;
+        Some(entry) => each(entry.into()).await,
+        None => Ok(()),
     }
-    Ok(())
 }
 
 impl Omissions {
@@ -199,6 +227,17 @@ impl Omissions {
                 "warning: {} hints were undelivered; writes that only fallback nodes held are missing",
                 self.undelivered_hints
             ));
+        }
+        for (keyspace, key) in &self.torn.named {
+            output::note(&format!(
+                "warning: the collection {keyspace}/{} was changed or deleted while it was read; its copy can \
+                 lack elements, or mix several of its states",
+                output::key(key)
+            ));
+        }
+        let unnamed = self.torn.count.saturating_sub(self.torn.named.len() as u64);
+        if unnamed > 0 {
+            output::note(&format!("warning: {unnamed} more collections were changed while they were read"));
         }
     }
 }

@@ -1,0 +1,104 @@
+//! The keys of one keyspace and the pieces of its large collections: from a snapshot while that lasts, and
+//! otherwise from a scan.
+//!
+//! Invariant: each key is returned once, even if the snapshot is lost within the keyspace or a collection.
+
+use super::snapshots::Snapshots;
+use crate::failure::Failure;
+use anser_client::scan::snapshot::{Remainder, SnapshotPieces, SnapshotScan};
+use anser_client::scan::{Scan, ScanEntry};
+use anser_client::types::{Pieces, StoredCollection};
+use anser_client::{Error, Key, KeyspaceHandle};
+
+/// Where the next key comes from.
+pub(super) enum Keys {
+    Scan(Box<Scan>),
+    Snapshot(Box<SnapshotScan>),
+    Remainder(Box<Remainder>),
+}
+
+/// Where the next piece of the latest key comes from.
+enum KeyPieces {
+    Snapshot(Box<SnapshotPieces>),
+    Current(Pieces),
+    Unread,
+}
+
+/// A keyspace that is being read.
+pub(super) struct KeySource<'a> {
+    pub keyspace: KeyspaceHandle,
+    pub keys: Keys,
+    pieces: KeyPieces,
+    snapshots: &'a mut Snapshots,
+}
+
+impl<'a> KeySource<'a> {
+    pub fn new(keyspace: KeyspaceHandle, keys: Keys, snapshots: &'a mut Snapshots) -> KeySource<'a> {
+        KeySource { keyspace, keys, pieces: KeyPieces::Unread, snapshots }
+    }
+
+    pub async fn next_key(&mut self) -> Result<Option<ScanEntry>, Failure> {
+        self.pieces = KeyPieces::Unread;
+        if let Keys::Snapshot(scan) = &mut self.keys {
+            match scan.next().await {
+                Ok(None) => return Ok(None),
+                Ok(Some((entry, pieces))) => {
+                    if entry.large.is_some() || !entry.collections.is_empty() {
+                        self.pieces = KeyPieces::Snapshot(Box::new(pieces));
+                    }
+                    return Ok(Some(entry));
+                }
+                Err(error) => self.leave_snapshot(error).await?,
+            }
+        }
+        match &mut self.keys {
+            Keys::Scan(scan) => Ok(scan.next().await.transpose()?),
+            Keys::Remainder(remainder) => Ok(remainder.next().await?),
+            Keys::Snapshot(_) => unreachable!("a snapshot that fails is left"),
+        }
+    }
+
+    /// The next piece of the latest key. The inner error is that of a read of the current collection.
+    pub async fn next_piece(
+        &mut self,
+        key: &Key,
+    ) -> Result<Result<Option<StoredCollection>, Error>, Failure> {
+        if let KeyPieces::Snapshot(pieces) = &mut self.pieces {
+            let error = match pieces.next().await {
+                Ok(piece) => return Ok(Ok(piece)),
+                Err(error) => error,
+            };
+            self.pieces = KeyPieces::Current(pieces.remainder(&self.keyspace));
+            self.leave_snapshot(error).await?;
+        }
+        if matches!(self.pieces, KeyPieces::Unread) {
+            self.pieces = KeyPieces::Current(self.keyspace.collection_pieces(key));
+        }
+        match &mut self.pieces {
+            KeyPieces::Current(pieces) => Ok(pieces.next().await.transpose()),
+            KeyPieces::Snapshot(_) | KeyPieces::Unread => unreachable!("the current pieces were selected"),
+        }
+    }
+
+    /// Whether the pieces of the latest key may be of several states.
+    pub fn is_torn(&self) -> bool {
+        matches!(&self.pieces, KeyPieces::Current(pieces) if pieces.has_changed())
+    }
+
+    /// The fraction of the keyspace that has been read: from 0 to 1.
+    pub fn progress(&self) -> f64 {
+        match &self.keys {
+            Keys::Scan(scan) => scan.progress(),
+            Keys::Snapshot(scan) => scan.progress(),
+            Keys::Remainder(remainder) => remainder.progress(),
+        }
+    }
+
+    async fn leave_snapshot(&mut self, error: Error) -> Result<(), Failure> {
+        self.snapshots.on_read_failure(error).await?;
+        if let Keys::Snapshot(scan) = &self.keys {
+            self.keys = Keys::Remainder(Box::new(scan.remainder()));
+        }
+        Ok(())
+    }
+}
