@@ -36,13 +36,13 @@ fn health_warnings(cluster: &TestCluster) -> String {
     run.err
 }
 
-fn free_bytes() -> u64 {
+pub fn free_bytes() -> u64 {
     let space = statvfs(std::env::temp_dir().as_path()).unwrap();
     space.f_bavail * space.f_frsize
 }
 
 /// Extends `file` until at most `free` bytes remain, compensating for the disk use of other processes.
-fn fill(file: &File, free: u64) -> std::io::Result<()> {
+pub fn fill(file: &File, free: u64) -> std::io::Result<()> {
     match free_bytes().saturating_sub(free) {
         0 => Ok(()),
         more => Ok(fallocate(file, FallocateFlags::empty(), file.metadata()?.len(), more)?),

@@ -18,6 +18,7 @@ mod pages;
 mod registers;
 mod sdk;
 mod settings;
+mod snapshot;
 mod sparse;
 mod transactions;
 mod types;

@@ -8,6 +8,7 @@ mod linearizable;
 mod overwrite;
 mod retention;
 mod samples;
+mod snapshots;
 
 use anser_client::Level;
 use anser_testkit::ledger::{Load, Plan};
