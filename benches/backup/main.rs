@@ -5,6 +5,7 @@
 
 mod commands;
 mod gets;
+mod snapshots;
 
 use anser_benches::mode::Mode;
 use anser_benches::servers::Servers;
@@ -23,6 +24,8 @@ const VALUE_BYTES: usize = 200;
 const KEYS: u64 = 5_000_000;
 /// The environment variable that overrides [`KEYS`].
 const KEYS_VARIABLE: &str = "BENCH_KEYS";
+/// If this environment variable is set, only snapshots are measured.
+const SNAPSHOTS_ONLY_VARIABLE: &str = "BENCH_SNAPSHOTS_ONLY";
 /// Most gets in a measurement of their throughput.
 const GETS_MAX: u64 = 200_000;
 /// The least time for which latency is sampled, both alone and beside backups.
@@ -52,16 +55,10 @@ fn main() {
         }
         let bench = Bench { client: servers.client().await, servers, directory };
         println!("three local servers; {VALUE_BYTES}-byte values, N=3, quorum reads and writes");
-        let loaded = bench.load(keys / 10).await;
-        let small = bench.read("small", keys / 10).await;
-        bench.restore(keys / 10, &loaded).await;
-        let filling = commands::fill(&bench.servers, keys);
-        until(|| filling.is_finished()).await;
-        filling.join().unwrap();
-        let large = bench.read("default", keys).await;
-        let growth = large.seconds / small.seconds * (keys / 10) as f64 / keys as f64;
-        println!("backup time per key: {growth:.2} times that of the smaller size (target: about 1)");
-        bench.latency(keys, sample_time).await;
+        snapshots::measure(&bench, keys / 10).await;
+        if std::env::var_os(SNAPSHOTS_ONLY_VARIABLE).is_none() {
+            bench.measure_available(keys, sample_time).await;
+        }
         bench.client.close().await;
         bench.servers.stop();
     });
@@ -82,6 +79,20 @@ async fn until(is_finished: impl Fn() -> bool) {
 }
 
 impl Bench {
+    /// Measures the commands on available keyspaces.
+    async fn measure_available(&self, keys: u64, sample_time: Duration) {
+        let loaded = self.load(keys / 10).await;
+        let small = self.read("small", keys / 10).await;
+        self.restore(keys / 10, &loaded).await;
+        let filling = commands::fill(&self.servers, keys);
+        until(|| filling.is_finished()).await;
+        filling.join().unwrap();
+        let large = self.read("default", keys).await;
+        let growth = large.seconds / small.seconds * (keys / 10) as f64 / keys as f64;
+        println!("backup time per key: {growth:.2} times that of the smaller size (target: about 1)");
+        self.latency(keys, sample_time).await;
+    }
+
     /// Runs a command once the servers are idle.
     async fn run(&self, line: &str, stdout: Stdio) -> Finished {
         self.servers.settle().await;
