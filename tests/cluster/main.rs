@@ -18,6 +18,7 @@ mod conditional_writes;
 mod config_drift;
 mod console;
 mod data_centres;
+mod delete_keys;
 mod demo;
 mod dev;
 mod disk_faults;

@@ -77,7 +77,7 @@ enum Cli {
     Put(keys::PutArgs),
     /// Read a key
     Get(keys::GetArgs),
-    /// Delete a key
+    /// Delete a key, or the keys of a group or prefix
     Del(keys::DelArgs),
     /// Add to a counter, or read it
     #[command(subcommand)]

@@ -49,6 +49,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("put", "events/{ada}2 second --consistency all --ttl 1h"),
     ("range", "events/ada"),
     ("range", "events/ada --values --reverse --limit 1"),
+    ("del", "--group events/ada"),
+    ("del", "--prefix events/absent --yes"),
     ("keyspace show", "events"),
     ("backup", "@/bank.anser --keyspace bank"),
     ("backup", "--verify @/bank.anser"),

@@ -34,6 +34,7 @@
 //! | read and write many keys | [`KeyspaceHandle::get_many`], [`KeyspaceHandle::put_many`] |
 //! | list keys and values | [`KeyspaceHandle::scan`] |
 //! | read the keys of a group in order | [`KeyspaceHandle::range`] |
+//! | delete a group or a prefix | [`KeyspaceHandle::delete_group`], [`KeyspaceHandle::delete_prefix`] |
 //! | wait for changes | [`watch`] |
 //! | set a TTL, consistency level or timeout | the methods of a [`request`] or a [`KeyspaceHandle`] |
 //! | manage the cluster | [`keyspaces`], [`ring`], [`access`], [`Client::repair`] |
@@ -80,6 +81,7 @@ pub mod blocking;
 mod builder;
 mod client;
 pub mod codec;
+pub mod delete;
 mod entry;
 mod error;
 mod handle;

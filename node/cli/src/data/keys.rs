@@ -1,5 +1,6 @@
 //! `anser put`, `get` and `del`: operations on a single key.
 
+use super::delete_keys::SelectionArgs;
 use super::quorum_advice;
 use crate::failure::{Failure, FailureKind};
 use crate::output::json::{self, WrittenJson};
@@ -90,15 +91,24 @@ Examples:
   anser del greeting
   anser del default/1001 --consistency all --json
   anser del names/ada --if-revision 117857263452831744
+  anser del --group events/ada
+  anser del --prefix cache/thumbnail: --yes
 
 Deleting a missing key succeeds. With --context, versions that the context does not cover survive.
 The command reports them, and --json gives their number as `left`.
 
 In a linearizable keyspace, --if-revision and --context make the delete conditional. A failed
-condition deletes nothing, reports the current revision and exits with status 5.")]
+condition deletes nothing, reports the current revision and exits with status 5.
+
+--group and --prefix count the keys, and delete them only with --yes. That is a series of single
+deletes, and not atomic: a key that is written meanwhile may remain. After an interruption or a
+failure, the same command continues with the keys that are left. --timeout applies to each key.")]
 pub struct DelArgs {
     /// Key to delete, as KEY or KEYSPACE/KEY
-    key: OsString,
+    #[arg(required_unless_present_any = ["group", "prefix"])]
+    key: Option<OsString>,
+    #[command(flatten)]
+    selection: SelectionArgs,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -257,7 +267,12 @@ impl PutArgs {
 
 impl DelArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let key = KeyArg::parse(&self.key).map_err(|failure| failure.at("del"))?;
+        let Some(key) = &self.key else {
+            let selection = self.selection.parse().map_err(|failure| failure.at("del"))?;
+            let level = self.write.consistency.or(self.write.w);
+            return selection.run(&self.write.client, level, self.write.timeout).await;
+        };
+        let key = KeyArg::parse(key).map_err(|failure| failure.at("del"))?;
         let at = |failure: Failure| failure.at(format_args!("del {key}"));
         let delete = async |client: &Client| {
             let mut delete = self.write.keyspace(client, &key).delete(&key.key);

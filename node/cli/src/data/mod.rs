@@ -5,6 +5,7 @@ pub mod backup_file;
 pub mod bench;
 mod bulk;
 mod collections;
+mod delete_keys;
 pub mod export;
 mod full_scan;
 pub mod keys;

@@ -54,7 +54,20 @@ impl Error {
         if stored == 0 {
             return self;
         }
-        let message = format!("only {stored} of {total} versions are known to be stored; the next: {self}");
+        self.after_writes(format!(
+            "only {stored} of {total} versions are known to be stored; the next: {self}"
+        ))
+    }
+
+    /// This error, for a series of deletes that has ended early.
+    pub(crate) fn after_deletes(self, deleted: u64) -> Error {
+        self.after_writes(format!(
+            "only {deleted} keys are known to be deleted; repeat the delete to continue; its last request: {self}"
+        ))
+    }
+
+    /// This error with another message, for a call whose earlier writes may have been applied.
+    fn after_writes(&self, message: String) -> Error {
         let certainty = Certainty::Unknown;
         let shortfall = self.shortfall();
         let exceeds_limit = self.exceeds_limit();

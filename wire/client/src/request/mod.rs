@@ -76,6 +76,9 @@ macro_rules! awaitable {
     };
 }
 
+pub(crate) use awaitable;
+pub(crate) use common_options;
+
 pub(crate) mod get;
 mod many;
 pub(crate) mod operation;
