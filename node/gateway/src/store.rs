@@ -47,7 +47,7 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::admin::AdminRequest;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Capability, Role, Tick};
+use anser_proto::{Body, Capability, Role, Tick, Version};
 use anser_quic::LogLimiter;
 use bulk_writes::{BULK_TIMEOUT, BulkWrites};
 use catalogue::Catalogue;
@@ -149,6 +149,11 @@ impl Store {
     /// Whether replicas can undo a request that meets a limit.
     pub(crate) fn can_undo(&self) -> bool {
         self.0.exchange.node.cluster_version().supports(Capability::AllOrNothing)
+    }
+
+    /// The newest protocol version that every member supports.
+    pub(crate) fn cluster_version(&self) -> Version {
+        self.0.exchange.node.cluster_version()
     }
 
     /// The open sockets.

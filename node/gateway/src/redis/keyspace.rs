@@ -3,6 +3,7 @@
 //! None of them is atomic: a key that is written or deleted meanwhile may or may not be seen. Each page has
 //! its own deadline.
 
+mod slices;
 #[cfg(test)]
 mod tests;
 
@@ -12,9 +13,11 @@ use crate::store::{Keyspace, Scope, Store, StoreError, Walk, Walked};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Kind};
 use anser_model::ring::Permission;
+use anser_proto::Version;
 use anser_proto::scan::KeyContent;
 use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
 use futures_util::future::join_all;
+use slices::{Cursor, Slices};
 
 /// `KEYS` fails beyond this number of matches, and `DBSIZE` estimates beyond this number of keys.
 const KEYS_MAX: usize = 10_000;
@@ -23,8 +26,6 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 /// `SCAN` returns after this many pages. One call thus covers a small keyspace of 1,024 partitions, as in
 /// Redis.
 const SCAN_PAGES_MAX: usize = 2048;
-/// `SCAN` fails at a group with more matches, since its cursor cannot point into a group.
-const GROUP_KEYS_MAX: usize = 100_000;
 /// Most concurrent deletes of a flush.
 const DELETES_MAX: usize = 256;
 
@@ -79,40 +80,45 @@ impl Scope {
     /// would read the rest of the page again.
     async fn scan(&self, scan: &Scan) -> Result<Frame, StoreError> {
         let prefix = scan.pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
-        let mut walk = self.walk(scan.cursor).with_prefix(prefix).with_types(scan.type_name.is_some());
+        let start = Cursor::decode(scan.cursor);
+        let mut walk = self.walk(start.offset).with_prefix(prefix).with_types(scan.type_name.is_some());
         let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);
-        let mut found = Vec::new();
+        // An older gateway would take the cursor of a slice for the end of the keyspace.
+        let mut first = Slices::new(start, self.store.cluster_version() >= Version::FIVE);
+        let mut later = Vec::new();
+        let mut later_bytes = 0;
         let mut examined = 0;
-        let mut bytes = 0;
         while let Some(entries) = walk.step().await? {
             examined += entries.len();
             for Walked { offset, entry } in entries {
+                let key = entry.key.as_bytes();
                 // Without `TYPE`, the page has no types, and any one passes.
                 let kind = if let KeyContent::Kind(kind) = entry.content { kind } else { Kind::String };
-                if scan.accepts(entry.key.as_bytes(), kind) {
-                    bytes += entry.key.as_bytes().len();
-                    found.push((offset, entry.key.as_bytes().clone()));
+                if !scan.accepts(key, kind) {
+                    continue;
+                }
+                if offset == start.offset {
+                    first.add(key)?;
+                } else {
+                    later_bytes += key.len();
+                    later.push((offset, key.clone()));
                 }
             }
-            let first_group = found.chunk_by(|(a, _), (b, _)| a == b).next().map_or(0, <[_]>::len);
-            let is_within_first = walk.cursor() == Some(scan.cursor);
-            if first_group > GROUP_KEYS_MAX || (is_within_first && bytes > REPLY_BYTES_MAX) {
-                return Err(StoreError::Refused(
-                    Cause::Limit,
-                    format!(
-                        "SCAN returns whole groups, and one has more than {GROUP_KEYS_MAX} matching keys, or {} MiB of them; use `anser scan` or `anser range`",
-                        REPLY_BYTES_MAX >> 20
-                    ),
-                ));
+            if walk.cursor() == Some(start.offset) {
+                continue;
             }
-            let is_enough = examined >= count || bytes >= REPLY_BYTES_MAX || walk.pages() >= SCAN_PAGES_MAX;
-            if is_enough && !is_within_first {
+            if let Some(rest) = first.rest() {
+                return Ok(Scan::frame(rest.encode(), first.into_keys()));
+            }
+            let bytes = first.bytes() + later_bytes;
+            if examined >= count || bytes >= REPLY_BYTES_MAX || walk.pages() >= SCAN_PAGES_MAX {
                 break;
             }
         }
-        // The next call returns the whole group at its cursor.
-        let complete = found.into_iter().filter(|(offset, _)| Some(*offset) != walk.cursor());
-        Ok(Scan::frame(walk.cursor().unwrap_or(0), complete.map(|(_, key)| key)))
+        // The next call begins the group at its cursor again.
+        let complete = later.into_iter().filter(|(offset, _)| Some(*offset) != walk.cursor());
+        let keys = first.into_keys().into_iter().chain(complete.map(|(_, key)| key));
+        Ok(Scan::frame(walk.cursor().unwrap_or(0), keys))
     }
 
     async fn keys(&self, pattern: &Pattern) -> Result<Frame, StoreError> {

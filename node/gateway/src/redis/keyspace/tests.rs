@@ -4,12 +4,16 @@ use super::{KEYS_MAX, run};
 use crate::auth::Caller;
 use crate::store::Store;
 use crate::store::fake::{self, reply};
-use anser_model::Key;
-use anser_proto::Body;
+use anser_model::{Key, KeyspaceId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::range::{Boundary, RangeReply};
 use anser_proto::scan::{KeyContent, ScanReply, ScannedKey};
+use anser_proto::{Body, Version};
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
 const PAGE_KEYS: usize = 100;
 
@@ -83,4 +87,63 @@ fn flush_that_fails_after_a_delete_is_unknown() {
             assert!(error.starts_with(code.as_bytes()), "{error:?}");
         });
     }
+}
+
+/// A coordinator whose partition 1 has one group, and whose partition 2 has one other key.
+fn grouped(keys: Rc<RefCell<BTreeSet<Bytes>>>) -> impl FnMut(&ClientRequest) -> Option<Body> {
+    const POSITION: u32 = 7;
+    move |request| {
+        let ClientRequest::ScanGroups(request) = request else { panic!("{request:?}") };
+        let selection = &request.scan.keys;
+        let keys = keys.borrow();
+        let is_selected = |key: &&Bytes| {
+            let partition = if key.starts_with(b"{wide}") { 1 } else { 2 };
+            selection.partition.0 == partition && selection.first <= POSITION
+        };
+        let mut keys = keys.range(request.from.clone()..).filter(is_selected).cloned();
+        let entry = |key: Bytes| ScannedKey {
+            position: POSITION,
+            key: Key::new(key).unwrap(),
+            content: KeyContent::Omitted,
+        };
+        let entries = keys.by_ref().take(PAGE_KEYS).map(entry).collect();
+        let next = keys.next().map(|key| Boundary { position: POSITION, key });
+        reply(Outcome::Range(Box::new(RangeReply { entries, next, unread: Vec::new() })))
+    }
+}
+
+#[test]
+fn wide_group_does_not_stop_a_scan_that_deletes_its_keys() {
+    let key = |number| Bytes::from(format!("{{wide}}{}{number}", "k".repeat(16_000)));
+    let all: BTreeSet<Bytes> = (0..2500).map(key).chain([Bytes::from("other")]).collect();
+    let stored = Rc::new(RefCell::new(all.clone()));
+    fake::run(grouped(stored.clone()), async |store, caller, fake| {
+        let mut record = fake::record();
+        record.grouped.insert(KeyspaceId(1));
+        fake.join(record);
+        fake.version.set(Version::FOUR);
+        let at_group = format!("SCAN {}", (1_u64 << 32) + 7);
+        let Frame::Error(error) = command(store, caller, &at_group).await else { panic!() };
+        assert!(error.starts_with(b"ERR the group {wide} has too many"), "{error:?}");
+
+        fake.version.set(Version::NEWEST);
+        let mut cursor = None;
+        let mut found = Vec::new();
+        while cursor.as_deref() != Some("0") {
+            let line = format!("SCAN {}", cursor.as_deref().unwrap_or("0"));
+            let Frame::Array(page) = command(store, caller, &line).await else { panic!() };
+            let [Frame::Bulk(next), Frame::Array(keys)] = page.as_slice() else { panic!() };
+            assert!(keys.len() < 1100, "a reply has at most 16 MiB of a group");
+            for (at, key) in keys.iter().enumerate() {
+                let Frame::Bulk(key) = key else { panic!() };
+                found.push(key.clone());
+                if at % 2 == 0 {
+                    stored.borrow_mut().remove(key);
+                }
+            }
+            cursor = Some(String::from_utf8_lossy(next).into_owned());
+        }
+        found.sort();
+        assert!(found.iter().eq(&all), "{} of {} keys", found.len(), all.len());
+    });
 }
