@@ -1,4 +1,4 @@
-//! The HTTP data API: keys, pages and watches, for programs in any language.
+//! The HTTP data API: keys, batches, pages and watches, for programs in any language.
 //!
 //! | module | part |
 //! |---|---|
@@ -8,9 +8,10 @@
 //! | `routes`, `openapi` | the routes and their description |
 //! | `call`, `query`, `buffers` | a request's login, parameters and memory |
 //! | `etags`, `expiry` | its conditions, and the expiry of its value |
-//! | `keys`, `pages`, `watches` | the handlers |
+//! | `keys`, `batch`, `pages`, `watches` | the handlers |
 //! | [`documents`], `problem` | the JSON of results and errors |
 
+mod batch;
 mod browsers;
 mod buffers;
 mod call;

@@ -1,5 +1,6 @@
 //! The HTTP data API, on real clusters. `tests/http` runs the manual's examples and Schemathesis.
 
+mod batches;
 mod keys;
 mod limits;
 mod repeats;

@@ -32,6 +32,27 @@ const REQUESTS: &[(&str, &str, &[&str])] = &[
     ("an unknown method", "POST /v1/kv/default/web", &[]),
     ("a foreign web page", "GET /v1/kv/default/web", &["Origin: http://foreign.example"]),
 ];
+/// Batches in the order of execution: a situation, a keyspace and a body.
+const BATCHES: [(&str, &str, &str); 3] = [
+    (
+        "a batch",
+        "default",
+        r#"{"operations":[{"op":"put","key":"batch","value":"1","ttl":"1h"},{"op":"get","key":"batch"},
+            {"op":"put","key":"batch","value":"2","context":"none"},{"op":"get","key":"batch"},
+            {"op":"delete","key":"batch"},{"op":"get","key":"batch"}]}"#,
+    ),
+    (
+        "an atomic batch",
+        "bank",
+        r#"{"atomic":true,"operations":[{"op":"put","key":"batch","value_base64":"/w==","if_absent":true},
+            {"op":"get","key_base64":"YmF0Y2g="}]}"#,
+    ),
+    (
+        "a failed condition of a batch",
+        "bank",
+        r#"{"atomic":true,"operations":[{"op":"delete","key":"batch","if_revision":"1"}]}"#,
+    ),
+];
 const WATCHES: [(&str, &str); 2] =
     [("a watch of a key", "watch/bank/web"), ("a watch of a range", "watch/events?group=ada")];
 
@@ -42,6 +63,10 @@ pub fn lines(cluster: &TestCluster) -> Lines {
     for (situation, line, headers) in REQUESTS {
         let body: &[u8] = if line.starts_with("PUT") { b"value" } else { b"" };
         returned(situation, &connect().call(line, headers, body), &mut lines);
+    }
+    for (situation, keyspace, body) in BATCHES {
+        let line = format!("POST /v1/batch/{keyspace}?timeout=30s");
+        returned(situation, &connect().call(&line, &[], body.as_bytes()), &mut lines);
     }
     for (situation, target) in WATCHES {
         let mut stream = connect();

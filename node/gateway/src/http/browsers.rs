@@ -2,7 +2,8 @@
 //! passwords.
 //!
 //! Invariants: a page of another origin can neither read nor write, and a stored value never runs as a page.
-//! Deliberately absent: CORS, and any write with `GET` or `POST`, which need no preflight.
+//! Deliberately absent: CORS, and any write with `GET`. A batch is a `POST`, which needs no preflight, so it
+//! also refuses the media type of a form that could hold JSON.
 
 use super::hosts::{AllowedHosts, HOST_REFUSAL};
 use super::problem::Problem;

@@ -36,7 +36,8 @@ struct Charged {
     charge: Charge,
 }
 
-struct Charge {
+/// Memory that counts against the limit until this is dropped.
+pub(super) struct Charge {
     used: Arc<AtomicUsize>,
     bytes: usize,
 }
@@ -53,11 +54,22 @@ impl Buffers {
         limit: usize,
         write: impl AsyncFnOnce(Bytes) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
+        let (content, _charge) = self.read(body, limit, || Problem::too_large(limit as u64)).await?;
+        write(content.into()).await
+    }
+
+    /// Reads a request's body of at most `limit` bytes, and returns it with its charge.
+    pub async fn read(
+        &self,
+        body: Body,
+        limit: usize,
+        too_large: impl Fn() -> Problem,
+    ) -> Result<(Vec<u8>, Charge), Problem> {
         if body.size_hint().lower() > limit as u64 {
-            return Err(Problem::too_large(limit as u64));
+            return Err(too_large());
         }
         let too_slow =
-            |_| Problem::new(Cause::SlowRequest, "the value arrived too slowly; nothing was changed");
+            |_| Problem::new(Cause::SlowRequest, "the body arrived too slowly; nothing was changed");
         let started = Instant::now();
         let mut deadline = started + BODY_PAUSE_MAX;
         let mut charge = self.no_charge();
@@ -66,18 +78,18 @@ impl Buffers {
         while let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(too_slow)? {
             let chunk = chunk.map_err(|error| match error.into_inner().is::<StaleBody>() {
                 true => stale_input::refusal(),
-                false => Problem::invalid("the value is incomplete; nothing was changed"),
+                false => Problem::invalid("the body is incomplete; nothing was changed"),
             })?;
             let bytes = content.len() + chunk.len();
             if bytes > limit {
-                return Err(Problem::too_large(limit as u64));
+                return Err(too_large());
             }
             self.raise(&mut charge, bytes)?;
             content.extend_from_slice(&chunk);
             let earned = Duration::from_secs((bytes / BODY_BYTES_PER_SECOND_MIN) as u64);
             deadline = Instant::now().min(started + earned) + BODY_PAUSE_MAX;
         }
-        write(content.into()).await
+        Ok((content, charge))
     }
 
     /// Charges a response's body until it has been sent.
@@ -102,9 +114,10 @@ impl Buffers {
         Charge { used: Arc::clone(&self.used), bytes: 0 }
     }
 
-    /// A single body may exceed the limit, so that every key stays readable.
-    fn raise(&self, charge: &mut Charge, bytes: usize) -> Result<(), Problem> {
-        if bytes <= UNCHARGED_BYTES_MAX {
+    /// Raises a charge to at least `bytes`. A single body may exceed the limit, so that every key stays
+    /// readable.
+    pub fn raise(&self, charge: &mut Charge, bytes: usize) -> Result<(), Problem> {
+        if bytes <= UNCHARGED_BYTES_MAX.max(charge.bytes) {
             return Ok(());
         }
         let others = self.used.load(Relaxed) - charge.bytes;
@@ -116,6 +129,25 @@ impl Buffers {
         self.used.fetch_add(bytes - charge.bytes, Relaxed);
         charge.bytes = bytes;
         Ok(())
+    }
+}
+
+impl Charge {
+    /// The charged size, which is 0 for a small body.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Charges a response's body instead, until it has been sent. This cannot fail, so that the results of
+    /// writes are never lost.
+    pub fn transfer_to(mut self, content: Bytes) -> Bytes {
+        if content.len() <= UNCHARGED_BYTES_MAX {
+            return content;
+        }
+        self.used.fetch_add(content.len(), Relaxed);
+        self.used.fetch_sub(self.bytes, Relaxed);
+        self.bytes = content.len();
+        Bytes::from_owner(Charged { content, charge: self })
     }
 }
 

@@ -18,7 +18,7 @@ use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::retry::TIMEOUT_MAX;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, header};
+use axum::http::{HeaderMap, HeaderName, Method, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -69,12 +69,9 @@ impl Call {
         let name = decode(segments.next().unwrap_or_default())?;
         let name = KeyspaceName::new(String::from_utf8_lossy(&name)).map_err(Problem::invalid)?;
         let key = decode(segments.next().unwrap_or_default())?;
-        // Before a body is read. The store checks the grant again at every attempt.
-        store.authorize(
-            &caller,
-            &name,
-            if head.method.is_safe() { Permission::Read } else { Permission::Write },
-        )?;
+        // Before a body is read. The store checks the grant again at every attempt. A batch may only read.
+        let may_only_read = head.method.is_safe() || head.method == Method::POST;
+        store.authorize(&caller, &name, if may_only_read { Permission::Read } else { Permission::Write })?;
         let keyspace = store.keyspace_named(&name)?.ok_or_else(|| {
             Problem::new(
                 Cause::UnknownKeyspace,

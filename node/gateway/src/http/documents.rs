@@ -81,7 +81,7 @@ struct GetReceiptJson {
 /// One version of a key.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Version)]
-struct VersionJson {
+pub(super) struct VersionJson {
     /// The value, or null if it is not UTF-8.
     value: Option<String>,
     value_base64: String,

@@ -4,6 +4,7 @@
 
 use super::call::{Call, single_header};
 use super::problem::Problem;
+use super::query::parse_duration;
 use anser_proto::replace::EXPIRES_NEVER;
 use axum::http::HeaderName;
 use std::time::Duration;
@@ -26,16 +27,30 @@ pub(super) enum Expiry {
 impl Expiry {
     /// Takes the parameter or the header of a write.
     pub fn take(call: &mut Call) -> Result<Expiry, Problem> {
-        match (call.query.duration("ttl", TTL_MAX)?, single_header(&call.headers, &EXPIRES_AT)?) {
+        let ttl = call.query.duration("ttl", TTL_MAX)?;
+        Expiry::new(ttl, "Anser-Expires-At-Ms", single_header(&call.headers, &EXPIRES_AT)?)
+    }
+
+    /// Parses the fields of an operation in a batch.
+    pub fn of_fields(ttl: Option<&str>, expires_at_ms: Option<&str>) -> Result<Expiry, Problem> {
+        let ttl = ttl.map(|text| parse_duration(text, TTL_MAX)).transpose();
+        let ttl = ttl.map_err(|why| Problem::invalid(format!("ttl: {why}")))?;
+        Expiry::new(ttl, "expires_at_ms", expires_at_ms)
+    }
+
+    /// `name` is the header or field that holds `time`.
+    fn new(ttl: Option<Duration>, name: &str, time: Option<&str>) -> Result<Expiry, Problem> {
+        match (ttl, time) {
             (None, None) => Ok(Expiry::KeyspaceDefault),
             (Some(ttl), None) => Ok(Expiry::After(ttl)),
             (None, Some("never")) => Ok(Expiry::AtMs(EXPIRES_NEVER)),
             (None, Some(text)) => {
                 let at_ms = text.parse().ok().filter(|at_ms| *at_ms >= EXPIRES_AT_MS_MIN);
-                let detail = "Anser-Expires-At-Ms: expected a Unix time in milliseconds, or never";
-                at_ms.map(Expiry::AtMs).ok_or_else(|| Problem::invalid(detail))
+                let invalid =
+                    || Problem::invalid(format!("{name}: expected a Unix time in milliseconds, or never"));
+                at_ms.map(Expiry::AtMs).ok_or_else(invalid)
             }
-            (Some(_), Some(_)) => Err(Problem::invalid("send only one of ttl and Anser-Expires-At-Ms")),
+            (Some(_), Some(_)) => Err(Problem::invalid(format!("send only one of ttl and {name}"))),
         }
     }
 

@@ -22,7 +22,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 
-static CONTEXT: HeaderName = HeaderName::from_static("anser-context");
+pub(super) static CONTEXT: HeaderName = HeaderName::from_static("anser-context");
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
@@ -215,13 +215,7 @@ fn add_version_headers(headers: &mut HeaderMap, context: String, revision: Optio
 fn guard(call: &Call) -> Result<Guard, Problem> {
     let context = single_header(&call.headers, &CONTEXT)?;
     Ok(match (context, tags(call, &header::IF_MATCH)?, tags(call, &header::IF_NONE_MATCH)?) {
-        (None, None, None) => Guard::Context(ContextArg::Blind),
-        (Some("none"), None, None) => Guard::Context(ContextArg::Sibling),
-        (Some(token), None, None) if token.is_empty() || replace::read_token(token).is_some() => {
-            let detail = "Anser-Context: expected the context of an earlier response, or none";
-            return Err(Problem::new(Cause::BadContext, detail));
-        }
-        (Some(token), None, None) => Guard::Context(ContextArg::Token(token.to_owned())),
+        (context, None, None) => Guard::Context(parse_context("Anser-Context", context)?),
         (None, Some(required), None) => Guard::Matching(required),
         (None, None, Some(excluded)) if excluded.is_any() => Guard::Absent,
         (None, None, Some(_)) => return Err(Problem::invalid("If-None-Match: a write accepts only *")),
@@ -229,18 +223,35 @@ fn guard(call: &Call) -> Result<Guard, Problem> {
     })
 }
 
-/// The quotes of a structured field are optional. The result includes the whole `If-Match`, of which the
-/// store sees one revision at a time.
+/// Parses the context of a write, from the header or field `name`.
+pub(super) fn parse_context(name: &str, text: Option<&str>) -> Result<ContextArg, Problem> {
+    match text {
+        None => Ok(ContextArg::Blind),
+        Some("none") => Ok(ContextArg::Sibling),
+        Some(token) if token.is_empty() || replace::read_token(token).is_some() => {
+            let detail = format!("{name}: expected the context of an earlier response, or none");
+            Err(Problem::new(Cause::BadContext, detail))
+        }
+        Some(token) => Ok(ContextArg::Token(token.to_owned())),
+    }
+}
+
+/// The result includes the whole `If-Match`, of which the store sees one revision at a time.
 fn idempotency_key(call: &Call, guard: &Guard) -> Result<Option<Bytes>, Problem> {
-    let Some(text) = single_header(&call.headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
+    let tags = if let Guard::Matching(tags) = guard { tags.text() } else { "" };
+    Ok(idempotency_header(&call.headers)?.map(|key| format!("{key}\n{tags}").into()))
+}
+
+/// Parses `Idempotency-Key`. The quotes of a structured field are optional.
+pub(super) fn idempotency_header(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+    let Some(text) = single_header(headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
     let key = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
     if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()) {
         return Err(Problem::invalid(format!(
             "Idempotency-Key: expected 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters, such as a UUID"
         )));
     }
-    let tags = if let Guard::Matching(tags) = guard { tags.text() } else { "" };
-    Ok(Some(format!("{key}\n{tags}").into()))
+    Ok(Some(key))
 }
 
 /// Parses a conditional header, which only a linearizable keyspace allows.

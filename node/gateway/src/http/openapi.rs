@@ -86,6 +86,15 @@ pub(super) struct IdempotencyHeader {
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
+pub(super) struct BatchIdempotencyHeader {
+    /// Identifies the batch, such as by a UUID. If it is repeated with the same body, each write is
+    /// recognized like a single one. An atomic batch refuses this header.
+    #[param(rename = "Idempotency-Key", nullable = false, min_length = 1)]
+    idempotency_key: Option<String>,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
 pub(super) struct ConditionHeaders {
     /// In a linearizable keyspace: the ETags of which the key must have one, or `*` if it must exist.
     #[param(rename = "If-Match", nullable = false)]
@@ -128,7 +137,10 @@ pub(super) fn complete(mut description: OpenApi) -> OpenApi {
     let components = description.components.get_or_insert_default();
     components.add_security_scheme("password", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)));
     for path in description.paths.paths.values_mut() {
-        [&mut path.get, &mut path.put, &mut path.delete].into_iter().flatten().for_each(add_errors);
+        [&mut path.get, &mut path.put, &mut path.post, &mut path.delete]
+            .into_iter()
+            .flatten()
+            .for_each(add_errors);
         // A missing body is the empty value. Not a nullable schema, which generators do not take for bytes.
         if let Some(RefOr::T(body)) = path.put.as_mut().and_then(|put| put.request_body.as_mut()) {
             body.required = Some(Required::False);

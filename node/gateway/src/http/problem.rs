@@ -20,16 +20,19 @@ const TYPE_PREFIX: &str = "urn:anser:problem:";
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Problem {
     /// The cause, for programs, such as `urn:anser:problem:condition-failed`. Later releases add types.
-    r#type: String,
+    pub r#type: String,
     /// The name of the status.
     title: &'static str,
     /// The HTTP status.
-    status: u16,
+    pub status: u16,
     /// The cause and the remedy, for people.
-    detail: String,
+    pub detail: String,
     /// After status 412, the key's current revision, if it exists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    revision: Option<String>,
+    pub revision: Option<String>,
+    /// The position of the operation that has failed a whole batch, from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<u32>,
 }
 
 impl Problem {
@@ -42,6 +45,7 @@ impl Problem {
             status,
             detail: detail.to_string(),
             revision: None,
+            operation: None,
         }
     }
 
@@ -68,6 +72,27 @@ impl Problem {
     pub fn condition_failed(current: Option<Revision>) -> Problem {
         let revision = current.map(|revision| revision.to_string());
         Problem { revision, ..Problem::new(Cause::ConditionFailed, Mismatch(current)) }
+    }
+
+    /// This problem of an operation, as that of its whole batch.
+    pub fn at(self, index: usize) -> Problem {
+        let detail = format!("operation {index}: {}", self.detail);
+        Problem { detail, operation: u32::try_from(index).ok(), ..self }
+    }
+
+    /// This problem of an operation, without the revision that an earlier one has given its key.
+    pub fn after_discarded_write(self) -> Problem {
+        if self.status != StatusCode::PRECONDITION_FAILED {
+            return self;
+        }
+        let detail =
+            "the condition does not hold after the batch's earlier write of the key; nothing was changed";
+        Problem::new(Cause::ConditionFailed, detail)
+    }
+
+    /// Whether a write may have been applied.
+    pub fn is_unknown(&self) -> bool {
+        self.status == StatusCode::GATEWAY_TIMEOUT
     }
 
     /// Whether the same request may succeed later.

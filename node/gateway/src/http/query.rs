@@ -28,6 +28,14 @@ pub(super) fn decode(text: &str) -> Result<Bytes, Problem> {
     Ok(percent_decode_str(text).collect())
 }
 
+/// Parses a duration of at most `longest`.
+pub(super) fn parse_duration(text: &str, longest: Duration) -> Result<Duration, String> {
+    match duration::parse(text)? {
+        parsed if parsed <= longest => Ok(parsed),
+        _ => Err(format!("the limit is {}", duration::format(longest))),
+    }
+}
+
 impl Query {
     /// Parses a query string. As in a form, `+` is a space.
     pub fn parse(text: &str) -> Result<Query, Problem> {
@@ -72,10 +80,7 @@ impl Query {
     }
 
     pub fn duration(&mut self, name: &str, longest: Duration) -> Result<Option<Duration>, Problem> {
-        self.parsed(name, |text| match duration::parse(text)? {
-            parsed if parsed <= longest => Ok(parsed),
-            _ => Err(format!("the limit is {}", duration::format(longest))),
-        })
+        self.parsed(name, |text| parse_duration(text, longest))
     }
 
     /// Takes `group` and, if that is given, `from`, `to` and `prefix`.

@@ -6,14 +6,14 @@
 use super::call::{Call, Session};
 use super::documents::ChangeJson;
 use super::problem::Problem;
-use super::{keys, openapi, pages, watches};
+use super::{batch, keys, openapi, pages, watches};
 use crate::cause::Cause;
 use axum::Router;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use bytes::Bytes;
 use send_wrapper::SendWrapper;
 use std::future::ready;
@@ -27,7 +27,15 @@ use utoipa::OpenApi;
         description = "The data API of an Anser node. Every `GET` route also answers `HEAD`. A client \
             certificate of the cluster can replace the password.",
     ),
-    paths(keys::get_key, keys::put_key, keys::delete_key, pages::list_keys, watches::watch_key, watches::watch_range),
+    paths(
+        keys::get_key,
+        keys::put_key,
+        keys::delete_key,
+        batch::run_batch,
+        pages::list_keys,
+        watches::watch_key,
+        watches::watch_range,
+    ),
     components(schemas(Problem, ChangeJson)),
     security((), ("password" = [])),
 )]
@@ -68,12 +76,14 @@ pub(super) fn router() -> Router {
     let describe = move || ready(([(header::CONTENT_TYPE, "application/json")], description));
     let key = get(Local(keys::get_key)).put(Local(keys::put_key)).delete(Local(keys::delete_key));
     let no_route = "there is no such route; keys are at /v1/kv/KEYSPACE/KEY; see /v1/openapi.json";
-    let no_method = "this route has no such method; write a key with PUT /v1/kv/KEYSPACE/KEY";
+    let no_method = "this route has no such method; write a key with PUT /v1/kv/KEYSPACE/KEY, and a batch \
+                     with POST /v1/batch/KEYSPACE";
     Router::new()
         .route("/v1/kv/{keyspace}/{*key}", key.clone())
         // An empty key is a mistake, which must not look like a missing key.
         .route("/v1/kv/{keyspace}/", key)
         .route("/v1/kv/{keyspace}", get(Local(pages::list_keys)))
+        .route("/v1/batch/{keyspace}", post(Local(batch::run_batch)))
         .route("/v1/watch/{keyspace}/{*key}", get(Local(watches::watch_key)))
         .route("/v1/watch/{keyspace}", get(Local(watches::watch_range)))
         .route("/v1/openapi.json", get(describe))

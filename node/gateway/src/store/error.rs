@@ -5,6 +5,7 @@
 
 use crate::cause::Cause;
 use anser_model::KeyspaceName;
+use anser_model::operation::Rejection;
 use anser_model::ring::Permission;
 use anser_proto::client::Failure;
 use anser_proto::objection::Objection;
@@ -144,6 +145,11 @@ impl StoreError {
         StoreError::Denied(Objection::LostPage.into(), Objection::LostPage.to_string())
     }
 
+    /// The error of a get, put or delete that a replica has rejected. Only a limit causes that.
+    pub(crate) fn rejected(why: Rejection) -> StoreError {
+        StoreError::Refused(Cause::Limit, format!("{why}; nothing was changed"))
+    }
+
     pub(super) fn too_large(limit: u64) -> StoreError {
         StoreError::Refused(
             Cause::ValueTooLarge,
@@ -164,7 +170,7 @@ impl StoreError {
         }
     }
 
-    fn of_failure(failure: Failure, keyspace: &KeyspaceName) -> StoreError {
+    pub(super) fn of_failure(failure: Failure, keyspace: &KeyspaceName) -> StoreError {
         let text = match failure.clone() {
             Failure::Overloaded => return StoreError::Overloaded,
             Failure::NotReady => return StoreError::NotReady,

@@ -9,10 +9,12 @@ use crate::auth::Caller;
 use crate::cause::Cause;
 use anser_model::group::KeyGroup;
 use anser_model::operation::{Command, Condition, Expiry, Value};
+use anser_model::ring::Blind;
 use anser_model::state::register::Request;
-use anser_model::{Body, Key, Level};
+use anser_model::token::BadToken;
+use anser_model::{Body, Key, Level, Token};
 use anser_proto::client::{
-    ClientRequest, ContextArg, GetReply, GetRequest, Outcome, PutReply, PutRequest, body_bytes,
+    ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutReply, PutRequest, body_bytes,
 };
 use anser_proto::range::{RangeReply, RangeRequest};
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
@@ -56,6 +58,19 @@ pub struct Write {
 }
 
 impl Write {
+    /// The write as a command of a linearizable keyspace.
+    pub(crate) fn command(&self, condition: Condition) -> Command {
+        let expiry = match self.expires_at_ms {
+            None => Expiry::KeyspaceDefault,
+            Some(EXPIRES_NEVER) => Expiry::Never,
+            Some(at_ms) => Expiry::AtMs(at_ms),
+        };
+        match self.body.clone() {
+            Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
+            Body::Tombstone => Command::Delete { condition },
+        }
+    }
+
     fn bytes(&self) -> usize {
         self.key.as_bytes().len() + body_bytes(&self.body)
     }
@@ -93,6 +108,26 @@ impl Scope {
         }
     }
 
+    /// Checks the context of a write in an available keyspace as the coordinator will, without writing.
+    pub(crate) fn check_context(&self, key: &Key, context: &ContextArg) -> Result<(), StoreError> {
+        let catalogue = self.store.catalogue();
+        let record = catalogue.record()?;
+        let id = self.keyspace.id;
+        let rejects_blind = record.keyspace_by_id(id).is_some_and(|keyspace| keyspace.blind == Blind::Reject);
+        let bad_context = |why: BadToken| Failure::BadContext(why.to_string());
+        let failure = match (context, self.keyspace.keeps_siblings) {
+            (ContextArg::Blind, true) if rejects_blind => Some(Failure::ContextNeeded),
+            (ContextArg::Token(text), true) => {
+                Token::open(text, &record.mac_keys, id, key).err().map(bad_context)
+            }
+            (ContextArg::Token(text), false) if Token::is_read_only(text) => {
+                Some(bad_context(BadToken::ReadOnly))
+            }
+            _ => None,
+        };
+        failure.map_or(Ok(()), |failure| Err(StoreError::of_failure(failure, &self.keyspace.name)))
+    }
+
     /// Writes a key with a causal context. Dropping the future does not cancel the write.
     pub async fn put(&self, write: &Write, context: &ContextArg) -> Result<PutReply, StoreError> {
         let shared_id = request_id(self, write, Precondition::Context(context));
@@ -125,15 +160,7 @@ impl Scope {
 
     /// Writes a key of a linearizable keyspace if a condition holds.
     pub async fn put_if(&self, write: &Write, condition: Condition) -> Result<ExecuteReply, StoreError> {
-        let expiry = match write.expires_at_ms {
-            None => Expiry::KeyspaceDefault,
-            Some(EXPIRES_NEVER) => Expiry::Never,
-            Some(at_ms) => Expiry::AtMs(at_ms),
-        };
-        let command = match write.body.clone() {
-            Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
-            Body::Tombstone => Command::Delete { condition },
-        };
+        let command = write.command(condition);
         let shared_id = request_id(self, write, Precondition::Condition(condition));
         let request = |rid, issued, retry: bool| {
             let rid = shared_id.unwrap_or(rid);

@@ -29,6 +29,8 @@ pub(crate) struct Locks<'a> {
     driver: Driver<StoreError>,
     durable: Cell<u8>,
     start_by: Instant,
+    /// The time limit of each request.
+    timeout: Duration,
     _admitted: SemaphorePermit<'a>,
 }
 
@@ -69,7 +71,17 @@ impl Store {
         self.check_transaction(&caller, &keyspace)?;
         let _admitted = self.admit_transaction(start_by).await?;
         let driver = self.driver(self.stamp());
-        Ok(Locks { store: self, caller, keyspace, driver, durable: Cell::new(0), start_by, _admitted })
+        let timeout = Duration::from_millis(DEADLINE_MS);
+        Ok(Locks {
+            store: self,
+            caller,
+            keyspace,
+            driver,
+            durable: Cell::new(0),
+            start_by,
+            timeout,
+            _admitted,
+        })
     }
 
     /// Waits until `start_by` for the admission of one transaction at a time.
@@ -154,6 +166,11 @@ impl Store {
 }
 
 impl Locks<'_> {
+    /// Sets the time limit of each request. `None` keeps the default.
+    pub(crate) fn with_timeout(self, timeout: Option<Duration>) -> Self {
+        Locks { timeout: timeout.unwrap_or(self.timeout), ..self }
+    }
+
     /// Locks the commands' keys, and returns their provisional replies, unless the run ends.
     pub(crate) async fn stage(
         &mut self,
@@ -179,9 +196,30 @@ impl Locks<'_> {
         let _ended = self.drive().await;
     }
 
-    /// Begins another run after a conflict, and returns the pause before it.
-    pub(crate) fn restart(&mut self) -> Option<Duration> {
-        self.driver.restart(self.store.jitter())
+    /// Begins another run if the last one may be repeated, and returns the pause before it. Otherwise returns
+    /// the transaction's error. A request in doubt is a reason to repeat only until `restart_by`.
+    pub(crate) fn restart_after(
+        &mut self,
+        ending: Ending<StoreError>,
+        restart_by: Instant,
+    ) -> Result<Duration, StoreError> {
+        let jitter = self.store.jitter();
+        match ending {
+            Ending::Conflict => self.driver.restart(jitter).ok_or(StoreError::WaitedTooLong),
+            // The request may have left an intent, which is never committed.
+            Ending::Failed(StoreError::Unknown(_)) => {
+                let pause = self.driver.restart(jitter).filter(|_| Instant::now() < restart_by);
+                pause.ok_or(StoreError::TimedOut { needed: 0, answered: 0 })
+            }
+            Ending::TooLarge(limit) => {
+                Err(StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it")))
+            }
+            Ending::Rejected(why) => Err(StoreError::rejected(why)),
+            Ending::Failed(error) | Ending::Unknown(error) => Err(error),
+            Ending::Committed | Ending::Cancelled => {
+                Err(StoreError::Unknown("the coordinator sent an unexpected reply".to_owned()))
+            }
+        }
     }
 
     /// The number of replicas that confirmed the last request.
@@ -201,7 +239,7 @@ impl Locks<'_> {
     }
 
     async fn send(&self, part: Part) -> Result<Vec<Reply>, PartError<StoreError>> {
-        let timeout = self.driver.timeout(Duration::from_millis(DEADLINE_MS));
+        let timeout = self.driver.timeout(self.timeout);
         let persists_until = self.start_by + PERSISTENCE;
         let executed =
             self.store.send_part(&self.caller, &self.keyspace, part, timeout, persists_until).await?;

@@ -60,26 +60,13 @@ pub(super) async fn commit(plan: &Plan<'_>, added: Option<Key>) -> Result<Verdic
             Err(Interruption::Failed(failure)) => return Err(failure),
             Err(Interruption::Ended(ending)) => ending,
         };
-        let pause = match ending {
-            Ending::Conflict => locks.restart().ok_or(StoreError::WaitedTooLong),
-            // The request may have left an intent, which is never committed.
-            Ending::Failed(StoreError::Unknown(_)) => {
-                let pause = locks.restart().filter(|_| Instant::now() < start_by);
-                pause.ok_or(StoreError::TimedOut { needed: 0, answered: 0 })
-            }
-            Ending::TooLarge(limit) => {
-                Err(StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it")))
-            }
+        match ending {
             // The replica may have lower limits than this node.
             Ending::Rejected(why) => return Err(why.into()),
-            Ending::Failed(error) => Err(error),
-            Ending::Unknown(error) => {
-                session.record_transaction(0);
-                Err(error)
-            }
-            Ending::Committed | Ending::Cancelled => Err(unexpected_reply()),
-        };
-        sleep(pause?).await;
+            Ending::Unknown(_) => session.record_transaction(0),
+            _ => {}
+        }
+        sleep(locks.restart_after(ending, start_by)?).await;
     }
     Err(StoreError::WaitedTooLong.into())
 }

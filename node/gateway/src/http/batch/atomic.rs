@@ -1,0 +1,118 @@
+//! Runs the operations of a batch as one transaction.
+//!
+//! The operations are staged under locks, where the replicas evaluate them in order, and are then committed.
+//!
+//! Invariant (I-60, I-61): no result leaves before the commit, and only a run without effect is repeated. A
+//! failed condition needs no commit: it depends on one key, which had that content when it was locked.
+
+use super::operation::Operation;
+use super::pace::{Pace, READS_MAX};
+use super::results::{ResultJson, Results};
+use crate::http::problem::Problem;
+use crate::store::{Locks, Scope, StoreError};
+use anser_model::Key;
+use anser_model::operation::{Command, Reply};
+use anser_proto::transaction::Ending;
+use tokio::time::{Instant, sleep};
+
+/// Why a run has not committed.
+enum Interruption {
+    /// The driver has ended the run.
+    Ended(Ending<StoreError>),
+    /// The run must be cancelled.
+    Failed(Problem),
+}
+
+struct Transaction<'a> {
+    scope: &'a Scope,
+    pace: &'a Pace<'a>,
+    operations: &'a [Operation],
+    results: &'a Results<'a>,
+}
+
+/// Commits the operations, and gives each a result. Only status 504 means that an error may have had an
+/// effect.
+pub(super) async fn run(
+    scope: &Scope,
+    pace: &Pace<'_>,
+    operations: &[Operation],
+    results: &Results<'_>,
+) -> Result<(), Problem> {
+    let restart_by = Instant::now() + scope.timeout.unwrap_or(scope.store.config().wait_max);
+    let locks = scope.store.begin(scope.caller.clone(), scope.keyspace.clone(), scope.start_by()).await?;
+    let mut locks = locks.with_timeout(scope.timeout);
+    let transaction = Transaction { scope, pace, operations, results };
+    // The driver limits the number of restarts.
+    loop {
+        let outcome = transaction.commit(&mut locks).await;
+        locks.cancel().await;
+        let pause = match outcome {
+            Ok(()) => return Ok(()),
+            Err(Interruption::Failed(problem)) => return Err(problem),
+            Err(Interruption::Ended(ending)) => locks.restart_after(ending, restart_by)?,
+        };
+        if Instant::now() + pause >= restart_by {
+            return Err(StoreError::Locked.into());
+        }
+        results.clear();
+        sleep(pause).await;
+    }
+}
+
+impl Transaction<'_> {
+    /// One run.
+    async fn commit(&self, locks: &mut Locks<'_>) -> Result<(), Interruption> {
+        for step in steps(self.operations) {
+            self.pace.check().map_err(Interruption::Failed)?;
+            let commands = step.iter().map(|operation| self.command(operation)).collect();
+            let replies = locks.stage(commands).await.map_err(Interruption::Ended)?;
+            for (operation, reply) in step.iter().zip(replies) {
+                let recorded = self.record(operation, reply);
+                recorded.map_err(|problem| Interruption::Failed(self.explain(operation, problem)))?;
+            }
+        }
+        self.pace.check().map_err(Interruption::Failed)?;
+        locks.commit(Vec::new()).await.map_err(Interruption::Ended)
+    }
+
+    fn command(&self, operation: &Operation) -> (Key, Command) {
+        let command = match &operation.change {
+            Some(change) => {
+                change.write(&operation.key, self.scope.store.now_ms()).command(operation.condition)
+            }
+            None => Command::Get,
+        };
+        (operation.key.clone(), command)
+    }
+
+    /// Records the provisional result of an operation, unless that fails the whole batch.
+    fn record(&self, operation: &Operation, reply: Reply) -> Result<(), Problem> {
+        let Reply::Value(entry) = reply else {
+            self.results.set(operation.index, &ResultJson::of_write(Some(&reply))?);
+            return Ok(());
+        };
+        operation.check_read(entry.as_ref().map(|entry| entry.revision))?;
+        let result = entry.map_or_else(ResultJson::absent, |entry| {
+            ResultJson::of_value(&entry.value.render(), Some(entry.revision), entry.expires_at_ms)
+        });
+        self.results.set_read(operation.index, &result)
+    }
+
+    /// The error of the batch, given that of an operation.
+    fn explain(&self, failed: &Operation, problem: Problem) -> Problem {
+        let mut earlier = self.operations.iter().take(failed.index);
+        let follows_write = earlier.any(|operation| operation.is_write() && operation.key == failed.key);
+        // The revision of a discarded write must not be shown, since a later write may get the same one.
+        let problem = if follows_write { problem.after_discarded_write() } else { problem };
+        problem.at(failed.index)
+    }
+}
+
+/// Divides the operations into those that are staged together: as many as have at most [`READS_MAX`] gets.
+fn steps(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
+    let mut reads = 0;
+    operations.split_inclusive(move |operation| {
+        reads += usize::from(!operation.is_write());
+        !operation.is_write() && reads.is_multiple_of(READS_MAX)
+    })
+}

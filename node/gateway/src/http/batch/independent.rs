@@ -1,0 +1,95 @@
+//! Runs the operations of a batch that is not atomic, each as a request of its own.
+//!
+//! Invariant: the operations on one key run one at a time, in their order. After one that its client may
+//! repeat, or that may still take effect, the later ones do not run, since they would overtake it.
+
+use super::operation::{Change, Operation};
+use super::pace::{KEYS_MAX, Pace, READS_MAX};
+use super::results::{ResultJson, Results};
+use crate::http::documents::revision_of;
+use crate::http::problem::Problem;
+use crate::store::Scope;
+use anser_model::Key;
+use anser_model::operation::Revision;
+use anser_proto::client::GetReply;
+use futures_util::{StreamExt, stream};
+use std::collections::BTreeMap;
+use tokio::sync::Semaphore;
+
+/// The state that the keys of a batch share.
+struct Run<'a> {
+    scope: &'a Scope,
+    pace: &'a Pace<'a>,
+    identity: Option<&'a str>,
+    results: &'a Results<'a>,
+    reads: Semaphore,
+}
+
+/// Gives every operation a result. `identity` is the same for all repeats of a batch with an idempotency key.
+pub(super) async fn run(
+    scope: &Scope,
+    pace: &Pace<'_>,
+    operations: &[Operation],
+    identity: Option<&str>,
+    results: &Results<'_>,
+) {
+    let mut by_key: BTreeMap<&Key, Vec<&Operation>> = BTreeMap::new();
+    for operation in operations {
+        by_key.entry(&operation.key).or_default().push(operation);
+    }
+    // If the batch meets a limit, its first operations are those that have run.
+    let mut sequences: Vec<Vec<&Operation>> = by_key.into_values().collect();
+    sequences.sort_by_key(|sequence| sequence.first().map(|operation| operation.index));
+    let run = Run { scope, pace, identity, results, reads: Semaphore::new(READS_MAX) };
+    stream::iter(sequences).for_each_concurrent(KEYS_MAX, |sequence| run.in_order(sequence)).await;
+}
+
+impl Run<'_> {
+    /// Runs the operations on one key.
+    async fn in_order(&self, sequence: Vec<&Operation>) {
+        let mut unfinished = None;
+        for operation in sequence {
+            let outcome = match (unfinished, &operation.change) {
+                (Some(index), _) => Err(Problem::unavailable(format!(
+                    "not attempted, since operation {index} on the same key did not finish; nothing was changed"
+                ))),
+                (None, Some(change)) => self.write(operation, change).await,
+                (None, None) => self.read(operation).await,
+            };
+            if let Err(problem) = outcome {
+                if problem.is_temporary() || problem.is_unknown() {
+                    unfinished.get_or_insert(operation.index);
+                }
+                self.results.set(operation.index, &problem.into());
+            }
+        }
+    }
+
+    async fn read(&self, operation: &Operation) -> Result<(), Problem> {
+        let _turn = self.reads.acquire().await.map_err(Problem::bug)?;
+        self.pace.check()?;
+        self.results.check_room()?;
+        let GetReply { versions, context, .. } = self.scope.get(&operation.key).await?;
+        operation.check_read(revision_of(&versions).map(Revision))?;
+        let mut result = ResultJson::of_versions(&versions);
+        if !self.scope.keyspace.is_linearizable {
+            result = result.with_context(context);
+        }
+        self.results.set_read(operation.index, &result)
+    }
+
+    async fn write(&self, operation: &Operation, change: &Change) -> Result<(), Problem> {
+        self.pace.check()?;
+        let mut write = change.write(&operation.key, self.scope.store.now_ms());
+        // Equal operations of one batch are separate writes.
+        write.idempotency_key =
+            self.identity.map(|identity| format!("{identity} {}", operation.index).into());
+        let result = if self.scope.keyspace.is_linearizable {
+            ResultJson::of_write(self.scope.put_if(&write, operation.condition).await?.replies.first())?
+        } else {
+            ResultJson::success(None).with_context(self.scope.put(&write, &change.context).await?.context)
+        };
+        self.results.set(operation.index, &result);
+        Ok(())
+    }
+}
