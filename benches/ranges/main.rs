@@ -1,8 +1,9 @@
 //! Measures range queries, watches and the HTTP API on three local node processes, as ratios within one run.
 //!
-//! Run with `cargo measure ranges`; `latest`, `fill`, `watch` or `http` selects one part. Targets are printed
-//! next to the results but not enforced. `benches/README.md` describes the method.
+//! Run with `cargo measure ranges`; `latest`, `fill`, `watch`, `http` or `batch` selects one part. Targets
+//! are printed next to the results but not enforced. `benches/README.md` describes the method.
 
+mod batches;
 mod bench;
 mod groups;
 mod http;
@@ -16,6 +17,7 @@ fn main() {
     run("fill", groups::fill);
     run("watch", watches::measure);
     run("http", http::measure);
+    run("batch", batches::measure);
 }
 
 /// Runs one part on a new cluster.
