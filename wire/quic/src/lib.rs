@@ -50,8 +50,8 @@ pub use server::placeholder::Placeholder;
 pub use server::shared::sessions::LOCAL_SESSION;
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{
-    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, certify, cluster_of_ca, create_ca, identity_of, issue,
-    renew, renew_until, share_a_certificate,
+    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, certify, certify_node, cluster_of_ca, create_ca,
+    generate_key, identity_of, issue, renew, renew_until, share_a_certificate, signing_ca,
 };
 pub use tls::credential_files::CredentialFiles;
 pub use tls::credentials::{Credentials, CredentialsError};

@@ -6,7 +6,7 @@
 use crate::tls::identity::{Identity, Kind, NAME_BYTES_MAX, dns_name, is_name, uri};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ED25519, SanType,
+    KeyUsagePurpose, PKCS_ED25519, SanType, SubjectPublicKeyInfo,
 };
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::ops::Range;
@@ -67,7 +67,7 @@ pub fn create_ca(cluster: &str) -> Result<PemPair, CertificateError> {
     params.distinguished_name.push(DnType::CommonName, format!("{}{CA_SUFFIX}", name(cluster)?));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(generation_failed)?;
+    let key = portable_key().map_err(generation_failed)?;
     let certificate = params.self_signed(&key).map_err(generation_failed)?;
     Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
@@ -101,6 +101,27 @@ pub fn certify(
     let params = leaf_params(&cluster_of_ca(&ca.certificate)?, kind, holder, days)?;
     let key = KeyPair::from_pem(key).map_err(|error| unusable("key", error))?;
     Ok(params.signed_by(&key, &issuer).map_err(generation_failed)?.pem())
+}
+
+/// Issues a node's certificate for a key that stays with the node. `public_key` is a `SubjectPublicKeyInfo`
+/// in DER.
+pub fn certify_node(
+    ca: &PemPair,
+    holder: &str,
+    public_key: &[u8],
+    validity: Range<SystemTime>,
+) -> Result<String, CertificateError> {
+    let issuer = issuer(&ca.certificate, &ca.key)?;
+    let mut params = leaf_params(&cluster_of_ca(&ca.certificate)?, Kind::Node, holder, LEAF_DAYS)?;
+    params.not_before = validity.start.into();
+    params.not_after = validity.end.into();
+    let key = SubjectPublicKeyInfo::from_der(public_key).map_err(|error| unusable("public key", error))?;
+    Ok(params.signed_by(&key, &issuer).map_err(generation_failed)?.pem())
+}
+
+/// Generates a private key, in PEM.
+pub fn generate_key() -> Result<String, CertificateError> {
+    Ok(portable_key().map_err(generation_failed)?.serialize_pem())
 }
 
 /// Issues a new certificate for the holder and key of `leaf`, so that its identity is unchanged. The old
@@ -137,8 +158,14 @@ pub fn renew_until(
     }
 }
 
-/// During a rotation, `ca_certificate` holds several CAs. The issuer is the one that has `ca_key`.
 fn issuer(ca_certificate: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>, CertificateError> {
+    let ca = signing_ca(ca_certificate, ca_key)?;
+    let ca_key = KeyPair::from_pem(ca_key).map_err(|error| unusable("CA's key", error))?;
+    Issuer::from_ca_cert_der(&ca, ca_key).map_err(|error| unusable("CA's certificate", error))
+}
+
+/// The certificate that belongs to `ca_key`. During a rotation, `ca_certificate` holds several CAs.
+pub fn signing_ca(ca_certificate: &str, ca_key: &str) -> Result<CertificateDer<'static>, CertificateError> {
     let ca_key = KeyPair::from_pem(ca_key).map_err(|error| unusable("CA's key", error))?;
     let has_key = |der: &CertificateDer<'_>| {
         X509Certificate::from_der(der)
@@ -146,8 +173,7 @@ fn issuer(ca_certificate: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>
     };
     let mut all = certificates_in(ca_certificate).peekable();
     all.peek().ok_or_else(|| unusable("CA's certificate", "not in PEM format"))?;
-    let ca = all.find(has_key).ok_or_else(|| unusable("CA's key", "it does not match the certificate"))?;
-    Issuer::from_ca_cert_der(&ca, ca_key).map_err(|error| unusable("CA's certificate", error))
+    all.find(has_key).ok_or_else(|| unusable("CA's key", "it does not match the certificate"))
 }
 
 fn certificates_in(pem: &str) -> impl Iterator<Item = CertificateDer<'static>> {
@@ -273,12 +299,14 @@ mod tests {
     use rustls_pki_types::{CertificateDer, pem::PemObject};
 
     #[test]
-    fn leaf_key_has_the_encoding_that_openssl_reads() {
+    fn keys_have_the_encoding_that_openssl_reads() {
         let ca = create_ca("prod").unwrap();
         let leaf = issue(&ca.certificate, &ca.key, "prod", Kind::Client, "web", 10).unwrap();
-        let der = rustls_pki_types::PrivatePkcs8KeyDer::from_pem_slice(leaf.key.as_bytes()).unwrap();
-        let der = der.secret_pkcs8_der();
-        assert!(der.starts_with(&PKCS8_HEAD) && der.len() == PKCS8_SEED.end);
+        for key in [ca.key, leaf.key, generate_key().unwrap()] {
+            let der = rustls_pki_types::PrivatePkcs8KeyDer::from_pem_slice(key.as_bytes()).unwrap();
+            let der = der.secret_pkcs8_der();
+            assert!(der.starts_with(&PKCS8_HEAD) && der.len() == PKCS8_SEED.end);
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub struct Credentials(Arc<Inner>, &'static [Version]);
 struct Inner {
     certificate_info: CertificateInfo,
     roots: Arc<RootCertStore>,
+    valid_from_s: i64,
     ca_expires_at_s: i64,
     leaf: Arc<CertifiedKey>,
     secret: [u8; 32],
@@ -98,6 +99,8 @@ impl Credentials {
         let chain = certificate.certificates()?;
         let leaf = chain.first().ok_or_else(|| certificate.error("contains no certificate"))?;
         let certificate_info = CertificateInfo::of_certificate(leaf).map_err(|why| certificate.error(why))?;
+        let (_, parsed) = X509Certificate::from_der(leaf).map_err(|why| certificate.error(why))?;
+        let valid_from_s = parsed.validity().not_before.timestamp();
         let der = PrivateKeyDer::from_pem_slice(key.pem)
             .map_err(|_| key.error("contains no private key in PEM format"))?;
         let secret = blake3::derive_key("anser-quic 2026 secrets of an endpoint", der.secret_der());
@@ -107,8 +110,14 @@ impl Credentials {
         leaf.keys_match().map_err(|_| {
             key.error(format!("not the private key of the certificate in {}", certificate.file))
         })?;
-        let inner =
-            Inner { certificate_info, roots: Arc::new(roots), ca_expires_at_s, leaf: Arc::new(leaf), secret };
+        let inner = Inner {
+            certificate_info,
+            roots: Arc::new(roots),
+            valid_from_s,
+            ca_expires_at_s,
+            leaf: Arc::new(leaf),
+            secret,
+        };
         Ok(Credentials(Arc::new(inner), &Version::ALL))
     }
 
@@ -134,18 +143,23 @@ impl Credentials {
         &self.0.certificate_info.identity
     }
 
+    /// The start of the certificate's validity, in seconds since the Unix epoch.
+    pub fn valid_from_s(&self) -> i64 {
+        self.0.valid_from_s
+    }
+
     /// The certificate's expiry time, in seconds since the Unix epoch.
     pub fn expires_at_s(&self) -> i64 {
         self.0.certificate_info.expires_at_s
     }
 
     /// The earliest expiry time among the trusted CAs, in seconds since the Unix epoch.
-    pub(crate) fn ca_expires_at_s(&self) -> i64 {
+    pub fn ca_expires_at_s(&self) -> i64 {
         self.0.ca_expires_at_s
     }
 
     /// Whether the certificate has expired.
-    pub(crate) fn is_expired(&self) -> bool {
+    pub fn is_expired(&self) -> bool {
         self.0.certificate_info.is_expired()
     }
 

@@ -1,7 +1,7 @@
 //! The identity in a certificate: cluster, kind, name, and the hash of the public key.
 //!
 //! It is stored in two subject alternative names: the DNS name `<name>.<cluster>` and the URI
-//! `anser://<cluster>/<kind>/<name>`.
+//! `anser://<cluster>/<kind>/<name>`. Further DNS names, which external issuers often add, are ignored.
 //!
 //! Invariant: identities come only from certificates. Deliberately absent: verification of the issuer.
 
@@ -70,8 +70,8 @@ pub enum BadIdentity {
         "the certificate must have exactly one URI of the form anser://<cluster>/node|client|operator/<name>"
     )]
     NoName,
-    /// The DNS name is missing, is repeated, or does not match the URI.
-    #[error("the certificate must have exactly one DNS name, <name>.<cluster>")]
+    /// No DNS name matches the URI.
+    #[error("the certificate must have the DNS name <name>.<cluster>")]
     DnsName,
 }
 
@@ -99,6 +99,16 @@ impl Identity {
             Kind::Client => Sender::Client(&self.name),
             Kind::Operator => Sender::Operator(&self.name),
         }
+    }
+
+    /// The DNS name in the holder's certificate.
+    pub fn dns_name(&self) -> String {
+        dns_name(&self.cluster, &self.name)
+    }
+
+    /// The URI in the holder's certificate.
+    pub fn uri(&self) -> String {
+        uri(&self.cluster, self.kind, &self.name)
     }
 
     /// Parses a DER certificate, without verifying it.
@@ -129,8 +139,8 @@ impl CertificateInfo {
         });
         let (Some(uri), None) = (uris.next(), uris.next()) else { return Err(BadIdentity::NoName) };
         let (cluster, kind, name) = parse_uri(uri).ok_or(BadIdentity::NoName)?;
-        let (Some(dns), None) = (dns.next(), dns.next()) else { return Err(BadIdentity::DnsName) };
-        if dns != dns_name(cluster, name) {
+        let required = dns_name(cluster, name);
+        if !dns.any(|dns| dns == required) {
             return Err(BadIdentity::DnsName);
         }
         let node = NodeId::of_public_key(certificate.public_key().raw);
@@ -163,6 +173,20 @@ fn parse_uri(uri: &str) -> Option<(&str, Kind, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn further_dns_names_are_accepted_beside_the_required_one() {
+        let identity = |names: &[&str]| {
+            let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+            let mut params = rcgen::CertificateParams::new(names).unwrap();
+            params.subject_alt_names.push(rcgen::SanType::URI("anser://prod/node/n1".try_into().unwrap()));
+            let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            Identity::of_certificate(certificate.der()).map(|identity| identity.name)
+        };
+        assert_eq!(identity(&["db.example.com", "n1.prod", "n2.prod"]), Ok("n1".to_owned()));
+        assert_eq!(identity(&["db.example.com", "n2.prod"]), Err(BadIdentity::DnsName));
+        assert_eq!(identity(&[]), Err(BadIdentity::DnsName));
+    }
 
     #[test]
     fn uris_are_parsed_strictly() {
