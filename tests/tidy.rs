@@ -15,11 +15,12 @@ use std::process::Command;
 use tidy::imports;
 
 /// Each workspace crate, and the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
     ("anser-client", &["anser-model", "anser-proto", "anser-quic"]),
+    ("anser-issuer", &["anser-model", "anser-proto", "anser-quic"]),
     ("anser-resp", &["anser-model"]),
     ("anser-workspace", &["anser-model", "anser-proto", "anser-resp"]),
     ("anser-script", &["anser-model", "anser-resp", "anser-workspace"]),
@@ -70,11 +71,20 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
             "anser-host",
             "anser-disk",
             "anser-gateway",
+            "anser-issuer",
         ],
     ),
     (
         "anser-cli",
-        &["anser-model", "anser-proto", "anser-quic", "anser-client", "anser-storage", "anser-node"],
+        &[
+            "anser-model",
+            "anser-proto",
+            "anser-quic",
+            "anser-client",
+            "anser-issuer",
+            "anser-storage",
+            "anser-node",
+        ],
     ),
     ("anser", &["anser-cli", "anser-node"]),
     ("anser-testkit", &["anser-client", "anser-node"]),
@@ -84,9 +94,9 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
 /// External crates, and the only workspace crates that may depend on them.
 const RESERVED: [(&str, &[&str]); 11] = [
     ("quinn", &["anser-quic"]),
-    ("rustls", &["anser-quic", "anser-gateway", "anser-cli"]),
+    ("rustls", &["anser-quic", "anser-gateway", "anser-issuer", "anser-cli"]),
     ("mlua", &["anser-script"]),
-    ("rcgen", &["anser-quic"]),
+    ("rcgen", &["anser-quic", "anser-issuer"]),
     ("actix", &["anser-host"]),
     ("actix-rt", &["anser-host"]),
     ("sled", &["anser-disk"]),
@@ -102,6 +112,7 @@ const RESERVED: [(&str, &[&str]); 11] = [
             "anser-script",
             "anser-disk",
             "anser-gateway",
+            "anser-issuer",
             "anser-node",
             "anser-cli",
             "anser-testkit",

@@ -1,0 +1,200 @@
+//! A node's side: obtains and renews its certificate, and keeps the result in files.
+//!
+//! Invariant: the key is durable before it is certified, and is never replaced. The certificate is written
+//! last, so an interrupted attempt can be repeated. Deliberately absent: schedules and retries, which are the
+//! node's.
+
+pub(crate) mod exchange;
+
+use crate::files::{self, FileError, off_thread};
+use crate::protocol::{Issued, Proof, Refusal, Request};
+use crate::token::{BadToken, Digest, Token};
+use crate::{signing_request, tls};
+use anser_quic::{Credentials, HostPort, Identity, Kind, generate_key, identity_of};
+use exchange::{ExchangeError, exchange};
+use std::path::{Path, PathBuf};
+
+/// The files of a node that gets its certificate from an issuer.
+#[derive(Clone, Debug)]
+pub struct Enrolment {
+    /// The join token. It is needed until the node is a member.
+    pub token_file: PathBuf,
+    /// The trusted CAs.
+    pub ca: PathBuf,
+    /// The node's certificate.
+    pub cert: PathBuf,
+    /// The node's private key. The issuer's address is kept beside it, with the extension `issuer`.
+    pub key: PathBuf,
+}
+
+/// Why a node got no certificate. Its previous one, if any, is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum EnrolmentError {
+    /// A file could not be read or written.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The token's file holds something else.
+    #[error("cannot use {}: {why}", path.display())]
+    Token {
+        /// The file.
+        path: PathBuf,
+        /// The problem.
+        why: BadToken,
+    },
+    /// The node's own files, or the issued certificate, are unusable.
+    #[error("{0}")]
+    Unusable(String),
+    /// The issuer is down or overloaded.
+    #[error("no answer from the issuer at {issuer}: {why}; check that `anser certs serve` runs there")]
+    Unreachable {
+        /// The issuer's address.
+        issuer: HostPort,
+        /// The network's error.
+        why: String,
+    },
+    /// Something else answers at the issuer's address. It has received nothing.
+    #[error(
+        "the server at {0} is not an issuer of this node's CA, so nothing was sent to it; check the address, \
+         and that the token is from the issuer's CA"
+    )]
+    Untrusted(HostPort),
+    /// The issuer refused the request.
+    #[error("the issuer at {issuer} refused the request: {refusal}")]
+    Refused {
+        /// The issuer's address.
+        issuer: HostPort,
+        /// Its reason.
+        refusal: Refusal,
+    },
+}
+
+impl EnrolmentError {
+    /// Whether the same request may succeed later, without a change on this machine.
+    pub fn is_temporary(&self) -> bool {
+        matches!(
+            self,
+            EnrolmentError::Unreachable { .. } | EnrolmentError::Refused { refusal: Refusal::Failed, .. }
+        )
+    }
+}
+
+/// A request that is ready to be sent.
+struct Application {
+    issuer: HostPort,
+    trusted: Vec<Digest>,
+    request: Request,
+}
+
+impl Enrolment {
+    /// Reads a token's file.
+    pub fn read_token(path: &Path) -> Result<Token, EnrolmentError> {
+        files::read(path)?.parse().map_err(|why| EnrolmentError::Token { path: path.to_owned(), why })
+    }
+
+    /// Whether the node has a certificate, valid or not.
+    pub fn has_certificate(&self) -> bool {
+        self.cert.exists()
+    }
+
+    /// Obtains a certificate with the token. Creates the key unless the node has one.
+    pub async fn enrol(&self) -> Result<Credentials, EnrolmentError> {
+        self.apply(Enrolment::application_with_token).await
+    }
+
+    /// Obtains a certificate with the previous one, which succeeds only for a member.
+    pub async fn renew(&self) -> Result<Credentials, EnrolmentError> {
+        self.apply(Enrolment::application_with_certificate).await
+    }
+
+    async fn apply(
+        &self,
+        prepare: fn(&Enrolment) -> Result<Application, EnrolmentError>,
+    ) -> Result<Credentials, EnrolmentError> {
+        let own = self.clone();
+        let Application { issuer, trusted, request } = off_thread(move || prepare(&own)).await?;
+        let issued = match exchange(&issuer, &trusted, &request).await {
+            Ok(issued) => issued,
+            Err(ExchangeError::Unreachable(why)) => return Err(EnrolmentError::Unreachable { issuer, why }),
+            Err(ExchangeError::Untrusted) => return Err(EnrolmentError::Untrusted(issuer)),
+            Err(ExchangeError::Refused(refusal)) => return Err(EnrolmentError::Refused { issuer, refusal }),
+        };
+        let own = self.clone();
+        off_thread(move || own.save(&issued, &issuer)).await
+    }
+
+    fn application_with_token(&self) -> Result<Application, EnrolmentError> {
+        let token = Enrolment::read_token(&self.token_file)?;
+        if self.has_certificate() {
+            // The token of another cluster must not replace the CA of a node that may hold data.
+            if !self.trusted()?.contains(&token.ca) {
+                return Err(unusable(
+                    &self.token_file,
+                    "the token is from a CA that this node does not trust",
+                ));
+            }
+        } else if !self.key.exists() {
+            let key = generate_key().map_err(|error| unusable(&self.key, error))?;
+            files::create(&self.key, &key, files::PRIVATE)?;
+        }
+        let request = Request { proof: Proof::Token(token.secret), signing_request: self.signing_request()? };
+        Ok(Application { issuer: token.issuer, trusted: vec![token.ca], request })
+    }
+
+    fn application_with_certificate(&self) -> Result<Application, EnrolmentError> {
+        let trusted = self.trusted()?;
+        // A token, even an expired one, tells the node that the issuer has moved.
+        let issuer = match Enrolment::read_token(&self.token_file) {
+            Ok(token) if trusted.contains(&token.ca) => token.issuer,
+            Ok(_) | Err(_) => {
+                let path = self.issuer_file();
+                files::read(&path)?.trim().parse().map_err(|error| unusable(&path, error))?
+            }
+        };
+        let proof = Proof::Certificate(files::read(&self.cert)?);
+        Ok(Application {
+            issuer,
+            trusted,
+            request: Request { proof, signing_request: self.signing_request()? },
+        })
+    }
+
+    fn save(&self, issued: &Issued, issuer: &HostPort) -> Result<Credentials, EnrolmentError> {
+        let invalid = |why: &dyn std::fmt::Display| {
+            EnrolmentError::Unusable(format!("the issuer at {issuer} sent an unusable certificate: {why}"))
+        };
+        let credentials = Credentials::from_pem(&issued.ca, &issued.certificate, &files::read(&self.key)?);
+        let credentials = credentials.map_err(|error| invalid(&error))?;
+        let identity = credentials.identity();
+        if identity.kind != Kind::Node || self.identity()?.is_some_and(|previous| previous != *identity) {
+            return Err(invalid(&format_args!("it is for {} {}", identity.kind, identity.name)));
+        }
+        files::replace(&self.issuer_file(), &format!("{issuer}\n"), files::PUBLIC)?;
+        files::replace(&self.ca, &issued.ca, files::PUBLIC)?;
+        files::replace(&self.cert, &issued.certificate, files::PUBLIC)?;
+        Ok(credentials)
+    }
+
+    fn signing_request(&self) -> Result<String, EnrolmentError> {
+        let request = signing_request::create(&files::read(&self.key)?, self.identity()?.as_ref());
+        request.map_err(|error| unusable(&self.key, error))
+    }
+
+    /// The identity in the node's certificate, if it has one.
+    fn identity(&self) -> Result<Option<Identity>, EnrolmentError> {
+        let Some(certificate) = files::read_if_exists(&self.cert)? else { return Ok(None) };
+        identity_of(&certificate).map(Some).map_err(|why| unusable(&self.cert, why))
+    }
+
+    /// The fingerprints of the CAs that the node trusts.
+    fn trusted(&self) -> Result<Vec<Digest>, EnrolmentError> {
+        Ok(tls::certificates_in(&files::read(&self.ca)?).iter().map(|ca| Digest::of(ca)).collect())
+    }
+
+    fn issuer_file(&self) -> PathBuf {
+        self.key.with_extension("issuer")
+    }
+}
+
+fn unusable(path: &Path, why: impl std::fmt::Display) -> EnrolmentError {
+    EnrolmentError::Unusable(format!("cannot use {}: {why}", path.display()))
+}

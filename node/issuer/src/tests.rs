@@ -1,0 +1,243 @@
+//! Tests of a real issuer and its clients on loopback. Renewals of members need a cluster, and are in
+//! `tests/cluster/join_tokens.rs`.
+
+use crate::client::exchange::{ExchangeError, exchange};
+use crate::protocol::{self, Proof, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply};
+use crate::server::admission::PER_ADDRESS;
+use crate::token::Secret;
+use crate::{
+    Enrolment, EnrolmentError, Issuer, IssuerConfig, NamePrefix, Refusal, Request, Token, TokenSpec,
+    TokenStore, signing_request, tls,
+};
+use anser_quic::{Identity, Kind, PemPair, create_ca, generate_key, identity_of, issue};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::pem::PemObject as _;
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tracing::subscriber::DefaultGuard;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A running issuer without a cluster. It logs to a file.
+struct Site {
+    directory: TempDir,
+    ca: PemPair,
+    tokens: TokenStore,
+    address: SocketAddr,
+    _log: DefaultGuard,
+}
+
+impl Site {
+    async fn start() -> Site {
+        let directory = tempfile::tempdir().unwrap();
+        let log = Arc::new(File::create(directory.path().join("log")).unwrap());
+        let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log).finish());
+        let ca = create_ca("shop").unwrap();
+        let tokens = TokenStore::of_ca(directory.path());
+        let config = IssuerConfig { ca: ca.clone(), tokens: tokens.clone(), seeds: vec![], valid_for: HOUR };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(Issuer::new(config).unwrap().serve(listener));
+        Site { directory, ca, tokens, address, _log }
+    }
+
+    fn token(&self, valid_for: Duration) -> Token {
+        let spec = TokenSpec { issuer: self.address.into(), prefix: NamePrefix::default(), valid_for };
+        self.tokens.create(&self.ca, spec).unwrap()
+    }
+
+    /// The files of a machine that holds this token.
+    fn machine(&self, name: &str, token: &Token) -> Enrolment {
+        let token_file = self.directory.path().join(format!("{name}.token"));
+        fs::write(&token_file, token.reveal()).unwrap();
+        let path = |file| self.directory.path().join(name).join(file);
+        Enrolment { token_file, ca: path("ca.pem"), cert: path("node.pem"), key: path("node.key") }
+    }
+
+    async fn refusal(&self, proof: Proof, key: &str, holder: Option<&Identity>) -> ExchangeError {
+        let request = Request { proof, signing_request: signing_request::create(key, holder).unwrap() };
+        exchange(&self.address.into(), &[self.token(HOUR).ca], &request).await.unwrap_err()
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.directory.path().join("log")).unwrap()
+    }
+
+    #[track_caller]
+    fn assert_logged(&self, words: &[&str]) {
+        let log = self.log();
+        assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?} in {log}");
+    }
+}
+
+#[track_caller]
+fn assert_refused(error: &EnrolmentError, expected: Refusal) {
+    assert!(matches!(error, EnrolmentError::Refused { refusal, .. } if *refusal == expected), "{error}");
+    assert!(!error.is_temporary());
+}
+
+#[tokio::test]
+async fn token_yields_a_node_certificate_whose_name_follows_from_the_key() {
+    let site = Site::start().await;
+    let token = site.token(HOUR);
+    let machine = site.machine("m1", &token);
+    let credentials = machine.enrol().await.unwrap();
+    let identity = credentials.identity();
+    assert_eq!((identity.kind, identity.cluster.as_str()), (Kind::Node, "shop"));
+    assert_eq!(identity.name, format!("auto-{}", &identity.node.to_string()[..12]));
+    assert_eq!(credentials.expires_at_s() - credentials.valid_from_s(), 3600 + 360);
+    assert_eq!(fs::metadata(&machine.key).unwrap().permissions().mode() & 0o777, 0o600);
+    site.assert_logged(&["issued a certificate", &identity.name, &token.id().to_string()]);
+
+    assert_eq!(machine.enrol().await.unwrap().identity(), identity);
+    fs::remove_file(&machine.cert).unwrap();
+    assert_eq!(machine.enrol().await.unwrap().identity(), identity, "after an interrupted first attempt");
+    assert_ne!(site.machine("m2", &token).enrol().await.unwrap().identity().name, identity.name);
+}
+
+#[tokio::test]
+async fn wrong_expired_and_revoked_tokens_are_refused_and_logged_without_their_secrets() {
+    let site = Site::start().await;
+    let wrong = Token { secret: Secret([7; 32]), ..site.token(HOUR) };
+    let revoked = site.token(HOUR);
+    site.machine("early", &revoked).enrol().await.unwrap();
+    site.tokens.revoke(&revoked.id()).unwrap();
+    for (token, refusal, word) in [
+        (wrong, Refusal::UnknownToken, "is unknown"),
+        (site.token(Duration::ZERO), Refusal::ExpiredToken, "has expired"),
+        (revoked, Refusal::RevokedToken, "is revoked"),
+    ] {
+        let machine = site.machine("late", &token);
+        let error = machine.enrol().await.unwrap_err();
+        assert_refused(&error, refusal);
+        assert!(!machine.has_certificate());
+        site.assert_logged(&["WARN", "refused a request", word, &token.id().to_string()]);
+        assert!(!format!("{error} {error:?} {}", site.log()).contains(&String::from(token.secret)));
+    }
+}
+
+#[tokio::test]
+async fn issuer_with_another_ca_never_receives_the_secret() {
+    let ours = Site::start().await;
+    let theirs = Site::start().await;
+    let token = Token { issuer: theirs.address.into(), ..ours.token(HOUR) };
+    let error = ours.machine("m1", &token).enrol().await.unwrap_err();
+    assert!(matches!(error, EnrolmentError::Untrusted(_)) && !error.is_temporary(), "{error}");
+    // The issuer handles this request after the end of the previous connection.
+    theirs.machine("m2", &theirs.token(HOUR)).enrol().await.unwrap();
+    theirs.assert_logged(&["a connection failed", "UnknownCA"]);
+    assert!(!theirs.log().contains(&token.id().to_string()));
+}
+
+#[tokio::test]
+async fn neither_a_node_nor_a_copy_of_the_ca_certificate_can_pose_as_the_issuer() {
+    let site = Site::start().await;
+    let node = issue(&site.ca.certificate, &site.ca.key, "shop", Kind::Node, "issuer", 1).unwrap();
+    let forged = rcgen::generate_simple_self_signed(["issuer.anser.invalid".to_owned()]).unwrap();
+    let forged = PemPair { certificate: forged.cert.pem(), key: forged.signing_key.serialize_pem() };
+    for impostor in [node, forged] {
+        let chain = tls::certificates_in(&format!("{}{}", impostor.certificate, site.ca.certificate));
+        let key = PrivatePkcs8KeyDer::from_pem_slice(impostor.key.as_bytes()).unwrap();
+        let acceptor = tls::acceptor_with(chain, key).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let token = Token { issuer: listener.local_addr().unwrap().into(), ..site.token(HOUR) };
+        let machine = site.machine("m1", &token);
+        let handshake = async { acceptor.accept(listener.accept().await.unwrap().0).await.is_ok() };
+        let (has_connected, enrolled) = tokio::join!(handshake, machine.enrol());
+        assert!(!has_connected && matches!(enrolled, Err(EnrolmentError::Untrusted(_))), "{enrolled:?}");
+    }
+}
+
+#[tokio::test]
+async fn request_for_an_operator_or_another_node_is_refused_and_logged() {
+    let site = Site::start().await;
+    let token = site.token(HOUR);
+    let other = site.machine("m1", &token).enrol().await.unwrap().identity().clone();
+    let operator = Identity { kind: Kind::Operator, name: "alice".to_owned(), ..other.clone() };
+    for wanted in [operator, other] {
+        let proof = Proof::Token(token.secret.clone());
+        let refusal = site.refusal(proof, &generate_key().unwrap(), Some(&wanted)).await;
+        assert_eq!(refusal, ExchangeError::Refused(Refusal::ForbiddenName));
+        site.assert_logged(&["WARN", "refused a request", &wanted.uri()]);
+    }
+}
+
+#[tokio::test]
+async fn renewal_needs_the_senders_own_node_certificate_and_a_cluster() {
+    let site = Site::start().await;
+    let of = |ca: &PemPair, kind| issue(&ca.certificate, &ca.key, "shop", kind, "n1", 1).unwrap();
+    let stolen = PemPair { key: generate_key().unwrap(), ..of(&site.ca, Kind::Node) };
+    for pair in [stolen, of(&site.ca, Kind::Operator), of(&create_ca("shop").unwrap(), Kind::Node)] {
+        let holder = identity_of(&pair.certificate).unwrap();
+        let refusal = site.refusal(Proof::Certificate(pair.certificate), &pair.key, Some(&holder)).await;
+        assert_eq!(refusal, ExchangeError::Refused(Refusal::ForeignCertificate));
+    }
+    site.assert_logged(&["WARN", "not a node certificate of this CA"]);
+
+    let machine = site.machine("m1", &site.token(HOUR));
+    machine.enrol().await.unwrap();
+    fs::remove_file(&machine.token_file).unwrap();
+    assert_refused(&machine.renew().await.unwrap_err(), Refusal::ClusterUnreachable);
+}
+
+#[tokio::test]
+async fn token_of_another_ca_does_not_replace_a_certificate() {
+    let ours = Site::start().await;
+    let theirs = Site::start().await;
+    ours.machine("m1", &ours.token(HOUR)).enrol().await.unwrap();
+    let machine = ours.machine("m1", &theirs.token(HOUR));
+    assert!(machine.enrol().await.unwrap_err().to_string().contains("does not trust"));
+    assert_eq!(fs::read_to_string(&machine.ca).unwrap(), ours.ca.certificate);
+}
+
+#[tokio::test]
+async fn oversized_and_malformed_requests_are_refused_and_logged() {
+    let site = Site::start().await;
+    let token = site.token(HOUR);
+    let secret = String::from(token.secret.clone());
+    let misplaced = format!("{{\"proof\":\"{secret}\"}}");
+    for (length, body, expected) in [
+        (REQUEST_BYTES_MAX + 1, "", Refusal::TooLarge),
+        (u32::MAX, "", Refusal::TooLarge),
+        (u32::try_from(misplaced.len()).unwrap(), misplaced.as_str(), Refusal::Malformed),
+    ] {
+        let socket = TcpStream::connect(site.address).await.unwrap();
+        let mut stream = tls::connect(socket, vec![token.ca]).await.unwrap();
+        stream.write_all(&[length.to_be_bytes().as_slice(), body.as_bytes()].concat()).await.unwrap();
+        let reply = protocol::receive(&mut stream, REPLY_BYTES_MAX).await.unwrap().unwrap();
+        let reply = serde_json::from_slice(&reply).unwrap();
+        assert!(matches!(reply, Reply::Refused(refusal) if refusal == expected), "{reply:?}");
+        site.assert_logged(&["WARN", "refused a request", &expected.to_string()]);
+    }
+    assert!(!site.log().contains(&secret));
+}
+
+#[tokio::test]
+async fn too_many_requests_are_refused_and_logged() {
+    let site = Site::start().await;
+    let machine = site.machine("m1", &Token { secret: Secret([7; 32]), ..site.token(HOUR) });
+    for attempt in 0..100 * PER_ADDRESS.burst {
+        if machine.enrol().await.unwrap_err().is_temporary() {
+            assert!(attempt >= PER_ADDRESS.burst);
+            break;
+        }
+    }
+    site.assert_logged(&["WARN", "refused a connection: too many requests"]);
+}
+
+#[tokio::test]
+async fn too_many_connections_are_refused_and_logged() {
+    let site = Site::start().await;
+    let mut idle = Vec::new();
+    for _ in 0..=PER_ADDRESS.open_max {
+        idle.push(TcpStream::connect(site.address).await.unwrap());
+    }
+    assert_eq!(idle.last_mut().unwrap().read(&mut [0]).await.unwrap(), 0);
+    site.assert_logged(&["WARN", "refused a connection: too many open connections"]);
+}

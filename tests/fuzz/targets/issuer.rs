@@ -1,0 +1,16 @@
+//! Fuzzes the decoders of the issuer's requests, its records of tokens, and join tokens. A valid token
+//! survives a round trip, and is redacted.
+#![no_main]
+
+use anser_issuer::{Request, Token, TokenRecord, redact};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let _ = Request::decode(input);
+    let text = String::from_utf8_lossy(input);
+    let _ = TokenRecord::decode(&text);
+    let _ = redact(&text);
+    if let Ok(token) = text.parse::<Token>() {
+        assert_eq!(token.reveal().parse::<Token>().unwrap().id(), token.id());
+        assert!(redact(&token.reveal()).starts_with("***"));
+    }
+});
