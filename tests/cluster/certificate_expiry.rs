@@ -46,6 +46,35 @@ fn expiry_disconnects_a_client_and_makes_a_node_unready_until_renewal() {
 }
 
 #[test]
+fn near_expiry_and_a_changed_key_are_reported_until_they_are_corrected() {
+    let cluster = TestCluster::start_with(&["--nodes", "1"]);
+    let node = &cluster.nodes[0];
+    let warnings = || node.page("/ready")["notes"]["warnings"].to_string();
+    let wait_reported = |text: &str| {
+        wait_for(&format!("/ready warns: {text}"), SOON, || warnings().contains(text));
+        assert!(node.is_ready());
+        let log = fs::read_to_string(node.directory.join("log")).unwrap();
+        assert!(log.lines().any(|line| line.contains("WARN") && line.contains(text)), "{log}");
+    };
+    assert_eq!(warnings(), "[]");
+    set_expiry(&cluster, "n1", SystemTime::now() + Duration::from_secs(600));
+    wait_reported("this node's certificate expires in");
+
+    let certs = cluster.certs();
+    let key = fs::read(certs.join("n1.key")).unwrap();
+    let certificate = fs::read(certs.join("n1.pem")).unwrap();
+    fs::remove_file(certs.join("n1.key")).unwrap();
+    let directory = certs.to_str().unwrap();
+    cluster.anser(&["certs", "node", "n1", "--ca", directory, "--dir", directory]).exits(0);
+    wait_reported("the key has changed");
+
+    fs::write(certs.join("n1.key"), key).unwrap();
+    fs::write(certs.join("n1.pem"), certificate).unwrap();
+    set_expiry(&cluster, "n1", SystemTime::now() + Duration::from_secs(90 * 86_400));
+    wait_for("the warnings end", SOON, || warnings() == "[]");
+}
+
+#[test]
 fn a_client_disconnects_from_a_node_whose_ca_it_no_longer_trusts() {
     let cluster = TestCluster::start_with(&["--nodes", "1"]);
     let ca = cluster.scratch().join("ca.pem");

@@ -38,6 +38,7 @@ mod http_endpoints;
 mod http_hosts;
 mod http_limits;
 mod init;
+mod join_tokens;
 mod keyspaces;
 mod killed_cluster;
 mod killed_node;

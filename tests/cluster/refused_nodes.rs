@@ -90,7 +90,7 @@ fn configurations(cluster: &TestCluster) {
     refused("quic =", "quick =", &["node.toml:8", "quick"]);
     refused("[listen]", "[listens]", &["node.toml:7", "listens"]);
     refused("dc = \"dc1\"", "dc = 1", &["node.toml:3", "dc"]);
-    refused("name = \"n1\"\n", "", &["node.toml", "[node] name"]);
+    refused("dc = \"dc1\"\n", "", &["node.toml", "[node] dc"]);
     refused("[tls]", "[limits]\nmemory = \"12MiB\"\n\n[tls]", &["node.toml", "[limits] memory", "128MiB"]);
     // A name that does not match the certificate.
     refused("name = \"n1\"", "name = \"n7\"", &["n7", "n1", "certs"]);

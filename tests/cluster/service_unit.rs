@@ -1,7 +1,9 @@
 //! The shipped systemd unit allows every system call that a node needs, and denies others without killing the
-//! process.
+//! process. A node tells systemd when it has started, and can check its configuration beforehand.
 
-use anser_testkit::{Setup, TestCluster, spawn_confined};
+use anser_testkit::standalone::Site;
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, spawn_confined};
+use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 
@@ -26,4 +28,46 @@ fn denied_system_call_fails_without_killing_the_process() {
     command.arg("12345").arg(file.path()).stderr(Stdio::null());
     let status = spawn_confined(command).wait().unwrap();
     assert_eq!((status.signal(), status.success()), (None, false), "{status}");
+}
+
+#[test]
+fn node_reports_its_start_before_it_belongs_to_a_cluster() {
+    let site = Site::new(1);
+    let path = site.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).unwrap();
+    systemd.set_read_timeout(Some(READY_WITHIN)).unwrap();
+    let node = site.launch(1, site.node_command(1).env("NOTIFY_SOCKET", &path));
+    let receive = || {
+        let mut message = [0; 256];
+        let length = systemd.recv(&mut message).unwrap();
+        String::from_utf8_lossy(&message[..length]).into_owned()
+    };
+    assert!(receive().starts_with("STATUS=opening the store"));
+    assert!(receive().starts_with("READY=1\n"));
+    assert!(node.answers("/api/v1/actors") && !node.answers("/ready"));
+}
+
+#[test]
+fn check_finds_what_would_stop_a_start() {
+    let site = Site::new(1);
+    let check = |config: String| {
+        site.write("checked.toml", &config);
+        site.anser(&["node", "--check", "--config", "checked.toml"])
+    };
+    let good = site.config(1);
+    assert_eq!(check(good.clone()).exits(0).text(), "the configuration is valid\n");
+    let unnamed = good.replace("name = \"n1\"\n", "");
+    check(unnamed.clone()).exits(0);
+    assert!(!site.path().join("data-1").exists());
+    let redis = "[redis]\npassword_file = \"absent\"\n[listen]\nredis = \"127.0.0.1:6379\"\n";
+    for (config, problem) in [
+        (good.replace("zone", "zoen"), "unknown field"),
+        (good.replace("n1.key", "web.key"), "not the private key"),
+        (good.replace("\"n1\"", "\"n2\""), "but this is node n2"),
+        (unnamed.replace("n1.", "alice."), "not of a node"),
+        (format!("{good}[log]\nlevel = \"a=b=c\"\n"), "[log] level"),
+        (good.replace("[listen]\n", redis), "password_file"),
+    ] {
+        check(config).refused(2, &[problem]);
+    }
 }

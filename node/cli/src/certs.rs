@@ -4,6 +4,8 @@ mod authority;
 mod cluster;
 mod removed;
 mod secrets;
+mod serve;
+mod token;
 mod volumes;
 
 use crate::files::{replace, write_pair};
@@ -48,6 +50,11 @@ within seconds. The file keeps its owner, group and mode.")]
     Renew(LeafArgs),
     /// Create or renew the CA, certificates and profiles of a whole cluster
     Cluster(Box<cluster::ClusterArgs>),
+    /// Run the issuer, which gives certificates to nodes with a join token, and renews them
+    Serve(serve::ServeArgs),
+    /// Create, list and revoke join tokens
+    #[command(subcommand)]
+    Token(token::TokenCommand),
 }
 
 /// Arguments for issuing or renewing a leaf certificate.
@@ -81,12 +88,14 @@ pub async fn run(command: CertsCommand) -> Result<()> {
         CertsCommand::Operator(leaf) => run_leaf(Kind::Operator, &leaf),
         CertsCommand::Renew(leaf) => run_renewal(&leaf),
         CertsCommand::Cluster(args) => args.run().await,
+        CertsCommand::Serve(args) => args.run().await,
+        CertsCommand::Token(command) => command.run(),
     }
 }
 
 fn run_leaf(kind: Kind, leaf: &LeafArgs) -> Result<()> {
     anser_model::ring::NodeName::new(leaf.name.clone())?;
-    let ca = leaf.read_ca()?;
+    let ca = read_ca(&leaf.ca)?;
     let cluster = cluster_of_ca(&ca.certificate)?;
     std::fs::create_dir_all(&leaf.dir)?;
     let (cert, key) = leaf.paths();
@@ -96,7 +105,7 @@ fn run_leaf(kind: Kind, leaf: &LeafArgs) -> Result<()> {
 }
 
 fn run_renewal(leaf: &LeafArgs) -> Result<()> {
-    let ca = leaf.read_ca()?;
+    let ca = read_ca(&leaf.ca)?;
     let (cert, key) = leaf.paths();
     let pair = PemPair { certificate: read(&cert, "node")?, key: read(&key, "node")? };
     let renewed = renew(&ca.certificate, &ca.key, &pair, leaf.days)?;
@@ -105,17 +114,17 @@ fn run_renewal(leaf: &LeafArgs) -> Result<()> {
 }
 
 impl LeafArgs {
-    /// Reads the CA's certificate and key.
-    fn read_ca(&self) -> Result<PemPair> {
-        let certificate = read(&self.ca.join("ca.pem"), "ca")?;
-        Ok(PemPair { certificate, key: read(&self.ca.join("ca.key"), "ca")? })
-    }
-
     /// The paths of the leaf certificate and its key.
     fn paths(&self) -> (PathBuf, PathBuf) {
         let path = |extension: &str| self.dir.join(format!("{}.{extension}", self.name));
         (path("pem"), path("key"))
     }
+}
+
+/// Reads the CA's certificate and key.
+fn read_ca(directory: &Path) -> Result<PemPair> {
+    let certificate = read(&directory.join("ca.pem"), "ca")?;
+    Ok(PemPair { certificate, key: read(&directory.join("ca.key"), "ca")? })
 }
 
 fn read(path: &Path, subcommand: &str) -> Result<String> {

@@ -3,6 +3,7 @@
 //! Invariant (I-7): an *unknown* outcome has its own exit status, which is never used for anything else.
 
 use anser_client::{ClusterError, ConnectError, ErrorKind, GetError, HostError, ProfileError, PutError};
+use anser_issuer::EnrolmentError;
 use std::fmt;
 
 /// The category of a failure. Each has its own exit status.
@@ -92,8 +93,19 @@ impl From<anyhow::Error> for Failure {
                 .or_else(|| cause.downcast_ref().map(HostError::kind))
                 .or_else(|| cause.downcast_ref().map(PutError::kind))
                 .or_else(|| cause.downcast_ref().map(GetError::kind))
+                .or_else(|| cause.downcast_ref().map(kind_of_enrolment))
         });
         Failure::new(kind.unwrap_or(FailureKind::Usage), line)
+    }
+}
+
+fn kind_of_enrolment(error: &EnrolmentError) -> FailureKind {
+    match error {
+        EnrolmentError::File(_) | EnrolmentError::Token { .. } | EnrolmentError::Unusable(_) => {
+            FailureKind::Usage
+        }
+        EnrolmentError::Unreachable { .. } => FailureKind::Unreachable,
+        EnrolmentError::Untrusted(_) | EnrolmentError::Refused { .. } => FailureKind::NotAllowed,
     }
 }
 

@@ -63,7 +63,7 @@ enum Cli {
     /// Demonstrate node failure, conflicts and repair on a temporary cluster
     Demo(demo::DemoArgs),
     /// Run one node in the foreground
-    Node(node::NodeArgs),
+    Node(Box<node::NodeArgs>),
     /// Check that a node is ready or live, for container health checks
     Health(health::HealthArgs),
     /// Initialize a new cluster from running nodes
@@ -205,7 +205,7 @@ pub fn main() -> ExitCode {
     match cli.run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            output::note(&format!("anser: {}", without_logins(failure.to_string())));
+            output::note(&format!("anser: {}", without_secrets(failure.to_string())));
             ExitCode::from(exit_code(&failure))
         }
     }
@@ -219,13 +219,15 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     if is_help {
         let _ignored = error.print();
     } else {
-        output::note(&format!("anser: {}", without_logins(usage_error(error))));
+        output::note(&format!("anser: {}", without_secrets(usage_error(error))));
     }
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
 }
 
-/// Hides the logins of the URLs among the arguments. An error can quote a URL that is in the wrong place.
-fn without_logins(mut message: String) -> String {
+/// Hides join tokens, and the logins of the URLs among the arguments. An error can quote either if it is in
+/// the wrong place.
+fn without_secrets(message: String) -> String {
+    let mut message = anser_issuer::redact(&message);
     for argument in std::env::args_os() {
         if let Some(login) = load::login_of(&argument.to_string_lossy()) {
             // Messages collapse whitespace, and some escape the argument.

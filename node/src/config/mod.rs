@@ -52,8 +52,8 @@ const SCRUB_WITHIN_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// A node's validated settings, with defaults applied.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The node's name, which must match its certificate.
-    pub name: NodeName,
+    /// The name that the node's certificate must have. `None` accepts any name.
+    pub name: Option<NodeName>,
     /// The data centre.
     pub dc: DcName,
     /// The failure domain within the data centre.
@@ -85,6 +85,8 @@ pub struct Config {
     pub cert: PathBuf,
     /// The node's private key file.
     pub key: PathBuf,
+    /// The file with a join token, if an issuer provides and renews the three files above.
+    pub token_file: Option<PathBuf>,
     /// The memory target for the whole process.
     pub memory_bytes: u64,
     /// The maximum size of a value.
@@ -206,13 +208,7 @@ impl Config {
                 "[listen] advertise: other nodes cannot connect to {advertise}; set it to this machine's address"
             ));
         }
-        let seeds = raw.cluster.seeds.unwrap_or_default();
-        if seeds.len() > SEEDS_MAX {
-            return Err(format!(
-                "[cluster] seeds: {} seeds are listed; the maximum is {SEEDS_MAX}",
-                seeds.len()
-            ));
-        }
+        let seeds = check_seeds(raw.cluster.seeds.unwrap_or_default())?;
         let data_dir = located("[node] data_dir", raw.node.data_dir)?;
         let memory_bytes = raw.limits.memory.map_or_else(|| default_memory_bytes(&data_dir), |size| size.0);
         if memory_bytes < MEMORY_BYTES_MIN {
@@ -222,8 +218,9 @@ impl Config {
             ));
         }
         let max_value_bytes = raw.limits.max_value.map_or(Ok(VALUE_BYTES_MAX), check_max_value)?;
+        let token_file = raw.tls.token_file.map(|path| locate_token(directory, &path)).transpose()?;
         Ok(Config {
-            name: raw.node.name.ok_or_else(|| need("[node] name"))?,
+            name: raw.node.name,
             dc: raw.node.dc.ok_or_else(|| need("[node] dc"))?,
             zone: raw.node.zone.ok_or_else(|| need("[node] zone"))?,
             weight: raw.node.weight.unwrap_or_default(),
@@ -239,6 +236,7 @@ impl Config {
             ca: located("[tls] ca", raw.tls.ca)?,
             cert: located("[tls] cert", raw.tls.cert)?,
             key: located("[tls] key", raw.tls.key)?,
+            token_file,
             memory_bytes,
             max_value_bytes,
             max_inflight: raw.limits.max_inflight.map_or(INFLIGHT_DEFAULT, |count| count.get()),
@@ -260,6 +258,22 @@ impl Config {
             warnings: Vec::new(),
         })
     }
+}
+
+fn check_seeds(seeds: Vec<HostPort>) -> Result<Vec<HostPort>, String> {
+    if seeds.len() > SEEDS_MAX {
+        return Err(format!("[cluster] seeds: {} seeds are listed; the maximum is {SEEDS_MAX}", seeds.len()));
+    }
+    Ok(seeds)
+}
+
+/// Refuses a token in place of its file's name, since the log names the file.
+fn locate_token(directory: &Path, path: &Path) -> Result<PathBuf, String> {
+    let text = path.to_string_lossy();
+    if anser_issuer::redact(&text) != text {
+        return Err("[tls] token_file: expected the name of a file, not the token itself".to_owned());
+    }
+    locate(directory, path).map_err(|error| format!("[tls] token_file: {error}"))
 }
 
 fn check_max_value(size: ByteSize) -> Result<usize, String> {

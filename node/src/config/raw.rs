@@ -42,7 +42,7 @@ section!(Listen {
     api: ApiListener
 });
 section!(Cluster { seeds: Vec<HostPort>, replace_after: OrOff, remove_after: OrOff });
-section!(Tls { ca: PathBuf, cert: PathBuf, key: PathBuf });
+section!(Tls { ca: PathBuf, cert: PathBuf, key: PathBuf, token_file: PathBuf });
 section!(Limits {
     memory: ByteSize,
     max_value: ByteSize,

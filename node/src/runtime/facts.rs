@@ -54,6 +54,8 @@ pub(crate) struct Facts {
     pub(crate) certificate_names: BTreeMap<NodeId, String>,
     /// A peer that belongs to a cluster, seen while this node has no ring record.
     pub(crate) clustered_peer: Option<String>,
+    /// The problems of this node's certificate files, each with its remedy.
+    pub(crate) certificate_warnings: Arc<[String]>,
 }
 
 impl Facts {

@@ -166,6 +166,13 @@ pub fn describe_clock_skew(name: &str, ahead_ms: i64, reference: &str) -> String
     format!("the clock of {name} is {seconds} s {way} {reference}; {follows}. Check that NTP is running")
 }
 
+/// An age, in the largest unit of which it has at least two.
+pub(crate) fn age(seconds: u64) -> String {
+    const UNITS: [(u64, &str); 3] = [(86_400, "days"), (3_600, "h"), (60, "min")];
+    let (size, unit) = UNITS.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / size)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

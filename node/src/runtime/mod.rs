@@ -7,6 +7,7 @@
 mod actors;
 mod facts;
 mod lifecycle;
+mod log;
 mod messages;
 mod monitors;
 mod network;
@@ -15,6 +16,8 @@ mod status;
 mod switchboard;
 
 pub use lifecycle::boot::run;
+pub use lifecycle::check::check;
+pub use log::start_log;
 pub use messages::{MAJORITY_CLOCK, REMOVED_REASON, describe_clock_skew};
 pub use status::cuts::Cuts;
 pub use status::risks::{MemberRisks, Risk, RiskContext, Severity};

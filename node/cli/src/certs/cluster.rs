@@ -5,6 +5,7 @@
 use super::authority::{self, Authority, CLIENT, Files, OPERATOR};
 use super::removed::RemovedKeys;
 use super::secrets::SecretArgs;
+use super::token::{self, Created};
 use super::volumes::VolumeArgs;
 use crate::cluster::init::{check_distinct, parse_member};
 use crate::{output, parse};
@@ -27,6 +28,7 @@ that it does not renew, such as that of a client whose --client is missing.
 Examples:
   anser certs cluster --cluster shop --dir certs \\
     --member n1=10.0.0.1:7400 --member n2=10.0.0.2:7400 --member n3=10.0.0.3:7400
+  anser certs cluster --cluster shop --dir certs --address anser.internal:7400 --issuer 10.0.0.10:7390
   anser certs cluster --cluster shop --from /mounted/shop-authority --secrets secrets.json \\
     --member shop-0=shop-0.shop:7400
 
@@ -36,13 +38,18 @@ pub struct ClusterArgs {
     #[arg(long, value_name = "NAME", value_parser = name)]
     cluster: String,
     /// Name and QUIC address of a node, as NODE=HOST:PORT; repeat for each node
-    #[arg(long = "member", value_name = "NODE=ADDRESS", required = true, value_parser = parse_member)]
+    #[arg(long = "member", value_name = "NODE=ADDRESS", value_parser = parse_member)]
+    #[arg(required_unless_present = "issuer")]
     members: Vec<(String, HostPort)>,
+    /// Also write a join token to DIR/token, unless that file exists. Nodes will reach `anser certs serve`
+    /// at this HOST:PORT
+    #[arg(long, value_name = "ADDRESS", requires = "addresses", conflicts_with = "from")]
+    issuer: Option<HostPort>,
     /// Name of a further client; repeatable
     #[arg(long = "client", value_name = "NAME", value_parser = name)]
     clients: Vec<String>,
     /// Address for the profiles, as HOST:PORT; repeatable [default: the members' addresses]
-    #[arg(long = "address", value_name = "ADDRESS")]
+    #[arg(long = "address", value_name = "ADDRESS", value_delimiter = ',')]
     addresses: Vec<HostPort>,
     /// Directory of the state: the CA, and all keys, certificates and profiles
     #[arg(long, value_parser = parse::path())]
@@ -55,7 +62,7 @@ pub struct ClusterArgs {
     in_use: Vec<PathBuf>,
     /// Delete the keys of nodes that are not listed; use it only once they have left the cluster. Also give
     /// a new key to each listed node that the cluster has removed
-    #[arg(long)]
+    #[arg(long, requires = "members")]
     prune: bool,
     /// Validity period in days
     #[arg(long, default_value_t = LEAF_DAYS)]
@@ -89,6 +96,8 @@ struct Report {
     pruned: Vec<String>,
     /// The listed nodes that have a new key, because the cluster has removed their previous one.
     replaced: Vec<String>,
+    /// The join token that this run has created.
+    token: Option<Created>,
 }
 
 impl ClusterArgs {
@@ -109,6 +118,9 @@ impl ClusterArgs {
             if !names.is_empty() {
                 output::line(&format!("{action}: {}", names.join(", ")))?;
             }
+        }
+        if let Some(token) = report.token {
+            output::line(&token.line())?;
         }
         for (file, remedy) in report.skipped {
             output::line(&format!("did not renew {file}: {remedy}"))?;
@@ -150,6 +162,9 @@ impl ClusterArgs {
             let profiles: Files =
                 self.users().map(|(_, name)| authority::profile(name, &addresses)).collect();
             authority::write(directory, &profiles, None)?;
+            if let Some(issuer) = &self.issuer {
+                report.token = token::create_first(directory, issuer)?;
+            }
         }
         self.volumes.write(&authority, &self.members, &addresses)?;
         self.secrets.write(&self.cluster, &authority, &self.clients, &addresses)?;

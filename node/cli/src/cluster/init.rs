@@ -20,7 +20,7 @@ use anser_quic::{
     Rejection,
 };
 use anyhow::{Context, Result, bail, ensure};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -42,13 +42,19 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 #[command(after_help = "\
 The nodes must be running; the command waits while one opens its store. An interrupted run can safely be repeated.
 
-Example:
+Examples:
+  anser init --profile operator.toml --seeds 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400
   anser init --profile operator.toml \\
     --member n1=10.0.0.1:7400 --member n2=10.0.0.2:7400 --member n3=10.0.0.3:7400")]
 pub struct InitArgs {
     /// Name and QUIC address of an initial member, as NODE=HOST:PORT; repeat for each node
-    #[arg(long = "member", value_name = "NODE=ADDRESS", required = true, value_parser = parse_member)]
+    #[arg(long = "member", value_name = "NODE=ADDRESS", value_parser = parse_member)]
+    #[arg(required_unless_present = "seeds")]
     pub members: Vec<(String, HostPort)>,
+    /// Instead of --member, take every node at these addresses, whatever its name; a host name stands for
+    /// all its addresses
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', conflicts_with = "members")]
+    pub seeds: Vec<HostPort>,
     /// Number of partitions: a power of two, at least 25 per node at a data centre's largest size; cannot
     /// be changed later [default: 1024]
     #[arg(long)]
@@ -80,7 +86,9 @@ pub fn check_distinct(members: &[(String, HostPort)]) -> Result<()> {
 }
 
 pub async fn run(args: InitArgs) -> Result<()> {
-    let record = initialize(&args.profile, args.members, args.partitions).await?;
+    let members =
+        if args.seeds.is_empty() { args.members } else { discover(&args.profile, &args.seeds).await? };
+    let record = initialize(&args.profile, members, args.partitions).await?;
     if args.json {
         let members: Vec<_> = record.roster.iter().map(|entry| entry.name.as_str()).collect();
         let document = serde_json::json!({
@@ -99,6 +107,28 @@ pub async fn run(args: InitArgs) -> Result<()> {
     }
     failover_advice::print_for_new_cluster(record.roster.iter().map(|entry| &entry.dc));
     Ok(())
+}
+
+/// Asks the nodes at these addresses for their names.
+async fn discover(profile: &Path, seeds: &[HostPort]) -> Result<Vec<(String, HostPort)>> {
+    let profile = HostProfile::from_file(profile).map_err(Failure::from)?;
+    let credentials = Credentials::load(&profile.ca, &profile.cert, &profile.key)?;
+    check_operator(credentials.identity())?;
+    let endpoint = ClientEndpoint::new(credentials);
+    let mut members = BTreeMap::new();
+    for seed in seeds {
+        let found = seed.resolve(REQUEST_TIMEOUT).await;
+        let mut addresses = found.map_err(|error| Failure::new(FailureKind::Unreachable, error))?;
+        // A name with both kinds of address lists each node twice, and most nodes listen on IPv4 alone.
+        if addresses.iter().any(SocketAddr::is_ipv4) {
+            addresses.retain(SocketAddr::is_ipv4);
+        }
+        for host in addresses.into_iter().map(HostPort::from) {
+            let (_, description) = describe(&endpoint, "a node", &host).await?;
+            members.insert(description.member, (description.name.to_string(), host));
+        }
+    }
+    Ok(members.into_values().collect())
 }
 
 /// A connected initial member.

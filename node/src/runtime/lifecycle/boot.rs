@@ -7,19 +7,20 @@ use super::node::Node;
 use super::opening;
 use super::restart;
 use super::signals;
-use crate::config::{Config, LogFormat};
+use super::systemd;
+use crate::config::Config;
 use crate::disk;
+use crate::runtime::log::start_log;
+use crate::runtime::network::enrolment;
 use anser_host::runtime::System;
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use std::path::Path;
-use tracing_subscriber::filter::Targets;
-use tracing_subscriber::prelude::*;
 
 /// Runs a node until it receives a stop signal or, if `supervised`, until standard input is closed.
 /// `commit` identifies the build in the metrics.
 pub fn run(config_path: &Path, supervised: bool, commit: &'static str) -> Result<()> {
     let config = Config::load(config_path)?;
-    start_log(&config)?;
+    start_log(&config.log_level, config.log_format)?;
     if let Err(error) = allocator::fit_to(config.memory_bytes, config_path) {
         tracing::warn!(
             "cannot restart with MIMALLOC_PURGE_DELAY set, so memory may exceed its target: {error}"
@@ -67,26 +68,16 @@ enum StopReason {
     DiskFailed,
 }
 
-fn start_log(config: &Config) -> Result<()> {
-    let filter: Targets = config.log_level.parse().with_context(|| {
-        format!(
-            "[log] level: {:?} is not a level or a filter such as info,anser_quic=debug",
-            config.log_level
-        )
-    })?;
-    let to_stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
-    let layer = match config.log_format {
-        LogFormat::Text => to_stderr.boxed(),
-        LogFormat::Json => to_stderr.json().boxed(),
-    };
-    let started = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
-    started.map_err(|error| anyhow!("cannot initialize logging: {error}"))
-}
-
 async fn serve(config: Config, supervised: bool, commit: &'static str) -> Result<StopReason> {
     // Install the handlers first, so that a signal during startup causes an orderly shutdown.
     let mut stop_requested = std::pin::pin!(signals::stop(supervised)?);
     tokio::task::spawn_local(signals::ignore_reload_signals()?);
+    tokio::select! {
+        biased;
+        enrolled = enrolment::obtain_certificate(&config, systemd::report_status) => enrolled?,
+        () = &mut stop_requested => return Ok(StopReason::Requested),
+    }
+    systemd::report_status("opening the store; /ready shows the progress");
     let is_converted = tokio::select! {
         biased;
         converted = conversion::convert_if_retired(&config) => converted?,
@@ -104,6 +95,7 @@ async fn serve(config: Config, supervised: bool, commit: &'static str) -> Result
         }
     };
     let node = Node::start(config, opened).await?;
+    systemd::report_started("running; /ready shows whether the node serves");
     let disk = node.disk.handle();
     let network = node.network.handle();
     let ended = tokio::select! {

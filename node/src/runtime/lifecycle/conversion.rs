@@ -4,6 +4,7 @@
 //! no file, so the previous release can take over again.
 
 use super::spawn::random_u64;
+use super::systemd;
 use crate::config::Config;
 use crate::disk::RetiredDirectory;
 use crate::http;
@@ -67,6 +68,8 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
     for seed in &config.seeds {
         tasks.spawn(dial_seed(seed.clone(), handle.clone()));
     }
+    // The wait ends only when the operator has gone on to restart the other nodes.
+    systemd::report_started("waiting for the other members to be upgraded");
     let warnings = LogLimiter::default();
     while !node.roll_call().missing().is_empty() {
         if warnings.admit(()).is_some() {

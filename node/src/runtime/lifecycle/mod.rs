@@ -2,6 +2,7 @@
 
 mod allocator;
 pub(super) mod boot;
+pub(super) mod check;
 mod conversion;
 mod data_directory;
 mod gateway;
@@ -11,3 +12,4 @@ mod opening;
 mod restart;
 mod signals;
 mod spawn;
+mod systemd;

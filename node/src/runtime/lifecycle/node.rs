@@ -14,13 +14,14 @@ use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::monitors::{
     config_drift, disk_hang, disk_space, partial_cuts, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
 };
-use crate::runtime::network::{certificates, seeds, udp_buffers};
+use crate::runtime::network::{certificates, enrolment, seeds, udp_buffers};
 use crate::runtime::status::console::ClusterOverview;
 use crate::runtime::status::view::NodeView;
 use crate::runtime::switchboard::Switchboard;
 use crate::{http, metrics};
 use anser_host::Watchdog;
 use anser_model::Member;
+use anser_model::ring::NodeName;
 use anser_quic::{Credentials, Limits, NetworkConfig, NodeNetwork};
 use anyhow::{Context, Result, anyhow};
 use std::sync::Arc;
@@ -65,6 +66,7 @@ impl Node {
             directory,
         } = opened;
         let identity = credentials.identity().clone();
+        let names = spawn::Names { cluster: identity.cluster.clone(), node: NodeName::new(&identity.name)? };
         let clock = switchboard.clock().clone();
         let disk = directory.disk;
         let member = Member { node: identity.node, folder: directory.directory };
@@ -77,7 +79,7 @@ impl Node {
         switchboard.peers().set_network(network.handle());
         switchboard.set_actors(spawn::start(
             &config,
-            &identity.cluster,
+            &names,
             member,
             directory.required_version,
             &own,
@@ -123,7 +125,8 @@ impl Node {
         monitors.spawn_local(partial_cuts::watch(switchboard.clone(), network.handle()));
         monitors.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
         monitors.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));
-        monitors.spawn_local(certificates::watch(Arc::new(config), certificates, network.handle()));
+        monitors.spawn_local(enrolment::keep_renewed(config.clone(), switchboard.clone()));
+        monitors.spawn_local(certificates::watch(config, certificates, credentials, switchboard.clone()));
         Ok(Node { switchboard, view, disk, arbiters, network, gateway, watchdog, monitors, samples, pages })
     }
 

@@ -14,6 +14,7 @@ use anser_hints::HintStore;
 use anser_host::runtime::Arbiter;
 use anser_host::{EffectSink, Factory, HostConfig, spawn, spawn_sibling};
 use anser_membership::{Membership, Probing, RemoveAfter};
+use anser_model::ring::NodeName;
 use anser_model::{InstanceId, Member};
 use anser_proto::{Role, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
@@ -31,10 +32,17 @@ const SYNCER_REQUESTS_MAX: usize = 1024;
 /// The hint store receives no requests.
 const HINTS_REQUESTS_MAX: usize = 16;
 
+/// The names in the node's certificate.
+#[derive(Clone)]
+pub(crate) struct Names {
+    pub(crate) cluster: String,
+    pub(crate) node: NodeName,
+}
+
 /// Starts every actor.
 pub(crate) fn start(
     config: &Config,
-    cluster_name: &str,
+    names: &Names,
     member: Member,
     cluster_version: Version,
     own: &Arc<Advertised>,
@@ -52,7 +60,7 @@ pub(crate) fn start(
         spawn(&arbiter.handle(), config, factory, sink.clone())
     };
     let control = &arbiters.control;
-    let membership = membership(config, cluster_name, member, own, shards, cluster_version);
+    let membership = membership(config, names, member, own, shards, cluster_version);
     let scrub_within_ms = config.scrub_within.map(millis);
     let compactor: Factory = Arc::new(move |_| Box::new(Compactor::new(scrub_within_ms)));
     let gc_schedule = Some(GcSchedule::for_retry_window(millis(config.timers.retry_window)));
@@ -94,25 +102,25 @@ pub(crate) fn start(
 
 fn membership(
     config: &Config,
-    cluster_name: &str,
+    names: &Names,
     member: Member,
     own: &Arc<Advertised>,
     shards: u32,
     cluster_version: Version,
 ) -> Factory {
     let config = config.clone();
-    let cluster_name = cluster_name.to_owned();
+    let names = names.clone();
     let own = own.clone();
     Arc::new(move |generation| {
         Box::new(Membership::new(anser_membership::Config {
             member,
             shards,
-            name: config.name.clone(),
+            name: names.node.clone(),
             dc: config.dc.clone(),
             zone: config.zone.clone(),
             weight: config.weight,
             address: own.now(),
-            cluster_name: cluster_name.clone(),
+            cluster_name: names.cluster.clone(),
             probing: Probing::default(),
             replace_after_ms: config.replace_after.map(millis),
             remove_after: match config.remove_after {

@@ -2,5 +2,6 @@
 
 pub(super) mod advertised;
 pub(super) mod certificates;
+pub(super) mod enrolment;
 pub(super) mod seeds;
 pub(super) mod udp_buffers;

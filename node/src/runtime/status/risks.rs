@@ -5,6 +5,7 @@
 #[cfg(test)]
 mod tests;
 
+use crate::runtime::messages::age;
 use anser_model::{KeyspaceId, NodeId};
 use anser_proto::risk::{Corruption, GcPauseCause, GcPauseReport, RiskReport};
 use serde::Serialize;
@@ -211,11 +212,4 @@ fn names<'a>(all: impl Iterator<Item = &'a String>) -> Option<String> {
         0 => Some(shown.join(", ")),
         more => Some(format!("{} and {more} more", shown.join(", "))),
     }
-}
-
-/// An age, in the largest unit of which it has at least two.
-fn age(seconds: u64) -> String {
-    const UNITS: [(u64, &str); 3] = [(86_400, "days"), (3_600, "h"), (60, "min")];
-    let (size, unit) = UNITS.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
-    format!("{} {unit}", seconds / size)
 }

@@ -1,4 +1,5 @@
-//! The reasons why writes may be refused although the node is ready, each with a remedy.
+//! The reasons why writes may be refused although the node is ready, and the problems of its certificate,
+//! each with a remedy.
 //!
 //! They do not affect readiness: the node still serves reads and deletes, and neither a restart nor its
 //! removal from a load balancer would help.
@@ -21,7 +22,8 @@ pub(super) struct StoreLimits {
 
 /// All warnings of the node `me`.
 pub(super) fn list(me: NodeId, facts: &Facts, store: StoreLimits) -> Vec<String> {
-    [own_disk(facts, store), other_disks(me, facts), dead_members(me, facts)].into_iter().flatten().collect()
+    let refusals = [own_disk(facts, store), other_disks(me, facts), dead_members(me, facts)];
+    refusals.into_iter().flatten().chain(facts.certificate_warnings.iter().cloned()).collect()
 }
 
 fn own_disk(facts: &Facts, store: StoreLimits) -> Option<String> {

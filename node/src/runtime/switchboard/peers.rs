@@ -143,6 +143,10 @@ impl PeerTracker {
         }
     }
 
+    pub(crate) fn set_certificate_warnings(&self, warnings: Arc<[String]>) {
+        self.lock().certificate_warnings = warnings;
+    }
+
     /// Completes when the data directory is found stale and may be quarantined.
     pub(crate) async fn directory_is_replaceable(&self) {
         self.replaceable.notified().await;

@@ -1,0 +1,60 @@
+//! `anser certs serve`: runs the issuer in the foreground. The server itself is the `anser-issuer` crate.
+
+use super::read_ca;
+use crate::interruption::Signals;
+use crate::parse;
+use anser_issuer::{Issuer, IssuerConfig, TokenStore};
+use anser_node::config::LogFormat;
+use anser_node::duration;
+use anser_quic::HostPort;
+use anyhow::{Context, Result};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::net::TcpListener;
+
+/// Arguments of `anser certs serve`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Run it on the machine that holds the CA's key, not on a node. It signs only node certificates, and
+chooses their names. While it is down, no machine can be added, and no certificate is renewed.
+
+Example:
+  anser certs serve --ca certs --listen 10.0.0.10:7390 --seeds anser.internal:7400")]
+pub struct ServeArgs {
+    /// Directory that contains ca.pem, ca.key and the record of tokens
+    #[arg(long, default_value = ".", value_parser = parse::path())]
+    ca: PathBuf,
+    /// TCP address for the nodes' requests
+    #[arg(long, value_name = "IP:PORT")]
+    listen: SocketAddr,
+    /// QUIC addresses of nodes, which the issuer asks whether a certificate to renew is a member's
+    #[arg(long, value_name = "HOST:PORT,...", required = true, value_delimiter = ',')]
+    seeds: Vec<HostPort>,
+    /// Validity of the certificates; nodes renew them after half of it
+    #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = duration::parse)]
+    valid_for: Duration,
+    /// Log one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl ServeArgs {
+    pub(super) async fn run(self) -> Result<()> {
+        let issuer = Issuer::new(IssuerConfig {
+            ca: read_ca(&self.ca)?,
+            tokens: TokenStore::of_ca(&self.ca),
+            seeds: self.seeds,
+            valid_for: self.valid_for,
+        })?;
+        let mut signals = Signals::listen()?;
+        let listener = TcpListener::bind(self.listen).await;
+        let listener = listener.with_context(|| format!("cannot listen on {}", self.listen))?;
+        anser_node::runtime::start_log("info", if self.json { LogFormat::Json } else { LogFormat::Text })?;
+        tokio::select! {
+            () = issuer.serve(listener) => {}
+            _ = signals.next() => {}
+        }
+        Ok(())
+    }
+}

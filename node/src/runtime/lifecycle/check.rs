@@ -1,0 +1,39 @@
+//! `anser node --check`: loads the files that a configuration names, as a start would.
+//!
+//! Invariant: it opens no port and writes no file, so it can run beside the node.
+
+use crate::config::Config;
+use crate::runtime::actors::budget;
+use crate::runtime::log;
+use crate::runtime::network::{certificates, enrolment};
+use anser_gateway::auth::Secrets;
+use anser_issuer::Enrolment;
+use anser_quic::Credentials;
+use anyhow::{Result, ensure};
+
+/// Fails if a node could not start or serve with this configuration. Otherwise returns its warnings.
+pub fn check(config: &Config) -> Result<Vec<String>> {
+    log::parse_level(&config.log_level)?;
+    let mut warnings = config.warnings.clone();
+    warnings.extend(budget::value_size_warning(config.memory_bytes, config.max_value_bytes));
+    let mut cluster = String::new();
+    if let Some(enrolment) = enrolment::of(config).filter(|enrolment| !enrolment.has_certificate()) {
+        Enrolment::read_token(&enrolment.token_file)?;
+    } else {
+        let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
+        certificates::check_name(config, credentials.identity())?;
+        // With a token, the start is what renews it.
+        ensure!(
+            !credentials.is_expired() || config.token_file.is_some(),
+            "{} has expired; renew it with `anser certs renew {}`",
+            config.cert.display(),
+            credentials.identity().name
+        );
+        warnings.extend(certificates::expiry_warnings(config, &credentials));
+        cluster.clone_from(&credentials.identity().cluster);
+    }
+    if let Some(gateway) = &config.gateway {
+        Secrets::load(gateway, &cluster)?;
+    }
+    Ok(warnings)
+}
