@@ -101,6 +101,9 @@ function riskFindings({ kind, severity, message }) {
     scrub_overdue: "Scrubbing is overdue",
     scrub_age: "Scrubbing",
     gc_paused: "Tombstone GC is paused",
+    certificate_expiry: "Certificates need renewal",
+    ca_expiry: "A CA needs rotation",
+    certificate_refused: "Certificate files are unusable",
     partial_cut: "Some members cannot reach each other",
   }[kind];
   return when(severity !== "info", severity === "critical" ? "bad" : "warn", title, message);

@@ -78,6 +78,9 @@ export interface Risk {
     | "scrub_overdue"
     | "scrub_age"
     | "gc_paused"
+    | "certificate_expiry"
+    | "ca_expiry"
+    | "certificate_refused"
     | "partial_cut";
   severity: "critical" | "warning" | "info";
   message: string;

@@ -50,6 +50,7 @@ fn near_expiry_and_a_changed_key_are_reported_until_they_are_corrected() {
     let cluster = TestCluster::start_with(&["--nodes", "1"]);
     let node = &cluster.nodes[0];
     let warnings = || node.page("/ready")["notes"]["warnings"].to_string();
+    let status = || cluster.anser(&["cluster", "status"]).text();
     let wait_reported = |text: &str| {
         wait_for(&format!("/ready warns: {text}"), SOON, || warnings().contains(text));
         assert!(node.is_ready());
@@ -59,6 +60,7 @@ fn near_expiry_and_a_changed_key_are_reported_until_they_are_corrected() {
     assert_eq!(warnings(), "[]");
     set_expiry(&cluster, "n1", SystemTime::now() + Duration::from_secs(600));
     wait_reported("this node's certificate expires in");
+    wait_for("the status shows the expiry", SOON, || status().contains("renew those of n1"));
 
     let certs = cluster.certs();
     let key = fs::read(certs.join("n1.key")).unwrap();
@@ -67,11 +69,12 @@ fn near_expiry_and_a_changed_key_are_reported_until_they_are_corrected() {
     let directory = certs.to_str().unwrap();
     cluster.anser(&["certs", "node", "n1", "--ca", directory, "--dir", directory]).exits(0);
     wait_reported("the key has changed");
+    wait_for("the status shows the refusal", SOON, || status().contains("files on n1 are unusable"));
 
     fs::write(certs.join("n1.key"), key).unwrap();
     fs::write(certs.join("n1.pem"), certificate).unwrap();
     set_expiry(&cluster, "n1", SystemTime::now() + Duration::from_secs(90 * 86_400));
-    wait_for("the warnings end", SOON, || warnings() == "[]");
+    wait_for("the warnings end", SOON, || warnings() == "[]" && !status().contains("certificates:"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use anser_model::ring::{DcName, HeldHealing, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
-use anser_proto::risk::{Corruption, LostPage, RiskReport, ScrubStatus};
+use anser_proto::risk::{CertificateRisks, Corruption, LostPage, RiskReport, ScrubStatus};
 use anser_proto::sync::Condition;
 use anser_proto::{Envelope, Tick, Version};
 use core::net::SocketAddr;
@@ -110,6 +110,8 @@ pub enum Fact {
     ScrubChanged(Option<ScrubStatus>),
     /// A request needed a lost page of a large collection.
     LostPageRead(LostPage),
+    /// The problems of the node's certificates have changed.
+    CertificatesChecked(CertificateRisks),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
     /// The number of records that a shard has durably logged since its data directory was created. Changes

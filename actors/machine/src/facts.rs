@@ -43,6 +43,7 @@ enum Topic {
     Cuts,
     Scrub,
     LostPage,
+    Certificates,
     /// Follows `Replicas`, because it applies to the replicas that are lost by then.
     AcceptedLoss,
     Address(SocketAddr),
@@ -75,6 +76,7 @@ impl Topic {
             Fact::CutsChanged(_) => Topic::Cuts,
             Fact::ScrubChanged(_) => Topic::Scrub,
             Fact::LostPageRead(_) => Topic::LostPage,
+            Fact::CertificatesChecked(_) => Topic::Certificates,
             Fact::LossAccepted(_) => Topic::AcceptedLoss,
             Fact::PeerSeen { address, .. } => Topic::Address(address),
         }

@@ -196,6 +196,7 @@ impl Components {
             | Fact::BacklogArriving(_)
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
+            | Fact::CertificatesChecked(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
             | Fact::LossAccepted(_)

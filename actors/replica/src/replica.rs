@@ -274,6 +274,7 @@ impl Replica {
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
+            | Fact::CertificatesChecked(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
             | Fact::HintsChanged { .. } => {}

@@ -419,6 +419,7 @@ impl Meter {
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
+            | Fact::CertificatesChecked(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
             | Fact::HintsChanged { .. }

@@ -166,6 +166,11 @@ pub fn describe_clock_skew(name: &str, ahead_ms: i64, reference: &str) -> String
     format!("the clock of {name} is {seconds} s {way} {reference}; {follows}. Check that NTP is running")
 }
 
+/// The end of a sentence about something with this much validity left.
+pub(crate) fn expiry(seconds_left: u64) -> String {
+    if seconds_left == 0 { "has expired".to_owned() } else { format!("expires in {}", age(seconds_left)) }
+}
+
 /// An age, in the largest unit of which it has at least two.
 pub(crate) fn age(seconds: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(86_400, "days"), (3_600, "h"), (60, "min")];

@@ -1,5 +1,5 @@
-//! The reports of the risks to a member's data: corruption, scrubbing, lost pages, a paused tombstone GC, and
-//! its disk space.
+//! The reports of the risks to a member's data: corruption, scrubbing, lost pages, a paused tombstone GC, its
+//! disk space and its certificates.
 //!
 //! All of them need [`RiskReports`](crate::Capability::RiskReports). Times are Unix times in milliseconds, so
 //! a report stays true while it is stored and passed on.
@@ -26,6 +26,19 @@ pub struct RiskReport {
     pub lost_page: Option<LostPage>,
     /// `None` unless its tombstone GC is paused.
     pub gc_pause: Option<GcPauseReport>,
+    /// The problems of its certificates.
+    pub certificates: CertificateRisks,
+}
+
+/// What may soon keep a member from connecting or from restarting. The default has nothing to report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateRisks {
+    /// The expiry of its own certificate, once that is near.
+    pub expires_at_ms: Option<u64>,
+    /// The first expiry of a CA that it trusts, once that is near.
+    pub ca_expires_at_ms: Option<u64>,
+    /// Whether it cannot use its certificate files, and runs with their previous contents.
+    pub is_reload_refused: bool,
 }
 
 /// The holes in a member's replicas: key ranges that corruption has made unreadable.

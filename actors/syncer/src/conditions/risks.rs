@@ -66,6 +66,7 @@ impl Risks {
             }
             Fact::ScrubChanged(scrub) => update(&mut self.own.scrub, *scrub),
             Fact::LostPageRead(page) => update(&mut self.own.lost_page, Some(*page)),
+            Fact::CertificatesChecked(risks) => update(&mut self.own.certificates, *risks),
             Fact::TombstoneGcPaused(pause) => {
                 let report = pause.as_ref().map(|pause| GcPauseReport {
                     cause: pause.cause,

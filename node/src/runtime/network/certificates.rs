@@ -4,8 +4,11 @@
 //! previous certificates stay in use, and a warning says that a restart would fail.
 
 use crate::config::Config;
-use crate::runtime::messages::age;
+use crate::runtime::messages::expiry;
 use crate::runtime::switchboard::Switchboard;
+use anser_host::EffectSink as _;
+use anser_machine::Fact;
+use anser_proto::risk::CertificateRisks;
 use anser_quic::{CredentialFiles, Credentials, Identity, Kind, LogLimiter, NetworkHandle};
 use anyhow::{Result, bail, ensure};
 use std::sync::Arc;
@@ -27,6 +30,7 @@ pub(crate) async fn watch(
 ) {
     let Some(network) = switchboard.peers().network() else { return };
     let mut refusal: Option<String> = None;
+    let mut published = CertificateRisks::default();
     let reminders = LogLimiter::default();
     loop {
         let mut warnings = expiry_warnings(&config, &current);
@@ -35,6 +39,11 @@ pub(crate) async fn watch(
             warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         }
         switchboard.peers().set_certificate_warnings(warnings.into());
+        let risks = risks(&current, refusal.is_some());
+        if risks != published {
+            published = risks;
+            switchboard.publish(Fact::CertificatesChecked(risks));
+        }
 
         tokio::time::sleep(POLL_INTERVAL).await;
         let poll = tokio::task::spawn_blocking(move || {
@@ -95,12 +104,22 @@ fn near_expiry(credentials: &Credentials, expires_at_s: i64) -> Option<i64> {
     is_near(expires_at_s.saturating_sub(now_s()), validity_s).then_some(expires_at_s)
 }
 
+/// What the other members, and so `anser cluster status`, learn of the warnings.
+fn risks(credentials: &Credentials, is_reload_refused: bool) -> CertificateRisks {
+    let near_ms = |expires_at_s| {
+        near_expiry(credentials, expires_at_s)
+            .map(|at_s| u64::try_from(at_s).unwrap_or(0).saturating_mul(1000))
+    };
+    CertificateRisks {
+        expires_at_ms: near_ms(credentials.expires_at_s()),
+        ca_expires_at_ms: near_ms(credentials.ca_expires_at_s()),
+        is_reload_refused,
+    }
+}
+
 /// The warnings about a near expiry of the node's certificate, and of a trusted CA.
 pub(crate) fn expiry_warnings(config: &Config, credentials: &Credentials) -> Vec<String> {
-    let when = |expires_at_s: i64| match u64::try_from(expires_at_s.saturating_sub(now_s())) {
-        Ok(left_s) => format!("expires in {}", age(left_s)),
-        Err(_) => "has expired".to_owned(),
-    };
+    let when = |expires_at_s: i64| expiry(u64::try_from(expires_at_s.saturating_sub(now_s())).unwrap_or(0));
     let remedy = if config.token_file.is_some() {
         "the log says why the issuer does not renew it".to_owned()
     } else {

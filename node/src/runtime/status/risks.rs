@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::runtime::messages::age;
+use crate::runtime::messages::{age, expiry};
 use anser_model::{KeyspaceId, NodeId};
 use anser_proto::risk::{Corruption, GcPauseCause, GcPauseReport, RiskReport};
 use serde::Serialize;
@@ -23,6 +23,15 @@ pub struct MemberRisks {
     scrub: Option<Scrub>,
     lost_page: Option<LostPage>,
     gc_pause: Option<GcPause>,
+    certificates: Certificates,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+struct Certificates {
+    /// `None` until the expiry is near, and 0 after it.
+    expires_in_seconds: Option<u64>,
+    ca_expires_in_seconds: Option<u64>,
+    is_reload_refused: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -98,12 +107,19 @@ impl MemberRisks {
             waits_for: members.iter().map(context.member).collect(),
             age_seconds: age_seconds(*since_ms),
         });
+        let seconds_until = |at_ms: u64| at_ms.saturating_sub(now_ms) / 1000;
+        let certificates = Certificates {
+            expires_in_seconds: report.certificates.expires_at_ms.map(seconds_until),
+            ca_expires_in_seconds: report.certificates.ca_expires_at_ms.map(seconds_until),
+            is_reload_refused: report.certificates.is_reload_refused,
+        };
         MemberRisks {
             member: (context.member)(node),
             corruption: report.corruption,
             scrub,
             lost_page,
             gc_pause,
+            certificates,
         }
     }
 
@@ -122,8 +138,9 @@ impl Risk {
     pub fn list<'a>(members: impl IntoIterator<Item = &'a MemberRisks>) -> Vec<Risk> {
         let members: Vec<&MemberRisks> = members.into_iter().collect();
         let urgent = [stuck_holes(&members), lost_pages(&members), corruption(&members), scrub(&members)];
+        let certificates = [certificate_expiry(&members), ca_expiry(&members), refused_reload(&members)];
         let pauses = GcPauseCause::ALL.iter().filter_map(|cause| gc_pause(&members, *cause));
-        let mut risks: Vec<Risk> = urgent.into_iter().flatten().chain(pauses).collect();
+        let mut risks: Vec<Risk> = urgent.into_iter().chain(certificates).flatten().chain(pauses).collect();
         risks.sort_by_key(|risk| risk.severity as u8);
         risks
     }
@@ -176,6 +193,37 @@ fn scrub(members: &[&MemberRisks]) -> Option<Risk> {
         scrubs().filter_map(|(member, scrub)| Some((scrub.age_seconds?, member))).max()?;
     let message = format!("last scrub: {} ago on {member}, the oldest that a member reports", age(seconds));
     Some(Risk { kind: "scrub_age", severity: Severity::Info, message })
+}
+
+fn certificate_expiry(members: &[&MemberRisks]) -> Option<Risk> {
+    let (names, seconds) = expiring(members, |certificates| certificates.expires_in_seconds)?;
+    let message = format!(
+        "certificates: renew those of {names}, the first of which {}; with a join token, see the log there",
+        expiry(seconds)
+    );
+    let severity = if seconds == 0 { Severity::Critical } else { Severity::Warning };
+    Some(Risk { kind: "certificate_expiry", severity, message })
+}
+
+fn ca_expiry(members: &[&MemberRisks]) -> Option<Risk> {
+    let (names, seconds) = expiring(members, |certificates| certificates.ca_expires_in_seconds)?;
+    let message = format!("certificates: a CA on {names} {}; rotate the CA", expiry(seconds));
+    Some(Risk { kind: "ca_expiry", severity: Severity::Warning, message })
+}
+
+/// The members that report an expiry, and the time until the first.
+fn expiring(members: &[&MemberRisks], seconds: fn(Certificates) -> Option<u64>) -> Option<(String, u64)> {
+    let all = || members.iter().filter_map(|one| Some((&one.member, seconds(one.certificates)?)));
+    Some((names(all().map(|(member, _)| member))?, all().map(|(_, seconds)| seconds).min()?))
+}
+
+fn refused_reload(members: &[&MemberRisks]) -> Option<Risk> {
+    let refusing = members.iter().filter(|one| one.certificates.is_reload_refused);
+    let message = format!(
+        "certificates: the changed files on {} are unusable, so a restart would fail; see `/ready` there",
+        names(refusing.map(|one| &one.member))?
+    );
+    Some(Risk { kind: "certificate_refused", severity: Severity::Warning, message })
 }
 
 fn gc_pause(members: &[&MemberRisks], cause: GcPauseCause) -> Option<Risk> {

@@ -111,6 +111,7 @@ impl PeerTracker {
             | Fact::BacklogArriving(_)
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
+            | Fact::CertificatesChecked(_)
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
             | Fact::HintsRuledOut(_)

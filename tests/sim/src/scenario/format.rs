@@ -373,6 +373,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::RisksChanged(_)
         | Fact::ScrubChanged(_)
         | Fact::LostPageRead(_)
+        | Fact::CertificatesChecked(_)
         | Fact::UnreachableChanged(_)
         | Fact::CutsChanged(_)
         | Fact::HintsChanged { .. }

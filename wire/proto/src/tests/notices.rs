@@ -5,7 +5,9 @@ use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Outcome};
 use crate::cut::CutReport;
 use crate::frame::LANE_FRAME_BYTES_MAX;
-use crate::risk::{Corruption, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply, ScrubStatus};
+use crate::risk::{
+    CertificateRisks, Corruption, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply, ScrubStatus,
+};
 use crate::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
 use anser_model::ring::{DiskUsage, HeldHealing};
 use anser_model::{Hlc, KeyspaceId, PartitionId};
@@ -49,6 +51,11 @@ fn risk_report() -> RiskReport {
         scrub: Some(ScrubStatus { since_ms: 7, has_finished: true, due_at_ms: 8 }),
         lost_page: Some(LostPage { keyspace: KeyspaceId(9), at_ms: 10 }),
         gc_pause: Some(GcPauseReport { cause: GcPauseCause::NoReply, members: vec![node(3)], since_ms: 11 }),
+        certificates: CertificateRisks {
+            expires_at_ms: Some(12),
+            ca_expires_at_ms: Some(13),
+            is_reload_refused: true,
+        },
     }
 }
 

@@ -1,7 +1,7 @@
 //! The lines and the JSON that describe risk reports.
 
 use super::*;
-use anser_proto::risk::ScrubStatus;
+use anser_proto::risk::{CertificateRisks, ScrubStatus};
 use serde_json::json;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -88,6 +88,24 @@ fn holes_that_wait_for_sources_come_first() {
 }
 
 #[test]
+fn certificate_lines_name_the_members_and_the_first_expiry() {
+    let report = |certificates| RiskReport { certificates, ..RiskReport::default() };
+    let own = |at_ms| report(CertificateRisks { expires_at_ms: Some(at_ms), ..CertificateRisks::default() });
+    let other = CertificateRisks {
+        expires_at_ms: None,
+        ca_expires_at_ms: Some(NOW_MS + 72 * HOUR_MS),
+        is_reload_refused: true,
+    };
+    let found = lines(&[own(NOW_MS + 9 * HOUR_MS), own(NOW_MS + 5 * HOUR_MS), report(other)]);
+    assert!(found[0].contains("of n1, n2, the first of which expires in 5 h"), "{found:?}");
+    assert!(
+        found[1].contains("a CA on n3 expires in 3 days") && found[2].contains("files on n3"),
+        "{found:?}"
+    );
+    assert_eq!(Risk::list(&members(&[own(NOW_MS - 1)]))[0].severity, Severity::Critical);
+}
+
+#[test]
 fn json_has_names_and_ages() {
     let report = RiskReport { scrub: scrubbed(2, true).scrub, lost_page: lost(2, 1).lost_page, ..paused(3) };
     let expected = json!([{
@@ -95,6 +113,7 @@ fn json_has_names_and_ages() {
         "scrub": { "age_seconds": 7200, "is_overdue": false },
         "lost_page": { "keyspace": "jobs", "age_seconds": 3600 },
         "gc_pause": { "cause": "member_down", "waits_for": ["n9"], "age_seconds": 10800 },
+        "certificates": { "expires_in_seconds": null, "ca_expires_in_seconds": null, "is_reload_refused": false },
     }]);
     assert_eq!(json!(members(&[report])), expected);
 }
