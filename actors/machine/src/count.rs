@@ -1,5 +1,7 @@
 //! The measurements that machines report. The host turns them into metrics, and the simulator into coverage.
 
+use alloc::boxed::Box;
+use anser_model::ring::{ChangeError, JoinRefusal, MemberChanges, RosterEntry};
 use anser_model::{Key, KeyspaceId, NodeId};
 use bytes::Bytes;
 
@@ -221,6 +223,15 @@ impl LargeCollection {
     }
 }
 
+/// A change of members that this node has refused, for its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberRefusal {
+    /// A node asked to join by itself. Reported once for each node and reason.
+    Join(RosterEntry, JoinRefusal),
+    /// An operator or a leaving node requested these changes.
+    Changes(MemberChanges, ChangeError),
+}
+
 /// A counted event, or the new value of a gauge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Count {
@@ -358,6 +369,8 @@ pub enum Count {
         /// The number of keys that were missing or stale on the peer.
         keys: u64,
     },
+    /// A change of members was refused.
+    MemberRefused(Box<MemberRefusal>),
     /// A compaction finished.
     Compacted {
         /// Bytes written.

@@ -14,6 +14,7 @@ use anser_model::ring::{DcName, HeldHealing, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
+use anser_proto::join::JoinStatus;
 use anser_proto::risk::{CertificateRisks, Corruption, LostPage, RiskReport, ScrubStatus};
 use anser_proto::sync::Condition;
 use anser_proto::{Envelope, Tick, Version};
@@ -48,6 +49,9 @@ pub enum Fact {
     StutteringChanged(Arc<BTreeSet<NodeId>>),
     /// The long-dead members that a guard keeps from being replaced, as this node sees them.
     HealingHeld(Arc<[HeldHealing]>),
+    /// The cluster's answer to this node's requests to join; `None` once the answers have ceased. It is
+    /// obsolete when the node has a ring record.
+    JoinAnswered(Option<JoinStatus>),
     /// A shard started or stopped serving requests.
     ShardChanged {
         /// The shard.

@@ -28,8 +28,8 @@ pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
 pub use compaction::{CompactionInputs, compactions_max};
 pub use count::{
-    ChannelCount, Count, LargeCollection, Op, OutcomeKind, PageCount, PinEnd, RegisterCount, TicketEnd,
-    UpdateCount,
+    ChannelCount, Count, LargeCollection, MemberRefusal, Op, OutcomeKind, PageCount, PinEnd, RegisterCount,
+    TicketEnd, UpdateCount,
 };
 pub use damage::{Damage, DamagedPart, DamagedTable, Repair};
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName};

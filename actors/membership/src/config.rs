@@ -88,6 +88,21 @@ pub struct Probing {
     /// The interval between full state exchanges with a random peer, in a cluster of up to 128 members;
     /// never 0.
     pub push_pull_interval_ms: u64,
+    /// How long a node must have been reachable before it joins without an operator; at least 10.
+    pub join_probation_ms: u64,
+}
+
+impl Probing {
+    /// The interval at which a node repeats its request to join.
+    pub(crate) fn join_interval_ms(&self) -> u64 {
+        self.join_probation_ms / 10
+    }
+
+    /// After this long without a message, a node that asks to join and the member that it asks have lost
+    /// contact.
+    pub(crate) fn join_silence_ms(&self) -> u64 {
+        self.join_probation_ms / 2
+    }
 }
 
 impl Default for Probing {
@@ -100,6 +115,7 @@ impl Default for Probing {
             gossip_interval_ms: 150,
             dead_probe_interval_ms: 2000,
             push_pull_interval_ms: 10_000,
+            join_probation_ms: 10_000,
         }
     }
 }

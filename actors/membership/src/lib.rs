@@ -8,7 +8,8 @@
 //! membership                 routes events and passes results between the components
 //!  |- consensus              Paxos; stores and distributes the ring record
 //!  |    '-> topology, stale_directory, protocol_version, swim
-//!  |- topology               rebalancing; replacement and removal of members            -> swim
+//!  |- topology               rebalancing; admission, replacement and removal of members -> swim
+//!  |- application            asks to join a cluster                         -> protocol_version
 //!  |- stale_directory        detects a data directory restored from an old copy         -> swim
 //!  |- protocol_version       negotiates the cluster protocol version                    -> swim
 //!  |- peer_store             persists addresses and directory histories -> stale_directory, swim
@@ -28,6 +29,7 @@
 
 extern crate alloc;
 
+mod application;
 mod clock_skew;
 mod config;
 mod consensus;

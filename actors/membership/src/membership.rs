@@ -9,6 +9,7 @@ mod gossip;
 mod requests;
 mod throttle;
 
+use crate::application::Application;
 use crate::clock_skew::ClockSkew;
 use crate::config::Config;
 use crate::consensus::{Adoption, Consensus, Proposer};
@@ -45,6 +46,7 @@ struct Components {
     swim: Swim,
     consensus: Consensus,
     topology: Topology,
+    application: Application,
     shards: LocalShards,
     own_directory: OwnDirectory,
     peer_directories: PeerDirectories,
@@ -76,6 +78,7 @@ impl Membership {
             swim: Swim::new(config.member.node),
             consensus: Consensus::default(),
             topology: Topology::default(),
+            application: Application::default(),
             shards: LocalShards::default(),
             own_directory: OwnDirectory::new(config.member.folder, config.shards),
             peer_directories: PeerDirectories::default(),
@@ -188,6 +191,7 @@ impl Components {
             // Published by this actor, or irrelevant to it.
             Fact::RingAdopted(_)
             | Fact::DirectoryChecked(_)
+            | Fact::JoinAnswered(_)
             | Fact::PeersChanged(_)
             | Fact::ShardChanged { .. }
             | Fact::RootsChanged { .. }
@@ -327,6 +331,7 @@ impl Components {
             self.versions.next_timer(),
             self.consensus.next_timer(),
             self.topology.next_timer(),
+            self.application.next_timer(),
             self.stutter.next_timer(),
             self.throttle.next_timer(),
         ];
@@ -356,6 +361,7 @@ impl Components {
         }
         self.stutter.on_timeout(cx, self.swim.peers());
         self.consensus.on_timeout(cx);
+        self.application.on_timeout(cx, &self.versions);
         self.swim.on_timeout(cx);
         if self.own_directory.on_timeout(cx.now) {
             self.swim.ping_burst(cx, |node| !self.own_directory.has_answered(node));
@@ -403,7 +409,7 @@ impl Components {
         if snapshot.is_some() {
             self.topology.on_peers_changed();
         }
-        self.topology.review_downtime(cx, self.swim.peers());
+        self.topology.review(cx, self.swim.peers());
         if self.topology.report(cx, self.swim.peers(), &self.shards) {
             self.proposer().propose(cx);
             self.topology.defer_proposal(cx);
@@ -416,6 +422,7 @@ impl Components {
             self.clock_skew.start(cx);
             self.proposer().call_election(cx);
             self.swim.schedule_gossip(cx.now);
+            self.application.schedule(cx, &self.versions);
             self.peer_store.schedule(cx, &self.swim, &self.peer_directories);
         }
     }

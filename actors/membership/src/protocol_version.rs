@@ -14,7 +14,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Fact};
 use anser_model::NodeId;
-use anser_proto::{Tick, Version};
+use anser_proto::{Capability, Tick, Version};
 
 /// The interval between polls, which visit the peers in turn.
 const POLL_INTERVAL_MS: u64 = 1000;
@@ -69,6 +69,11 @@ impl ProtocolVersions {
     pub fn may_have_retired_members(&self, peer: &NodeId) -> bool {
         self.peers.get(peer) == Some(&Version::THREE)
             && self.reported.get(peer).is_none_or(|cluster| *cluster < Version::OLDEST)
+    }
+
+    /// The peers whose last handshake allows this capability.
+    pub fn peers_with(&self, capability: Capability) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(move |(_, version)| version.supports(capability)).map(|(node, _)| *node)
     }
 
     /// Restores a version that an earlier generation of this actor has published.

@@ -1,6 +1,7 @@
 //! Tests of the whole machine: single events on one node, and small clusters in virtual time.
 
 mod address_change;
+mod auto_join;
 mod bounds;
 mod clock_skew;
 mod clusters;

@@ -1,4 +1,4 @@
-//! Drives rebalancing, decommissioning, and the replacement and removal of dead members.
+//! Drives rebalancing, automatic joining, decommissioning, and the replacement and removal of dead members.
 //!
 //! Each member reports the progress of its transfers to the *driver*, which is the first voter that is not
 //! dead. The driver derives the next ring record from these reports, and `consensus` proposes it. The record
@@ -8,22 +8,27 @@
 //! Invariant (I-15): a move completes only after its target has reported, under the current record, that it
 //! holds all required data.
 
+mod admission;
 mod cooldown;
 mod downtime;
 mod replacements;
 mod shards;
 
+#[cfg(test)]
+pub(crate) use admission::APPLICANTS_MAX;
 pub(crate) use shards::LocalShards;
 
-use crate::context::{Context, Timer, earliest};
+use crate::context::{Context, Sender, Timer, earliest};
 use crate::swim::PeerTable;
+use admission::{Admission, Members};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_model::ring::{HeldHealing, MemberState, Move, MoveProgress, Record};
+use anser_model::ring::{HeldHealing, MemberState, Move, MoveProgress, Record, RosterEntry};
 use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
+use anser_proto::join::JoinRequest;
 use anser_proto::risk::RiskReport;
 use anser_proto::sync::Condition;
 use cooldown::Cooldown;
@@ -51,6 +56,7 @@ struct RosterStates {
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
     downtime: Downtime,
+    admission: Admission,
     states: RosterStates,
     /// This node's last report, and the driver that it went to.
     last_report: Option<(MoveReport, NodeId)>,
@@ -85,9 +91,30 @@ impl Topology {
             .on_disks(reports.iter().filter_map(|(node, report)| Some((*node, report.disk?))).collect());
     }
 
-    /// Finds the dead members that are due for replacement or removal. Precedes [`Self::report`].
-    pub fn review_downtime(&mut self, cx: &mut Context, peers: &PeerTable) {
+    /// Finds the dead members that are due for replacement or removal, and the nodes that may join. Precedes
+    /// [`Self::report`].
+    pub fn review(&mut self, cx: &mut Context, peers: &PeerTable) {
         self.downtime.review(cx, peers);
+        self.admission.review(cx);
+    }
+
+    /// Answers a non-member that asks to join.
+    pub fn on_join_request(
+        &mut self,
+        cx: &mut Context,
+        peers: &PeerTable,
+        from: Sender,
+        request: JoinRequest,
+    ) {
+        let Some(record) = cx.record() else { return };
+        let JoinRequest { name, directory, dc, zone, weight } = request;
+        let member = Member { node: from.node(), folder: directory };
+        let entry = RosterEntry { member, name, dc, zone, weight, state: MemberState::Serving };
+        let members = Members { record: &record, peers, downtime: &self.downtime };
+        if let Some(reply) = self.admission.on_request(cx, &members, first_live_voter(&record, peers), entry)
+        {
+            cx.reply(from, Gossip::JoinReply(reply));
+        }
     }
 
     /// Records a member's progress, given as indexes into the moves of the record `version`.
@@ -106,7 +133,8 @@ impl Topology {
     pub fn report(&mut self, cx: &mut Context, peers: &PeerTable, shards: &LocalShards) -> bool {
         let Some(record) = cx.record().filter(|record| self.is_changing(record)) else {
             let downtime = core::mem::take(&mut self.downtime);
-            *self = Topology { downtime, states: self.states, ..Topology::default() };
+            let admission = core::mem::take(&mut self.admission);
+            *self = Topology { downtime, admission, states: self.states, ..Topology::default() };
             return false;
         };
         let Some(driver) = first_live_voter(&record, peers) else {
@@ -155,8 +183,8 @@ impl Topology {
         self.propose_at = Some(cx.now.plus_ms(gap_ms.max(members * PROPOSAL_GAP_MS_PER_MEMBER)));
     }
 
-    /// The record that follows `base`, if a member's state changes, a move starts or ends, or a drained or
-    /// long-replaced member can be removed.
+    /// The record that follows `base`, if a member's state changes, nodes join, a move starts or ends, or a
+    /// drained or long-replaced member can be removed.
     pub fn next_record(&self, cx: &Context, peers: &PeerTable, base: &Record) -> Option<Record> {
         let can_receive = |member: &Member| {
             peers.is_alive(&member.node)
@@ -164,7 +192,9 @@ impl Topology {
         };
         let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.ring_version);
         let is_expired = |node: &NodeId| self.downtime.is_expired(cx, peers, base, node);
+        let members = Members { record: base, peers, downtime: &self.downtime };
         base.with_transitions(&self.downtime.plan(cx, peers, base).transitions)
+            .or_else(|| self.admission.next_record(cx, &members))
             .or_else(|| {
                 base.advance_moves(
                     |one| self.progress(peers, base, one),
@@ -174,6 +204,11 @@ impl Topology {
             })
             .or_else(|| base.without_decommissioned(is_drained))
             .or_else(|| base.without_replaced(is_expired))
+    }
+
+    /// Completes `next`, the successor of `base`: the nodes that join in it replace members that are gone.
+    pub fn with_successors(&self, cx: &Context, peers: &PeerTable, base: &Record, next: Record) -> Record {
+        self.downtime.with_successors(cx, peers, base, &next).unwrap_or(next)
     }
 
     /// Starts a cooldown for the target of each failed move. Called when the successor of `base` is proposed.
@@ -204,7 +239,10 @@ impl Topology {
             let has_leaving = record.roster.iter().any(|entry| entry.state == MemberState::Leaving);
             self.states = RosterStates { version: record.ring_version, has_leaving };
         }
-        record.target.is_some() || self.states.has_leaving || self.downtime.has_change()
+        record.target.is_some()
+            || self.states.has_leaving
+            || self.downtime.has_change()
+            || self.admission.has_change()
     }
 
     /// The progress of one of the record's moves, according to the members' reports.

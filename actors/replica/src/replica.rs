@@ -270,6 +270,7 @@ impl Replica {
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
+            | Fact::JoinAnswered(_)
             | Fact::ConditionsChanged(_)
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)

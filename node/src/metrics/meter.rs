@@ -6,6 +6,7 @@ use super::collections::CollectionMeter;
 use super::gc_pause::GcPauseAge;
 use super::pins::PinLog;
 use super::rebalancing::{Progress, Rebalancing};
+use super::refusals::RefusalLog;
 use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
 use super::risks::RiskMeter;
@@ -42,6 +43,7 @@ pub struct Meter {
     channels: ChannelMeter,
     collections: CollectionMeter,
     pins: PinLog,
+    refusals: RefusalLog,
     retries_known: Counter,
     body_clashes: Counter,
     value_reads_avoided: Counter,
@@ -113,6 +115,7 @@ impl Meter {
             channels: ChannelMeter::new(),
             collections: CollectionMeter::new(),
             pins: PinLog::default(),
+            refusals: RefusalLog::default(),
             retries_known: counter!("anser_retries_known_total"),
             body_clashes: counter!("anser_body_clashes_total"),
             value_reads_avoided: counter!("anser_value_reads_avoided_total"),
@@ -217,6 +220,7 @@ impl Meter {
                 Some(self.cluster().record.as_ref()?.keyspace_by_id(collection.keyspace)?.name.to_string())
             }),
             Count::PinEnded { shard, cause } => self.pins.on_ended(shard, cause),
+            Count::MemberRefused(refusal) => self.refusals.warn(&refusal),
             Count::RetryKnown => self.retries_known.increment(1),
             Count::ValueReadAvoided => self.value_reads_avoided.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),
@@ -415,6 +419,7 @@ impl Meter {
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
+            | Fact::JoinAnswered(_)
             | Fact::ConditionsChanged(_)
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)

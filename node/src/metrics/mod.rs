@@ -10,6 +10,7 @@ mod names;
 mod pins;
 pub(crate) mod process;
 mod rebalancing;
+mod refusals;
 mod registers;
 mod replication_lag;
 mod risks;

@@ -7,6 +7,7 @@ use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
 use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
+use anser_proto::join::JoinStatus;
 use anser_proto::risk::RiskReport;
 use anser_proto::sync::Condition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,8 @@ pub(crate) struct Facts {
     pub(crate) clustered_peer: Option<String>,
     /// The problems of this node's certificate files, each with its remedy.
     pub(crate) certificate_warnings: Arc<[String]>,
+    /// The cluster's answer to this node's requests to join, while it has no ring record.
+    pub(crate) join_status: Option<JoinStatus>,
 }
 
 impl Facts {

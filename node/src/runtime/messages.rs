@@ -1,4 +1,5 @@
-//! Log messages for changes in peer liveness, rebuild progress, clock skew and the data directory's status.
+//! Log messages for changes in membership, peer liveness, rebuild progress, clock skew and the data
+//! directory's status.
 //!
 //! Invariant: a condition is logged when it starts and ends, not repeatedly. Deliberately absent: decisions,
 //! which the actors make.
@@ -7,15 +8,62 @@ use super::facts::Facts;
 use super::rebuild_progress::{Estimate, RebuildProgress};
 use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::NodeId;
+use anser_model::ring::{MemberState, Record};
 use anser_proto::gossip::PeerState;
+use anser_proto::join::JoinStatus;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
 /// Rebuild progress is logged once per this many partitions.
 const PROGRESS_PARTITIONS: usize = 16;
 
+/// Logs the members that have joined, are leaving, were replaced or were removed.
+pub(crate) fn log_members(before: Option<&Record>, now: &Record) {
+    let Some(before) = before.filter(|before| before.since != now.since) else { return };
+    for entry in &now.roster {
+        let name = &entry.name;
+        match (before.entry(&entry.member.node).map(|known| known.state), entry.state) {
+            (None, _) => tracing::info!("{name} has joined data centre {}", entry.dc),
+            (Some(known), state) if known == state => {}
+            (Some(_), MemberState::Leaving) => tracing::info!("{name} is leaving the cluster"),
+            (Some(_), MemberState::Replaced) => tracing::info!("{name} is replaced until it returns"),
+            (Some(_), MemberState::Serving | MemberState::Drained) => {}
+        }
+    }
+    for entry in before.roster.iter().filter(|entry| now.entry(&entry.member.node).is_none()) {
+        tracing::info!("{} was removed from the cluster", entry.name);
+    }
+}
+
+/// Why a node that asks to join is not a member yet.
+pub(crate) fn describe_join_status(status: JoinStatus) -> String {
+    match status {
+        JoinStatus::Pending => "this node joins its cluster once it has been reachable for a few seconds".into(),
+        JoinStatus::AwaitingReplacement => {
+            "this node joins its cluster within about a minute: a member has just died, and it will replace that \
+             member unless it returns"
+                .into()
+        }
+        JoinStatus::Refused(refusal) => format!("the cluster refuses to let this node join: {refusal}"),
+    }
+}
+
+/// Logs a new answer to this node's requests to join.
+pub(crate) fn log_join_status(status: JoinStatus) {
+    match status {
+        JoinStatus::Pending | JoinStatus::AwaitingReplacement => {
+            tracing::info!("{}", describe_join_status(status));
+        }
+        JoinStatus::Refused(_) => tracing::warn!("{}", describe_join_status(status)),
+    }
+}
+
 /// Logs the members that died or recovered.
 pub(crate) fn log_liveness(facts: &Facts, now: &Peers) {
+    if facts.record.is_none() {
+        // Members ignore the probes of a node that has not joined yet.
+        return;
+    }
     for (node, peer) in now {
         let before = facts.peers.get(node).map(|before| before.state);
         match (before, peer.state) {

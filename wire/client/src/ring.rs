@@ -5,7 +5,10 @@ use crate::error::RingError;
 use crate::operations::changes::{self, order};
 use crate::transport::modes::with_modes;
 use crate::transport::monitor;
-pub use anser_model::ring::{Blocker, Guard, HeldHealing, MemberChange, NodeName, Warning, Weight};
+pub use anser_model::ring::{
+    BadNamePattern, Blocker, Guard, HeldHealing, JoinPolicy, JoinPolicyChange, MemberChange, NamePattern,
+    NodeName, Warning, Weight,
+};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::Role;

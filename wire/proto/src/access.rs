@@ -8,10 +8,11 @@ use crate::admin::AdminRequest;
 use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::ClientRequest;
 use crate::gateway::gateway_of;
+use crate::gossip::Gossip;
 use crate::sync::SyncRequest;
 use crate::{Body, Envelope, Refusal, Role};
 use anser_model::operation::Command;
-use anser_model::ring::{AccessList, Change, Permission, Record};
+use anser_model::ring::{AccessList, Change, MemberChange, MemberChanges, Permission, Record};
 use anser_model::{NodeId, RingVersion};
 
 /// The sender of a message, according to its certificate.
@@ -93,6 +94,14 @@ pub fn authorize_locally(
         return if needs_ring(&envelope.body) { Err(Denial::NoRing) } else { Ok(()) };
     };
     match (sender, &envelope.body) {
+        // A node may always learn that it was removed.
+        (Sender::Node(..), Body::Admin(AdminRequest::DescribeDeparture)) => Ok(()),
+        // The change selects the member by name, and a key may have certificates with several names.
+        (Sender::Node(name, node), Body::Admin(_))
+            if record.entry(&node).is_some_and(|entry| entry.name.as_str() != name) =>
+        {
+            Err(Denial::NotMember)
+        }
         (Sender::Node(_, node), _) if record.entry(&node).is_some() => Ok(()),
         _ if is_revoked(sender, record) => Err(Denial::Revoked),
         // Gossip tells a node that it was removed, and brings the ring to a member that missed the sender's
@@ -144,7 +153,17 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
         Body::Admin(AdminRequest::ChangeRing { change: Change::Access(change), .. }) => {
             sender == Sender::Operator(change.operator.as_str()) && to == Role::Membership
         }
-        Body::Admin(_) => matches!(sender, Sender::Operator(_)) && to == Role::Membership,
+        Body::Admin(request) => {
+            let may_send = match sender {
+                Sender::Operator(_) => true,
+                Sender::Node(name, node) => node == envelope.to.node && is_own_departure(name, request),
+                Sender::Client(_) => false,
+            };
+            may_send && to == Role::Membership
+        }
+        Body::Gossip(Gossip::Join(request)) => {
+            matches!(sender, Sender::Node(name, _) if name == request.name.as_str())
+        }
         // Only a node's own actors answer its sessions and control its replicas.
         Body::ClientReply(_)
         | Body::AdminReply(_)
@@ -178,6 +197,19 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
         | Body::Synced(_) => is_node,
     };
     if is_allowed && to != Role::Session { Ok(()) } else { Err(Denial::WrongKind) }
+}
+
+/// Whether a request only serves to decommission the node `name`, and keeps the replication factor.
+fn is_own_departure(name: &str, request: &AdminRequest) -> bool {
+    match request {
+        AdminRequest::DescribeDeparture => true,
+        AdminRequest::ChangeRing { change: Change::Members(asked), .. } => {
+            let MemberChanges { changes, fewer_replicas, since: _ } = asked;
+            let is_self = matches!(&changes[..], [(leaver, MemberChange::Remove)] if leaver.as_str() == name);
+            is_self && !fewer_replicas
+        }
+        _ => false,
+    }
 }
 
 /// Whether a message must wait until the receiver has a ring record. Gossip and administration are how it
@@ -219,6 +251,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         | ClientRequest::DescribeKeyspaces
         | ClientRequest::DescribeModes
         | ClientRequest::DescribeGroups
+        | ClientRequest::DescribeJoinPolicies
         | ClientRequest::DescribeRecord => true,
     }
 }

@@ -4,6 +4,7 @@
 use crate::sync::TreeName;
 use crate::{Capability, Version};
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::{
     AccessAction, AccessList, Change, ChangeError, ChangeId, DcName, NodeName, Weight, ZoneName,
@@ -52,6 +53,9 @@ pub enum AdminRequest {
     },
     /// Asks for the access list that the node enforces.
     DescribeAccess,
+    /// Asks how far the node is from having left its cluster. Reply: [`AdminReply::Departure`]. Needs
+    /// [`Capability::AutoJoin`].
+    DescribeDeparture,
 }
 
 /// The protocol version that every member must run before a change is made.
@@ -62,6 +66,7 @@ pub fn required_version(change: &Change) -> Version {
             AccessAction::Restore(_) => Capability::AccessBackup.since(),
         },
         Change::CreateGrouped { .. } => Capability::Groups.since(),
+        Change::JoinPolicy(_) => Capability::AutoJoin.since(),
         Change::CreateKeyspace { .. }
         | Change::AlterKeyspace { .. }
         | Change::DropKeyspace { .. }
@@ -105,6 +110,29 @@ pub enum AdminReply {
     },
     /// The reply to [`AdminRequest::DescribeAccess`].
     Access(AccessDescription),
+    /// The reply to [`AdminRequest::DescribeDeparture`].
+    Departure(Departure),
+}
+
+/// How far a node is from having left its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Departure {
+    /// The node has no ring record, and so no data.
+    NoCluster,
+    /// The node is a member, and is not being decommissioned.
+    Staying {
+        /// Its ring version.
+        ring_version: RingVersion,
+    },
+    /// The node is being decommissioned.
+    Leaving {
+        /// The partition replicas that it still holds.
+        replicas: u64,
+        /// The reasons why it may be unable to finish, each as one line for display.
+        blockers: Vec<String>,
+    },
+    /// The node was permanently removed.
+    Removed,
 }
 
 /// The access list that one node enforces.

@@ -18,7 +18,7 @@ use crate::watch::{Ticket, WaitRequest};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use anser_model::ring::{DcName, Keyspace, NodeName, ZoneName};
+use anser_model::ring::{DcName, JoinPolicy, Keyspace, NodeName, ZoneName};
 pub use anser_model::state::body_bytes;
 use anser_model::{Body, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RequestId, RingVersion};
 use bytes::Bytes;
@@ -81,6 +81,8 @@ pub enum ClientRequest {
     DescribeCuts,
     /// Takes, reads or ends a snapshot. Sent to a coordinator. Needs [`crate::Capability::Snapshots`].
     Snapshot(Box<SnapshotRequest>),
+    /// Asks for the join policies. Sent to membership. Needs [`crate::Capability::AutoJoin`].
+    DescribeJoinPolicies,
 }
 
 /// A request to write or delete a key.
@@ -182,6 +184,8 @@ pub enum Outcome {
     Cuts(Vec<(NodeId, CutReport)>),
     /// The reply to [`ClientRequest::Snapshot`].
     Snapshot(Box<SnapshotReply>),
+    /// The reply to [`ClientRequest::DescribeJoinPolicies`], sorted by data centre.
+    JoinPolicies(Vec<(DcName, JoinPolicy)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -371,6 +375,7 @@ impl ClientRequest {
             | ClientRequest::DescribeCuts
             | ClientRequest::DescribeModes
             | ClientRequest::DescribeGroups
+            | ClientRequest::DescribeJoinPolicies
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
@@ -408,6 +413,7 @@ impl ClientReply {
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Risks(risks) => risks.payload_bytes(),
             Outcome::Cuts(cuts) => cuts.iter().map(|(_, cut)| size_of_val(cut.unreachable.as_slice())).sum(),
+            Outcome::JoinPolicies(policies) => size_of_val(policies.as_slice()),
             Outcome::Hints(hints) => size_of_val(hints.as_slice()),
             Outcome::WanLinks(links) => size_of_val(links.as_slice()),
             Outcome::Cluster(_)

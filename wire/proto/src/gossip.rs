@@ -4,6 +4,8 @@
 //! Sources: Das et al., "SWIM" (2002); Dadgar et al., "Lifeguard" (2017).
 
 use crate::Version;
+use crate::join::{JoinReply, JoinRequest};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::ring::RecordDelta;
 use anser_model::{DirectoryId, NodeId, RingVersion};
@@ -143,6 +145,10 @@ pub enum Gossip {
         /// How long the report holds, unless it is renewed.
         ttl_ms: u64,
     },
+    /// Asks to become a member. Needs [`AutoJoin`](crate::Capability::AutoJoin).
+    Join(Box<JoinRequest>),
+    /// The reply to `Join`.
+    JoinReply(JoinReply),
 }
 
 /// A Paxos ballot: one attempt to decide a ring record. The higher ballot wins.
@@ -252,6 +258,8 @@ impl Gossip {
             | Gossip::MoveReport { .. }
             | Gossip::ReadyToLeave { .. }
             | Gossip::Stuttering { .. }
+            | Gossip::Join(_)
+            | Gossip::JoinReply(_)
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => false,
         }
@@ -281,6 +289,8 @@ impl Gossip {
             | Gossip::MoveReport { .. }
             | Gossip::ReadyToLeave { .. }
             | Gossip::Stuttering { .. }
+            | Gossip::Join(_)
+            | Gossip::JoinReply(_)
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => 0,
         }

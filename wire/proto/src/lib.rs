@@ -23,6 +23,7 @@ pub mod gateway;
 pub mod gossip;
 pub mod hello;
 pub mod indirect;
+pub mod join;
 pub mod keep_alive;
 mod key_location;
 pub mod mismatch;

@@ -70,6 +70,8 @@ pub enum Capability {
     Stubs,
     /// Ring records that say when a member was replaced, for its automatic removal.
     ReplacementTimes,
+    /// Join policies in ring records, the messages of [`join`](crate::join), and a node's request to leave.
+    AutoJoin,
     /// Transactions wait two leases for a key, and proposers send [`Body::Blocked`](crate::Body::Blocked).
     PatientWaiters,
     /// [`Body::Detour`](crate::Body::Detour), and the messages of [`indirect`](crate::indirect).
@@ -115,6 +117,7 @@ impl Capability {
             Capability::Holes
             | Capability::Stubs
             | Capability::ReplacementTimes
+            | Capability::AutoJoin
             | Capability::PatientWaiters
             | Capability::Detours
             | Capability::MajorityProposers

@@ -14,11 +14,13 @@ use crate::protocol_version::ProtocolVersions;
 use crate::stale_directory::PeerDirectories;
 use crate::swim::PeerTable;
 use crate::topology::{Topology, first_live_voter};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use anser_machine::{Count, MemberRefusal};
 use anser_model::NodeId;
-use anser_model::ring::{Change, ChangeId, Electorate, Record};
+use anser_model::ring::{Change, ChangeError, ChangeId, Electorate, Record};
 use anser_proto::admin::{AdminReply, NotChanged, required_version};
 use anser_proto::gossip::{Ballot, Gossip};
 use anser_proto::{Capability, Refusal, Tick};
@@ -300,7 +302,7 @@ impl Proposer<'_> {
 
     /// The successor of `base`: with a requested change, else a topology change, else only new voters.
     fn next_record(&mut self, cx: &mut Context, base: &Record, attempt: &Attempt) -> Option<Record> {
-        let mut record = match self.apply_first_request(cx, base, &attempt.electorate) {
+        let record = match self.apply_first_request(cx, base, &attempt.electorate) {
             Some(record) => record,
             None if attempt.electorate != Electorate::Voters => return None,
             None => {
@@ -311,6 +313,7 @@ impl Proposer<'_> {
                 record
             }
         };
+        let mut record = self.topology.with_successors(cx, self.peers, base, record);
         if self.versions.cluster().supports(Capability::ReplacementTimes) {
             record.set_replacement_times(cx.corrected_wall_ms);
         }
@@ -334,7 +337,10 @@ impl Proposer<'_> {
                     return Some(record);
                 }
                 Ok(None) => AdminReply::Changed { ring_version: base.ring_version },
-                Err(error) => AdminReply::NotChanged(NotChanged::Refused(error)),
+                Err(error) => {
+                    report_refusal(cx, &first.change, &error);
+                    AdminReply::NotChanged(NotChanged::Refused(error))
+                }
             };
             if let Some(operator) = self.state.queue.pop_front()?.operator {
                 cx.respond_admin(operator, reply);
@@ -370,5 +376,15 @@ impl Proposer<'_> {
 
     fn eligibility(&self, cx: &Context) -> Eligibility<'_> {
         Eligibility::new(cx, self.peers, self.directories)
+    }
+}
+
+/// Reports a refused change of members to the log, since a termination hook may have requested it. An
+/// outdated plan is no refusal: its author plans again.
+fn report_refusal(cx: &mut Context, change: &Change, error: &ChangeError) {
+    if let Change::Members(changes) = change
+        && *error != ChangeError::Outdated
+    {
+        cx.out.count(Count::MemberRefused(Box::new(MemberRefusal::Changes(changes.clone(), error.clone()))));
     }
 }

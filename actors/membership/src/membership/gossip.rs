@@ -5,13 +5,27 @@ use crate::context::{Context, Sender};
 use anser_model::RingVersion;
 use anser_proto::Role;
 use anser_proto::gossip::{DirectoryMark, Gossip, RememberedMark};
+use anser_proto::join::JoinReply;
 
 impl Components {
     pub(super) fn on_gossip(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
         if from.address.role != Role::Membership {
             return;
         }
-        let gossip = self.consensus.expand_delta(gossip);
+        let gossip = match self.consensus.expand_delta(gossip) {
+            Gossip::Join(request) if !cx.is_member(&from.node()) => {
+                return self.topology.on_join_request(cx, self.swim.peers(), from, *request);
+            }
+            // The sender ignores this node's other gossip until it is a member.
+            Gossip::JoinReply(JoinReply::Redirect { node, address }) if cx.record().is_none() => {
+                self.application.on_redirect(cx.now, node);
+                return self.on_peer_address(cx, node, address);
+            }
+            Gossip::JoinReply(JoinReply::Status(status)) if cx.record().is_none() => {
+                return self.application.on_status(cx, from, status);
+            }
+            gossip => gossip,
+        };
         // A proposer sends Paxos messages to its own acceptor as well.
         if from.node() != cx.me() {
             if !self.swim.peers().admits(cx, &from.node()) {
@@ -75,6 +89,10 @@ impl Components {
             }
             Gossip::ReadyToLeave { ring_version } => self.topology.on_drained(node, ring_version),
             Gossip::Stuttering { ttl_ms } => self.stutter.on_report(cx, node, ttl_ms),
+            Gossip::Join(_) => cx.reply(from, Gossip::JoinReply(JoinReply::Member)),
+            // The ping tells the sender this node's address. The reply's ring version causes a pull.
+            Gossip::JoinReply(JoinReply::Member) => self.swim.ping(cx, node),
+            Gossip::JoinReply(JoinReply::Redirect { .. } | JoinReply::Status(_)) => {}
             Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.report(cx)),
             Gossip::QueryClockReply { wall_ms, cluster } => {
                 self.versions.on_report(cx, node, cluster);

@@ -13,9 +13,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Fact};
 use anser_model::merkle::TreeId;
-use anser_model::ring::{Record, Replicas, RosterEntry};
+use anser_model::ring::{MemberState, Record, Replicas, RosterEntry};
 use anser_model::{Hlc, Member, NodeId, PartitionId};
-use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest, NodeDescription, ReplicasDescription};
+use anser_proto::admin::{
+    AccessDescription, AdminReply, AdminRequest, Departure, NodeDescription, ReplicasDescription,
+};
 use anser_proto::client::{
     ClientReply, ClientRequest, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
 };
@@ -27,8 +29,11 @@ use core::net::SocketAddr;
 
 impl Components {
     pub(super) fn on_admin_request(&mut self, cx: &mut Context, from: Sender, request: AdminRequest) {
-        // `join` asks a removed node for its identity, to explain why it cannot return.
-        let is_refused = self.consensus.is_removed() && request != AdminRequest::DescribeNode;
+        // `join` asks a removed node for its identity, to explain why it cannot return. `leave` waits for
+        // the removal.
+        let is_about_removal =
+            matches!(request, AdminRequest::DescribeNode | AdminRequest::DescribeDeparture);
+        let is_refused = self.consensus.is_removed() && !is_about_removal;
         if is_refused || self.startup != Startup::Loaded {
             return cx.refuse(from, Refusal::NotServing);
         }
@@ -57,6 +62,7 @@ impl Components {
                 Some(record) => AdminReply::Access(describe_access(&record)),
                 None => return cx.refuse(from, Refusal::NotServing),
             },
+            AdminRequest::DescribeDeparture => AdminReply::Departure(self.describe_departure(cx)),
             AdminRequest::DescribeStored => AdminReply::Stored { bytes: self.shards.stored_bytes() },
             AdminRequest::DescribeReplicas => AdminReply::Replicas(self.describe_lost_replicas(cx)),
         };
@@ -101,6 +107,9 @@ impl Components {
             (ClientRequest::DescribeGroups, Some(record)) => {
                 Outcome::Groups(record.grouped.iter().copied().collect())
             }
+            (ClientRequest::DescribeJoinPolicies, Some(record)) => {
+                Outcome::JoinPolicies(record.join_policies.clone().into_iter().collect())
+            }
             (ClientRequest::DescribeDifferences, Some(_)) => {
                 Outcome::Differences(self.describe_differences(cx, Version::THREE))
             }
@@ -135,6 +144,19 @@ impl Components {
     fn describe_node(&self, cx: &Context) -> NodeDescription {
         let Config { member, name, dc, zone, weight, address, .. } = cx.local.config.clone();
         NodeDescription { member, name, dc, zone, weight, address, genesis: self.consensus.genesis() }
+    }
+
+    fn describe_departure(&self, cx: &Context) -> Departure {
+        let Some(record) = cx.record() else { return Departure::NoCluster };
+        let Some(own) = record.entry(&cx.me()).filter(|_| !self.consensus.is_removed()) else {
+            return Departure::Removed;
+        };
+        if own.state != MemberState::Leaving {
+            return Departure::Staying { ring_version: record.ring_version };
+        }
+        let replicas = count_replicas(&record).get(&cx.me()).copied().unwrap_or(0).into();
+        let blockers = record.blockers(|node| self.swim.peers().is_up(node));
+        Departure::Leaving { replicas, blockers: blockers.iter().map(ToString::to_string).collect() }
     }
 
     fn describe_lost_replicas(&self, cx: &Context) -> ReplicasDescription {

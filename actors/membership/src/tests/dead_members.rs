@@ -134,6 +134,15 @@ fn member_without_a_recorded_time_is_removed_by_the_monotonic_clock() {
 }
 
 #[test]
+fn member_that_dies_while_it_leaves_is_removed_after_the_same_delay() {
+    let mut record = healed(&genesis(5), None);
+    record.roster.iter_mut().find(|entry| entry.member.node == dead()).unwrap().state = MemberState::Leaving;
+    let mut driver = Driver::new(record, RemoveAfter::Ms(40_000), Version::FIVE);
+    assert!(!driver.removes_within(39));
+    assert!(driver.removes_within(15));
+}
+
+#[test]
 fn member_that_returns_at_the_last_moment_is_reinstated() {
     let record = healed(&genesis(5), Some(100 * HOUR_MS));
     let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS), Version::FIVE);

@@ -5,14 +5,15 @@
 use crate::slots::{PeersSlot, encode};
 use crate::{Config, Membership, Probing};
 use anser_machine::{
-    ClockOffsets, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, Peers,
-    Random, SlotName,
+    ClockOffsets, Count, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, MemberRefusal,
+    Now, Outbox, Peers, Random, SlotName,
 };
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Member, NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX};
 use anser_proto::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
+use anser_proto::join::JoinStatus;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, TrafficClass, Version};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,6 +167,8 @@ pub struct Cluster {
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Messages sent to client sessions.
     pub replies: Vec<Envelope>,
+    pub refusals: Vec<MemberRefusal>,
+    pub join_statuses: BTreeMap<NodeId, Option<JoinStatus>>,
     pub messages: u64,
     /// The record of each ring version, from the first node that adopted it.
     pub decided: BTreeMap<RingVersion, Arc<Record>>,
@@ -188,6 +191,8 @@ impl Cluster {
             delay_us_max: 2_000,
             cut: BTreeSet::new(),
             replies: Vec::new(),
+            refusals: Vec::new(),
+            join_statuses: BTreeMap::new(),
             messages: 0,
             decided: BTreeMap::new(),
             news: false,
@@ -453,6 +458,8 @@ impl Cluster {
                 self.news = true;
                 self.hosts.get_mut(&node).unwrap().trust = Some(trust);
             }
+            Effect::Publish(Fact::JoinAnswered(status)) => _ = self.join_statuses.insert(node, status),
+            Effect::Count(Count::MemberRefused(refusal)) => self.refusals.push(*refusal),
             other => panic!("unexpected effect: {other:?}"),
         }
     }

@@ -1,6 +1,6 @@
 //! Every kind of membership message, from a member, a removed node and a node that never joined.
 
-use super::harness::{ack, genesis, member, probe};
+use super::harness::{ack, address, genesis, member, probe};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
 use anser_model::RingVersion;
@@ -8,6 +8,7 @@ use anser_model::ring::{Change, ChangeId, ClusterSpec, Record, RecordDelta};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::{Ballot, Gossip, PeerState};
+use anser_proto::join::JoinReply;
 use anser_proto::{Body, Refusal, Version};
 
 const MEMBER: usize = 1;
@@ -89,7 +90,9 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
                 Gossip::PushRingDelta { base: own_record().ring_version, delta }
             }
             Gossip::PushRingDelta { .. } => Gossip::Stuttering { ttl_ms: 6000 },
-            Gossip::Stuttering { .. } => return None,
+            Gossip::Stuttering { .. } => super::auto_join::request(9),
+            Gossip::Join(_) => Gossip::JoinReply(JoinReply::Redirect { node: target, address: address(9) }),
+            Gossip::JoinReply(_) => return None,
         })
     };
     std::iter::successors(Some(probe(rumours())), next).collect()

@@ -1,5 +1,5 @@
 //! Tracks how long members have been dead. After `replace_after`, a member is replaced until it returns.
-//! After a further `remove_after`, it is removed.
+//! After a further `remove_after`, it is removed. A node that joins replaces it after a minute already.
 //!
 //! Invariant (I-122): the wall clock alone removes no member. This process must also have seen the member
 //! dead and replaced for `replace_after`, on its monotonic clock.
@@ -10,15 +10,21 @@ use crate::swim::PeerTable;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_machine::Fact;
-use anser_model::ring::{DiskUsage, HealingPlan, HeldHealing, Liveness, Record};
+use anser_model::ring::{
+    DcName, DiskUsage, HealingPlan, HeldHealing, Liveness, MemberState, Record, RosterEntry,
+};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::Tick;
+
+/// A member that has been dead for this long, or for `replace_after` if that is shorter, is *gone*: a node
+/// that joins takes its place. A reboot is usually over by then.
+const GONE_AFTER_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Downtime {
     /// The time at which this process first saw each dead member as dead.
     dead_since: BTreeMap<NodeId, Tick>,
-    /// The time at which it first saw each of them as both dead and replaced.
+    /// The time at which it first saw each of them as both dead and replaced, or dead and leaving.
     replaced_since: BTreeMap<NodeId, Tick>,
     /// The recorded times of the replacements that `replaced_since` refers to.
     replaced_at_ms: BTreeMap<NodeId, u64>,
@@ -117,15 +123,48 @@ impl Downtime {
         if cx.local.config.replace_after_ms.is_none() {
             return HealingPlan::default();
         }
-        let disk = |node: &NodeId| {
-            let full = DiskUsage { stored_bytes: 0, free_bytes: 0 };
-            self.disks.get(node).copied().or_else(|| self.full_disks.contains(node).then_some(full))
-        };
         let has_stalled = |node: &NodeId| self.replacements.has_stalled(cx.now, node);
-        record.plan_healing(|node| self.liveness(cx, peers, node), disk, has_stalled)
+        record.plan_healing(|node| self.liveness(cx, peers, node), |node| self.disk(node), has_stalled)
     }
 
-    /// Whether a replaced member has been dead for long enough to be removed.
+    /// `next`, in which the nodes that join also replace members that are gone. `None` if none does.
+    pub fn with_successors(
+        &self,
+        cx: &Context,
+        peers: &PeerTable,
+        base: &Record,
+        next: &Record,
+    ) -> Option<Record> {
+        // Without the setting, nothing would reinstate a member that returns.
+        cx.local.config.replace_after_ms?;
+        let liveness = |node: &NodeId| match self.liveness(cx, peers, node) {
+            Liveness::Dead if self.gone_at(cx, node).is_some_and(|at| at <= cx.now) => Liveness::LongDead,
+            other => other,
+        };
+        next.with_successors(base, liveness, |node| self.disk(node))
+    }
+
+    /// Whether a member no longer counts towards a join policy's maximum. A node that has just joined is
+    /// dead until its first contact, and must count meanwhile.
+    pub fn is_gone(&self, cx: &Context, peers: &PeerTable, entry: &RosterEntry) -> bool {
+        let node = &entry.member.node;
+        !peers.is_up(node)
+            && (entry.state == MemberState::Replaced || self.gone_at(cx, node).is_some_and(|at| at <= cx.now))
+    }
+
+    /// Whether a node that has asked to join `dc` since `asked_at` should wait, because a member there is
+    /// dead but not yet gone. Members that keep failing delay it no longer than one that stays dead.
+    pub fn awaits_replacement(&self, cx: &Context, record: &Record, dc: &DcName, asked_at: Tick) -> bool {
+        let is_serving_there = |node: &&NodeId| {
+            record.entry(node).is_some_and(|entry| entry.dc == *dc && entry.state == MemberState::Serving)
+        };
+        let mut gone_at =
+            self.dead_since.keys().filter(is_serving_there).filter_map(|node| self.gone_at(cx, node));
+        let waits_until = asked_at.plus_ms(cx.local.config.probing.join_probation_ms + gone_after_ms(cx));
+        cx.local.config.replace_after_ms.is_some() && cx.now < waits_until && gone_at.any(|at| at > cx.now)
+    }
+
+    /// Whether an outgoing member has been dead for long enough to be removed.
     pub fn is_expired(&self, cx: &Context, peers: &PeerTable, record: &Record, node: &NodeId) -> bool {
         self.liveness(cx, peers, node) == Liveness::LongDead
             && self.expires_at(cx, record, node).is_some_and(|at| at <= cx.now)
@@ -140,7 +179,7 @@ impl Downtime {
         self.replaced_since
             .retain(|node, _| self.replaced_at_ms.get(node) == record.replaced_at_ms.get(node));
         self.replaced_at_ms.clone_from(&record.replaced_at_ms);
-        let replaced = record.replaced_members().filter(|node| !peers.is_up(node));
+        let replaced = record.outgoing_members().filter(|node| !peers.is_up(node));
         self.replaced_since = replaced.map(|node| since(&self.replaced_since, node)).collect();
     }
 
@@ -154,6 +193,15 @@ impl Downtime {
         } else {
             Liveness::Dead
         }
+    }
+
+    fn disk(&self, node: &NodeId) -> Option<DiskUsage> {
+        let full = DiskUsage { stored_bytes: 0, free_bytes: 0 };
+        self.disks.get(node).copied().or_else(|| self.full_disks.contains(node).then_some(full))
+    }
+
+    fn gone_at(&self, cx: &Context, node: &NodeId) -> Option<Tick> {
+        Some(self.dead_since.get(node)?.plus_ms(gone_after_ms(cx)))
     }
 
     fn overdue_at(&self, cx: &Context, node: &NodeId) -> Option<Tick> {
@@ -171,4 +219,8 @@ impl Downtime {
         let confirmed_at = seen_at.plus_ms(cx.local.config.replace_after_ms?);
         Some(cx.now.plus_ms(left_ms).max(confirmed_at).min(by_monotonic_clock))
     }
+}
+
+fn gone_after_ms(cx: &Context) -> u64 {
+    cx.local.config.replace_after_ms.map_or(GONE_AFTER_MS, |after_ms| after_ms.min(GONE_AFTER_MS))
 }

@@ -1,6 +1,7 @@
 //! Commands that create, inspect and change a cluster: `init`, `join`, `repair` and `cluster ...`.
 
 mod accept_loss;
+mod auto_join;
 mod blockers;
 pub mod change;
 mod data_centres;
@@ -29,6 +30,8 @@ pub enum ClusterCommand {
     Ring(ring::RingArgs),
     #[command(flatten)]
     Topology(members::TopologyCommand),
+    /// Let nodes with matching names join by themselves
+    AutoJoin(auto_join::AutoJoinArgs),
     /// Make the members equal a list: initialize, join and decommission as needed
     Reconcile(reconcile::ReconcileArgs),
     /// Preview how much data topology changes would move
@@ -43,6 +46,7 @@ impl ClusterCommand {
             ClusterCommand::Status(args) => args.run().await,
             ClusterCommand::Ring(args) => args.run().await,
             ClusterCommand::Topology(command) => command.run().await,
+            ClusterCommand::AutoJoin(args) => args.run().await,
             ClusterCommand::Reconcile(args) => args.run().await,
             ClusterCommand::Plan(args) => args.run().await,
             ClusterCommand::AcceptLoss(args) => args.run().await,

@@ -1,8 +1,8 @@
 //! `anser cluster status`: lists the members as one node sees them, and the links between data centres.
 
-use super::data_centres;
 use super::risks::Risks;
 use super::status_json::StatusJson;
+use super::{auto_join, data_centres};
 use crate::failure::Failure;
 use crate::output::name_of;
 use crate::{ClientArgs, output};
@@ -17,8 +17,8 @@ use anser_node::runtime::{MAJORITY_CLOCK, describe_clock_skew};
 REPLICAS counts partition replicas over all keyspaces; keyspaces with the same replication setting
 share replica sets and count once. Lines that begin with `blocked:` report why a topology change
 cannot finish, or why a dead member is not replaced, and how to proceed. Further lines show partitions
-that lack live replicas, corruption, lost pages, a paused tombstone GC, the age of the last scrub, and
-live members that cannot connect to each other.
+that lack live replicas, corruption, lost pages, a paused tombstone GC, the age of the last scrub,
+live members that cannot connect to each other, and the auto-join policies.
 
 With several data centres, a second table shows how far each is behind each PEER, and its traffic
 with that PEER: over the last ten seconds, and since its nodes started.
@@ -42,18 +42,20 @@ impl StatusArgs {
                 }
                 None => (Risks::default(), Vec::new()),
             };
-            // The differences are optional: the status is useful without them.
-            Ok((cluster, client.differences().await.ok().flatten(), ring, risks, centres))
+            // These are optional: the status is useful without them.
+            let (differences, policies) = tokio::join!(client.differences(), client.join_policies());
+            Ok((cluster, differences.ok().flatten(), policies.ok(), ring, risks, centres))
         };
-        let (cluster, differences, ring, risks, centres) =
+        let (cluster, differences, policies, ring, risks, centres) =
             self.client.run(describe).await.map_err(|failure| failure.at("cluster status"))?;
         if self.client.json {
             let status = StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &risks, &centres);
-            return output::json(&status);
+            return output::json(&status.with_join_policies(policies));
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
         let notes = notes.chain(ring.iter().flat_map(rebalancing_notes)).chain(risks.ring_lines());
         let notes = notes.chain(risks.reported().into_iter().flatten().map(|risk| risk.message));
+        let notes = notes.chain(policies.iter().flat_map(auto_join::lines));
         let tables = core::iter::once(table(&cluster)).chain(data_centres::lines(&centres));
         output::line(&tables.chain(notes).collect::<Vec<_>>().join("\n"))
     }
@@ -95,7 +97,7 @@ fn rebalancing_notes(ring: &Ring) -> Vec<String> {
             0 => "other nodes hold its replicas until it returns".to_owned(),
             left => format!("{left} of its replicas have not been re-replicated"),
         };
-        lines.push(format!("{} has been down for longer than `replace_after`: {progress}", member.name));
+        lines.push(format!("{} is down and was replaced: {progress}", member.name));
     }
     lines
 }

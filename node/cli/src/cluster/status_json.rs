@@ -2,6 +2,7 @@
 //!
 //! Invariant: scripts rely on this document, so fields may be added but never renamed.
 
+use super::auto_join::Policies;
 use super::data_centres::DataCentreJson;
 use super::risks::{LiveReplicasJson, Risks};
 use crate::output::json::Explained;
@@ -36,6 +37,8 @@ pub struct StatusJson {
     risks: Option<Vec<Risk>>,
     /// The pairs of live members without a connection; `None` if no node supports their reports.
     cuts: Option<Cuts>,
+    /// The join policies by data centre; `None` if no node reported them.
+    auto_join: Option<Policies>,
 }
 
 /// Version and clock differences between the members, by node name.
@@ -91,7 +94,12 @@ impl StatusJson {
             live_replicas: ring.map(|_| risks.live_replicas.clone()),
             risks: risks.reported(),
             cuts: risks.cuts.clone(),
+            auto_join: None,
         }
+    }
+
+    pub(super) fn with_join_policies(self, auto_join: Option<Policies>) -> StatusJson {
+        StatusJson { auto_join, ..self }
     }
 }
 

@@ -54,6 +54,7 @@ impl PeerTracker {
         match fact {
             Fact::RingAdopted(record) => {
                 self.cluster.set(record.cluster);
+                messages::log_members(facts.record.as_deref(), record);
                 facts.record = Some(record.clone());
             }
             Fact::PeersChanged(peers) => {
@@ -68,6 +69,10 @@ impl PeerTracker {
                 facts.peers = peers.clone();
             }
             Fact::HealingHeld(held) => facts.held_healing = held.clone(),
+            Fact::JoinAnswered(status) => {
+                status.iter().copied().for_each(messages::log_join_status);
+                facts.join_status = *status;
+            }
             Fact::StutteringChanged(nodes) => {
                 messages::log_stuttering(&facts, nodes);
                 facts.stuttering = nodes.clone();

@@ -29,6 +29,7 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::Pin(_)) | Body::Replicated(ReplicaReply::Pin(_)) => Version::FIVE,
         Body::Gateway(_) | Body::GatewayReply(_) => Version::FIVE,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
+        Body::Gossip(Gossip::Join(_) | Gossip::JoinReply(_)) => Version::FIVE,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)
         | Body::Synced(SyncReply::GroupsListed { .. }) => Version::FOUR,

@@ -198,6 +198,8 @@ impl Names {
             Gossip::PushRing { records } => format!("{} records", records.len()),
             Gossip::QueryClock | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
             Gossip::Stuttering { ttl_ms } => format!("for {ttl_ms} ms"),
+            Gossip::Join(request) => format!("as {} in {}", request.name, request.dc),
+            Gossip::JoinReply(reply) => format!("{reply:?}"),
             Gossip::ReadyToLeave { ring_version } => format!("at ring version {}", ring_version.0),
             Gossip::QueryClockReply { cluster, .. } => format!("cluster protocol version {cluster}"),
             Gossip::Prepare { ring_version, ballot } => {
@@ -369,6 +371,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::TablesChanged { .. }
         | Fact::RootsChanged { .. }
         | Fact::HealingHeld(_)
+        | Fact::JoinAnswered(_)
         | Fact::ConditionsChanged(_)
         | Fact::RisksChanged(_)
         | Fact::ScrubChanged(_)

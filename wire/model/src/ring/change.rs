@@ -4,6 +4,7 @@
 //! applied again. Deliberately absent: the consensus that decides a record, and the transfer of data.
 
 mod access;
+mod auto_join;
 mod dead_members;
 mod linearizable;
 mod members;
@@ -14,6 +15,7 @@ mod voters;
 
 use super::access::{AccessChange, AccessError};
 use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
+use super::join_policy::JoinPolicyChange;
 use super::placement::{Placement, PlacementError};
 use super::record::{BadRecord, CHANGES_MAX, ChangeId, KEYSPACES_MAX, Record};
 use crate::id::{Member, NodeId, RingVersion};
@@ -96,6 +98,8 @@ pub enum Change {
         /// Whether the keyspace is also linearizable.
         is_linearizable: bool,
     },
+    /// Changes which nodes may join by themselves. Since protocol 5.
+    JoinPolicy(JoinPolicyChange),
 }
 
 /// Optional keyspace properties, for creating or altering a keyspace.
@@ -257,6 +261,10 @@ impl Record {
                 next.change_access(change)?;
                 next.since = self.since;
             }
+            Change::JoinPolicy(change) => {
+                next.change_join_policy(change)?;
+                next.since = self.since;
+            }
         }
         next.reconcile_access()?;
         next.reconcile_linearizable();
@@ -266,6 +274,7 @@ impl Record {
         if next.keyspaces == self.keyspaces
             && next.roster == self.roster
             && next.access == self.access
+            && next.join_policies == self.join_policies
             && is_by_voters
         {
             return Ok(None);
@@ -443,6 +452,7 @@ impl Change {
             | Change::DropKeyspace { .. }
             | Change::Members(_)
             | Change::Access(_)
+            | Change::JoinPolicy(_)
             | Change::Replication(_)
             | Change::Rejoin { .. } => Electorate::Voters,
         }

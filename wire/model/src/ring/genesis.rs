@@ -56,6 +56,7 @@ impl Record {
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
             replaced_at_ms: BTreeMap::new(),
+            join_policies: BTreeMap::new(),
             roster,
         };
         record.check()?;

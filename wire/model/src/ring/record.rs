@@ -14,9 +14,11 @@ pub use moves::{Move, MoveProgress};
 pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
+use super::join_policy::JoinPolicy;
 use crate::group::leading_group;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use crate::key::{Key, KeyspaceName};
+use crate::name::DcName;
 use crate::pages::page_partition;
 use crate::ring::KeyPosition;
 use crate::ring::catalogue::{Compression, Keyspace, Replicas};
@@ -77,6 +79,9 @@ pub struct Record {
     /// may have no time. Format 6 appends them to the fields of format 5.
     #[serde(skip)]
     pub replaced_at_ms: BTreeMap<NodeId, u64>,
+    /// The data centres that nodes may join by themselves. Format 7 appends them to the fields of format 6.
+    #[serde(skip)]
+    pub join_policies: BTreeMap<DcName, JoinPolicy>,
 }
 
 /// Why a ring record could not be decoded or created.
@@ -107,8 +112,9 @@ impl Record {
     }
 
     /// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least
-    /// one. The access list, the modes and the grouping have requests of their own; without them and the
-    /// times of replacement, the record encodes in format 1 or 2, which 0.2.0 clients read.
+    /// one. The access list, the modes, the grouping and the join policies have requests of their own;
+    /// without them and the times of replacement, the record encodes in format 1 or 2, which 0.2.0 clients
+    /// read.
     pub fn redacted(&self) -> Record {
         Record {
             mac_keys: alloc::vec![[0; 32]],
@@ -116,6 +122,7 @@ impl Record {
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
             replaced_at_ms: BTreeMap::new(),
+            join_policies: BTreeMap::new(),
             ..self.clone()
         }
     }

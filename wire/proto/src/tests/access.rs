@@ -18,8 +18,8 @@ use crate::{Address, Body, Envelope, Refusal, Role};
 use Identity::*;
 use anser_model::operation::{Command, PieceCommand};
 use anser_model::ring::{
-    AccessAction, AccessChange, CertificateName, Change, ChangeId, ClusterSpec, DcName, MemberState,
-    NodeName, Permission, Record, RosterEntry, Weight, ZoneName,
+    AccessAction, AccessChange, CertificateName, Change, ChangeId, ClusterSpec, DcName, MemberChange,
+    MemberChanges, MemberState, NodeName, Permission, Record, RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceName, RingVersion};
 
@@ -88,6 +88,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | AdminRequest::AcceptLoss { .. }
             | AdminRequest::DescribeStored
             | AdminRequest::Introduce { .. }
+            | AdminRequest::DescribeDeparture
             | AdminRequest::DescribeAccess,
         ) => (Role::Membership, OPERATORS),
         Body::Gossip(gossip) => (Role::Membership, gossip_senders(gossip)),
@@ -165,6 +166,7 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         | ClientRequest::DescribeKeyspaces
         | ClientRequest::DescribeModes
         | ClientRequest::DescribeGroups
+        | ClientRequest::DescribeJoinPolicies
         | ClientRequest::DescribeRecord => (Role::Membership, SESSIONS),
     }
 }
@@ -192,7 +194,10 @@ fn gossip_senders(gossip: &Gossip) -> &'static [Identity] {
         | Gossip::Removed
         | Gossip::PushRingDelta { .. }
         | Gossip::Stuttering { .. }
+        | Gossip::JoinReply(_)
         | Gossip::RemovedWithProof { .. } => GOSSIPERS,
+        // Only the certificate with the name in the sample.
+        Gossip::Join(_) => &[NeverJoined],
     }
 }
 
@@ -344,4 +349,56 @@ fn connections_of_revoked_names_are_refused_except_to_report_a_removal() {
     let refused = identities().into_iter().filter(|(_, sender)| is_revoked(*sender, &record()));
     let refused: Vec<Identity> = refused.map(|(identity, _)| identity).collect();
     assert_eq!(refused, [RevokedClient, RevokedOperator, RevokedNode]);
+}
+
+/// The decision of `receiver` on member changes from `sender`.
+fn decide_changes(
+    sender: Sender<'_>,
+    receiver: u8,
+    changes: &[(&str, MemberChange)],
+    fewer_replicas: bool,
+) -> Result<(), Denial> {
+    let changes = changes.iter().map(|(name, change)| (NodeName::new(*name).unwrap(), change.clone()));
+    let change = Change::Members(MemberChanges { changes: changes.collect(), since: None, fewer_replicas });
+    let body = Body::Admin(AdminRequest::ChangeRing { id: ChangeId(1), change });
+    let mut envelope = message(sender, body, Role::Membership);
+    envelope.to.node = node(receiver);
+    authorize(sender, &envelope, Some(&record()))
+}
+
+#[test]
+fn a_node_may_decommission_itself_and_no_other() {
+    let member = Sender::Node("n1", node(1));
+    let own = || ("n1", MemberChange::Remove);
+    let other = || ("n2", MemberChange::Remove);
+    assert_eq!(decide_changes(member, 1, &[own()], false), Ok(()));
+    let denied: [&[_]; 5] = [
+        &[other()],
+        &[own(), other()],
+        &[("n1", MemberChange::RemoveDead)],
+        &[("n1", MemberChange::Drain)],
+        &[],
+    ];
+    for changes in denied {
+        assert_eq!(decide_changes(member, 1, changes, false), Err(Denial::WrongKind), "{changes:?}");
+    }
+    assert_eq!(decide_changes(member, 2, &[own()], false), Err(Denial::WrongKind), "at another node");
+    let namesake = Sender::Node("n1", node(5));
+    assert_eq!(decide_changes(namesake, 5, &[own()], false), Err(Denial::NotMember));
+    let renamed = Sender::Node("n2", node(1));
+    assert_eq!(decide_changes(renamed, 1, &[other()], false), Err(Denial::NotMember));
+}
+
+#[test]
+fn a_leaving_node_may_not_waive_the_replication_factor() {
+    let decision = decide_changes(Sender::Node("n1", node(1)), 1, &[("n1", MemberChange::Remove)], true);
+    assert_eq!(decision, Err(Denial::WrongKind));
+}
+
+#[test]
+fn a_removed_node_may_ask_itself_about_its_departure() {
+    let sender = Sender::Node("leaked", node(7));
+    let mut envelope = message(sender, sample("admin describe departure"), Role::Membership);
+    envelope.to.node = node(7);
+    assert_eq!(authorize(sender, &envelope, Some(&record())), Ok(()));
 }

@@ -7,6 +7,7 @@ mod gateway_samples;
 mod golden;
 mod gossip_samples;
 mod hole_samples;
+mod join_samples;
 mod malformed;
 mod names;
 mod notices;

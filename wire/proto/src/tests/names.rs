@@ -2,7 +2,7 @@
 
 use super::register::{action_name, reply_name};
 use super::snapshot_samples::{self, pin_action_name, pin_reply_name};
-use crate::admin::{AdminReply, AdminRequest, NotChanged};
+use crate::admin::{AdminReply, AdminRequest, Departure, NotChanged};
 use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
 use crate::gateway::{GatewayReply, GatewayRequest};
@@ -14,7 +14,7 @@ use crate::sync::{KeyRange, SyncReply, SyncRequest};
 use crate::update::Batch;
 use crate::{Body, Refusal};
 use anser_model::operation::Command;
-use anser_model::ring::{AccessAction, Change, ChangeError};
+use anser_model::ring::{AccessAction, Change, ChangeError, JoinPolicyChange};
 use anser_model::state::Supersedes;
 
 /// Names a message by its innermost distinguishing variant.
@@ -113,6 +113,7 @@ fn client_name(request: &ClientRequest) -> String {
             format!("client snapshot {}", snapshot_samples::request_name(request))
         }
         ClientRequest::DescribeGroups => "client describe groups".into(),
+        ClientRequest::DescribeJoinPolicies => "client describe join policies".into(),
         ClientRequest::DescribeRing => "client describe ring".into(),
         ClientRequest::DescribeCluster => "client describe cluster".into(),
         ClientRequest::DescribeDifferences => "client describe differences".into(),
@@ -135,6 +136,7 @@ fn client_reply_name(outcome: &Outcome) -> String {
         Outcome::Modes(_) => "client reply modes".into(),
         Outcome::Scan(_) => "client reply scan".into(),
         Outcome::Groups(_) => "client reply groups".into(),
+        Outcome::JoinPolicies(_) => "client reply join policies".into(),
         Outcome::Range(_) => "client reply range".into(),
         Outcome::Snapshot(reply) => format!("client reply snapshot {}", snapshot_samples::reply_name(reply)),
         Outcome::Ticket(Some(_)) => "client reply ticket".into(),
@@ -162,6 +164,7 @@ fn admin_name(request: &AdminRequest) -> &'static str {
         AdminRequest::Introduce { .. } => "admin meet",
         AdminRequest::DescribeStored => "admin describe stored",
         AdminRequest::DescribeAccess => "admin describe access",
+        AdminRequest::DescribeDeparture => "admin describe departure",
         AdminRequest::ChangeRing { change, .. } => match change {
             Change::CreateKeyspace { .. } => "admin create keyspace",
             Change::CreateLinearizable { .. } => "admin create linearizable",
@@ -173,6 +176,10 @@ fn admin_name(request: &AdminRequest) -> &'static str {
             Change::Rejoin { .. } => "admin take seat",
             Change::RestoreVotes { .. } => "admin restore votes",
             Change::ForceRemove { .. } => "admin give up",
+            Change::JoinPolicy(JoinPolicyChange::Set(..)) => "admin set join policy",
+            Change::JoinPolicy(JoinPolicyChange::Clear(_)) => "admin clear join policy",
+            Change::JoinPolicy(JoinPolicyChange::ClearAll) => "admin clear join policies",
+            Change::JoinPolicy(other) => panic!("{other:?} has no name"),
             Change::Access(change) => match change.action {
                 AccessAction::Revoke => "admin revoke",
                 AccessAction::Grant(..) => "admin grant",
@@ -191,6 +198,10 @@ fn admin_reply_name(reply: &AdminReply) -> &'static str {
         AdminReply::BadGenesis => "admin reply bad genesis",
         AdminReply::Changed { .. } => "admin reply changed",
         AdminReply::Access(_) => "admin reply access",
+        AdminReply::Departure(Departure::NoCluster) => "admin reply no cluster",
+        AdminReply::Departure(Departure::Staying { .. }) => "admin reply staying",
+        AdminReply::Departure(Departure::Leaving { .. }) => "admin reply leaving",
+        AdminReply::Departure(Departure::Removed) => "admin reply removed",
         AdminReply::NotChanged(NotChanged::Refused(ChangeError::Access(_))) => "admin reply access refused",
         AdminReply::NotChanged(NotChanged::Refused(_)) => "admin reply refused",
         AdminReply::NotChanged(NotChanged::OldMembers(_)) => "admin reply old members",
@@ -263,6 +274,8 @@ fn gossip_name(gossip: &Gossip) -> &'static str {
         Gossip::RemovedWithProof { .. } => "removed with proof",
         Gossip::PushRingDelta { .. } => "push ring delta",
         Gossip::Stuttering { .. } => "stuttering",
+        Gossip::Join(_) => "join",
+        Gossip::JoinReply(reply) => super::join_samples::reply_name(reply),
     }
 }
 

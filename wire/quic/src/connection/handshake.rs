@@ -40,6 +40,8 @@ impl HelloValidator<'_> {
                 Some(member),
             ) => self.check_node(identity, member),
             (Kind::Client | Kind::Operator, Purpose::Session, None) => Ok(()),
+            // `anser leave` connects to a node with that node's own key.
+            (Kind::Node, Purpose::Session, None) if identity.node == self.me => Ok(()),
             (
                 Kind::Client | Kind::Operator,
                 Purpose::Control | Purpose::Data | Purpose::Bulk | Purpose::Backlog,
@@ -61,7 +63,11 @@ impl HelloValidator<'_> {
         self.check_cluster(identity, hello)?;
         match (identity.kind, hello.member) {
             (Kind::Client | Kind::Operator, _) => Err(Rejection::NotANode),
-            (Kind::Node, Some(member)) if hello.purpose == purpose => self.check_node(identity, member),
+            (Kind::Node, Some(member)) if hello.purpose == purpose => match self.check_node(identity, member)
+            {
+                Err(Rejection::Oneself) if purpose == Purpose::Session => Ok(()),
+                verdict => verdict,
+            },
             (Kind::Node, Some(_) | None) => Err(Rejection::BadHello),
         }
     }
@@ -200,6 +206,11 @@ mod tests {
             oneself.check_dialler(&identity(Kind::Node), &hello(Control, member(2))),
             Err(Rejection::Oneself)
         );
+        assert_eq!(oneself.check_dialler(&identity(Kind::Node), &hello(Session, None)), Ok(()));
+        for (purpose, expected) in [(Session, Ok(())), (Control, Err(Rejection::Oneself))] {
+            let own_hello = hello(purpose, member(2));
+            assert_eq!(oneself.check_acceptor(&identity(Kind::Node), &own_hello, purpose), expected);
+        }
         let answers =
             |kind, purpose, member| local.check_acceptor(&identity(kind), &hello(purpose, member), Session);
         assert_eq!(answers(Kind::Node, Session, member(2)), Ok(()));

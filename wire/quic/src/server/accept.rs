@@ -127,7 +127,7 @@ async fn admit(
         (Kind::Node, Purpose::Control | Purpose::Data) if !bulk => {
             admit_node(shared, &connection, streams, &identity, &hello).await
         }
-        (Kind::Client | Kind::Operator, Purpose::Session) if !bulk => {
+        (Kind::Node | Kind::Client | Kind::Operator, Purpose::Session) if !bulk => {
             session::open(shared, &connection, streams, identity).await
         }
         (Kind::Node | Kind::Client | Kind::Operator, _) => Err(refuse(Rejection::BadHello)),

@@ -8,7 +8,9 @@ use crate::server::old_clients;
 use crate::server::shared::Shared;
 use crate::tls::identity::Identity;
 use crate::tls::verify::version_of;
+use anser_model::ring::Change;
 use anser_proto::access::Denial;
+use anser_proto::admin::AdminRequest;
 use anser_proto::client::ClientRequest;
 use anser_proto::{Body, Envelope, Refusal};
 use quinn::Connection;
@@ -59,6 +61,9 @@ impl Remote {
             Some(Body::Client(ClientRequest::ScanRange(range))) => ("range", Some(range.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Wait(wait))) => ("watch", Some(wait.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Snapshot(_))) => ("snapshot", None),
+            Some(Body::Admin(AdminRequest::ChangeRing { change: Change::Members(_), .. })) => {
+                ("change members", None)
+            }
             Some(other) => (other.name(), None),
             None => ("connect", None),
         };

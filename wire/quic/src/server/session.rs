@@ -1,5 +1,5 @@
-//! Serves a session: the connection of a client or operator. Requests are delivered with the session's
-//! address as their sender, and replies are routed back by that address.
+//! Serves a session: the connection of a client, an operator, or a command with this node's own key. Requests
+//! are delivered with the session's address as their sender, and replies are routed back by that address.
 //!
 //! Invariant: every request is authorized. In-flight requests and unsent replies are bounded in count and
 //! bytes; further requests are refused as busy, and so are requests that have waited too long to be read.

@@ -1,7 +1,8 @@
 //! Automatic re-replication: other nodes take over the replicas of a long-dead member until it returns.
 //!
 //! Invariant (I-120): a member is replaced only if no [`Guard`] holds it back. The guards ignore members that
-//! have given up all their replicas, so a cluster heals any number of times.
+//! have given up all their replicas, so a cluster heals any number of times. A node that joins brings its own
+//! capacity, so the member that it replaces needs no slot.
 
 #[cfg(test)]
 mod tests;
@@ -59,6 +60,12 @@ struct Census<'a> {
     overdue: Vec<&'a RosterEntry>,
 }
 
+impl Census<'_> {
+    fn is_half_down(&self) -> bool {
+        2 * self.dead >= self.members
+    }
+}
+
 impl Record {
     /// Decides the state transitions that are due: replaced members that are alive return to service, and at
     /// most one long-dead member becomes [`MemberState::Replaced`].
@@ -87,7 +94,7 @@ impl Record {
         for (dc, census) in &dcs {
             let Some(first) = census.overdue.first() else { continue };
             let mut short_of_space = Vec::new();
-            let guard = if 2 * census.dead >= census.members {
+            let guard = if census.is_half_down() {
                 Guard::HalfDown
             } else if !self.can_spare_a_member(dc, census) {
                 Guard::TooFewNodes
@@ -109,6 +116,39 @@ impl Record {
         plan
     }
 
+    /// This record, in which each node that has joined since `before` also replaces one long-dead member of
+    /// its data centre. `None` if none does.
+    ///
+    /// A node that takes the place of a member which the same change removes or drains replaces no other.
+    pub fn with_successors(
+        &self,
+        before: &Record,
+        liveness: impl Fn(&NodeId) -> Liveness,
+        disk: impl Fn(&NodeId) -> Option<DiskUsage>,
+    ) -> Option<Record> {
+        let joined = self.roster.iter().filter(|entry| before.entry(&entry.member.node).is_none());
+        let joined: Vec<&DcName> = joined.map(|entry| &entry.dc).collect();
+        if joined.is_empty() {
+            return None;
+        }
+        let replicas = before.placement.replica_counts();
+        let serving = super::members::serving(&self.roster);
+        let is_replaceable = |dead: &&RosterEntry| {
+            self.entry(&dead.member.node).is_some_and(|entry| entry.state == MemberState::Serving)
+                && self.members_short_of_space(dead, &replicas, &disk).is_empty()
+        };
+        let mut turns = Vec::new();
+        for (dc, census) in before.census(liveness, &replicas) {
+            let growth = serving.get(dc).map_or(0, |now| now.saturating_sub(census.serving));
+            let successors = joined.iter().filter(|joined| **joined == dc).count().min(growth);
+            if !census.is_half_down() {
+                let replaced = census.overdue.into_iter().filter(is_replaceable).take(successors);
+                turns.extend(replaced.map(|entry| (entry.member.node, MemberState::Replaced)));
+            }
+        }
+        self.clone().apply_transitions(&turns)
+    }
+
     /// The members in the state [`MemberState::Replaced`].
     pub fn replaced_members(&self) -> impl Iterator<Item = NodeId> {
         let replaced = self.roster.iter().filter(|entry| entry.state == MemberState::Replaced);
@@ -122,18 +162,26 @@ impl Record {
             return None;
         }
         let ring_version = self.ring_version.next();
-        let mut next = Record { ring_version, prev: self.hash(), since: ring_version, ..self.clone() };
-        for entry in &mut next.roster {
-            let turn = turns.iter().find(|(node, _)| *node == entry.member.node);
-            entry.state = turn.map_or(entry.state, |(_, state)| *state);
+        Record { ring_version, prev: self.hash(), since: ring_version, ..self.clone() }
+            .apply_transitions(turns)
+    }
+
+    /// Like [`Record::with_transitions`], within this ring version.
+    fn apply_transitions(mut self, turns: &[(NodeId, MemberState)]) -> Option<Record> {
+        let mut has_changed = false;
+        for entry in &mut self.roster {
+            if let Some((_, state)) = turns.iter().find(|(node, _)| *node == entry.member.node) {
+                has_changed |= entry.state != *state;
+                entry.state = *state;
+            }
         }
-        if next.roster == self.roster {
+        if !has_changed {
             return None;
         }
-        next.reconcile_replacement_times();
-        next.compute_target().ok()?;
-        next.voters = super::voters::elect(&next.voters, &next.roster);
-        Some(next)
+        self.reconcile_replacement_times();
+        self.compute_target().ok()?;
+        self.voters = super::voters::elect(&self.voters, &self.roster);
+        Some(self)
     }
 
     fn census(

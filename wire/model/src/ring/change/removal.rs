@@ -1,7 +1,7 @@
 //! Automatic removal of replaced members, and the times of replacement from which it is counted.
 //!
-//! Invariant (I-121): a member is removed automatically only while it is [`MemberState::Replaced`] and holds
-//! no replica, and no replica is moving. Deliberately absent: clocks. The proposer decides that it is time.
+//! Invariant (I-121): a member is removed automatically only while it is replaced or leaving, and holds no
+//! replica, and no replica is moving. Deliberately absent: clocks. The proposer decides that it is time.
 
 #[cfg(test)]
 mod tests;
@@ -12,9 +12,15 @@ use crate::ring::roster::MemberState;
 use alloc::vec::Vec;
 
 impl Record {
-    /// The replaced members that `is_expired` selects, and that can be removed without losing a replica.
+    /// The members that are removed if they stay dead: the replaced ones, and those that were leaving.
+    pub fn outgoing_members(&self) -> impl Iterator<Item = NodeId> {
+        let leaving = self.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
+        self.replaced_members().chain(leaving.map(|entry| entry.member.node))
+    }
+
+    /// The outgoing members that `is_expired` selects, and that can be removed without losing a replica.
     pub fn removable_members(&self, is_expired: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
-        let mut expired: Vec<NodeId> = self.replaced_members().filter(is_expired).collect();
+        let mut expired: Vec<NodeId> = self.outgoing_members().filter(is_expired).collect();
         if expired.is_empty() || self.target.is_some() {
             return Vec::new();
         }

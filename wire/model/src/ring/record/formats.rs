@@ -7,6 +7,7 @@
 //! - Format 4 encodes records with linearizable keyspaces.
 //! - Format 5 encodes records with grouped keyspaces.
 //! - Format 6 encodes records with times of replacement.
+//! - Format 7 encodes records with join policies.
 //!
 //! The content alone decides the format, so all nodes compute the same hash, and nodes of an older release
 //! can read every record until a newer feature is used.
@@ -38,6 +39,8 @@ const FORMAT_WITH_MODES: u8 = 4;
 const FORMAT_WITH_GROUPS: u8 = 5;
 /// Format 5, whose IDs may be absent, followed by the times at which members were replaced.
 const FORMAT_WITH_TIMES: u8 = 6;
+/// Format 6, whose times may be absent, followed by the join policies.
+const FORMAT_WITH_POLICIES: u8 = 7;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -90,6 +93,9 @@ impl Record {
     pub fn encode(&self) -> Bytes {
         if self.ring_version == RingVersion(1) {
             self.encode_as_genesis()
+        } else if !self.join_policies.is_empty() {
+            let format_6 = (self, &self.access, &self.linearizable, &self.grouped, &self.replaced_at_ms);
+            encode(FORMAT_WITH_POLICIES, &(format_6, &self.join_policies))
         } else if !self.replaced_at_ms.is_empty() {
             let content = (self, &self.access, &self.linearizable, &self.grouped, &self.replaced_at_ms);
             encode(FORMAT_WITH_TIMES, &content)
@@ -149,6 +155,14 @@ impl Record {
                     return Err(BadRecord::Malformed);
                 }
                 Record { access, linearizable, grouped, replaced_at_ms, ..record }
+            }
+            Some((&FORMAT_WITH_POLICIES, content)) => {
+                let (format_6, join_policies): ((Record, _, _, _, _), BTreeMap<_, _>) = decode(content)?;
+                let (record, access, linearizable, grouped, replaced_at_ms) = format_6;
+                if join_policies.is_empty() || record.ring_version == RingVersion(1) {
+                    return Err(BadRecord::Malformed);
+                }
+                Record { access, linearizable, grouped, replaced_at_ms, join_policies, ..record }
             }
             Some((format, _)) => return Err(BadRecord::UnknownFormat(*format)),
             None => return Err(BadRecord::Malformed),
@@ -220,6 +234,7 @@ impl From<RecordOfFormat1> for Record {
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
             replaced_at_ms: BTreeMap::new(),
+            join_policies: BTreeMap::new(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::name::ZoneName;
 use crate::ring::samples::{changed, entry, genesis, node, settled};
-use crate::ring::{MemberChange, MoveProgress, Placement, Replicas};
+use crate::ring::{Change, ChangeId, MemberChange, MemberChanges, MoveProgress, Placement, Replicas, Weight};
 
 /// A cluster with this many members in each data centre, numbered from 1.
 fn cluster(sizes: &[u8]) -> Record {
@@ -152,4 +152,58 @@ fn without_blocked_moves(mut record: Record, dead: u8) -> Record {
         record = next;
     }
     record
+}
+
+fn join(id: u8, dc: &str) -> (NodeName, MemberChange) {
+    let RosterEntry { member, name, dc, zone, weight, .. } = entry(id, dc);
+    (name, MemberChange::Join { member, dc, zone, weight })
+}
+
+/// The members that are replaced in the record that makes these changes.
+fn succeeded(
+    record: &Record,
+    changes: Vec<(NodeName, MemberChange)>,
+    dead: &[u8],
+    disk: Option<DiskUsage>,
+) -> Vec<u8> {
+    let change = Change::Members(MemberChanges { changes, since: None, fewer_replicas: false });
+    let next = record.next(ChangeId(1), &change).unwrap().unwrap();
+    let liveness = |id: &NodeId| if dead.contains(&id.0[0]) { Liveness::LongDead } else { Liveness::Alive };
+    let disk = |node: &NodeId| disk.filter(|_| record.entry(node).is_some());
+    let Some(next) = next.with_successors(record, liveness, disk) else { return Vec::new() };
+    assert!(next.follows(record) && next.check().is_ok());
+    let target = next.target.as_ref().unwrap().replica_counts();
+    assert!(next.replaced_members().all(|node| !target.contains_key(&node)));
+    next.replaced_members().map(|node| node.0[0]).collect()
+}
+
+#[test]
+fn each_joining_node_succeeds_one_dead_member_of_its_data_centre() {
+    let record = cluster(&[5, 3]);
+    assert_eq!(succeeded(&record, vec![join(20, "dc1")], &[1, 2, 6], None), [1]);
+    assert_eq!(succeeded(&record, vec![join(20, "dc1"), join(21, "dc1")], &[1, 2, 6], None), [1, 2]);
+    assert_eq!(succeeded(&record, vec![join(20, "dc2")], &[1, 2, 6], None), [6]);
+    assert_eq!(succeeded(&record, vec![join(20, "dc2")], &[1, 2], None), [0; 0]);
+}
+
+#[test]
+fn node_that_replaces_a_named_member_succeeds_no_other() {
+    let changes = vec![join(20, "dc1"), (entry(3, "dc1").name, MemberChange::Remove)];
+    assert_eq!(succeeded(&cluster(&[5]), changes, &[1], None), [0; 0]);
+}
+
+#[test]
+fn joining_node_succeeds_nobody_while_half_of_the_data_centre_is_down() {
+    assert_eq!(succeeded(&cluster(&[4, 3]), vec![join(20, "dc1")], &[1, 2], None), [0; 0]);
+}
+
+#[test]
+fn small_successor_needs_disk_space_on_the_survivors() {
+    let small = || {
+        let RosterEntry { member, name, dc, zone, .. } = entry(20, "dc1");
+        vec![(name, MemberChange::Join { member, dc, zone, weight: Weight::new(1).unwrap() })]
+    };
+    let full = Some(DiskUsage { stored_bytes: 1000, free_bytes: 0 });
+    assert_eq!(succeeded(&cluster(&[5]), small(), &[1], full), [0; 0]);
+    assert_eq!(succeeded(&cluster(&[5]), small(), &[1], None), [1]);
 }

@@ -27,6 +27,14 @@ fn only_a_replaced_member_of_a_settled_ring_is_removed() {
 }
 
 #[test]
+fn member_that_dies_while_it_leaves_is_removed_once_its_replicas_have_moved() {
+    let record = genesis((1..=4).map(|id| entry(id, "dc1")).collect(), 8);
+    let leaving = changed(&record, 4, MemberChange::Remove);
+    assert_eq!(leaving.without_replaced(|_| true), None);
+    assert_eq!(settled(leaving, &[4]).without_replaced(|_| true).unwrap().removed, [node(4)]);
+}
+
+#[test]
 fn time_of_replacement_lasts_exactly_as_long_as_the_replacement() {
     let mut healed = settled(replacing(), &[4]);
     healed.set_replacement_times(REPLACED_AT_MS + 1);
