@@ -1,4 +1,5 @@
-//! `anser health`: queries a node's `/ready` or `/live` endpoint, for containers that have no HTTP client.
+//! `anser health`: queries a node's `/ready`, `/live` or `/safe-to-stop` endpoint, for containers and hooks
+//! that have no HTTP client.
 //!
 //! Invariant: the command ends within its timeout, including the DNS lookup. It needs no certificate.
 
@@ -18,11 +19,15 @@ use tokio::task::JoinSet;
 Examples:
   anser health                  the node of /etc/anser/node.toml and the ANSER_* variables
   anser health --live
+  anser health --safe-to-stop   before a machine is stopped or replaced
   anser health 10.0.0.1:7401
 
 A ready node may still refuse writes, for example with a full disk. It then prints a warning on stderr.
 
-Exit status: 0 ready (or live), 3 the node reports that it is not, 7 no node answered, 2 invalid usage.")]
+A node is safe to stop if all replicas of its partitions serve, no replica is moving, and a majority of the
+voters remains without it. Never restart or replace a machine because that check fails.
+
+Exit status: 0 the check passed, 3 the node reports that it failed, 7 no node answered, 2 invalid usage.")]
 pub struct HealthArgs {
     /// HTTP address of the node, as HOST:PORT [default: its [listen] http setting]
     #[arg(value_name = "ADDRESS")]
@@ -30,6 +35,9 @@ pub struct HealthArgs {
     /// Check only that the process makes progress, not that it serves requests
     #[arg(long)]
     live: bool,
+    /// Check that the node may stop now, without making any data unavailable
+    #[arg(long, conflicts_with = "live")]
+    safe_to_stop: bool,
     /// The node's configuration file
     #[arg(long, value_name = "FILE", default_value = "/etc/anser/node.toml", value_parser = parse::path())]
     #[arg(conflicts_with = "address")]
@@ -48,7 +56,13 @@ impl HealthArgs {
     }
 
     async fn check(&self) -> Result<(), Failure> {
-        let (path, state) = if self.live { ("/live", "live") } else { ("/ready", "ready") };
+        let (path, state) = if self.live {
+            ("/live", "live")
+        } else if self.safe_to_stop {
+            ("/safe-to-stop", "safe to stop")
+        } else {
+            ("/ready", "ready")
+        };
         let host = self.host()?;
         let reply = tokio::time::timeout(self.timeout, self.fetch(&host, path)).await;
         let reply = reply.unwrap_or_else(|_| Err("timed out".to_owned())).map_err(|why| {
@@ -99,7 +113,7 @@ impl HealthArgs {
 }
 
 /// The address at which a local process reaches a listener.
-fn reachable(mut listener: SocketAddr) -> SocketAddr {
+pub(crate) fn reachable(mut listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() {
         let is_ipv4 = listener.is_ipv4();
         listener.set_ip(if is_ipv4 { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });

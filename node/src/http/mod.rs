@@ -35,6 +35,8 @@ pub trait View: Send + Sync + 'static {
     fn ready(&self) -> Result<(), String>;
     /// Checks that the node reaches a local quorum of replicas for some partition.
     fn reaches_quorum(&self) -> Result<(), String>;
+    /// Checks that all data stays available, and the ring can still change, if the node stops now.
+    fn safe_to_stop(&self) -> Result<(), String>;
     /// Details for `/ready`, such as rebuild progress and quarantined directories.
     fn notes(&self) -> Value;
     /// The members and their states, the ring version and the partition count.
@@ -98,7 +100,11 @@ pub(crate) async fn serve_probes(
         let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::RETRY_AFTER, "1")];
         std::future::ready((StatusCode::SERVICE_UNAVAILABLE, headers, problem.to_string()))
     };
-    let probes = Router::new().route("/live", on_get(live)).route("/ready", on_get(ready)).fallback(other);
+    let probes = Router::new()
+        .route("/live", on_get(live))
+        .route("/ready", on_get(ready.clone()))
+        .route("/safe-to-stop", on_get(ready))
+        .fallback(other);
     connections::accept(listener, probes, None).await;
 }
 
@@ -123,7 +129,10 @@ pub(crate) async fn serve(
     let pages = Pages { view, metrics };
     let router = hosts.protect(router.with_state(pages.clone()).merge(console));
     // A probe may send any `Host`, and a refusal would restart the node or take it out of service.
-    let probes = Router::new().route("/live", on_get(live_page)).route("/ready", on_get(ready_page));
+    let probes = Router::new()
+        .route("/live", on_get(async |pages: State<Pages>| verdict(pages.view.live())))
+        .route("/ready", on_get(ready_page))
+        .route("/safe-to-stop", on_get(async |pages: State<Pages>| verdict(pages.view.safe_to_stop())));
     connections::accept(&mut listener, router.merge(probes.with_state(pages)), api).await;
 }
 
@@ -166,8 +175,8 @@ async fn ready_page(State(pages): State<Pages>, uri: Uri) -> Response {
     }
 }
 
-async fn live_page(State(pages): State<Pages>) -> Response {
-    match pages.view.live() {
+fn verdict(check: Result<(), String>) -> Response {
+    match check {
         Ok(()) => Json(json!({ "ok": true })).into_response(),
         Err(reason) => unavailable(json!({ "ok": false, "reason": reason })),
     }

@@ -6,5 +6,6 @@ mod gauges;
 mod quorum;
 mod readiness;
 pub(super) mod risks;
+mod safe_to_stop;
 pub(super) mod view;
 mod warnings;

@@ -4,6 +4,7 @@ use super::console::ClusterOverview;
 use super::gauges;
 use super::quorum;
 use super::readiness::{check_replicas, unknown_cluster};
+use super::safe_to_stop;
 use super::warnings::{self, StoreLimits};
 use crate::http::View;
 use crate::runtime::messages;
@@ -68,7 +69,8 @@ impl View for NodeView {
         }
         let facts = self.switchboard.peers().facts();
         if facts.record.is_none() {
-            return Err(unknown_cluster(&self.quarantined, facts.clustered_peer.as_deref()));
+            let unknown = || unknown_cluster(&self.quarantined, facts.clustered_peer.as_deref());
+            return Err(facts.join_status.map_or_else(unknown, messages::describe_join_status));
         }
         match facts.directory {
             Some(DirectoryTrust::Current) => {}
@@ -106,6 +108,17 @@ impl View for NodeView {
         let facts = self.switchboard.peers().facts();
         let record = facts.record.as_ref().ok_or("this node has not joined a cluster")?;
         quorum::check(record, self.me, |node| facts.is_reachable(node))
+    }
+
+    fn safe_to_stop(&self) -> Result<(), String> {
+        let facts = self.switchboard.peers().facts();
+        if facts.directory == Some(DirectoryTrust::Removed) {
+            return Ok(());
+        }
+        // A node without a record fails too: it may be a member that is about to rebuild its replicas.
+        self.ready()?;
+        let record = facts.record.as_ref().ok_or("this node has not joined a cluster")?;
+        safe_to_stop::check(self.me, record, &facts)
     }
 
     fn notes(&self) -> Value {
