@@ -18,6 +18,7 @@ mod health;
 mod interruption;
 mod keyspace;
 mod kubernetes;
+mod leave;
 mod man;
 mod node;
 mod output;
@@ -64,12 +65,14 @@ enum Cli {
     Demo(demo::DemoArgs),
     /// Run one node in the foreground
     Node(Box<node::NodeArgs>),
-    /// Check that a node is ready or live, for container health checks
+    /// Check that a node is ready, live or safe to stop
     Health(health::HealthArgs),
     /// Initialize a new cluster from running nodes
     Init(init::InitArgs),
     /// Add a running node to the cluster
     Join(members::JoinArgs),
+    /// Decommission the node on this machine, with its own certificate
+    Leave(leave::LeaveArgs),
     /// Create the CA and issue certificates
     #[command(subcommand)]
     Certs(certs::CertsCommand),
@@ -151,6 +154,7 @@ impl Cli {
             Cli::Health(args) => on_one_thread(args.run()),
             Cli::Init(args) => on_one_thread(async { Ok(init::run(args).await?) }),
             Cli::Join(args) => on_one_thread(args.run()),
+            Cli::Leave(args) => on_one_thread(args.run()),
             Cli::Certs(command) => on_one_thread(async { Ok(certs::run(command).await?) }),
             Cli::Put(args) => on_one_thread(args.run()),
             Cli::Get(args) => on_one_thread(args.run()),
