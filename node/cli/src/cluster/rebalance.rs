@@ -4,15 +4,18 @@
 //! command does not stop the rebalancing.
 
 use super::change::{self, ChangeRequest};
-use super::{blockers, failover_advice, new_node};
+use super::new_node::{self, NewNode};
+use super::{blockers, failover_advice};
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::json::Explained;
 use crate::output::warnings::PauseArgs;
 use crate::output::{self, progress};
 use crate::ring_error::explain;
-use anser_client::ring::{MemberChange, Ring, Warning};
-use anser_client::{Client, HostProfile, RingError};
+use anser_client::keyspaces::ChangeError;
+use anser_client::ring::{MemberChange, NodeName, Ring, Warning};
+use anser_client::{Client, ClusterReply, HostProfile, RingError};
+use anser_model::backoff;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -24,6 +27,11 @@ const DIAGNOSE_INTERVAL: Duration = Duration::from_secs(5);
 const STALL_REPORT_AFTER: Duration = Duration::from_secs(20);
 /// How long to retry while no node is reachable.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
+/// How often a plain change is planned again because another change was decided first.
+const REPLANS_MAX: u32 = 32;
+/// The pause before that is random, up to a limit that doubles from the first value to the second.
+const REPLAN_PAUSE_MS: u64 = 50;
+const REPLAN_PAUSE_MS_MAX: u64 = 1000;
 
 /// Options common to all topology changes.
 #[derive(Debug, clap::Args)]
@@ -84,6 +92,47 @@ pub fn outcome(moved: usize, left: usize, seconds: f64) -> String {
     }
 }
 
+/// The ring changes that fulfil an operator's requests, as of one ring.
+struct Plan {
+    ring: Ring,
+    cluster: ClusterReply,
+    changes: Vec<(NodeName, MemberChange)>,
+    fewer_replicas: bool,
+    new_nodes: Vec<NewNode>,
+    warnings: Vec<Warning>,
+}
+
+impl Plan {
+    async fn new(
+        client: &Client,
+        profile: &HostProfile,
+        requests: &[ChangeRequest],
+        fewer_replicas: bool,
+    ) -> Result<Plan, Failure> {
+        let ring = explain(client, client.ring().await).await?;
+        let cluster = client.cluster().await?;
+        let (changes, new_nodes) = change::resolve(profile, &cluster, requests).await?;
+        // If the change is invalid, let the cluster refuse it: it may report a more fundamental reason.
+        let warnings = ring.warnings(&changes, fewer_replicas).unwrap_or_default();
+        Ok(Plan { ring, cluster, changes, fewer_replicas, new_nodes, warnings })
+    }
+
+    /// Returns a ring version that includes the changes.
+    async fn commit(&self, client: &Client) -> Result<u64, RingError> {
+        if self.changes.is_empty() {
+            return Ok(self.ring.step());
+        }
+        client.commit_member_changes(&self.ring, self.changes.clone(), self.fewer_replicas).await
+    }
+}
+
+/// Whether the requests mean the same after another change of the ring: they only join and decommission
+/// nodes, and accept no loss.
+fn is_plain(requests: &[ChangeRequest], fewer_replicas: bool) -> bool {
+    let is_plain = |request| matches!(request, &ChangeRequest::Join(_) | &ChangeRequest::Remove(_));
+    !fewer_replicas && requests.iter().all(is_plain)
+}
+
 /// Applies the changes and, unless `no_wait`, waits until rebalancing has finished.
 pub async fn change(
     client: &Client,
@@ -93,25 +142,32 @@ pub async fn change(
     no_wait: bool,
     pause: PauseArgs,
 ) -> Result<RebalanceJson, Failure> {
-    let planned = explain(client, client.ring().await).await?;
-    let mut cluster = client.cluster().await?;
-    let (changes, new_nodes) = change::resolve(profile, &cluster, requests).await?;
-    // If the change is invalid, let the cluster refuse it: it may report a more fundamental reason.
-    let warnings = planned.warnings(&changes, fewer_replicas).unwrap_or_default();
+    let mut plan = Plan::new(client, profile, requests, fewer_replicas).await?;
+    let warnings = plan.warnings.clone();
     pause.warn(&warnings).await;
     if pause.pauses() && !warnings.is_empty() {
         // A dead node may have returned during the pause.
-        change::check_removals(&client.cluster().await?, &changes)?;
+        change::check_removals(&client.cluster().await?, &plan.changes)?;
     }
+    let started = Instant::now();
+    let mut result = plan.commit(client).await;
+    for attempt in 0..REPLANS_MAX {
+        if result != Err(RingError::Refused(ChangeError::Outdated)) || !is_plain(requests, fewer_replicas) {
+            break;
+        }
+        let pause_ms = backoff(REPLAN_PAUSE_MS, REPLAN_PAUSE_MS_MAX, attempt);
+        tokio::time::sleep(Duration::from_millis(fastrand::u64(..=pause_ms))).await;
+        plan = Plan::new(client, profile, requests, fewer_replicas).await?;
+        if !plan.warnings.iter().all(|warning| warnings.contains(warning)) {
+            // The operator has not seen these consequences.
+            break;
+        }
+        result = plan.commit(client).await;
+    }
+    let ring_version = explain(client, result).await?;
+    let Plan { mut cluster, changes, new_nodes, .. } = plan;
     // A replacement may have the address of the dead node, and must not be introduced to it.
     cluster.members.retain(|member| !changes.contains(&(member.name.clone(), MemberChange::RemoveDead)));
-    let started = Instant::now();
-    let ring_version = match changes.is_empty() {
-        true => planned.step(),
-        false => {
-            explain(client, client.commit_member_changes(&planned, changes, fewer_replicas).await).await?
-        }
-    };
     for joining in &new_nodes {
         joining.introduce(&cluster).await?;
     }
