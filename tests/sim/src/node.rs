@@ -48,6 +48,7 @@ pub(crate) struct Bounds {
     pub replace_after_ms: Option<u64>,
     /// How long a member stays replaced and dead before it is removed.
     pub remove_after_ms: Option<u64>,
+    pub probing: Probing,
 }
 
 impl Bounds {
@@ -303,7 +304,7 @@ impl Node {
                 weight: self.entry.weight,
                 address: self.address,
                 cluster_name: "sim".to_owned(),
-                probing: Probing::default(),
+                probing: self.bounds.probing,
                 replace_after_ms: self.bounds.replace_after_ms,
                 remove_after: self.bounds.remove_after_ms.map_or(RemoveAfter::Off, RemoveAfter::Ms),
                 generation,

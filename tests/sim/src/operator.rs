@@ -8,7 +8,8 @@ use crate::oracle::Oracle;
 use crate::recorder::Situation;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{
-    Change, ChangeId, DcName, MemberChange, MemberChanges, MemberState, Properties, Replicas, RosterEntry,
+    Change, ChangeId, DcName, JoinPolicy, JoinPolicyChange, MemberChange, MemberChanges, MemberState,
+    NamePattern, Properties, Replicas, RosterEntry,
 };
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
@@ -16,6 +17,7 @@ use anser_proto::sync::TreeName;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 
 /// The minimum and maximum timeout of an operator's request.
 pub(crate) const TIMEOUT_MS: (u64, u64) = (120, 4_000);
@@ -118,38 +120,27 @@ pub(crate) fn can_replace(cluster: &Cluster, n: usize) -> bool {
     machines_in(cluster, dc) + unused_machines(cluster, dc).count() > needed + 1
 }
 
-fn joining_machines(cluster: &Cluster) -> impl Iterator<Item = usize> + '_ {
-    let is_removed = |n: usize| cluster.oracle.newest.removed.contains(&cluster.nodes[n].id());
-    cluster.in_service().filter(move |n| !cluster.oracle.is_member(*n) && !is_removed(*n))
-}
-
 /// Whether a new machine has yet to become a member.
 pub(crate) fn is_joining(cluster: &Cluster) -> bool {
-    joining_machines(cluster).next().is_some()
+    let is_removed = |n: usize| cluster.oracle.newest.removed.contains(&cluster.nodes[n].id());
+    cluster.in_service().any(|n| !cluster.oracle.is_member(n) && !is_removed(n))
 }
 
-/// Repeats the joins that are pending, and starts a machine in each data centre that has too few for its
-/// replication factors, or for a majority. With `restores_size`, instead in each that has fewer than at
-/// first.
-pub(crate) fn join_machines(cluster: &mut Cluster, restores_size: bool) {
-    let has_ring = |n: &usize| cluster.nodes[*n].up && cluster.nodes[*n].ring_version > RingVersion(0);
-    let members: Vec<usize> = cluster.oracle.members().into_iter().filter(has_ring).collect();
-    let joining: Vec<usize> = joining_machines(cluster).filter(|n| cluster.nodes[*n].up).collect();
-    for n in joining.into_iter().filter(|_| !members.is_empty()) {
-        introduce(cluster, n);
-        let RosterEntry { member, name, dc, zone, weight, .. } = cluster.nodes[n].entry.clone();
-        let changes = vec![(name, MemberChange::Join { member, dc, zone, weight })];
-        let change = Change::Members(MemberChanges { changes, since: None, fewer_replicas: false });
-        let at = members[usize::try_from(cluster.oracle.rings.asked).unwrap_or(0) % members.len()];
-        request_change(cluster, at, TIMEOUT_MS.1, change);
-    }
-    // A node may have lost its introduction, so that no member has its address. Its join is repeated.
-    let knows = |other: &usize, n: usize| {
-        cluster.nodes[*other].view.as_ref().is_some_and(|peers| peers.contains_key(&cluster.nodes[n].id()))
+/// The requests that let new machines join each data centre by themselves. The maximum is low enough that
+/// repeated replacements need it to ignore dead members.
+pub(crate) fn join_policies(oracle: &Oracle) -> Vec<Change> {
+    let allow = |(dc, nodes): (DcName, u64)| {
+        let max_nodes = u16::try_from(nodes + 1).ok().and_then(NonZeroU16::new).expect("few nodes");
+        let names = NamePattern::new("n*").expect("a valid pattern");
+        Change::JoinPolicy(JoinPolicyChange::Set(dc, JoinPolicy::new(names, max_nodes)))
     };
-    let is_unknown = |n: &usize| !members.iter().any(|other| knows(other, *n));
-    let unknown: Vec<usize> = cluster.oracle.members().into_iter().filter(is_unknown).collect();
-    unknown.into_iter().for_each(|n| introduce(cluster, n));
+    serving_nodes(oracle).into_iter().map(allow).collect()
+}
+
+/// Acts as an autoscaling group: starts a machine in each data centre that has too few for its replication
+/// factors, or for a majority. With `restores_size`, instead in each that has fewer than at first. The
+/// machines join by themselves.
+pub(crate) fn start_machines(cluster: &mut Cluster, restores_size: bool) {
     let founders = &cluster.oracle.initial.roster;
     let dcs: BTreeSet<DcName> = founders.iter().map(|entry| entry.dc.clone()).collect();
     let initial_size = founders.len() / dcs.len();

@@ -3,6 +3,7 @@
 use crate::node::Bounds;
 use crate::profile::Profile;
 use crate::rng::SimRng;
+use anser_membership::Probing;
 use anser_model::pages::PageSizes;
 use anser_model::ring::{
     Blind, ClusterSpec, Compression, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record,
@@ -18,6 +19,8 @@ pub(crate) const RETRY_WINDOW_MS: u64 = 1_000;
 /// In an unattended profile, how long a member is dead before it is replaced, and then before it is removed.
 const REPLACE_AFTER_MS: u64 = 1_000;
 pub(crate) const REMOVE_AFTER_MS: u64 = 1_500;
+/// In an unattended profile, how long a new machine must be reachable before it joins.
+const JOIN_PROBATION_MS: u64 = 800;
 /// The period within which a node rewrites all its SSTables.
 const SCRUB_WITHIN_MS: u64 = 20_000;
 
@@ -99,6 +102,7 @@ fn real_bounds() -> Bounds {
         replica: Limits::default(),
         replace_after_ms: None,
         remove_after_ms: None,
+        probing: Probing::default(),
         scrub_within_ms: SCRUB_WITHIN_MS,
         page_cache_bytes: 0,
         sweep_delay_ms: 0,
@@ -134,6 +138,7 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
         },
         replace_after_ms: None,
         remove_after_ms: None,
+        probing: Probing::default(),
         scrub_within_ms: SCRUB_WITHIN_MS,
         page_cache_bytes: 0,
         sweep_delay_ms: 0,
@@ -159,6 +164,7 @@ pub(crate) fn shrink_pages(bounds: &mut Bounds, rng: &mut SimRng) {
 /// Draws the settings of an unattended run, in which damage is found and dead members are replaced quickly.
 pub(crate) fn prepare_attrition(bounds: &mut Bounds, record: &mut Arc<Record>, rng: &mut SimRng) {
     bounds.replace_after_ms = Some(REPLACE_AFTER_MS);
+    bounds.probing.join_probation_ms = JOIN_PROBATION_MS;
     bounds.remove_after_ms = rng.chance(600_000).then_some(REMOVE_AFTER_MS);
     bounds.gc_schedule = bounds.gc_schedule.map(|schedule| GcSchedule { every_ms: 900, ..schedule });
     bounds.scrub_within_ms = rng.between(2_000, 6_000);

@@ -142,7 +142,7 @@ impl Faults {
             }
             Kind::BitRot => self.attrition.rot(cluster, n, left_us, rng),
             Kind::Death | Kind::Wipe => self.attrition.destroy(cluster, kind, n, left_us, rng),
-            Kind::Join => operator::join_machines(cluster, rng.chance(150_000)),
+            Kind::Join => operator::start_machines(cluster, rng.chance(150_000)),
             Kind::Slowdown => self.slowdowns.inject(cluster, n, rng),
             Kind::SlowLink => sites::slow_down_link(cluster),
             Kind::LinkCut | Kind::LinkOverload | Kind::SiteCrash => sites::inject(cluster, kind, n, rng),

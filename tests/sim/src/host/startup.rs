@@ -11,6 +11,7 @@ use crate::node::Presence;
 use crate::operator;
 use crate::recorder::{Invariant, Situation};
 use anser_machine::Fact;
+use anser_model::RingVersion;
 use anser_storage::store::StoreError;
 
 /// The supervisor's delay before it retries a failed start.
@@ -82,10 +83,11 @@ pub(crate) fn quarantine(cluster: &mut Cluster, n: usize) {
     cluster.start_empty(n, 50 * MS);
 }
 
-/// Sends the addresses of all reachable nodes to a node that has no peers.
+/// Sends the addresses of all reachable nodes to a node that has no peers, or that must join by itself.
 pub(crate) fn dial_seeds(cluster: &mut Cluster, n: usize) {
     let knows_nobody = cluster.nodes[n].view.as_ref().is_none_or(|view| view.is_empty());
-    if !cluster.nodes[n].up || !knows_nobody {
+    let is_applicant = cluster.profile.is_unattended && cluster.nodes[n].ring_version == RingVersion(0);
+    if !cluster.nodes[n].up || !(knows_nobody || is_applicant) {
         return;
     }
     for other in 0..cluster.nodes.len() {
@@ -93,6 +95,11 @@ pub(crate) fn dial_seeds(cluster: &mut Cluster, n: usize) {
         if other != n && cluster.nodes[other].up && reachable {
             let node = cluster.nodes[other].id();
             let address = cluster.nodes[other].address;
+            if is_applicant {
+                // A peer's first message usually implies the handshake, but an applicant must speak first.
+                let version = cluster.nodes[n].protocol.min(cluster.nodes[other].protocol);
+                cluster.publish(n, &Fact::PeerProtocol { node, version });
+            }
             cluster.post(n, MEMBERSHIP, Mail::Fact(Fact::PeerSeen { node, address }));
         }
     }

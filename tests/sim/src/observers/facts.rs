@@ -76,6 +76,12 @@ fn follow_replica_sets(view: &mut View<'_>, record: &Arc<Record>) {
         view.recorder.verify(Invariant::GroupsHaveOnePosition, result);
     }
     view.recorder.sometimes_if(Situation::MoveBegan, !record.moves.is_empty());
+    let before = &view.oracle.newest;
+    if record.roster.iter().any(|entry| before.entry(&entry.member.node).is_none()) {
+        let has_replaced = record.replaced_members().count() > before.replaced_members().count();
+        view.recorder.sometimes_if(Situation::JoinedByPolicy, view.profile.is_unattended);
+        view.recorder.sometimes_if(Situation::Succeeded, has_replaced);
+    }
     view.recorder.log(|| view.oracle.summarize(record));
     for slot in view.oracle.follow(record) {
         view.recorder.sometimes(Situation::ReplicaSetChanged);

@@ -35,6 +35,7 @@ pub(crate) fn init_cluster(world: &mut World) {
     });
     if world.cluster.profile.is_unattended {
         world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
+        allow_joins(world);
     }
     if world.cluster.profile.has_groups {
         create_grouped(world);
@@ -55,6 +56,18 @@ pub(crate) fn init_cluster(world: &mut World) {
     }
     world.cluster.network.loss = loss;
     world.cluster.network.late = late;
+}
+
+/// Sets a join policy for every data centre, and waits until all nodes have them.
+fn allow_joins(world: &mut World) {
+    let changes = operator::join_policies(&world.cluster.oracle);
+    let dcs = changes.len();
+    for change in changes {
+        operator::request_change(&mut world.cluster, 0, TIMEOUT_MS.1, change);
+    }
+    world.require(Invariant::HealedClusterIsAvailable, CREATION_US, |cluster| {
+        cluster.oracle.newest.join_policies.len() == dcs && conditions::ring_versions_agree(cluster)
+    });
 }
 
 /// Creates linearizable keyspaces in a new cluster, and puts their keys under test.

@@ -1,6 +1,6 @@
 //! The end of an unattended run: the cluster must heal by itself, as far as the faults have left it sources.
 //!
-//! Deliberately absent: every operator command except `join`, and the restart of a node that has stopped.
+//! Deliberately absent: every operator command, and the restart of a node that has stopped.
 
 use super::availability::{self, get_of_all};
 use super::recovery::{self, AGREEMENT_US};
@@ -22,7 +22,7 @@ use anser_model::{KeyState, Level};
 
 /// Time limit for healing. Gaps that overlap wait 90 s for each other, and a move may follow.
 const HEALING_US: u64 = 240 * SECOND;
-/// The interval at which missing machines are started, and joins are repeated.
+/// The interval at which missing machines are started.
 const JOIN_US: u64 = SECOND;
 
 /// Ends the faults, and requires the cluster to heal.
@@ -115,7 +115,7 @@ fn await_joins(
 ) {
     let end = world.cluster.now() + within;
     while world.cluster.now() < end && world.cluster.recorder.violation().is_none() {
-        operator::join_machines(&mut world.cluster, false);
+        operator::start_machines(&mut world.cluster, false);
         if world.wait_for(JOIN_US, |cluster| check(cluster).is_ok()).is_ok() {
             break;
         }

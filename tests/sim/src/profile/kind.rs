@@ -74,7 +74,7 @@ pub(crate) enum Kind {
     Death,
     /// A node restarts with an empty data directory, even if others have lost data.
     Wipe,
-    /// A new machine joins in the place of a dead one.
+    /// A new machine starts in the place of a dead one, and joins by itself.
     Join,
     /// A disk is full for a while.
     FullDisk,

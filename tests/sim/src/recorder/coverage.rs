@@ -147,6 +147,8 @@ names! {
         RotAtMove = "a bit flipped in a partition that was moving",
         RotAfterDeath = "a bit flipped in a partition that had a dead replica",
         SecondDeath = "a second machine died for good",
+        JoinedByPolicy = "a node joined without an operator",
+        Succeeded = "a joining node replaced a dead member in the same ring record",
         ReadBesideGap = "all intact keys were read while a replica set had a gap",
         HealingStuck = "a run ended with a gap that had too few sources",
         StartedFull = "a process could not start on a full disk",
