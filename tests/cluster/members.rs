@@ -1,5 +1,6 @@
 //! Topology changes under client load: joining, decommissioning and removing nodes.
 
+mod autoscaling;
 mod healing;
 mod outages;
 mod terminal;
@@ -12,7 +13,7 @@ use anser_testkit::{
 };
 use serde_json::Value;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 /// A benchmark that verifies its reads while the topology changes.
@@ -37,8 +38,8 @@ pub fn start_node(directory: &Path) -> Running {
     Running::spawn(node_command(directory.join("node.toml")).stdin(Stdio::null()).stderr(Stdio::null()))
 }
 
-/// Runs a node with a new key and an empty data directory, ready to join.
-pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) -> Running {
+/// Creates the directory of a node with a new key, whose seed is n1.
+fn configure_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) -> PathBuf {
     let directory = cluster.scratch().join(name);
     let certs = cluster.certs();
     let seed = cluster.nodes[0].quic;
@@ -50,7 +51,12 @@ pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) ->
          [limits]\nmemory = '256MiB'\n"
     );
     std::fs::write(directory.join("node.toml"), config).unwrap();
-    let node = start_node(&directory);
+    directory
+}
+
+/// Runs a node with a new key and an empty data directory, ready to join.
+pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) -> Running {
+    let node = start_node(&configure_new_node(cluster, name, dc, port));
     let http = SocketAddr::from(([127, 0, 0, 1], port + 1));
     wait_for("the new node runs", READY_WITHIN, || {
         http_get(http, "/api/v1/actors").is_some_and(|(status, _)| status == 200)
