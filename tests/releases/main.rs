@@ -15,6 +15,7 @@ mod groups;
 mod healing;
 mod interface;
 mod pages;
+mod policy;
 mod registers;
 mod sdk;
 mod settings;
