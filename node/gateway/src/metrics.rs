@@ -40,7 +40,7 @@ pub enum CloseReason {
     Access,
     /// The TLS handshake failed or timed out.
     Handshake,
-    /// The node is stopping.
+    /// The node is stopping, or its decommission has begun.
     Shutdown,
     /// It had subscriptions, and may have missed messages.
     Gap,

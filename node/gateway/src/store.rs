@@ -61,6 +61,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
 pub(crate) const PAGES_MAX: usize = 16;
@@ -154,6 +155,11 @@ impl Store {
     /// The newest protocol version that every member supports.
     pub(crate) fn cluster_version(&self) -> Version {
         self.0.exchange.node.cluster_version()
+    }
+
+    /// A token that is cancelled when the node's next decommission begins.
+    pub(crate) fn departure(&self) -> CancellationToken {
+        self.0.exchange.mailbox.departure()
     }
 
     /// The open sockets.

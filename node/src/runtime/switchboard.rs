@@ -20,6 +20,7 @@ use anser_gateway::stalls::StallDetector;
 use anser_gateway::store::Mailbox;
 use anser_host::EffectSink;
 use anser_machine::{Count, DiskClient, DiskRequest, Fact, Feedback, Now};
+use anser_model::ring::MemberState;
 use anser_model::{Hlc, NodeId};
 use anser_proto::access::Denial;
 use anser_proto::admin::AdminRequest;
@@ -248,6 +249,8 @@ impl EffectSink for Switchboard {
         self.authorizer.on_fact(&fact);
         if let (Some(gateway), Fact::RingAdopted(record)) = (&self.gateway, &fact) {
             gateway.set_record(Arc::clone(record));
+            let own_entry = record.entry(&self.me());
+            gateway.set_leaving(own_entry.is_some_and(|entry| entry.state == MemberState::Leaving));
         }
         self.meter.on_fact(&fact);
         self.peers.on_fact(&fact);

@@ -2,6 +2,7 @@
 //!
 //! Starting a cluster takes longer than most checks, so a test runs many checks on one [`Gateways`].
 
+mod decommission;
 mod keyspaces;
 mod limits;
 mod load;

@@ -148,6 +148,7 @@ impl Connection {
     /// Failures are not logged: anyone who reaches the port could fill the log.
     async fn run(self, accepted: Accepted) {
         let stopping = &self.api.stopping;
+        let departure = self.api.store.departure();
         // If this fails, so does the first read.
         let _ = accepted.socket.set_nodelay(true);
         let handshake = timeout(HANDSHAKE_TIMEOUT, self.api.store.accept(accepted));
@@ -171,7 +172,8 @@ impl Connection {
                     .writev(true)
                     .serve_connection(TokioIo::new(stream.as_mut()), service)
             );
-            if stopping.run_until_cancelled(connection.as_mut()).await.is_none() {
+            let served = departure.run_until_cancelled(connection.as_mut());
+            if stopping.run_until_cancelled(served).await.flatten().is_none() {
                 connection.as_mut().graceful_shutdown();
                 let _outcome = connection.await;
             }

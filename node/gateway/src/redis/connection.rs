@@ -184,7 +184,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.closing.get_or_insert(CloseReason::Stall);
             self.pipeline.halt();
         }
-        if self.session.service.clients.is_stopping() {
+        if self.session.service.clients.is_dismissed(&self.session.client) {
             self.closing.get_or_insert(CloseReason::Shutdown);
         }
         if self.session.must_move(self.dispatcher.is_blocking()) {

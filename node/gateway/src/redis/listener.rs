@@ -43,12 +43,18 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
     let mut shutdown = pin!(shutdown);
     let mut login_checks = interval(LOGIN_CHECK_INTERVAL);
     login_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut departure = service.store.departure();
     loop {
         let accepted = tokio::select! {
             accepted = queue.accept(&listener) => accepted,
             Some(_) = tasks.join_next() => continue,
             _ = login_checks.tick() => {
                 service.clients.wake_all();
+                continue;
+            }
+            () = departure.cancelled() => {
+                departure = service.store.departure();
+                service.clients.dismiss();
                 continue;
             }
             () = &mut shutdown => break,

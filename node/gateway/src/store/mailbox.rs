@@ -5,9 +5,10 @@ use crate::stalls::StallDetector;
 use anser_model::NodeId;
 use anser_model::ring::Record;
 use anser_proto::{Address, Envelope, Tick, Version};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
 
 /// The most requests of other gateways that wait for their answer.
 const PEER_REQUESTS_MAX: usize = 1024;
@@ -57,6 +58,9 @@ pub struct Mailbox {
     records: AtomicU64,
     /// Empty unless the gateway serves Redis clients.
     peer_requests: OnceLock<mpsc::Sender<Envelope>>,
+    is_leaving: AtomicBool,
+    /// Cancelled and replaced whenever a decommission begins.
+    departure: Mutex<CancellationToken>,
 }
 
 impl Mailbox {
@@ -85,6 +89,21 @@ impl Mailbox {
     pub fn set_record(&self, record: Arc<Record>) {
         *self.record.lock().unwrap_or_else(PoisonError::into_inner) = Some(record);
         self.records.fetch_add(1, Ordering::Release);
+    }
+
+    /// Sets whether the node is being decommissioned. When that begins, the gateway answers the running
+    /// requests and closes the open connections, so that a load balancer can move their clients while the
+    /// node still serves. It keeps accepting connections, since a client may know no other node.
+    pub fn set_leaving(&self, is_leaving: bool) {
+        let was_leaving = self.is_leaving.swap(is_leaving, Ordering::Relaxed);
+        if is_leaving && !was_leaving {
+            std::mem::take(&mut *self.departure.lock().unwrap_or_else(PoisonError::into_inner)).cancel();
+        }
+    }
+
+    /// A token that is cancelled when the next decommission begins.
+    pub(super) fn departure(&self) -> CancellationToken {
+        self.departure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Swaps the replies with an empty buffer.

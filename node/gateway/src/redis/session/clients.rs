@@ -98,6 +98,8 @@ pub(crate) struct Clients {
     evicted_bytes: Cell<usize>,
     bytes_max: usize,
     is_stopping: Cell<bool>,
+    /// The connections up to this ID must close.
+    last_dismissed_id: Cell<u64>,
 }
 
 impl Clients {
@@ -110,6 +112,7 @@ impl Clients {
             evicted_bytes: Cell::new(0),
             bytes_max,
             is_stopping: Cell::new(false),
+            last_dismissed_id: Cell::new(0),
         }
     }
 
@@ -201,10 +204,20 @@ impl Clients {
         self.own_bytes.update(|total| total - client.usage.replace(usage).own + usage.own);
     }
 
-    /// Asks every connection to answer its running commands and close.
+    /// Dismisses the connections, because the gateway is stopping.
     pub(crate) fn stop(&self) {
         self.is_stopping.set(true);
+        self.dismiss();
+    }
+
+    /// Asks every open connection to answer its running commands and close.
+    pub(crate) fn dismiss(&self) {
+        self.last_dismissed_id.set(self.last_id.get());
         self.wake_all();
+    }
+
+    pub(crate) fn is_dismissed(&self, client: &Client) -> bool {
+        client.id <= self.last_dismissed_id.get()
     }
 
     /// Makes every connection check its login and limits, even if it is idle.
