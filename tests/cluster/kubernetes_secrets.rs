@@ -16,12 +16,17 @@ fn certs(site: &Site, options: &str) -> CommandOutput {
     anser(site, &format!("certs cluster --cluster shop {state} --member n1={} {options}", site.address(1)))
 }
 
-/// Runs `certs cluster`, and mounts each Secret as the kubelet does: as links to read-only files in `..data`.
+/// Runs `certs cluster`, and mounts its Secrets.
 fn apply(site: &Site, options: &str) {
     certs(site, options).exits(0);
+    mount_secrets(site, "shop-authority");
+}
+
+/// Mounts each Secret of the manifest as the kubelet does: as links to read-only files in `..data`.
+fn mount_secrets(site: &Site, first: &str) {
     let manifest: Value =
         serde_json::from_slice(&fs::read(site.path().join("secrets.json")).unwrap()).unwrap();
-    assert_eq!(manifest["items"][0]["metadata"]["name"], "shop-authority");
+    assert_eq!(manifest["items"][0]["metadata"]["name"], first);
     for secret in manifest["items"].as_array().unwrap() {
         let options = &secret["metadata"]["annotations"]["argocd.argoproj.io/sync-options"];
         assert_eq!(options, "Prune=false,Delete=false");
@@ -89,6 +94,51 @@ fn keys_survive_upgrades_until_they_are_pruned() {
     certs(&site, "--member operator=n3.shop.test:7400").refused(2, &["operator is reserved"]);
     empty(&site, "shop-authority");
     certs(&site, "").refused(2, &["shop-node-certs", "restore the state"]);
+}
+
+/// Stands in for an external issuer: writes a holder's files with a new key, as cert-manager names them.
+fn issue(site: &Site, kind: &str, name: &str) {
+    let directory = empty(site, &format!("issued/{name}"));
+    anser(site, &format!("certs {kind} {name} --ca issuer --dir issued/{name}")).exits(0);
+    fs::rename(directory.join(format!("{name}.pem")), directory.join("tls.crt")).unwrap();
+    fs::rename(directory.join(format!("{name}.key")), directory.join("tls.key")).unwrap();
+    fs::copy(site.path().join("issuer/ca.pem"), directory.join("ca.crt")).unwrap();
+}
+
+#[test]
+fn imported_secrets_keep_every_member_key() {
+    let site = first_install();
+    empty(&site, "shop-node-keys");
+    anser(&site, "certs ca --cluster shop --dir issuer").exits(0);
+    for (kind, name) in [("operator", "operator"), ("client", "client"), ("node", "n1"), ("client", "n2")] {
+        issue(&site, kind, name);
+    }
+    let import = |options: &str| {
+        let state = "--from issued --in-use shop-node-certs --secrets secrets.json";
+        anser(&site, &format!("certs import --cluster shop {state} --member n1=n1.shop.test:7400 {options}"))
+    };
+    let keys = "--keys-in-use shop-node-keys";
+    let apply = |options: &str| {
+        import(&format!("{keys} {options}")).exits(0);
+        mount_secrets(&site, "shop-operator");
+    };
+    let second = "--member n2=n2.shop.test:7400";
+    import("--client web").refused(2, &["cannot read issued/web/ca.crt"]);
+    import(second).refused(2, &["certificate of client n2", "anser://shop/node/n2"]);
+    issue(&site, "node", "n2");
+    apply(second);
+    assert_eq!(files(&site, "shop-node-certs"), ["ca.pem", "n1.pem", "n2.pem"]);
+    assert_eq!(files(&site, "shop-client"), ["ca.pem", "client.key", "client.pem", "client.toml"]);
+
+    issue(&site, "node", "n2");
+    import(second).refused(2, &["node n2 has a new key", "rotationPolicy: Never"]);
+    apply("");
+    assert_eq!(files(&site, "shop-node-keys"), ["n1.key", "n2.key"], "n2 may still be a member");
+    fs::remove_file(site.path().join("shop-node-keys/n2.key")).unwrap();
+    import(keys).refused(2, &["n2.key is missing"]);
+    apply("--prune");
+    assert_eq!(files(&site, "shop-node-certs"), ["ca.pem", "n1.pem"]);
+    apply(second);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod authority;
 mod cluster;
+mod import;
 mod removed;
 mod secrets;
 mod serve;
@@ -55,6 +56,8 @@ within seconds. The file keeps its owner, group and mode.")]
     /// Create, list and revoke join tokens
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Turn the certificates of an external issuer into the Secrets of the Helm chart
+    Import(Box<import::ImportArgs>),
 }
 
 /// Arguments for issuing or renewing a leaf certificate.
@@ -90,6 +93,7 @@ pub async fn run(command: CertsCommand) -> Result<()> {
         CertsCommand::Cluster(args) => args.run().await,
         CertsCommand::Serve(args) => args.run().await,
         CertsCommand::Token(command) => command.run(),
+        CertsCommand::Import(args) => args.run().await,
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::authority::{self, Authority, CLIENT, Files, OPERATOR};
 use super::removed::RemovedKeys;
-use super::secrets::SecretArgs;
+use super::secrets::{Contents, SecretArgs};
 use super::token::{self, Created};
 use super::volumes::VolumeArgs;
 use crate::cluster::init::{check_distinct, parse_member};
@@ -167,7 +167,7 @@ impl ClusterArgs {
             }
         }
         self.volumes.write(&authority, &self.members, &addresses)?;
-        self.secrets.write(&self.cluster, &authority, &self.clients, &addresses)?;
+        self.secrets.write(&self.cluster, Contents::of(&authority, &self.clients, &addresses))?;
         Ok(report)
     }
 
@@ -217,7 +217,7 @@ impl ClusterArgs {
         if !self.prune || authority.is_new {
             return Ok(RemovedKeys::default());
         }
-        let answer = RemovedKeys::ask(authority, addresses).await?;
+        let answer = RemovedKeys::ask(&authority.credentials(OPERATOR, OPERATOR), addresses).await?;
         if answer.is_none() {
             output::note("no member answered, so every listed node keeps its key, even if it was removed");
         }

@@ -10,12 +10,13 @@ use anser_quic::HostPort;
 use anyhow::Result;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The label that distinguishes the kinds of Secret.
 const COMPONENT: &str = "app.kubernetes.io/component";
 
-/// The options of `anser certs cluster` for Kubernetes.
+/// The options of `anser certs cluster` and `import` for Kubernetes.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Kubernetes")]
 pub(super) struct SecretArgs {
@@ -35,31 +36,51 @@ fn label(text: &str) -> Result<(String, String), &'static str> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
+/// The files of the Secrets.
+pub(super) struct Contents {
+    /// The whole state; `None` with an external issuer.
+    pub authority: Option<Files>,
+    pub operator: Files,
+    /// The default client's files.
+    pub client: Files,
+    /// The files of each other client, by its name.
+    pub clients: BTreeMap<String, Files>,
+    /// The CA's certificate, and the key and certificate of each node.
+    pub nodes: Files,
+}
+
+impl Contents {
+    /// `clients` are the clients other than the default one.
+    pub fn of(authority: &Authority, clients: &[String], addresses: &[HostPort]) -> Contents {
+        let client = |name: &str| authority.with_profile(name, CLIENT, addresses);
+        Contents {
+            authority: Some(authority.files()),
+            operator: authority.with_profile(OPERATOR, OPERATOR, addresses),
+            client: client(CLIENT),
+            clients: clients.iter().map(|name| (name.clone(), client(name))).collect(),
+            nodes: authority.nodes().iter().flat_map(|node| authority.credentials(node, node)).collect(),
+        }
+    }
+}
+
 impl SecretArgs {
-    /// Writes the manifest, if one was requested. `clients` are the clients other than the default one.
-    pub fn write(
-        &self,
-        cluster: &str,
-        authority: &Authority,
-        clients: &[String],
-        addresses: &[HostPort],
-    ) -> Result<()> {
+    /// Writes the manifest, if one was requested.
+    pub fn write(&self, cluster: &str, contents: Contents) -> Result<()> {
         let Some(path) = &self.secrets else { return Ok(()) };
-        let nodes = authority.nodes().into_iter().flat_map(|node| authority.credentials(&node, &node));
-        let (keys, certificates): (Files, Files) = nodes.partition(|(file, _)| file.ends_with(".key"));
+        let (keys, certificates): (Files, Files) =
+            contents.nodes.into_iter().partition(|(file, _)| file.ends_with(".key"));
         let prefix = self.secret_prefix.as_deref().unwrap_or(cluster);
         let secret = |component, files| self.secret(&format!("{prefix}-{component}"), component, files);
-        let mut items = vec![
-            secret("authority", authority.files()),
-            secret(OPERATOR, authority.with_profile(OPERATOR, OPERATOR, addresses)),
-            secret(CLIENT, authority.with_profile(CLIENT, CLIENT, addresses)),
+        let mut items = Vec::from_iter(contents.authority.map(|files| secret("authority", files)));
+        items.extend([
+            secret(OPERATOR, contents.operator),
+            secret(CLIENT, contents.client),
             secret("node-keys", keys),
             secret("node-certs", certificates),
-        ];
-        items.extend(clients.iter().map(|name| {
-            let files = authority.with_profile(name, CLIENT, addresses);
-            self.secret(&format!("{prefix}-{CLIENT}-{name}"), CLIENT, files)
-        }));
+        ]);
+        for (name, files) in contents.clients {
+            items.push(self.secret(&format!("{prefix}-{CLIENT}-{name}"), CLIENT, files));
+        }
         let manifest = json!({ "apiVersion": "v1", "kind": "List", "items": items });
         replace_secret(path, format!("{manifest:#}\n").as_bytes())
     }
