@@ -155,6 +155,8 @@ fn commands_have_help_with_examples() {
         "store stat",
         "kubernetes roll",
         "kubernetes prepare",
+        "kubernetes decommission",
+        "certs import",
         "completions",
     ];
     for command in commands {

@@ -11,7 +11,7 @@ pub mod members;
 mod new_node;
 pub mod plan;
 pub mod rebalance;
-mod reconcile;
+pub mod reconcile;
 pub mod repair;
 mod ring;
 mod risks;

@@ -3,6 +3,7 @@
 //! Each request has its own connection and uses HTTP/1.0, so the response ends with the connection and is
 //! never chunked. Deliberately absent: watches, retries and kubeconfig files.
 
+use crate::parse;
 use anyhow::{Context, Result, bail, ensure};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -20,6 +21,15 @@ use tokio_rustls::TlsConnector;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest response. The list of a data centre with 1,000 pods takes about a fifth of it.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// The argument that locates the pod's service account.
+#[derive(Debug, clap::Args)]
+pub(super) struct AccountArgs {
+    /// Directory with the service account's token, ca.crt and namespace
+    #[arg(long, value_name = "DIR", value_parser = parse::path())]
+    #[arg(default_value = "/var/run/secrets/kubernetes.io/serviceaccount")]
+    service_account: PathBuf,
+}
 
 /// The API server, and the pod's namespace.
 pub(super) struct Api {
@@ -39,7 +49,8 @@ pub(super) struct Response {
 
 impl Api {
     /// Takes the server's address from the environment, and the rest from the service account's directory.
-    pub fn in_cluster(account: &Path) -> Result<Api> {
+    pub fn in_cluster(args: &AccountArgs) -> Result<Api> {
+        let account = &args.service_account;
         let variable = |name: &str| {
             std::env::var(name).with_context(|| format!("cannot read {name}; run this command in a pod"))
         };

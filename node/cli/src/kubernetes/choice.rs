@@ -1,7 +1,7 @@
 //! The next step of a rollout, as a pure function of the StatefulSets and their pods.
 //!
-//! Invariant: a ready pod is stopped only while every pod of every data centre is ready. No pod that has
-//! started is stopped while an up-to-date one is not ready, so a wrong setting takes down one node at most.
+//! Invariant: a ready pod is stopped only while every pod of every data centre is ready. No pod that is
+//! running is stopped while an up-to-date one is not ready, so a wrong setting takes down one node at most.
 
 use super::objects::{Pod, StatefulSet};
 
@@ -35,8 +35,8 @@ pub(super) fn choose<'a>(revision: &str, sets: &[StatefulSet], pods: &'a [Pod]) 
             }
         }
     }
-    // New nodes join together, so none of them is ready until all have started.
-    if let Some(pod) = outdated.iter().find(|pod| pod.is_pending()) {
+    // An up-to-date pod may need such a node in order to become ready: to join with it, or for a quorum.
+    if let Some(pod) = outdated.iter().find(|pod| pod.is_pending() || pod.is_crashing() && !pod.is_ready()) {
         return Choice::Delete(pod);
     }
     if let Some(reason) = obstacle {
@@ -67,16 +67,23 @@ mod tests {
         })
     }
 
-    /// A pod is written `old` or `new`, optionally with `-down`, `-pending` or `-terminating`.
+    /// A pod is written `old` or `new`, optionally with `-down`, `-crashing`, `-pending` or `-terminating`.
     fn pod(name: &str, word: &str) -> Pod {
         let phase = if word.ends_with("-pending") { "Pending" } else { "Running" };
-        let ready = if word.ends_with("-down") || phase == "Pending" { "False" } else { "True" };
+        let is_crashing = word.ends_with("-crashing");
+        let is_down = word.ends_with("-down") || is_crashing || phase == "Pending";
+        let ready = if is_down { "False" } else { "True" };
+        let state = if is_crashing { json!({ "waiting": {} }) } else { json!({ "running": {} }) };
         let deleted = word.ends_with("-terminating").then_some("2027-01-01T00:00:00Z");
         let labels = json!({ "controller-revision-hash": &word[..3] });
         let scheduled = json!({ "type": "PodScheduled", "status": "True" });
         let pod = json!({
             "metadata": { "name": name, "labels": labels, "deletionTimestamp": deleted },
-            "status": { "phase": phase, "conditions": [scheduled, { "type": "Ready", "status": ready }] },
+            "status": {
+                "phase": phase,
+                "conditions": [scheduled, { "type": "Ready", "status": ready }],
+                "containerStatuses": [{ "restartCount": 1, "state": state }],
+            },
         });
         from_value(pod).unwrap()
     }
@@ -125,6 +132,9 @@ mod tests {
             // The new template may be the broken one.
             ("old new-down old-down old", "east-1 is not ready"),
             ("old new-pending old old", "east-1 is not ready"),
+            // The rollback of a wrong setting, which has left east-0 without a quorum.
+            ("new-down old-crashing new new", "delete east-1"),
+            ("old-down new-crashing old old", "east-1 is not ready"),
             // A new data centre whose first template could not be scheduled.
             ("new new old-pending new-down", "delete west-0"),
         ] {

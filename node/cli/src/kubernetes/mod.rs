@@ -8,17 +8,18 @@
 
 mod api;
 mod choice;
+mod decommission;
 mod objects;
 
 use crate::failure::Failure;
 use crate::interruption::interruptible;
-use crate::{output, parse};
+use crate::output;
 use anyhow::Result;
-use api::Api;
+use api::{AccountArgs, Api};
 use choice::{Choice, choose};
+use decommission::DecommissionArgs;
 use objects::{Pod, PodList, StatefulSet};
 use serde_json::json;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// The interval between two steps of a rollout.
@@ -43,6 +44,15 @@ Restarts no pod, and skips StatefulSets that do not exist. Runs in a pod, with i
 Example:
   anser kubernetes prepare --statefulset shop-east --statefulset shop-west")]
     Prepare(SetArgs),
+    /// Take the pods of unlisted members out of the clients' Service, then run `anser cluster reconcile`
+    #[command(after_help = "\
+Sets the label anser/serves-clients, which the Service selects: to true on the listed nodes' pods, and
+to false on the pods of the members to decommission. Runs in a pod, with its service account.
+
+Example:
+  anser kubernetes decommission --endpoint-delay 10s --only remove --allow-remove \\
+    --member shop-0=shop-0.shop:7400 --member shop-1=shop-1.shop:7400 --member shop-2=shop-2.shop:7400")]
+    Decommission(Box<DecommissionArgs>),
 }
 
 /// The arguments that select StatefulSets.
@@ -51,10 +61,8 @@ pub struct SetArgs {
     /// Name of a StatefulSet in the pod's namespace; repeat for each data centre
     #[arg(long = "statefulset", value_name = "NAME", required = true, value_parser = name)]
     names: Vec<String>,
-    /// Directory with the service account's token, ca.crt and namespace
-    #[arg(long, value_name = "DIR", value_parser = parse::path())]
-    #[arg(default_value = "/var/run/secrets/kubernetes.io/serviceaccount")]
-    service_account: PathBuf,
+    #[command(flatten)]
+    account: AccountArgs,
 }
 
 /// Arguments of `anser kubernetes roll`.
@@ -77,13 +85,12 @@ fn name(text: &str) -> Result<String, String> {
 impl KubernetesCommand {
     pub async fn run(self) -> Result<(), Failure> {
         // The first process of a container ignores SIGTERM unless it handles it.
-        let result = interruptible(async {
-            match self {
-                KubernetesCommand::Roll(args) => Ok(args.roll().await?),
-                KubernetesCommand::Prepare(args) => Ok(args.prepare().await?),
-            }
-        });
-        result.await.map_err(|failure| failure.at("kubernetes"))
+        let result = match self {
+            KubernetesCommand::Roll(args) => interruptible(async { Ok(args.roll().await?) }).await,
+            KubernetesCommand::Prepare(args) => interruptible(async { Ok(args.prepare().await?) }).await,
+            KubernetesCommand::Decommission(args) => args.run().await,
+        };
+        result.map_err(|failure| failure.at("kubernetes"))
     }
 }
 
@@ -91,7 +98,7 @@ impl SetArgs {
     /// The API server adds `rollingUpdate` by default and rejects it beside `OnDelete`. Server-side apply
     /// cannot remove it, since no one owns it.
     async fn prepare(&self) -> Result<()> {
-        let api = Api::in_cluster(&self.service_account)?;
+        let api = Api::in_cluster(&self.account)?;
         let patch = json!({ "spec": { "updateStrategy": { "rollingUpdate": null } } });
         for name in &self.names {
             let response = api.request("PATCH", &api.stateful_set(name), Some(&patch)).await?;
@@ -106,7 +113,7 @@ impl SetArgs {
 
 impl RollArgs {
     async fn roll(&self) -> Result<()> {
-        let api = Api::in_cluster(&self.sets.service_account)?;
+        let api = Api::in_cluster(&self.sets.account)?;
         let mut last_line = String::new();
         loop {
             let progress = self.step(&api).await.unwrap_or_else(|why| Some(format!("waiting: {why:#}")));

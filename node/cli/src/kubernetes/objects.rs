@@ -94,10 +94,19 @@ pub(super) struct Pod {
 }
 
 #[derive(Debug, Default, Deserialize, PartialEq)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct PodStatus {
     phase: String,
     conditions: Vec<Condition>,
+    container_statuses: Vec<ContainerStatus>,
+}
+
+#[derive(Debug, Default, Deserialize, PartialEq)]
+#[serde(default, rename_all = "camelCase")]
+struct ContainerStatus {
+    restart_count: u32,
+    /// Its one key is `waiting`, `running` or `terminated`.
+    state: BTreeMap<String, serde_json::Value>,
 }
 
 #[derive(Debug, Deserialize, PartialEq)]
@@ -115,6 +124,12 @@ impl Pod {
     /// Whether its container has never started, for example for lack of a machine or an image.
     pub fn is_pending(&self) -> bool {
         self.status.phase == "Pending"
+    }
+
+    /// Whether its container has exited again after a restart, and awaits the next one.
+    pub fn is_crashing(&self) -> bool {
+        let mut containers = self.status.container_statuses.iter();
+        containers.any(|container| container.restart_count > 0 && !container.state.contains_key("running"))
     }
 
     pub fn is_ready(&self) -> bool {

@@ -7,6 +7,7 @@
 mod difference;
 mod report;
 mod run;
+mod stragglers;
 mod survey;
 
 use super::init::{check_distinct, parse_member};
@@ -15,9 +16,11 @@ use crate::interruption::interruptible;
 use crate::output::warnings::PauseArgs;
 use crate::{ClientArgs, parse};
 use anser_client::HostPort;
+use anser_client::ring::NodeName;
 use difference::Only;
 use report::Report;
-use run::Run;
+use run::{Mode, Run};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -26,7 +29,8 @@ use std::time::Duration;
 #[command(after_help = "\
 Initializes the cluster if all nodes are empty, joins the listed nodes that are not members, and
 decommissions the members that are not listed. Waits for nodes that are not up yet, and then for
-rebalancing. A member that is leaving and is listed again stays. No node is removed as dead.
+rebalancing. A member that is leaving and is listed again stays. No node is removed as dead. With
+--only add, a new node that does not start delays the others only briefly.
 
 Examples:
   anser cluster reconcile --member n1=10.0.0.1:7400 --member n2=10.0.0.2:7400 --member n3=10.0.0.3:7400
@@ -73,18 +77,33 @@ pub struct ReconcileArgs {
 
 impl ReconcileArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let report = self.reconcile().await.map_err(|failure| failure.at("cluster reconcile"))?;
+        let mode = if self.dry_run { Mode::Preview } else { Mode::Apply };
+        let report = self.reconcile(mode).await.map_err(|failure| failure.at("cluster reconcile"))?;
         Report { dry_run: self.dry_run, ..report }.print(self.client.json)
     }
 
-    async fn reconcile(&self) -> Result<Report, Failure> {
+    /// Waits until a run could begin, and returns the members that it would decommission. Changes nothing.
+    pub async fn rehearse(&self) -> Result<BTreeSet<NodeName>, Failure> {
+        Ok(self.reconcile(Mode::Rehearse).await?.removed)
+    }
+
+    /// The names of the intended members.
+    pub fn listed(&self) -> impl Iterator<Item = &str> {
+        self.members.iter().map(|(name, _)| name.as_str())
+    }
+
+    pub fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
+    async fn reconcile(&self, mode: Mode) -> Result<Report, Failure> {
         check_distinct(&self.members)?;
         if let Some(directory) = &self.if_unlisted_keys
             && !self.has_unlisted_key(directory)?
         {
             return Ok(Report::default());
         }
-        let mut run = Run::new(self)?;
+        let mut run = Run::new(self, mode)?;
         // The first process of a container ignores SIGTERM unless it handles it.
         let result = interruptible(run.until_timeout()).await;
         run.finish(result)

@@ -7,6 +7,7 @@
 use super::ReconcileArgs;
 use super::difference::{Difference, Found, Member, Only, has_no_cluster};
 use super::report::{Report, list};
+use super::stragglers::Stragglers;
 use super::survey::{Answers, Survey};
 use crate::cluster::change::{self, ChangeRequest};
 use crate::cluster::{failover_advice, init, plan, rebalance};
@@ -14,6 +15,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::output::{self, json::Explained, warnings};
 use anser_client::ring::{NodeName, Ring};
 use anser_client::{Client, ClusterReply, HostPort, HostProfile};
+use anser_model::ring::DcName;
 use anser_proto::gossip::PeerState;
 use anser_quic::CallError;
 use std::cell::Cell;
@@ -26,9 +28,21 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The interval between progress lines in a log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Whether a run changes the cluster, and whether it waits after a temporary failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// It does both.
+    Apply,
+    /// It does neither.
+    Preview,
+    /// It only waits.
+    Rehearse,
+}
+
 /// The state of a run.
 pub(super) struct Run<'a> {
     args: &'a ReconcileArgs,
+    mode: Mode,
     /// Sorted, so that concurrent initializations start with the same node, which accepts only one of them.
     listed: BTreeMap<NodeName, HostPort>,
     /// The operator's profile, with the listed addresses added.
@@ -37,6 +51,9 @@ pub(super) struct Run<'a> {
     started: Instant,
     /// The difference when the ring was first seen, or none at all once that is committed.
     allowed: Option<Difference>,
+    /// A ring version that includes the nodes which joined ahead of others.
+    early_step: u64,
+    stragglers: Stragglers,
     /// The last temporary failure.
     obstacle: Option<Failure>,
     /// Whether a change may have been committed without a confirmation.
@@ -67,7 +84,7 @@ impl From<Failure> for Stop {
 }
 
 impl<'a> Run<'a> {
-    pub fn new(args: &'a ReconcileArgs) -> Result<Run<'a>, Failure> {
+    pub fn new(args: &'a ReconcileArgs, mode: Mode) -> Result<Run<'a>, Failure> {
         let listed = args.members.iter().map(|(name, host)| Ok((change::node(name)?, host.clone())));
         let listed: BTreeMap<_, _> = listed.collect::<Result<_, String>>().map_err(Failure::usage)?;
         let mut profile = args.client.operator_profile()?;
@@ -78,11 +95,14 @@ impl<'a> Run<'a> {
         let report = Report::default();
         Ok(Run {
             args,
+            mode,
             listed,
             profile,
             survey,
             started,
             allowed: None,
+            early_step: 0,
+            stragglers: Stragglers::default(),
             obstacle: None,
             is_uncertain: false,
             report,
@@ -120,14 +140,14 @@ impl<'a> Run<'a> {
     }
 
     fn may_have_changed(&self) -> bool {
-        !self.args.dry_run && (self.is_uncertain || self.report.has_changes())
+        self.mode == Mode::Apply && (self.is_uncertain || self.report.has_changes())
     }
 
     async fn retry(&mut self) -> Result<(), Failure> {
         loop {
             match self.attempt().await {
                 Ok(()) => return Ok(()),
-                Err(Stop::Retry(failure)) if !self.args.dry_run => {
+                Err(Stop::Retry(failure)) if self.mode != Mode::Preview => {
                     if self.obstacle.as_ref() != Some(&failure) {
                         output::note(&format!("waiting: {failure}"));
                     }
@@ -169,7 +189,7 @@ impl<'a> Run<'a> {
             return Err(silent.map_or(unreachable, |failure| failure.at("no cluster found yet")).into());
         }
         require(self.listed.iter().map(|(name, host)| (Some(name), host)), &answers)?;
-        if !self.args.dry_run {
+        if self.mode == Mode::Apply {
             let members = self.listed.iter().map(|(name, host)| (name.to_string(), host.clone())).collect();
             let was_uncertain = std::mem::replace(&mut self.is_uncertain, true);
             let result = init::initialize_with(&self.profile, members, self.args.partitions).await;
@@ -191,8 +211,8 @@ impl<'a> Run<'a> {
 
     /// Changes the members of an existing cluster, and waits for the result.
     async fn converge(&mut self, client: &Client) -> Result<(), Stop> {
-        let (cluster, mut difference) = self.observe(client, 0).await?;
-        if self.args.dry_run {
+        let (cluster, mut difference) = self.observe(client, self.early_step).await?;
+        if self.mode != Mode::Apply {
             return self.preview(client, &cluster, difference).await;
         }
         let mut step = cluster.step.0;
@@ -204,7 +224,12 @@ impl<'a> Run<'a> {
             self.report.kept.extend(std::mem::take(&mut difference.keep));
         }
         self.allowed.iter_mut().for_each(|allowed| allowed.keep.clear());
-        let requests = self.requests(&cluster, &difference).await?;
+        let requests = match self.requests(&cluster, &difference).await {
+            Err(silence) if silence.kind == FailureKind::Unreachable && self.args.only == Some(Only::Add) => {
+                return Err(Stop::Retry(self.join_early(client, silence).await));
+            }
+            requests => requests?,
+        };
         if !requests.is_empty() {
             step = self.commit(client, &requests).await?;
             self.report.joined.extend(difference.join);
@@ -224,6 +249,25 @@ impl<'a> Run<'a> {
         self.report.moved += std::mem::take(&mut self.report.left);
         // The ring also settles if someone else reverts the change.
         self.observe(client, step).await.map(drop)
+    }
+
+    /// Joins the new nodes that have waited long enough for the silent ones. Returns the reason to go on
+    /// waiting. A refusal is not final, since the cluster may accept the complete change.
+    async fn join_early(&mut self, client: &Client, silence: Failure) -> Failure {
+        let names = self.stragglers.take_overdue(Instant::now());
+        if names.is_empty() {
+            return silence;
+        }
+        let hosts = names.iter().filter_map(|name| self.listed.get(name));
+        let requests: Vec<_> = hosts.cloned().map(ChangeRequest::Join).collect();
+        match self.commit(client, &requests).await {
+            Ok(step) => self.early_step = step,
+            Err(failure) => return silence.and(failure.at(format!("cannot join {}", list(&names)))),
+        }
+        output::note(&format!("joined {} ahead of the nodes that do not answer", list(&names)));
+        self.allowed.iter_mut().for_each(|allowed| allowed.join.retain(|name| !names.contains(name)));
+        self.report.joined.extend(names);
+        silence
     }
 
     /// Compares the list with a ring of at least version `step`. Fails if this run may not close the gap.
@@ -275,6 +319,12 @@ impl<'a> Run<'a> {
         let is_at = |name: &NodeName, host: &HostPort| {
             answers.get(host).is_some_and(|answer| answer.as_ref().is_ok_and(|node| node.name == *name))
         };
+        let new_nodes = joining.iter().map(|(name, host)| {
+            let description = answers.get(*host).and_then(|answer| answer.as_ref().ok());
+            (*name, description.map(|node| &node.dc))
+        });
+        let has_members = |dc: &DcName| cluster.members.iter().any(|member| member.dc == *dc);
+        self.stragglers.observe(new_nodes.collect(), has_members, Instant::now());
         require(joining.iter().map(|(name, host)| (Some(*name), *host)), &answers)?;
         if let Some((name, _)) =
             leaving.iter().find(|(name, at)| !at.as_ref().is_some_and(|at| is_at(name, at)))
