@@ -34,10 +34,15 @@ rebalanceTimeout: 24h
 #   log: {format: json}
 settings: {}
 
-# A node's memory target defaults to a quarter of the memory limit, which should be at least 512Mi.
+# A node's memory target defaults to a quarter of the memory limit, which should be at least 512Mi. Below 2432Mi, also lower
+# settings.limits.max_value, or the nodes warn that their largest values do not fit.
 resources:
   requests: {cpu: 500m, memory: 2Gi}
-  limits: {memory: 2Gi}
+  limits: {memory: 2560Mi}
+
+readiness:
+  # Takes a node out of service while it reaches no local quorum. If false, the probe uses /ready instead of /ready?quorum.
+  requireQuorum: true
 
 # Kubernetes does not let an upgrade change these.
 persistence:
@@ -77,6 +82,13 @@ certificates:
   renewalSchedule: "17 3 * * 0"
   # Application names. Each gets its own certificate and profile, in the Secret FULLNAME-client-NAME.
   clients: []
+  # Takes the certificates from existing Secrets, such as those of cert-manager, instead of creating a CA. Choose before you install.
+  external:
+    enabled: false
+    # The Secrets are named after each node, FULLNAME-operator, FULLNAME-client and FULLNAME-client-NAME, with this suffix.
+    secretSuffix: -tls
+    # When the CronJob copies renewed certificates. It replaces renewalSchedule.
+    copySchedule: "17 * * * *"
 
 redis:
   # Serves the Redis protocol over TLS, through the Service FULLNAME-redis.
@@ -90,6 +102,9 @@ redis:
   service:
     type: ClusterIP
     annotations: {}
+    # How long a pod keeps serving after it has left the Service, before it stops or is decommissioned. It must cover the lag of
+    # kube-proxy and of any load balancer. With 0, the chart neither waits nor labels pods.
+    endpointDelaySeconds: 10
 
 # These two need the Prometheus Operator. Set the labels that your Prometheus selects.
 serviceMonitor:

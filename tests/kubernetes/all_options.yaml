@@ -1,4 +1,4 @@
-# Turns on every option of the chart.
+# Turns on every option of the chart, except for the external issuer, which replaces others.
 image: {repository: registry.example/anser, tag: test, pullPolicy: Always}
 imagePullSecrets: [{name: registry-login}]
 nodes: 4
@@ -20,6 +20,7 @@ rebalanceTimeout: 90m
 settings:
   limits: {memory: 1GiB, max_inflight: 1000000}
   redis: {keyspaces: [default, locks], flush: true}
+readiness: {requireQuorum: false}
 persistence: {storageClass: fast}
 zones: {whenUnsatisfiable: DoNotSchedule}
 nodeSelector: {pool: storage}
@@ -34,7 +35,7 @@ redis:
   httpApi: true
   tlsSecret: redis-tls
   passwordSecret: redis-passwords
-  service: {type: LoadBalancer, annotations: {team: shop}}
+  service: {type: LoadBalancer, annotations: {team: shop}, endpointDelaySeconds: 45}
 serviceMonitor: {enabled: true, labels: {release: prometheus}}
 prometheusRule: {enabled: true, labels: {release: prometheus}}
 backup: {enabled: true, claim: backups, timeout: 90m, maxAge: 200h, asOperator: true, extraArgs: [--consistency, all]}

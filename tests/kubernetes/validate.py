@@ -117,6 +117,51 @@ def check_update_strategies() -> None:
         assert ("anser-rollout" in pod_templates(objects)) == has_rollout, values
 
 
+def check_endpoints() -> None:
+    """The Service selects a label exactly if the pods have it and the upgrade hook maintains it."""
+    redis = "redis.enabled=true"
+    for values, path, delay_s, has_label in (
+        ("nodes=3", "/ready?quorum", 0, False),
+        (f"{redis},readiness.requireQuorum=false", "/ready", 10, True),
+        (f"{redis},redis.service.endpointDelaySeconds=45", "/ready?quorum", 45, True),
+        (f"{redis},redis.service.endpointDelaySeconds=0", "/ready?quorum", 0, False),
+        (f"{redis},image.tag=0.4.0", "/ready?quorum", 10, False),
+        # As with `--reuse-values` from the chart of 0.4.0.
+        (f"{redis},redis.service.endpointDelaySeconds=null,readiness=null", "/ready?quorum", 10, True),
+    ):
+        objects = submit("anser", *DEFAULTS, f"--set={values},certificates.external=null")
+        templates = pod_templates(objects)
+        pod = templates["anser-dc1"]
+        (node,) = pod["spec"]["containers"]
+        assert node["readinessProbe"]["httpGet"]["path"] == path, values
+        assert node.get("lifecycle") == ({"preStop": {"sleep": {"seconds": delay_s}}} if delay_s else None)
+        assert pod["spec"]["terminationGracePeriodSeconds"] == 30 + delay_s, values
+        steps = {step["name"]: step["args"] for step in templates["anser-upgrade"]["spec"]["initContainers"]}
+        selectors = [item["spec"]["selector"] for item in objects if item["kind"] == "Service"]
+        rules = [rule for item in objects if item["kind"] == "Role" for rule in item["rules"]]
+        uses = (
+            "anser/serves-clients" in pod["metadata"]["labels"],
+            any("anser/serves-clients" in selector for selector in selectors),
+            f"--endpoint-delay={delay_s}s" in steps["decommission"],
+            any(rule["resources"] == ["pods"] for rule in rules),
+        )
+        assert set(uses) == {has_label}, (values, uses)
+
+
+def check_external_issuer(default: list[Object]) -> None:
+    external = "--set=certificates.external.enabled=true,certificates.external.secretSuffix=.issued"
+    objects = submit("anser", *DEFAULTS, external, "--set=nodes=1,certificates.clients={web}")
+    assert "anser-authority" not in json.dumps(objects)
+    templates = pod_templates(objects)
+    assert templates["anser-dc1"] == pod_templates(default)["anser-dc1"]
+    expected = {f"anser-{name}.issued" for name in ("dc1-0", "operator", "client", "client-web")}
+    for name, template in templates.items():
+        issued = [volume for volume in template["spec"]["volumes"] if volume["name"] == "issued"]
+        secrets = {source["secret"]["name"] for volume in issued for source in volume["projected"]["sources"]}
+        is_copier = name in ("anser-install", "anser-upgrade", "anser-renewal")
+        assert secrets == (expected if is_copier else set()), name
+
+
 def check_released_backup_values() -> None:
     """With `--reuse-values`, the defaults of newer values are absent."""
     values = "--set=backup.enabled=true,backup.claim=backups,backup.timeout=null,backup.asOperator=null"
@@ -138,6 +183,8 @@ def check_refusals(plane: ControlPlane) -> None:
         ("anser", "backup.enabled=true", "set backup.claim"),
         ("anser", "backup.timeout=1d", "timeout"),
         ("anser", "prometheusRule.enabled=true", "needs serviceMonitor.enabled"),
+        ("anser", "certificates.external.enabled=true,image.tag=0.4.0", "0.5.0 or later"),
+        ("anser", "certificates.external.enabled=true,certificates.clients={operator}", "is reserved"),
         (LONGEST_NAME + "r", "nodes=3", "at most 44 characters"),
         (LONGEST_NAME, "dataCenters.12345678.nodes=3", "more than 52 characters"),
     ):
@@ -177,6 +224,9 @@ def main() -> None:
         check_update_strategies()
         check_released_backup_values()
         print("several data centres get a rollout, and backups a deadline")
+        check_endpoints()
+        check_external_issuer(small)
+        print("probes, delays and the Service follow the values, and only Jobs mount an issuer's Secrets")
         check_refusals(plane)
         print("bad values, and kept volumes that do not match them, are refused")
 

@@ -70,6 +70,22 @@ labels:
 {{- end }}
 {{- end }}
 
+{{/* The field selector for all volume claims but those of the listed nodes. */}}
+{{- define "anser.unlistedClaims" -}}
+{{- $terms := list }}
+{{- range include "anser.nodes" . | fromYamlArray }}
+{{- $terms = append $terms (printf "metadata.name!=data-%s" .) }}
+{{- end }}
+{{- join "," $terms }}
+{{- end }}
+
+{{/* Not empty if the image's tag names a release before 0.5.0. */}}
+{{- define "anser.isImageBefore050" -}}
+{{- if regexMatch `^v?0\.[1-4]\.` (.Values.image.tag | default "") -}}
+true
+{{- end }}
+{{- end }}
+
 {{/* Takes a duration in s, m or h, such as 90m. */}}
 {{- define "anser.seconds" -}}
 {{ mul (regexFind "^[0-9]+" . | atoi) (get (dict "s" 1 "m" 60 "h" 3600) (regexFind "[smh]$" .)) }}

@@ -16,6 +16,17 @@
 {{- fail "prometheusRule.enabled needs serviceMonitor.enabled, whose labels the rules select" }}
 {{- end }}
 
+{{- if include "anser.hasIssuer" . }}
+{{- if include "anser.isImageBefore050" . }}
+{{- fail "certificates.external.enabled needs an image of 0.5.0 or later" }}
+{{- end }}
+{{- range .Values.certificates.clients }}
+{{- if has . (concat (list "operator" "client") (include "anser.nodes" $ | fromYamlArray)) }}
+{{- fail (printf "the name %s in certificates.clients is reserved; give each client its own name" .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- /* Kept volumes need their keys. An unlisted one may belong to a member, and the next upgrade would delete it. */}}
 {{- if or .Release.IsInstall (include "anser.lacksNodeKeys" .) }}
 {{- $nodes := include "anser.nodes" . | fromYamlArray }}
@@ -28,7 +39,7 @@
 {{- end }}
 {{- fail (printf "the volume claim %s of an earlier installation belongs to no node in these values; install with the earlier data centres and node counts, or delete the claim" .metadata.name) }}
 {{- end }}
-{{- if not (lookup "v1" "Secret" $.Release.Namespace (printf "%s-authority" $fullname)) }}
+{{- if not (or (include "anser.hasIssuer" $) (lookup "v1" "Secret" $.Release.Namespace (printf "%s-authority" $fullname))) }}
 {{- fail (printf "the volume claim %s is useless without its key; restore the Secret %s-authority, or delete the claims" .metadata.name $fullname) }}
 {{- end }}
 {{- end }}

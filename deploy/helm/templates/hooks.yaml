@@ -4,13 +4,20 @@ Installation has its own Job because a rollback reuses stored manifests, in whic
 */}}
 {{- $fullname := include "anser.fullname" . }}
 {{- $cleanup := "before-hook-creation,hook-succeeded" }}
-{{- $rules := list (include "anser.secretsRule" (list . (list "authority" "node-keys") (list "get" "create" "patch")) | fromYaml) }}
+{{- $hasIssuer := include "anser.hasIssuer" . }}
+{{- /* The Secret from which the `issue` container takes the keys in use. */}}
+{{- $keys := empty $hasIssuer | ternary "authority" "node-keys" }}
+{{- $rules := list (include "anser.secretsRule" (list . (list $keys "node-keys" | uniq) (list "get" "create" "patch")) | fromYaml) }}
 {{- /* Without `get` and `watch`, `kubectl delete` would not wait for the join Job's pod. */}}
 {{- $rules = append $rules (dict "apiGroups" (list "batch") "resources" (list "jobs") "verbs" (list "get" "list" "watch" "delete")) }}
 {{- $claimVerbs := empty .Values.decommission.deleteVolumes | ternary (list "list") (list "list" "delete") }}
 {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" $claimVerbs) }}
 {{- if include "anser.hasRollout" . }}
 {{- $rules = append $rules (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "patch") "resourceNames" (include "anser.statefulSets" . | fromYamlArray)) }}
+{{- end }}
+{{- if include "anser.withdrawsPods" . }}
+{{- /* The pods to withdraw are those that these values no longer name. */}}
+{{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "pods") "verbs" (list "patch")) }}
 {{- end }}
 {{- $annotations := dict "helm.sh/hook" "pre-install,pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $cleanup }}
 {{ include "anser.account" (dict "root" . "name" "hooks" "rules" $rules "annotations" $annotations) }}
@@ -30,11 +37,11 @@ spec:
       serviceAccountName: {{ $fullname }}-hooks
       initContainers:
         {{- include "anser.protectVolumes" . | nindent 8 }}
-        {{- include "anser.issue" . | nindent 8 }}
+        {{- include "anser.issue" (list . true) | nindent 8 }}
       containers:
         {{- include "anser.store" . | nindent 8 }}
       volumes:
-        {{- include "anser.issueVolumes" (list . (list "authority" "node-certs")) | nindent 8 }}
+        {{- include "anser.issueVolumes" (list . (list $keys "node-certs")) | nindent 8 }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -54,7 +61,9 @@ spec:
       initContainers:
         # A missing Secret is an empty volume, in which the decommission step would find no node to remove.
         {{- include "anser.requireSecret" (list . "node-keys") | nindent 8 }}
+        {{- if not $hasIssuer }}
         {{- include "anser.requireSecret" (list . "authority") | nindent 8 }}
+        {{- end }}
         {{- if include "anser.hasRollout" . }}
         # For StatefulSets that Kubernetes has updated by itself so far.
         - name: prepare-rollout
@@ -75,9 +84,18 @@ spec:
           volumeMounts:
             - {name: operator, mountPath: /operator, readOnly: true}
             - {name: node-keys, mountPath: /node-keys, readOnly: true}
+            {{- if include "anser.withdrawsPods" . }}
+            - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+            {{- end }}
           args:
+            {{- if include "anser.withdrawsPods" . }}
+            - kubernetes
+            - decommission
+            - --endpoint-delay={{ include "anser.endpointDelay" . }}s
+            {{- else }}
             - cluster
             - reconcile
+            {{- end }}
             - --profile=/operator/operator.toml
             - --only=remove
             - --allow-remove
@@ -88,13 +106,9 @@ spec:
             - --fewer-replicas
             {{- end }}
             {{- include "anser.members" . | trim | nindent 12 }}
-        {{- include "anser.issue" . | nindent 8 }}
+        {{- include "anser.issue" (list . true) | nindent 8 }}
             - --prune
         {{- if .Values.decommission.deleteVolumes }}
-        {{- $unlisted := list }}
-        {{- range include "anser.nodes" . | fromYamlArray }}
-        {{- $unlisted = append $unlisted (printf "metadata.name!=data-%s" .) }}
-        {{- end }}
         # Not `whenScaled: Delete` on the StatefulSet, since `kubectl scale` would then destroy data.
         # Kubernetes keeps each claim until its pod has gone.
         - name: delete-volumes
@@ -103,10 +117,10 @@ spec:
             - delete
             - persistentvolumeclaims
             - --selector=app.kubernetes.io/name=anser,app.kubernetes.io/instance={{ .Release.Name }},anser/dc
-            - --field-selector={{ join "," $unlisted }}
+            - --field-selector={{ include "anser.unlistedClaims" . }}
             - --wait=false
         {{- end }}
       containers:
         {{- include "anser.store" . | nindent 8 }}
       volumes:
-        {{- include "anser.issueVolumes" (list . (list "authority" "node-certs" "node-keys" "operator")) | nindent 8 }}
+        {{- include "anser.issueVolumes" (list . (list $keys "node-certs" "node-keys" "operator" | uniq)) | nindent 8 }}

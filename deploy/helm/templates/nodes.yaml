@@ -2,6 +2,8 @@
 {{- $fullname := include "anser.fullname" . }}
 {{- $redis := .Values.redis }}
 {{- $nodes := include "anser.selector" . | fromYaml | merge (dict "app.kubernetes.io/component" "node") }}
+{{- $serving := empty (include "anser.withdrawsPods" .) | ternary dict (dict "anser/serves-clients" "true") }}
+{{- $endpointDelay := include "anser.endpointDelay" . }}
 # One for all data centres, since a majority of a key's replicas can span them.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -39,10 +41,14 @@ spec:
     matchLabels: {{ toJson $selector }}
   template:
     metadata:
-      labels: {{ merge dict $selector $.Values.podLabels | toJson }}
+      labels: {{ merge dict $selector $serving $.Values.podLabels | toJson }}
       annotations: {{ toJson $.Values.podAnnotations }}
     spec:
       {{- include "anser.pod" $ | nindent 6 }}
+      {{- with $endpointDelay }}
+      # The delay counts towards this period, whose default is 30.
+      terminationGracePeriodSeconds: {{ add . 30 }}
+      {{- end }}
       {{- with $.Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
@@ -131,10 +137,16 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /ready, port: http}
+            httpGet: {path: {{ include "anser.readinessPath" $ | quote }}, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
             successThreshold: 3
+          {{- with $endpointDelay }}
+          # Kubernetes stops a pod and removes its endpoint concurrently, so new connections still arrive.
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ . }}}
+          {{- end }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/anser}
             - {name: tmp, mountPath: /tmp}

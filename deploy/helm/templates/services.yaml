@@ -4,7 +4,7 @@ metadata:
   {{- include "anser.metadata" (list . "nodes") | nindent 2 }}
 spec:
   clusterIP: None
-  # A node must be reachable by name in order to join, and is not ready before.
+  # A node must be reachable by name in order to join or to find a quorum, and is not ready before.
   publishNotReadyAddresses: true
   selector:
     {{- include "anser.selector" . | nindent 4 }}
@@ -25,6 +25,9 @@ spec:
   selector:
     {{- include "anser.selector" . | nindent 4 }}
     app.kubernetes.io/component: node
+    {{- if include "anser.withdrawsPods" . }}
+    anser/serves-clients: "true"
+    {{- end }}
   ports:
     - {name: redis, port: 6379, targetPort: redis}
     {{- if .Values.redis.httpApi }}
