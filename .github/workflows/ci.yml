@@ -34,13 +34,14 @@ jobs:
         stages:
           - simulator
           - mutations storage fuzzers
-          - --except simulator mutations storage fuzzers
+          # The kubelets of the stage `kubernetes` need cgroup v1, which these runners lack.
+          - --except simulator mutations storage fuzzers kubernetes
     steps:
       - uses: actions/checkout@v4
         with:
           # The rolling upgrade builds the previous release from the history.
           fetch-depth: 0
       - run: rustup toolchain install 1.95 && rustup default 1.95
-      # For Redis 7.2, Helm and the Kubernetes control plane.
+      # For Redis and Valkey.
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/nightly ${{ matrix.stages }}

@@ -1,43 +1,28 @@
-"""A Helm release on the test's Kubernetes cluster, and an application that uses it."""
+"""The Helm release `anser` on the test's Kubernetes cluster."""
 
+import base64
 import json
 import os
 import shutil
-import subprocess
+import signal
+import socket
 import tempfile
-import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from control_plane import CHART, DEADLINE_S, ROOT, Object, run, wait_for
-from kubelet import Kubelet
-from volumes import secret_files
+import layout
+import volumes
+from control_plane import CHART, DEADLINE_S, NAMESPACE, Api, CommandFailed, Object, run, wait_for
 
-IMAGE, KUBECTL_IMAGE = (f"anser-kubernetes:{kind}-{os.getpid()}" for kind in ("anser", "kubectl"))
+IMAGE = f"{layout.NAME}:anser"
 VALUES = (
-    f"--set=image.repository=anser-kubernetes,image.tag={IMAGE.partition(':')[2]}",
-    f"--set=kubectlImage={KUBECTL_IMAGE},certificates.clients={{web}}",
+    f"--set=image.repository={layout.NAME},image.tag=anser",
+    f"--set=kubectlImage={layout.NAME}:kubectl,certificates.clients={{web}}",
 )
-REQUESTS_PER_S = 50
-BENCH = f"bench --rate={REQUESTS_PER_S} --seconds=15 --keys=500 --json".split()
-
-
-@contextmanager
-def images(binary: Path) -> Iterator[None]:
-    """Builds the product's image, and one with this machine's kubectl."""
-    run(ROOT / "deploy/image/build.sh", binary, IMAGE)
-    with tempfile.TemporaryDirectory() as directory:
-        shutil.copy(shutil.which("kubectl") or "kubectl", directory)
-        # The product's image supplies the dynamic loader.
-        dockerfile = f"FROM {IMAGE}\nCOPY kubectl /bin/"
-        run("docker", "build", f"--tag={KUBECTL_IMAGE}", "--file=-", directory, stdin=dockerfile)
-    try:
-        yield
-    finally:
-        run("docker", "rmi", KUBECTL_IMAGE, IMAGE)
+GATEWAY = "--set=redis.enabled=true,redis.httpApi=true"
+FIRST = "anser-dc1-0"
 
 
 def is_ready(pod: Object) -> bool:
@@ -45,66 +30,80 @@ def is_ready(pod: Object) -> bool:
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
 
 
-def row(index: int) -> str:
-    return json.dumps({"key": f"row-{index}", "value": f"value-{index}"}) + "\n"
+def released_chart(version: str) -> Path:
+    return layout.RELEASED_CHARTS / version / "deploy/helm"
 
 
 class Release:
-    """The release `anser`."""
-
-    def __init__(self, kubelet: Kubelet, binary: Path, request_timeout: str) -> None:
-        self.kubelet, self.plane, self.binary = kubelet, kubelet.plane, binary
+    def __init__(self, api: Api, request_timeout: str) -> None:
+        """Starts with an empty namespace and unused volumes."""
+        self.api = api
         self.timeout = f"--timeout={request_timeout}"
-        self.started, self.rows = time.monotonic(), 0
+        self.directory = Path(tempfile.mkdtemp())
+        # The options of every installation and upgrade.
+        self.values: list[str] = [*VALUES]
+        # The keys and values that the cluster has acknowledged.
+        self.rows: dict[str, str] = {}
+        run("kubectl", "delete", "namespace", NAMESPACE, "--ignore-not-found", f"--timeout={DEADLINE_S}s")
+        api.create_namespace()
+        volumes.provision(api)
+        self.started_ns = time.time_ns()
 
     def passed(self, text: str) -> None:
-        print(f"{time.monotonic() - self.started:4.0f} s  {text}", flush=True)
+        print(f"{(time.time_ns() - self.started_ns) / 1e9:4.0f} s  {text}", flush=True)
 
     def helm(self, verb: str, *options: str, chart: str | Path = CHART) -> None:
-        source = (chart, *VALUES) if verb in ("install", "upgrade") else ()
+        source = (chart, *self.values) if verb in ("install", "upgrade") else ()
         run("helm", verb, "anser", *source, f"--timeout={DEADLINE_S}s", *options)
 
     def secret(self, name: str) -> dict[str, bytes]:
-        return secret_files(self.plane.objects("secrets")[f"anser-{name}"])
+        secret = self.api.objects("secrets")[f"anser-{name}"]
+        return {file: base64.b64decode(data) for file, data in secret.get("data", {}).items()}
 
     def client_directory(self) -> Path:
-        """The files of the application's Secret."""
-        directory = Path(tempfile.mkdtemp(dir=self.plane.directory))
-        directory.chmod(0o755)
-        for name, data in self.secret("client-web").items():
-            (directory / name).write_bytes(data)
+        """The files of the application's Secret, as they were at the first call."""
+        directory = self.directory / "web"
+        if not directory.exists():
+            staged = Path(tempfile.mkdtemp(dir=self.directory))
+            for name, data in self.secret("client-web").items():
+                (staged / name).write_bytes(data)
+            shutil.move(staged, directory)
         return directory
 
     def client(self, *words: str) -> list[str]:
-        """The command line that runs `anser` as an application in the cluster's network."""
-        options = (f"--network={self.kubelet.network}", f"--volume={self.client_directory()}:/web:ro")
-        return ["docker", "run", "--rm", "-i", *options, IMAGE, *words, "--profile=/web/client.toml"]
+        """The command line that runs `anser` as an application, which finds the nodes through DNS."""
+        return ["anser", *words, f"--profile={self.client_directory()}/client.toml"]
 
-    def admin(self, *words: str) -> None:
-        """Runs `anser` as the operator, with the command that the chart's notes give."""
-        overrides = self.plane.objects("configmaps")["anser-config"]["data"]["admin"]
-        options = (
-            "--restart=Never",
-            f"--image={IMAGE}",
-            "--override-type=strategic",
-            f"--overrides={overrides}",
-        )
-        run("kubectl", "run", "anser-admin", *options, "--", *words)
-        wait_for("the command has ended", lambda: self.phase("anser-admin") in ("Succeeded", "Failed"))
-        assert self.phase("anser-admin") == "Succeeded", self.kubelet.log("anser-admin")
-        run("kubectl", "delete", "pod", "anser-admin")
+    def admin(self, *words: str, pod: str = "admin") -> None:
+        """Runs `anser` as the operator, as the manual does. `pod` is a key of the chart's ConfigMap."""
+        overrides = self.api.objects("configmaps")["anser-config"]["data"][pod]
+        options = ("--rm", "-i", "--restart=Never", f"--image={IMAGE}", "--override-type=strategic")
+        run("kubectl", "run", "anser-admin", *options, f"--overrides={overrides}", "--", *words)
 
-    def phase(self, pod: str) -> str:
-        return str(self.plane.objects("pods")[pod]["status"]["phase"])
-
-    def run_cron_job(self, name: str) -> None:
+    def run_cron_job(self, name: str) -> str:
+        """Starts a run of a CronJob, and returns its Job."""
         job = f"{name}-{time.time_ns()}"
         run("kubectl", "create", "job", job, f"--from=cronjob/anser-{name}")
-        run("kubectl", "wait", f"job/{job}", "--for=condition=complete", f"--timeout={DEADLINE_S}s")
+        return f"job/{job}"
+
+    def complete(self, *jobs: str) -> None:
+        run("kubectl", "wait", *jobs, "--for=condition=complete", f"--timeout={DEADLINE_S}s")
 
     def node_pods(self) -> dict[str, Object]:
-        pods = self.plane.objects("pods")
-        return {name: pod for name, pod in pods.items() if "anser/dc" in pod["metadata"]["labels"]}
+        return self.api.objects("pods?labelSelector=anser/dc")
+
+    def uids(self) -> dict[str, str]:
+        return {name: pod["metadata"]["uid"] for name, pod in self.node_pods().items()}
+
+    def endpoints(self) -> dict[str, str]:
+        return self.api.endpoints("anser-redis")
+
+    def status(self) -> Object:
+        status: Object = json.loads(run(*self.client("cluster", "status", "--json")))
+        return status
+
+    def members(self) -> dict[str, Object]:
+        return {member["name"]: member for member in self.status()["members"]}
 
     def settle(self, **counts: int) -> dict[str, Object]:
         """Waits until exactly these nodes are ready pods, live members and volumes. Returns the members."""
@@ -117,7 +116,7 @@ class Release:
 
         def are_members() -> bool:
             nonlocal members
-            status = json.loads(run(*self.client("cluster", "status", "--json")))
+            status = self.status()
             members = {member["name"]: member for member in status["members"]}
             are_serving = all(
                 member["state"] == "alive" and member["replicas"] for member in members.values()
@@ -125,51 +124,60 @@ class Release:
             return set(members) == names and are_serving and status["moving"] == 0
 
         def have_volumes() -> bool:
-            claims = self.plane.objects("persistentvolumeclaims")
+            claims = self.api.objects("persistentvolumeclaims")
             return {claim.removeprefix("data-") for claim in claims if claim.startswith("data-")} == names
 
         wait_for(f"the ready pods are {sorted(names)}", are_ready)
-        jobs = ("job", "--selector=app.kubernetes.io/component=join")
-        run("kubectl", "wait", *jobs, "--for=condition=complete", f"--timeout={DEADLINE_S}s")
+        self.complete("job", "--selector=app.kubernetes.io/component=join")
         wait_for(f"the members are {sorted(names)}", are_members)
         wait_for(f"the volumes are those of {sorted(names)}", have_volumes)
+        if "anser-redis" in self.api.objects("services"):
+            wait_for(f"the endpoints are {sorted(names)}", lambda: set(self.endpoints()) == names)
         assert set(self.secret("node-keys")) == {f"{name}.key" for name in names}
         return members
 
+    def logs(self) -> list[tuple[str, str]]:
+        """The name and the output of each pod that this release has had, oldest first."""
+        found = []
+        for directory in sorted(layout.POD_LOGS.glob("*")):
+            started_ns, pod = directory.name.split("_")
+            if int(started_ns) > self.started_ns:
+                files = sorted(directory.iterdir(), key=lambda file: file.stat().st_mtime_ns)
+                found.append((pod, "".join(file.read_text() for file in files)))
+        return found
+
+    def log(self, prefix: str) -> str:
+        """The output of the newest pod whose name starts with `prefix`."""
+        return next((text for pod, text in reversed(self.logs()) if pod.startswith(prefix)), "")
+
+    def process(self, name: str) -> int:
+        """The process ID of a pod's node."""
+        pod = self.node_pods()[name]
+        container = pod["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
+        runtime = layout.runtime_socket(pod["spec"]["nodeName"])
+        tasks = run("ctr", f"--address={runtime}", "--namespace=k8s.io", "tasks", "list")
+        return next(int(line.split()[1]) for line in tasks.splitlines() if line.startswith(container))
+
     @contextmanager
-    def load(self) -> Iterator[None]:
-        """Meanwhile, one client writes new keys and others read and update. No request may fail."""
-        stop = threading.Event()
-        with ThreadPoolExecutor() as pool:
-            written, mixed = pool.submit(self.write_rows, stop), pool.submit(self.read_and_update, stop)
-            try:
-                yield
-            finally:
-                stop.set()
-        self.passed(f"no failed request: {written.result()} writes of new keys, {mixed.result()}")
+    def frozen(self, pod: str) -> Iterator[None]:
+        """Meanwhile, the pod's node does not run. After a minute, its liveness probe has it killed."""
+        process = self.process(pod)
+        os.kill(process, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            with suppress(ProcessLookupError):
+                os.kill(process, signal.SIGCONT)
 
-    def write_rows(self, stop: threading.Event) -> int:
-        first, command = self.rows, self.client("load", "-", self.timeout, "--json")
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as writer:
-            assert writer.stdin
-            while not stop.wait(1 / REQUESTS_PER_S):
-                print(row(self.rows), end="", file=writer.stdin, flush=True)
-                self.rows += 1
-            report = json.loads(writer.communicate(timeout=DEADLINE_S)[0])
-        assert (report["loaded"], report["failed"]) == (self.rows - first, 0), report
-        return self.rows - first
-
-    def read_and_update(self, stop: threading.Event) -> str:
-        requests, slowest_us = 0, 0
-        while not stop.is_set():
-            report = json.loads(run(*self.client(*BENCH, self.timeout)))
-            assert report["errors"] == 0, report
-            requests += report["ops"]
-            slowest_us = max(slowest_us, report["latency_us"]["max"])
-        return f"{requests} reads and updates (the slowest took {slowest_us // 1000} ms)"
-
-    def verify_rows(self) -> None:
-        rows = "".join(map(row, range(self.rows)))
-        report = json.loads(run(*self.client("load", "-", "--verify", "--json"), stdin=rows))
-        assert report["verified"] == self.rows > 0, report
-        self.passed(f"all {self.rows} acknowledged writes read back")
+    @contextmanager
+    def cut_off(self, pod: str) -> Iterator[None]:
+        """Meanwhile, the pod sends no UDP, and so no QUIC. Its probes and its gateway remain reachable."""
+        rule = ("nsenter", f"--target={self.process(pod)}", "--net", "ip", "rule")
+        no_udp = ("ipproto", str(socket.IPPROTO_UDP), "unreachable")
+        run(*rule, "add", *no_udp)
+        try:
+            yield
+        finally:
+            # The node may have ended.
+            with suppress(CommandFailed):
+                run(*rule, "delete", *no_udp)

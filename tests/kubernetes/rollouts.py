@@ -1,4 +1,4 @@
-"""The scenario of lifecycle.py that updates the pods of several data centres."""
+"""The scenarios that replace the pods of one and of several data centres."""
 
 import itertools
 import json
@@ -6,60 +6,87 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from pathlib import Path
 
-from control_plane import CORE, ROOT, refused, run, wait_for
-from release import Release, is_ready
+from control_plane import CORE, Object, refused, run, wait_for
+from load import load, verify_rows
+from release import GATEWAY, Release, is_ready, released_chart
 
-# Release 0.3.0, whose StatefulSets have the default update strategy and a disruption budget each.
-RELEASED = "c6e44bd5"
 LAYOUT = "--set=dataCenters.dc1.nodes=2,dataCenters.dc2.nodes=2"
 SETTING = "--set=settings.log.format=json"
 PODS = ["anser-dc1-1", "anser-dc1-0", "anser-dc2-1", "anser-dc2-0"]
-SAMPLE_S = 0.25
+SAMPLE_S = 0.5
+
+
+def rolling_update(release: Release) -> None:
+    """An upgrade from the chart of 0.4.0, and a new setting, under load."""
+    order = ["anser-dc1-2", "anser-dc1-1", "anser-dc1-0"]
+    release.values.append(GATEWAY)
+    release.helm("install", "--wait", chart=released_chart("0.4.0"))
+    release.settle(dc1=3)
+    release.passed("helm install of the chart 0.4.0: 3 members")
+
+    # The pods of that chart stop without a delay, so the Service's clients may lose a request.
+    with load(release), replacing(release, order) as history:
+        release.helm("upgrade", "--reuse-values", "--wait")
+    assert min(len(endpoints) for _, endpoints in history) == 2, "the new selector has dropped the old pods"
+    for pod in release.node_pods().values():
+        assert pod["spec"]["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/ready?quorum"
+    release.settle(dc1=3)
+    release.passed("helm upgrade --reuse-values: the Service always had 2 of the 3 pods")
+
+    with load(release, through_service=True), replacing(release, order):
+        release.helm("upgrade", SETTING, "--wait")
+        release.passed("helm upgrade --wait with a new setting: every pod was replaced, one at a time")
+    release.settle(dc1=3)
+    verify_rows(release)
 
 
 def rollouts(release: Release) -> None:
-    """An upgrade from the chart of 0.3.0, a failed update and its rollback, restarts and evictions."""
-    release.helm("install", LAYOUT, "--wait", chart=released_chart(release.plane.directory))
+    """Two data centres: an upgrade from the chart of 0.3.0, failed updates, restarts and evictions."""
+    # Its StatefulSets have the default update strategy, and a disruption budget each.
+    release.helm("install", LAYOUT, "--wait", chart=released_chart("0.3.0"))
     release.settle(dc1=2, dc2=2)
     release.passed("helm install of the chart 0.3.0: 2 members in each of 2 data centres")
 
-    with release.load(), replacing(release, PODS):
-        release.helm("upgrade", LAYOUT, SETTING, "--wait")
+    # Of two nodes, neither has a local quorum without the other.
+    release.values += [LAYOUT, "--set=readiness.requireQuorum=false"]
+    with load(release), replacing(release, PODS):
+        release.helm("upgrade", SETTING, "--wait")
     release.passed("helm upgrade --wait: every pod was replaced, one at a time, and dc1 before dc2")
 
     # No machine has this label, so the update stops at the first pod of dc2.
-    unschedulable = "--set=dataCenters.dc2.nodeSelector.pool=none"
     selector = "--output=jsonpath={.spec.nodeSelector}"
     with replacing(release, [*PODS[:3], PODS[2], *PODS[:2]]):
-        release.helm("upgrade", LAYOUT, unschedulable)
+        release.helm("upgrade", "--set=dataCenters.dc2.nodeSelector.pool=none")
         wait_for("a pod of dc2 is pending", lambda: run("kubectl", "get", "pod", PODS[2], selector))
         release.helm("rollback", "--wait")
     release.passed("helm rollback --wait of a stuck update: repaired dc2 first, and then reverted dc1")
 
     with replacing(release, PODS[2:]):
-        before = uids(release)
+        before = release.uids()
         run("kubectl", "rollout", "restart", "statefulset/anser-dc2")
-        wait_for("dc2 has restarted", lambda: uids(release).get(PODS[3]) != before[PODS[3]])
+        wait_for("dc2 has restarted", lambda: release.uids().get(PODS[3]) != before[PODS[3]])
         wait_for("every pod is ready", lambda: not down(release))
     release.passed("kubectl rollout restart: the pods of dc2 were replaced")
 
     check_budget(release)
     release.settle(dc1=2, dc2=2)
-    release.verify_rows()
+    verify_rows(release)
 
 
-def released_chart(directory: Path) -> Path:
-    archive = directory / "released.tar"
-    git = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
-    run(*git, "archive", f"--output={archive}", RELEASED, "deploy/helm", "deploy/prometheus")
-    run("tar", "--extract", f"--file={archive}", f"--directory={directory}")
-    return directory / "deploy/helm"
-
-
-def uids(release: Release) -> dict[str, str]:
-    return {name: pod["metadata"]["uid"] for name, pod in release.node_pods().items()}
+def rollback_without_quorum(release: Release) -> None:
+    """Two data centres: a wrong setting that leaves a healthy pod without a quorum, and so not ready."""
+    release.values.append("--set=dataCenters.dc1.nodes=2,dataCenters.dc2.nodes=1")
+    release.helm("install", "--wait")
+    release.settle(dc1=2, dc2=1)
+    before = release.uids()
+    release.helm("upgrade", "--set=settings.limits.memory=1KiB")
+    wait_for("a node does not start", lambda: "1KiB" in release.log(PODS[0]))
+    wait_for("its peer is not ready", lambda: not is_ready(release.node_pods()[PODS[1]]))
+    release.helm("rollback", "--wait")
+    release.settle(dc1=2, dc2=1)
+    assert [name for name, uid in release.uids().items() if uid != before[name]] == [PODS[0]]
+    release.passed("helm rollback --wait replaced only the crashing pod")
 
 
 def down(release: Release) -> list[str]:
@@ -68,29 +95,33 @@ def down(release: Release) -> list[str]:
 
 
 @contextmanager
-def replacing(release: Release, expected: list[str]) -> Iterator[None]:
-    """Meanwhile, exactly these pods are replaced in this order, and no two are ever down together."""
+def replacing(release: Release, expected: list[str]) -> Iterator[list[tuple[Object, dict[str, str]]]]:
+    """Meanwhile, exactly these pods are replaced in this order, and no two are ever down together.
+
+    Yields a growing list of samples, each with the pods and the Service's endpoints.
+    """
     stop = threading.Event()
-    history = [release.node_pods()]
+    history = [(release.node_pods(), release.endpoints())]
+    count = len(history[0][0])
 
     def sample() -> None:
         while not stop.wait(SAMPLE_S):
-            history.append(release.node_pods())
+            history.append((release.node_pods(), release.endpoints()))
 
     with ThreadPoolExecutor() as pool:
         sampler = pool.submit(sample)
         try:
-            yield
-            assert not down(release), f"{down(release)} are not ready yet"
+            yield history
+            history.append((release.node_pods(), release.endpoints()))
+            assert sum(map(is_ready, release.node_pods().values())) == count, "a pod is not ready yet"
         finally:
             stop.set()
     sampler.result()
-    history.append(release.node_pods())
-    for pods in history:
+    for pods, _ in history:
         ready = [name for name, pod in pods.items() if is_ready(pod)]
-        assert len(ready) >= len(PODS) - 1, f"only {ready} were ready"
-    seen = dict.fromkeys((name, pod["metadata"]["uid"]) for pods in history for name, pod in pods.items())
-    replaced = [name for name, _ in itertools.islice(seen, len(PODS), None)]
+        assert len(ready) >= count - 1, f"only {ready} were ready"
+    seen = dict.fromkeys((name, pod["metadata"]["uid"]) for pods, _ in history for name, pod in pods.items())
+    replaced = [name for name, _ in itertools.islice(seen, count, None)]
     assert replaced == expected, replaced
 
 
@@ -101,7 +132,7 @@ def check_budget(release: Release) -> None:
 
     allowed = "--for=jsonpath={.status.disruptionsAllowed}=1"
     run("kubectl", "wait", "poddisruptionbudget/anser-nodes", allowed)
-    with release.kubelet.paused("anser-dc1-0"):
+    with release.frozen("anser-dc1-0"):
         wait_for("a pod of dc1 is not ready", lambda: down(release))
         run("kubectl", "wait", "poddisruptionbudget/anser-nodes", allowed.replace("=1", "=0"))
         with refused("disruption budget"):
