@@ -58,6 +58,9 @@ pub struct Profile {
     pub(crate) has_groups: bool,
     /// Whether the clients of linearizable keyspaces work on paged collections instead of strings.
     pub(crate) has_collections: bool,
+    /// Whether additional clients take and read snapshots of the linearizable keyspaces. The ledgers are then
+    /// paged.
+    pub(crate) has_snapshots: bool,
     /// Whether faults that destroy data overlap, and the operator does nothing but join new machines.
     pub(crate) is_unattended: bool,
     /// In a profile of slowdowns, the longest sync while all disks are slow. Such a profile has the limits of
@@ -91,6 +94,7 @@ const FAULTS: Profile = Profile {
     has_types: false,
     has_groups: false,
     has_collections: false,
+    has_snapshots: false,
     is_unattended: false,
     slow_sync_ms: None,
     faults: mixes::ALL,
@@ -153,6 +157,19 @@ const COLLECTIONS: Profile = Profile {
     has_scanner: false,
     has_collections: true,
     ..REGISTERS
+};
+const SNAPSHOTS: Profile = Profile {
+    name: "snapshots",
+    nodes_per_dc: (3, 5),
+    spares: 2,
+    partitions: 4,
+    clients: 6,
+    keys: 4,
+    faults_ms: 6_000,
+    has_scanner: false,
+    has_snapshots: true,
+    faults: mixes::SNAPSHOTS,
+    ..TRANSACTIONS
 };
 const CHANNELS: Profile = Profile {
     name: "channels",
@@ -252,7 +269,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 45] = [
+pub const PROFILES: [Profile; 48] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -407,6 +424,23 @@ pub const PROFILES: [Profile; 45] = [
         think_ms: 30,
         has_groups: true,
         faults: mixes::GROUPED_REGISTERS,
+        ..COLLECTIONS
+    },
+    SNAPSHOTS,
+    Profile {
+        name: "snapshots_dcs",
+        dcs: 2,
+        extra_dcs: 1,
+        nodes_per_dc: (2, 2),
+        faults_ms: 9_000,
+        ..SNAPSHOTS
+    },
+    Profile {
+        name: "snapshots_collections",
+        think_ms: 30,
+        has_groups: true,
+        has_snapshots: true,
+        faults: mixes::SNAPSHOTS,
         ..COLLECTIONS
     },
     SLOW,

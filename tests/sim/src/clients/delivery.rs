@@ -13,6 +13,7 @@ pub(crate) enum Workload {
     Collections,
     Scans,
     Ranges,
+    Snapshots,
     Watches,
     /// The wait of a watch that has a ticket. It gets one attempt, with the whole timeout.
     ParkedWait,

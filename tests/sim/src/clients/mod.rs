@@ -5,6 +5,7 @@ mod collections;
 mod delivery;
 mod groups;
 mod registers;
+mod snapshots;
 mod transactions;
 mod types;
 mod workload;
@@ -23,6 +24,7 @@ pub(crate) use groups::{KeyRange, WatchClient};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
 };
+pub(crate) use snapshots::{Contents, Reading, SnapshotClient};
 use std::collections::VecDeque;
 pub(crate) use transactions::{Program, Transaction};
 pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};
@@ -143,6 +145,8 @@ pub(crate) struct Client {
     pub program: Option<Program>,
     /// Set if the client watches a key or a range.
     pub watch: Option<WatchClient>,
+    /// Set if the client takes snapshots.
+    pub snapshots: Option<SnapshotClient>,
 }
 
 impl Client {
@@ -173,6 +177,7 @@ impl Client {
             transaction: None,
             program: None,
             watch: None,
+            snapshots: None,
         }
     }
 

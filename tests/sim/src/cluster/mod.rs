@@ -8,7 +8,7 @@ mod processes;
 
 use crate::actor::Mail;
 use crate::callers::Callers;
-use crate::clients::{Client, RegisterClient};
+use crate::clients::{Client, RegisterClient, SnapshotClient};
 use crate::disk::{Disk, Health};
 use crate::job::{Job, Undo};
 use crate::kernel::Schedule;
@@ -40,6 +40,8 @@ const OLD_NODES: u64 = 600_000;
 const OLD_VERSIONS: [Version; 2] = [Version::THREE, Version::FOUR];
 /// The number of clients that only read, in a profile with groups.
 const GROUP_READERS: usize = 6;
+/// The number of clients that take snapshots, in a profile that has them. Their holds sometimes overlap.
+const SNAPSHOT_READERS: usize = 2;
 /// The virtual time at the start of a run. Time 0 precedes every event.
 const START_US: u64 = 1;
 
@@ -58,7 +60,7 @@ pub(crate) struct Cluster {
     pub callers: Callers,
     pub clients: Vec<Client>,
     /// The clients that only read, whose numbers follow those of the others. The first scans. In a profile
-    /// with groups, the second queries ranges, and the rest watch.
+    /// with groups, the second queries ranges, and the next ones watch. The last ones take snapshots.
     pub readers: Vec<Client>,
     /// Which nodes have completed cluster initialization. Spare nodes count as complete.
     pub initialized: Vec<bool>,
@@ -87,6 +89,12 @@ fn readers(seed: u64, profile: &Profile) -> Vec<Client> {
     if profile.has_groups {
         readers.extend((1..GROUP_READERS).map(|number| reader(&format!("reader-{number}"))));
     }
+    if profile.has_snapshots {
+        readers.extend((0..SNAPSHOT_READERS).map(|number| Client {
+            snapshots: Some(SnapshotClient::default()),
+            ..reader(&format!("snapshots-{number}"))
+        }));
+    }
     readers
 }
 
@@ -106,7 +114,7 @@ impl Cluster {
         let founders = roster.len();
         roster.extend(setup::spares(seed, founders, &profile));
         let mut bounds = setup::bounds(&mut rng, &profile);
-        if profile.has_collections {
+        if profile.has_collections || profile.has_snapshots {
             setup::shrink_pages(&mut bounds, &mut SimRng::new(seed, "pages"));
         }
         bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
@@ -128,7 +136,8 @@ impl Cluster {
             node
         };
         let mut nodes: Vec<Node> = roster.iter().enumerate().map(node).collect();
-        if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
+        // The creation of grouped keyspaces needs an upgraded cluster.
+        if !profile.has_groups && profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
             begin_upgrade(&mut nodes[..founders], &mut SimRng::new(seed, "builds"));
         }
         let dc_of = |node: &Node| setup::dc_index(&node.entry.dc);
@@ -184,6 +193,7 @@ impl Cluster {
             recorder: &mut self.recorder,
             nodes: &self.nodes,
             clients: &self.clients,
+            callers: &self.callers,
             profile: &self.profile,
         }
     }

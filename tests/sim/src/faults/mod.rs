@@ -7,6 +7,7 @@ mod changes;
 mod crashes;
 mod cuts;
 mod disks;
+mod holds;
 mod impostors;
 mod misrouting;
 mod relays;
@@ -28,6 +29,7 @@ use crate::recorder::{Injected, Situation};
 use crate::rng::SimRng;
 use anser_proto::Version;
 use attrition::Attrition;
+use holds::HoldFault;
 use relays::RelayFault;
 use rounds::RoundFault;
 use slowdowns::Slowdowns;
@@ -54,6 +56,7 @@ pub(crate) struct Faults {
     pub write: WriteFault,
     pub relay: RelayFault,
     pub round: RoundFault,
+    pub hold: HoldFault,
     pub update: UpdateFault,
     slowdowns: Slowdowns,
     attrition: Attrition,
@@ -148,6 +151,7 @@ impl Faults {
             Kind::LinkCut | Kind::LinkOverload | Kind::SiteCrash => sites::inject(cluster, kind, n, rng),
             Kind::RelayFailure => self.relay.arm(rng),
             Kind::RoundFailure => self.round.arm(rng),
+            Kind::HoldFailure => self.hold.arm(rng),
             Kind::UpdateFailure => self.update.arm(rng),
             Kind::Swizzle => crashes::swizzle(cluster, rng),
             Kind::Upgrade => crashes::upgrade(cluster, rng),

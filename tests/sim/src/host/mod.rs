@@ -61,7 +61,7 @@ impl Host {
             Mail::Message(envelope) => {
                 self.observers.mints.observe_answered(n, actor, &envelope);
                 let host = &mut cluster.nodes[n].hosts[actor];
-                if envelope.body.is_request() {
+                if envelope.body.is_request() && !envelope.body.is_urgent() {
                     host.expire_if_due(now.tick);
                     if envelope.deadline < now.tick || host.requests() >= requests_max {
                         cluster.recorder.sometimes(Situation::Busy);
@@ -73,6 +73,9 @@ impl Host {
                 }
                 if cluster.profile.has_types {
                     self.observers.typed_keys.observe_request(&mut cluster.view(), n, &envelope);
+                }
+                if cluster.profile.has_snapshots {
+                    self.observers.pins.observe_request(&cluster.view(), n, &envelope);
                 }
                 if !cluster.oracle.holes[n].is_empty() {
                     self.observers.holes.observe_request(&cluster.view(), n, &envelope);
@@ -184,6 +187,9 @@ impl Host {
         }
         self.out = out;
         self.observers.queues.check_actor(&mut cluster.view(), n, actor);
+        if cluster.profile.has_snapshots {
+            self.observers.pins.check_shard(&mut cluster.view(), n, actor);
+        }
         if let Some((tick, _)) = next {
             let jitter = cluster.nodes[n].rng.below(200) + cluster.nodes[n].grey_us;
             let node = &cluster.nodes[n];

@@ -14,7 +14,7 @@ const PROPOSER: Proposer = Proposer {
     default_ttl_ms: None,
     value_bytes_max: 0,
 };
-const ENVIRONMENT: Environment = Environment {
+pub(super) const ENVIRONMENT: Environment = Environment {
     next_revision: Revision(0),
     now_ms: 0,
     default_ttl_ms: None,

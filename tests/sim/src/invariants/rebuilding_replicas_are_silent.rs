@@ -1,6 +1,7 @@
 //! A replica that has lost its data serves no reads or pages, and neither mints, proposes nor votes, until it
 //! is rebuilt.
 
+use anser_proto::pin::PinReply;
 use anser_proto::register::RegisterReply;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
@@ -25,6 +26,13 @@ pub(super) fn is_silent(body: &Body) -> bool {
             | ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::InMemory
+            | ReplicaReply::Pin(
+                PinReply::Shards(_)
+                    | PinReply::Held(_)
+                    | PinReply::Declined(_)
+                    | PinReply::Kept
+                    | PinReply::Gone
+            )
             | ReplicaReply::Armed
             | ReplicaReply::Changed
     )

@@ -4,12 +4,14 @@
 
 mod collections;
 mod consensus;
+mod cuts;
 pub(crate) mod facts;
 mod gossip;
 mod holes;
 mod losses;
 pub(crate) mod merkle;
 mod mints;
+mod pins;
 pub(crate) mod queues;
 pub(crate) mod storage;
 mod transactions;
@@ -17,6 +19,7 @@ pub(crate) mod types;
 mod unflushed;
 
 use crate::actor::{MEMBERSHIP, is_coordinator};
+use crate::callers::Callers;
 use crate::clients::Client;
 use crate::invariants::{
     failed_disks_stop_shards, misrouting_is_refused, pages_are_bounded, stale_directories_are_detected,
@@ -35,6 +38,7 @@ use gossip::Announcements;
 use holes::Holes;
 use losses::Losses;
 use mints::Mints;
+use pins::Pins;
 use queues::Queues;
 use types::TypedKeys;
 
@@ -47,6 +51,7 @@ pub(crate) struct View<'a> {
     pub recorder: &'a mut Recorder,
     pub nodes: &'a [Node],
     pub clients: &'a [Client],
+    pub callers: &'a Callers,
     pub profile: &'a Profile,
 }
 
@@ -59,6 +64,7 @@ pub(crate) struct Observers {
     pub losses: Losses,
     pub mints: Mints,
     paged_keys: PagedKeys,
+    pub pins: Pins,
     pub queues: Queues,
     pub typed_keys: TypedKeys,
     /// Whether the next `StoreState` message is a read repair.
@@ -89,6 +95,9 @@ impl Observers {
         }
         if view.profile.has_collections {
             self.paged_keys.observe_message(view, n, envelope);
+        }
+        if view.profile.has_snapshots {
+            self.pins.observe_message(view, n, envelope);
         }
         if view.profile.has_types {
             self.typed_keys.observe_message(view, n, envelope);
@@ -147,6 +156,7 @@ impl Observers {
             Count::Ticket(TicketEnd::Changed) => view.recorder.sometimes(Situation::TicketChanged),
             Count::Ticket(TicketEnd::Expired) => view.recorder.sometimes(Situation::TicketExpired),
             Count::Ticket(TicketEnd::Rerouted) => view.recorder.sometimes(Situation::TicketRerouted),
+            Count::PinEnded { cause, .. } => pins::observe_end(view, *cause),
             Count::ReadRepair => {
                 view.recorder.sometimes(Situation::ReadRepair);
                 self.repairing = true;

@@ -16,6 +16,7 @@ mod losses;
 mod registers;
 mod replica_sets;
 mod ring_history;
+pub(crate) mod snapshots;
 mod store;
 mod supersession;
 #[cfg(test)]
@@ -87,6 +88,7 @@ pub(crate) struct Oracle {
     pub types: Types,
     /// The history of the paged collections, in a profile that has them.
     pub collections: Option<collections::Collections>,
+    pub snapshots: snapshots::Snapshots,
     /// Whether clock skew has always stayed within the nodes' tolerance.
     pub clocks_agree: bool,
     /// Whether an operator has asked for a single replica of a keyspace under test.
@@ -183,6 +185,7 @@ impl Oracle {
             registers: Registers::default(),
             types: Types::default(),
             collections: None,
+            snapshots: snapshots::Snapshots::default(),
             clocks_agree: true,
             may_have_sole_replicas: false,
             dots: HashMap::new(),

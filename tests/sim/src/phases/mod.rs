@@ -10,6 +10,7 @@ pub(crate) mod init;
 mod ledgers;
 mod races;
 mod recovery;
+mod snapshots;
 mod unattended;
 mod watches;
 
@@ -73,10 +74,11 @@ fn run_phases(world: &mut World) {
     } else {
         run_each(world, &[recovery::recover]);
     }
-    let final_checks: [fn(&mut World); 6] = [
+    let final_checks: [fn(&mut World); 7] = [
         channels::check_channels,
         watches::check_watches,
         ledgers::check_ledgers,
+        snapshots::check_snapshots,
         collections::check_collections,
         availability::check_availability,
         availability::check_final_state,
@@ -105,8 +107,8 @@ fn run_faults(world: &mut World) {
             world.cluster.schedule.after(0, Job::Calls(n));
         }
     }
-    if world.cluster.profile.has_scanner {
-        for reader in 0..world.cluster.readers.len() {
+    for reader in 0..world.cluster.readers.len() {
+        if world.cluster.profile.has_scanner || world.cluster.readers[reader].snapshots.is_some() {
             world.cluster.wake_client_after(world.cluster.clients.len() + reader, 0);
         }
     }

@@ -29,7 +29,8 @@ pub(super) fn assign(cluster: &mut Cluster) {
         let key = WatchClient::of_key(oracle, slots[rng.index(slots.len())]);
         [key, WatchClient::of_range(oracle, *keyspace, &mut rng)]
     });
-    for (reader, watch) in cluster.readers.iter_mut().rev().zip(watches) {
+    let readers = cluster.readers.iter_mut().filter(|reader| reader.snapshots.is_none());
+    for (reader, watch) in readers.rev().zip(watches) {
         reader.watch = Some(watch);
     }
 }

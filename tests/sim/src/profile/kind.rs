@@ -60,6 +60,8 @@ pub(crate) enum Kind {
     RelayFailure,
     /// The messages of a consensus round are delayed, and a participant crashes or loses its data meanwhile.
     RoundFailure,
+    /// The messages of a snapshot's cut are delayed, and a participant fails or the ring changes meanwhile.
+    HoldFailure,
     /// The executor of a batch of updates crashes, loses its data, is isolated or changes its epoch.
     UpdateFailure,
     /// A node restarts with an empty data directory, and is rebuilt.
@@ -132,6 +134,7 @@ impl Kind {
             | Kind::LinkOverload
             | Kind::RelayFailure
             | Kind::RoundFailure
+            | Kind::HoldFailure
             | Kind::UpdateFailure
             | Kind::Slowdown
             | Kind::LossBurst => true,
@@ -178,6 +181,7 @@ impl Kind {
             | Kind::SiteCrash
             | Kind::RelayFailure
             | Kind::RoundFailure
+            | Kind::HoldFailure
             | Kind::UpdateFailure
             | Kind::PowerLoss
             | Kind::Panic

@@ -306,6 +306,28 @@ pub(super) const COLLECTIONS: &[(Kind, u64)] = &[
     (Kind::LowDiskSpace, 15_000),
     (Kind::Upgrade, 400),
 ];
+/// Faults of snapshots. Replicas move most of the time.
+pub(super) const SNAPSHOTS: &[(Kind, u64)] = &[
+    (Kind::HoldFailure, 600),
+    (Kind::RoundFailure, 2_000),
+    (Kind::ChangeMembers, 2_000),
+    (Kind::ChangeRegisterReplicas, 3_000),
+    (Kind::Crash, 9_000),
+    (Kind::PowerLoss, 60_000),
+    (Kind::Partition, 15_000),
+    (Kind::OneWay, 6_000),
+    (Kind::Pause, 15_000),
+    (Kind::Panic, 2_500),
+    (Kind::LossBurst, 6_000),
+    (Kind::SlowDisk, 6_000),
+    (Kind::ClockJump, 6_000),
+    (Kind::CorruptTable, 4_000),
+    (Kind::UnreadableBlocks, 20_000),
+    (Kind::LostDirectory, 15_000),
+    (Kind::FullDisk, 40_000),
+    (Kind::LowDiskSpace, 30_000),
+    (Kind::Upgrade, 150),
+];
 /// One link is cut most of the time. The other faults are rare enough to leave a way around it.
 pub(super) const CUT_REGISTERS: &[(Kind, u64)] = &[
     (Kind::PartialCut, 300),

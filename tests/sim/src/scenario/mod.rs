@@ -135,6 +135,7 @@ impl Scenario {
             has_types: false,
             has_groups: false,
             has_collections: false,
+            has_snapshots: false,
             is_unattended: false,
             slow_sync_ms: None,
             faults: &[],

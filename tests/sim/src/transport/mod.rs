@@ -164,7 +164,8 @@ pub(crate) fn propagate(
     let bytes = cluster.network.encode(envelope, now);
     wan::count_wan_bytes(cluster, from, to, &envelope.body, bytes.len());
     let boot = cluster.nodes[to].boot;
-    let extra_us = send_us + slow_us + faults.round.delay(cluster, from, to, &envelope.body);
+    let round_us = faults.round.delay(cluster, from, to, &envelope.body);
+    let extra_us = send_us + slow_us + round_us + faults.hold.delay(cluster, from, to, &envelope.body);
     if let Some(us) = again_us {
         cluster.recorder.count_fault(Injected::Duplicated);
         cluster.schedule.after(us + extra_us, Job::Frame { from, to, boot, bytes: bytes.clone() });

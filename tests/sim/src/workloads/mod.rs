@@ -14,6 +14,7 @@ mod ranges;
 mod reads;
 mod registers;
 mod scans;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -125,6 +126,7 @@ impl Workloads {
             Workload::Collections => collections::next_attempt(env, retry),
             Workload::Scans => self.scanner.next_attempt(env),
             Workload::Ranges => self.ranges.next_attempt(),
+            Workload::Snapshots => snapshots::next_attempt(env.client),
             Workload::Watches | Workload::ParkedWait => watches::next_attempt(env.client),
         };
         let timeout = await_reply(cluster, c, Awaited::Reply { node: n, seq }, slice);
@@ -143,7 +145,7 @@ impl Workloads {
         // A client of typed keys probes an idle connection, so it notices a node that is down.
         let is_probed = workload == Workload::Types && !cluster.nodes[n].up;
         if is_probed
-            || matches!(workload, Workload::Scans | Workload::Ranges)
+            || matches!(workload, Workload::Scans | Workload::Ranges | Workload::Snapshots)
             || cluster.client(c).rng.chance(NOTIFIED)
         {
             let generation = cluster.client(c).generation;
@@ -246,6 +248,7 @@ impl Workloads {
             Workload::Collections => collections::end(env, result),
             Workload::Scans => self.scanner.end(env, result),
             Workload::Ranges => self.ranges.end(env, result),
+            Workload::Snapshots => snapshots::end(env, result),
             Workload::Watches | Workload::ParkedWait => watches::end(env, result),
         };
         cluster.wake_client_after(c, pause_us);
@@ -256,6 +259,9 @@ impl Workloads {
         let env = &mut Env::of(cluster, c);
         if c == env.profile.clients {
             return Some(self.scanner.begin(env));
+        }
+        if env.client.snapshots.is_some() {
+            return snapshots::begin(env);
         }
         if env.client.watch.is_some() {
             return Some(watches::begin(env));

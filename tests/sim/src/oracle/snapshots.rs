@@ -1,0 +1,70 @@
+//! The true state of the cluster at each cut of a snapshot.
+
+use super::Oracle;
+use super::ledgers::CallHistory;
+use anser_model::operation::Entry;
+use anser_model::{Key, KeyState, KeyspaceId, RingVersion};
+use anser_proto::pin::PinToken;
+use anser_proto::snapshot::Cut;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// A pin, by its node and its token.
+pub(crate) type PinId = (usize, PinToken);
+
+/// One content that a snapshot may give a key.
+#[derive(Clone, Debug)]
+pub(crate) struct Allowed {
+    /// `None` for an absent key.
+    pub entry: Option<Entry>,
+    pub origin: Origin,
+}
+
+/// The reason why a snapshot may have a content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The last decided proposal has it.
+    Decided,
+    /// Only a later proposal has it.
+    Undecided,
+    /// It is the draft of a transaction that may have committed.
+    Draft,
+    /// The key had a value, which had expired.
+    Expired,
+    /// The unpaged twin of a collection has it, under another revision.
+    Twin,
+}
+
+/// The cluster at the instant of one cut.
+#[derive(Debug)]
+pub(crate) struct CutHistory {
+    /// The coordinator's wall clock.
+    pub time_ms: u64,
+    pub ring_version: RingVersion,
+    /// The pins whose holds lasted.
+    pub holding: BTreeSet<PinId>,
+    /// The state of each register in memory, by node and slot. A replica that had lost the key has none.
+    pub states: BTreeMap<(usize, usize), KeyState>,
+    /// The possible contents of each key, except the ledgers.
+    pub allowed: BTreeMap<(KeyspaceId, Key), Vec<Allowed>>,
+    /// The keyspace of the ledgers, and the calls that had begun.
+    pub ledgers: KeyspaceId,
+    pub calls: Vec<CallHistory>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    /// The cut at which each pin was to be resumed.
+    pub cuts: BTreeMap<PinId, Rc<CutHistory>>,
+    /// The ring version that each pin's shard had.
+    pub ring_versions: BTreeMap<PinId, RingVersion>,
+}
+
+impl Oracle {
+    /// The cluster at the instant of a cut that a coordinator has reported.
+    pub fn history_of(&self, cut: &Cut) -> &CutHistory {
+        let resumed =
+            cut.pins.iter().find_map(|pin| self.snapshots.cuts.get(&(self.node(&pin.node), pin.token)));
+        resumed.expect("a cut has resumed its pins")
+    }
+}
