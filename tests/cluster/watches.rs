@@ -2,8 +2,9 @@
 
 use crate::redis::{Connection, Gateways, LINEARIZABLE};
 use anser_client::codec::Text;
-use anser_client::watch::{Marker, RangeWatch};
+use anser_client::watch::{Marker, RangeEvent, RangeWatch};
 use anser_client::{ErrorKind, KeyspaceHandle, Level};
+use anser_testkit::api_client::Http;
 use anser_testkit::{Running, SOON, Setup, TestCluster, TestNode, block_on, wait_for};
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -58,6 +59,7 @@ fn watches_report_changes_removals_and_errors_in_both_modes() {
             let keys = cluster.client().await.keyspace(mode).text().with_timeout(SOON);
             key_is_followed_through_updates_and_expiry(&keys).await;
             marker_reveals_the_changes_made_while_nobody_watched(&keys).await;
+            range_reports_the_end_of_its_listing_and_an_expiry(&keys).await;
             parked_watches_leave_room_for_other_requests(&keys).await;
         });
     }
@@ -117,6 +119,15 @@ async fn marker_reveals_the_changes_made_while_nobody_watched(keys: &KeyspaceHan
     assert!(limited.next().await.is_none());
 }
 
+async fn range_reports_the_end_of_its_listing_and_an_expiry(keys: &KeyspaceHandle<Text>) {
+    let mut watch = keys.range("leases").watch();
+    assert_eq!(report(watch.next_event()).await, RangeEvent::Listed);
+    keys.put("{leases}a", "1").await.unwrap();
+    assert_eq!(change(&mut watch).await, "{leases}a=1");
+    keys.put("{leases}a", "2").ttl(Duration::from_secs(1)).await.unwrap();
+    while change(&mut watch).await != "{leases}a=removed" {}
+}
+
 /// There are more watches than all nodes admit requests, and the put cannot outlast their tickets.
 async fn parked_watches_leave_room_for_other_requests(keys: &KeyspaceHandle<Text>) {
     let mut watches: Vec<_> = (0..150).map(|_| keys.watch("crowded")).collect();
@@ -130,6 +141,37 @@ async fn parked_watches_leave_room_for_other_requests(keys: &KeyspaceHandle<Text
     };
     let (reports, ()) = tokio::join!(join_all(watches.iter_mut().map(|watch| report(watch.next()))), put);
     assert!(reports.iter().all(|value| value.as_deref() == Some("v")));
+}
+
+#[test]
+fn range_of_over_ten_thousand_keys_is_listed_once_and_outlives_a_node() {
+    const KEYS: usize = 10_050;
+    let cluster = TestCluster::start_with(&["--no-restart"]);
+    cluster.wait_healthy();
+    cluster.cli("keyspace create readings --grouped").exits(0);
+    cluster.wait_ring_known();
+    let rows: String =
+        (0..KEYS).map(|n| format!("{{\"key\":\"{{day}}{n:05}\",\"value\":\"1\"}}\n")).collect();
+    let mut load = cluster.command();
+    load.args(["load", "-", "--keyspace", "readings", "--timeout", "30s"]);
+    anser_testkit::run(&mut load, rows.as_bytes()).exits(0);
+
+    let mut command = cluster.command();
+    command.args(["watch", "readings/day", "--group", "--mark-listed"]);
+    let mut command = Running::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+    let mut lines = BufReader::new(command.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.by_ref().take_while(|line| !line.is_empty()).count(), KEYS);
+    let mut http = Http::open(cluster.nodes[0].http);
+    http.get("watch/readings?group=day").expect(200);
+    assert_eq!(http.events_before("listed"), KEYS);
+
+    cluster.cli("put readings/{day}00007 2").exits(0);
+    assert_eq!(lines.next().unwrap(), "{day}00007\t2");
+    assert_eq!(http.event().unwrap()["key"], "{day}00007");
+    cluster.nodes[1].kill();
+    cluster.cli("del readings/{day}09000 --timeout 30s").exits(0);
+    assert_eq!(lines.next().unwrap(), "{day}09000");
+    assert_eq!(http.event().unwrap()["found"], false);
 }
 
 #[test]

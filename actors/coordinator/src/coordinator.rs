@@ -236,7 +236,10 @@ impl Coordinator {
             ClientRequest::ScanRange(request) => self.range(requester, *request, now, out),
             ClientRequest::Snapshot(request) => self.snapshot(requester, *request, now, out),
             ClientRequest::Wait(request) => {
-                self.tickets.on_wait(requester, *request, &mut Cx { view: &mut self.view, now, out })
+                self.tickets.on_wait(requester, *request, None, &mut Cx { view: &mut self.view, now, out })
+            }
+            ClientRequest::Follow(request) => {
+                self.tickets.on_follow(requester, *request, &mut Cx { view: &mut self.view, now, out })
             }
             _ => requester.refuse(Refusal::NotAllowed, &self.view, out),
         }

@@ -73,6 +73,7 @@ fn key_of(body: &Body) -> Option<&Key> {
             Some(range.keys.group().as_key())
         }
         Body::Client(ClientRequest::Wait(wait)) => Some(wait.selection.routing_key()),
+        Body::Client(ClientRequest::Follow(follow)) => Some(follow.wait.selection.routing_key()),
         Body::Relay(relay) => Some(&relay.key),
         _ => None,
     }

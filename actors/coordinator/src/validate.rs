@@ -194,6 +194,7 @@ pub(crate) fn refuse_pages(request: &ClientRequest) -> Result<(), Failure> {
         ClientRequest::Put(put) => is_page_key(put.key.as_bytes()),
         ClientRequest::Get(get) => is_page_key(get.key.as_bytes()),
         ClientRequest::Wait(wait) => is_page_key(wait.selection.routing_key().as_bytes()),
+        ClientRequest::Follow(follow) => is_page_key(follow.wait.selection.routing_key().as_bytes()),
         ClientRequest::Execute(execute) => {
             is_page_key(execute.key.as_bytes())
                 || execute.request.commands.iter().any(|command| matches!(command, Command::Page(_)))

@@ -49,7 +49,7 @@ impl Replica {
         self.shard.log.budget.count()
     }
 
-    /// The number of waiters of watches.
+    /// The number of waiters and journals of watches.
     pub fn waiters(&self) -> usize {
         self.shard.waiters.len()
     }

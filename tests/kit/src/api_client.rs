@@ -62,6 +62,16 @@ impl<S: Read + Write> Http<S> {
         let mut lines = self.0.by_ref().lines().map(Result::unwrap).take(24).take_while(|line| line != "0");
         lines.find_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).unwrap()))
     }
+
+    /// Reads up to an event with a name, and returns the number of events with data before it.
+    pub fn events_before(&mut self, name: &str) -> usize {
+        let named = format!("event: {name}");
+        let lines = self.0.by_ref().lines().map(Result::unwrap);
+        lines
+            .take_while(|line| *line != named && line != "0")
+            .filter(|line| line.starts_with("data: "))
+            .count()
+    }
 }
 
 impl Response {

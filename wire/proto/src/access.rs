@@ -230,6 +230,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         ClientRequest::Snapshot(request) => {
             request.keyspaces().into_iter().all(|keyspace| has(keyspace, Permission::Read))
         }
+        ClientRequest::Follow(follow) => has(&follow.wait.keyspace, Permission::Read),
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
         ClientRequest::Execute(execute) if execute.request.is_read() => {
             has(&execute.keyspace, Permission::Read)

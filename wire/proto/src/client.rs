@@ -14,7 +14,7 @@ use crate::risk::RisksReply;
 use crate::scan::{ScanReply, ScanRequest};
 pub use crate::shown_version::ShownVersion;
 use crate::snapshot::{SnapshotReply, SnapshotRequest};
-use crate::watch::{Ticket, WaitRequest};
+use crate::watch::{ChangesReply, FollowRequest, Following, Ticket, WaitReply, WaitRequest};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -83,6 +83,9 @@ pub enum ClientRequest {
     Snapshot(Box<SnapshotRequest>),
     /// Asks for the join policies. Sent to membership. Needs [`crate::Capability::AutoJoin`].
     DescribeJoinPolicies,
+    /// Waits for a change in a range, and names the changed keys. Sent to a coordinator. Needs
+    /// [`crate::Capability::Journals`].
+    Follow(Box<FollowRequest>),
 }
 
 /// A request to write or delete a key.
@@ -186,6 +189,8 @@ pub enum Outcome {
     Snapshot(Box<SnapshotReply>),
     /// The reply to [`ClientRequest::DescribeJoinPolicies`], sorted by data centre.
     JoinPolicies(Vec<(DcName, JoinPolicy)>),
+    /// The reply to [`ClientRequest::Follow`]. A node that cannot name the changes sends `Ticket` instead.
+    Changes(Box<ChangesReply>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -355,6 +360,14 @@ impl ClientRequest {
         }
     }
 
+    /// The wait of a watch, which follows the journals of its range if it has `following`.
+    pub fn wait(wait: WaitRequest, following: Option<Following>) -> ClientRequest {
+        match following {
+            Some(following) => ClientRequest::Follow(Box::new(FollowRequest { wait, following })),
+            None => ClientRequest::Wait(Box::new(wait)),
+        }
+    }
+
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
@@ -366,6 +379,7 @@ impl ClientRequest {
             ClientRequest::ScanGroups(request) => request.scan.keys.prefix.len() + request.from.len(),
             ClientRequest::Wait(wait) => wait.selection.payload_bytes(),
             ClientRequest::Snapshot(request) => request.payload_bytes(),
+            ClientRequest::Follow(follow) => follow.payload_bytes(),
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
@@ -385,6 +399,15 @@ impl ClientRequest {
 }
 
 impl Outcome {
+    /// The reply to the wait of a watch, if this is one.
+    pub fn into_wait_reply(self) -> Option<WaitReply> {
+        match self {
+            Outcome::Ticket(ticket) => Some(WaitReply::Ticket(ticket)),
+            Outcome::Changes(changes) => Some(WaitReply::Changes(changes)),
+            _ => None,
+        }
+    }
+
     /// The page of a scan or a range, if this is one.
     pub fn into_page(self) -> Option<RangeReply> {
         match self {
@@ -403,6 +426,7 @@ impl ClientReply {
             Outcome::Scan(page) => page.payload_bytes(),
             Outcome::Range(page) => page.payload_bytes(),
             Outcome::Snapshot(reply) => reply.payload_bytes(),
+            Outcome::Changes(changes) => changes.payload_bytes(),
             Outcome::Groups(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Executed(executed) => executed.payload_bytes(),
             Outcome::Modes(keyspaces) => size_of_val(keyspaces.as_slice()),

@@ -200,7 +200,7 @@ impl Body {
 
     /// Whether this is the wait of a watch. It lasts for seconds, so it has limits of its own.
     pub fn is_wait(&self) -> bool {
-        matches!(self, Body::Client(client::ClientRequest::Wait(_)))
+        matches!(self, Body::Client(client::ClientRequest::Wait(_) | client::ClientRequest::Follow(_)))
     }
 
     /// Whether this is a request that is admitted even if its actor is at capacity. The writes that a

@@ -13,7 +13,7 @@ use crate::register::{RegisterReply, RegisterRequest};
 use crate::scan::{KeyListing, ListKeys};
 use crate::sync::KeyRange;
 use crate::update::{Applied, ApplyCommands};
-use crate::watch::Arm;
+use crate::watch::{Arm, Follow, JournalExcerpt};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::state::{Write, body_bytes};
@@ -119,6 +119,8 @@ pub enum ReplicaRequest {
     },
     /// Takes, reads or ends a pin of a snapshot. Reply: `Pin` or `Listed`.
     Pin(Box<PinRequest>),
+    /// Like `Arm`, for a range. Replies: `Journal`, and later at most one `Changed`.
+    Follow(Box<Follow>),
 }
 
 /// Consecutive keys of a partition, in any of its keyspaces.
@@ -259,6 +261,8 @@ pub enum ReplicaReply {
     },
     /// The reply to a request about a pin.
     Pin(PinReply),
+    /// Like `Armed`, with the keys that have changed.
+    Journal(Box<JournalExcerpt>),
 }
 
 impl PageKey {
@@ -282,6 +286,7 @@ impl ReplicaRequest {
             ReplicaRequest::ListKeys(request) => request.keys.partition,
             ReplicaRequest::ListRange(request) => request.list.keys.partition,
             ReplicaRequest::Arm(request) => request.partition,
+            ReplicaRequest::Follow(request) => request.arm.partition,
             ReplicaRequest::ReadSpan { span, .. } => span.partition,
             ReplicaRequest::Pin(request) => request.partition,
             ReplicaRequest::Register(request) => request.place.partition,
@@ -301,6 +306,7 @@ impl ReplicaRequest {
             ReplicaRequest::ListKeys(request) => request.payload_bytes(),
             ReplicaRequest::ListRange(request) => request.payload_bytes(),
             ReplicaRequest::Arm(request) => request.selection.payload_bytes(),
+            ReplicaRequest::Follow(request) => request.arm.selection.payload_bytes(),
             ReplicaRequest::ReadSpan { span, .. } => span.from.len() + span.to.len(),
             ReplicaRequest::Pin(request) => request.action.payload_bytes(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
@@ -328,6 +334,7 @@ impl ReplicaReply {
             | ReplicaReply::Keys(_)
             | ReplicaReply::Listed(_)
             | ReplicaReply::Armed
+            | ReplicaReply::Journal(_)
             | ReplicaReply::Changed
             | ReplicaReply::Applied(_)
             | ReplicaReply::Pin(_)
@@ -350,6 +357,7 @@ impl ReplicaReply {
             ReplicaReply::DurableAll { seqs } => size_of_val(seqs.as_slice()),
             ReplicaReply::Keys(listing) => listing.payload_bytes(),
             ReplicaReply::Listed(listing) => listing.payload_bytes(),
+            ReplicaReply::Journal(excerpt) => excerpt.payload_bytes(),
             ReplicaReply::Register(reply) => reply.payload_bytes(),
             ReplicaReply::Pin(reply) => reply.payload_bytes(),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),

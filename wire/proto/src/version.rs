@@ -88,6 +88,8 @@ pub enum Capability {
     GatewayRequests,
     /// [`Failure::Declined`](crate::client::Failure::Declined).
     Objections,
+    /// Replicas keep journals of watched ranges: [`Follow`](crate::watch::Follow) and its replies.
+    Journals,
     /// Requests that are [undone](anser_model::operation::KeyCommand::AllOrNothing) if they meet a limit.
     AllOrNothing,
     /// The [large budget](anser_model::pages::Budget::Large) for reads and removals in a paged collection.
@@ -126,6 +128,7 @@ impl Capability {
             | Capability::CutReports
             | Capability::GatewayRequests
             | Capability::Objections
+            | Capability::Journals
             | Capability::Guesses
             | Capability::Snapshots
             | Capability::LargeBudget

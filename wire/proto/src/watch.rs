@@ -1,21 +1,30 @@
-//! Watches: an ordinary read, repeated when a replica reports a change, and every five seconds regardless.
+//! Watches: an ordinary read, repeated when a replica reports a change.
 //!
-//! A client obtains a [`Ticket`], reads, and then waits with the ticket. Notices carry no data and affect
-//! only latency, so levels, grants, ring changes and consensus need no rules of their own.
+//! A client obtains a [`Ticket`], reads, and then waits with the ticket, for at most five seconds. Notices
+//! carry no data and affect only latency, so levels, grants, ring changes and consensus need no rules of
+//! their own. With each ticket, the watch of a range also learns which keys it must read.
 //!
 //! Deliberately absent: a history of changes, which would need a replicated log on every write.
 
+mod journal;
 mod marker;
-mod range_read;
+mod range;
 mod watcher;
 
 use anser_model::group::GroupRange;
 use anser_model::{Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId};
-pub use marker::{Difference, Marker};
-pub use range_read::{RangeRead, RangeReadError, WATCHED_KEYS_MAX, earliest_expiry_ms};
+use core::time::Duration;
+pub use journal::{
+    ChangesReply, Follow, FollowRequest, Following, JOURNAL_KEY_BYTES_MAX, JOURNAL_KEYS_MAX, JOURNAL_LIFE_MS,
+    JournalExcerpt, JournalPosition,
+};
+pub use marker::{Difference, Marker, earliest_expiry_ms};
+pub use range::{ComparedPage, RangeWatcher, ReadBy};
 use serde::{Deserialize, Serialize};
-pub use watcher::{WatchStep, Watcher};
+pub use watcher::{WaitReply, WatchStep, WatchSteps, Watcher};
 
+/// The time for a node to arm a ticket and reply.
+const ARMING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest life of a ticket, and of its waiters on the replicas.
 pub const TICKET_LIFE_MS: u64 = 5_000;
 /// The interval between the reads of a watch that gets no notices.

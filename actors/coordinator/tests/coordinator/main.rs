@@ -7,6 +7,7 @@ mod cluster;
 mod faults;
 mod gets;
 mod interval;
+mod journals;
 mod puts;
 mod registers;
 mod relays;

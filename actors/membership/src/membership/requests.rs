@@ -84,6 +84,7 @@ impl Components {
                 | ClientRequest::ScanGroups(_)
                 | ClientRequest::Snapshot(_)
                 | ClientRequest::Wait(_)
+                | ClientRequest::Follow(_)
                 | ClientRequest::Repair { .. },
                 _,
             ) => {

@@ -181,6 +181,7 @@ impl Requests {
             }
             ReplicaRequest::Pin(pin) => return self.on_pin_request(shard, now, requester, pin.action, out),
             ReplicaRequest::Arm(arm) => return shard.arm(now, requester, *arm, out),
+            ReplicaRequest::Follow(follow) => return shard.follow(now, requester, *follow, out),
             ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
                 shard.follow_gc_generation(&requester.from.node, gc_generation, out);
                 return match merkle_nodes::read(shard, &requester, keyspace, gc_generation, level, &nodes) {

@@ -1,4 +1,5 @@
-//! The waiters of watches: each gets one notice, at the next change of a key that it selects.
+//! The waiters of watches: each gets one notice, at the next change of a key that it selects. The watch of
+//! a range also has a journal, which names the changed keys.
 //!
 //! Invariant (I-82): waiters are bounded in number, size and age. An append that readers cannot observe wakes
 //! none; otherwise a slow read of a register would wake its own watcher, without end.
@@ -6,17 +7,23 @@
 //! Deliberately absent: a check of the epoch, and any storage. A surplus notice costs one read, and a lost
 //! one only delays a report.
 
+mod journals;
+
 use super::{Shard, StoredState};
 use crate::requester::Requester;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
-use anser_model::KeyState;
 use anser_model::group::KeyGroup;
+use anser_model::merkle::TreeId;
+use anser_model::state::register::Proposal;
+use anser_model::{Key, KeyState};
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::watch::{Arm, SELECTION_BYTES_MAX, Selection, TICKET_LIFE_MS, TICKETS_MAX};
+use anser_proto::watch::{Arm, Follow, SELECTION_BYTES_MAX, Selection, TICKET_LIFE_MS, TICKETS_MAX};
 use anser_proto::{Refusal, Tick};
 use anser_storage::StoreKey;
+use journals::Journals;
 
 /// Expired waiters are removed this much later, so that one wake-up removes many.
 const SWEEP_DELAY_MS: u64 = 100;
@@ -30,7 +37,7 @@ struct Waiter {
     expires_at: Tick,
 }
 
-/// The waiters of a shard.
+/// The waiters and journals of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     /// By number, which is also the order of expiry.
@@ -38,20 +45,26 @@ pub(crate) struct Waiters {
     index: BTreeMap<StoreKey, BTreeSet<u64>>,
     last_number: u64,
     selection_bytes: usize,
+    journals: Journals,
 }
 
 impl Waiters {
     pub fn len(&self) -> usize {
-        self.all.len()
+        self.all.len() + self.journals.len()
     }
 
     /// When to call [`Waiters::expire`].
     pub fn due_at(&self) -> Option<Tick> {
+        self.oldest_due_at().into_iter().chain(self.journals.due_at()).min()
+    }
+
+    fn oldest_due_at(&self) -> Option<Tick> {
         self.all.first_key_value().map(|(_, oldest)| oldest.expires_at.plus_ms(SWEEP_DELAY_MS))
     }
 
     pub fn expire(&mut self, now: Tick) {
-        if self.due_at().is_none_or(|due_at| now < due_at) {
+        self.journals.clean_up(now);
+        if self.oldest_due_at().is_none_or(|due_at| now < due_at) {
             return;
         }
         while let Some((&number, _)) =
@@ -61,27 +74,35 @@ impl Waiters {
         }
     }
 
-    /// Notifies and removes the waiters of a key whose fingerprint has changed.
-    pub(super) fn notify(&mut self, key: &StoreKey, old: &StoredState, new: &KeyState, out: &mut Outbox) {
-        let selecting = self.selecting(key);
+    /// Records a key whose fingerprint has changed in its journals, and notifies and removes its waiters.
+    pub(super) fn notify(&mut self, stored: &StoreKey, old: &StoredState, new: &KeyState, out: &mut Outbox) {
+        let Some((partition, keyspace, key)) = stored.parts() else { return };
+        let group = KeyGroup::of_prefix(key.as_bytes())
+            .map(|group| StoreKey::new(partition, keyspace, stored.position(), group.as_key()));
+        let selecting = self.selecting(group.iter().chain([stored]), &key);
+        let journaled = group.filter(|group| self.journals.includes(group, &key));
         // Tombstone GC erases only absent keys. A read between the erasures of two replicas would find that
         // they differ, and write the tombstone back.
-        if selecting.is_empty() || *new == KeyState::default() || keeps_revision(old, new) {
+        if (selecting.is_empty() && journaled.is_none()) || *new == KeyState::default() {
             return;
         }
-        for waiter in selecting.into_iter().filter_map(|number| self.remove(number)) {
-            waiter.requester.reply(ReplicaReply::Changed, out);
+        let is_visible = !keeps_revision(old, new);
+        // A transaction commits at its primary, so an intent may become the key's value without an append.
+        if let Some(group) = journaled.filter(|_| is_visible || has_intent(new)) {
+            self.journals.record(&group, &key);
+        }
+        if is_visible {
+            for waiter in selecting.into_iter().filter_map(|number| self.remove(number)) {
+                waiter.requester.reply(ReplicaReply::Changed, out);
+            }
         }
     }
 
-    /// The numbers of the waiters that select a key.
-    fn selecting(&self, stored: &StoreKey) -> Vec<u64> {
-        let Some((partition, keyspace, key)) = stored.parts() else { return Vec::new() };
-        let group = KeyGroup::of_prefix(key.as_bytes())
-            .map(|group| StoreKey::new(partition, keyspace, stored.position(), group.as_key()));
-        let indexed = group.iter().chain([stored]).filter_map(|by| self.index.get(by)).flatten().copied();
+    /// The numbers of the waiters that select a key, among those with some index keys.
+    fn selecting<'a>(&self, index_keys: impl Iterator<Item = &'a StoreKey>, key: &Key) -> Vec<u64> {
+        let indexed = index_keys.filter_map(|by| self.index.get(by)).flatten().copied();
         indexed
-            .filter(|number| self.all.get(number).is_some_and(|waiter| waiter.selection.contains(&key)))
+            .filter(|number| self.all.get(number).is_some_and(|waiter| waiter.selection.contains(key)))
             .collect()
     }
 
@@ -117,20 +138,37 @@ fn keeps_revision(old: &StoredState, new: &KeyState) -> bool {
     new.register().is_some() && old_visible() == visible(new)
 }
 
+fn has_intent(state: &KeyState) -> bool {
+    state.register().and_then(|register| register.accepted()).and_then(Proposal::intent).is_some()
+}
+
 impl Shard {
     /// Registers a waiter, and replies.
     pub fn arm(&mut self, now: Now, requester: Requester, arm: Arm, out: &mut Outbox) {
-        let expires_at = now.tick.plus_ms(TICKET_LIFE_MS);
-        let waiter = self.index_key(&requester, &arm).map(|indexed_by| Waiter {
-            requester,
-            selection: arm.selection,
-            indexed_by,
-            expires_at,
-        });
-        match waiter.and_then(|waiter| self.waiters.add(waiter)) {
+        match self.add_waiter(now, requester, arm) {
             Ok(()) => requester.reply(ReplicaReply::Armed, out),
             Err(refusal) => self.refuse(&requester, refusal, out),
         }
+    }
+
+    /// Registers the waiter of a range, and replies with the keys that have changed.
+    pub fn follow(&mut self, now: Now, requester: Requester, follow: Follow, out: &mut Outbox) {
+        let Follow { arm, since } = follow;
+        let excerpt = self.index_key(&requester, &arm).and_then(|group| {
+            let Selection::Range(range) = &arm.selection else { return Err(Refusal::NotAllowed) };
+            let owner = self.owner(TreeId { partition: arm.partition, keyspace: arm.keyspace });
+            self.waiters.journals.read(now.tick, &group, range, owner, since)
+        });
+        match excerpt.and_then(|excerpt| self.add_waiter(now, requester, arm).map(|()| excerpt)) {
+            Ok(excerpt) => requester.reply(ReplicaReply::Journal(Box::new(excerpt)), out),
+            Err(refusal) => self.refuse(&requester, refusal, out),
+        }
+    }
+
+    fn add_waiter(&mut self, now: Now, requester: Requester, arm: Arm) -> Result<(), Refusal> {
+        let indexed_by = self.index_key(&requester, &arm)?;
+        let expires_at = now.tick.plus_ms(TICKET_LIFE_MS);
+        self.waiters.add(Waiter { requester, selection: arm.selection, indexed_by, expires_at })
     }
 
     fn index_key(&self, requester: &Requester, arm: &Arm) -> Result<StoreKey, Refusal> {

@@ -13,6 +13,7 @@ mod groups;
 mod hints;
 mod holes;
 mod interval;
+mod journals;
 mod listings;
 mod rebalancing;
 mod rebuild;

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::output::json::{self, ChangeJson};
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
-use anser_client::watch::Change;
+use anser_client::watch::{Change, RangeEvent};
 use anser_client::{Client, Entry, Level};
 use std::ffi::OsString;
 use std::io::{self, Stdout, Write};
@@ -24,8 +24,9 @@ Prints the current value, and then each new one, until it is interrupted. Values
 quickly may be skipped. Each sibling has its own line. An absent key is reported on stderr or, with
 --json, as \"found\":false. Use --json if values may contain line breaks.
 
-With --group, each line has a key, a tab and its value, or only the key if it was removed. The watched
-range may hold at most 10,000 keys.
+With --group, each line has a key, a tab and its value, or only the key if it was removed. With
+--mark-listed, an empty line follows the keys that the group had at the start. With --json, that line
+is {\"event\":\"listed\"}.
 
 While the cluster is unavailable, the command warns on stderr and keeps trying.")]
 pub struct WatchArgs {
@@ -34,6 +35,9 @@ pub struct WatchArgs {
     /// Watch the keys of a group, in a grouped keyspace
     #[arg(long)]
     group: bool,
+    /// Mark the end of the group's first listing
+    #[arg(long, requires = "group")]
+    mark_listed: bool,
     #[command(flatten)]
     bounds: BoundArgs,
     /// Consistency level: one, two, three, quorum, all, local_one, local_quorum or each_quorum [default: the
@@ -59,8 +63,12 @@ impl WatchArgs {
                 client.keyspace(key.keyspace.clone()).with_level(self.consistency).with_timeout(self.timeout);
             if self.group {
                 let mut watch = self.bounds.range(&keyspace, &key).watch();
-                follow(async || watch.next().await, |out, change| write_change(out, &key, change, format))
-                    .await
+                let write = |out: &mut Stdout, event: &RangeEvent| match event {
+                    RangeEvent::Changed(change) => write_change(out, &key, change, format),
+                    RangeEvent::Listed if self.mark_listed => write_listed(out, format),
+                    _ => Ok(()),
+                };
+                follow(async || watch.next_event().await, write).await
             } else {
                 let mut watch = keyspace.watch(&key.key);
                 follow(async || watch.next_entry().await, |out, entry| write_state(out, &key, entry, format))
@@ -102,6 +110,13 @@ fn write_state(out: &mut Stdout, key: &KeyArg, entry: &Entry, format: Format) ->
         out.write_all(b"\n")?;
     }
     Ok(())
+}
+
+fn write_listed(out: &mut Stdout, format: Format) -> io::Result<()> {
+    match format {
+        Format::Json => write_json(out, &serde_json::json!({ "event": "listed" })),
+        _ => out.write_all(b"\n"),
+    }
 }
 
 fn write_change(out: &mut Stdout, group: &KeyArg, change: &Change, format: Format) -> io::Result<()> {

@@ -3,25 +3,27 @@
 //! The first read precedes the response, so that a mistake gets its own status. The watch then runs only
 //! while the connection accepts data, so a slow client skips states instead of building a backlog.
 //!
-//! Deliberately absent: event IDs. A client that reconnects gets the current state again.
+//! Deliberately absent: event IDs. A client that reconnects gets the current state again, and for a range the
+//! event `listed` tells it when that is complete.
+
+mod range;
 
 use super::call::{Api, Call};
-use super::documents::{ChangeJson, FoundJson};
+use super::documents::FoundJson;
 use super::meter::Slot;
 use super::openapi::{KeyPath, KeyspacePath, RangeBounds, RequestOptions};
 use super::problem::Problem;
-use crate::cause::Cause;
 use crate::store::{Scope, WatchLoop};
 use anser_model::Key;
-use anser_model::group::GroupRange;
 use anser_proto::client::GetReply;
-use anser_proto::watch::{Marker, RangeRead, RangeReadError, Selection, Watcher, earliest_expiry_ms};
+use anser_proto::watch::{Marker, Selection, Watcher, earliest_expiry_ms};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryFutureExt, stream};
+use range::RangeWatch;
 use send_wrapper::SendWrapper;
 use serde::Serialize;
 use std::convert::Infallible;
@@ -41,12 +43,20 @@ const HEADERS: [(&str, &str); 2] =
 struct Watch {
     api: Rc<Api>,
     scope: Scope,
-    selection: Selection,
+    subject: Subject,
+    _slot: Slot,
+}
+
+/// Boxed, since their sizes differ.
+enum Subject {
+    Key(Box<KeyWatch>),
+    Range(Box<RangeWatch>),
+}
+
+struct KeyWatch {
+    key: Key,
     waits: WatchLoop,
     marker: Marker,
-    /// The read of a range that has more pages.
-    unfinished: Option<RangeRead>,
-    _slot: Slot,
 }
 
 /// Watch a key
@@ -69,7 +79,7 @@ pub(super) async fn watch_key(call: Call) -> Result<Response, Problem> {
 /// Watch a range
 ///
 /// Sends the current keys, and then each one that changes or is removed. The data of each event is a
-/// `Change`. The range may hold at most 10,000 keys.
+/// `Change`. One event named `listed`, without data, follows the current keys.
 #[utoipa::path(
     get,
     path = "/v1/watch/{keyspace}",
@@ -117,10 +127,16 @@ async fn respond(call: Call, selection: Selection) -> Result<Response, Problem> 
         )
     })?;
     let stopping = api.stopping.clone().cancelled_owned();
-    let waits = WatchLoop::new(Watcher::new(scope.keyspace.name.clone(), selection.clone(), scope.level));
-    let mut watch =
-        Watch { api, scope, selection, waits, marker: Marker::default(), unfinished: None, _slot: slot };
-    let first = watch.read().await?;
+    let subject = match selection {
+        Selection::Key(ref key) => {
+            let watcher = Watcher::new(scope.keyspace.name.clone(), selection.clone(), scope.level);
+            let waits = WatchLoop::new(watcher);
+            Subject::Key(Box::new(KeyWatch { key: key.clone(), waits, marker: Marker::default() }))
+        }
+        Selection::Range(range) => Subject::Range(Box::new(RangeWatch::new(&api, &scope, range))),
+    };
+    let mut watch = Watch { api, scope, subject, _slot: slot };
+    let first = watch.read(Duration::MAX).await?;
     let later = stream::unfold(Some(watch), |watch| async { Some(watch?.next_events().await) });
     let events = stream::iter([first]).chain(later).take_until(stopping).map(Ok::<_, Infallible>);
     Ok((HEADERS, Body::from_stream(SendWrapper::new(events))).into_response())
@@ -131,7 +147,7 @@ impl Watch {
     async fn next_events(mut self) -> (Bytes, Option<Watch>) {
         let started = Instant::now();
         loop {
-            let result = self.read().await;
+            let result = self.read(SILENCE_MAX.saturating_sub(started.elapsed())).await;
             let is_silent = started.elapsed() >= SILENCE_MAX;
             match result {
                 Ok(events) if !events.is_empty() => return (events, Some(self)),
@@ -145,51 +161,31 @@ impl Watch {
         }
     }
 
-    /// Waits until a read is due, and returns the events of its next request.
-    async fn read(&mut self) -> Result<Bytes, Problem> {
-        self.waits.wait(&self.scope).await;
-        // Boxed, so that they do not enlarge every idle watch.
-        let events = match self.selection.clone() {
-            Selection::Key(key) => Box::pin(self.read_key(key)).await,
-            Selection::Range(range) => Box::pin(self.read_page(range)).await,
-        };
-        events.inspect_err(|_| self.waits.on_read_failed())
+    /// Waits until a read is due, and returns the events of its next request. An idle range is not read, and
+    /// returns no events once it has waited for `idle_max`.
+    async fn read(&mut self, idle_max: Duration) -> Result<Bytes, Problem> {
+        match &mut self.subject {
+            Subject::Key(watch) => {
+                watch.waits.wait(&self.scope).await;
+                // Boxed, so that it does not enlarge every idle watch.
+                let events = Box::pin(watch.read(&self.api, &self.scope)).await;
+                events.inspect_err(|_| watch.waits.on_read_failed())
+            }
+            Subject::Range(watch) => watch.next_events(&self.scope, idle_max).await,
+        }
     }
+}
 
-    async fn read_key(&mut self, key: Key) -> Result<Bytes, Problem> {
-        let GetReply { versions, context, receipt } = self.scope.get(&key).await?;
+impl KeyWatch {
+    async fn read(&mut self, api: &Api, scope: &Scope) -> Result<Bytes, Problem> {
+        let GetReply { versions, context, receipt } = scope.get(&self.key).await?;
         self.waits.on_read(earliest_expiry_ms(&versions));
-        if !self.marker.record_key(&key, &versions) {
+        if !self.marker.record_key(&self.key, &versions) {
             return Ok(Bytes::new());
         }
-        let found = FoundJson::new(&self.scope.keyspace.name, &key, &versions, &context, receipt);
+        let found = FoundJson::new(&scope.keyspace.name, &self.key, &versions, &context, receipt);
         // A state that could not be sent is reported after the next read.
-        self.api.buffers.hold(event(&found).into()).inspect_err(|_| self.marker = Marker::default())
-    }
-
-    async fn read_page(&mut self, range: GroupRange) -> Result<Bytes, Problem> {
-        let keyspace = &self.scope.keyspace.name;
-        let mut read = self
-            .unfinished
-            .take()
-            .unwrap_or_else(|| RangeRead::new(keyspace.clone(), range, self.scope.level));
-        let request = read.request().ok_or_else(|| Problem::bug("a complete read was continued"))?;
-        let page = self.scope.range_page(&request).await?;
-        let differences = read.advance(page, &self.marker).map_err(|error| match error {
-            RangeReadError::TooManyKeys => Problem::new(Cause::Limit, error),
-            RangeReadError::InvalidPage(_) => Problem::bug(error),
-        })?;
-        let events: String = differences
-            .iter()
-            .map(|one| event(&ChangeJson::new(keyspace, &one.key, &one.versions)))
-            .collect();
-        let events = self.api.buffers.hold(events.into())?;
-        differences.iter().for_each(|difference| self.marker.record(difference));
-        match read.request() {
-            Some(_) => self.unfinished = Some(read),
-            None => self.waits.on_read(read.expires_at_ms()),
-        }
-        Ok(events)
+        api.buffers.hold(event(&found).into()).inspect_err(|_| self.marker = Marker::default())
     }
 }
 

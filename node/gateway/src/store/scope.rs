@@ -21,7 +21,7 @@ use anser_proto::register::{ExecuteReply, ExecuteRequest};
 use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::retry::Attempt;
 use anser_proto::scan::{KeySelection, ScanRequest};
-use anser_proto::watch::{WatchStep, Watcher};
+use anser_proto::watch::{WatchStep, WatchSteps, Watcher};
 use bytes::Bytes;
 use idempotency::{Precondition, request_id};
 use std::time::Duration;
@@ -245,48 +245,56 @@ impl Scope {
     }
 }
 
-/// Performs the steps of a [`Watcher`] between its reads. Its waits bypass the gateway's admission.
-pub struct WatchLoop {
-    watcher: Watcher,
+/// Performs the steps of a watcher between its reads. Its waits bypass the gateway's admission.
+pub struct WatchLoop<W = Watcher> {
+    /// The watcher, to which the caller reports its successful reads.
+    pub watcher: W,
     started: Instant,
 }
 
-impl WatchLoop {
+impl<W: WatchSteps> WatchLoop<W> {
     /// Starts the loop.
-    pub fn new(watcher: Watcher) -> WatchLoop {
+    pub fn new(watcher: W) -> WatchLoop<W> {
         WatchLoop { watcher, started: Instant::now() }
+    }
+
+    /// The time for the watcher's methods.
+    pub fn now(&self) -> Duration {
+        self.started.elapsed()
     }
 
     /// Returns when the caller must read.
     pub async fn wait(&mut self, scope: &Scope) {
-        loop {
-            match self.watcher.next(self.started.elapsed()) {
-                WatchStep::Read => return,
-                WatchStep::Pause(pause) => sleep(pause).await,
-                WatchStep::Wait { request, timeout } => {
-                    let deadline = scope.store.0.exchange.node.tick().plus_ms(timeout.as_millis() as u64);
-                    match scope
-                        .store
-                        .attempt(&scope.read(), ClientRequest::Wait(Box::new(request)), deadline)
-                        .await
-                    {
-                        Ok(Attempt::Done(Outcome::Ticket(ticket))) => {
-                            self.watcher.on_ticket(ticket, self.started.elapsed())
-                        }
-                        Ok(_) | Err(_) => self.watcher.on_wait_failed(self.started.elapsed()),
-                    }
-                }
-            }
-        }
+        while !self.step(scope).await {}
     }
 
-    /// Reports a complete read, with the earliest expiry time in its result.
-    pub fn on_read(&mut self, expires_at_ms: Option<u64>) {
-        self.watcher.on_read(expires_at_ms);
+    /// Performs one pause or wait, unless a read is due. Returns whether the caller must read.
+    pub async fn step(&mut self, scope: &Scope) -> bool {
+        match self.watcher.next(self.now()) {
+            WatchStep::Read => return true,
+            WatchStep::Pause(pause) => sleep(pause).await,
+            WatchStep::Wait { request, following, timeout } => {
+                let deadline = scope.store.0.exchange.node.tick().plus_ms(timeout.as_millis() as u64);
+                let request = ClientRequest::wait(request, following);
+                let reply = match scope.store.attempt(&scope.read(), request, deadline).await {
+                    Ok(Attempt::Done(outcome)) => outcome.into_wait_reply(),
+                    Ok(_) | Err(_) => None,
+                };
+                self.watcher.on_wait(reply, self.started.elapsed());
+            }
+        }
+        false
     }
 
     /// Reports a failed read.
     pub fn on_read_failed(&mut self) {
         self.watcher.on_read_failed(self.started.elapsed());
+    }
+}
+
+impl WatchLoop {
+    /// Reports the read of a key, with the earliest expiry time in its result.
+    pub fn on_read(&mut self, expires_at_ms: Option<u64>) {
+        self.watcher.on_read(expires_at_ms);
     }
 }

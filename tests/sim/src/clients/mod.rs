@@ -20,7 +20,7 @@ use anser_model::{Context, Hlc, Level};
 use anser_proto::client::ClientRequest;
 pub(crate) use collections::{CollectionClient, CollectionRequest};
 pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
-pub(crate) use groups::{KeyRange, WatchClient};
+pub(crate) use groups::{KeyRange, RangeProgress, Round, WatchClient, Watching};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
 };

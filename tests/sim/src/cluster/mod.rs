@@ -69,6 +69,8 @@ pub(crate) struct Cluster {
     activated: u64,
     /// Whether the fault phase has ended.
     pub is_healed: bool,
+    /// Whether no notice reaches a watch, although the cluster has healed.
+    pub loses_all_notices: bool,
 }
 
 /// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
@@ -162,6 +164,7 @@ impl Cluster {
             impairments: BTreeMap::new(),
             activated: 0,
             is_healed: false,
+            loses_all_notices: false,
             gateways: Gateways::new(seed),
             callers: Callers::new(seed),
             recorder: Recorder::new(START_US, options.log),

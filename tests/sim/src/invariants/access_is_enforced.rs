@@ -49,6 +49,7 @@ pub(crate) fn check_client(
         Body::Client(ClientRequest::ScanGroups(page)) => (&page.scan.keyspace, Permission::Read),
         Body::Client(ClientRequest::ScanRange(range)) => (&range.keyspace, Permission::Read),
         Body::Client(ClientRequest::Wait(wait)) => (&wait.keyspace, Permission::Read),
+        Body::Client(ClientRequest::Follow(follow)) => (&follow.wait.keyspace, Permission::Read),
         _ => return Ok(()),
     };
     let expected = expected_permission(history, name, keyspace);

@@ -2,7 +2,8 @@
 //! without any ticket expiring.
 //!
 //! By I-80, a read reports every state that was acknowledged before it. Under faults it therefore suffices to
-//! bound the time between two reads.
+//! bound the time between two reads. I-83: a round of a range in which every replica names its changes counts
+//! as a read of all keys, and its reports are checked like one.
 
 use super::reports_are_reads::Reported;
 use crate::kernel::{MS, SECOND};
@@ -12,12 +13,19 @@ use bytes::Bytes;
 
 /// The life of a ticket, a second in which its node stays silent, and a second to arm at another node.
 pub(crate) const BETWEEN_READS_US_MAX: u64 = 7 * SECOND;
+/// The life of a ticket, a second to arm the next, and a patient wait for a silent replica.
+const UNHEARD_US_MAX: u64 = 7 * SECOND;
 /// The time for a report without faults. A watch that relied on an expiry would nearly always exceed it.
 pub(crate) const NOTIFIED_US_MAX: u64 = 100 * MS;
 
-/// Checks the time from the end of a watch's read to the start of its next one.
+/// Checks the time from the end of a watch's read to the end of its next wait.
 pub(crate) fn check_interval(us: u64) -> Result<(), String> {
     if us <= BETWEEN_READS_US_MAX { Ok(()) } else { Err(format!("a watch did not read for {us} us")) }
+}
+
+/// Checks the time for which the watch of a range has neither heard every replica, nor rescanned.
+pub(crate) fn check_unheard(us: u64) -> Result<(), String> {
+    if us <= UNHEARD_US_MAX { Ok(()) } else { Err(format!("a watch ignored a silent replica for {us} us")) }
 }
 
 /// Checks that a watch has reported the stored state of a key that does not expire.

@@ -1,31 +1,44 @@
-//! I-82: once the replicas agree, an idle watch causes no append. Waiters and tickets end with their clients.
+//! I-82: once the replicas agree, an idle watch causes no append, and that of a range no read. Without
+//! faults, a change causes no rescan. Waiters, journals and tickets end with their clients.
 //!
 //! Deliberately absent: the limits on their numbers, which only unit tests reach.
 
 use crate::kernel::MS;
+use anser_proto::watch::JOURNAL_LIFE_MS;
 
 /// A period in which every ticket expires once or twice.
 pub(crate) const PERIOD_US: u64 = 5_200 * MS;
-/// An abandoned wait arms one more ticket when its own fires.
-pub(crate) const DRAINED_US_MAX: u64 = 2 * PERIOD_US;
+/// An abandoned wait arms one more ticket when its own fires, and so renews its journals.
+pub(crate) const DRAINED_US_MAX: u64 = 2 * PERIOD_US + 2 * JOURNAL_LIFE_MS * MS;
 
 /// The counters of a cluster with watches.
 #[derive(Debug)]
 pub(crate) struct Activity {
     /// The appends to all commit logs.
     pub appends: u64,
-    /// The reads of each watch.
-    pub reads: Vec<u64>,
+    /// The rounds of each watch.
+    pub rounds: Vec<u64>,
+    /// The pages of the watches that follow journals.
+    pub pages: u64,
+    /// Those of them that belong to rescans.
+    pub rescanned_pages: u64,
 }
 
 /// Checks the counters at both ends of a period without writes.
 pub(crate) fn check(before: &Activity, after: &Activity) -> Result<(), String> {
-    let mut reads = before.reads.iter().zip(&after.reads).map(|(before, after)| after - before);
-    if before.appends == after.appends && reads.all(|reads| (1..=2).contains(&reads)) {
+    let mut rounds = before.rounds.iter().zip(&after.rounds).map(|(before, after)| after - before);
+    let is_quiet = before.appends == after.appends && before.pages == after.pages;
+    if is_quiet && rounds.all(|rounds| (1..=2).contains(&rounds)) {
         Ok(())
     } else {
         Err(format!("idle watches went from {before:?} to {after:?}"))
     }
+}
+
+/// Checks the counters at both ends of a period with writes, and without faults other than lost notices.
+pub(crate) fn check_changes(before: &Activity, after: &Activity) -> Result<(), String> {
+    let pages = after.rescanned_pages.saturating_sub(before.rescanned_pages);
+    if pages == 0 { Ok(()) } else { Err(format!("changes of single keys caused {pages} pages of rescans")) }
 }
 
 /// Checks the number of tickets and waiters after all watches have ended.

@@ -27,6 +27,9 @@ fn since(body: &Body) -> Version {
         }
         Body::Synced(SyncReply::Risks(_) | SyncReply::Cut(_)) => Version::FIVE,
         Body::Replicate(ReplicaRequest::Pin(_)) | Body::Replicated(ReplicaReply::Pin(_)) => Version::FIVE,
+        Body::Replicate(ReplicaRequest::Follow(_)) | Body::Replicated(ReplicaReply::Journal(_)) => {
+            Version::FIVE
+        }
         Body::Gateway(_) | Body::GatewayReply(_) => Version::FIVE,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Gossip(Gossip::Join(_) | Gossip::JoinReply(_)) => Version::FIVE,

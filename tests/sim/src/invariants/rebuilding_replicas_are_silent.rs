@@ -34,6 +34,7 @@ pub(super) fn is_silent(body: &Body) -> bool {
                     | PinReply::Gone
             )
             | ReplicaReply::Armed
+            | ReplicaReply::Journal(_)
             | ReplicaReply::Changed
     )
 }

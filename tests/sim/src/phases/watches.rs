@@ -1,5 +1,5 @@
 //! The watches of a profile with groups. In a recovered cluster they must be quiet while idle, report changes
-//! promptly, and leave nothing behind.
+//! promptly, also report them without any notice, and leave nothing behind.
 
 use super::HEALED_TIMEOUT_US;
 use super::availability::get_of_all;
@@ -16,6 +16,8 @@ use anser_model::operation::{Command, Condition, Expiry};
 /// The number of bursts of writes to watched keys, and the most writes in one.
 const BURSTS: usize = 12;
 const BURST_WRITES_MAX: u64 = 4;
+/// The number of further bursts, whose notices are all lost.
+const UNNOTIFIED_BURSTS: usize = 2;
 /// Coordinators that admit fewer operations are overloaded by the watches alone.
 const INFLIGHT_MIN: usize = 64;
 
@@ -46,7 +48,15 @@ pub(super) fn check_watches(world: &mut World) {
     let result = idle_watches_are_quiet::check(&before, &activity(&world.cluster));
     world.cluster.recorder.verify(Invariant::IdleWatchesAreQuiet, result);
 
-    check_reports(world);
+    let is_overloaded = world.cluster.nodes[0].bounds.inflight < INFLIGHT_MIN;
+    let before = activity(&world.cluster);
+    check_reports(world, BURSTS, if is_overloaded { BETWEEN_READS_US_MAX } else { NOTIFIED_US_MAX });
+    world.cluster.loses_all_notices = true;
+    check_reports(world, UNNOTIFIED_BURSTS, BETWEEN_READS_US_MAX);
+    if !is_overloaded {
+        let result = idle_watches_are_quiet::check_changes(&before, &activity(&world.cluster));
+        world.cluster.recorder.verify(Invariant::IdleWatchesAreQuiet, result);
+    }
 
     for reader in &mut world.cluster.readers {
         reader.stopping = true;
@@ -62,7 +72,13 @@ fn watches(cluster: &Cluster) -> impl Iterator<Item = &WatchClient> {
 }
 
 fn activity(cluster: &Cluster) -> Activity {
-    Activity { appends: cluster.oracle.appends, reads: watches(cluster).map(|watch| watch.reads).collect() }
+    let followed = || watches(cluster).map(|watch| &watch.progress).filter(|progress| progress.has_journals);
+    Activity {
+        appends: cluster.oracle.appends,
+        rounds: watches(cluster).map(|watch| watch.rounds).collect(),
+        pages: followed().map(|progress| progress.pages).sum(),
+        rescanned_pages: followed().map(|progress| progress.rescanned_pages).sum(),
+    }
 }
 
 fn tickets_and_waiters(host: &ActorHost) -> usize {
@@ -74,12 +90,10 @@ fn tickets_and_waiters(host: &ActorHost) -> usize {
 }
 
 /// Writes watched keys in bursts, whose later writes race the arming and the read that the first one causes.
-fn check_reports(world: &mut World) {
+fn check_reports(world: &mut World, bursts: usize, within: u64) {
     let mut rng = SimRng::new(world.cluster.seed, "watched writes");
     let selections: Vec<Vec<usize>> = watches(&world.cluster).map(|watch| watch.slots.clone()).collect();
-    let is_overloaded = world.cluster.nodes[0].bounds.inflight < INFLIGHT_MIN;
-    let within = if is_overloaded { BETWEEN_READS_US_MAX } else { NOTIFIED_US_MAX };
-    for slots in selections.iter().cycle().take(BURSTS) {
+    for slots in selections.iter().cycle().take(bursts) {
         let slot = slots[rng.index(slots.len())];
         let Some(c) = script_burst(&mut world.cluster, slot, &mut rng) else { return };
         world.begin(c);

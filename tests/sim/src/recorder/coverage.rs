@@ -308,10 +308,15 @@ names! {
         RangeSpannedMove = "a group changed its replicas during a query",
         TicketChanged = "a notice fired a ticket",
         TicketExpired = "a ticket expired",
-        TicketRerouted = "a new epoch or a dead replica fired a ticket",
+        TicketRerouted = "a new epoch or a change of the live replicas fired a ticket",
         WaitFailed = "the wait of a watch failed",
         WatchReadFailed = "the read of a watch failed",
         RemovalReported = "the watch of a range reported a removed key",
+        NoticeLost = "the notice of a watch was lost",
+        ChangesNamed = "the watch of a range read only the keys that the journals named",
+        JournalGap = "the watch of a range could not continue from its positions",
+        ReplicaUnheard = "the watch of a range waited patiently for a silent replica",
+        WatchReadElsewhere = "the watch of a range read at a node without its ticket",
         WatchResumed = "a watch resumed from its marker",
     }
 }

@@ -163,6 +163,7 @@ impl Names {
             ReplicaRequest::ReadSpan { span, .. } => format!("a hole of partition {}", span.partition.0),
             ReplicaRequest::Pin(request) => format!("for partition {}", request.partition.0),
             ReplicaRequest::Arm(arm) => format!("in partition {}", arm.partition.0),
+            ReplicaRequest::Follow(follow) => format!("in partition {}", follow.arm.partition.0),
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
             ReplicaRequest::Register(request) => self.action(&request.action),
             ReplicaRequest::ApplyCommands(apply) => match &apply.batch {

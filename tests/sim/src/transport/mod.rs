@@ -20,7 +20,7 @@ use crate::node::Node;
 use crate::operator::{self, OPERATOR};
 use crate::recorder::{Injected, Situation, TraceEvent};
 use anser_proto::indirect::Content;
-use anser_proto::replicate::ReplicaRequest;
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick, frame};
 
@@ -90,6 +90,9 @@ pub(crate) fn send(cluster: &mut Cluster, faults: &mut Faults, n: usize, envelop
     if envelope.to.role == Role::Session {
         return send_to_session(cluster, n, &envelope);
     }
+    if matches!(envelope.body, Body::Replicated(ReplicaReply::Changed)) && loses_notice(cluster, n) {
+        return cluster.recorder.sometimes(Situation::NoticeLost);
+    }
     if envelope.to.node == cluster.nodes[n].id() {
         return deliver(cluster, faults, n, envelope);
     }
@@ -108,6 +111,13 @@ pub(crate) fn send(cluster: &mut Cluster, faults: &mut Faults, n: usize, envelop
             cluster.post_at(n, actor, at, Mail::Message(Box::new(refused)));
         }
     }
+}
+
+/// Whether a watch's notice is lost, even within its node. During the faults, a seed loses none of them, half
+/// or all.
+fn loses_notice(cluster: &mut Cluster, n: usize) -> bool {
+    let per_million = if cluster.is_healed { 0 } else { cluster.seed % 3 * 500_000 };
+    cluster.loses_all_notices || cluster.nodes[n].rng.chance(per_million)
 }
 
 /// Posts a local message to its actor's mailbox, or refuses it if there is no such actor.

@@ -24,6 +24,9 @@ pub(super) fn plan(env: &mut Env<'_>, workload: Workload) -> Plan {
 
 /// The coordinators to try.
 pub(super) fn candidates(env: &mut Env<'_>) -> Vec<usize> {
+    if let Some(node) = env.client.watch.as_ref().and_then(|watch| watch.pinned_to) {
+        return vec![node];
+    }
     let mut members = env.oracle.members();
     env.client.rng.shuffle(&mut members);
     members

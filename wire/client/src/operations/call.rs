@@ -8,7 +8,7 @@ use crate::transport::peer::{OpKind, Peer};
 use crate::transport::shared::Shared;
 use crate::transport::throttle::{self, Slot};
 use anser_model::{Hlc, Key, KeyspaceName};
-use anser_proto::client::{ClientRequest, Failure};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Driver, Patience};
 use anser_proto::update::needs_probe;
@@ -91,6 +91,17 @@ impl<'a> Call<'a> {
             Ok(version) if version.supports(capability) => Some(self.plain(Role::Coordinator, request).await),
             Ok(_) => None,
             Err(refusal) => Some(refusal),
+        }
+    }
+
+    /// Sends the wait of a watch in the form that the node understands. A node without watches has no ticket.
+    pub async fn wait(&self, request: impl FnOnce() -> ClientRequest) -> Attempt {
+        match self.connect().await {
+            Ok(version) if version.supports(Capability::Watch) => {
+                self.plain(Role::Coordinator, || wait_for_version(request(), version)).await
+            }
+            Ok(_) => Attempt::Done(Outcome::Ticket(None)),
+            Err(refusal) => refusal,
         }
     }
 
@@ -242,5 +253,15 @@ impl Drop for PendingAttempt<'_> {
             self.peer.note_overdue();
             self.shared.wake_monitor.notify_one();
         }
+    }
+}
+
+/// A node without journals gets a plain wait, after which the watch reads its whole range.
+pub(super) fn wait_for_version(request: ClientRequest, version: Version) -> ClientRequest {
+    match request {
+        ClientRequest::Follow(follow) if !version.supports(Capability::Journals) => {
+            ClientRequest::wait(follow.wait, None)
+        }
+        request => request,
     }
 }

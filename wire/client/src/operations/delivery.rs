@@ -34,8 +34,8 @@ pub(crate) enum Subject<'a> {
     Transaction(&'a KeyspaceName, &'a Key),
     /// A scan page. The pages of a segment go to one coordinator, whose replicas have read ahead.
     Page { keyspace: &'a KeyspaceName, partition: PartitionId, segment: usize, is_prefetch: bool },
-    /// A page of a range in this group.
-    Range { keyspace: &'a KeyspaceName, group: &'a Key, is_foreground: bool },
+    /// A page of a range in this group, from any node unless one is given.
+    Range { keyspace: &'a KeyspaceName, group: &'a Key, is_foreground: bool, node: Option<&'a Arc<Peer>> },
     /// A watch's request for a ticket, when it has none.
     Ticket(&'a KeyspaceName, &'a Key),
     /// The cut of a snapshot, or the renewal or release of its pins, through any coordinator.
@@ -110,6 +110,7 @@ impl Subject<'_> {
             Subject::Page { keyspace, partition, segment, .. } => {
                 (None, route::scan_order(&view, keyspace, partition, segment))
             }
+            Subject::Range { node: Some(peer), .. } => (None, vec![Arc::clone(peer)]),
             Subject::Range { keyspace, group, .. } => {
                 (None, route::get_order(&view, keyspace, group, run(), random).1)
             }

@@ -1,21 +1,53 @@
 //! Sends the page of a range, and the wait of a watch.
 
+use super::call::wait_for_version;
 use super::delivery::{Delivery, Subject};
 use crate::error::{Error, ErrorKind, Result};
+use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
+use anser_model::NodeId;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::range::{InvalidPage, RangeReply, RangeRequest};
 use anser_proto::retry::Attempt;
-use anser_proto::watch::WaitRequest;
+use anser_proto::watch::{Following, ReadBy, WaitRequest};
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Shared {
     /// Reads one page of a range.
     pub async fn range_page(&self, request: &RangeRequest, timeout: Duration) -> Result<RangeReply> {
+        self.range_page_at(None, request, timeout).await
+    }
+
+    /// Reads one page of a watched range, preferably at the node that follows its journals.
+    pub async fn watched_page(
+        &self,
+        node: Option<NodeId>,
+        request: &RangeRequest,
+        timeout: Duration,
+    ) -> Result<(RangeReply, ReadBy)> {
+        let Some(node) = node else {
+            return Ok((self.range_page(request, timeout).await?, ReadBy::Preferred));
+        };
+        let peer = self.view().peer(&node).cloned();
+        if let Some(peer) = peer
+            && let Ok(page) = self.range_page_at(Some(&peer), request, timeout / 2).await
+        {
+            return Ok((page, ReadBy::Preferred));
+        }
+        Ok((self.range_page(request, timeout).await?, ReadBy::Other))
+    }
+
+    async fn range_page_at(
+        &self,
+        node: Option<&Arc<Peer>>,
+        request: &RangeRequest,
+        timeout: Duration,
+    ) -> Result<RangeReply> {
         let keyspace = &request.keyspace;
         let group = request.keys.group().as_key();
-        let subject = Subject::Range { keyspace, group, is_foreground: request.is_foreground };
+        let subject = Subject::Range { keyspace, group, is_foreground: request.is_foreground, node };
         let attempt = |_, _, _| ClientRequest::ScanRange(Box::new(request.clone()));
         let outcome = self.execute(Delivery { subject, bytes: 0, timeout }, attempt).await;
         let page = outcome.map_err(|last| Error::of_read(last, keyspace))?.into_page();
@@ -26,16 +58,26 @@ impl Shared {
 
     /// Sends a wait, and returns its outcome if it succeeds. A parked wait counts neither as a request in
     /// flight, nor in the node's latency.
-    pub async fn wait(&self, request: WaitRequest, timeout: Duration) -> Option<Outcome> {
+    pub async fn wait(
+        &self,
+        request: WaitRequest,
+        following: Option<Following>,
+        timeout: Duration,
+    ) -> Option<Outcome> {
         let Some(ticket) = request.ticket else {
             let subject = Subject::Ticket(&request.keyspace, request.selection.routing_key());
-            let attempt = |_, _, _| ClientRequest::Wait(Box::new(request.clone()));
+            let attempt = |_, _, _| ClientRequest::wait(request.clone(), following.clone());
             // Boxed, so that it does not enlarge the future of every idle watch.
             return Box::pin(self.execute(Delivery { subject, bytes: 0, timeout }, attempt)).await.ok();
         };
         let peer = self.view().peer(&ticket.node)?.clone();
-        let reply =
-            self.send(&peer, Role::Coordinator, ClientRequest::Wait(Box::new(request)), timeout).await;
+        let reply = match peer.version_within(&self.endpoint, timeout).await {
+            Some(version) => {
+                let request = wait_for_version(ClientRequest::wait(request, following), version);
+                self.send(&peer, Role::Coordinator, request, timeout).await
+            }
+            None => Attempt::NotSent,
+        };
         let Attempt::Done(outcome) = reply else {
             self.wake_monitor.notify_one();
             return None;

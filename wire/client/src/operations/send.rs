@@ -98,10 +98,7 @@ impl<'a> Sending<'a> {
                             let answer = Box::pin(call.if_supported(Capability::Groups, request)).await;
                             Some(answer.unwrap_or(Attempt::Denied(Failure::NotGrouped)))
                         }
-                        Subject::Ticket(..) => {
-                            let answer = Box::pin(call.if_supported(Capability::Watch, request)).await;
-                            Some(answer.unwrap_or(Attempt::Done(Outcome::Ticket(None))))
-                        }
+                        Subject::Ticket(..) => Some(Box::pin(call.wait(request)).await),
                         Subject::Snapshot => {
                             let answer = Box::pin(call.if_supported(Capability::Snapshots, request)).await;
                             Some(answer.unwrap_or_else(older_member))

@@ -10,7 +10,7 @@ use crate::options::Found;
 use crate::request::get::{read, refuse_collection};
 use crate::request::parse_key;
 use anser_model::Key;
-use anser_proto::watch::{Selection, earliest_expiry_ms};
+use anser_proto::watch::{Selection, Watcher, earliest_expiry_ms};
 use futures_util::Stream;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -28,7 +28,7 @@ pub struct Watch<C: Codec = Raw> {
 
 struct Active {
     key: Key,
-    run: Run<Found>,
+    run: Run<Watcher, Found>,
 }
 
 impl<C: Codec> KeyspaceHandle<C> {
@@ -44,7 +44,11 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// # Ok(()) }
     /// ```
     pub fn watch(&self, key: impl IntoBytes) -> Watch<C> {
-        let start = |key: Key| Ok(Active { run: Run::new(&self.target, Selection::Key(key.clone()))?, key });
+        let start = |key: Key| {
+            let selection = Selection::Key(key.clone());
+            let watcher = Watcher::new(self.target.name()?.clone(), selection, self.target.options.level);
+            Ok(Active { key, run: Run::new(&self.target, watcher) })
+        };
         Watch {
             keyspace: self.clone(),
             marker: Marker::default(),
@@ -84,7 +88,7 @@ impl<C: Codec> Watch<C> {
             Err(error) => return Poll::Ready(error.take().map(Err)),
         };
         loop {
-            let polled = run.poll(cx, |target| {
+            let polled = run.poll(cx, |target, _| {
                 let key = key.clone();
                 Box::pin(async move { read(&target, &key, target.options).await })
             });
@@ -93,7 +97,7 @@ impl<C: Codec> Watch<C> {
                 Some(Read::Failed(None)) => {}
                 Some(Read::Failed(Some(error))) => return Poll::Ready(Some(Err(error))),
                 Some(Read::Succeeded(found)) => {
-                    run.on_read(earliest_expiry_ms(&found.versions));
+                    run.watcher.on_read(earliest_expiry_ms(&found.versions));
                     if self.marker.0.record_key(key, &found.versions) {
                         return Poll::Ready(Some(Ok((key.clone(), found))));
                     }

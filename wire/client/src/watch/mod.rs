@@ -1,9 +1,10 @@
 //! Waiting for changes of a key or a range. See [`KeyspaceHandle::watch`](crate::KeyspaceHandle::watch) and
 //! [`Range::watch`](crate::scan::Range::watch).
 //!
-//! A watch is an ordinary read, which is repeated when a replica reports a change, and every five seconds
-//! regardless. It first reports the current state. It then reports the latest state whenever that differs,
-//! and **may skip intermediate ones**. It runs only while it is read, so a slow consumer builds no backlog.
+//! A watch is an ordinary read, which is repeated when a replica reports a change. It notices a lost report
+//! within five seconds. It first reports the current state. It then reports the latest state whenever that
+//! differs, and **may skip intermediate ones**. It runs only while it is read, so a slow consumer builds no
+//! backlog.
 //!
 //! # Errors
 //!
@@ -20,4 +21,4 @@ mod run;
 
 pub use key::Watch;
 pub use marker::Marker;
-pub use range::{Change, RangeWatch};
+pub use range::{Change, RangeEvent, RangeWatch};

@@ -9,7 +9,7 @@ use crate::handle::KeyspaceHandle;
 use crate::scan::Range;
 use anser_model::Key;
 use anser_proto::range::{InvalidPage, RangeReply};
-use anser_proto::watch::{Difference, RangeRead, RangeReadError, Selection};
+use anser_proto::watch::{Difference, RangeWatcher, ReadBy};
 use bytes::Bytes;
 use futures_util::Stream;
 use std::collections::VecDeque;
@@ -27,32 +27,43 @@ pub struct Change<V = Bytes> {
     pub versions: Vec<Version<V>>,
 }
 
+/// A report of [`RangeWatch::next_event`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RangeEvent<V = Bytes> {
+    /// A key is new, has changed, or was removed.
+    Changed(Change<V>),
+    /// The first listing has ended, so the reports now add up to the whole range. It occurs once.
+    Listed,
+}
+
 /// A [`Stream`] of the changes in a range. Created by [`Range::watch`]. Reading is cancel-safe. See the
 /// [module](super) for its guarantees and errors.
 #[must_use = "a watch does nothing until it is read"]
 pub struct RangeWatch<C: Codec = Raw> {
     keyspace: KeyspaceHandle<C>,
-    marker: Marker,
     /// The error of an invalid watch is returned once.
     active: Result<Active, Option<Error>>,
 }
 
 struct Active {
-    selection: Selection,
-    run: Run<RangeReply>,
-    /// The state in which each read starts.
-    unread: RangeRead,
-    read: RangeRead,
+    run: Run<RangeWatcher, (RangeReply, ReadBy)>,
     /// The unreported differences of the last page.
     differences: VecDeque<Difference>,
 }
 
+/// A [`RangeEvent`] whose values are not decoded yet.
+enum Report {
+    Difference(Difference),
+    Listed,
+}
+
 impl<C: Codec> Range<C> {
-    /// Reports the range's current keys, and then each key that changes or is removed. The changes that one
-    /// read finds are in key order. A collection appears as JSON.
+    /// Reports the range's current keys, and then each key that changes or is removed. The keys of the
+    /// first listing are in key order, unless they change meanwhile. A collection appears as JSON.
     ///
-    /// Every change causes a read of the whole range, which may therefore hold at most 10,000 keys. A watch
-    /// takes the range's bounds, level and timeout, and refuses its other options.
+    /// A change costs the same in a range of any size, but the watch keeps about 130 bytes for each key,
+    /// beyond the key itself. It takes the range's bounds, level and timeout, and refuses its other options.
     ///
     /// ```no_run
     /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
@@ -68,7 +79,7 @@ impl<C: Codec> Range<C> {
     pub fn watch(self) -> RangeWatch<C> {
         let timeout = self.timeout.unwrap_or(self.keyspace.target.options.timeout);
         let keyspace = self.keyspace.clone().with_level(self.options.level).with_timeout(timeout);
-        RangeWatch { active: self.start_watch(&keyspace).map_err(Some), keyspace, marker: Marker::default() }
+        RangeWatch { active: self.start_watch(&keyspace).map_err(Some), keyspace }
     }
 
     fn start_watch(&self, keyspace: &KeyspaceHandle<C>) -> Result<Active> {
@@ -78,25 +89,24 @@ impl<C: Codec> Range<C> {
             return Err(Error::new(ErrorKind::InvalidInput, message));
         }
         let keys = self.selected_keys()?;
-        let read = RangeRead::new(keyspace.target.name()?.clone(), keys.clone(), options.level);
-        let selection = Selection::Range(keys);
-        let run = Run::new(&keyspace.target, selection.clone())?;
-        Ok(Active { selection, run, unread: read.clone(), read, differences: VecDeque::new() })
+        let watcher = RangeWatcher::new(keyspace.target.name()?.clone(), keys, options.level);
+        Ok(Active { run: Run::new(&keyspace.target, watcher), differences: VecDeque::new() })
     }
 }
 
 impl<C: Codec> RangeWatch<C> {
     /// Reports only the differences from the states that an earlier watch has reported.
-    pub fn after(self, mut marker: Marker) -> Self {
-        if let Ok(active) = &self.active {
-            marker.0.restrict(&active.selection);
+    pub fn after(mut self, marker: Marker) -> Self {
+        if let Ok(active) = &mut self.active {
+            let run = Run::new(&self.keyspace.target, active.run.watcher.after(marker.0));
+            *active = Active { run, differences: VecDeque::new() };
         }
-        RangeWatch { marker, ..self }
+        self
     }
 
     /// The marker of all reports so far.
     pub fn marker(&self) -> Marker {
-        self.marker.clone()
+        self.active.as_ref().map(|active| Marker(active.run.watcher.marker().clone())).unwrap_or_default()
     }
 
     /// Waits for the next change. `None` if an error has ended the watch.
@@ -113,51 +123,84 @@ impl<C: Codec> RangeWatch<C> {
         }))
     }
 
+    /// Like [`next`](RangeWatch::next), but also reports the end of the first listing, even of an empty
+    /// range.
+    ///
+    /// ```no_run
+    /// use anser_client::watch::RangeEvent;
+    ///
+    /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
+    /// let mut routes = db.keyspace("config").text().range("routes").watch();
+    /// while let Some(event) = routes.next_event().await.transpose()? {
+    ///     match event {
+    ///         RangeEvent::Changed(change) => println!("{} has changed", change.key),
+    ///         RangeEvent::Listed => println!("ready to serve"),
+    ///         _ => {}
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn next_event(&mut self) -> Option<Result<RangeEvent<C::Value>>> {
+        let report = poll_fn(|cx| self.poll_report(cx)).await?;
+        Some(report.and_then(|report| match report {
+            Report::Difference(difference) => self.decode(difference).map(RangeEvent::Changed),
+            Report::Listed => Ok(RangeEvent::Listed),
+        }))
+    }
+
+    fn decode(&self, Difference { key, versions }: Difference) -> Result<Change<C::Value>> {
+        Ok(Change { versions: self.keyspace.decode(&key, versions)?, key })
+    }
+
     fn poll_difference(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Difference>>> {
+        loop {
+            match ready!(self.poll_report(cx)) {
+                None => return Poll::Ready(None),
+                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
+                Some(Ok(Report::Difference(difference))) => return Poll::Ready(Some(Ok(difference))),
+                Some(Ok(Report::Listed)) => {}
+            }
+        }
+    }
+
+    fn poll_report(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Report>>> {
         let active = match &mut self.active {
             Ok(active) => active,
             Err(error) => return Poll::Ready(error.take().map(Err)),
         };
         loop {
             if let Some(difference) = active.differences.pop_front() {
-                self.marker.0.record(&difference);
-                return Poll::Ready(Some(Ok(difference)));
+                active.run.watcher.record(&difference);
+                return Poll::Ready(Some(Ok(Report::Difference(difference))));
             }
-            let polled = active.run.poll(cx, |target| {
-                let request =
-                    active.read.request().ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage));
-                Box::pin(
-                    async move { target.client.shared.range_page(&request?, target.options.timeout).await },
-                )
+            if active.run.watcher.take_listing_end() {
+                return Poll::Ready(Some(Ok(Report::Listed)));
+            }
+            let polled = active.run.poll(cx, |target, watcher| {
+                let node = watcher.node();
+                let request = watcher.request().ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage));
+                Box::pin(async move {
+                    target.client.shared.watched_page(node, &request?, target.options.timeout).await
+                })
             });
             match ready!(polled) {
                 None => return Poll::Ready(None),
-                Some(Read::Succeeded(page)) => active.on_page(page, &self.marker)?,
-                Some(Read::Failed(error)) => {
-                    active.read = active.unread.clone();
-                    if let Some(error) = error {
-                        return Poll::Ready(Some(Err(error)));
-                    }
-                }
+                Some(Read::Succeeded((page, read_by))) => active.on_page(page, read_by)?,
+                Some(Read::Failed(None)) => {}
+                Some(Read::Failed(Some(error))) => return Poll::Ready(Some(Err(error))),
             }
         }
     }
 }
 
 impl Active {
-    fn on_page(&mut self, page: RangeReply, marker: &Marker) -> Result<()> {
-        let differences = self.read.advance(page, &marker.0).map_err(|why| {
+    fn on_page(&mut self, page: RangeReply, read_by: ReadBy) -> Result<()> {
+        let compared = self.run.watcher.compare(page).map_err(|why| {
             self.run.end();
-            match why {
-                RangeReadError::TooManyKeys => Error::new(ErrorKind::InvalidInput, why),
-                RangeReadError::InvalidPage(_) => Error::new(ErrorKind::Internal, why),
-            }
-        });
-        self.differences = differences?.into();
-        if self.read.request().is_none() {
-            self.run.on_read(self.read.expires_at_ms());
-            self.read = self.unread.clone();
-        }
+            Error::new(ErrorKind::Internal, why)
+        })?;
+        let now = self.run.now();
+        self.differences = self.run.watcher.advance(compared, read_by, now).into();
         Ok(())
     }
 }
@@ -166,10 +209,7 @@ impl<C: Codec> Stream for RangeWatch<C> {
     type Item = Result<Change<C::Value>>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Poll::Ready(ready!(self.poll_difference(cx)).map(|difference| {
-            let Difference { key, versions } = difference?;
-            Ok(Change { versions: self.keyspace.decode(&key, versions)?, key })
-        }))
+        Poll::Ready(ready!(self.poll_difference(cx)).map(|difference| self.decode(difference?)))
     }
 }
 

@@ -1,9 +1,9 @@
-//! Performs the steps of a [`Watcher`] between its reads, and decides which failed reads are reported.
+//! Performs the steps of a watcher between its reads, and decides which failed reads are reported.
 
 use crate::error::{Error, Result};
 use crate::handle::Target;
 use anser_proto::client::Outcome;
-use anser_proto::watch::{Selection, WatchStep, Watcher};
+use anser_proto::watch::{WatchStep, WatchSteps};
 use futures_util::future::BoxFuture;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use tokio::time::{Instant, Sleep, sleep};
 const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The loop of one watch, whose reads return a `T`.
-pub(super) struct Run<T> {
+pub(super) struct Run<W, T> {
     target: Arc<Target>,
-    watcher: Watcher,
+    pub watcher: W,
     started: Instant,
     step: Step<T>,
     /// When to report the next temporary failure; `None` while reads succeed.
@@ -39,65 +39,64 @@ pub(super) enum Read<T> {
     Failed(Option<Error>),
 }
 
-impl<T> Run<T> {
-    pub fn new(target: &Arc<Target>, selection: Selection) -> Result<Run<T>> {
-        let watcher = Watcher::new(target.name()?.clone(), selection, target.options.level);
+impl<W: WatchSteps, T> Run<W, T> {
+    pub fn new(target: &Arc<Target>, watcher: W) -> Run<W, T> {
         let started = Instant::now();
-        Ok(Run {
+        Run {
             target: Arc::clone(target),
             watcher,
             started,
             step: Step::Idle,
             reports_failure_at: Some(started),
-        })
+        }
     }
 
-    /// Runs until a request from `read` has ended; `None` if the watch has. Further read requests follow at
-    /// once, until one fails or the caller reports [`Run::on_read`].
+    /// The time for the watcher's methods.
+    pub fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Runs until a request from `read` has ended; `None` if the watch has. The caller must report a
+    /// successful one to the watcher.
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        mut read: impl FnMut(Arc<Target>) -> BoxFuture<'static, Result<T>>,
+        mut read: impl FnMut(Arc<Target>, &W) -> BoxFuture<'static, Result<T>>,
     ) -> Poll<Option<Read<T>>> {
         loop {
             self.step = match &mut self.step {
                 Step::Ended => return Poll::Ready(None),
                 Step::Idle => match self.watcher.next(self.started.elapsed()) {
                     WatchStep::Pause(pause) => Step::Pausing(Box::pin(sleep(pause))),
-                    WatchStep::Wait { request, timeout } => {
+                    WatchStep::Wait { request, following, timeout } => {
                         let client = self.target.client.clone();
-                        Step::Waiting(Box::pin(async move { client.shared.wait(request, timeout).await }))
+                        Step::Waiting(Box::pin(async move {
+                            client.shared.wait(request, following, timeout).await
+                        }))
                     }
-                    WatchStep::Read => Step::Reading(read(Arc::clone(&self.target))),
+                    WatchStep::Read => Step::Reading(read(Arc::clone(&self.target), &self.watcher)),
                 },
                 Step::Pausing(pause) => {
                     ready!(pause.as_mut().poll(cx));
                     Step::Idle
                 }
                 Step::Waiting(wait) => {
-                    match ready!(wait.as_mut().poll(cx)) {
-                        Some(Outcome::Ticket(ticket)) => {
-                            self.watcher.on_ticket(ticket, self.started.elapsed())
-                        }
-                        _ => self.watcher.on_wait_failed(self.started.elapsed()),
-                    }
+                    let reply = ready!(wait.as_mut().poll(cx)).and_then(Outcome::into_wait_reply);
+                    self.watcher.on_wait(reply, self.started.elapsed());
                     Step::Idle
                 }
                 Step::Reading(reading) => {
                     let result = ready!(reading.as_mut().poll(cx));
                     self.step = Step::Idle;
+                    if result.is_ok() {
+                        self.reports_failure_at = None;
+                    }
                     return Poll::Ready(Some(
                         result.map_or_else(|error| Read::Failed(self.on_error(error)), Read::Succeeded),
                     ));
                 }
             };
         }
-    }
-
-    /// Reports that the whole selection was read.
-    pub fn on_read(&mut self, expires_at_ms: Option<u64>) {
-        self.watcher.on_read(expires_at_ms);
-        self.reports_failure_at = None;
     }
 
     pub fn end(&mut self) {

@@ -104,6 +104,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ListRange(_)
             | ReplicaRequest::Arm(_)
             | ReplicaRequest::Pin(_)
+            | ReplicaRequest::Follow(_)
             | ReplicaRequest::Register(_)
             | ReplicaRequest::ApplyCommands(_)
             | ReplicaRequest::PurgeState { .. },
@@ -151,6 +152,7 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         | ClientRequest::Scan(_)
         | ClientRequest::ScanRange(_)
         | ClientRequest::ScanGroups(_)
+        | ClientRequest::Follow(_)
         | ClientRequest::Wait(_) => (Role::Coordinator, READERS),
         ClientRequest::DescribeHints => (Role::Hints, SESSIONS),
         ClientRequest::Repair { begin: false, .. }

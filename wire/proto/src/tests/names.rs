@@ -51,6 +51,7 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaRequest::ReadSpan { .. } => "replicate read span".into(),
             ReplicaRequest::Arm(_) => "replicate arm".into(),
             ReplicaRequest::Pin(request) => format!("replicate pin {}", pin_action_name(&request.action)),
+            ReplicaRequest::Follow(_) => "replicate follow".into(),
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
             ReplicaRequest::ReadRange { range, .. } => format!("replicate read {}", range_name(range)),
         },
@@ -112,6 +113,7 @@ fn client_name(request: &ClientRequest) -> String {
         ClientRequest::Snapshot(request) => {
             format!("client snapshot {}", snapshot_samples::request_name(request))
         }
+        ClientRequest::Follow(_) => "client follow".into(),
         ClientRequest::DescribeGroups => "client describe groups".into(),
         ClientRequest::DescribeJoinPolicies => "client describe join policies".into(),
         ClientRequest::DescribeRing => "client describe ring".into(),
@@ -141,6 +143,7 @@ fn client_reply_name(outcome: &Outcome) -> String {
         Outcome::Snapshot(reply) => format!("client reply snapshot {}", snapshot_samples::reply_name(reply)),
         Outcome::Ticket(Some(_)) => "client reply ticket".into(),
         Outcome::Ticket(None) => "client reply no ticket".into(),
+        Outcome::Changes(_) => "client reply changes".into(),
         Outcome::Ring(_) => "client reply ring".into(),
         Outcome::Cluster(_) => "client reply cluster".into(),
         Outcome::Differences(_) => "client reply differences".into(),
@@ -341,6 +344,7 @@ fn replica_reply_name(reply: &ReplicaReply) -> String {
         ReplicaReply::PartialPage { more: None, .. } => "replicated last partial page".into(),
         ReplicaReply::Armed => "replicated armed".into(),
         ReplicaReply::Pin(reply) => format!("replicated pin {}", pin_reply_name(reply)),
+        ReplicaReply::Journal(_) => "replicated journal".into(),
         ReplicaReply::Changed => "replicated changed".into(),
         ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),
         ReplicaReply::Nodes { .. } => "replicated nodes".into(),

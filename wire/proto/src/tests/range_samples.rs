@@ -11,7 +11,9 @@ use crate::scan::{
     KeyContent, KeyFingerprint, KeySelection, ListKeys, ScanRequest, ScannedKey, WantedStates,
 };
 use crate::sync::{SyncReply, TreeName};
-use crate::watch::{Arm, Selection, Ticket, WaitRequest};
+use crate::watch::{
+    Arm, ChangesReply, Follow, Following, JournalExcerpt, JournalPosition, Selection, Ticket, WaitRequest,
+};
 use crate::{Body, Version};
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::ring::{Change, ChangeId, Properties};
@@ -111,6 +113,30 @@ pub(super) fn watches() -> Vec<Body> {
         Body::Replicate(ReplicaRequest::Arm(Box::new(arm))),
         Body::Replicated(ReplicaReply::Armed),
         Body::Replicated(ReplicaReply::Changed),
+    ]
+}
+
+pub(super) fn journals() -> Vec<Body> {
+    let ticket = Ticket { node: node(2), generation: 3, number: 300 };
+    let position = JournalPosition { owner: 4, number: 500 };
+    let selection = Selection::Range(range());
+    let wait = WaitRequest {
+        keyspace: KeyspaceName::default(),
+        selection: selection.clone(),
+        level: None,
+        ticket: Some(ticket),
+        expires_at_ms: None,
+    };
+    let following = Following { positions: vec![(node(1), position)], is_patient: true };
+    let replicas = vec![(node(1), Some(position)), (node(2), None)];
+    let changes = ChangesReply { ticket, now_ms: 7, replicas, keys: Some(vec![key()]) };
+    let arm = Arm { keyspace: KeyspaceId(1), partition: PartitionId(300), selection };
+    let excerpt = JournalExcerpt { position, keys: Some(vec![key()]) };
+    vec![
+        Body::Client(ClientRequest::wait(wait, Some(following))),
+        reply(Outcome::Changes(Box::new(changes))),
+        Body::Replicate(ReplicaRequest::Follow(Box::new(Follow { arm, since: Some(position) }))),
+        Body::Replicated(ReplicaReply::Journal(Box::new(excerpt))),
     ]
 }
 

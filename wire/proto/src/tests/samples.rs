@@ -475,6 +475,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::forwarding_samples::samples(),
         super::snapshot_samples::samples(),
         super::join_samples::samples(),
+        super::range_samples::journals(),
     ]
     .concat()
 }

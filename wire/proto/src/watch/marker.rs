@@ -12,9 +12,15 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::Key;
 use anser_model::group::GroupRange;
+use anser_model::key::KEY_BYTES_MAX;
+use core::num::NonZeroU64;
+use core::ops::Bound;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const VERSION: u8 = 1;
+/// The memory of a key beyond its bytes, with the unused half of the map's nodes and the allocator's share.
+const KEY_OVERHEAD_BYTES: usize = 128;
 
 /// A key of a range whose state differs from the one last reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,32 +33,136 @@ pub struct Difference {
 
 /// The digests of the reported states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Marker(BTreeMap<Key, u64>);
+pub struct Marker {
+    states: BTreeMap<Key, Reported>,
+    key_bytes: usize,
+}
+
+/// A reported state.
+#[derive(Clone, Copy, Debug, Eq, Serialize, Deserialize)]
+struct Reported {
+    digest: u64,
+    /// The earliest expiry time. It is not saved, since a resumed watch reads every key.
+    #[serde(skip)]
+    expires_at_ms: Option<NonZeroU64>,
+}
+
+impl PartialEq for Reported {
+    fn eq(&self, other: &Reported) -> bool {
+        self.digest == other.digest
+    }
+}
+
+impl Reported {
+    fn of(versions: &[ShownVersion]) -> Reported {
+        let expires_at_ms = earliest_expiry_ms(versions).and_then(NonZeroU64::new);
+        Reported { digest: digest(versions), expires_at_ms }
+    }
+
+    fn expiry_ms(&self) -> Option<u64> {
+        self.expires_at_ms.map(NonZeroU64::get)
+    }
+}
 
 impl Marker {
+    fn of(states: BTreeMap<Key, Reported>) -> Marker {
+        let key_bytes = states.keys().map(|key| key.as_bytes().len()).sum();
+        Marker { states, key_bytes }
+    }
+
+    /// The number of keys.
+    pub fn key_count(&self) -> usize {
+        self.states.len()
+    }
+
+    /// The approximate size in memory.
+    pub fn memory_bytes(&self) -> usize {
+        self.key_bytes + self.states.len() * KEY_OVERHEAD_BYTES
+    }
+
     /// Forgets the keys that a watch does not select.
     pub fn restrict(&mut self, selection: &Selection) {
-        self.0.retain(|key, _| selection.contains(key));
+        self.states.retain(|key, _| selection.contains(key));
+        *self = Marker::of(core::mem::take(&mut self.states));
     }
 
     /// Records the state of a single watched key, which may be absent. Returns whether it is new.
     pub fn record_key(&mut self, key: &Key, versions: &[ShownVersion]) -> bool {
-        let digest = digest(versions);
-        self.0.insert(key.clone(), digest) != Some(digest)
+        let state = Reported::of(versions);
+        self.insert(key.clone(), state) != Some(state)
+    }
+
+    fn insert(&mut self, key: Key, state: Reported) -> Option<Reported> {
+        let bytes = key.as_bytes().len();
+        let previous = self.states.insert(key, state);
+        if previous.is_none() {
+            self.key_bytes += bytes;
+        }
+        previous
+    }
+
+    /// The keys of a range, in order.
+    fn keys_in(&self, range: &GroupRange) -> impl Iterator<Item = &Key> {
+        let from = range.lower_bound();
+        let to = range.upper_bound();
+        // A bound may be longer than any key.
+        let start =
+            Key::new(from.slice(..from.len().min(KEY_BYTES_MAX))).map_or(Bound::Unbounded, Bound::Included);
+        let keys = self.states.range((start, Bound::Unbounded)).map(|(key, _)| key);
+        keys.skip_while(move |key| *key.as_bytes() < from).take_while(move |key| *key.as_bytes() < to)
+    }
+
+    /// The keys after `first` and before `last`, which must be greater.
+    pub(super) fn keys_between(&self, first: &Key, last: &Key) -> impl Iterator<Item = &Key> {
+        self.states.range::<Key, _>((Bound::Excluded(first), Bound::Excluded(last))).map(|(key, _)| key)
+    }
+
+    /// The marker's copy of a key.
+    pub(super) fn own_key(&self, key: &Key) -> Option<&Key> {
+        self.states.get_key_value(key).map(|(key, _)| key)
+    }
+
+    /// The keys that expire, with their earliest expiry times.
+    pub(super) fn expiries(&self) -> impl Iterator<Item = (&Key, u64)> {
+        self.states.iter().filter_map(|(key, state)| Some((key, state.expiry_ms()?)))
+    }
+
+    /// The earliest expiry time of a key.
+    pub(super) fn expiry_ms(&self, key: &Key) -> Option<u64> {
+        self.states.get(key)?.expiry_ms()
+    }
+
+    /// Sets the expiry time of a known key, and returns the previous one.
+    pub(super) fn set_expiry(&mut self, key: &Key, at_ms: Option<u64>) -> Option<u64> {
+        let state = self.states.get_mut(key)?;
+        let previous_ms = state.expiry_ms();
+        state.expires_at_ms = at_ms.and_then(NonZeroU64::new);
+        previous_ms
+    }
+
+    /// The known keys of a page whose expiry time differs from the recorded one, with the page's time.
+    pub(super) fn unknown_expiries(&self, page: &[ScannedKey]) -> Vec<(Key, Option<u64>)> {
+        let unknown = |entry: &ScannedKey| {
+            let at_ms = match &entry.content {
+                KeyContent::Values(versions) => earliest_expiry_ms(versions),
+                KeyContent::Large(summary) => summary.expires_at_ms,
+                _ => None,
+            };
+            (self.states.get(&entry.key)?.expiry_ms() != at_ms).then(|| (entry.key.clone(), at_ms))
+        };
+        page.iter().filter_map(unknown).collect()
     }
 
     /// The differences in an ascending page with values, which covers the keys `covered`. They are in key
     /// order, and are not recorded yet.
     pub(super) fn compare(&self, covered: &GroupRange, page: Vec<ScannedKey>) -> Vec<Difference> {
-        let is_removed = |key: &&Key| {
-            covered.contains(key.as_bytes()) && page.binary_search_by(|entry| entry.key.cmp(key)).is_err()
-        };
-        let removed = self.0.keys().filter(is_removed);
+        let is_removed = |key: &&Key| page.binary_search_by(|entry| entry.key.cmp(key)).is_err();
+        let removed = self.keys_in(covered).filter(is_removed);
         let mut differences: Vec<Difference> =
             removed.map(|key| Difference { key: key.clone(), versions: Vec::new() }).collect();
         for ScannedKey { key, content, .. } in page {
             if let KeyContent::Values(versions) = content
-                && self.0.get(&key) != Some(&digest(&versions))
+                && self.states.get(&key) != Some(&Reported::of(&versions))
             {
                 differences.push(Difference { key, versions });
             }
@@ -64,16 +174,18 @@ impl Marker {
     /// Records that a difference was reported.
     pub fn record(&mut self, Difference { key, versions }: &Difference) {
         if versions.is_empty() {
-            self.0.remove(key);
+            if self.states.remove(key).is_some() {
+                self.key_bytes -= key.as_bytes().len();
+            }
         } else if let Ok(copy) = Key::new(key.as_bytes().to_vec()) {
             // A copy, since the key may share the buffer of its whole page.
-            self.0.insert(copy, digest(versions));
+            self.insert(copy, Reported::of(versions));
         }
     }
 
     /// Encodes the marker.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = postcard::to_extend(&self.0, alloc::vec![VERSION])
+        let mut bytes = postcard::to_extend(&self.states, alloc::vec![VERSION])
             .unwrap_or_else(|error| unreachable!("failed to encode a marker: {error}"));
         bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
         bytes
@@ -83,8 +195,13 @@ impl Marker {
     pub fn decode(bytes: &[u8]) -> Option<Marker> {
         let (content, checksum) = bytes.split_last_chunk()?;
         let (digests, rest) = postcard::take_from_bytes(content.strip_prefix(&[VERSION])?).ok()?;
-        (rest.is_empty() && xxh3_64(content).to_le_bytes() == *checksum).then_some(Marker(digests))
+        (rest.is_empty() && xxh3_64(content).to_le_bytes() == *checksum).then(|| Marker::of(digests))
     }
+}
+
+/// The earliest expiry time among a key's versions.
+pub fn earliest_expiry_ms(versions: &[ShownVersion]) -> Option<u64> {
+    versions.iter().filter_map(|version| version.expires_at_ms).min()
 }
 
 /// A sum, so that it does not depend on the order of the siblings.

@@ -4,14 +4,15 @@
 //! Invariant (I-81): a watcher waits only with a ticket that it obtained before a successful read. A change
 //! that the read has missed therefore fires the ticket.
 
-use super::{POLL_INTERVAL_MS, Selection, TICKET_LIFE_MS, Ticket, WaitRequest};
+use super::{
+    ARMING_TIMEOUT, ChangesReply, Following, POLL_INTERVAL_MS, Selection, TICKET_LIFE_MS, Ticket, WaitRequest,
+};
+use alloc::boxed::Box;
 use anser_model::{KeyspaceName, Level, backoff};
 use core::time::Duration;
 
 /// The shortest interval between two reads, which coalesces the changes of a hot key.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// The time for a node to arm a ticket and reply.
-const ARMING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first pause after a failed read. It doubles up to [`POLL_INTERVAL_MS`].
 const RETRY_MS_FIRST: u64 = 50;
 
@@ -20,16 +21,40 @@ const RETRY_MS_FIRST: u64 = 50;
 pub enum WatchStep {
     /// Do nothing for this long.
     Pause(Duration),
-    /// Send the request, and report to [`Watcher::on_ticket`] or [`Watcher::on_wait_failed`]. If it has a
-    /// ticket, make one attempt, at the ticket's node.
+    /// Send the request, and report to [`WatchSteps::on_wait`]. If it has a ticket, make one attempt, at the
+    /// ticket's node.
     Wait {
         /// The request.
         request: WaitRequest,
+        /// For a range, the progress in its journals, which makes it a
+        /// [`FollowRequest`](super::FollowRequest).
+        following: Option<Following>,
         /// Its time limit.
         timeout: Duration,
     },
-    /// Read the selection, and report to [`Watcher::on_read`] or [`Watcher::on_read_failed`].
+    /// Read, and report the result.
     Read,
+}
+
+/// The reply to a [`WatchStep::Wait`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitReply {
+    /// A new ticket; `None` if the watch must poll.
+    Ticket(Option<Ticket>),
+    /// A new ticket, and the changes in a range.
+    Changes(Box<ChangesReply>),
+}
+
+/// The steps that the watches of keys and of ranges share. Its methods take the time since any fixed moment.
+pub trait WatchSteps {
+    /// The next action. It is repeated until its result is reported.
+    fn next(&self, now: Duration) -> WatchStep;
+
+    /// Handles the end of a wait, which has no reply if it failed.
+    fn on_wait(&mut self, reply: Option<WaitReply>, now: Duration);
+
+    /// Handles a read that failed for a temporary reason.
+    fn on_read_failed(&mut self, now: Duration);
 }
 
 /// The state of one watch. Its methods take the time since any fixed moment.
@@ -63,21 +88,8 @@ impl Watcher {
         Watcher { poll_interval, ..self }
     }
 
-    /// The next action. It is repeated until its result is reported.
-    pub fn next(&self, now: Duration) -> WatchStep {
-        if self.is_reading {
-            return WatchStep::Read;
-        }
-        if now < self.paused_until {
-            return WatchStep::Pause(self.paused_until - now);
-        }
-        let fires_by = self.woke_at + Duration::from_millis(TICKET_LIFE_MS);
-        let parked = self.request.ticket.map_or(Duration::ZERO, |_| fires_by.saturating_sub(now));
-        WatchStep::Wait { request: self.request.clone(), timeout: parked + ARMING_TIMEOUT }
-    }
-
     /// Handles the reply to a wait. Without a ticket, the watcher polls.
-    pub fn on_ticket(&mut self, ticket: Option<Ticket>, now: Duration) {
+    pub(super) fn on_ticket(&mut self, ticket: Option<Ticket>, now: Duration) {
         self.request.ticket = ticket;
         self.is_reading = true;
         self.woke_at = now;
@@ -86,7 +98,7 @@ impl Watcher {
 
     /// Handles a failed wait. If only the ticket's node was asked, any node is asked next. Otherwise the
     /// watcher reads, which also reports a permanent cause.
-    pub fn on_wait_failed(&mut self, now: Duration) {
+    fn on_wait_failed(&mut self, now: Duration) {
         if self.request.ticket.take().is_none() {
             self.on_ticket(None, now);
         }
@@ -98,9 +110,29 @@ impl Watcher {
         self.is_reading = false;
         self.failed_reads = 0;
     }
+}
 
-    /// Handles a read that failed for a temporary reason.
-    pub fn on_read_failed(&mut self, now: Duration) {
+impl WatchSteps for Watcher {
+    fn next(&self, now: Duration) -> WatchStep {
+        if self.is_reading {
+            return WatchStep::Read;
+        }
+        if now < self.paused_until {
+            return WatchStep::Pause(self.paused_until - now);
+        }
+        let fires_by = self.woke_at + Duration::from_millis(TICKET_LIFE_MS);
+        let parked = self.request.ticket.map_or(Duration::ZERO, |_| fires_by.saturating_sub(now));
+        WatchStep::Wait { request: self.request.clone(), following: None, timeout: parked + ARMING_TIMEOUT }
+    }
+
+    fn on_wait(&mut self, reply: Option<WaitReply>, now: Duration) {
+        match reply {
+            Some(WaitReply::Ticket(ticket)) => self.on_ticket(ticket, now),
+            _ => self.on_wait_failed(now),
+        }
+    }
+
+    fn on_read_failed(&mut self, now: Duration) {
         self.request.ticket = None;
         self.is_reading = false;
         self.paused_until =
@@ -123,7 +155,7 @@ mod tests {
     /// The ticket and the timeout of the wait that is due.
     fn wait(watcher: &Watcher, now_ms: u64) -> (Option<Ticket>, Duration) {
         match watcher.next(ms(now_ms)) {
-            WatchStep::Wait { request, timeout } => (request.ticket, timeout),
+            WatchStep::Wait { request, timeout, .. } => (request.ticket, timeout),
             other => panic!("expected a wait, not {other:?}"),
         }
     }

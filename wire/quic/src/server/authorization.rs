@@ -60,6 +60,9 @@ impl Remote {
             }
             Some(Body::Client(ClientRequest::ScanRange(range))) => ("range", Some(range.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Wait(wait))) => ("watch", Some(wait.keyspace.as_str())),
+            Some(Body::Client(ClientRequest::Follow(follow))) => {
+                ("watch", Some(follow.wait.keyspace.as_str()))
+            }
             Some(Body::Client(ClientRequest::Snapshot(_))) => ("snapshot", None),
             Some(Body::Admin(AdminRequest::ChangeRing { change: Change::Members(_), .. })) => {
                 ("change members", None)

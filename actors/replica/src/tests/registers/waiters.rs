@@ -1,8 +1,10 @@
 //! A register notifies its waiters only of a new revision or a removal, and not of the appends of a slow
-//! read.
+//! read. Its journal also names an intent.
 
 use super::*;
+use crate::tests::journals::{follow, whole};
 use crate::tests::waiters::arm;
+use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
 use anser_proto::watch::Selection;
 
 #[test]
@@ -26,5 +28,29 @@ fn only_a_new_revision_or_a_removal_notifies_a_waiter() {
         bench.call(accept(&register));
         assert_eq!(bench.register(), register);
         assert_eq!(bench.replica.waiters() == 0, notifies, "request {seq}");
+    }
+}
+
+#[test]
+fn journal_names_a_new_revision_and_an_intent_but_not_a_slow_read() {
+    let age = Age { began: Default::default(), tiebreak: 0 };
+    let claim = Claim { id: TransactionId([1; 16]), age, primary: Some(key("p")), lease_ms: 1_000 };
+    let mut stage = put(3, "w");
+    stage.commands.insert(0, TransactionCommand::Stage { claim, is_first: true }.into());
+    let mut ring = linearizable(ring());
+    ring.grouped.insert(KEYSPACE);
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring);
+    let place = bench.place(&key("{g}k"));
+    let ring_version = bench.ring.epoch(KEYSPACE, place.partition).unwrap();
+    let mut register = Register::default();
+    for (request, is_named) in [(put(1, "v"), true), (request(2, Command::Get), false), (stage, true)] {
+        let seq = request.rid.seq;
+        let position = follow(&mut bench, whole(), None).position;
+        register = successor(register, ballot(seq), request);
+        let accept = RegisterRequest { place, key: key("{g}k"), action: accept(&register) };
+        bench.ask(Header { ring_version, ..remote() }, ReplicaRequest::Register(Box::new(accept)));
+        bench.sync();
+        let keys = follow(&mut bench, whole(), Some(position)).keys.unwrap();
+        assert_eq!(keys.len(), usize::from(is_named), "request {seq}");
     }
 }
