@@ -1,10 +1,11 @@
 //! Measures range queries, watches and the HTTP API on three local node processes, as ratios within one run.
 //!
-//! Run with `cargo measure ranges`; `latest`, `fill`, `watch`, `http` or `batch` selects one part. Targets
-//! are printed next to the results but not enforced. `benches/README.md` describes the method.
+//! Run with `cargo measure ranges`; `latest`, `fill`, `watch`, `changes`, `http` or `batch` selects one part.
+//! Targets are printed next to the results but not enforced. `benches/README.md` describes the method.
 
 mod batches;
 mod bench;
+mod changes;
 mod groups;
 mod http;
 mod watches;
@@ -16,6 +17,7 @@ fn main() {
     run("latest", groups::latest);
     run("fill", groups::fill);
     run("watch", watches::measure);
+    run("changes", changes::measure);
     run("http", http::measure);
     run("batch", batches::measure);
 }
