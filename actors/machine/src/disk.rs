@@ -121,7 +121,7 @@ pub enum DiskRequest {
         is_log_done: bool,
     },
     /// Keep tables of this shard readable, even after the manifest has stopped listing them. This takes
-    /// effect at once, and is not persisted. There is no reply, except `TableGone` if one was already dropped.
+    /// effect at once, and is not persisted. The only reply is `TableGone`, if one was already dropped.
     PinTables {
         /// Names the pin. An earlier pin of that name is replaced.
         ticket: Ticket,

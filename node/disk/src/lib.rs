@@ -21,8 +21,8 @@
 //! - `table_store` keeps the tables in `volumes` and the manifest in the `catalogue`. Before data format 11,
 //!   it keeps both in the `table_database`.
 //! - `sled_trees` makes a sled database durable.
-//! - `jobs`, `pins`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free space and
-//!   injected delays.
+//! - `jobs`, `pins`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free
+//!   space and injected delays.
 //!
 //! Invariants:
 //! - Nothing is reported durable before a completed flush and `fdatasync`.

@@ -270,7 +270,7 @@ impl Requests {
         self.held.len()
     }
 
-    /// Admits an operation and executes it: immediately, after a hold, or once its key has been read from disk.
+    /// Admits an operation and executes it: immediately, after a hold, or once its key is read from disk.
     pub fn submit(&mut self, shard: &mut Shard, now: Now, operation: Operation, out: &mut Outbox) {
         if !self.admit(shard, now, &operation, out) {
             return;
