@@ -190,7 +190,6 @@ fn decode(text: &str) -> Result<[u8; 32], BadToken> {
 mod tests {
     use super::*;
 
-    const SECRET: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE";
     const GOLDEN: &str = "anser-token-1.AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE.\
                           47DEQpj8HBSa-_TImW-5JCeuQeRkm5NMpJWZG3hSuFU.ca.example.com:7390";
 
@@ -201,7 +200,7 @@ mod tests {
         assert_eq!(token.reveal(), GOLDEN);
         assert_eq!(token.id().to_string(), "72cd6e8422c4");
         assert_eq!(format!(" {GOLDEN}\r\n").parse::<Token>().unwrap().reveal(), GOLDEN);
-        assert!(!format!("{token:?}").contains(SECRET) && !format!("{token:?}").contains("1, 1"));
+        assert!(format!("{token:?}").starts_with("Token { secret: Secret(72cd6e8422c4), "));
     }
 
     #[test]

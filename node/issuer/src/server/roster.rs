@@ -18,7 +18,9 @@ const CLIENT_NAME: &str = "certs-serve";
 /// The most addresses that are asked.
 const ADDRESSES_MAX: usize = 64;
 /// The time limit for each of a DNS lookup, a connection and an answer.
-const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// After the first answer, the other seeds get this long. Some of them are usually gone.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the result of a survey is reused.
 const REUSE_FOR: Duration = Duration::from_secs(2);
 
@@ -61,7 +63,23 @@ impl Roster {
         for address in lookups.join_all().await.into_iter().flatten().take(ADDRESSES_MAX) {
             requests.spawn(describe(endpoint.clone(), address));
         }
-        requests.join_all().await.into_iter().flatten().max_by_key(|cluster| cluster.step)
+        let mut newest = next_answer(&mut requests).await?;
+        let deadline = tokio::time::Instant::now() + STRAGGLER_TIMEOUT;
+        while let Ok(Some(answer)) = tokio::time::timeout_at(deadline, next_answer(&mut requests)).await {
+            if answer.step > newest.step {
+                newest = answer;
+            }
+        }
+        Some(newest)
+    }
+}
+
+/// `None` once every remaining request has failed.
+async fn next_answer(requests: &mut JoinSet<Option<ClusterReply>>) -> Option<ClusterReply> {
+    loop {
+        if let Ok(Some(answer)) = requests.join_next().await? {
+            return Some(answer);
+        }
     }
 }
 
