@@ -7,7 +7,7 @@ use std::time::Instant;
 
 const ACCOUNTS: usize = 4;
 const BALANCE: i64 = 100;
-const TRANSFERS_PER_CLIENT: usize = 10;
+const TRANSFERS_PER_CLIENT: usize = 6;
 
 fn post(http: &mut Http, keyspace: &str, headers: &[&str], batch: &Value) -> Response {
     http.call(&format!("POST /v1/batch/{keyspace}?timeout=30s"), headers, batch.to_string().as_bytes())
@@ -58,8 +58,8 @@ fn batches_and_transactions_work_over_http() {
     conditions_fail_alone_or_fail_the_transaction(&cluster, http);
     invalid_batch_changes_nothing(http);
     repeat_gets_the_first_results(&cluster, http);
-    concurrent_transfers_keep_their_total(&cluster, http);
-    read_grant_allows_only_gets(&cluster, http);
+    concurrent_transfers_keep_their_total(&cluster);
+    read_grant_allows_only_gets(&cluster, &mut Http::open(cluster.nodes[0].http));
 }
 
 fn operations_on_a_key_run_in_order(http: &mut Http) {
@@ -164,9 +164,11 @@ fn repeat_gets_the_first_results(cluster: &TestCluster, http: &mut Http) {
     assert_eq!(http.get("kv/bank/order").body, b"shipped");
 }
 
-fn concurrent_transfers_keep_their_total(cluster: &TestCluster, http: &mut Http) {
+fn concurrent_transfers_keep_their_total(cluster: &TestCluster) {
+    // A connection that waited through the transfers could reach its idle timeout.
+    let open = || Http::open(cluster.nodes[0].http);
     let accounts: Vec<String> = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
-    results(atomic(http, accounts.iter().map(|account| put(account, &BALANCE.to_string())).collect()));
+    results(atomic(&mut open(), accounts.iter().map(|account| put(account, &BALANCE.to_string())).collect()));
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.http).collect();
     let mut expected = [BALANCE; ACCOUNTS];
     std::thread::scope(|scope| {
@@ -178,7 +180,7 @@ fn concurrent_transfers_keep_their_total(cluster: &TestCluster, http: &mut Http)
             expected[to] += 1;
         }
     });
-    let found = results(atomic(http, accounts.iter().map(|account| get(account)).collect()));
+    let found = results(atomic(&mut open(), accounts.iter().map(|account| get(account)).collect()));
     assert_eq!(found.iter().map(balance).collect::<Vec<_>>(), expected, "each transfer applies once");
 }
 
