@@ -1,8 +1,8 @@
 //! Decides on a request, and signs the certificate.
 //!
 //! Invariant: a name follows from the requested key alone. With a token it is the token's prefix and the
-//! start of the node's ID; in a renewal it is the name of the member with that key. The issuer therefore keeps
-//! no state about nodes, and a repeated request has the same result.
+//! start of the node's ID; in a renewal it is the name of the member with that key. The issuer therefore
+//! keeps no state about nodes, and a repeated request has the same result.
 
 use super::roster::Roster;
 use crate::files::off_thread;
