@@ -37,7 +37,7 @@ systemd-nspawn "${options[@]}" --directory "$work/root" < /dev/null > /dev/null 
 container=$!
 eventually inside systemctl is-active multi-user.target
 
-inside /tests/lifecycle.sh || {
+{ inside /tests/lifecycle.sh && inside /tests/quick_start.sh; } || {
     inside journalctl --no-pager --lines 30 --unit anser
     exit 1
 }
