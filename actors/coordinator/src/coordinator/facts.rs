@@ -32,6 +32,11 @@ impl Coordinator {
         if self.view.peers.iter().any(died) {
             self.broadcast(&Input::Deaths, now, out);
             self.on_cluster_change(now, out);
+        } else if before.iter().any(|(node, peer)| {
+            peer.state == anser_proto::gossip::PeerState::Dead && !self.view.is_dead(node)
+        }) {
+            // A read may now ask a replica that the tickets have not armed.
+            self.tickets.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
         }
     }
 
