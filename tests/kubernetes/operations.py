@@ -3,7 +3,7 @@
 import gateway_clients
 import volumes
 from control_plane import refused, run, wait_for
-from load import verify_rows, write_row
+from load import load, verify_rows, write_row
 from release import FIRST, Release
 
 
@@ -13,9 +13,14 @@ def passwords_and_backups(release: Release) -> None:
     run("anser", "password", "add", "cache", f"--file={passwords}", "--stdin", stdin="test-password-1")
     run("kubectl", "create", "secret", "generic", "passwords", f"--from-file={passwords}")
     volumes.create_claim(release.api, "backups")
+    release.helm("install", "--wait")
+    members = release.settle(dc1=3)
     release.values.append("--set=redis.enabled=true,redis.passwordSecret=passwords")
-    release.helm("install", "--set=backup.enabled=true,backup.claim=backups,backup.keep=2", "--wait")
-    release.settle(dc1=3)
+    with load(release):
+        release.helm("upgrade", "--set=backup.enabled=true,backup.claim=backups,backup.keep=2", "--wait")
+        restarted = release.settle(dc1=3)
+    assert all(restarted[name]["address"] != members[name]["address"] for name in members)
+    release.passed("helm upgrade --wait enables the gateway: every pod restarted")
     key, value = write_row(release)
     check_redis(release, key, value)
     check_backups(release, key, value)
@@ -24,6 +29,7 @@ def passwords_and_backups(release: Release) -> None:
     release.helm("upgrade", "--set=backup.enabled=true,backup.claim=lost")
     release.admin("keyspace", "create", "orders")
     release.passed("an operator command runs while the machine with the backups is gone")
+    verify_rows(release)
 
 
 def check_redis(release: Release, key: str, value: str) -> None:
