@@ -433,6 +433,7 @@ pub const PROFILES: [Profile; 48] = [
         extra_dcs: 1,
         nodes_per_dc: (2, 2),
         faults_ms: 9_000,
+        faults: mixes::SNAPSHOTS_WITH_UPGRADES,
         ..SNAPSHOTS
     },
     Profile {

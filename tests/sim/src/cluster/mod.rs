@@ -138,8 +138,7 @@ impl Cluster {
             node
         };
         let mut nodes: Vec<Node> = roster.iter().enumerate().map(node).collect();
-        // The creation of grouped keyspaces needs an upgraded cluster.
-        if !profile.has_groups && profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
+        if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
             begin_upgrade(&mut nodes[..founders], &mut SimRng::new(seed, "builds"));
         }
         let dc_of = |node: &Node| setup::dc_index(&node.entry.dc);

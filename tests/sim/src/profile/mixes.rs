@@ -307,7 +307,10 @@ pub(super) const COLLECTIONS: &[(Kind, u64)] = &[
     (Kind::Upgrade, 400),
 ];
 /// Faults of snapshots. Replicas move most of the time.
-pub(super) const SNAPSHOTS: &[(Kind, u64)] = &[
+pub(super) const SNAPSHOTS: &[(Kind, u64)] = SNAPSHOTS_WITH_UPGRADES.split_at(1).1;
+/// The same with upgrades, during which no snapshot can be taken.
+pub(super) const SNAPSHOTS_WITH_UPGRADES: &[(Kind, u64)] = &[
+    (Kind::Upgrade, 150),
     (Kind::HoldFailure, 600),
     (Kind::RoundFailure, 2_000),
     (Kind::ChangeMembers, 2_000),
@@ -326,7 +329,6 @@ pub(super) const SNAPSHOTS: &[(Kind, u64)] = &[
     (Kind::LostDirectory, 15_000),
     (Kind::FullDisk, 40_000),
     (Kind::LowDiskSpace, 30_000),
-    (Kind::Upgrade, 150),
 ];
 /// One link is cut most of the time. The other faults are rare enough to leave a way around it.
 pub(super) const CUT_REGISTERS: &[(Kind, u64)] = &[

@@ -22,10 +22,12 @@ use bytes::Bytes;
 /// The timeout of a cut, which lets its coordinator wait for as long as it would in a real cluster.
 const CUT_TIMEOUT_US: u64 = 6 * SECOND;
 /// Mean time between two snapshots, and between two requests of one.
-const BETWEEN_SNAPSHOTS_US: u64 = 200 * MS;
-const THINK_US: u64 = 4 * MS;
-/// Probability, per million and request, of a stall. It lasts for moves, compactions and tombstone GC.
-const STALLS: u64 = 20_000;
+const BETWEEN_SNAPSHOTS_US: u64 = 120 * MS;
+const THINK_US: u64 = 2 * MS;
+/// Probability, per million and request, of a stall, and the same after a cut during a move. A stall is long
+/// enough for moves, sweeps and tombstone GC.
+const STALLS: u64 = 5_000;
+const STALLS_IN_MOVE: u64 = 400_000;
 const STALL_US: u64 = SECOND;
 /// Probability, per million and snapshot, that the client dies instead of releasing the pins.
 const DEATHS: u64 = 20_000;
@@ -155,7 +157,9 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
             take_reply(reading, &request, reply);
         }
     }
-    let stalls = !env.is_healed && env.client.rng.chance(STALLS);
+    let is_cut_in_move = matches!(request, SnapshotRequest::Take(_)) && !env.oracle.newest.moves.is_empty();
+    let stalls =
+        !env.is_healed && env.client.rng.chance(if is_cut_in_move { STALLS_IN_MOVE } else { STALLS });
     env.client.rng.wait(if stalls { STALL_US } else { THINK_US })
 }
 
