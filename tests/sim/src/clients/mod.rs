@@ -24,7 +24,7 @@ pub(crate) use groups::{KeyRange, RangeProgress, Round, WatchClient, Watching};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
 };
-pub(crate) use snapshots::{Contents, Reading, SnapshotClient};
+pub(crate) use snapshots::{Reading, SnapshotClient};
 use std::collections::VecDeque;
 pub(crate) use transactions::{Program, Transaction};
 pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};

@@ -1,13 +1,10 @@
 //! The state of a client that takes snapshots, and reads them with the SDK's own resolver.
 
-use anser_model::operation::Entry;
+use crate::oracle::snapshots::Contents;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use anser_proto::range::Boundary;
 use anser_proto::snapshot::{ContentReader, Cut, Resolver, SnapshotRequest};
-use std::collections::{BTreeMap, VecDeque};
-
-/// The keys of a snapshot, with the content that a backup would save.
-pub(crate) type Contents = BTreeMap<(KeyspaceId, Key), Entry>;
+use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotClient {

@@ -6,9 +6,8 @@
 
 use super::guesses_are_confirmed;
 use super::paging_is_invisible::ENVIRONMENT;
-use crate::clients::Contents;
 use crate::oracle::ledgers::{LEDGERS, Ledgers, ledger_key};
-use crate::oracle::snapshots::{Allowed, CutHistory, Origin};
+use crate::oracle::snapshots::{Allowed, Contents, CutHistory, Origin};
 use anser_model::operation::{Command, Entry, ListCommand, Reply, apply};
 
 /// Checks a snapshot that was read completely. Returns the origin of each key's content.

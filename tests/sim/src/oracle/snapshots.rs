@@ -12,6 +12,9 @@ use std::rc::Rc;
 /// A pin, by its node and its token.
 pub(crate) type PinId = (usize, PinToken);
 
+/// The keys of a snapshot, with the content that a backup would save.
+pub(crate) type Contents = BTreeMap<(KeyspaceId, Key), Entry>;
+
 /// One content that a snapshot may give a key.
 #[derive(Clone, Debug)]
 pub(crate) struct Allowed {

@@ -1,5 +1,5 @@
-//! Clients that take one snapshot of all linearizable keyspaces after another, and read each as a backup does.
-//! Every request goes to a random coordinator.
+//! Clients that take one snapshot of all linearizable keyspaces after another, and read each as a backup
+//! does. Every request goes to a random coordinator.
 
 use super::env::Env;
 use super::pages;
