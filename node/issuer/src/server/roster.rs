@@ -55,7 +55,8 @@ impl Roster {
 
     async fn survey(&self, credentials: Credentials) -> Option<ClusterReply> {
         let mut lookups = JoinSet::new();
-        for seed in self.seeds.iter().take(ADDRESSES_MAX).cloned() {
+        for seed in self.seeds.iter().take(ADDRESSES_MAX) {
+            let seed = seed.clone();
             lookups.spawn(async move { seed.resolve(STEP_TIMEOUT).await.unwrap_or_default() });
         }
         let endpoint = ClientEndpoint::new(credentials);

@@ -18,6 +18,7 @@ const RETRY_MS_FIRST: u64 = 50;
 
 /// The caller's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "a step is carried out at once, and never stored")]
 pub enum WatchStep {
     /// Do nothing for this long.
     Pause(Duration),

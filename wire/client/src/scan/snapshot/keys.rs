@@ -49,6 +49,7 @@ struct Queued {
     content: QueuedContent,
 }
 
+#[allow(clippy::large_enum_variant, reason = "nearly all keys are unpaged")]
 enum QueuedContent {
     Unpaged(ContentReader),
     /// The one task that loads a collection. It ends when this is dropped.

@@ -146,7 +146,8 @@ fn only_a_ring_that_changes_a_pinned_replica_breaks_the_hold() {
         ring.linearizable.remove(&KEYSPACE);
         bench.change_ring(ring);
     };
-    let changes: [(fn(&mut Bench), Body); 3] = [(unrelated, KEPT), (new_epoch, GONE), (dropped, GONE)];
+    type Change = fn(&mut Bench);
+    let changes: [(Change, Body); 3] = [(unrelated, KEPT), (new_epoch, GONE), (dropped, GONE)];
     for (change, expected) in changes {
         let mut bench = started(config(1));
         let token = bench.hold();
