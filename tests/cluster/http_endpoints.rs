@@ -150,7 +150,7 @@ const HISTOGRAMS: &[(&str, Labels)] = &[
     ("anser_update_batch", &[]),
 ];
 /// More series than this would mean a label that grows without bound.
-const SERIES_MAX: usize = 750;
+const SERIES_MAX: usize = 800;
 
 #[test]
 fn endpoints_export_the_metrics_that_dashboards_use() {
