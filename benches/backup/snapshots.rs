@@ -5,8 +5,8 @@ use std::fs::File;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-/// The two values of `--snapshot` that are compared.
-const CHOICES: [&str; 2] = ["required", "off"];
+/// The two options that are compared.
+const CHOICES: [&str; 2] = ["--snapshot", "--no-snapshot"];
 /// The number of alternating turns of each.
 const TURNS: usize = 5;
 
@@ -17,7 +17,7 @@ pub async fn measure(bench: &Bench, keys: u64) {
     commands::write_rows(File::create(bench.directory.path().join("rows.jsonl")).unwrap(), keys);
     bench.run("load rows.jsonl --keyspace linear --timeout 60s", Stdio::null()).await;
     let [snapshot, scan] = medians(async |choice| {
-        let line = format!("backup linear.anser --keyspace linear --json --snapshot {choice}");
+        let line = format!("backup linear.anser --keyspace linear --json {choice}");
         let backup = bench.run(&line, Stdio::piped()).await;
         assert_eq!(backup.field("keys"), keys);
         keys as f64 / backup.seconds
@@ -51,7 +51,7 @@ async fn medians(mut measure: impl AsyncFnMut(&str) -> f64) -> [f64; 2] {
 async fn slowest_put(bench: &Bench, choice: &str) -> Duration {
     let keyspace = bench.client.keyspace("paused");
     keyspace.put("key", "first").await.unwrap();
-    let line = format!("backup paused.anser --keyspace paused --snapshot {choice}");
+    let line = format!("backup paused.anser --keyspace paused {choice}");
     let backup = commands::start(&bench.servers, bench.directory.path(), &line, Stdio::null());
     let mut slowest = Duration::ZERO;
     while !backup.is_finished() {

@@ -13,4 +13,4 @@ timeout 60 sh -c 'until grep -qx ready log; do sleep 0.2; done'
 "$anser" keyspace create bank --mode linearizable
 "$anser" put bank/ada 100
 "$anser" put greeting hello
-"$anser" backup "$release/snapshot.anser" --snapshot required
+"$anser" backup "$release/snapshot.anser" --snapshot

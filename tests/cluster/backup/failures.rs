@@ -197,7 +197,7 @@ fn large_collection_that_becomes_a_string_during_the_backup_is_saved_as_that_str
         }
     });
     let mut backup =
-        Running::spawn(command(&cluster, "backup - --keyspace app --snapshot off").stdout(Stdio::piped()));
+        Running::spawn(command(&cluster, "backup - --keyspace app --no-snapshot").stdout(Stdio::piped()));
     // One page lists both keys, and the unread pipe then stalls the backup within the first.
     let mut pipe = backup.stdout.take().unwrap();
     let mut bytes = vec![0; 10_000];

@@ -96,7 +96,7 @@ fn chain_of_snapshots_keeps_the_total_of_transfers_also_with_a_node_down() {
             wait_for("money moves", READY_WITHIN, || transfers.load(Ordering::Relaxed) >= wanted);
             let base =
                 number.checked_sub(1).map(|base| format!(" --base {}", file(base))).unwrap_or_default();
-            let line = format!("backup {} --snapshot required --json{base}", file(number));
+            let line = format!("backup {} --snapshot --json{base}", file(number));
             assert_eq!(cluster.cli(&line).exits(0).json()["snapshot"]["keyspaces"], json!(["bank"]));
         }
     });
@@ -174,7 +174,7 @@ impl Drop for Stalled {
 fn list_that_is_deleted_during_a_copy_is_whole_or_named() {
     let cluster = node_with_a_large_list(ONE_NODE);
     let before = values(&cluster, "app");
-    let lines = ["backup - --keyspace app", "backup - --keyspace app --snapshot off", "export app"];
+    let lines = ["backup - --keyspace app", "backup - --keyspace app --no-snapshot", "export app"];
     let [snapshot, scan, export] = lines.map(|line| Stalled::start(&cluster, line));
     cluster.cli(&format!("del app/{JOBS}")).exits(0);
     wait_for("the list's pages are deleted", READY_WITHIN, || {
@@ -201,7 +201,7 @@ fn list_that_is_deleted_during_a_copy_is_whole_or_named() {
 fn backup_that_loses_its_snapshot_saves_each_key_once_unless_it_must_fail() {
     let cluster = node_with_a_large_list(ONE_NODE);
     let before = values(&cluster, "app");
-    let lines = ["backup - --keyspace app", "backup - --keyspace app --snapshot required"];
+    let lines = ["backup - --keyspace app", "backup - --keyspace app --snapshot"];
     let [lenient, strict] = lines.map(|line| Stalled::start(&cluster, line));
     cluster.nodes[0].restart();
 
@@ -217,7 +217,7 @@ fn backup_that_loses_its_snapshot_saves_each_key_once_unless_it_must_fail() {
 
     let part = format!("backup {} --part 1/2", path_in(cluster.scratch(), "part"));
     cluster.cli(&part).exits(0).reports(&["--part is no snapshot"]);
-    cluster.cli(&format!("{part} --snapshot required")).refused(2, &["--part is no snapshot"]);
+    cluster.cli(&format!("{part} --snapshot")).refused(2, &["--part is no snapshot"]);
 
     let interrupted = Stalled::start(&cluster, "backup -");
     wait_for("the pins are counted", SOON, || pins(&cluster) > 0.0);
@@ -229,7 +229,7 @@ fn backup_that_loses_its_snapshot_saves_each_key_once_unless_it_must_fail() {
 #[ignore = "outwaits the lease of a pin"]
 fn pins_outlast_a_slow_backup_but_not_a_killed_one() {
     let cluster = node_with_a_large_list(ONE_NODE);
-    let slow = Stalled::start(&cluster, "backup - --snapshot required");
+    let slow = Stalled::start(&cluster, "backup - --snapshot");
     wait_for("the pins are counted", SOON, || pins(&cluster) > 0.0);
     let pins_per_backup = pins(&cluster);
     let killed = Stalled::start(&cluster, "backup -");

@@ -78,14 +78,14 @@ pub struct BackupArgs {
     /// After a complete backup, delete all but the newest N files whose names match FILE and its {time}
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
-    /// Whether linearizable keyspaces are saved as a snapshot
-    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
-    snapshot: SnapshotChoice,
+    /// Fail if linearizable keyspaces cannot be saved as a snapshot, instead of scanning them with a warning
+    #[arg(long, conflicts_with_all = ["no_snapshot", "verify"])]
+    snapshot: bool,
+    /// Scan linearizable keyspaces key by key. That pauses no writes, and saves only decided values
+    #[arg(long, conflicts_with = "verify")]
+    no_snapshot: bool,
     /// Instead of writing, check that FILE is complete and intact; needs no cluster
-    #[arg(
-        long,
-        conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every", "snapshot"]
-    )]
+    #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every"])]
     verify: bool,
     #[command(flatten)]
     incremental: BaseArgs,
@@ -107,7 +107,7 @@ impl BackupArgs {
                 "--keep needs {time} in the file name, as in shop-{time}.anser",
             )));
         }
-        if self.snapshot == SnapshotChoice::Required && self.scan.part != Part::ALL {
+        if self.snapshot && self.scan.part != Part::ALL {
             return Err(failed(Failure::usage(
                 "a backup with --part is no snapshot; omit one of the options",
             )));
@@ -152,7 +152,7 @@ impl BackupArgs {
         series: Option<&Series<'_>>,
     ) -> Result<(Contents, PathBuf), Failure> {
         let (destination, file) = Destination::open(path, series)?;
-        let mut snapshots = Snapshots::new(self.snapshot);
+        let mut snapshots = Snapshots::new(self.snapshot_choice());
         let write = async |client: &Client| {
             let written = self.write(client, &mut snapshots, Sink::start(file)).await;
             snapshots.release().await;
@@ -249,6 +249,14 @@ impl BackupArgs {
         sink.write(encoder.finish(summary.clone())).await?;
         let bases = base_files.into_iter().map(|(_, path)| path).collect();
         Ok(Contents { header, keys, summary, bytes: sink.finish().await?, bases, access_omitted })
+    }
+
+    fn snapshot_choice(&self) -> SnapshotChoice {
+        match (self.snapshot, self.no_snapshot) {
+            (true, _) => SnapshotChoice::Required,
+            (false, true) => SnapshotChoice::Off,
+            (false, false) => SnapshotChoice::Auto,
+        }
     }
 
     /// The selected keyspaces.

@@ -39,7 +39,7 @@ revision as a string. Binary data is given as key_base64 and value_base64.
 The third form is a map, set, sorted set or list. A counter is its decimal text. A collection of over
 4 MiB takes several consecutive lines, each with the offset of its items.
 
-An export reads the cluster like `anser backup --snapshot off`, but has no checksums: check the exit
+An export reads the cluster like `anser backup --no-snapshot`, but has no checksums: check the exit
 status.")]
 pub struct ExportArgs {
     /// Keyspace to export

@@ -1,4 +1,4 @@
-//! `--snapshot`: takes the snapshot of a backup's linearizable keyspaces, and decides what its loss means.
+//! Takes the snapshot of a backup's linearizable keyspaces, and decides what its loss means.
 //!
 //! The cut is taken when the first of those keyspaces is read, and released after the last. Not at the start
 //! of the backup, since pins hold disk space while the available keyspaces are read.
@@ -11,14 +11,13 @@ use anser_client::{Client, Error, ErrorKind, KeyspaceName};
 use std::time::Duration;
 
 /// Whether linearizable keyspaces are saved as a snapshot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotChoice {
-    /// Take a snapshot if possible, and otherwise scan with a warning
-    #[default]
+    /// If possible. Otherwise they are scanned, with a warning.
     Auto,
-    /// Fail without a snapshot
+    /// The backup fails without a snapshot.
     Required,
-    /// Scan key by key. That pauses no writes, and saves only decided values
+    /// They are scanned.
     Off,
 }
 
@@ -52,7 +51,7 @@ impl Snapshots {
         } else {
             output::note(
                 "warning: a backup with --part is no snapshot, and can hold part of a transaction; \
-                 --snapshot off omits this warning",
+                 --no-snapshot omits this warning",
             );
         }
     }
@@ -110,11 +109,11 @@ impl Snapshots {
         }
         let failure = Failure::from(error).at(event);
         if self.choice == SnapshotChoice::Required {
-            return Err(failure.and("try again, or pass --snapshot auto to allow a scan"));
+            return Err(failure.and("try again, or omit --snapshot to allow a scan"));
         }
         output::note(&format!(
             "warning: {failure}; the backup continues as a scan, and can hold part of a transaction; \
-             --snapshot required would fail instead"
+             with --snapshot it would fail instead"
         ));
         self.release().await;
         Ok(())
