@@ -3,7 +3,7 @@
 //! The replicas in another data centre take turns. The first fetches the keys over the WAN and passes them on
 //! locally, so that the rest only confirm that they have them.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use anser_model::ring::DcName;
 use anser_model::{NodeId, PartitionId};
 use anser_proto::Tick;
@@ -61,6 +61,11 @@ impl Handoff {
     /// Records that a replica holds everything up to at least `mark`.
     pub fn read_by(&mut self, replica: NodeId, mark: u64) {
         self.read.insert(replica, mark);
+    }
+
+    /// Forgets the fetches of all other nodes.
+    pub fn retain_readers(&mut self, replicas: &BTreeSet<NodeId>) {
+        self.read.retain(|node, _| replicas.contains(node));
     }
 
     /// Whether request `seq` timed out, and asked for all of the hint. A throttled replica finishes late, and

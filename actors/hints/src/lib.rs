@@ -105,6 +105,16 @@ impl HintStore {
         }
     }
 
+    /// A node that leaves a replica set gives up what it has fetched, so it must fetch again if it returns.
+    fn on_ring(&mut self, record: Arc<Record>) {
+        self.record = Some(record);
+        let mut handoffs = core::mem::take(&mut self.handoffs);
+        for (tree, handoff) in &mut handoffs {
+            handoff.retain_readers(&self.replicas(*tree));
+        }
+        self.handoffs = handoffs;
+    }
+
     fn on_peers(&mut self, now: Now, peers: &Peers) {
         let alive = peers.iter().filter(|(_, peer)| peer.state == PeerState::Alive).map(|(node, _)| *node);
         let before = core::mem::replace(&mut self.alive, alive.collect());
@@ -337,7 +347,7 @@ impl Machine for HintStore {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
             Event::Message(envelope) => return self.on_message(now, envelope, out),
-            Event::Fact(Fact::RingAdopted(record)) => self.record = Some(record),
+            Event::Fact(Fact::RingAdopted(record)) => self.on_ring(record),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, &peers),
             Event::Fact(Fact::HintsChanged { shard, trees, .. }) => {
                 self.shards.insert(shard, trees);

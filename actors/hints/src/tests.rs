@@ -146,6 +146,17 @@ fn hint_is_dropped_once_every_replica_has_fetched_it() {
 }
 
 #[test]
+fn replica_that_leaves_and_returns_fetches_the_hint_again() {
+    let mut rig = Rig::new();
+    let asked = rig.alive(&[3, 4]);
+    assert_eq!(rig.all_read(&asked), []);
+    for members in [3, 4] {
+        assert_eq!(rig.step(Some(Event::Fact(Fact::RingAdopted(ring(members))))), []);
+    }
+    assert_eq!(recipients(&rig.pass(600)), [4]);
+}
+
+#[test]
 fn write_during_handoff_is_handed_off_again() {
     let mut rig = Rig::new();
     let asked = rig.alive(&[2, 3, 4]);
