@@ -70,6 +70,10 @@ class Release:
             shutil.move(staged, directory)
         return directory
 
+    def restart_client(self) -> None:
+        """Makes the application read its Secret again, whose profile lists the current nodes."""
+        shutil.rmtree(self.client_directory())
+
     def client(self, *words: str) -> list[str]:
         """The command line that runs `anser` as an application, which finds the nodes through DNS."""
         return ["anser", *words, f"--profile={self.client_directory()}/client.toml"]

@@ -77,6 +77,7 @@ def data_centres(release: Release) -> None:
         release.passed("one upgrade shrinks dc1 to 3 nodes and adds dc2")
     check_refused(release, "--set=dataCenters.dc2.nodes=3", reason="--fewer-replicas")
     release.helm("upgrade", "--set=dataCenters.dc2.nodes=3,decommission.fewerReplicas=true", "--wait")
+    release.restart_client()
     release.settle(dc2=3)
     release.passed("removing dc1 is refused, and works with decommission.fewerReplicas")
     verify_rows(release)
