@@ -143,6 +143,7 @@ const HISTOGRAMS: &[(&str, Labels)] = &[
     ("anser_actor_handle_seconds", &[("actor", ACTORS)]),
     ("anser_actor_drain_seconds", &[("actor", ACTORS)]),
     ("anser_request_seconds", &[("op", OPS)]),
+    ("anser_put_stage_seconds", &[("stage", crate::slow_requests::STAGES)]),
     ("anser_siblings", &[]),
     ("anser_commit_seconds", &[]),
     ("anser_commit_batch", &[]),
@@ -150,7 +151,7 @@ const HISTOGRAMS: &[(&str, Labels)] = &[
     ("anser_update_batch", &[]),
 ];
 /// More series than this would mean a label that grows without bound.
-const SERIES_MAX: usize = 800;
+const SERIES_MAX: usize = 880;
 
 #[test]
 fn endpoints_export_the_metrics_that_dashboards_use() {

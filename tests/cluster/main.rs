@@ -65,6 +65,7 @@ mod scrub;
 mod sdk;
 mod service_unit;
 mod siblings;
+mod slow_requests;
 mod soak;
 mod stale_metrics;
 mod stalls;

@@ -37,6 +37,8 @@ pub(crate) const HEDGE_US_MIN: u64 = 3_000;
 pub(crate) const HEDGE_FREE_PARTS: u64 = 4;
 /// Capacity of the hedge budget.
 pub(crate) const HEDGE_BURST: u32 = 16;
+/// One write in this many reports its timeline. A prime, so that the sample does not follow the batches.
+pub(crate) const SAMPLED_WRITES_ONE_IN: u64 = 61;
 
 /// The limits of pub/sub.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +87,8 @@ pub struct Config {
     pub explore_one_in: u32,
     /// How far a client's clock may be ahead, in milliseconds.
     pub max_drift_ms: u64,
+    /// A request that takes this many microseconds reports its timeline as slow. `None` disables that.
+    pub slow_request_us: Option<u64>,
     /// Seed of the random generator.
     pub seed: u64,
 }
@@ -106,6 +110,7 @@ impl Config {
             hedge_per_mille: 20,
             explore_one_in: 64,
             max_drift_ms: 1_000,
+            slow_request_us: None,
             seed,
         }
     }

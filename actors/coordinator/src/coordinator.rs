@@ -8,11 +8,12 @@ mod admission;
 mod facts;
 mod pages;
 mod peeks;
+mod probes;
 mod relayed;
 mod snapshots;
 
 use crate::channels::Channels;
-use crate::commands::{Receipt, are_supported, executed, kind, read_whole};
+use crate::commands::{are_supported, kind, read_whole};
 use crate::config::Config;
 use crate::get::Get;
 use crate::operation::{Cx, Input, Operation, Progress};
@@ -91,6 +92,10 @@ impl Machine for Coordinator {
         }
     }
 
+    fn note_mailbox_wait(&mut self, us: u64) {
+        self.view.mailbox_us = u32::try_from(us).unwrap_or(u32::MAX);
+    }
+
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         let commands = earlier(self.registers.next_timeout(), self.updates.next_timeout());
         let waits = earlier(self.tickets.next_timeout(), self.channels.next_timeout());
@@ -158,6 +163,7 @@ impl Coordinator {
             op,
             deadline,
             since: now.tick,
+            mailbox_us: self.view.mailbox_us,
             kind: Op::Get,
             keyspace: None,
             permit: None,
@@ -413,21 +419,6 @@ impl Coordinator {
         }
     }
 
-    /// Shows that this coordinator is running. A probe takes no capacity, and is not counted as a request.
-    /// Another coordinator also learns whether the executor is slow. Before 0.4.0 it ignores the outcome.
-    fn answer_probe(&self, requester: Requester, out: &mut Outbox) {
-        if !requester.is_client() && self.updates.is_slow(&self.view.config.me, requester.since) {
-            return requester.reply(Outcome::Failed(Failure::Overloaded), &self.view, out);
-        }
-        let receipt =
-            Receipt { replicas: 0, durable: 0, fallbacks: 0, ring_version: self.view.ring_version() };
-        requester.reply(
-            executed(Vec::new(), receipt).map_or_else(Outcome::Failed, Outcome::Executed),
-            &self.view,
-            out,
-        );
-    }
-
     /// Begins a request to a linearizable keyspace, if it is valid.
     fn start_call(
         &mut self,
@@ -479,7 +470,8 @@ impl Coordinator {
             Some(outcome) => {
                 let Some(operation) = self.operations.remove(&op) else { return };
                 self.timers.remove(operation.wakes_at, op);
-                self.answer(operation.requester, outcome, now, out);
+                let mut cx = Cx { view: &mut self.view, now, out };
+                operation.requester.answer_write(outcome, operation.work.write_times(), &mut cx);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::view::{Attempt, View};
 use alloc::collections::BTreeSet;
-use anser_machine::{Now, Outbox};
+use anser_machine::{Now, Outbox, WriteTimes};
 use anser_model::PartitionId;
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::{Address, Body, Tick};
@@ -13,6 +13,10 @@ pub(crate) trait Operation<T = Outcome>: core::fmt::Debug + Send {
     fn wakes_at(&self) -> Tick;
     /// Takes one step. It must not assume that it is called only when needed.
     fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress<T>;
+    /// The progress of a put at the local replica, if it has reached that.
+    fn write_times(&self) -> Option<WriteTimes> {
+        None
+    }
 }
 
 /// The cause of one step of an operation.

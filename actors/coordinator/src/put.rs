@@ -15,6 +15,7 @@ use crate::view::Attempt;
 use crate::write::{QuorumWrite, Source};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use anser_machine::WriteTimes;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{KeyspaceId, NodeId};
 use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
@@ -50,6 +51,7 @@ pub(crate) struct Put {
     remote_acks: u32,
     /// Begins once the local replica has minted.
     write: QuorumWrite,
+    times: Option<WriteTimes>,
 }
 
 /// A validated put request with its route.
@@ -77,6 +79,7 @@ impl Put {
             minters,
             minting: Minting::new(Vec::new(), answer_by.since_us(cx.now.tick)),
             remote_acks: 0,
+            times: None,
         };
         if !put.write.can_begin(cx.view) {
             let unavailable = cx.view.unavailable(put.write.plan());
@@ -98,6 +101,7 @@ impl Operation for Put {
 
     fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress {
         let is_minting = !self.is_minted();
+        self.note_time(&input, cx);
         let progress = match input {
             Input::Answer(from, attempt, Body::ForwardPutReply(reply)) => {
                 return self.on_forwarded(from.node, attempt, reply, cx);
@@ -119,11 +123,30 @@ impl Operation for Put {
         };
         self.after_write(progress, cx.view)
     }
+
+    fn write_times(&self) -> Option<WriteTimes> {
+        self.times
+    }
 }
 
 impl Put {
     fn is_minted(&self) -> bool {
         self.write.state().is_some()
+    }
+
+    /// Records the time of the local replica's first reply of each kind.
+    fn note_time(&mut self, input: &Input<'_>, cx: &Cx<'_>) {
+        let (Some(times), Input::Answer(from, _, Body::Replicated(reply))) = (&mut self.times, input) else {
+            return;
+        };
+        let time = match reply {
+            ReplicaReply::Minted { .. } => &mut times.minted,
+            ReplicaReply::Durable => &mut times.synced,
+            _ => return,
+        };
+        if from.node == cx.view.config.me {
+            time.get_or_insert(cx.now.tick);
+        }
     }
 
     fn on_minting_timeout(&mut self, cx: &mut Cx<'_>) -> Progress {
@@ -228,6 +251,7 @@ impl Put {
         let header = self.write.next_header();
         self.minting.asked(node, header.attempt, cx.now.tick);
         if node == cx.view.config.me {
+            self.times = Some(WriteTimes { asked: cx.now.tick, minted: None, synced: None });
             let write = Write {
                 rid: self.request.rid,
                 issued: self.request.issued,

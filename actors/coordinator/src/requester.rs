@@ -1,10 +1,12 @@
 //! The client or coordinator that awaits a request's outcome, and the metrics of answered requests.
 
+use crate::config::SAMPLED_WRITES_ONE_IN;
 use crate::failure::outcome_kind;
 use crate::operation::Cx;
 use crate::shedding::Permit;
 use crate::view::{View, answer_by};
-use anser_machine::{Count, Op, Outbox};
+use alloc::boxed::Box;
+use anser_machine::{Count, Op, Outbox, Timeline, WriteTimes};
 use anser_model::KeyspaceId;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick};
@@ -16,6 +18,8 @@ pub(crate) struct Requester {
     pub op: OpId,
     pub deadline: Tick,
     pub since: Tick,
+    /// The wait in the mailbox before `since`, in microseconds.
+    pub mailbox_us: u32,
     pub kind: Op,
     pub keyspace: Option<KeyspaceId>,
     /// Set for an admitted client request, which must end with [`Requester::answer`].
@@ -36,6 +40,12 @@ impl Requester {
 
     /// Sends the reply. A forwarded request is counted only by the coordinator that the client contacted.
     pub fn answer(self, outcome: Outcome, cx: &mut Cx<'_>) {
+        self.answer_write(outcome, None, cx);
+    }
+
+    /// Like [`Requester::answer`], for a request that may have been a put at the local replica.
+    pub fn answer_write(self, outcome: Outcome, write: Option<WriteTimes>, cx: &mut Cx<'_>) {
+        self.report_timeline(&outcome, write, cx);
         if let Some(permit) = self.permit {
             cx.view.shedder.finish(permit, self.since, answer_by(self.since, self.deadline), cx.now.tick);
         }
@@ -48,6 +58,30 @@ impl Requester {
             cx.out.count(Count::Request { op: self.kind, keyspace: self.keyspace, outcome, us });
         }
         self.reply(outcome, cx.view, cx.out);
+    }
+
+    /// Reports the request's timeline if it is sampled or slow. A forwarded put is reported here too, since
+    /// only the coordinator that replicates it sees its stages.
+    fn report_timeline(&self, outcome: &Outcome, write: Option<WriteTimes>, cx: &mut Cx<'_>) {
+        cx.view.local_writes += u64::from(write.is_some());
+        let is_sampled = write.is_some() && cx.view.local_writes.is_multiple_of(SAMPLED_WRITES_ONE_IN);
+        let mailbox_us = u64::from(self.mailbox_us);
+        let us = mailbox_us.saturating_add(cx.now.tick.since_us(self.since));
+        let is_slow = cx.view.config.slow_request_us.is_some_and(|slow_us| us >= slow_us);
+        if is_sampled || (is_slow && (self.is_client() || write.is_some())) {
+            cx.out.count(Count::Timeline(Box::new(Timeline {
+                op: self.kind,
+                keyspace: self.keyspace,
+                outcome: outcome_kind(outcome),
+                is_forwarded: !self.is_client(),
+                is_sampled,
+                is_slow,
+                mailbox_us,
+                started: self.since,
+                write,
+                answered: cx.now.tick,
+            })));
+        }
     }
 
     /// Sends the reply without counting the request.

@@ -38,6 +38,10 @@ pub(crate) struct View {
     pub shedder: Shedder,
     pub random: Random,
     pub page_cache: PageCache,
+    /// How long the current message has waited in the mailbox, in microseconds.
+    pub mailbox_us: u32,
+    /// The number of answered puts that had reached the local replica.
+    pub local_writes: u64,
     /// The highest GC generation that a replica has reported.
     gc_generation: GcGeneration,
     clock: Hlc,
@@ -62,6 +66,8 @@ impl View {
             shedder: Shedder::new(config.shedding_limit_min),
             random: Random::new(config.seed),
             page_cache: PageCache::new(config.page_cache_bytes / config.coordinators.max(1)),
+            mailbox_us: 0,
+            local_writes: 0,
             gc_generation: GcGeneration(0),
             clock: Hlc::default(),
             wall_ms: 0,

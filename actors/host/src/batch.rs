@@ -4,6 +4,7 @@ use actix::Message;
 use anser_machine::{Event, Fact, Feedback};
 use anser_proto::Envelope;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::time::Instant;
 
 /// One actix message.
 pub(crate) enum Delivery {
@@ -33,16 +34,19 @@ impl Message for Delivery {
 /// Messages in the mailbox, which later messages can join until the actor takes them. Requests that arrive
 /// together on different connections thus share one drain.
 #[derive(Clone)]
-pub(crate) struct OpenBatch(Arc<Mutex<Vec<Envelope>>>);
+pub(crate) struct OpenBatch {
+    messages: Arc<Mutex<Vec<Envelope>>>,
+    opened: Instant,
+}
 
 impl OpenBatch {
     /// Opens a batch. `first` must not be empty, since that marks a batch as taken.
     pub(crate) fn new(first: Vec<Envelope>) -> OpenBatch {
-        OpenBatch(Arc::new(Mutex::new(first)))
+        OpenBatch { messages: Arc::new(Mutex::new(first)), opened: Instant::now() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Envelope>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.messages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Moves `more` into the batch, unless it was taken or would exceed `len_max`. Returns whether it did.
@@ -57,25 +61,26 @@ impl OpenBatch {
 
     /// Takes the messages, which closes the batch.
     pub(crate) fn take(&self) -> Batch {
-        Batch::Envelopes(std::mem::take(&mut *self.lock()).into_iter())
+        Batch::Envelopes(std::mem::take(&mut *self.lock()).into_iter(), Some(self.opened))
     }
 }
 
 /// The unhandled events of the current delivery. The mailbox is not polled until it is empty.
 pub(crate) enum Batch {
-    Envelopes(std::vec::IntoIter<Envelope>),
+    /// Messages, and the time at which the first of them entered the mailbox.
+    Envelopes(std::vec::IntoIter<Envelope>, Option<Instant>),
     Feedback(std::vec::IntoIter<Feedback>),
     Facts(std::vec::IntoIter<Fact>),
 }
 
 impl Batch {
     pub(crate) fn empty() -> Batch {
-        Batch::Envelopes(Vec::new().into_iter())
+        Batch::Envelopes(Vec::new().into_iter(), None)
     }
 
     pub(crate) fn len(&self) -> usize {
         match self {
-            Batch::Envelopes(rest) => rest.len(),
+            Batch::Envelopes(rest, _) => rest.len(),
             Batch::Feedback(rest) => rest.len(),
             Batch::Facts(rest) => rest.len(),
         }
@@ -84,14 +89,14 @@ impl Batch {
     /// Up to `count` upcoming messages, for prefetching.
     pub(crate) fn ahead(&self, count: usize) -> &[Envelope] {
         match self {
-            Batch::Envelopes(rest) => rest.as_slice().get(..count).unwrap_or(rest.as_slice()),
+            Batch::Envelopes(rest, _) => rest.as_slice().get(..count).unwrap_or(rest.as_slice()),
             Batch::Feedback(_) | Batch::Facts(_) => &[],
         }
     }
 
     pub(crate) fn next(&mut self) -> Option<Event> {
         match self {
-            Batch::Envelopes(rest) => rest.next().map(Event::Message),
+            Batch::Envelopes(rest, _) => rest.next().map(Event::Message),
             Batch::Feedback(rest) => rest.next().map(Event::Own),
             Batch::Facts(rest) => rest.next().map(Event::Fact),
         }

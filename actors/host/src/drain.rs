@@ -5,6 +5,7 @@
 
 use crate::actor::Host;
 use crate::admission::{MessageKind, kind_of};
+use crate::batch::Batch;
 use crate::meter;
 use crate::shared::Shared;
 use crate::supervision::Cause;
@@ -31,6 +32,9 @@ impl Host {
             self.step(now, Event::Fact(fact));
         }
         self.time_out_if_due(now);
+        if let (Some(machine), Batch::Envelopes(_, Some(opened))) = (&mut self.machine, &self.batch) {
+            machine.note_mailbox_wait(u64::try_from((begun - *opened).as_micros()).unwrap_or(u64::MAX));
+        }
         let mut is_first = true;
         while self.budget > 0 {
             let Some(event) = self.batch.next() else { break };

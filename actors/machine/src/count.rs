@@ -1,5 +1,9 @@
 //! The measurements that machines report. The host turns them into metrics, and the simulator into coverage.
 
+mod timeline;
+
+pub use timeline::{Timeline, WriteTimes};
+
 use alloc::boxed::Box;
 use anser_model::ring::{ChangeError, JoinRefusal, MemberChanges, RosterEntry};
 use anser_model::{Key, KeyspaceId, NodeId};
@@ -246,6 +250,8 @@ pub enum Count {
         /// Latency from arrival to reply, in microseconds.
         us: u64,
     },
+    /// A request that is sampled or slow was answered.
+    Timeline(Box<Timeline>),
     /// A request did not meet its consistency level.
     QuorumShortfall(Op),
     /// A read returned this many versions.

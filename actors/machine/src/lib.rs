@@ -29,7 +29,7 @@ pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
 pub use compaction::{CompactionInputs, compactions_max};
 pub use count::{
     ChannelCount, Count, LargeCollection, MemberRefusal, Op, OutcomeKind, PageCount, PinEnd, RegisterCount,
-    TicketEnd, UpdateCount,
+    TicketEnd, Timeline, UpdateCount, WriteTimes,
 };
 pub use damage::{Damage, DamagedPart, DamagedTable, Repair};
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName};
@@ -74,6 +74,10 @@ pub trait Machine: Send {
     /// Announces the next messages, so that the machine can load their data into the CPU cache. Hosts need
     /// not call this.
     fn prefetch(&self, _messages: &[Envelope]) {}
+
+    /// Reports how long the next messages have waited in the mailbox, for a [`Timeline`]. Hosts need not call
+    /// this.
+    fn note_mailbox_wait(&mut self, _us: u64) {}
 
     /// When to call `handle_timeout` next, and the name of the timer.
     fn next_timeout(&self) -> Option<(Tick, &'static str)>;

@@ -1,13 +1,14 @@
 //! The handle through which actors submit disk requests. Requests become jobs for the disk threads.
 //! Blocks in the OS page cache can also be read on the calling thread.
 
+use super::commit_times::CommitSpan;
 use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
 use super::port::Port;
 use anser_machine::{DiskClient, DiskRequest, Feedback};
 use anser_storage::store::TablePins;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A thread-safe handle to an open data directory.
 #[derive(Clone, Debug)]
@@ -25,6 +26,16 @@ impl DiskHandle {
     /// The age of the oldest disk call that has not returned.
     pub fn oldest_call_age(&self) -> Duration {
         self.port.probes.oldest_call_age()
+    }
+
+    /// The last group commit that had begun by `time`, unless that is long ago.
+    pub fn commit_begun_by(&self, time: Instant) -> Option<CommitSpan> {
+        self.port.commit_times.begun_by(time)
+    }
+
+    /// The last group commit that had ended by `time`, unless that is long ago.
+    pub fn commit_ended_by(&self, time: Instant) -> Option<CommitSpan> {
+        self.port.commit_times.ended_by(time)
     }
 
     /// Whether writes have stopped. They resume only after the directory is reopened.

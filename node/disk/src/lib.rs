@@ -21,8 +21,8 @@
 //! - `table_store` keeps the tables in `volumes` and the manifest in the `catalogue`. Before data format 11,
 //!   it keeps both in the `table_database`.
 //! - `sled_trees` makes a sled database durable.
-//! - `jobs`, `pins`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free
-//!   space and injected delays.
+//! - `jobs`, `pins`, `config`, `progress`, `commit_times` and the generic parts: queues, retries, time
+//!   slices, syncs, free space and injected delays.
 //!
 //! Invariants:
 //! - Nothing is reported durable before a completed flush and `fdatasync`.
@@ -38,6 +38,7 @@
 mod affinity_queue;
 mod background;
 mod catalogue;
+mod commit_times;
 mod config;
 mod directory;
 mod durable;
@@ -69,6 +70,7 @@ mod witness;
 #[cfg(test)]
 mod tests;
 
+pub use commit_times::CommitSpan;
 pub use config::{CommitLog, DiskConfig};
 pub use directory::{FORMAT, OpenError, quarantine, quarantined_directories};
 pub use handle::DiskHandle;

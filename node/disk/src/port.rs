@@ -2,6 +2,7 @@
 //! not own the store, so a leftover handle does not keep the directory open.
 
 use super::affinity_queue::AffinityQueue;
+use super::commit_times::CommitTimes;
 use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, TableJob};
 use super::pins::SharedPins;
 use super::probes::Probes;
@@ -34,6 +35,7 @@ pub(super) struct Port {
     /// Reads to retry after an I/O error.
     pub retry: Queue<FetchJob>,
     pub probes: Probes,
+    pub commit_times: CommitTimes,
     pub pins: SharedPins,
     /// Reusable bytes within the table database, while that is written.
     pub vacant_bytes: AtomicU64,
@@ -60,6 +62,7 @@ impl Port {
             fetch: AffinityQueue::new(),
             retry: Queue::new(),
             probes: Probes::default(),
+            commit_times: CommitTimes::default(),
             pins: SharedPins::default(),
             vacant_bytes: AtomicU64::new(0),
             is_near_table_limit: AtomicBool::new(false),

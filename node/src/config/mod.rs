@@ -48,6 +48,8 @@ const INFLIGHT_DEFAULT: usize = 8192;
 const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(3600);
 /// The default of `[limits] scrub`.
 const SCRUB_WITHIN_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The default of `[log] slow_request`. It is below the longest first attempt of the SDK.
+const SLOW_REQUEST_DEFAULT: Duration = Duration::from_millis(500);
 
 /// A node's validated settings, with defaults applied.
 #[derive(Clone, Debug)]
@@ -113,6 +115,8 @@ pub struct Config {
     pub log_level: String,
     /// The format of log lines.
     pub log_format: LogFormat,
+    /// Requests that take this long are logged. `None` disables that.
+    pub slow_request: Option<Duration>,
     /// The timers that tests shorten.
     pub timers: Timers,
     /// Warnings about the settings, and about environment variables that only look like settings.
@@ -254,6 +258,7 @@ impl Config {
             api: None,
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
+            slow_request: raw.log.slow_request.map_or(Some(SLOW_REQUEST_DEFAULT), |slow| slow.0),
             timers: Timers::from_raw(raw.testing)?,
             warnings: Vec::new(),
         })

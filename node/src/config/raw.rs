@@ -69,7 +69,7 @@ section!(Redis {
     development: bool
 });
 section!(Api { max_connections: NonZeroUsize, idle_timeout: OrOff });
-section!(Log { level: String, format: LogFormat });
+section!(Log { level: String, format: LogFormat, slow_request: OrOff });
 section!(Testing { retry_window: String, disk_timeout: String });
 
 /// The names of all sections and their keys.

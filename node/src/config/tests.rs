@@ -75,6 +75,15 @@ fn environment_overrides_the_file() {
 }
 
 #[test]
+fn slow_requests_have_a_threshold_unless_it_is_off() {
+    let threshold = |value| parse(GOOD, &[("ANSER_LOG_SLOW_REQUEST", value)]).map(|set| set.slow_request);
+    assert_eq!(parse(GOOD, &[]).unwrap().slow_request, Some(Duration::from_millis(500)));
+    assert_eq!(threshold("20ms"), Ok(Some(Duration::from_millis(20))));
+    assert_eq!(threshold("off"), Ok(None));
+    assert!(threshold("20").unwrap_err().contains("500ms"));
+}
+
+#[test]
 fn http_hosts_are_a_list_of_names() {
     let allows =
         |text: &str, environment: &[_]| parse(text, environment).unwrap().http_hosts.allows("b.example");

@@ -216,9 +216,11 @@ impl Meter {
             Count::Register(count) => self.registers.count(count),
             Count::Update(count) => self.updates.count(count),
             Count::Channel(count) => self.channels.count(count),
-            Count::LargeCollection(collection) => self.collections.warn(&collection, || {
-                Some(self.cluster().record.as_ref()?.keyspace_by_id(collection.keyspace)?.name.to_string())
-            }),
+            Count::LargeCollection(collection) => {
+                self.collections.warn(&collection, || self.keyspace_name(collection.keyspace))
+            }
+            // The switchboard passes it to the `TimelineMeter`.
+            Count::Timeline(_) => {}
             Count::PinEnded { shard, cause } => self.pins.on_ended(shard, cause),
             Count::MemberRefused(refusal) => self.refusals.warn(&refusal),
             Count::RetryKnown => self.retries_known.increment(1),
@@ -264,6 +266,10 @@ impl Meter {
                 self.set_shard_gauge(shard, |shards| &shards.expired_bytes, bytes);
             }
         }
+    }
+
+    pub(crate) fn keyspace_name(&self, keyspace: KeyspaceId) -> Option<String> {
+        Some(self.cluster().record.as_ref()?.keyspace_by_id(keyspace)?.name.to_string())
     }
 
     fn report_lag(&self, peer: NodeId, ms: u64) {

@@ -16,12 +16,14 @@ mod replication_lag;
 mod risks;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod updates;
 mod wan;
 
 pub use meter::Meter;
 pub(crate) use meter::PeerRepair;
 pub(crate) use rebalancing::Progress;
+pub(crate) use timeline::TimelineMeter;
 pub use wan::SAMPLE_INTERVAL as WAN_SAMPLE_INTERVAL;
 
 use anyhow::{Context, Result};
@@ -33,6 +35,8 @@ const SECONDS: [f64; 17] = [
     0.000_05, 0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0,
     10.0,
 ];
+/// Buckets for a stage of a put: 0.1 ms to 1 s.
+const STAGE_SECONDS: [f64; 8] = [0.000_1, 0.000_3, 0.001, 0.003, 0.01, 0.03, 0.1, 1.0];
 /// Buckets for one machine step: 0.5 µs to 0.1 s.
 const STEP_SECONDS: [f64; 9] =
     [0.000_000_5, 0.000_001, 0.000_002, 0.000_005, 0.000_02, 0.000_1, 0.001, 0.01, 0.1];
@@ -52,6 +56,7 @@ pub fn install(commit: &'static str) -> Result<PrometheusHandle> {
     let recorder = PrometheusBuilder::new()
         .set_buckets_for_metric(full("anser_request_seconds"), &SECONDS)?
         .set_buckets_for_metric(full("anser_commit_seconds"), &SECONDS)?
+        .set_buckets_for_metric(full("anser_put_stage_seconds"), &STAGE_SECONDS)?
         .set_buckets_for_metric(full("anser_actor_handle_seconds"), &STEP_SECONDS)?
         .set_buckets_for_metric(full("anser_actor_drain_seconds"), &HELD_SECONDS)?
         .set_buckets_for_metric(full("anser_commit_batch"), &COUNTS)?

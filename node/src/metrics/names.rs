@@ -207,6 +207,10 @@ const HISTOGRAMS: &[(&str, &str)] = &[
     ),
     ("anser_actor_drain_seconds", "Time for which an actor held its thread without yielding"),
     ("anser_request_seconds", "Client request latency, from arrival to reply"),
+    (
+        "anser_put_stage_seconds",
+        "Time that a sample of the puts in available keyspaces spent in each stage, at the node that minted them",
+    ),
     ("anser_siblings", "Siblings found per read"),
     ("anser_linearizable_batch", "Requests per decided proposal"),
     ("anser_update_batch", "Requests per executed batch of updates"),

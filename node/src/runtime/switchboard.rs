@@ -15,7 +15,7 @@ pub(super) mod peers;
 use super::actors::clock::Clock;
 use super::actors::registry::ActorRegistry;
 use crate::disk::{DiskHandle, FeedbackSink};
-use crate::metrics::Meter;
+use crate::metrics::{Meter, TimelineMeter};
 use anser_gateway::stalls::StallDetector;
 use anser_gateway::store::Mailbox;
 use anser_host::EffectSink;
@@ -49,6 +49,7 @@ pub(crate) struct Switchboard {
     peers: PeerTracker,
     authorizer: Authorizer,
     meter: Meter,
+    timelines: TimelineMeter,
     /// `None` if the Redis gateway is off.
     gateway: Option<Arc<Mailbox>>,
 }
@@ -71,6 +72,7 @@ impl Switchboard {
             peers: PeerTracker::default(),
             authorizer: Authorizer::new(),
             meter: Meter::new(me),
+            timelines: TimelineMeter::new(),
             gateway,
         }
     }
@@ -260,7 +262,10 @@ impl EffectSink for Switchboard {
     }
 
     fn count(&self, _role: Role, count: Count) {
-        self.meter.count(count);
+        let Count::Timeline(timeline) = count else { return self.meter.count(count) };
+        let keyspace = timeline.keyspace;
+        let keyspace_name = || self.meter.keyspace_name(keyspace?);
+        self.timelines.record(*timeline, self.clock.tick(), self.disk.wait(), keyspace_name);
     }
 
     fn now(&self) -> Now {

@@ -19,7 +19,11 @@ const KEYS_MAX: usize = 1024;
 ///
 /// Each key `K`, such as a remote address and a reason, has its own schedule. Use `()` for a single message.
 #[derive(Debug)]
-pub struct LogLimiter<K = ()>(Mutex<BTreeMap<K, Schedule>>);
+pub struct LogLimiter<K = ()> {
+    schedules: Mutex<BTreeMap<K, Schedule>>,
+    first_s: u64,
+    longest_s: u64,
+}
 
 #[derive(Debug)]
 struct Schedule {
@@ -31,11 +35,16 @@ struct Schedule {
 // The derive would require `K: Default`.
 impl<K> Default for LogLimiter<K> {
     fn default() -> LogLimiter<K> {
-        LogLimiter(Mutex::default())
+        LogLimiter { schedules: Mutex::default(), first_s: INTERVAL_FIRST_S, longest_s: INTERVAL_MAX_S }
     }
 }
 
 impl<K: Ord> LogLimiter<K> {
+    /// A limiter with a constant interval, for messages that each report a different event.
+    pub fn every(seconds: u64) -> LogLimiter<K> {
+        LogLimiter { schedules: Mutex::default(), first_s: seconds, longest_s: seconds }
+    }
+
     /// Records an occurrence. If it should be logged, returns the number of occurrences that were suppressed
     /// since the previous message.
     pub fn admit(&self, key: K) -> Option<u64> {
@@ -49,7 +58,7 @@ impl<K: Ord> LogLimiter<K> {
             schedule.suppressed += 1;
             return None;
         }
-        schedule.next = now + Duration::from_secs(backoff(INTERVAL_FIRST_S, INTERVAL_MAX_S, schedule.logged));
+        schedule.next = now + Duration::from_secs(backoff(self.first_s, self.longest_s, schedule.logged));
         schedule.logged = schedule.logged.saturating_add(1);
         Some(std::mem::take(&mut schedule.suppressed))
     }
@@ -60,13 +69,24 @@ impl<K: Ord> LogLimiter<K> {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<K, Schedule>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.schedules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn constant_interval_does_not_double() {
+        let limiter = LogLimiter::every(10);
+        let mut logged = Vec::new();
+        for second in 0..35 {
+            logged.extend(limiter.admit(()).map(|suppressed| (second, suppressed)));
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        assert_eq!(logged, [(0, 0), (10, 9), (20, 9), (30, 9)]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn intervals_double_up_to_an_hour_for_each_key() {

@@ -109,7 +109,11 @@ impl Routed for Call {
         if result.is_ok() {
             presence.tracker.slow.probe(&self.update.written(), self.requester.since, cx);
         }
-        self.requester.answer(result.map_or_else(Outcome::Failed, Outcome::Executed), cx);
+        let write = match &self.stage {
+            Stage::Setting(set) => set.write_times(),
+            _ => None,
+        };
+        self.requester.answer_write(result.map_or_else(Outcome::Failed, Outcome::Executed), write, cx);
     }
 }
 

@@ -20,7 +20,7 @@ use crate::timers::OpNumber;
 use crate::validate::expiry;
 use alloc::boxed::Box;
 use alloc::vec;
-use anser_machine::{Count, UpdateCount};
+use anser_machine::{Count, UpdateCount, WriteTimes};
 use anser_model::operation::{self, COMMANDS_MAX, Command, Expiry, Reply, StringCommand};
 use anser_model::state::Supersedes;
 use anser_model::{Hlc, NodeId};
@@ -139,6 +139,13 @@ impl BlindSet {
             Stage::Putting(put, _) => put.wakes_at(),
         };
         self.awaited.map_or(stage, |awaited| stage.min(awaited.check_at))
+    }
+
+    pub fn write_times(&self) -> Option<WriteTimes> {
+        match &self.stage {
+            Stage::Putting(put, _) => put.write_times(),
+            Stage::Reading(_) | Stage::Read => None,
+        }
     }
 
     pub fn on(

@@ -2,6 +2,7 @@
 
 mod expiry;
 mod replacing;
+mod timelines;
 
 use crate::rig::*;
 use anser_machine::{Count, Event, Fact, Machine, Op, OutcomeKind, ReplicaSummary};

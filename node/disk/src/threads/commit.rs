@@ -108,6 +108,7 @@ fn commit(
         group.content.push_marker();
     }
     if !group.content.is_empty() {
+        store.port.commit_times.begin(began);
         let written = write(store, open, &group)?;
         store.trees.sync_part(Part::Log)?;
         store.update_witness(|positions| {
@@ -117,7 +118,9 @@ fn commit(
                 positions.saved(cell, generation);
             }
         })?;
-        metrics::histogram!("anser_commit_seconds").record(began.elapsed().as_secs_f64());
+        let ended = Instant::now();
+        store.port.commit_times.end(ended);
+        metrics::histogram!("anser_commit_seconds").record((ended - began).as_secs_f64());
         metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
     }
     if group.seals {

@@ -142,6 +142,7 @@ fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
     let inflight_max = config.max_inflight;
     let page_cache_bytes = page_cache_bytes(config.memory_bytes);
     let group = config.request_threads;
+    let slow_request_us = config.slow_request.map(|slow| millis(slow).saturating_mul(1000));
     Arc::new(move |generation| {
         let generation = group.generation(number, generation);
         let usual = anser_coordinator::Config::new(member.node, dc.clone(), generation, random_u64());
@@ -151,6 +152,7 @@ fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
             inflight_max,
             page_cache_bytes,
             coordinators,
+            slow_request_us,
             ..usual
         }))
     })
