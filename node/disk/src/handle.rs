@@ -74,6 +74,7 @@ impl DiskHandle {
     pub fn fetch_inline(&self, request: &DiskRequest) -> Option<Feedback> {
         let DiskRequest::Fetch { ticket, table, block, count: 1, chunks } = *request else { return None };
         let blocks = self.port.read_cached(table, block, chunks)?;
+        self.port.foreground_requests.fetch_add(1, Ordering::Relaxed);
         Some(Feedback::Fetched { ticket, blocks })
     }
 
@@ -119,6 +120,7 @@ impl DiskHandle {
                 }
             }
         }
+        self.port.foreground_requests.fetch_add((appends + fetches.len()) as u64, Ordering::Relaxed);
         // Queue flushes first: those of one actor generation must precede the recovery of the next.
         let written = (flushes.is_empty() || self.port.tables.push(flushes))
             && (commits.is_empty() || self.port.commit.push(commits));

@@ -36,6 +36,8 @@ pub(super) struct Port {
     pub retry: Queue<FetchJob>,
     pub probes: Probes,
     pub commit_times: CommitTimes,
+    /// The number of appends and block reads that the shards have requested.
+    pub foreground_requests: AtomicU64,
     pub pins: SharedPins,
     /// Reusable bytes within the table database, while that is written.
     pub vacant_bytes: AtomicU64,
@@ -63,6 +65,7 @@ impl Port {
             retry: Queue::new(),
             probes: Probes::default(),
             commit_times: CommitTimes::default(),
+            foreground_requests: AtomicU64::new(0),
             pins: SharedPins::default(),
             vacant_bytes: AtomicU64::new(0),
             is_near_table_limit: AtomicBool::new(false),

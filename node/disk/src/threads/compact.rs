@@ -1,13 +1,17 @@
-//! The `anser-compact-N` threads, which write the output of compactions in small steps, with pauses that keep
-//! each to the duty cycle chosen by the compactor.
+//! The `anser-compact-N` threads, which write the output of compactions in small steps, with
+//! [pauses](pacing) between them.
 //!
 //! Deliberately absent: any change to the manifest, and any reply. Those come from the SSTable thread, whose
 //! order the shards rely on.
 
+mod pacing;
+
 use crate::jobs::{ActiveCompaction, CompactionEnd, TableJob};
 use crate::store::Store;
 use anser_storage::store::{CompactionError, Part, TreeStore as _};
-use std::time::{Duration, Instant};
+use pacing::Step;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 const LOG_TARGET: &str = "anser_node::disk::threads::compaction";
 
@@ -15,8 +19,6 @@ const LOG_TARGET: &str = "anser_node::disk::threads::compaction";
 const STEP_BYTES: usize = 256 << 10;
 /// Steps between two checks of free disk space.
 const SPACE_CHECK_STEPS: usize = 16;
-/// The longest pause between steps.
-const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Runs until the queue is closed and empty.
 pub(super) fn run(store: &Store) {
@@ -30,10 +32,11 @@ pub(super) fn run(store: &Store) {
 
 fn write_output(store: &Store, compaction: &mut ActiveCompaction) -> Result<CompactionEnd, CompactionError> {
     let ActiveCompaction { merge, output, duty, cancellation, .. } = compaction;
-    let duty = u32::from((*duty).clamp(1, 100));
+    let logged_before = store.logged_bytes.load(Relaxed);
     let mut steps = 0;
     while let Some(step) = cancellation.begin_step().filter(|_| store.port.accepts_writes()) {
         let began = Instant::now();
+        let requests_before = store.port.foreground_requests.load(Relaxed);
         let trees = store.background().writing_to(output.as_mut());
         if merge.step(&trees, STEP_BYTES, &mut || store.next_table())? {
             match output {
@@ -48,7 +51,13 @@ fn write_output(store: &Store, compaction: &mut ActiveCompaction) -> Result<Comp
             tracing::warn!(target: LOG_TARGET, "compaction aborted: the disk is nearly full");
             break;
         }
-        std::thread::park_timeout((began.elapsed() * (100 - duty) / duty).min(PAUSE_MAX));
+        let step = Step {
+            took: began.elapsed(),
+            requests: store.port.foreground_requests.load(Relaxed) - requests_before,
+            merged_bytes: (steps * STEP_BYTES) as u64,
+            logged_bytes: store.logged_bytes.load(Relaxed).saturating_sub(logged_before),
+        };
+        std::thread::park_timeout(step.pause(*duty));
     }
     Ok(CompactionEnd::Abandoned)
 }
