@@ -29,6 +29,7 @@ mod key_location;
 pub mod mismatch;
 pub mod objection;
 mod op_id;
+pub mod overload;
 pub mod pin;
 pub mod range;
 pub mod register;

@@ -6,13 +6,13 @@ use super::overdue::Overdue;
 use crate::transport::attempt;
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::shared::Shared;
-use crate::transport::throttle::{self, Slot};
+use crate::transport::throttle::Slot;
 use anser_model::{Hlc, Key, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Driver, Patience};
 use anser_proto::update::needs_probe;
-use anser_proto::{Body, Capability, Refusal, Role, Version};
+use anser_proto::{Body, Capability, Role, Version};
 use anser_quic::CallError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,9 +64,6 @@ impl<'a> Call<'a> {
             peer.call_while_progressing(&shared.endpoint, to, Body::Client(request()), timeout, left).await;
         std::mem::forget(pending);
         let answer = self.receive(result, slot);
-        if answer == Attempt::Overloaded && measure.is_some() && !is_in_doubt {
-            Box::pin(tokio::time::sleep(throttle::backoff(sent.elapsed(), self.left()))).await;
-        }
         let is_sample = match answer {
             Attempt::Done(_) => true,
             // A second timeout suggests a slow cluster, whose latency no success might ever reveal.
@@ -208,12 +205,10 @@ impl<'a> Call<'a> {
 
     /// Classifies a result, and passes its reply to the throttle and the clock.
     fn receive(&self, result: Result<Body, CallError>, slot: Option<Slot<'_>>) -> Attempt {
+        let throttles = self.candidates.peers.iter().map(|peer| peer.throttle(self.kind()));
         match (slot, &result) {
-            (Some(slot), Ok(reply)) => slot.finish(reply),
-            // The node's queue is longer than an attempt, so no refusal arrives in time.
-            (Some(slot), Err(CallError::TimedOut)) if self.peer.take_late_refusal() => {
-                slot.finish(&Body::Refused(Refusal::Busy))
-            }
+            (Some(slot), Ok(reply)) => slot.finish(reply, throttles),
+            (Some(slot), Err(CallError::TimedOut)) => slot.time_out(),
             _ => {}
         }
         let (answer, clock) = attempt::classify(result);

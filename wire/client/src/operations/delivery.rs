@@ -5,6 +5,7 @@ use crate::transport::routing::rotation::Run;
 use crate::transport::routing::route;
 use crate::transport::shared::Shared;
 use anser_model::{Key, KeyspaceName, PartitionId, RequestId};
+use anser_proto::overload::THROTTLED_LATENCY;
 use anser_proto::retry::{Kind, Route};
 use fastrand::Rng;
 use std::sync::Arc;
@@ -129,9 +130,12 @@ impl Subject<'_> {
     /// The latency to which the timeouts of attempts adapt; zero for the default timeouts.
     fn expected_latency(self, peer: &Peer, kind: OpKind) -> Duration {
         match self {
-            // An overloaded node is slower than its history suggests, and a premature retry adds to its load.
-            Subject::Get(..) | Subject::Put(..) if !peer.throttle(kind).is_active() => peer.latency(kind),
-            Subject::Linearizable { .. } | Subject::Transaction(..) => peer.latency(kind),
+            Subject::Get(..) | Subject::Put(..) if peer.throttle(kind).is_in_force() => {
+                peer.latency(kind).max(THROTTLED_LATENCY)
+            }
+            Subject::Get(..) | Subject::Put(..) | Subject::Linearizable { .. } | Subject::Transaction(..) => {
+                peer.latency(kind)
+            }
             _ => Duration::ZERO,
         }
     }

@@ -7,6 +7,8 @@ use super::delivery::{Candidates, Delivery, Subject};
 use super::overdue::Overdue;
 use super::trace;
 use crate::transport::monitor;
+use crate::transport::peer::Peer;
+use crate::transport::routing::route;
 use crate::transport::shared::Shared;
 use anser_model::{Hlc, RequestId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -26,6 +28,8 @@ struct Sending<'a> {
     /// The time from `started` to the current step.
     elapsed: Duration,
     random: fastrand::Rng,
+    /// The first of the reserved request IDs.
+    reserved: RequestId,
     rid: RequestId,
     issued: Hlc,
     /// Whether a node may have accepted a write with the timestamp `issued`.
@@ -57,10 +61,11 @@ impl<'a> Sending<'a> {
         let Delivery { subject, bytes, timeout } = delivery;
         // The IDs are reserved in one step, right after the timestamp: nodes infer a wrong clock if IDs and
         // timestamps are in different orders.
-        let (issued, mut rid) = match subject.request_ids() {
+        let (issued, reserved) = match subject.request_ids() {
             0 => (Hlc::default(), RequestId { writer: 0, seq: 0 }),
             count => (shared.clock.stamp(), shared.request_ids(count)),
         };
+        let mut rid = reserved;
         let mut random = shared.random();
         let candidates = subject.candidates(shared, &mut rid, &mut random);
         let sending = Sending {
@@ -70,6 +75,7 @@ impl<'a> Sending<'a> {
             started: Instant::now(),
             elapsed: Duration::ZERO,
             random,
+            reserved,
             rid,
             issued,
             maybe_accepted: false,
@@ -162,10 +168,14 @@ impl<'a> Sending<'a> {
     {
         self.shared.attempts.fetch_add(1, Ordering::Relaxed);
         self.maybe_accepted = matches!(self.delivery.subject.kind(), Kind::Put | Kind::Linearizable);
+        let peer = candidates.peers.get(candidate)?;
+        if !retry && self.driver.refused() > 0 {
+            self.move_minting_to(peer);
+        }
         Some(Call {
             shared: self.shared,
             candidates,
-            peer: candidates.peers.get(candidate)?,
+            peer,
             is_first_candidate: candidate == 0,
             retry,
             issued: self.issued,
@@ -175,10 +185,22 @@ impl<'a> Sending<'a> {
         })
     }
 
+    /// Gives a refused put a request ID that `peer` mints. Otherwise `peer` would forward the value to the
+    /// node that has just refused it. No earlier attempt may have been applied.
+    fn move_minting_to(&mut self, peer: &Peer) {
+        if let Subject::Put(keyspace, key) = self.delivery.subject
+            && let Some(rid) =
+                route::id_minted_by(peer.node, &self.shared.view(), keyspace, key, self.reserved)
+        {
+            self.rid = rid;
+        }
+    }
+
     fn reissue(&mut self, node_ms: Option<u64>) {
         let (issued, delay) = self.shared.clock.reissue(self.issued, node_ms);
         self.issued = issued;
-        self.rid = self.shared.request_ids(self.delivery.subject.request_ids());
+        self.reserved = self.shared.request_ids(self.delivery.subject.request_ids());
+        self.rid = self.reserved;
         self.maybe_accepted = false;
         self.driver.delay_reissue(delay);
     }

@@ -111,11 +111,6 @@ impl Peer {
         self.throttles.iter().any(Throttle::is_paused)
     }
 
-    /// See [`ClientConnection::take_late_refusal`].
-    pub fn take_late_refusal(&self) -> bool {
-        self.link().is_some_and(|link| link.take_late_refusal())
-    }
-
     /// Whether there is an open connection.
     pub fn is_connected(&self) -> bool {
         self.link().is_some()

@@ -1,86 +1,48 @@
-//! Client-side throttling of the requests to a node that has refused some as overloaded.
+//! Holds a client's requests back while a node's [throttle](anser_proto::overload::Throttle) is closed.
 //!
-//! A node spends CPU time on receiving a request even if it then refuses it. If every refusal led to a prompt
-//! retry, the retries would use up its capacity. So each refusal takes one from a window of concurrent
-//! requests, and only a series of other replies widens it again.
-//!
-//! An overload can also consist of thousands of clients that each send little. So if the window is down to
-//! one request, a refusal halves the rate: a pause follows each reply, and shrinks as requests are served.
-//!
-//! Invariant: requests that wait for the window are sent in order. Deliberately absent: throttling after
-//! mere timeouts, which would prolong every short outage by a pause.
+//! Invariant: requests that wait are sent in order. Without recent refusals, a request takes no lock.
 
 use anser_proto::client::{ClientReply, Failure, Outcome};
-use anser_proto::{Body, Refusal};
+use anser_proto::overload::{self, Refused};
+use anser_proto::{Body, Refusal, Tick};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// The bounds of a pause, before jitter shortens it by up to half.
-const PAUSE_MIN: Duration = Duration::from_millis(4);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// An attempt waits for at most its operation's remaining time divided by this number.
-const WAIT_PARTS: u32 = 3;
-/// A pause is at most this multiple of the last served request's latency. A prompt reply shows that the node
-/// has no queue.
-const PAUSE_LATENCIES_MAX: u32 = 32;
-/// The nth request served since the last refusal shortens the pause by n of this many parts. That halves it
-/// after eight requests, and ends any pause after about twenty.
-const PAUSE_PARTS: u32 = 48;
-/// The window grows from this many served requests since the last refusal.
-const GROWTH_SERVED_MIN: u32 = 6;
-/// A refused operation waits for this multiple of the refusal's latency before it tries another node.
-const BACKOFF_LATENCIES: u32 = 4;
-/// Throttling ends this long after the last refusal, or after requests last waited for a node that replies.
-/// Otherwise its end would release all waiting requests at once.
-const LASTS: Duration = Duration::from_secs(4);
-
-/// The throttle of one node's reads or writes. Without recent refusals it only counts requests.
+/// The throttle of one node's reads or writes, and the requests that wait for it.
 pub(crate) struct Throttle {
+    /// The origin of the ticks.
     created: Instant,
-    /// When the last request was sent, in microseconds since `created`.
-    last_sent_us: AtomicU64,
+    /// The tick at which the last request was sent.
+    last_sent: AtomicU64,
     in_flight: AtomicU64,
-    /// Whether `window` is set; read without the lock.
+    /// Whether `limits` may be in force; read without the lock.
     is_active: AtomicBool,
-    window: Mutex<Option<Window>>,
+    limits: Mutex<overload::Throttle>,
     /// A fair lock, held by the first waiting request.
     queue: tokio::sync::Mutex<()>,
     finished: Notify,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Window {
-    /// The most concurrent requests; at least 1.
-    size: u64,
-    /// The requests served since the last refusal.
-    served: u32,
-    /// The time between a reply and the next request.
-    pause: Duration,
-    paused_until: Instant,
-    ends: Instant,
-}
-
 /// Counts a request as in flight until it is dropped.
 pub(crate) struct Slot<'a> {
     throttle: &'a Throttle,
-    sent: Instant,
+    sent: Tick,
     /// The time since the previous request, or since the node became known.
-    interval: Duration,
-    /// The longest wait that the request's operation can afford.
-    patience: Duration,
+    interval_us: u64,
+    left_us: u64,
 }
 
 impl Throttle {
     pub fn new() -> Throttle {
         Throttle {
             created: Instant::now(),
-            last_sent_us: AtomicU64::new(0),
+            last_sent: AtomicU64::new(0),
             in_flight: AtomicU64::new(0),
             is_active: AtomicBool::new(false),
-            window: Mutex::new(None),
+            limits: Mutex::default(),
             queue: tokio::sync::Mutex::new(()),
             finished: Notify::new(),
         }
@@ -93,116 +55,99 @@ impl Throttle {
 
     /// Like [`Throttle::is_active`], but also ends on time if no request follows.
     pub fn is_in_force(&self) -> bool {
-        self.is_active() && self.lock().is_some_and(|window| Instant::now() < window.ends)
+        self.is_active() && self.lock().is_in_force(self.now())
     }
 
     /// Whether no request is sent to the node at present.
     pub fn is_paused(&self) -> bool {
-        self.is_active() && self.lock().is_some_and(|window| Instant::now() < window.paused_until)
+        self.is_active() && self.lock().is_paused(self.now())
     }
 
-    /// Takes a slot for an attempt whose timeout is `slice`, in an operation that has `left`. Waits for at
-    /// most `slice`, so that other nodes can be tried.
+    /// Takes a slot for an attempt whose timeout is `slice`, in an operation that has `left`. Returns `None`
+    /// if none becomes free in time, so that other nodes can be tried.
     pub async fn enter(&self, slice: Duration, left: Duration) -> Option<Slot<'_>> {
-        let patience = left / WAIT_PARTS;
-        // Boxed, because few operations wait and this future would enlarge all of them.
-        let mut slot =
-            if self.is_active() { Box::pin(self.wait(slice.min(patience))).await? } else { self.slot() };
-        slot.patience = patience;
-        Some(slot)
-    }
-
-    async fn wait(&self, wait_max: Duration) -> Option<Slot<'_>> {
-        let entered = async {
-            let _first = self.queue.lock().await;
-            while let Some(until) = self.closed_until(Instant::now()) {
-                let _ = timeout_at(until, self.finished.notified()).await;
-            }
-            self.slot()
-        };
-        tokio::time::timeout(wait_max, entered).await.ok()
-    }
-
-    fn slot(&self) -> Slot<'_> {
-        self.in_flight.fetch_add(1, SeqCst);
-        let sent = Instant::now();
-        let now_us = u64::try_from((sent - self.created).as_micros()).unwrap_or(u64::MAX);
-        let interval_us = now_us.saturating_sub(self.last_sent_us.swap(now_us, SeqCst));
-        Slot { throttle: self, sent, interval: Duration::from_micros(interval_us), patience: PAUSE_MAX }
-    }
-
-    /// `None` if a request may be sent. Otherwise the time of the next check, unless a request ends sooner.
-    fn closed_until(&self, now: Instant) -> Option<Instant> {
-        let mut window = self.lock();
-        let Window { size, paused_until, ends, .. } = (*window)?;
-        if now >= ends {
-            *window = None;
-            self.is_active.store(false, SeqCst);
-            None
-        } else if self.in_flight.load(SeqCst) >= size {
-            Some(ends)
-        } else {
-            (now < paused_until).then_some(paused_until)
+        let left_us = micros(left);
+        if !self.is_active() {
+            return Some(self.slot(left_us));
         }
+        let wait_max = Duration::from_micros(overload::Throttle::wait_us_max(micros(slice), left_us));
+        // Boxed, because few operations wait and this future would enlarge all of them.
+        Box::pin(tokio::time::timeout(wait_max, self.wait(left_us))).await.ok()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Window>> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn wait(&self, left_us: u64) -> Slot<'_> {
+        let _first = self.queue.lock().await;
+        while let Some(until) = self.closed_until() {
+            let _ = timeout_at(self.created + Duration::from_micros(until.0), self.finished.notified()).await;
+        }
+        self.slot(left_us)
+    }
+
+    fn slot(&self, left_us: u64) -> Slot<'_> {
+        self.in_flight.fetch_add(1, SeqCst);
+        let sent = self.now();
+        let interval_us = sent.since_us(Tick(self.last_sent.swap(sent.0, SeqCst)));
+        Slot { throttle: self, sent, interval_us, left_us }
+    }
+
+    fn closed_until(&self) -> Option<Tick> {
+        let mut limits = self.lock();
+        let now = self.now();
+        self.is_active.store(limits.is_in_force(now), SeqCst);
+        limits.closed_until(self.in_flight.load(SeqCst), now)
+    }
+
+    /// Changes the limits, given the number of requests in flight and the time.
+    fn tighten(&self, change: impl FnOnce(&mut overload::Throttle, u64, Tick)) {
+        let mut limits = self.lock();
+        let now = self.now();
+        change(&mut limits, self.in_flight.load(SeqCst), now);
+        self.is_active.store(limits.is_in_force(now), SeqCst);
+    }
+
+    fn now(&self) -> Tick {
+        Tick(micros(self.created.elapsed()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, overload::Throttle> {
+        self.limits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Slot<'_> {
-    /// Adjusts the window according to the node's reply.
-    pub fn finish(self, reply: &Body) {
+    /// Adjusts the throttle according to the node's reply. `all` are the throttles of the request's nodes.
+    pub fn finish<'a>(self, reply: &Body, all: impl Iterator<Item = &'a Throttle> + Clone) {
+        let throttle = self.throttle;
         if is_overloaded(reply) {
-            self.narrow();
-        } else if self.throttle.is_active() {
-            self.widen();
+            let refused = self.refused();
+            if !all.clone().any(Throttle::is_in_force) {
+                for other in all.filter(|other| !std::ptr::eq(*other, throttle)) {
+                    other.tighten(|limits, in_flight, now| {
+                        limits.on_refused_elsewhere(refused, in_flight, now)
+                    });
+                }
+            }
+            throttle.tighten(|limits, in_flight, now| {
+                limits.on_refused(refused, in_flight - 1, now, fastrand::f64())
+            });
+        } else if throttle.is_active() {
+            let has_waiting = throttle.queue.try_lock().is_err();
+            let now = throttle.now();
+            throttle.lock().on_served(now.since_us(self.sent), has_waiting, now, fastrand::f64());
         }
     }
 
-    fn widen(&self) {
-        let mut guard = self.throttle.lock();
-        let Some(window) = guard.as_mut() else { return };
-        let now = Instant::now();
-        let has_waiting = self.throttle.queue.try_lock().is_err();
-        if has_waiting {
-            window.ends = now + LASTS;
-        }
-        window.served = (window.served + 1).min(PAUSE_PARTS);
-        let shortened = window.pause * (PAUSE_PARTS - window.served) / PAUSE_PARTS;
-        window.pause = shortened.min((now - self.sent).saturating_mul(PAUSE_LATENCIES_MAX));
-        if window.pause >= PAUSE_MIN {
-            window.paused_until = now + with_jitter(window.pause);
-        } else {
-            window.paused_until = now;
-            window.size += u64::from(window.served >= GROWTH_SERVED_MIN);
-        }
-    }
-
-    fn narrow(&self) {
-        let mut guard = self.throttle.lock();
-        let now = Instant::now();
-        let in_flight = self.throttle.in_flight.load(SeqCst);
-        let window = guard.get_or_insert(Window {
-            size: in_flight,
-            served: 0,
-            pause: Duration::ZERO,
-            paused_until: now,
-            ends: now,
+    /// Adjusts the throttle after the attempt has timed out.
+    pub fn time_out(self) {
+        let refused = self.refused();
+        self.throttle.tighten(|limits, in_flight, now| {
+            limits.on_timed_out(refused, in_flight - 1, now, fastrand::f64())
         });
-        window.served = 0;
-        window.ends = now + LASTS;
-        window.size = window.size.min(in_flight) - 1;
-        if window.size == 0 {
-            window.size = 1;
-            // A prompt refusal of an idle client must not use up its operation's time.
-            let justified = self.patience.max((now - self.sent).saturating_mul(PAUSE_LATENCIES_MAX));
-            let halving_rate = (self.interval * 2).min(justified);
-            window.pause = (window.pause * 2).max(halving_rate).clamp(PAUSE_MIN, PAUSE_MAX);
-            window.paused_until = now + with_jitter(window.pause);
-        }
-        self.throttle.is_active.store(true, SeqCst);
+    }
+
+    fn refused(&self) -> Refused {
+        let latency_us = self.throttle.now().since_us(self.sent);
+        Refused { latency_us, interval_us: self.interval_us, left_us: self.left_us }
     }
 }
 
@@ -215,14 +160,8 @@ impl Drop for Slot<'_> {
     }
 }
 
-/// How long an operation with `left` waits after a refusal that took `latency`. A slow refusal has crossed a
-/// long queue. The other replicas probably have one too, and trying each of them would multiply the load.
-pub(crate) fn backoff(latency: Duration, left: Duration) -> Duration {
-    latency.saturating_mul(BACKOFF_LATENCIES).min(left / 2)
-}
-
-fn with_jitter(pause: Duration) -> Duration {
-    pause.mul_f64(0.5 + 0.5 * fastrand::f64())
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 fn is_overloaded(reply: &Body) -> bool {
@@ -238,9 +177,12 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
     use futures_util::future::join_all;
+    use std::iter::empty;
 
     const REFUSED: Body = Body::Refused(Refusal::Busy);
     const OTHER: Body = Body::Refused(Refusal::TooOld);
+    /// The duration of a throttle after its last refusal.
+    const LASTS: Duration = Duration::from_secs(4);
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// Takes all slots that are free now, up to 100.
@@ -253,13 +195,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refusals_narrow_the_window_and_other_replies_widen_it() {
         let throttle = Throttle::new();
-        let mut slots: Vec<Slot<'_>> = (0..10).map(|_| throttle.slot()).collect();
-        slots.drain(..6).for_each(|slot| slot.finish(&REFUSED));
+        let mut slots: Vec<Slot<'_>> = (0..10).map(|_| throttle.slot(micros(MINUTE))).collect();
+        slots.drain(..6).for_each(|slot| slot.finish(&REFUSED, empty()));
         assert!(free_slots(&throttle).is_empty());
         assert!(throttle.enter(Duration::from_millis(100), MINUTE).await.is_none());
-        slots.into_iter().for_each(|slot| slot.finish(&OTHER));
+        slots.into_iter().for_each(|slot| slot.finish(&OTHER, empty()));
         assert_eq!(free_slots(&throttle).len(), 4);
-        free_slots(&throttle).into_iter().for_each(|slot| slot.finish(&OTHER));
+        free_slots(&throttle).into_iter().for_each(|slot| slot.finish(&OTHER, empty()));
         assert_eq!(free_slots(&throttle).len(), 7);
         tokio::time::sleep(LASTS).await;
         assert_eq!(free_slots(&throttle).len(), 100);
@@ -267,27 +209,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pause_doubles_up_to_its_bound_and_a_prompt_reply_ends_it() {
-        let throttle = Throttle::new();
-        throttle.slot().finish(&REFUSED);
-        for doubled_ms in [4, 8, 16, 32, 64, 128, 256, 512, 1024, 2000, 2000] {
-            // Timers round up, which lengthens the interval and thus the next pause.
-            let pause_ms = throttle.lock().unwrap().pause.as_millis();
-            assert!((doubled_ms..=2000.min(2 * doubled_ms)).contains(&pause_ms), "{pause_ms} ms");
-            let started = Instant::now();
-            throttle.enter(MINUTE, MINUTE).await.unwrap().finish(&REFUSED);
-            let waited_ms = started.elapsed().as_millis();
-            assert!((pause_ms / 2..=pause_ms + 1).contains(&waited_ms), "{waited_ms} of {pause_ms} ms");
+    async fn only_the_first_slow_refusal_throttles_the_other_nodes() {
+        let throttles = [Throttle::new(), Throttle::new()];
+        let [refusing, other] = &throttles;
+        for is_first in [true, false] {
+            let slot = refusing.slot(0);
+            tokio::time::sleep(LASTS * 5 / 8).await;
+            slot.finish(&REFUSED, throttles.iter());
+            tokio::time::sleep(LASTS / 4).await;
+            assert!(refusing.is_in_force());
+            assert_eq!(other.is_in_force(), is_first);
         }
-        throttle.enter(MINUTE, MINUTE).await.unwrap().finish(&OTHER);
-        assert_eq!(free_slots(&throttle).len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn client_that_sends_little_pauses_for_up_to_twice_its_interval() {
         let throttle = Throttle::new();
         tokio::time::sleep(Duration::from_millis(300)).await;
-        throttle.slot().finish(&REFUSED);
+        throttle.slot(micros(MINUTE)).finish(&REFUSED, empty());
         assert!(throttle.enter(MINUTE, Duration::from_millis(885)).await.is_none() && throttle.is_paused());
         tokio::time::sleep(Duration::from_millis(310)).await;
         assert!(!throttle.is_paused());
@@ -299,7 +238,7 @@ mod tests {
         let slot = throttle.enter(MINUTE, 3 * MINUTE).await.unwrap();
         let waited = started.elapsed();
         tokio::time::sleep(Duration::from_millis(100)).await;
-        slot.finish(&OTHER);
+        slot.finish(&OTHER, empty());
         waited
     }
 
@@ -307,7 +246,7 @@ mod tests {
     async fn waiting_requests_are_released_gradually_even_long_after_the_refusal() {
         let throttle = Throttle::new();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        throttle.slot().finish(&REFUSED);
+        throttle.slot(micros(MINUTE)).finish(&REFUSED, empty());
         let mut waited = join_all((0..30).map(|_| serve_slowly(&throttle))).await;
         waited.sort_unstable();
         let gaps: Vec<_> = waited.windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect();
@@ -320,7 +259,7 @@ mod tests {
         let throttle = Throttle::new();
         let timeout = Duration::from_millis(300);
         tokio::time::sleep(MINUTE).await;
-        throttle.enter(timeout, timeout).await.unwrap().finish(&REFUSED);
+        throttle.enter(timeout, timeout).await.unwrap().finish(&REFUSED, empty());
         assert!(throttle.enter(timeout, timeout).await.is_some());
     }
 
@@ -328,7 +267,7 @@ mod tests {
     async fn waiting_requests_are_sent_in_order_even_if_calls_are_cancelled() {
         let throttle = Throttle::new();
         let order = Mutex::new(Vec::new());
-        throttle.slot().finish(&REFUSED);
+        throttle.slot(micros(MINUTE)).finish(&REFUSED, empty());
         let started = Instant::now();
         join_all((0..10).map(async |number| {
             let _slot = throttle.enter(MINUTE, MINUTE).await.unwrap();

@@ -75,7 +75,7 @@ async fn put_fails_over_from_an_unresponsive_node_with_the_same_request_id() {
 }
 
 #[tokio::test]
-async fn attempts_after_refusals_are_not_marked_as_retries() {
+async fn attempts_after_refusals_are_no_retries_and_are_minted_by_their_node() {
     let (nodes, client) = connected(3).await;
     let (_counter, next_write) = counter();
     nodes.script(move |_, _| match next_write() {
@@ -86,7 +86,11 @@ async fn attempts_after_refusals_are_not_marked_as_retries() {
     put(&client, SHORT).await.unwrap();
     let writes = nodes.writes();
     assert_eq!(writes.len(), 3);
-    assert!(writes.iter().all(|(_, write)| !write.retry && write.rid == writes[0].1.rid));
+    assert!(writes.iter().all(|(_, write)| !write.retry && write.issued == writes[0].1.issued));
+    let ids: Vec<_> = (0..3).map(|number| nodes.id(number)).collect();
+    for (number, write) in &writes {
+        assert_eq!(anser_model::minter_order(write.rid, &ids)[0], ids[*number], "{writes:?}");
+    }
     assert_eq!(client.counts().refused, 2);
 }
 

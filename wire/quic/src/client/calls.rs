@@ -59,8 +59,6 @@ pub(crate) struct Calls {
 struct Pending {
     last_seq: u64,
     ended: bool,
-    /// Refusals as busy of abandoned calls, since the last timely reply.
-    late_refusals: usize,
     last_progress: Option<Tick>,
     /// The number of calls that are waits of watches.
     waits: usize,
@@ -121,13 +119,6 @@ impl Calls {
         self.lock().calls.len()
     }
 
-    pub fn take_late_refusal(&self) -> bool {
-        let mut pending = self.lock();
-        let has_any = pending.late_refusals > 0;
-        pending.late_refusals -= usize::from(has_any);
-        has_any
-    }
-
     /// When a slow message on this connection last made progress.
     pub fn last_progress(&self) -> Option<Tick> {
         self.lock().last_progress
@@ -183,10 +174,7 @@ impl Handler for Calls {
         let mut pending = self.lock();
         for envelope in batch {
             if let Some(sender) = pending.calls.remove(&envelope.op.seq) {
-                pending.late_refusals = 0;
                 let _ = sender.send(Outcome::Answered(envelope.body));
-            } else if matches!(envelope.body, Body::Refused(Refusal::Busy)) {
-                pending.late_refusals = pending.late_refusals.saturating_add(1);
             }
         }
     }

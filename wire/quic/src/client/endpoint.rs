@@ -33,8 +33,9 @@ const LARGE_REPLIES_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// A slow transfer may pause this long, but at most for one in [`STALL_PARTS`] of its call's time limit.
 const STALL_MAX: Duration = Duration::from_secs(2);
 const STALL_PARTS: u32 = 4;
-/// How long `close` waits for the nodes to be notified.
-const CLOSE_MS: u64 = 1000;
+/// How long `close` waits for the nodes to be notified. The notice leaves at once, and QUIC would stay for
+/// three probe timeouts only to repeat it.
+const CLOSE_MS: u64 = 80;
 
 /// One UDP socket per address family, shared by any number of connections. Cheap to clone.
 ///
@@ -125,7 +126,7 @@ impl ClientEndpoint {
         Ok(ClientConnection::start(dialled, identity.node, self.0.created))
     }
 
-    /// Closes all connections, and waits up to a second per socket for the nodes to be notified.
+    /// Closes all connections, and waits briefly for the nodes to be notified.
     pub async fn close(&self) {
         let open =
             [&self.0.v4, &self.0.v6].map(|cell| cell.lock().unwrap_or_else(PoisonError::into_inner).take());
@@ -250,12 +251,6 @@ impl ClientConnection {
     /// The number of calls that await a reply.
     pub fn outstanding(&self) -> usize {
         self.0.calls.outstanding()
-    }
-
-    /// Whether the node has refused an abandoned call as busy, and answered no call in time since. Each such
-    /// refusal is reported once.
-    pub fn take_late_refusal(&self) -> bool {
-        self.0.calls.take_late_refusal()
     }
 
     /// Closes the connection. Outstanding calls fail.

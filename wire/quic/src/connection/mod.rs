@@ -2,6 +2,7 @@
 
 pub(crate) mod dial;
 pub(crate) mod handshake;
+mod probe_timeout;
 pub(crate) mod receive_delay;
 pub(crate) mod resets;
 pub(crate) mod settings;

@@ -9,6 +9,7 @@
 //!
 //! Invariant: an idle node sends no markers, and an empty queue has no delay even if markers were lost.
 
+use anser_proto::overload::early_refusal::Delay;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::runtime::Handle;
@@ -26,15 +27,6 @@ const DATAGRAM_OVERHEAD_BYTES: usize = 1024;
 /// A marker datagram: its time in the low half, and the bytes read until then in the high half. No QUIC
 /// packet is as short. Only the process that sent it reads it, so it has no version.
 pub(crate) type Marker = [u8; 16];
-
-/// How far a thread lags behind the arriving packets.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Delay {
-    /// How long the packets that it handles now have waited.
-    pub waited_us: u64,
-    /// The share of the socket's buffer that was in use when they arrived.
-    pub buffer_share: f64,
-}
 
 /// The delays of one endpoint. Times are in microseconds since `created`.
 #[derive(Debug)]

@@ -3,17 +3,19 @@
 //! - an initial round-trip time of 20 ms, since with the default the first lost packet costs a third of a
 //!   second;
 //! - idle timeouts, with keep-alives from the dialler, both of which grow with the cluster;
+//! - a longer [probe timeout](super::probe_timeout) for clients;
 //! - explicit stream limits, since the default of 100 blocks silently;
 //! - large socket buffers, and path MTU discovery;
 //! - a stateless reset key that survives restarts, so that peers detect a restart immediately.
 //!
 //! Deliberately absent: migration, resumption, 0-RTT, and BBR (Cubic performed better).
 
+use crate::connection::probe_timeout::PatientConfig;
 use crate::connection::receive_delay::ReceiveDelay;
 use crate::connection::resets::{ConnectionIds, ResetKey};
 use crate::connection::socket::Socket;
 use crate::tls::credentials::Credentials;
-use anser_proto::keep_alive::{KEEP_ALIVE_MS_MIN, keep_alive_ms};
+use anser_proto::keep_alive::{CLIENT_KEEP_ALIVE_MS, KEEP_ALIVE_MS_MIN, keep_alive_ms};
 use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime, TransportConfig, VarInt};
 use std::io;
 use std::net::SocketAddr;
@@ -26,10 +28,9 @@ pub(crate) const NODE_IDLE_MS: u32 = 3000;
 pub(crate) const BULK_IDLE_MS: u32 = 10_000;
 /// The acceptor's idle timeout. QUIC applies the lower of both sides' values, which is the dialler's.
 const ACCEPTED_IDLE_MS: u32 = 30_000;
-/// Idle timeout of a client's connection.
-const CLIENT_IDLE_MS: u32 = 4000;
-/// Keep-alive interval of a client.
-const CLIENT_KEEP_ALIVE_MS: u64 = 1000;
+/// Idle timeout of a client's connection. It leaves a keep-alive several seconds to be repeated, and to wait
+/// in the socket of an overloaded node, which new handshakes would slow further.
+const CLIENT_IDLE_MS: u32 = 9_000;
 const INITIAL_RTT_MS: u64 = 20;
 /// The upper bound of path MTU discovery.
 const UDP_PAYLOAD_MAX: u16 = 6500;
@@ -135,7 +136,10 @@ pub(crate) fn client_config(
     let tls = crate::tls::verify::dialler_config(credentials)?;
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
-    let mut config = quinn::ClientConfig::new(Arc::new(tls));
+    let mut config = quinn::ClientConfig::new(match side {
+        Side::ClientDials => Arc::new(PatientConfig(Arc::new(tls))),
+        Side::NodeDials | Side::NodeDialsBulk | Side::Accepts => Arc::new(tls),
+    });
     config.transport_config(transport(side));
     Ok(config)
 }

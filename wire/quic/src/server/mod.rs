@@ -7,7 +7,6 @@ pub(crate) mod authorization;
 pub(crate) mod backlog;
 pub(crate) mod cluster_cell;
 pub(crate) mod config;
-mod early_refusal;
 pub(crate) mod inbound_sink;
 pub(crate) mod lifecycle;
 pub(crate) mod network;

@@ -96,15 +96,6 @@ fn overload(worker: &Worker) -> tokio::task::JoinSet<()> {
     feeders
 }
 
-/// Blocks a worker's thread until the result is dropped.
-async fn pause(worker: &Worker) -> std::sync::mpsc::Sender<()> {
-    let (resume, resumed) = std::sync::mpsc::channel();
-    let (report, paused) = oneshot::channel();
-    worker.runtime.spawn(async move { report.send(()).map(|()| resumed.recv()) });
-    paused.await.unwrap();
-    resume
-}
-
 #[tokio::test]
 async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() {
     let ca = TestCa::new("prod");
@@ -133,12 +124,6 @@ async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() 
     }
     assert_eq!(value_of(call(Role::Membership, 1).await), vec![7]);
     assert_eq!(node.handle.stats().shed(), 2);
-    while !connection.take_late_refusal() {
-        // A timely reply would cancel the late refusals before it.
-        let _resume = pause(&workers[0]).await;
-        let _ = connection.call(Role::Coordinator, put(vec![7]), Duration::from_millis(50)).await;
-        assert!(Instant::now() < deadline, "no late refusal was reported");
-    }
     load.shutdown().await;
     workers[0].runtime.spawn(async {}).await.unwrap();
     // The measured delay ends only once the markers that were queued meanwhile have run.
@@ -149,7 +134,6 @@ async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() 
         }
         assert!(delivered() > served);
     }
-    assert!(!connection.take_late_refusal());
 }
 
 #[tokio::test(start_paused = true)]

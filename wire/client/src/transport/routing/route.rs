@@ -57,6 +57,18 @@ pub(crate) fn put_order(
     (rid, peers(view, &candidates))
 }
 
+/// One of the [`REQUEST_IDS_MAX`] request IDs that start at `first`, whose put `node` would mint itself.
+pub(crate) fn id_minted_by(
+    node: NodeId,
+    view: &View,
+    keyspace: &KeyspaceName,
+    key: &Key,
+    first: RequestId,
+) -> Option<RequestId> {
+    let candidates = candidates(view, replicas(view, keyspace, key), Run(0));
+    find_id(&candidates, candidates.iter().find(|candidate| candidate.node == node)?, first)
+}
+
 /// The candidates of a request in a linearizable keyspace, best first. Within a rank they are in the order in
 /// which nodes prefer them as the key's proposer, so that the request need not be forwarded.
 pub(crate) fn proposer_order(view: &View, keyspace: &KeyspaceName, key: &Key, run: Run) -> Vec<Arc<Peer>> {
@@ -175,19 +187,21 @@ fn sort_and_rotate<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn
 /// candidates by rank, and then by that ID's minting order.
 fn order_puts(candidates: &mut [Candidate], run: Run, first: RequestId) -> RequestId {
     sort_and_rotate(candidates, run, Candidate::rank);
-    let Some(wanted) = candidates.first().copied().filter(|best| best.replica) else { return first };
+    let Some(wanted) = candidates.first().filter(|best| best.replica) else { return first };
+    let rid = find_id(candidates, wanted, first).unwrap_or(first);
+    let minter_rank = minter_rank(rid);
+    candidates.sort_unstable_by_key(|candidate| (candidate.rank(), minter_rank(&candidate.node)));
+    rid
+}
+
+/// A reserved request ID that `wanted` would mint, if there is one.
+fn find_id(candidates: &[Candidate], wanted: &Candidate, first: RequestId) -> Option<RequestId> {
     // A coordinator prefers the replicas in its own data centre, including those that only this client
     // considers failed.
     let near =
         candidates.iter().filter(|other| other.replica && other.home == wanted.home).map(|other| other.node);
     let suits = |rid: &RequestId| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
-    let rid = (0..REQUEST_IDS_MAX)
-        .map(|nth| RequestId { seq: first.seq + nth, ..first })
-        .find(suits)
-        .unwrap_or(first);
-    let minter_rank = minter_rank(rid);
-    candidates.sort_unstable_by_key(|candidate| (candidate.rank(), minter_rank(&candidate.node)));
-    rid
+    (0..REQUEST_IDS_MAX).map(|nth| RequestId { seq: first.seq + nth, ..first }).find(suits)
 }
 
 /// The latency above which a candidate is slow, compared with the fastest one of the best rank.

@@ -9,8 +9,8 @@ use std::time::Duration;
 /// The range in which the 3 s idle timeout between nodes fires. It counts from the last packet received, or
 /// from the first packet sent after that, which may be a keep-alive up to 500 ms later.
 const IDLE_TIMEOUT: (Duration, Duration) = (ms(2400), ms(3600));
-/// The same for the 4 s idle timeout of a client.
-const CLIENT_IDLE_TIMEOUT: (Duration, Duration) = (ms(2900), ms(4100));
+/// The 9 s idle timeout of a client, which counts from its request.
+const CLIENT_IDLE_TIMEOUT: (Duration, Duration) = (ms(8900), ms(9100));
 /// The longest backoff is 2 s, and a dial in progress may have sent its last packet 1.5 s ago.
 const RECONNECTED_WITHIN: Duration = ms(3600);
 
@@ -58,7 +58,7 @@ fn client_detects_a_silent_node_after_its_idle_timeout() {
         let b = sim.start(2, 1);
         let (_client, connection) = sim.connect(&b).await;
         connection.call(Role::Coordinator, put(vec![1; 8]), TIMEOUT).await.unwrap();
-        advance(ms(10_000)).await;
+        advance(ms(22_000)).await;
         assert!(!connection.is_closed(), "keep-alives prevent the idle timeout");
         sim.wire.cut(host(2), host(super::CLIENT));
         let cut = sim.now();

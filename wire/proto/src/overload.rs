@@ -1,0 +1,18 @@
+//! The decisions with which nodes and clients keep an overload from wasting the nodes' CPU time, without I/O
+//! or clocks. The transport, the SDK and the overload simulation run the same code.
+//!
+//! A node [refuses](early_refusal) the requests that it reads too late, and a client [throttles](Throttle)
+//! itself after a refusal. Queues behind a request's admission belong to the coordinator's load shedding.
+
+pub mod early_refusal;
+mod throttle;
+
+use core::time::Duration;
+pub use throttle::{Refused, Throttle};
+
+/// The time for which both ends of a client's connection expect an acknowledgement to be delayed, before QUIC
+/// sends probes. It exceeds the wait in a node's socket that early refusal permits.
+pub const CLIENT_ACK_DELAY_MS_MAX: u16 = 100;
+/// The least latency that a client expects from a node that it throttles. An overloaded node is slower than
+/// its history suggests, and a premature retry adds to its load.
+pub const THROTTLED_LATENCY: Duration = Duration::from_millis(400);
