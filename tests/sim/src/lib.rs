@@ -26,6 +26,7 @@ mod node;
 mod observers;
 mod operator;
 mod oracle;
+pub mod overload;
 mod phases;
 mod profile;
 mod recorder;

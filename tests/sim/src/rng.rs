@@ -31,6 +31,11 @@ impl SimRng {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
+    /// A number in `0.0..1.0`.
+    pub fn fraction(&mut self) -> f64 {
+        self.0.f64()
+    }
+
     /// An index into a slice of length `len`, or 0 if `len` is 0.
     pub fn index(&mut self, len: usize) -> usize {
         self.0.usize(..len.max(1))
