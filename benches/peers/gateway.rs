@@ -1,15 +1,13 @@
 //! Runs the same `redis-benchmark` commands on the Redis gateway and on the other stores, and measures how
 //! the cost of an update grows with the size of its collection.
 //!
-//! `redis-benchmark` connects to one node, so each round uses the next one. It exits at an error reply.
+//! `redis-benchmark` connects to one node, so each round uses the next one.
 
 use crate::cluster::Cluster;
-use crate::program;
+use crate::redis_benchmark::{Figures, RedisBenchmark};
 use crate::table::{self, Measurement};
 use anser_benches::cpu::{self, Cpu};
 use anser_benches::servers::Servers;
-use std::path::PathBuf;
-use std::process::Command;
 
 /// The number of keys of the workloads with random keys.
 const KEYS: &str = "20000";
@@ -27,7 +25,7 @@ const FILL_BATCH: u64 = 1_000;
 
 /// The `redis-benchmark` program, and the size of a run.
 pub struct Benchmark {
-    program: PathBuf,
+    program: RedisBenchmark,
     /// Measured turns per store and workload, after one warm-up turn.
     rounds: usize,
     /// The factor by which turns are shortened.
@@ -37,10 +35,7 @@ pub struct Benchmark {
 impl Benchmark {
     /// `None`, with a note, if the program is not installed.
     pub fn find(is_test: bool) -> Option<Benchmark> {
-        let Some(program) = program::find("BENCH_REDIS_BENCHMARK", "redis-benchmark") else {
-            println!("skipping the gateway: run `apt-get install redis-tools`, or set BENCH_REDIS_BENCHMARK");
-            return None;
-        };
+        let program = RedisBenchmark::find()?;
         let (rounds, divisor) = if is_test { (1, 100) } else { (5, 1) };
         Some(Benchmark { program, rounds, divisor })
     }
@@ -107,21 +102,12 @@ impl Benchmark {
     async fn turn(&self, store: &Cluster, round: usize, requests: u64, options: &[&str]) -> Measurement {
         let before = store.cpu();
         let client_before = Cpu::of_exited_children();
-        let port = store.redis_port(round).to_string();
-        let count = requests.to_string();
-        let mut command = Command::new(&self.program);
-        let output = command.args(["-p", &port, "-n", &count, "--csv"]).args(options).output().unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "redis-benchmark failed on {}: {errors}", store.name());
+        let Figures { per_second, p50_us, p99_us } = self.program.run(store, round, requests, options);
         cpu::settle(|| store.cpu()).await;
-        // The columns end with: requests per second, then the mean, min, p50, p95, p99 and max latency.
-        let text = String::from_utf8(output.stdout).unwrap();
-        let figure = |column: &str| column.trim_matches('"').parse().unwrap();
-        let figures: Vec<f64> = text.trim_end().rsplit(',').take(7).map(figure).collect();
         Measurement {
-            per_second: figures[6],
-            p50_us: figures[3] * 1e3,
-            p99_us: figures[1] * 1e3,
+            per_second,
+            p50_us,
+            p99_us,
             servers_us: store.cpu().since(&before).total_us() / requests as f64,
             client_us: Cpu::of_exited_children().since(&client_before).total_us() / requests as f64,
         }

@@ -2,9 +2,10 @@
 //! available keyspace with Redis, Dynomite and Kvrocks, and a linearizable keyspace with etcd.
 //!
 //! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its
-//! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `overload` or
-//! `stutter`. Each store has three servers that sync their logs before replying, and acknowledges a put once
-//! two servers have it. Compare only ratios within one run; targets are printed but not enforced.
+//! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `compaction`,
+//! `overload`, `idle` or `stutter`. Each store has three servers that sync their logs before replying, and
+//! acknowledges a put once two servers have it. Compare only ratios within one run; targets are printed but
+//! not enforced.
 //! `benches/methods.md` lists the differences between the stores.
 
 mod available;
@@ -20,6 +21,7 @@ mod linearizable;
 mod overload;
 mod program;
 mod redis;
+mod redis_benchmark;
 mod resp;
 mod store;
 mod stutter;
@@ -94,6 +96,7 @@ struct Subject {
 fn main() {
     anser_testkit::block_on(async {
         available::compare().await;
+        available::compaction::run().await;
         // A turn spans many of etcd's backend commits, which are 100 ms apart.
         if let Some(sizes) = Sizes::of("peers/linearizable/throughput", Duration::from_millis(1_500)) {
             let workloads = LINEARIZABLE_OPERATIONS
@@ -113,6 +116,7 @@ fn main() {
             Mode::Test => failover::compare(Schedule::TEST).await,
         }
         overload::run_selected().await;
+        overload::idle::run().await;
         match Mode::of("peers/stutter") {
             Mode::Skip => {}
             Mode::Measure => stutter::run(stutter::Plan::FULL).await,

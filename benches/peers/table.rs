@@ -15,11 +15,7 @@ pub struct Measurement {
 impl Measurement {
     /// The median of each figure.
     pub fn medians(turns: &[Measurement]) -> Measurement {
-        let median = |of: fn(&Measurement) -> f64| {
-            let mut figures: Vec<f64> = turns.iter().map(of).collect();
-            figures.sort_by(f64::total_cmp);
-            figures[figures.len() / 2]
-        };
+        let median = |of: fn(&Measurement) -> f64| spread(turns.iter().map(of))[1];
         Measurement {
             per_second: median(|turn| turn.per_second),
             p50_us: median(|turn| turn.p50_us),
@@ -28,6 +24,20 @@ impl Measurement {
             client_us: median(|turn| turn.client_us),
         }
     }
+}
+
+/// The minimum, median and maximum of some figures.
+pub fn spread(figures: impl IntoIterator<Item = f64>) -> [f64; 3] {
+    let mut figures: Vec<f64> = figures.into_iter().collect();
+    figures.sort_by(f64::total_cmp);
+    let last = figures.len() - 1;
+    [figures[0], f64::midpoint(figures[last / 2], figures[last.div_ceil(2)]), figures[last]]
+}
+
+/// Formats the median of some figures and their range, with this many decimals.
+pub fn with_range(figures: impl IntoIterator<Item = f64>, decimals: usize) -> String {
+    let [least, median, most] = spread(figures);
+    format!("{median:.decimals$} ({least:.decimals$} to {most:.decimals$})")
 }
 
 /// Prints the column headings.

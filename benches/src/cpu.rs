@@ -61,6 +61,18 @@ impl Cpu {
     }
 }
 
+/// The CPU time of the running threads whose names start with `prefix`. Unlike a [`Cpu`], it is not rounded
+/// to ticks.
+pub fn of_threads(pids: &[u32], prefix: &str) -> Duration {
+    let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten());
+    let nanoseconds = threads.filter_map(|thread| {
+        let read = |file: &str| fs::read_to_string(thread.path().join(file)).ok();
+        read("comm").filter(|name| name.starts_with(prefix))?;
+        read("schedstat")?.split(' ').next()?.parse::<u64>().ok()
+    });
+    Duration::from_nanos(nanoseconds.sum())
+}
+
 /// Waits until the CPU time that `spent` reports has almost stopped growing. Returns the time waited.
 pub async fn settle(spent: impl Fn() -> Cpu) -> Duration {
     let started = Instant::now();

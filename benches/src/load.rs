@@ -12,9 +12,9 @@ pub fn any_of(keys: u64, n: u64) -> u64 {
     n * STRIDE % keys
 }
 
-/// The name of key `n`.
+/// The name of key `n`, as `redis-benchmark` writes it.
 pub fn key(n: u64) -> String {
-    format!("user:{n:011}")
+    format!("key:{n:012}")
 }
 
 /// The value of key `n`, distinct for each key.

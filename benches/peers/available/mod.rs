@@ -3,6 +3,7 @@
 //!
 //! An error or a wrong value in a turn fails the run, but only after the tables are complete.
 
+pub mod compaction;
 mod report;
 mod rows;
 mod settings;
@@ -10,6 +11,7 @@ mod subject;
 
 use crate::cluster::Cluster;
 use crate::ledger;
+use crate::redis_benchmark::RedisBenchmark;
 use anser_benches::mode::Mode;
 use anser_benches::servers::{NODES, Servers};
 use anser_testkit::memory;
@@ -17,10 +19,13 @@ use report::Line;
 use rows::{DATA_SETS, DataSet, Row};
 use settings::Settings;
 use std::time::Duration;
-use subject::{Clients, Length, Subject};
+use subject::{Clients, Driver, Length, Subject};
 
 /// The unmeasured start of a row, which opens the connections.
 const WARM_UP: Duration = Duration::from_millis(300);
+/// The requests of the same warm-up for `redis-benchmark`, for each request in flight and in addition.
+const WARM_UP_REQUESTS_EACH: u64 = 100;
+const WARM_UP_REQUESTS: u64 = 500;
 /// The warm-up of a row that runs at a share of each store's capacity, which it measures.
 const CAPACITY_PROBE: Duration = Duration::from_secs(3);
 /// From this size, a Redis without pipelines can be the faster one, since it overlaps transfers and syncs.
@@ -40,6 +45,7 @@ pub async fn compare() {
         ledger::test();
     }
     report::print_head();
+    let outside = RedisBenchmark::find();
     let mut results = Vec::new();
     for data in &DATA_SETS {
         let rows: Vec<Row> = data.rows.iter().filter(|row| mode_of(row) != Mode::Skip).copied().collect();
@@ -48,7 +54,7 @@ pub async fn compare() {
         }
         let subjects = load(data, rows.iter().any(|row| !row.is_evicted), &settings).await;
         for row in rows {
-            let lines = measure(data, &row, &subjects, &settings).await;
+            let lines = measure(data, &row, &subjects, outside.as_ref(), &settings).await;
             report::print(&row, &lines);
             results.push((row, lines));
         }
@@ -120,33 +126,38 @@ fn strategies(cluster: &Cluster, data: &DataSet, row: &Row) -> &'static [(&'stat
     }
 }
 
-/// Runs the turns of one row.
-async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Settings) -> Vec<Line> {
+/// Runs the turns of one row. Each store has a line for each of its drivers.
+async fn measure(
+    data: &DataSet,
+    row: &Row,
+    subjects: &[Subject],
+    outside: Option<&RedisBenchmark>,
+    settings: &Settings,
+) -> Vec<Line> {
     let time = settings.turn.unwrap_or(Duration::from_secs_f64(row.seconds));
     let length = Length::at_full_speed(time, if settings.is_test { TEST_SIZE } else { u64::MAX });
     let in_flight = row.in_flight.min(length.requests);
     let mut contenders = Vec::new();
     for subject in subjects {
+        let mut drivers = Vec::new();
         for (suffix, is_shared) in strategies(&subject.cluster, data, row) {
-            let clients = Clients::connect(&subject.cluster, in_flight, *is_shared).await;
-            let mut length = length;
-            if !settings.is_test {
-                let time = if row.capacity_share.is_some() { CAPACITY_PROBE } else { WARM_UP };
-                let (run, _) = subject.run_mix(&clients, Length { time, ..length }, row.mix).await;
-                let capacity = run.latency_us.len() as f64 / run.elapsed.as_secs_f64();
-                length.per_second = row.capacity_share.map(|share| share * capacity);
-                assert_eq!(run.failed, 0, "{}: the warm-up failed: {:?}", subject.name, run.failure);
-                subject.settle().await;
-            }
+            drivers.push((
+                *suffix,
+                Driver::Own(Clients::connect(&subject.cluster, in_flight, *is_shared).await),
+            ));
+        }
+        let outside = outside.filter(|_| data.suits_outside_client());
+        drivers.extend(outside.map(|program| (", redis-benchmark", Driver::Outside(program))));
+        for (suffix, driver) in drivers {
+            let length = if settings.is_test { length } else { warm_up(subject, &driver, length, row).await };
             let name = format!("{}{suffix}", subject.name);
-            let store = subject.cluster.name();
-            let line = Line { name, store, is_unpipelined: !is_shared, turns: Vec::new() };
-            contenders.push((subject, clients, length, line));
+            let line = Line { name, store: subject.cluster.name(), turns: Vec::new() };
+            contenders.push((subject, driver, length, line));
         }
     }
     for round in 1..=settings.turns {
-        for (subject, clients, length, line) in &mut contenders {
-            let turn = subject.turn(clients, *length, row, !settings.is_test).await;
+        for (subject, driver, length, line) in &mut contenders {
+            let turn = subject.turn(driver, *length, row, !settings.is_test).await;
             let name = &line.name;
             let turns = settings.turns;
             eprintln!("{}, turn {round} of {turns}, {name}: {:.0} operations/s", row.name, turn.per_second());
@@ -154,9 +165,32 @@ async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Set
         }
     }
     let mut lines = Vec::new();
-    for (_, clients, _, line) in contenders {
-        clients.close().await;
+    for (_, driver, _, line) in contenders {
+        if let Driver::Own(clients) = driver {
+            clients.close().await;
+        }
         lines.push(line);
     }
     lines
+}
+
+/// Runs the unmeasured start of a line. Returns the length of its turns, which may depend on the throughput.
+async fn warm_up(subject: &Subject, driver: &Driver<'_>, length: Length, row: &Row) -> Length {
+    let is_outside = matches!(driver, Driver::Outside(_));
+    let time = if row.capacity_share.is_some() { CAPACITY_PROBE } else { WARM_UP };
+    let requests =
+        if is_outside { WARM_UP_REQUESTS + WARM_UP_REQUESTS_EACH * row.in_flight } else { u64::MAX };
+    let run = subject.drive(driver, Length::at_full_speed(time, requests), row).await;
+    assert_eq!(run.failed, 0, "{}: the warm-up failed: {:?}", subject.name, run.failure);
+    subject.settle().await;
+    let capacity = run.succeeded as f64 / run.elapsed.as_secs_f64();
+    Length {
+        time: length.time,
+        requests: if is_outside {
+            (capacity * length.time.as_secs_f64()) as u64 + 1
+        } else {
+            length.requests
+        },
+        per_second: row.capacity_share.map(|share| share * capacity),
+    }
 }

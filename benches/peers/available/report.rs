@@ -1,6 +1,7 @@
 //! Summarizes the turns of the comparison of available stores as Markdown tables.
 
 use super::rows::Row;
+use crate::table::{spread, with_range};
 use anser_benches::cpu::Cpu;
 use std::time::Duration;
 
@@ -37,8 +38,6 @@ pub struct Line {
     pub name: String,
     /// `Anser`, `Redis`, `Dynomite` or `Kvrocks`.
     pub store: &'static str,
-    /// Whether each request in flight has its own connection.
-    pub is_unpipelined: bool,
     pub turns: Vec<Turn>,
 }
 
@@ -62,14 +61,16 @@ impl Turn {
 impl Line {
     /// A figure's minimum, median and maximum over the turns.
     fn spread(&self, of: impl Fn(&Turn) -> f64) -> [f64; 3] {
-        let mut figures: Vec<f64> = self.turns.iter().map(of).collect();
-        figures.sort_by(f64::total_cmp);
-        let last = figures.len() - 1;
-        [figures[0], f64::midpoint(figures[last / 2], figures[last.div_ceil(2)]), figures[last]]
+        spread(self.turns.iter().map(of))
     }
 
     fn per_second(&self) -> f64 {
         self.spread(Turn::per_second)[1]
+    }
+
+    fn ratio_to(&self, other: &Line) -> String {
+        let turns = self.turns.iter().zip(&other.turns);
+        with_range(turns.map(|(own, other)| own.per_second() / other.per_second()), 2)
     }
 
     fn total(&self, of: impl Fn(&Turn) -> Option<f64>) -> Option<f64> {
@@ -123,34 +124,32 @@ pub fn print(row: &Row, lines: &[Line]) {
     }
 }
 
-/// Prints the median throughput of each Anser variant relative to the peers, for the rows that have peers.
+/// Prints the throughput of each line of Anser relative to each peer's best line, for the rows that have
+/// peers. Each turn gives one ratio.
 pub fn print_ratios(results: &[(Row, Vec<Line>)]) {
     let at_full_speed = results.iter().filter(|(row, _)| row.capacity_share.is_none());
     let mut compared =
         at_full_speed.filter(|(_, lines)| lines.iter().any(|line| line.store != "Anser")).peekable();
     if compared.peek().is_some() {
         println!(
-            "\n| row | store | relative to Dynomite without pipelines | target | to Dynomite's best | \
-             to Redis's best | to Kvrocks's best |\n|---|---|---|---|---|---|---|"
+            "\n| row | store | relative to Dynomite's best | target | to Redis's best | to Kvrocks's best |\n\
+             |---|---|---|---|---|---|"
         );
     }
     for (row, lines) in compared {
-        let best = |of: fn(&&Line) -> bool| lines.iter().filter(of).map(Line::per_second).reduce(f64::max);
-        let peers = [
-            best(|line| line.store == "Dynomite" && line.is_unpipelined),
-            best(|line| line.store == "Dynomite"),
-            best(|line| line.store == "Redis"),
-            best(|line| line.store == "Kvrocks"),
-        ];
+        let peers = ["Dynomite", "Redis", "Kvrocks"].map(|store| {
+            let own = lines.iter().filter(|line| line.store == store);
+            own.max_by(|a, b| a.per_second().total_cmp(&b.per_second()))
+        });
         for (place, line) in lines.iter().filter(|line| line.store == "Anser").enumerate() {
-            let [baseline, dynomite, redis, kvrocks] =
-                peers.map(|peer| cell(peer, |peer| format!("{:.2}", line.per_second() / peer)));
+            let [dynomite, redis, kvrocks] =
+                peers.map(|peer| peer.map_or_else(|| "-".into(), |peer| line.ratio_to(peer)));
             let (name, target) = match place {
                 0 => (format!(" `{}`", row.name), row.target),
                 _ => (String::new(), None),
             };
             let target = cell(target, |target| format!("{target:.2}"));
-            println!("|{name} | {} | {baseline} | {target} | {dynomite} | {redis} | {kvrocks} |", line.name);
+            println!("|{name} | {} | {dynomite} | {target} | {redis} | {kvrocks} |", line.name);
         }
     }
 }

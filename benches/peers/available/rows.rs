@@ -4,8 +4,8 @@ use crate::ledger::mix;
 use anser_cli::zipfian::{Zipfian, scramble};
 
 /// The smallest memory limit that a node accepts.
-const MEMORY_BYTES_MIN: u64 = 128 << 20;
-const YCSB_VALUE_BYTES: usize = 1_000;
+pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
+pub const YCSB_VALUE_BYTES: usize = 1_000;
 
 /// Rows that share one cluster per store. Gets precede puts, so that every store serves them from equal data.
 pub struct DataSet {
@@ -34,7 +34,7 @@ pub struct Row {
     pub capacity_share: Option<f64>,
     /// The default duration of a turn.
     pub seconds: f64,
-    /// Anser's target throughput, relative to Dynomite with one connection per request in flight.
+    /// Anser's target throughput, relative to Dynomite's best.
     pub target: Option<f64>,
 }
 
@@ -124,6 +124,11 @@ pub const DATA_SETS: [DataSet; 7] = [
 ];
 
 impl DataSet {
+    /// Whether `redis-benchmark` drives the stores too. It cannot overwrite in turn, or mix its commands.
+    pub fn suits_outside_client(&self) -> bool {
+        self.rows.iter().all(|row| matches!(row.mix, Mix::Get | Mix::Insert))
+    }
+
     /// Five times as much data as the smallest memory limit.
     const fn on_disk(value_bytes: usize, load_in_flight: u64, rows: &'static [Row]) -> DataSet {
         let keys = (5 * MEMORY_BYTES_MIN).div_ceil(value_bytes as u64);

@@ -38,17 +38,12 @@ pub struct Generator {
 
 impl Generator {
     /// Opens the connections, and writes the keys that gets need. Each SDK client connects to every node.
-    pub async fn connect(servers: &Servers, scenario: Scenario, connections: usize) -> Rc<Generator> {
-        let pool = if scenario.uses_gateway { Some(Pool::connect(servers, connections).await) } else { None };
-        let count = if scenario.uses_gateway { 1 } else { connections.div_ceil(usize::from(NODES)) };
-        let mut clients = Vec::new();
-        while clients.len() < count {
-            let batch = (0..CONNECTING_MAX.min(count - clients.len())).map(|_| connect_fully(servers));
-            for client in join_all(batch).await {
-                let keyspace = client.keyspace("default");
-                clients.push((client, keyspace));
-            }
-        }
+    pub async fn connect(servers: &Servers, scenario: Scenario) -> Rc<Generator> {
+        let Scenario { uses_gateway, connections, .. } = scenario;
+        let pool = if uses_gateway { Some(Pool::connect(servers, connections).await) } else { None };
+        let clients = connect_clients(servers, if uses_gateway { 1 } else { connections }).await;
+        let with_keyspace = |client: Client| (client.clone(), client.keyspace("default"));
+        let clients: Vec<_> = clients.into_iter().map(with_keyspace).collect();
         let ledger = Ledger::new(scenario.value_bytes);
         if scenario.is_get {
             for n in 0..READ_KEYS {
@@ -174,6 +169,17 @@ impl Generator {
         let run = load::run(VERIFYING_MAX, move |at| at < count, check).await;
         assert_eq!(run.failed, 0, "the check of {count} keys failed: {:?}", run.failure);
     }
+}
+
+/// Connects enough clients for this many connections in total, each to every node.
+pub async fn connect_clients(servers: &Servers, connections: usize) -> Vec<Client> {
+    let count = connections.div_ceil(usize::from(NODES));
+    let mut clients = Vec::new();
+    while clients.len() < count {
+        let batch = (0..CONNECTING_MAX.min(count - clients.len())).map(|_| connect_fully(servers));
+        clients.extend(join_all(batch).await);
+    }
+    clients
 }
 
 /// Connects a client. The SDK dials a node only when it needs it, so this sends a request to every node.

@@ -1,23 +1,27 @@
-//! Offers Anser twice its capacity on 2,000 connections, and measures its memory, refusals and recovery.
+//! Offers Anser twice its capacity on thousands of connections, and measures its goodput, memory and
+//! recovery. Each turn measures the capacity again, since it changes as compaction sets in.
 //!
 //! The nodes and the generator run on separate CPUs. Otherwise the generator would take the nodes' CPU time
 //! as its rate grows, and requests would wait in the generator instead of the nodes. A lost write or a node
 //! that exits fails the run; a missed target does not.
 
 mod generator;
+pub mod idle;
 mod phase;
 mod pool;
 mod scenario;
 
+use crate::table::with_range;
 use anser_benches::mode::Mode;
-use anser_benches::servers::{self, NODES, Servers};
+use anser_benches::servers::{self, Servers};
 use anser_testkit::memory;
 use generator::Generator;
-use phase::Phase;
+use phase::{Phase, Sample};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
 use scenario::Scenario;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -32,18 +36,42 @@ const SPARE_FILES: u64 = 256;
 
 /// The size of a run.
 struct Plan {
-    connections: usize,
-    /// The duration of each phase before the overload.
-    short: Duration,
-    /// The duration of the overload, and of the recovery.
-    long: Duration,
+    turns: usize,
+    closed_loop: Duration,
+    overload: Duration,
+    /// It outlasts the clients' throttles, which would lower the next turn's capacity.
+    recovery: Duration,
 }
 
 impl Plan {
-    const FULL: Plan =
-        Plan { connections: 2_000, short: Duration::from_secs(5), long: Duration::from_secs(15) };
-    const TEST: Plan =
-        Plan { connections: 6, short: Duration::from_millis(50), long: Duration::from_millis(50) };
+    const FULL: Plan = Plan {
+        turns: 5,
+        closed_loop: Duration::from_secs(2),
+        overload: Duration::from_secs(6),
+        recovery: Duration::from_secs(5),
+    };
+    const TEST: Plan = Plan { turns: 1, closed_loop: BRIEF, overload: BRIEF, recovery: BRIEF };
+}
+
+const BRIEF: Duration = Duration::from_millis(50);
+
+/// One overload.
+struct Turn {
+    /// Two closed loops, the overload and the recovery.
+    phases: [Phase; 4],
+    /// The highest goodput of the closed loops, and of this overload and the previous one. A closed loop can
+    /// leave the nodes idle at times, and would then understate the capacity.
+    capacity: f64,
+}
+
+impl Turn {
+    fn overload(&self) -> &Phase {
+        &self.phases[2]
+    }
+
+    fn recovery(&self) -> &Phase {
+        &self.phases[3]
+    }
 }
 
 /// Runs the scenarios that the arguments select.
@@ -51,77 +79,97 @@ pub async fn run_selected() {
     for scenario in scenario::ALL {
         match Mode::of(&format!("peers/overload/{}", scenario.name)) {
             Mode::Skip => {}
-            Mode::Measure => run(scenario, Plan::FULL).await,
+            Mode::Measure => {
+                let connections = count_from("BENCH_CONNECTIONS").unwrap_or(scenario.connections);
+                let turns = count_from("BENCH_TURNS").unwrap_or(Plan::FULL.turns);
+                run(Scenario { connections, ..scenario }, Plan { turns, ..Plan::FULL }).await
+            }
             Mode::Test => {
-                run(
-                    Scenario { in_flight: 4, competitors: scenario.competitors.min(1), ..scenario },
-                    Plan::TEST,
-                )
-                .await
+                let competitors = scenario.competitors.min(1);
+                run(Scenario { in_flight: 4, connections: 6, competitors, ..scenario }, Plan::TEST).await
             }
         }
     }
 }
 
+fn count_from(variable: &str) -> Option<usize> {
+    let count = std::env::var(variable).ok()?.parse().ok().filter(|count| *count > 0);
+    Some(count.unwrap_or_else(|| panic!("{variable} must be a positive integer")))
+}
+
 /// Runs a scenario, and prints its table.
 async fn run(scenario: Scenario, plan: Plan) {
-    let connections = std::env::var("BENCH_CONNECTIONS").map_or(plan.connections, |text| {
-        text.parse().ok().filter(|count| *count > 0).expect("BENCH_CONNECTIONS must be a positive integer")
-    });
-    allow_files(connections as u64 + SPARE_FILES);
+    allow_files(scenario.connections as u64 + SPARE_FILES);
     let cpus = sched_getaffinity(None).unwrap();
     let numbers: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|cpu| cpus.is_set(*cpu)).collect();
     let node_cpus = &numbers[..(numbers.len() / 2).max(1)];
     move_to(node_cpus);
     let servers = start();
     move_to(&numbers[numbers.len() / 2..]);
-    eprintln!("overload (processes {:?}): opening {connections} connections", servers.pids());
-    let generator = Generator::connect(&servers, scenario, connections).await;
+    eprintln!("overload (processes {:?}): opening {} connections", servers.pids(), scenario.connections);
+    let generator = Generator::connect(&servers, scenario).await;
     let competitors = compete(node_cpus, scenario.competitors);
-    let mut phases = vec![watch("idle", &servers, tokio::time::sleep(plan.short)).await];
-    for (name, factor) in [("warm-up", 1), ("closed loop", 1), ("wider closed loop", 4)] {
-        phases.push(
-            watch(name, &servers, generator.closed_loop(factor * scenario.in_flight, plan.short)).await,
-        );
+    generator.closed_loop(scenario.in_flight, 2 * plan.closed_loop).await;
+    let mut turns = Vec::new();
+    for _ in 0..plan.turns {
+        turns.push(turn(&servers, &generator, scenario, &plan, turns.last()).await);
     }
-    let goodput = |phase: &Phase| phase.goodput(&generator.samples.borrow());
-    let capacity = goodput(&phases[2]).max(goodput(&phases[3]));
-    if capacity == 0.0 {
-        Phase::print_table(&phases, &generator.samples.borrow());
-        panic!("no request succeeded while the capacity was measured");
-    }
-    let mut tasks = JoinSet::new();
-    for (name, factor, time) in
-        [("normal", NORMAL, plan.short), ("overload", OVERLOAD, plan.long), ("recovery", NORMAL, plan.long)]
-    {
-        phases.push(watch(name, &servers, generator.open_loop(factor * capacity, time, &mut tasks)).await);
-    }
-    tasks.join_all().await;
     drop(competitors);
     sched_setaffinity(None, &cpus).unwrap();
+    print(scenario, &turns, &generator);
+    if !scenario.is_get {
+        generator.verify().await;
+        println!("every acknowledged put was read back, and no failed one");
+    }
+}
 
-    let [limits] = servers.metrics(["anser_memory_target_bytes"]);
-    let limit_mib = limits.unwrap() as u64 / u64::from(NODES) / (1 << 20);
-    let share = 100.0 * goodput(&phases[5]) / capacity;
-    println!("\n{}: {connections} connections, and {limit_mib} MiB per node", scenario.name);
-    println!("the goodput under overload is {share:.0} % of the capacity; target 80 %\n");
-    Phase::print_table(&phases, &generator.samples.borrow());
+async fn turn(
+    servers: &Servers,
+    generator: &Rc<Generator>,
+    scenario: Scenario,
+    plan: &Plan,
+    previous: Option<&Turn>,
+) -> Turn {
+    let closed_loop = |in_flight| generator.closed_loop(in_flight, plan.closed_loop);
+    let narrow = watch("closed loop", servers, closed_loop(scenario.in_flight)).await;
+    let wide = watch("wider closed loop", servers, closed_loop(4 * scenario.in_flight)).await;
+    let goodput = |phase: &Phase| phase.goodput(&generator.samples.borrow());
+    let capacity =
+        goodput(&narrow).max(goodput(&wide)).max(previous.map_or(0.0, |turn| goodput(turn.overload())));
+    assert!(capacity > 0.0, "no request succeeded while the capacity was measured");
+    let mut tasks = JoinSet::new();
+    let overload = generator.open_loop(OVERLOAD * capacity, plan.overload, &mut tasks);
+    let overload = watch("overload", servers, overload).await;
+    let recovery = generator.open_loop(NORMAL * capacity, plan.recovery, &mut tasks);
+    let recovery = watch("recovery", servers, recovery).await;
+    tasks.join_all().await;
+    Turn { capacity: capacity.max(goodput(&overload)), phases: [narrow, wide, overload, recovery] }
+}
+
+fn print(scenario: Scenario, turns: &[Turn], generator: &Generator) {
+    let samples = generator.samples.borrow();
+    let figure = |of: &dyn Fn(&Turn) -> f64, decimals| with_range(turns.iter().map(of), decimals);
+    let recovery_s = |turn: &Turn| turn.recovery().recovery(&samples).map(|time| time.as_secs_f64());
+    println!("\n{}: {} connections\n", scenario.name, scenario.connections);
+    Phase::print_table(turns.iter().flat_map(|turn| &turn.phases), &samples);
+    println!(
+        "\n{}: capacity {} per second; goodput {} %, target 75 %; unknown {} %; recovery {} s",
+        scenario.name,
+        figure(&|turn| turn.capacity, 0),
+        figure(&|turn| 100.0 * turn.overload().goodput(&samples) / turn.capacity, 0),
+        figure(&|turn| 100.0 * turn.overload().unknown_share(&samples), 1),
+        figure(&|turn| recovery_s(turn).unwrap_or(f64::INFINITY), 1),
+    );
     let (attempts, refused) = generator.attempts();
-    let count = generator.samples.borrow().len();
-    println!("\n{count} requests took {attempts} attempts, of which {refused} were refused or held back");
-    for phase in &phases {
+    println!(
+        "{} requests took {attempts} attempts, of which {refused} were refused or held back",
+        samples.len()
+    );
+    for phase in turns.iter().flat_map(|turn| &turn.phases) {
         let omitted = generator.omitted.borrow().iter().filter(|due| phase.contains(**due)).count();
         if omitted > 0 {
             println!("{}: the generator was short of CPU time, and omitted {omitted} requests", phase.name);
         }
-    }
-    match phases.last().unwrap().recovery(&generator.samples.borrow()) {
-        Some(time) => println!("recovered {:.1} s after the overload", time.as_secs_f64()),
-        None => println!("not recovered within {:?}", plan.long),
-    }
-    if !scenario.is_get {
-        generator.verify().await;
-        println!("every acknowledged put was read back, and no failed one");
     }
 }
 

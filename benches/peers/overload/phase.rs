@@ -81,12 +81,18 @@ impl Phase {
         None
     }
 
-    pub fn print_table(phases: &[Phase], samples: &[Sample]) {
+    /// The share of the requests due in this phase whose outcome is unknown.
+    pub fn unknown_share(&self, samples: &[Sample]) -> f64 {
+        let due = samples.iter().filter(|sample| self.contains(sample.due));
+        due.clone().filter(|sample| sample.outcome == Outcome::Unknown).count() as f64 / due.count() as f64
+    }
+
+    pub fn print_table<'a>(phases: impl Iterator<Item = &'a Phase>, samples: &[Sample]) {
         println!(
             "| phase | sent/s | goodput/s | outcomes | median, p99 of acknowledged, ms | largest node, MiB | \
              nodes' CPU | generator's CPU |\n|---|---|---|---|---|---|---|---|"
         );
-        phases.iter().for_each(|phase| phase.print(samples));
+        phases.for_each(|phase| phase.print(samples));
     }
 
     /// Prints a line of the table. Outcomes and latencies are those of the requests due in this phase.

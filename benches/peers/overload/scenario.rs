@@ -20,6 +20,8 @@ pub struct Scenario {
     /// The busy threads that compete with the nodes for each of their CPUs. A get costs the generator about
     /// as much as the nodes, so it cannot overload them at their full speed.
     pub competitors: usize,
+    /// The connections of all clients to all nodes.
+    pub connections: usize,
 }
 
 const PUT: Scenario = Scenario {
@@ -32,10 +34,11 @@ const PUT: Scenario = Scenario {
     value_bytes: 10_000,
     in_flight: 128,
     competitors: 0,
+    connections: 2_000,
 };
 const GET: Scenario = Scenario { name: "get/quorum", is_get: true, value_bytes: 100, competitors: 9, ..PUT };
 
-pub const ALL: [Scenario; 7] = [
+pub const ALL: [Scenario; 8] = [
     PUT,
     Scenario { name: "put/500ms", timeout: Duration::from_millis(500), ..PUT },
     Scenario { name: "put/one", level: Level::Count(1), ..PUT },
@@ -43,4 +46,5 @@ pub const ALL: [Scenario; 7] = [
     Scenario { name: "put/gateway", uses_gateway: true, ..PUT },
     GET,
     Scenario { name: "get/one", level: Level::Count(1), ..GET },
+    Scenario { name: "get/4000", connections: 4_000, ..GET },
 ];
