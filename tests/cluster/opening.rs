@@ -135,9 +135,9 @@ fn init_and_join_wait_for_as_long_as_a_node_opens_its_store() {
         assert_eq!(fs::read_to_string(log).unwrap().matches("accepts no connections yet").count(), 1);
     }
     obstacles.into_iter().for_each(Obstacle::remove);
-    for command in &mut commands {
+    for (command, log) in commands.iter_mut().zip(&logs) {
         wait_for("the command ends", READY_WITHIN, || command.try_wait().unwrap().is_some());
-        assert!(command.wait().unwrap().success());
+        assert!(command.wait().unwrap().success(), "{}", fs::read_to_string(log).unwrap());
     }
     wait_for("both nodes are ready", READY_WITHIN, || nodes.iter().all(|node| node.answers("/ready")));
 }

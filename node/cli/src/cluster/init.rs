@@ -14,7 +14,7 @@ use anser_client::HostProfile;
 use anser_model::ring::{ClusterSpec, MemberState, NodeName, Record, RosterEntry};
 use anser_model::{ClusterId, NodeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
-use anser_proto::{Body, Capability, Role};
+use anser_proto::{Body, Capability, Refusal, Role};
 use anser_quic::{
     BadHostPort, ClientConnection, ClientEndpoint, ConnectError, Credentials, HostPort, Identity, Kind,
     Rejection,
@@ -310,22 +310,34 @@ async fn dial(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnec
 }
 
 /// Sends an admin request. `label` names the node in error messages.
+///
+/// A node accepts connections just before it has loaded its membership state, and refuses requests until
+/// then. Such a refusal has no effect, so the request is repeated.
 pub(crate) async fn admin_request(
     connection: &ClientConnection,
     label: &str,
     request: AdminRequest,
 ) -> Result<AdminReply> {
-    let reply = connection
-        .call(Role::Membership, Body::Admin(request), REQUEST_TIMEOUT)
-        .await
-        .with_context(|| format!("{label} did not answer"))?;
+    let started = Instant::now();
+    let reply = loop {
+        let call = connection.call(Role::Membership, Body::Admin(request.clone()), REQUEST_TIMEOUT);
+        let reply = call.await.with_context(|| format!("{label} did not answer"))?;
+        let is_temporary = matches!(reply, Body::Refused(Refusal::NotServing | Refusal::Busy));
+        if !is_temporary || started.elapsed() > REQUEST_TIMEOUT {
+            break reply;
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    };
     match reply {
         Body::AdminReply(reply) => Ok(reply),
-        Body::Refused(anser_proto::Refusal::NotAllowed) => {
+        Body::Refused(Refusal::NotAllowed) => {
             let line = format!(
                 "{label} allows only operators to do this; use a profile with an operator certificate"
             );
             Err(Failure::new(FailureKind::NotAllowed, line).into())
+        }
+        Body::Refused(Refusal::NotServing | Refusal::Busy) => {
+            bail!("{label} does not serve requests yet; see its /ready, and try again")
         }
         other => bail!("{label} sent an unexpected reply: {}", other.name()),
     }
