@@ -76,7 +76,10 @@ async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant, probes: &mut Probe
         REFRESH_INTERVAL
     };
     let used = shared.used.load(Ordering::Relaxed);
-    if refreshed.elapsed() >= every && (used || is_any_unreachable) {
+    // A node cannot refuse a request for the ring, and those of a thousand clients take much of a small
+    // node's time. The routine ones can wait, since replies reveal a new ring version.
+    let is_deferred = every == REFRESH_INTERVAL && view.peers.iter().any(|peer| peer.is_overloaded());
+    if refreshed.elapsed() >= every && (used || is_any_unreachable) && !is_deferred {
         shared.used.store(false, Ordering::Relaxed);
         shared.outdated.store(false, Ordering::Relaxed);
         *refreshed = Instant::now();
