@@ -118,6 +118,7 @@ impl Drop for LargeKey {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn siblings_merged_past_64_mib_are_read_and_resolved_but_cannot_grow() {
     let large = LargeKey::written_in_isolation(&[("ANSER_LIMITS_MEMORY", "2GiB")]);
     let path = &large.path();

@@ -1,6 +1,6 @@
 //! Soak test for leaks: each node's file descriptors, threads and memory stay flat over many requests.
 //!
-//! `ANSER_SOAK_REQUESTS=1000000 cargo test --test cluster soak` runs a million requests.
+//! `ANSER_SOAK_REQUESTS=1000000 cargo test --test cluster -- --ignored soak` runs a million requests.
 
 use anser_client::{Client, GetOptions, PutOptions};
 use anser_testkit::ledger::{keyspace, name, scatter};
@@ -65,6 +65,7 @@ async fn requests(client: &Client, count: u64) {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn descriptors_threads_and_memory_stay_flat() {
     let settings = &[("ANSER_LIMITS_MEMORY", MEMORY)];
     let cluster = TestCluster::start_as(Setup { settings, alone: true, ..Setup::default() });
