@@ -16,7 +16,7 @@ use anser_benches::mode::Mode;
 use anser_benches::servers::{self, Servers};
 use anser_testkit::memory;
 use generator::Generator;
-use phase::{Phase, Sample};
+use phase::Phase;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};

@@ -112,7 +112,7 @@ mod tests {
     fn puts_with_a_short_timeout_meet_the_targets_only_with_the_throttle() {
         let scenario = SCENARIOS.into_iter().find(|scenario| scenario.name == "put/500ms").unwrap();
         let capacity = capacity(scenario, 0);
-        let measure = |omitted| overload(World::new(scenario, omitted, 0), capacity, 3);
+        let measure = |omitted| overload(World::new(scenario, omitted, 0), capacity, 8);
         let [complete, unthrottled] = [None, Some(Mechanism::Throttle)].map(measure);
         assert!(complete.meets_targets() && !unthrottled.meets_targets(), "{complete}; {unthrottled}");
     }
