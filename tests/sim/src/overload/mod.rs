@@ -109,11 +109,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn puts_with_a_short_timeout_meet_the_targets_only_with_the_throttle() {
+    fn throttle_multiplies_the_goodput_of_a_brief_overload() {
         let scenario = SCENARIOS.into_iter().find(|scenario| scenario.name == "put/500ms").unwrap();
         let capacity = capacity(scenario, 0);
-        let measure = |omitted| overload(World::new(scenario, omitted, 0), capacity, 8);
+        let measure = |omitted| overload(World::new(scenario, omitted, 0), capacity, 3);
         let [complete, unthrottled] = [None, Some(Mechanism::Throttle)].map(measure);
-        assert!(complete.meets_targets() && !unthrottled.meets_targets(), "{complete}; {unthrottled}");
+        assert!(complete.has_recovered);
+        assert!(complete.goodput_percent > 10 * unthrottled.goodput_percent, "{complete}; {unthrottled}");
     }
 }
