@@ -103,3 +103,24 @@ impl Session for PatientSession {
         self.0.export_keying_material(output, label, context)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The `max_ack_delay` that results from encoded parameters. Only `Debug` reveals it.
+    fn delay_ms(mut encoded: &[u8], reader: Side) -> u16 {
+        let parameters = TransportParameters::read(reader, &mut encoded).unwrap();
+        let text = format!("{:?}", with_ack_delay(&parameters, reader));
+        let rest = text.split_once(" max_ack_delay: ").unwrap().1;
+        rest.split_once(',').unwrap().0.parse().unwrap()
+    }
+
+    #[test]
+    fn only_the_default_ack_delay_is_lengthened() {
+        for reader in [Side::Client, Side::Server] {
+            assert_eq!(delay_ms(&[], reader), CLIENT_ACK_DELAY_MS_MAX);
+            assert_eq!(delay_ms(&[MAX_ACK_DELAY_ID, 1, 40], reader), 40);
+        }
+    }
+}
