@@ -4,7 +4,7 @@
 //! Every node is connected to every other, so a fixed interval between nodes would cost each node traffic in
 //! proportion to the cluster's size.
 
-/// The interval on a client's connection. Each keep-alive costs a node about half as much CPU time as a get,
+/// The interval on a client's connection. Each keep-alive costs a node about as much CPU time as a get,
 /// and a node may have thousands of idle clients.
 pub const CLIENT_KEEP_ALIVE_MS: u64 = 5_000;
 
