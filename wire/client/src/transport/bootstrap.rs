@@ -228,23 +228,23 @@ pub(crate) async fn fetch_ring(
     let plain = |why: &str| AddressError { why: why.to_owned(), not_allowed: false };
     let connection = endpoint.connect(address, ADDRESS_TIMEOUT).await.map_err(dial_error)?;
     let started = Instant::now();
-    loop {
-        let left = ADDRESS_TIMEOUT.saturating_sub(started.elapsed());
+    let left = || ADDRESS_TIMEOUT.saturating_sub(started.elapsed());
+    let mut refusal = None;
+    while left() > Duration::ZERO {
         let body = Body::Client(ClientRequest::DescribeRing);
-        let (answer, clock) = attempt::classify(connection.call(Role::Membership, body, left).await);
+        let (answer, clock) = attempt::classify(connection.call(Role::Membership, body, left()).await);
         match answer {
             Attempt::Done(Outcome::Ring(ring)) => {
                 return Ok(RingResponse { connection, ring, clock: clock.unwrap_or_default() });
             }
-            Attempt::NotReady | Attempt::Overloaded if left > NOT_READY_RETRY => {
-                tokio::time::sleep(NOT_READY_RETRY).await;
-            }
             Attempt::NotReady => {
-                return Err(plain(
-                    "the node is not serving yet, or was removed; its /ready page has the reason",
-                ));
+                refusal = Some("the node is not serving yet, or was removed; its /ready page has the reason");
             }
-            Attempt::Overloaded => return Err(plain("the node is overloaded")),
+            Attempt::Overloaded => refusal = Some("the node is overloaded"),
+            // The last retry may have too little time for a reply, so the previous refusal is the reason.
+            Attempt::NotSent | Attempt::Unknown { .. } if refusal.is_some() && !connection.is_closed() => {
+                break;
+            }
             Attempt::NotSent => return Err(plain("the connection was lost")),
             Attempt::Unknown { why, .. } => return Err(plain(why)),
             // The node learned of the revocation only after the handshake.
@@ -256,7 +256,9 @@ pub(crate) async fn fetch_ring(
                 return Err(plain("the node sent an unexpected reply"));
             }
         }
+        tokio::time::sleep(NOT_READY_RETRY.min(left())).await;
     }
+    Err(plain(refusal.unwrap_or("unreachable: timed out")))
 }
 
 /// Describes a failed dial, without the address.

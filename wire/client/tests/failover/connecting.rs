@@ -3,8 +3,10 @@
 use crate::nodes::Nodes;
 use crate::{FULL_ROTATION, SHORT, VALUE};
 use anser_client::{Client, ClientBuilder, ErrorKind};
+use anser_proto::client::{Failure, Outcome};
 use std::fs::read;
 use std::net::UdpSocket;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[tokio::test]
 async fn dead_addresses_do_not_delay_connecting() {
@@ -28,6 +30,17 @@ async fn requests_avoid_a_member_that_was_dead_while_connecting() {
         keys.put("k", VALUE).await.unwrap();
     }
     assert_eq!(client.counts().attempts, FULL_ROTATION as u64);
+}
+
+#[tokio::test]
+async fn refusal_of_the_ring_is_reported_although_the_last_retry_times_out() {
+    let nodes = Nodes::start(1);
+    let has_replied = AtomicBool::new(false);
+    nodes.script_ring(0, move || {
+        (!has_replied.swap(true, Ordering::Relaxed)).then_some(Outcome::Failed(Failure::NotReady))
+    });
+    let error = nodes.client("client").await.unwrap_err();
+    assert!(error.to_string().contains("not serving yet, or was removed"), "{error}");
 }
 
 #[tokio::test]

@@ -30,6 +30,9 @@ type OthersScript = dyn Fn(&ClientRequest) -> Option<Outcome> + Send + Sync;
 /// A node's reply to an operator's request.
 type AdminScript = dyn Fn() -> AdminReply + Send + Sync;
 
+/// A node's reply to a request for the ring.
+type RingScript = dyn Fn() -> Option<Outcome> + Send + Sync;
+
 /// One mock node's script, and the writes that it received.
 #[derive(Default)]
 struct MockNode {
@@ -40,6 +43,7 @@ struct MockNode {
     script: Mutex<Option<Box<Script>>>,
     others: OnceLock<Box<OthersScript>>,
     admin: OnceLock<Box<AdminScript>>,
+    ring_script: OnceLock<Box<RingScript>>,
 }
 
 /// The mock nodes, and a directory with client credentials.
@@ -175,6 +179,11 @@ impl Nodes {
         }
     }
 
+    /// Replaces one node's replies to requests for the ring.
+    pub fn script_ring(&self, at: usize, script: impl Fn() -> Option<Outcome> + Send + Sync + 'static) {
+        assert!(self.mocks[at].ring_script.set(Box::new(script)).is_ok());
+    }
+
     /// Offers the requests that are unanswered so far to `script`, once.
     pub fn reply_late(&self, script: impl Fn(&ClientRequest) -> Option<Outcome>) {
         for mock in &self.mocks {
@@ -240,7 +249,10 @@ impl MockNode {
 
     fn answer(&self, request: &ClientRequest) -> Option<Outcome> {
         match request {
-            ClientRequest::DescribeRing => self.ring.get().cloned().map(Outcome::Ring),
+            ClientRequest::DescribeRing => match self.ring_script.get() {
+                Some(script) => script(),
+                None => self.ring.get().cloned().map(Outcome::Ring),
+            },
             ClientRequest::Put(put) => {
                 self.writes.lock().unwrap().push(*put.clone());
                 match self.script.lock().unwrap().as_ref() {
