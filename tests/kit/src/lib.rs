@@ -42,3 +42,27 @@ pub use process::{descriptors, descriptors_except, is_alive, signal, threads};
 pub use running::Running;
 pub use rustix::process::Signal;
 pub use wait::{READY_WITHIN, SOON, STOP_WITHIN, block_on, wait_for};
+
+/// Compiles the programs in the README and the manual. They are not in the SDK's package.
+#[cfg(doctest)]
+mod manual {
+    #[doc = include_str!("../../../README.md")]
+    struct Readme;
+
+    #[doc = include_str!("../../../node/docs/reference/scan.md")]
+    struct Scans;
+    #[doc = include_str!("../../../node/docs/reference/groups.md")]
+    struct Groups;
+    #[doc = include_str!("../../../node/docs/reference/watch.md")]
+    struct Watches;
+    #[doc = include_str!("../../../node/docs/reference/transactions.md")]
+    struct Transactions;
+
+    #[doc = include_str!("../../../node/docs/reference/types.md")]
+    struct Types;
+    #[doc = include_str!("../../../node/docs/reference/large-collections.md")]
+    struct LargeCollections;
+
+    #[doc = include_str!("../../../node/docs/reference/sdk.md")]
+    struct Sdk;
+}

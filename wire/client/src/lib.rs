@@ -73,6 +73,11 @@
 //! |---|---|
 //! | `blocking` | the module `blocking`, for programs without an async runtime |
 //! | `tracing` | a `DEBUG` span for each read and write, and an event for each failed attempt |
+//! | `ring`, the default, or `aws-lc-rs` | the crypto provider of rustls |
+//!
+//! rustls has a default provider only while exactly one is enabled in the whole program, and otherwise its
+//! builders panic. So if your program uses rustls with aws-lc-rs, which is the default of rustls, give this
+//! crate `default-features = false, features = ["aws-lc-rs"]`.
 
 pub mod access;
 mod admin;
@@ -122,27 +127,7 @@ pub use profile::{HostProfile, Profile, ProfileError};
 pub use replace::StoredValue;
 pub use revision::Revision;
 
-/// Compiles the programs in the README and the manual.
+/// Compiles the program in the package's README.
 #[cfg(doctest)]
-mod manual {
-    #[doc = include_str!("../../../README.md")]
-    struct Readme;
-
-    #[doc = include_str!("../../../node/docs/reference/scan.md")]
-    struct Scans;
-    #[doc = include_str!("../../../node/docs/reference/groups.md")]
-    struct Groups;
-    #[doc = include_str!("../../../node/docs/reference/watch.md")]
-    struct Watches;
-    #[doc = include_str!("../../../node/docs/reference/transactions.md")]
-    struct Transactions;
-
-    #[doc = include_str!("../../../node/docs/reference/types.md")]
-    struct Types;
-    #[doc = include_str!("../../../node/docs/reference/large-collections.md")]
-    struct LargeCollections;
-
-    #[cfg(feature = "blocking")]
-    #[doc = include_str!("../../../node/docs/reference/sdk.md")]
-    struct Sdk;
-}
+#[doc = include_str!("../README.md")]
+struct Readme;

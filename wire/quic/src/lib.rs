@@ -22,12 +22,24 @@
 //!
 //! From the bottom up: `tls`, `connection`, `stream`, then `client` and `server`. The server's tasks keep
 //! their common state in `server::shared`.
+//!
+//! # Cargo features
+//!
+//! `server` adds the node's side and the issuing of certificates, which the SDK leaves off. `ring` or
+//! `aws-lc-rs` selects the crypto provider of rustls.
+
+// The lower layers also hold what only the server calls. The build with the server finds code that is unused.
+#![cfg_attr(not(feature = "server"), allow(dead_code))]
+
+#[cfg(not(any(feature = "ring", feature = "aws-lc-rs")))]
+compile_error!("no crypto provider is selected; enable the feature `ring` or `aws-lc-rs` of `anser-client`");
 
 mod client;
 mod connection;
 mod host_port;
 mod log_limiter;
 mod rejection;
+#[cfg(feature = "server")]
 mod server;
 mod stream;
 #[cfg(test)]
@@ -40,15 +52,19 @@ pub use connection::settings::SOCKET_BUFFER_BYTES;
 pub use host_port::{BadHostPort, HostPort, Unresolved};
 pub use log_limiter::LogLimiter;
 pub use rejection::{ConnectError, Rejection, upgrade_advice};
-pub use server::backlog::Backlog;
-pub use server::cluster_cell::ClusterCell;
-pub use server::config::{BindError, Clock, Limits, NetworkConfig};
-pub use server::inbound_sink::{InboundSink, Source};
-pub use server::network::{NetworkHandle, NodeNetwork};
-pub use server::peer_bytes::{ByteCounts, PeerBytes};
-pub use server::placeholder::Placeholder;
-pub use server::shared::sessions::LOCAL_SESSION;
-pub use server::stats::{Direction, Stats, Traffic};
+#[cfg(feature = "server")]
+pub use server::{
+    backlog::Backlog,
+    cluster_cell::ClusterCell,
+    config::{BindError, Clock, Limits, NetworkConfig},
+    inbound_sink::{InboundSink, Source},
+    network::{NetworkHandle, NodeNetwork},
+    peer_bytes::{ByteCounts, PeerBytes},
+    placeholder::Placeholder,
+    shared::sessions::LOCAL_SESSION,
+    stats::{Direction, Stats, Traffic},
+};
+#[cfg(feature = "server")]
 pub use tls::certificates::{
     CA_DAYS, CertificateError, LEAF_DAYS, PemPair, certify, certify_node, cluster_of_ca, create_ca,
     generate_key, identity_of, issue, renew, renew_until, share_a_certificate, signing_ca,

@@ -118,8 +118,9 @@ pub(crate) fn endpoint_config(credentials: &Credentials, boot: u64) -> io::Resul
 }
 
 /// The QUIC and TLS settings for accepting connections.
+#[cfg(feature = "server")]
 pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerConfig, rustls::Error> {
-    let tls = crate::tls::verify::acceptor_config(credentials)?;
+    let tls = crate::tls::acceptor::acceptor_config(credentials)?;
     let tls = quinn::crypto::rustls::QuicServerConfig::try_from(tls)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));

@@ -5,9 +5,9 @@
 //! stateless reset key, are derived from the private key.
 
 use crate::tls::identity::{CertificateInfo, Identity};
+use crate::tls::provider::provider;
 use anser_proto::Version;
 use rustls::RootCertStore;
-use rustls::crypto::ring::sign::any_supported_type;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::fs;
@@ -104,7 +104,9 @@ impl Credentials {
         let der = PrivateKeyDer::from_pem_slice(key.pem)
             .map_err(|_| key.error("contains no private key in PEM format"))?;
         let secret = blake3::derive_key("anser-quic 2026 secrets of an endpoint", der.secret_der());
-        let signer = any_supported_type(&der)
+        let signer = provider()
+            .key_provider
+            .load_private_key(der)
             .map_err(|error| key.error(format!("cannot use the private key: {error}")))?;
         let leaf = CertifiedKey::new(chain, signer);
         leaf.keys_match().map_err(|_| {

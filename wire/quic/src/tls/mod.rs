@@ -1,7 +1,11 @@
 //! Identities, certificates and credentials, and their verification in mutual TLS.
 
+#[cfg(feature = "server")]
+pub(crate) mod acceptor;
+#[cfg(feature = "server")]
 pub(crate) mod certificates;
 pub(crate) mod credential_files;
 pub(crate) mod credentials;
 pub(crate) mod identity;
+mod provider;
 pub(crate) mod verify;

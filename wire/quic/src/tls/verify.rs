@@ -1,4 +1,5 @@
-//! The rustls configuration and certificate verifiers. Both sides verify each other in every handshake.
+//! The rules for certificates, and a dialler's rustls configuration. Both sides verify each other in every
+//! handshake.
 //!
 //! Invariant: the chain ends at a trusted CA, the cluster name matches, and the acceptor is a node. Only TLS
 //! 1.3 is used, without resumption (which would reuse an old certificate) or 0-RTT (which can be replayed).
@@ -10,18 +11,13 @@
 use crate::rejection::Rejection;
 use crate::tls::credentials::Credentials;
 use crate::tls::identity::{CertificateInfo, Identity, Kind};
+use crate::tls::provider::provider;
 use anser_proto::Version;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
-    SignatureScheme,
-};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,13 +34,6 @@ struct NodeVerifier {
     roots: Arc<RootCertStore>,
     cluster: String,
     algorithms: WebPkiSupportedAlgorithms,
-}
-
-/// Verifies the dialler's certificate.
-#[derive(Debug)]
-struct DiallerVerifier {
-    chain: Arc<dyn ClientCertVerifier>,
-    cluster: String,
 }
 
 /// The TLS configuration of a dialler.
@@ -66,26 +55,8 @@ pub(crate) fn dialler_config(credentials: &Credentials) -> Result<rustls::Client
     Ok(config)
 }
 
-/// The TLS configuration of an accepting node.
-pub(crate) fn acceptor_config(credentials: &Credentials) -> Result<rustls::ServerConfig, Error> {
-    let provider = provider();
-    let chain = WebPkiClientVerifier::builder_with_provider(credentials.roots(), Arc::clone(&provider))
-        .build()
-        .map_err(|error| Error::General(error.to_string()))?;
-    let verifier = DiallerVerifier { chain, cluster: credentials.identity().cluster.clone() };
-    let mut config = rustls::ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(Arc::new(verifier))
-        .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(credentials.leaf())));
-    config.alpn_protocols = names_of(credentials.versions());
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    config.max_early_data_size = 0;
-    Ok(config)
-}
-
 /// The ALPN protocol names of `versions`.
-fn names_of(versions: &[Version]) -> Vec<Vec<u8>> {
+pub(super) fn names_of(versions: &[Version]) -> Vec<Vec<u8>> {
     versions.iter().map(|version| format!("{ALPN}{version}").into_bytes()).collect()
 }
 
@@ -97,10 +68,6 @@ pub(crate) fn version_of(connection: &quinn::Connection) -> Version {
     let known = Version::ALL.into_iter().zip(names_of(&Version::ALL)).find(|(_, known)| *known == name);
     // The default is unreachable, since ALPN only selects a name that both sides offered.
     known.map_or(Version::ONE, |(version, _)| version)
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// The identity in the remote side's certificate.
@@ -133,13 +100,13 @@ pub(crate) fn has_trusted_issuer(connection: &quinn::Connection, credentials: &C
 }
 
 /// Checks that a certificate with a valid chain belongs to `cluster`, and returns its holder's role.
-fn check_identity(leaf: &CertificateDer<'_>, cluster: &str) -> Result<Kind, Rejection> {
+pub(super) fn check_identity(leaf: &CertificateDer<'_>, cluster: &str) -> Result<Kind, Rejection> {
     let identity = Identity::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)?;
     if identity.cluster == cluster { Ok(identity.kind) } else { Err(Rejection::OtherCluster) }
 }
 
 /// Classifies a failed chain verification.
-fn chain_failure(error: &Error) -> Rejection {
+pub(super) fn chain_failure(error: &Error) -> Rejection {
     match error {
         Error::InvalidCertificate(
             CertificateError::Expired
@@ -158,7 +125,7 @@ fn chain_failure(error: &Error) -> Rejection {
 }
 
 /// Wraps the reason in an error whose text ends with it. That text is sent to the remote side.
-fn refused(why: Rejection) -> Error {
+pub(super) fn refused(why: Rejection) -> Error {
     Error::Other(OtherError(Arc::new(why)))
 }
 
@@ -206,47 +173,5 @@ impl ServerCertVerifier for NodeVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
-    }
-}
-
-impl ClientCertVerifier for DiallerVerifier {
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chain.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let verified = self
-            .chain
-            .verify_client_cert(leaf, intermediates, now)
-            .map_err(|error| refused(chain_failure(&error)))?;
-        check_identity(leaf, &self.cluster).map_err(refused)?;
-        Ok(verified)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain.verify_tls12_signature(message, leaf, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain.verify_tls13_signature(message, leaf, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chain.supported_verify_schemes()
     }
 }
