@@ -305,6 +305,22 @@ fn code_has_no_todo_or_debug_macros() {
     }
 }
 
+/// In the product, only a crate's `platform` module may use what macOS lacks.
+#[test]
+fn linux_calls_are_in_platform_modules() {
+    let words =
+        ["\"/proc", "\"proc/", "\"/sys", "os::linux", "rustix::thread", "preadv2", "fadvise", "Boottime"];
+    let is_product = |name: &str| !name.starts_with("tests/") && !name.starts_with("benches/");
+    for name in sources().iter().map(|path| relative(path)) {
+        if is_product(&name) && !name.contains("/src/platform") {
+            let text = fs::read_to_string(root().join(&name)).expect("a source file");
+            for word in words {
+                assert!(!text.contains(word), "{name} has {word}; move the call to the crate's `platform`");
+            }
+        }
+    }
+}
+
 #[test]
 fn comments_fit_the_line_width() {
     let mut too_wide = Vec::new();

@@ -23,6 +23,17 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 
+  # For development only. The benchmarks and the scripts in .ci need Linux.
+  macos:
+    if: github.event_name != 'schedule'
+    runs-on: macos-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --component clippy && rustup default 1.95
+      - run: cargo clippy --all-targets --locked -- -D warnings
+      - run: ulimit -n 10240 && cargo test --locked --no-fail-fast
+
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest

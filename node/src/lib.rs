@@ -6,6 +6,7 @@
 pub mod config;
 pub mod http;
 pub mod metrics;
+pub mod platform;
 pub mod runtime;
 
 pub use anser_disk as disk;

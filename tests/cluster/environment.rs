@@ -83,6 +83,7 @@ fn node_ignores_reload_signals() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn small_node_shortens_the_purge_delay_unless_one_is_set() {
     const DELAY: &str = "MIMALLOC_PURGE_DELAY";
     let cases: [(&[_], _); 3] = [

@@ -168,7 +168,9 @@ fn endpoints_export_the_metrics_that_dashboards_use() {
     check_page(&page);
     check_sets(&node.samples());
     check_values(&cluster);
-    check_process(node);
+    if cfg!(target_os = "linux") {
+        check_process(node);
+    }
     api(&cluster);
     console::check_files(node);
     console::check_healthy(&cluster);

@@ -21,10 +21,15 @@ mod data_centres;
 mod delete_keys;
 mod demo;
 mod dev;
+// Its faults are injected with LD_PRELOAD.
+#[cfg(target_os = "linux")]
 mod disk_faults;
 mod disk_full;
 mod environment;
 mod expiry;
+// It needs `prlimit`.
+#[cfg(target_os = "linux")]
+mod failed_writes;
 mod failure_detection;
 #[cfg(feature = "faults")]
 mod faults;
@@ -63,6 +68,7 @@ mod sample_data;
 mod scan;
 mod scrub;
 mod sdk;
+#[cfg(target_os = "linux")]
 mod service_unit;
 mod siblings;
 mod slow_requests;

@@ -3,6 +3,8 @@
 mod autoscaling;
 mod healing;
 mod outages;
+// It needs GNU `env`, and flags of pseudo-terminals that macOS lacks.
+#[cfg(target_os = "linux")]
 mod terminal;
 
 use anser_client::ring::{MemberChange, NodeName, Weight};

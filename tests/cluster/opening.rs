@@ -3,13 +3,13 @@
 use crate::redis::Connection;
 use anser_testkit::api_client::Http;
 use anser_testkit::standalone::{Site, StandaloneNode};
-use anser_testkit::{READY_WITHIN, Running, SOON, free_port, http_get, wait_for};
-use rustix::fs::{CWD, FileType, Mode, mknodat};
+use anser_testkit::{READY_WITHIN, Running, SOON, free_port, http_get, run, wait_for};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Longer than `init` and `join` wait for a node that does not answer, including their last attempt.
@@ -28,7 +28,7 @@ impl Obstacle {
         let file = site.path().join(format!("data-{node}/store/tables/conf"));
         let original = site.path().join(format!("conf-{node}"));
         fs::rename(&file, &original).unwrap();
-        mknodat(CWD, &file, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
+        run(Command::new("mkfifo").arg(&file), b"").exits(0);
         Obstacle { file, original }
     }
 
@@ -56,7 +56,7 @@ fn wait_held_up(node: &StandaloneNode) -> Value {
     page
 }
 
-fn init(site: &Site, node: u16) -> std::process::Command {
+fn init(site: &Site, node: u16) -> Command {
     site.command(&["init", "--profile", "alice.toml", "--member", &format!("n{node}={}", site.address(node))])
 }
 

@@ -76,6 +76,7 @@ fn counts(cluster: &TestCluster) -> Vec<(usize, usize)> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn garbage_on_the_udp_ports_changes_nothing() {
     let cluster = TestCluster::start_with(&["--no-restart"]);
     let real = first_flight(cluster.profile());

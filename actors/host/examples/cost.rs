@@ -150,8 +150,8 @@ impl EffectSink for Switchboard {
 
 /// The CPU time of this thread in nanoseconds.
 fn cpu_ns() -> u64 {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
-    text.split(' ').next().and_then(|ns| ns.parse().ok()).expect("a number")
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
 fn bare(outstanding: u64) -> u64 {

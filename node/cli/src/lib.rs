@@ -24,6 +24,7 @@ mod node;
 mod output;
 mod parse;
 mod password;
+mod platform;
 mod ring_error;
 mod store;
 mod suggestions;
@@ -199,9 +200,7 @@ fn on_one_thread(command: impl Future<Output = Result<(), Failure>>) -> Result<(
 
 /// Runs the command given in the process's arguments, and returns its exit status.
 pub fn main() -> ExitCode {
-    // Transparent huge pages quadruple the memory use of an idle node. Failing to disable them is otherwise
-    // harmless.
-    let _ignored = rustix::thread::disable_transparent_huge_pages(true);
+    platform::disable_huge_pages();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return report_parse_error(&error),

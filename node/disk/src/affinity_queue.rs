@@ -182,6 +182,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs CPU affinity")]
     fn item_goes_to_the_reader_on_the_submitters_cpu() {
         for place in 0..AffinityQueue::<u32>::new().readers() {
             let queue = AffinityQueue::new();

@@ -1,6 +1,6 @@
 //! File system calls needed for durability.
 
-use rustix::fs::{Advice, fadvise};
+use crate::platform;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub(super) fn remove_dir_if_exists(dir: &Path) -> io::Result<()> {
 /// Drops a file's pages from the OS page cache, so that later reads reach the disk. After a failed write the
 /// cache would otherwise keep serving the unwritten data, even to the next process.
 pub(super) fn drop_page_cache(file: &File) {
-    if let Err(error) = fadvise(file, 0, None, Advice::DontNeed) {
+    if let Err(error) = platform::evict(file) {
         tracing::warn!(target: LOG_TARGET, "cannot drop unwritten data from the page cache: {error}");
     }
 }

@@ -22,7 +22,7 @@
 //!   it keeps both in the `table_database`.
 //! - `sled_trees` makes a sled database durable.
 //! - `jobs`, `pins`, `config`, `progress`, `commit_times` and the generic parts: queues, retries, time
-//!   slices, syncs, free space and injected delays.
+//!   slices, syncs, free space, injected delays and the `platform`.
 //!
 //! Invariants:
 //! - Nothing is reported durable before a completed flush and `fdatasync`.
@@ -49,6 +49,7 @@ mod handle;
 pub mod inspect;
 mod jobs;
 mod pins;
+mod platform;
 mod port;
 mod probes;
 mod progress;

@@ -9,6 +9,8 @@ mod formats;
 mod killed;
 mod migration;
 mod pins;
+// Its recorder of system calls is loaded with LD_PRELOAD.
+#[cfg(target_os = "linux")]
 mod power;
 mod read_only;
 mod reclaim;

@@ -8,7 +8,7 @@
 //! | [`auth`], [`tls`] | identifying clients |
 //! | [`stalls`] | input that has waited while the process did not run |
 //! | [`config`], [`duration`] | settings |
-//! | [`refusals`], [`metrics`], [`process`] | reports for the operator |
+//! | [`refusals`], [`metrics`], [`process`], [`platform`] | reports for the operator |
 //!
 //! Everything runs on the network thread, one task per connection, so the gateway adds no thread switch. Only
 //! scripts and password hashes run elsewhere.
@@ -22,6 +22,7 @@ pub mod config;
 pub mod duration;
 pub mod http;
 pub mod metrics;
+pub mod platform;
 pub mod process;
 pub mod redis;
 pub mod refusals;

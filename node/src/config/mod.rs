@@ -6,7 +6,6 @@
 mod api;
 mod disk_capacity;
 mod environment;
-mod memory;
 mod paths;
 mod raw;
 mod redis;
@@ -23,6 +22,7 @@ pub use timers::Timers;
 
 use crate::disk::CommitLog;
 use crate::duration::OrOff;
+use crate::platform;
 use anser_coordinator::Group;
 use anser_gateway::http::AllowedHosts;
 use anser_model::key::VALUE_BYTES_MAX;
@@ -305,7 +305,7 @@ fn check_rebalance_bandwidth(size: ByteSize) -> Result<u64, String> {
 /// A quarter of the available memory or of the disk space, whichever is less. The memtables must fit on the
 /// disk when writes stop, and memory beyond the disk's capacity is useless.
 fn default_memory_bytes(data_dir: &Path) -> u64 {
-    let all = memory::available_bytes(Path::new("/"));
+    let all = platform::available_memory_bytes();
     (all.min(disk_capacity::bytes(data_dir)) / 4).max(MEMORY_BYTES_MIN)
 }
 

@@ -4,6 +4,7 @@
 //! second. A value that the system does not report is left out.
 
 use crate::disk::FORMAT;
+use crate::platform;
 use anser_gateway::process::Usage;
 use anser_proto::Version;
 use rustix::process::{Resource, getrlimit};
@@ -28,10 +29,10 @@ pub(super) fn register(commit: &'static str) {
 
 /// The `process_` metrics, in the text format.
 pub(crate) fn render() -> String {
-    let usage = Usage::read();
+    let usage = anser_gateway::platform::usage();
     let used = |value: fn(&Usage) -> f64| usage.as_ref().map(value);
     let limit = |resource| Some(getrlimit(resource).current.unwrap_or(u64::MAX) as f64);
-    let open_files = std::fs::read_dir("/proc/self/fd").ok().map(|files| files.count() as f64);
+    let open_files = platform::open_descriptors().ok().map(|count| count as f64);
     let metrics = [
         (
             "cpu_seconds_total",

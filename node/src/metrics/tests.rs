@@ -10,11 +10,11 @@ const SAMPLE_BYTES: u64 = 8;
 const TRIES: u64 = 10;
 
 fn resident_bytes() -> u64 {
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
-    pages.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096
+    anser_gateway::platform::usage().unwrap().resident_kib << 10
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the resident size")]
 async fn memory_does_not_grow_without_scrapes() {
     let recorder = PrometheusBuilder::new().set_buckets(&[1.0, 2.0]).unwrap().build_recorder();
     let page = recorder.handle();

@@ -92,6 +92,9 @@ fn interrupted_restore_is_repeated_with_overwrite(cluster: &TestCluster, intact:
 }
 
 fn failed_output_is_an_error(cluster: &TestCluster) {
+    if !cfg!(target_os = "linux") {
+        return eprintln!("skipped: there is no /dev/full");
+    }
     for line in ["backup -", "export"] {
         let full = Stdio::from(File::options().write(true).open("/dev/full").unwrap());
         let closed = Stdio::from(std::io::pipe().unwrap().1);

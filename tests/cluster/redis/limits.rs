@@ -53,7 +53,9 @@ fn client_that_never_reads_is_closed(gateways: &Gateways, other: &mut Connection
         is_served_promptly(other);
         closed_for_buffers(gateways) == 1.0
     });
-    assert!(resident_bytes(gateways.cluster.nodes[0].pid()) < 512 << 20);
+    if cfg!(target_os = "linux") {
+        assert!(resident_bytes(gateways.cluster.nodes[0].pid()) < 512 << 20);
+    }
     assert!(std::iter::from_fn(|| silent.try_reply()).count() < 64);
 }
 

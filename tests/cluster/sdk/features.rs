@@ -32,9 +32,11 @@ pub fn blocking_client_serves_several_threads(cluster: &TestCluster) {
     assert_eq!(found, [Some(2), Some(2), None]);
     assert_eq!(numbers.counter("t1").add(3).wait().unwrap(), 5);
     assert_eq!(numbers.delete_prefix("t2").wait().unwrap(), 1);
-    assert_eq!(client_threads(), 1);
-    drop(numbers);
-    wait_for("the client's thread has ended", SOON, || client_threads() == 0);
+    if cfg!(target_os = "linux") {
+        assert_eq!(client_threads(), 1);
+        drop(numbers);
+        wait_for("the client's thread has ended", SOON, || client_threads() == 0);
+    }
 }
 
 pub fn blocking_client_has_conditions_and_leases(cluster: &TestCluster) {

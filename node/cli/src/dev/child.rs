@@ -62,7 +62,7 @@ impl NodeProcess {
         let log = fs::OpenOptions::new().create(true).append(true).open(self.log_path())?;
         // The node's stdin is an idle pipe. It closes however this process exits, and `--supervised` then
         // stops the node.
-        let binary = own_binary();
+        let binary = own_binary().context("cannot find the path of this program")?;
         let mut command = Command::new(&binary);
         for (name, _) in std::env::vars_os().filter(|(name, value)| !self.plan.inherits(name, value)) {
             command.env_remove(name);
@@ -183,8 +183,8 @@ impl NodeProcess {
     }
 }
 
-/// The path of this executable. If a build has replaced the file, the original is still at `/proc/self/exe`.
-fn own_binary() -> PathBuf {
+/// The path of this executable, or another way to it if a build has replaced the file.
+fn own_binary() -> std::io::Result<PathBuf> {
     let existing = std::env::current_exe().ok().filter(|path| path.exists());
-    existing.unwrap_or_else(|| PathBuf::from("/proc/self/exe"))
+    existing.map_or_else(anser_node::platform::running_program, Ok)
 }

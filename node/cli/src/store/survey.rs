@@ -149,7 +149,7 @@ async fn termination_signal() {
     let hangup = SignalKind::hangup();
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate(), hangup]
         .into_iter()
-        .filter(|kind| *kind != hangup || !ignores_hangup())
+        .filter(|kind| *kind != hangup || !crate::platform::ignores_hangup())
         .filter_map(|kind| signal(kind).ok())
         .collect::<Vec<_>>();
     std::future::poll_fn(|context| {
@@ -157,14 +157,6 @@ async fn termination_signal() {
         if received { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
-}
-
-/// Whether the process ignores SIGHUP, as under `nohup`.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored =
-        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    ignored.is_some_and(|signals| signals & 1 != 0)
 }
 
 /// Silences panics outside the main thread. sled panics on corrupt data, also in its own threads, and those

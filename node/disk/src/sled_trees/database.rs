@@ -333,7 +333,7 @@ impl Database {
     }
 
     /// Blocks writes and syncs while the guard is held.
-    #[cfg(test)]
+    #[cfg(all(test, target_os = "linux"))]
     pub fn freeze(&self) -> impl Sized {
         self.writing.write().unwrap()
     }

@@ -97,8 +97,7 @@ fn has_leftover(dir: &Path) -> bool {
 
 /// Whether this process has a deleted file of the directory open, which would still take its space.
 pub fn holds_deleted_file(dir: &Path) -> bool {
-    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
-    let mut files = descriptors.filter_map(|descriptor| std::fs::read_link(descriptor.path()).ok());
+    let mut files = crate::platform::open_files().into_iter();
     files.any(|file| file.starts_with(dir) && file.to_string_lossy().ends_with("(deleted)"))
 }
 

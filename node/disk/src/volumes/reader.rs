@@ -6,10 +6,11 @@
 //! Deliberately absent: verification of reads. Each chunk has a checksum, which covers its table and number.
 
 use super::map::{Row, RowMap, RowPart, row_parts};
+use crate::platform::{self, CORRUPTION_ERRORS};
 use anser_storage::store::StoreError;
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::io::Errno;
 use std::fs::File;
-use std::io::{self, ErrorKind, IoSliceMut};
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
@@ -36,8 +37,9 @@ pub(super) fn read_error(id: u64, error: &io::Error) -> StoreError {
         return StoreError::Corrupt(message);
     }
     match Errno::from_io_error(error) {
-        // File systems report their own corruption with the last two.
-        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN) => StoreError::Unreadable(message),
+        Some(code) if code == Errno::IO || CORRUPTION_ERRORS.contains(&code) => {
+            StoreError::Unreadable(message)
+        }
         Some(_) | None => StoreError::Failed(message),
     }
 }
@@ -122,11 +124,9 @@ impl VolumeReader<'_> {
     }
 
     fn read_at(&self, offset: u64, target: &mut [u8], wait: Wait) -> io::Result<()> {
-        if wait == Wait::Allowed {
-            return self.file.read_exact_at(target, offset);
+        match wait {
+            Wait::Allowed => self.file.read_exact_at(target, offset),
+            Wait::Never => platform::read_cached(&self.file, target, offset),
         }
-        let wanted = target.len();
-        let read = preadv2(&*self.file, &mut [IoSliceMut::new(target)], offset, ReadWriteFlags::NOWAIT)?;
-        if read == wanted { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
     }
 }

@@ -225,6 +225,7 @@ fn volume_is_deleted_with_its_last_table() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs reads from the page cache")]
 fn non_blocking_read_takes_only_small_blocks_of_open_files() {
     let fixture = Fixture::new();
     let sample = Sample::new(TABLE, [100, 30_000, 50_000]);
@@ -284,16 +285,14 @@ fn truncated_or_missing_file_is_corruption() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the paths of open files")]
 fn sealed_volumes_keep_no_descriptor_beyond_the_cache() {
     let fixture = Fixture::new();
     let sample = Sample::of_rows(TABLE, 4);
     assert!(fixture.write(&[&sample], 50_000).len() > 10);
     fixture.assert_holds(&sample);
-    let open_files = || {
-        let descriptors = fs::read_dir("/proc/self/fd").unwrap().flatten();
-        let files = descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
-        files.filter(|file| file.starts_with(fixture.directory.path())).count()
-    };
+    let is_own = |file: &PathBuf| file.starts_with(fixture.directory.path());
+    let open_files = || crate::platform::open_files().into_iter().filter(is_own).count();
     // One of sled's threads may briefly outlive a database.
     crate::tests::wait_until("only the cached files are open", || open_files() == 2);
 }

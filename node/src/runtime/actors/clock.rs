@@ -1,19 +1,13 @@
 //! The node's clocks, the only source of time for its machines.
 
+use crate::platform::MONOTONIC;
 use anser_gateway::stalls::StallDetector;
 use anser_machine::{ClockCorrection, Now};
 use anser_proto::Tick;
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-/// A monotonic clock that also counts the time during which the machine is suspended. With `Instant`, which
-/// does not, resuming would look like a jump of the system clock, and the node would keep an outdated time.
-#[cfg(target_os = "linux")]
-const MONOTONIC: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const MONOTONIC: ClockId = ClockId::Monotonic;
 
 /// Encodes a [`ClockCorrection::base_ms`] of `None`.
 const NO_BASE: i64 = i64::MIN;
@@ -77,6 +71,8 @@ impl Clock {
     }
 }
 
+/// Includes the time during which the machine is suspended. With `Instant`, which does not, resuming would
+/// look like a jump of the system clock, and the node would keep an outdated time.
 fn monotonic() -> Duration {
     Duration::try_from(clock_gettime(MONOTONIC)).unwrap_or_default()
 }

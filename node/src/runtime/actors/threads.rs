@@ -89,13 +89,7 @@ impl Arbiters {
 /// Starts an arbiter whose thread has this name in `top -H` and profiles.
 fn named(name: String) -> Arbiter {
     let arbiter = Arbiter::new();
-    #[cfg(target_os = "linux")]
-    arbiter.spawn_fn(move || {
-        // Best effort: only diagnostics use the name.
-        let _ = std::ffi::CString::new(name).map(|name| rustix::thread::set_name(&name));
-    });
-    #[cfg(not(target_os = "linux"))]
-    drop(name);
+    arbiter.spawn_fn(move || crate::platform::name_thread(&name));
     arbiter
 }
 

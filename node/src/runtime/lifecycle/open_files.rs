@@ -3,6 +3,7 @@
 //! The store has a fixed reserve. The connections come next, and more open volumes get whatever they leave.
 
 use crate::config::Config;
+use crate::platform::OPEN_FILES_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The log target that operators know for the limit on connections.
@@ -18,7 +19,7 @@ const OPEN_VOLUMES_MAX: u64 = 16_384;
 fn raise_limit(needed: u64) -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let current = current.unwrap_or(u64::MAX);
-    let raised = needed.min(maximum.unwrap_or(u64::MAX));
+    let raised = needed.min(maximum.unwrap_or(OPEN_FILES_MAX));
     let is_raised =
         raised > current && setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok();
     if is_raised { raised } else { current }

@@ -1,5 +1,6 @@
 //! Restarts the program with `exec`, which keeps its process ID, arguments and standard streams.
 
+use crate::platform;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -7,7 +8,10 @@ use std::process::Command;
 
 /// Returns only on failure.
 pub(super) fn in_place() -> io::Error {
-    command(Path::new("/proc/self/exe")).exec()
+    match platform::running_program() {
+        Ok(program) => command(&program).exec(),
+        Err(error) => error,
+    }
 }
 
 /// Adds an environment variable, right after startup. It runs the program by its path, which keeps the name

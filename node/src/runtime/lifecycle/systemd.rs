@@ -3,8 +3,8 @@
 //! A node counts as started once it listens. Not once it is ready, since a new node becomes ready only after
 //! `anser init`, which the operator runs after `systemctl start` has returned.
 
+use crate::platform;
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn notify(message: &str) {
 fn send(message: &str) -> io::Result<()> {
     let Some(target) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match target.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => platform::abstract_address(name)?,
         None => SocketAddr::from_pathname(&target)?,
     };
     let socket = UnixDatagram::unbound()?;

@@ -1,6 +1,7 @@
 //! Warns when the kernel limits UDP socket buffers. Linux caps the requested size without an error, and then
 //! drops packets in bursts.
 
+use crate::platform;
 use anser_quic::SOCKET_BUFFER_BYTES;
 use socket2::{Domain, Socket, Type};
 use std::io;
@@ -18,8 +19,7 @@ fn granted_bytes() -> io::Result<[usize; 2]> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, None)?;
     socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
     socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
-    // Linux reports twice the granted size, to account for its own bookkeeping.
-    Ok([socket.recv_buffer_size()? / 2, socket.send_buffer_size()? / 2])
+    platform::granted_buffer_bytes(&socket)
 }
 
 fn warning(granted_bytes: [usize; 2]) -> Option<String> {

@@ -6,6 +6,7 @@
 use super::{Service, Session};
 use crate::config::Config;
 use crate::metrics::CODES;
+use crate::platform;
 use crate::process::Usage;
 use crate::redis::session::pubsub::Audience;
 use crate::store::StoreError;
@@ -114,7 +115,7 @@ pub(super) fn reply(info: &Info, requested: &[Bytes]) -> Frame {
         uptime_s / (24 * 60 * 60),
     );
     let Info { connections, connections_max, blocked, buffer_bytes, .. } = info;
-    let usage = Usage::read();
+    let usage = platform::usage();
     let memory = usage.as_ref().map(Usage::memory_fields).unwrap_or_default();
     let errors = CODES.iter().zip(info.errors).filter(|(_, count)| *count > 0);
     let errors: Vec<String> = errors.map(|(code, count)| format!("errorstat_{code}:count={count}")).collect();

@@ -7,11 +7,16 @@ use std::fs::read_to_string;
 use std::iter::successors;
 use std::path::{Component, Path, PathBuf};
 
-/// Assumed if the OS reports nothing.
+/// Assumed on a system without `/proc`.
 const UNKNOWN_BYTES: u64 = 4 << 30;
 
-/// The available memory. `root` is the file system root, which tests replace.
-pub(super) fn available_bytes(root: &Path) -> u64 {
+/// The memory available to this process.
+pub(crate) fn available_memory_bytes() -> u64 {
+    available_bytes(Path::new("/"))
+}
+
+/// `root` is the file system root, which tests replace.
+fn available_bytes(root: &Path) -> u64 {
     let meminfo = read_to_string(root.join("proc/meminfo")).unwrap_or_default();
     limits(root).into_iter().chain(machine_bytes(&meminfo)).min().unwrap_or(UNKNOWN_BYTES)
 }
@@ -70,6 +75,11 @@ mod tests {
             write(path, text).unwrap();
         }
         available_bytes(root.path())
+    }
+
+    #[test]
+    fn system_without_proc_gets_the_assumed_size() {
+        assert_eq!(available_bytes(tempfile::tempdir().unwrap().path()), UNKNOWN_BYTES);
     }
 
     #[test]

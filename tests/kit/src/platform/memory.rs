@@ -1,6 +1,5 @@
 //! Reads the memory use and disk I/O of processes from `/proc`, and evicts files from the page cache.
 
-use rustix::fs::{Advice, fadvise};
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -51,7 +50,7 @@ pub fn evict(path: &Path) {
     } else if path.is_file()
         && let Ok(file) = File::open(path)
     {
-        fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+        super::evict_file(&file);
     }
 }
 

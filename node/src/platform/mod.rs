@@ -1,0 +1,17 @@
+//! The calls that only Linux has, and their fallbacks for development on other systems.
+//!
+//! Invariant: `linux` and `portable` have the same items, and the tests run the fallbacks on Linux too.
+
+#[cfg(target_os = "linux")]
+mod linux;
+mod memory;
+#[cfg(any(test, not(target_os = "linux")))]
+mod portable;
+#[cfg(test)]
+mod tests;
+
+#[cfg(target_os = "linux")]
+pub use linux::*;
+pub(crate) use memory::available_memory_bytes;
+#[cfg(not(target_os = "linux"))]
+pub use portable::*;
