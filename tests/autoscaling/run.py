@@ -31,16 +31,15 @@ sys.path.append(str(ROOT / "tests/kit"))
 import processes  # noqa: E402
 
 SMALLEST = 3
-LARGEST = 8
+LARGEST_MAX = 8
 # The positions, in the order of replacement, of the machines that are killed instead of leaving.
 KILLED = {0, 3, 6}
-VALIDITY_S = 120
 WRITE_INTERVAL_S = 0.1
 ACKNOWLEDGED_SHARE_MIN = 0.95
 # A dead member is replaced a minute after its death at the earliest.
 STEP_TIMEOUT_S = 400
 ISSUER_HOST = "127.0.3.100"
-HOSTS = [f"127.0.3.{number}" for number in range(1, 2 * LARGEST + 1)]
+HOSTS = [f"127.0.3.{number}" for number in range(1, 2 * LARGEST_MAX + 1)]
 STARTED = time.monotonic()
 
 
@@ -133,9 +132,11 @@ class Machine:
 class Group:
     """The platform: it starts and ends machines, and keeps the ready ones in a load balancer."""
 
-    def __init__(self, anser: Path, work: Path) -> None:
+    def __init__(self, anser: Path, work: Path, largest: int, validity_s: int) -> None:
         self.anser = str(anser)
         self.work = work
+        self.largest = largest
+        self.validity_s = validity_s
         self.port = free_port()
         self.seeds = ",".join(f"{host}:{self.port}" for host in HOSTS)
         self.command = [self.anser, "node", "--token-file", "token", "--seeds", self.seeds]
@@ -152,12 +153,13 @@ class Group:
         profile = f"--profile {certs / 'operator.toml'}"
         self.operate(f"certs cluster --cluster shop --dir {certs} --address {first} --issuer {issuer}")
         shutil.copy(certs / "token", self.work)
-        serve = f"certs serve --ca {certs} --listen {issuer} --seeds {self.seeds} --valid-for {VALIDITY_S}s"
+        serve = f"certs serve --ca {certs} --listen {issuer} --seeds {self.seeds}"
+        serve += f" --valid-for {self.validity_s}s"
         self.issuer = processes.start([self.anser, *serve.split()], self.work / "issuer.log")
         machines = self.launch(SMALLEST)
         self.operate(f"init {profile} --seeds {first} --partitions 64")
         self.put_in_service(machines)
-        self.operate(f"cluster auto-join {profile} --dc dc1 --names auto-* --max-nodes {LARGEST + 1}")
+        self.operate(f"cluster auto-join {profile} --dc dc1 --names auto-* --max-nodes {self.largest + 1}")
         (certs / "operator.key").unlink()
 
     def operate(self, line: str) -> None:
@@ -237,8 +239,8 @@ class Writer(threading.Thread):
 
 
 def scale(group: Group) -> None:
-    say(f"growing to {LARGEST} nodes")
-    group.put_in_service(group.launch(LARGEST - SMALLEST))
+    say(f"growing to {group.largest} nodes")
+    group.put_in_service(group.launch(group.largest - SMALLEST))
     say("replacing every machine")
     for position, old in enumerate(list(group.serving)):
         group.wait_until_safe()
@@ -250,10 +252,10 @@ def scale(group: Group) -> None:
             group.retire([old])
     group.wait_until_safe()
     say(f"shrinking to {SMALLEST} nodes")
-    group.retire(group.serving[: LARGEST - SMALLEST])
+    group.retire(group.serving[: group.largest - SMALLEST])
     group.wait_until_safe()
-    youngest = group.serving[-1]
-    wait_for("every first certificate has expired", lambda: time.monotonic() > youngest.started + VALIDITY_S)
+    expiry = group.serving[-1].started + group.validity_s
+    wait_for("every first certificate has expired", lambda: time.monotonic() > expiry)
 
 
 def check(group: Group, writer: Writer) -> None:
@@ -261,7 +263,7 @@ def check(group: Group, writer: Writer) -> None:
     alive = {member["address"] for member in members if member["state"] == "alive"}
     assert alive == {f"{machine.host}:{group.port}" for machine in group.serving}, members
     assert len(members) <= SMALLEST + len(KILLED), members
-    assert not set(group.serving) & set(group.launched[:LARGEST])
+    assert not set(group.serving) & set(group.launched[: group.largest])
 
     for key in writer.acknowledged:
         found = random.choice(group.serving).key("GET", key, "all")
@@ -273,9 +275,9 @@ def check(group: Group, writer: Writer) -> None:
         assert machine.page("/ready")[0] == 200
         assert "loaded new certificates" in machine.log.read_text(), f"{machine.host} has not renewed"
     issued = (group.work / "issuer.log").read_text()
-    assert issued.count("issued a certificate") >= len(HOSTS)
+    assert issued.count("issued a certificate") >= len(group.launched)
     renewals = issued.count("renewed a certificate")
-    assert renewals >= LARGEST, issued
+    assert renewals >= group.largest, issued
     secret = (group.work / "token").read_text().split(".")[1]
     for log in group.work.glob("*.log"):
         text = log.read_text()
@@ -288,11 +290,15 @@ def check(group: Group, writer: Writer) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--anser", type=Path, default=ROOT / "target/release/anser", help="the binary")
-    anser = parser.parse_args().anser.resolve(strict=True)
+    sizes = range(SMALLEST + 1, LARGEST_MAX + 1)
+    parser.add_argument("--largest", type=int, choices=sizes, default=LARGEST_MAX, help="the size to grow to")
+    parser.add_argument("--validity", type=int, default=120, metavar="SECONDS", help="of the certificates")
+    options = parser.parse_args()
+    anser = options.anser.resolve(strict=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     work = Path(tempfile.mkdtemp(prefix="anser-autoscaling-"))
     say(f"the logs are in {work}, which is kept after a failure")
-    group = Group(anser, work)
+    group = Group(anser, work, options.largest, options.validity)
     try:
         group.set_up()
         writer = Writer(group)

@@ -118,13 +118,14 @@ fn transactions_stage_their_commands(connection: &mut Connection, other: &mut Co
 #[test]
 #[ignore = "takes many minutes: it rewrites gigabytes of pages"]
 fn one_client_fills_a_sorted_set_with_two_million_members() {
-    const MEMBERS: u64 = 2_000_000;
     const PER_COMMAND: u64 = 1_000;
+    let commands: u64 = std::env::var("ANSER_SET_THOUSANDS").map_or(2_000, |count| count.parse().unwrap());
+    let count = commands * PER_COMMAND;
     let gateways = Gateways::start();
     let connection = &mut gateways.connect(0, LINEARIZABLE);
     let started = Instant::now();
     let mut slowest = Duration::ZERO;
-    for first in (0..MEMBERS).step_by(PER_COMMAND as usize) {
+    for first in (0..count).step_by(PER_COMMAND as usize) {
         let members: String =
             (first..first + PER_COMMAND).map(|number| format!(" {number} user:{number}")).collect();
         let sent = Instant::now();
@@ -141,6 +142,7 @@ fn one_client_fills_a_sorted_set_with_two_million_members() {
             );
         }
     }
-    assert_eq!(connection.run("ZCARD board"), Reply::Integer(MEMBERS as i64));
-    connection.expect("ZRANK board user:1999999", "1999999");
+    assert_eq!(connection.run("ZCARD board"), Reply::Integer(count as i64));
+    let last = count - 1;
+    connection.expect(&format!("ZRANK board user:{last}"), &last.to_string());
 }
