@@ -21,6 +21,8 @@ SITE = ROOT / "target/site"
 TOOLS = ROOT / "target/site-tools"
 HOME = Path("README.md")
 CONTENTS = Path("node/docs/README.md")
+# The READMEs of the SDK's packages, which are not part of the manual.
+PACKAGE_PAGES = "wire/*/README.md"
 IMAGES = {".png", ".svg"}
 
 # Code matches first, so that nothing in it is taken for a link.
@@ -140,7 +142,7 @@ def assemble(directory: Path) -> list[str]:
             book.add_target(target)
     book.add_source_index()
     book.write(Path("SUMMARY.md"), "\n".join(book.navigation).encode())
-    unlisted = set(tracked("*.md")) - pages
+    unlisted = set(tracked("*.md")) - set(tracked(PACKAGE_PAGES)) - pages
     return book.errors + [f"{page}: add this page to {CONTENTS}" for page in sorted(unlisted)]
 
 
