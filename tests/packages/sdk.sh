@@ -38,7 +38,8 @@ MANIFEST
 }
 
 step "the crates are packaged, each with a README and the licences"
-cargo package --locked --allow-dirty "${crates[@]/#/--package=}"
+# The program below verifies them.
+cargo package --locked --allow-dirty --no-verify "${crates[@]/#/--package=}"
 cd "$work"
 for crate in "${crates[@]}"; do
     tar --extract --touch --file "$CARGO_TARGET_DIR/package/$crate-$version.crate"
