@@ -12,6 +12,7 @@ After the downgrade and after the migration, each node alone must return every l
 
 import argparse
 import hashlib
+import json
 import os
 import shutil
 import signal
@@ -80,6 +81,13 @@ def is_reachable(anser: Path, profile: Path) -> bool:
     return subprocess.run(command, capture_output=True, check=False).returncode == 1
 
 
+def sees_all_alive(node: Node) -> bool:
+    """Whether a node counts every member as alive."""
+    with urllib.request.urlopen(f"http://{node.http}/api/v1/cluster", timeout=30) as page:
+        members = json.load(page)["members"]
+    return all(member["state"] == "alive" for member in members)
+
+
 def signal_all(nodes: list[Node], number: int) -> None:
     """Sends a signal to running nodes."""
     for node in nodes:
@@ -109,6 +117,9 @@ def check_each_node(anser: Path, nodes: list[Node], expected: tuple[int, int]) -
         print(f"{node.name} alone has all {found[0]} values", flush=True)
         for other in nodes:
             other.wait_ready()
+        # A resumed node is ready before the others have noticed that it is back.
+        for other in nodes:
+            wait_for(f"{other.name} sees all members", 60, partial(sees_all_alive, other))
 
 
 def has_worked(node: Node) -> bool:

@@ -92,9 +92,12 @@ def build_released() -> Path:
     if not tree.exists():
         # By force: `cargo clean` may have removed one that git still knows of.
         run("git", "worktree", "add", "--force", "--detach", tree, RELEASED, cwd=ROOT)
-    print(f"building the released anser, {RELEASED}", flush=True)
-    run("cargo", "build", "--release", "--locked", "--bin", "anser", cwd=tree)
-    return tree / "target/release/anser"
+    binary = tree / "target/release/anser"
+    # In a worktree, Cargo would compile the command line again every time.
+    if not binary.exists():
+        print(f"building the released anser, {RELEASED}", flush=True)
+        run("cargo", "build", "--release", "--locked", "--bin", "anser", cwd=tree)
+    return binary
 
 
 def protocol(anser: Path) -> int:
