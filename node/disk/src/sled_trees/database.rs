@@ -335,7 +335,7 @@ impl Database {
     /// Blocks writes and syncs while the guard is held.
     #[cfg(all(test, target_os = "linux"))]
     pub fn freeze(&self) -> impl Sized {
-        self.writing.write().unwrap()
+        self.writing.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[cfg(not(test))]
