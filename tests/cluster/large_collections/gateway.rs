@@ -119,8 +119,8 @@ fn transactions_stage_their_commands(connection: &mut Connection, other: &mut Co
 #[ignore = "takes many minutes: it rewrites gigabytes of pages"]
 fn one_client_fills_a_sorted_set_with_two_million_members() {
     const PER_COMMAND: u64 = 1_000;
-    let commands: u64 = std::env::var("ANSER_SET_THOUSANDS").map_or(2_000, |count| count.parse().unwrap());
-    let count = commands * PER_COMMAND;
+    let count: u64 = std::env::var("ANSER_SET_MEMBERS").map_or(2_000_000, |count| count.parse().unwrap());
+    assert!(count.is_multiple_of(PER_COMMAND), "ANSER_SET_MEMBERS must be a multiple of {PER_COMMAND}");
     let gateways = Gateways::start();
     let connection = &mut gateways.connect(0, LINEARIZABLE);
     let started = Instant::now();
