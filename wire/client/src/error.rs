@@ -308,7 +308,7 @@ pub enum GetError {
     /// Too few replicas are up to meet the consistency level or, for a typed or linearizable read, answered
     /// in time.
     #[error(
-        "unavailable: {}; try again later or, in an available keyspace, use a lower level",
+        "unavailable: {}; try again later, or use a lower level unless the keyspace is linearizable or strict",
         too_few_replicas(*alive, *needed)
     )]
     Unavailable {
@@ -333,7 +333,7 @@ pub enum GetError {
     },
     /// The read was sent, but did not complete before the timeout, or its reply would be too large.
     #[error(
-        "no answer: {why}{}; try again, or use a lower consistency level unless the keyspace is linearizable",
+        "no answer: {why}{}; try again, or use a lower level unless the keyspace is linearizable or strict",
         replica_counts(*answered, *needed)
     )]
     NotAnswered {
