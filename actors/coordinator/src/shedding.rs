@@ -4,12 +4,16 @@
 //! that all its work is wasted. The signal here is the **usage**: the share of its time limit that a request
 //! took, averaged over a window. It reveals any queue after the request's admission, on any node.
 //!
-//! Invariant: nothing is refused before the usage has exceeded [`USAGE_START`], or while a class has less
+//! A request reports its usage only when it finishes. At twice the capacity, the queue has doubled by then.
+//! So while the usage rises, the start of shedding goes by the *expected usage* of the requests in flight.
+//!
+//! Invariant: nothing is refused before either usage has exceeded [`USAGE_START`], or while a class has less
 //! than the minimum limit in flight. A refused request has no effect.
 
 use anser_machine::Op;
 use anser_model::Level;
 use anser_proto::Tick;
+use core::mem;
 
 /// The usage of a request that timed out. Usage is in thousandths of the time limit.
 const USAGE_FULL: u64 = 1000;
@@ -24,6 +28,11 @@ const USAGE_TARGET: u64 = 200;
 const USAGE_LOW: u64 = 120;
 /// With a higher usage under light load, requests are timing out.
 const USAGE_INHERENT_MAX: u64 = 900;
+/// The expected usage counts once the usage is this far above its usual value. Before that, it may only
+/// reflect a burst of requests on a distant path.
+const USAGE_RISE: u64 = 150;
+/// The usual usage follows a higher one by this much in each window.
+const USAGE_USUAL_STEP: u64 = 2;
 /// In each window the limit grows by one in this many parts. Requests report their usage only when they
 /// finish, so quick growth near the deadlines would overshoot them.
 const QUICK_GROWTH_PARTS: u64 = 6;
@@ -80,6 +89,8 @@ struct Limiter {
     /// The usage under light load, which is high on a distant path. No limit can lower it, so the thresholds
     /// apply to the rest of the time limit.
     inherent_usage: u64,
+    /// The lowest usage of the recent windows; `None` before the first one.
+    usual_usage: Option<u64>,
     /// Requests admitted before this time say nothing about the current limit.
     lowered_at: Tick,
     window: Window,
@@ -91,7 +102,23 @@ struct Window {
     opened: Tick,
     requests: u64,
     usage_sum: u64,
+    weight_sum: u64,
+    time_limit_us_sum: u64,
+    /// The least load that a finished request left.
+    load_min: u64,
     load_max: u64,
+}
+
+impl Window {
+    /// The usage of a request behind `load`, if requests keep finishing at this window's rate (Little's law).
+    fn expected_usage(&self, load: u64, now: Tick) -> u64 {
+        let latency_us = now.since_us(self.opened).saturating_mul(load) / self.weight_sum.max(1);
+        usage(latency_us, self.time_limit_us_sum / self.requests.max(1))
+    }
+}
+
+fn usage(latency_us: u64, time_limit_us: u64) -> u64 {
+    (latency_us.saturating_mul(USAGE_FULL) / time_limit_us.max(1)).min(USAGE_FULL)
 }
 
 impl Shedder {
@@ -118,8 +145,8 @@ impl Shedder {
         let limiter = self.limiter(permit.class);
         limiter.load = limiter.load.saturating_sub(permit.weight);
         if since >= limiter.lowered_at {
-            let usage = now.since_us(since).saturating_mul(USAGE_FULL) / answer_by.since_us(since).max(1);
-            limiter.record(usage.min(USAGE_FULL), limit_min, now);
+            limiter.record(permit.weight, now.since_us(since), answer_by.since_us(since), now);
+            limiter.close_window_if_due(limit_min, now);
         }
     }
 
@@ -136,22 +163,35 @@ impl Shedder {
 }
 
 impl Limiter {
-    fn record(&mut self, usage: u64, limit_min: u64, now: Tick) {
+    fn record(&mut self, weight: u64, latency_us: u64, time_limit_us: u64, now: Tick) {
         let window = &mut self.window;
         if window.requests == 0 {
             window.opened = now;
+            window.load_min = self.load;
         }
+        window.load_min = window.load_min.min(self.load);
         window.requests += 1;
-        window.usage_sum += usage;
-        if window.requests >= WINDOW_REQUESTS_MIN && now >= window.opened.plus_ms(WINDOW_MS_MIN) {
-            let usage = window.usage_sum / window.requests;
-            let load = window.load_max;
-            self.window = Window { load_max: self.load, ..Window::default() };
-            self.adjust(usage, load, limit_min, now);
-        }
+        window.usage_sum += usage(latency_us, time_limit_us);
+        window.weight_sum += weight;
+        window.time_limit_us_sum = window.time_limit_us_sum.saturating_add(time_limit_us);
     }
 
-    /// Sets the limit, given the mean usage and the highest load of a window.
+    fn close_window_if_due(&mut self, limit_min: u64, now: Tick) {
+        if self.window.requests < WINDOW_REQUESTS_MIN || now < self.window.opened.plus_ms(WINDOW_MS_MIN) {
+            return;
+        }
+        let window = mem::replace(&mut self.window, Window { load_max: self.load, ..Window::default() });
+        let mut usage = window.usage_sum / window.requests;
+        let usual = self.usual_usage.map_or(usage, |usual| usage.min(usual + USAGE_USUAL_STEP));
+        self.usual_usage = Some(usual);
+        // Under a limit the queue cannot grow. Under a light load, the rate shows the demand and not the capacity.
+        if self.limit.is_none() && window.load_min > limit_min && usage >= usual + USAGE_RISE {
+            usage = usage.max(window.expected_usage(self.load, now));
+        }
+        self.adjust(usage, window.load_max, limit_min, now);
+    }
+
+    /// Sets the limit, given the usage and the highest load of a window.
     fn adjust(&mut self, usage: u64, load: u64, limit_min: u64, now: Tick) {
         let is_light = load <= limit_min || self.limit == Some(limit_min);
         let is_inherent = is_light && usage <= USAGE_INHERENT_MAX;

@@ -67,6 +67,11 @@ impl Model {
         }
     }
 
+    fn finish_all(&mut self) {
+        self.now = self.now.plus_ms(TIME_LIMIT_MS);
+        self.finish_due(&mut Outcomes::default());
+    }
+
     fn is_shedding(&mut self) -> bool {
         self.shedder.limiter(WRITES).limit.is_some()
     }
@@ -84,6 +89,47 @@ fn overload_is_refused_and_the_capacity_is_served_in_time() {
         assert_eq!(outcomes.timed_out, 0, "{outcomes:?}");
         assert!(outcomes.served > server.capacity * 20 * 8 / 10, "{outcomes:?}");
     }
+}
+
+#[test]
+fn overload_is_refused_before_its_first_request_times_out() {
+    for factor in [2, 3] {
+        let mut model = Model::new();
+        model.run(HALF, 2);
+        let outcomes = model.run(Load { per_second: HALF.capacity * factor, ..HALF }, 5);
+        assert!(outcomes.timed_out == 0 && outcomes.served > HALF.capacity * 4, "{factor}: {outcomes:?}");
+    }
+}
+
+#[test]
+fn burst_on_a_distant_path_is_not_refused() {
+    let mut model = Model::new();
+    let distant = Load { per_second: 100, delay_ms: 400, ..HALF };
+    model.run(distant, 2);
+    assert_eq!(model.run(Load { per_second: 950, ..distant }, 3).refused, 0);
+}
+
+#[test]
+fn batches_between_idle_times_are_not_refused() {
+    let mut model = Model::new();
+    model.run(HALF, 2);
+    model.finish_all();
+    for batch in 0..10 {
+        let since = model.now.plus_ms(10_000);
+        model.now = since.plus_ms(TIME_LIMIT_MS / 2);
+        let permits: Vec<Permit> = (0..200).filter_map(|_| model.shedder.admit(WRITES, 0, false)).collect();
+        assert_eq!(permits.len(), 200, "batch {batch}");
+        for permit in permits {
+            model.shedder.finish(permit, since, since.plus_ms(TIME_LIMIT_MS), model.now);
+        }
+    }
+}
+
+#[test]
+fn path_that_becomes_distant_under_a_steady_load_is_not_limited() {
+    let mut model = Model::new();
+    model.run(HALF, 2);
+    assert_eq!(model.run(Load { delay_ms: 400, ..HALF }, 3).refused, 0);
 }
 
 #[test]

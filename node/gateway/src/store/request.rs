@@ -134,6 +134,11 @@ impl Store {
                     }
                     has_timed_out = node.tick().since_us(now) > deadline.since_us(now) / 2;
                 }
+                // No attempt would follow. A client that has the same timeout must still see the refusal.
+                Step::Wait(wait) if wait >= driver.left(elapsed) && !driver.error().maybe_applied => {
+                    let error = StoreError::of(driver.error().clone(), is_write, &keyspace.name);
+                    return Err(self.diagnose(error, has_timed_out));
+                }
                 Step::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
                 // A new timestamp would let it pass a register that has forgotten another node's attempt.
                 Step::Reissue { node_ms: None } if delivery.has_shared_id && keyspace.is_linearizable => {

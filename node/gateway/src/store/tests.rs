@@ -175,3 +175,15 @@ fn refused_write_is_not_sent_again_after_a_stall() {
         },
     );
 }
+
+#[test]
+fn overload_is_reported_as_soon_as_no_further_attempt_fits() {
+    fake::run(
+        |_| failed(Failure::Overloaded),
+        async |store, caller, _| {
+            let started = Instant::now();
+            assert_eq!(execute(store, caller, WRITE).await, Err(StoreError::Overloaded));
+            assert!((1_300..1_600).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+        },
+    );
+}
