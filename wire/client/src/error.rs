@@ -308,7 +308,8 @@ pub enum GetError {
     /// Too few replicas are up to meet the consistency level or, for a typed or linearizable read, answered
     /// in time.
     #[error(
-        "unavailable: {}; try again later, or use a lower level unless the keyspace is linearizable or strict",
+        "unavailable: {}; try again later, or use a lower level (not in a linearizable keyspace, nor below \
+         `quorum` in a strict one)",
         too_few_replicas(*alive, *needed)
     )]
     Unavailable {
@@ -333,7 +334,8 @@ pub enum GetError {
     },
     /// The read was sent, but did not complete before the timeout, or its reply would be too large.
     #[error(
-        "no answer: {why}{}; try again, or use a lower level unless the keyspace is linearizable or strict",
+        "no answer: {why}{}; try again, or use a lower level (not in a linearizable keyspace, nor below \
+         `quorum` in a strict one)",
         replica_counts(*answered, *needed)
     )]
     NotAnswered {
