@@ -11,6 +11,7 @@ pub(crate) mod modes;
 pub(crate) mod monitor;
 pub(crate) mod peer;
 pub(crate) mod probes;
+mod redial;
 pub(crate) mod renewal;
 pub(crate) mod routing;
 #[cfg(feature = "blocking")]

@@ -118,6 +118,10 @@ async fn refresh(shared: &Shared, view: &View) {
     }
     for host in &shared.hosts {
         for address in host.resolve(bootstrap::ADDRESS_TIMEOUT).await.unwrap_or_default() {
+            // The dials of that peer will reveal when any node answers at its address.
+            if view.peers.iter().any(|peer| peer.address == address && peer.is_backing_off()) {
+                continue;
+            }
             if let Ok(found) = bootstrap::fetch_ring(&shared.endpoint, address).await {
                 update(shared, view, found.ring);
                 return;

@@ -1,16 +1,15 @@
 //! The client's state for one node: its address, its connection, its recent latency and its failures.
 
+use crate::transport::redial::Redial;
 use crate::transport::throttle::Throttle;
 use anser_model::NodeId;
 use anser_proto::{Body, Refusal, Role, Version};
 use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// The timeout of a dial; enough for the longest network paths.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an operation waits for a dial before it tries another node. The dial continues in the background.
 const DIAL_WAIT_MAX: Duration = Duration::from_millis(250);
 /// A new sample has the inverse of this weight in the moving average of the latency.
@@ -22,6 +21,7 @@ pub(crate) struct Peer {
     pub address: SocketAddr,
     link: RwLock<Option<ClientConnection>>,
     dialling: Arc<tokio::sync::Mutex<()>>,
+    redial: Mutex<Redial>,
     latency_us: [AtomicU64; 2],
     throttles: [Throttle; 2],
     /// When the node last completed a typed command, or a request in a linearizable keyspace.
@@ -59,6 +59,7 @@ impl Peer {
             address,
             link: RwLock::new(None),
             dialling: Arc::default(),
+            redial: Mutex::default(),
             latency_us: Default::default(),
             throttles: [Throttle::new(), Throttle::new()],
             progressed: RwLock::new(None),
@@ -72,6 +73,7 @@ impl Peer {
     /// Uses `link` for further calls.
     pub fn set_link(&self, link: ClientConnection) {
         *self.link.write().unwrap_or_else(PoisonError::into_inner) = Some(link);
+        self.redial().on_answered();
     }
 
     /// Takes a connection on which the node has just replied, unless another one is open.
@@ -114,6 +116,15 @@ impl Peer {
     /// Whether there is an open connection.
     pub fn is_connected(&self) -> bool {
         self.link().is_some()
+    }
+
+    /// Whether the node has completed no handshake for so long that its dials are spaced out.
+    pub fn is_backing_off(&self) -> bool {
+        self.redial().is_backing_off()
+    }
+
+    fn redial(&self) -> MutexGuard<'_, Redial> {
+        self.redial.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number of failed dials and calls since the last reply.
@@ -285,11 +296,19 @@ impl Peer {
             if self.failures() > failures {
                 return None; // The dial that this caller waited for has failed.
             }
+            let started = tokio::time::Instant::now();
+            let timeout = self.redial().start(started, fastrand::f64())?;
             let peer = Arc::clone(self);
             let endpoint = endpoint.clone();
             let dial = tokio::spawn(async move {
                 let _guard = guard;
-                let link = endpoint.connect(peer.address, DIAL_TIMEOUT).await;
+                let link = endpoint.connect(peer.address, timeout).await;
+                match &link {
+                    Err(error) if error.rejection().is_none() => {
+                        peer.redial().on_failed(started, tokio::time::Instant::now());
+                    }
+                    Ok(_) | Err(_) => peer.redial().on_answered(),
+                }
                 *peer.rejection.write().unwrap_or_else(PoisonError::into_inner) = match &link {
                     Err(ConnectError::RefusedByPeer { why, .. }) => Some(*why),
                     Ok(_) | Err(_) => None,

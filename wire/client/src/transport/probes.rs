@@ -56,7 +56,8 @@ impl Probe {
         let endpoint = shared.endpoint.clone();
         let target = Arc::clone(peer);
         let task = tokio::spawn(async move {
-            let request = Body::Client(ClientRequest::DescribeCluster);
+            // The cheapest request that every release answers.
+            let request = Body::Client(ClientRequest::DescribeModes);
             let _reply = target.call(&endpoint, Role::Membership, request, PROBE_TIMEOUT).await;
         });
         Probe { peer: Arc::clone(peer), task }

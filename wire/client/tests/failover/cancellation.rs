@@ -130,7 +130,7 @@ async fn dropped_scan_does_not_demote_a_node() {
             ClientRequest::DescribeRecord => return Some(Outcome::Record(record.clone())),
             ClientRequest::DescribeDifferences => return Some(Outcome::Differences(differences.clone())),
             ClientRequest::Scan(_) => next_page(),
-            ClientRequest::DescribeCluster => next_probe(),
+            ClientRequest::DescribeModes => next_probe(),
             _ => 0,
         };
         None

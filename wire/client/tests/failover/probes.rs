@@ -3,6 +3,7 @@
 use crate::nodes::{Nodes, stored};
 use crate::{SHORT, connected, counter, put, until};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 fn count_unanswered_probes(nodes: &Nodes) -> Arc<AtomicUsize> {
     let (probes, next_probe) = counter();
     nodes.script_others(move |request| {
-        if matches!(request, ClientRequest::DescribeCluster) {
+        if matches!(request, ClientRequest::DescribeModes) {
             next_probe();
         }
         None
@@ -52,4 +53,32 @@ async fn overloaded_node_that_times_out_is_probed_only_after_the_throttling() {
     put(&client, THROTTLING / 2).await.unwrap_err();
     until(|| probes.load(Ordering::Relaxed) > 0).await;
     assert!(started.elapsed() >= THROTTLING, "the node was probed within {:?}", started.elapsed());
+}
+
+/// The connection ID of a packet with a long header. Each dial chooses a new one.
+fn dial_id(packet: &[u8]) -> Option<Vec<u8>> {
+    const LONG_HEADER: u8 = 0x80;
+    const ID_LENGTH_AT: usize = 5;
+    (packet[0] & LONG_HEADER != 0).then(|| packet[ID_LENGTH_AT + 1..][..packet[ID_LENGTH_AT].into()].to_vec())
+}
+
+#[tokio::test]
+async fn node_that_completes_no_handshake_is_dialled_ever_more_rarely() {
+    let (mut nodes, client) = connected(1).await;
+    let address = nodes.addresses()[0];
+    nodes.kill(0);
+    until(|| std::net::UdpSocket::bind(address).is_ok()).await;
+    let silent = tokio::net::UdpSocket::bind(address).await.unwrap();
+    put(&client, Duration::from_millis(500)).await.unwrap_err();
+
+    tokio::time::pause();
+    let mut dials = HashSet::new();
+    let mut packet = [0; 2048];
+    let listen = async {
+        while let Ok(length) = silent.recv(&mut packet).await {
+            dials.extend(dial_id(&packet[..length]));
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(300), listen).await.unwrap_err();
+    assert!((30..100).contains(&dials.len()), "{} dials in five minutes", dials.len());
 }
