@@ -11,8 +11,9 @@ use core::time::Duration;
 pub use throttle::{Refused, Throttle};
 
 /// The time for which both ends of a client's connection expect an acknowledgement to be delayed, before QUIC
-/// sends probes. It exceeds the wait in a node's socket that early refusal permits.
-pub const CLIENT_ACK_DELAY_MS_MAX: u16 = 100;
+/// sends probes. It exceeds the wait in a node's socket until the first refusals have throttled the clients,
+/// and equals the least retransmission timeout of TCP on Linux.
+pub const CLIENT_ACK_DELAY_MS_MAX: u16 = 200;
 /// The least latency that a client expects from a node that it throttles. An overloaded node is slower than
 /// its history suggests, and a premature retry adds to its load.
 pub const THROTTLED_LATENCY: Duration = Duration::from_millis(400);

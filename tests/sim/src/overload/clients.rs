@@ -242,9 +242,10 @@ impl Clients {
         self.connections[client][node].has_failed = false;
         self.link(client, node).on_replies(schedule);
         for Envelope { op, body, .. } in messages {
+            let is_early = matches!(body, Body::Refused(_));
             let attempt = Attempt::of_reply(body).0;
             if self.requests.get(&op.seq).is_some_and(|request| request.wait == u64::from(op.generation)) {
-                self.finish_attempt(op.seq, attempt, schedule);
+                self.finish_attempt(op.seq, attempt, is_early, schedule);
             }
         }
     }
@@ -254,12 +255,19 @@ impl Clients {
         match request.state {
             State::BackingOff => self.advance(number, schedule),
             State::Throttled { .. } => self.record(number, Attempt::Overloaded, schedule),
-            State::Sent { .. } => self.finish_attempt(number, Attempt::TIMED_OUT, schedule),
+            State::Sent { .. } => self.finish_attempt(number, Attempt::TIMED_OUT, false, schedule),
         }
     }
 
-    /// Passes the result of an attempt to its connection, and then to the driver.
-    fn finish_attempt(&mut self, number: u64, attempt: Attempt, schedule: &mut Schedule<Job>) {
+    /// Passes the result of an attempt to its connection, and then to the driver. `is_early` says whether the
+    /// node refused it before it began.
+    fn finish_attempt(
+        &mut self,
+        number: u64,
+        attempt: Attempt,
+        is_early: bool,
+        schedule: &mut Schedule<Job>,
+    ) {
         let now = schedule.now();
         let Request { client, state: State::Sent { node, at, slot }, .. } = self.requests[&number] else {
             return;
@@ -273,7 +281,7 @@ impl Clients {
         }
         if let Some(Slot { interval_us, left_us }) = slot {
             connection.in_flight -= 1;
-            let refused = Refused { latency_us, interval_us, left_us };
+            let refused = Refused { latency_us, interval_us, left_us, is_early };
             if attempt == Attempt::Overloaded {
                 self.on_refused(client, node, refused, Tick(now));
             } else if attempt == Attempt::TIMED_OUT {
@@ -302,7 +310,7 @@ impl Clients {
             if other == node {
                 throttle.on_refused(refused, *in_flight, now, self.rng.fraction());
             } else if is_first && self.omitted != Some(Mechanism::SharedRefusal) {
-                throttle.on_refused_elsewhere(refused, *in_flight, now);
+                throttle.on_refused_elsewhere(refused, *in_flight, now, self.rng.fraction());
             }
         }
     }

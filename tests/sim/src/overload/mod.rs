@@ -22,7 +22,6 @@ use world::{Load, World};
 
 /// The capacity is the highest throughput with one of these numbers of requests in flight.
 const IN_FLIGHT: [u64; 3] = [16, 48, 128];
-const GOODPUT_PERCENT_MIN: u64 = 75;
 /// The cluster has this long at half of its capacity to recover.
 const RECOVERY_US: u64 = 6 * SECOND;
 
@@ -48,8 +47,8 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn meets_targets(self) -> bool {
-        self.goodput_percent >= GOODPUT_PERCENT_MIN && self.has_recovered
+    fn meets_targets(self, scenario: Scenario) -> bool {
+        self.goodput_percent >= scenario.goodput_percent_min && self.has_recovered
     }
 }
 
@@ -74,8 +73,8 @@ pub fn run(command: &Command) -> ExitCode {
         let others: String =
             Mechanism::ALL.iter().map(|omitted| format!(" {} |", measure(Some(*omitted)))).collect();
         println!("| {} | {capacity} | {complete} |{others}", scenario.name);
-        if !complete.meets_targets() {
-            eprintln!("{} must reach {GOODPUT_PERCENT_MIN} % and recover", scenario.name);
+        if !complete.meets_targets(scenario) {
+            eprintln!("{} must reach {} % and recover", scenario.name, scenario.goodput_percent_min);
             status = ExitCode::FAILURE;
         }
     }

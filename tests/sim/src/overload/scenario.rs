@@ -20,6 +20,8 @@ pub(super) struct Scenario {
     pub value_us: u64,
     /// The time that a sync takes for each of its records.
     pub record_us: u64,
+    /// The share of the capacity below which the goodput fails the run.
+    pub goodput_percent_min: u64,
 }
 
 /// Puts of about 10 kB, on nodes that have a third of a slow core each.
@@ -33,12 +35,17 @@ const PUT: Scenario = Scenario {
     step_us: 40,
     value_us: 300,
     record_us: 20,
+    goodput_percent_min: 75,
 };
 /// Small gets, on nodes that have a twelfth of that core each.
 const GET: Scenario =
     Scenario { name: "get", is_get: true, packet_us: 140, step_us: 300, value_us: 0, ..PUT };
 
-pub(super) const SCENARIOS: [Scenario; 8] = [
+/// Small gets whose cost is mostly that of their packets, so that a refusal saves little. They miss the usual
+/// target, and their minimum only detects a collapse.
+const PACKET_BOUND_GET: Scenario = Scenario { packet_us: 250, step_us: 60, goodput_percent_min: 50, ..GET };
+
+pub(super) const SCENARIOS: [Scenario; 9] = [
     PUT,
     Scenario { name: "put/500ms", timeout_us: 500 * MS, ..PUT },
     Scenario { name: "put/few_clients", clients: 4, ..PUT },
@@ -47,6 +54,7 @@ pub(super) const SCENARIOS: [Scenario; 8] = [
     Scenario { name: "get/one", level: Level::Count(1), ..GET },
     Scenario { name: "get/few_clients", clients: 4, ..GET },
     Scenario { name: "get/4000_connections", clients: 1_333, ..GET },
+    Scenario { name: "get/4000_packet_bound", clients: 1_333, ..PACKET_BOUND_GET },
 ];
 
 /// A defence against overload, or a rule of one.

@@ -119,11 +119,11 @@ impl Slot<'_> {
     pub fn finish<'a>(self, reply: &Body, all: impl Iterator<Item = &'a Throttle> + Clone) {
         let throttle = self.throttle;
         if is_overloaded(reply) {
-            let refused = self.refused();
+            let refused = self.refused(matches!(reply, Body::Refused(_)));
             if !all.clone().any(Throttle::is_in_force) {
                 for other in all.filter(|other| !std::ptr::eq(*other, throttle)) {
                     other.tighten(|limits, in_flight, now| {
-                        limits.on_refused_elsewhere(refused, in_flight, now)
+                        limits.on_refused_elsewhere(refused, in_flight, now, fastrand::f64())
                     });
                 }
             }
@@ -139,15 +139,15 @@ impl Slot<'_> {
 
     /// Adjusts the throttle after the attempt has timed out.
     pub fn time_out(self) {
-        let refused = self.refused();
+        let refused = self.refused(false);
         self.throttle.tighten(|limits, in_flight, now| {
             limits.on_timed_out(refused, in_flight - 1, now, fastrand::f64())
         });
     }
 
-    fn refused(&self) -> Refused {
+    fn refused(&self, is_early: bool) -> Refused {
         let latency_us = self.throttle.now().since_us(self.sent);
-        Refused { latency_us, interval_us: self.interval_us, left_us: self.left_us }
+        Refused { latency_us, interval_us: self.interval_us, left_us: self.left_us, is_early }
     }
 }
 
@@ -223,12 +223,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn client_that_sends_little_pauses_for_up_to_twice_its_interval() {
+    async fn client_that_sends_little_pauses_for_up_to_three_times_its_interval() {
         let throttle = Throttle::new();
         tokio::time::sleep(Duration::from_millis(300)).await;
         throttle.slot(micros(MINUTE)).finish(&REFUSED, empty());
-        assert!(throttle.enter(MINUTE, Duration::from_millis(885)).await.is_none() && throttle.is_paused());
-        tokio::time::sleep(Duration::from_millis(310)).await;
+        assert!(throttle.enter(MINUTE, Duration::from_millis(1_335)).await.is_none() && throttle.is_paused());
+        tokio::time::sleep(Duration::from_millis(460)).await;
         assert!(!throttle.is_paused());
     }
 

@@ -9,6 +9,7 @@ use crate::server::stats::Stats;
 use crate::stream::outbox::Outbox;
 use crate::stream::queue::Queue;
 use crate::tls::verify::version_of;
+use anser_proto::overload::CLIENT_ACK_DELAY_MS_MAX;
 use anser_proto::{Envelope, Tick, Version};
 use foldhash::HashMap;
 use quinn::Connection;
@@ -18,8 +19,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// A retiring session closes once polls have found it idle for this long, or after [`RETIRES_WITHIN`] at the
-/// latest.
-const IDLE: Duration = Duration::from_millis(200);
+/// latest. That leaves QUIC the time to repeat a lost reply.
+const IDLE: Duration = Duration::from_millis(CLIENT_ACK_DELAY_MS_MAX as u64 + 100);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETIRES_WITHIN: Duration = Duration::from_secs(60);
 
