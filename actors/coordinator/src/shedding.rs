@@ -184,7 +184,8 @@ impl Limiter {
         let mut usage = window.usage_sum / window.requests;
         let usual = self.usual_usage.map_or(usage, |usual| usage.min(usual + USAGE_USUAL_STEP));
         self.usual_usage = Some(usual);
-        // Under a limit the queue cannot grow. Under a light load, the rate shows the demand and not the capacity.
+        // Under a limit the queue cannot grow. Under a light load, the rate shows the demand and not the
+        // capacity.
         if self.limit.is_none() && window.load_min > limit_min && usage >= usual + USAGE_RISE {
             usage = usage.max(window.expected_usage(self.load, now));
         }

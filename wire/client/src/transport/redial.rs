@@ -22,7 +22,8 @@ const PROMPT_MAX: Duration = Duration::from_millis(250);
 /// The recent dials of one node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Redial {
-    /// The start of the first dial since the node last completed a handshake or gave a reason for refusing it.
+    /// The start of the first dial since the node last completed a handshake or gave a reason for refusing
+    /// it.
     failing_since: Option<Instant>,
     /// Set once the outage is no longer brief.
     next_at: Option<Instant>,

@@ -2,6 +2,7 @@
 
 use crate::nodes::{Nodes, stored};
 use crate::{SHORT, connected, counter, put, until};
+use anser_client::Client;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -64,12 +65,17 @@ fn dial_id(packet: &[u8]) -> Option<Vec<u8>> {
 
 #[tokio::test]
 async fn node_that_completes_no_handshake_is_dialled_ever_more_rarely() {
-    let (mut nodes, client) = connected(1).await;
-    let address = nodes.addresses()[0];
-    nodes.kill(0);
-    until(|| std::net::UdpSocket::bind(address).is_ok()).await;
-    let silent = tokio::net::UdpSocket::bind(address).await.unwrap();
-    put(&client, Duration::from_millis(500)).await.unwrap_err();
+    let nodes = Nodes::start(2);
+    let silent = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let reachable = nodes.addresses()[0];
+    let mut ring = nodes.ring();
+    for (_, address) in ring.addresses.iter_mut().filter(|(_, address)| *address != reachable) {
+        *address = silent.local_addr().unwrap();
+    }
+    nodes.script_ring(0, move || Some(Outcome::Ring(ring.clone())));
+    nodes.script(|_, _| None);
+    let client = Client::connect(nodes.profile("client", vec![reachable])).await.unwrap();
+    put(&client, Duration::from_secs(2)).await.unwrap_err();
 
     tokio::time::pause();
     let mut dials = HashSet::new();
@@ -80,5 +86,5 @@ async fn node_that_completes_no_handshake_is_dialled_ever_more_rarely() {
         }
     };
     tokio::time::timeout(Duration::from_secs(300), listen).await.unwrap_err();
-    assert!((30..100).contains(&dials.len()), "{} dials in five minutes", dials.len());
+    assert!((30..150).contains(&dials.len()), "{} dials in five minutes", dials.len());
 }

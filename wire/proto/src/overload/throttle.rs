@@ -15,8 +15,8 @@ use crate::Tick;
 /// The bounds of a pause, before jitter shortens it by up to half.
 const PAUSE_US_MIN: u64 = 4_000;
 const PAUSE_US_MAX: u64 = 2_000_000;
-/// The upper bound after a slow early refusal. Thousands of connections can saturate a small cluster although each
-/// pauses for [`PAUSE_US_MAX`].
+/// The upper bound after a slow early refusal. Thousands of connections can saturate a small cluster although
+/// each pauses for [`PAUSE_US_MAX`].
 const SLOW_PAUSE_US_MAX: u64 = 6_000_000;
 /// The upper bound of the first pause at a node that has not refused anything itself.
 const SHARED_PAUSE_US_MAX: u64 = 700_000;
