@@ -45,6 +45,7 @@ fn released_interfaces_still_exist() {
 fn offered() -> Lines {
     let mut lines = help::lines();
     lines.extend(chart::lines());
+    lines.extend(documents::lone_node_lines());
     // Runs alone: the demo uses the client's default timeouts, and none of its operations may fail.
     let mut cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     cluster.wait_healthy();

@@ -25,9 +25,14 @@ fn start(settings: &Path) {
     let mut password = program();
     password.args(["password", "add", "web", "--file", "passwords"]).current_dir(directory.path());
     run(password, b"").exits(0);
+    let port = free_port(4);
+    // The node has a new certificate, so it needs no running issuer.
+    let mut token = program();
+    token.args(["certs", "token", "create", "--ca", "certs", "--out", "token", "--issuer"]);
+    token.arg(format!("127.0.0.1:{}", port + 3)).current_dir(directory.path());
+    run(token, b"").exits(0);
     let config = directory.path().join("node.toml");
     fs::copy(settings, &config).unwrap();
-    let port = free_port(3);
     let mut node = node_command(config);
     for (setting, port) in [("QUIC", port), ("BULK", port + 1), ("HTTP", port + 1), ("ADVERTISE", port)] {
         node.env(format!("ANSER_LISTEN_{setting}"), format!("127.0.0.1:{port}"));

@@ -30,6 +30,7 @@ const REQUESTS: &[(&str, &str, &[&str])] = &[
     ("an unknown parameter", "GET /v1/kv/default/web?nonsense=1", &[]),
     ("an unknown route", "GET /v1/nonsense", &[]),
     ("an unknown method", "POST /v1/kv/default/web", &[]),
+    ("a put with an idempotency key", "PUT /v1/kv/bank/once?timeout=30s", &["Idempotency-Key: first"]),
     ("a foreign web page", "GET /v1/kv/default/web", &["Origin: http://foreign.example"]),
 ];
 /// Batches in the order of execution: a situation, a keyspace and a body.

@@ -66,6 +66,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("password list", "--file @/passwords"),
     ("password remove", "web --file @/passwords"),
     ("certs cluster", "--cluster shop --member n1=127.0.0.1:7400 --client web --dir @/certs"),
+    ("certs token create", "--ca @/certs --issuer 127.0.0.1:7390 --out @/token"),
+    ("certs token list", "--ca @/certs"),
 ];
 
 /// The documents that the commands print, each with the name of its command.
@@ -94,6 +96,7 @@ pub fn documents(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     for arguments in ["bank/account", "bank/absent", "events/ada --group"] {
         documents.push(("watch", first_report(cluster, arguments)));
     }
+    documents.push(("watch", first_report(cluster, "events/nobody --group --mark-listed")));
     documents
 }
 

@@ -1,12 +1,14 @@
 //! Lists the fields and types in the JSON output of commands and HTTP endpoints.
 
 use super::Lines;
-use anser_testkit::{CommandOutput, TestCluster, http_get, program, run};
+use anser_testkit::standalone::Site;
+use anser_testkit::{CommandOutput, SOON, TestCluster, http_get, program, run, wait_for};
 use serde_json::Value;
 use std::fs;
 
 /// The HTTP endpoints that return JSON.
-const PAGES: [&str; 4] = ["/live", "/ready", "/api/v1/cluster", "/api/v1/actors"];
+const PAGES: [&str; 6] =
+    ["/live", "/ready", "/ready?quorum", "/safe-to-stop", "/api/v1/cluster", "/api/v1/actors"];
 
 /// One line per field: the document, the field's path and its type.
 pub fn lines(cluster: &TestCluster) -> Lines {
@@ -20,11 +22,25 @@ pub fn lines(cluster: &TestCluster) -> Lines {
     for (command, document) in documents {
         fields(&format!("anser {command} --json "), &document, &mut lines);
     }
+    wait_for("the ring changes have ended", SOON, || {
+        http_get(cluster.nodes[0].http, "/safe-to-stop").is_some_and(|(status, _)| status == 200)
+    });
     for page in PAGES {
         let (status, text) = http_get(cluster.nodes[0].http, page).expect("the page");
         lines.insert(format!("GET {page} {status}"));
         fields(&format!("GET {page} "), &serde_json::from_str(&text).expect("JSON"), &mut lines);
     }
+    lines
+}
+
+/// The lines of the commands that run beside a node which is in no cluster.
+pub fn lone_node_lines() -> Lines {
+    let site = Site::new(1);
+    let node = site.start(1, site.node_command(1));
+    let left = site.anser(&["leave", "--config", "n1.toml", "--json"]).exits(0).json();
+    node.stop();
+    let mut lines = Lines::new();
+    fields("anser leave --json ", &left, &mut lines);
     lines
 }
 
@@ -91,6 +107,8 @@ fn operations(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
         ("cluster ring", ""),
         ("cluster plan", "drain=n3 --fewer-replicas"),
         ("cluster accept-loss", ""),
+        ("cluster auto-join", "--dc dc1 --names auto-* --max-nodes 12"),
+        ("cluster auto-join", "--off"),
         ("repair", ""),
         ("keyspace create", "documents --ttl 1h --replicas dc1=2"),
         ("keyspace alter", "documents --ttl 2h"),

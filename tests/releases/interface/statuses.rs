@@ -21,6 +21,7 @@ pub fn lines(cluster: &TestCluster) -> Lines {
     let directory = other.to_str().expect("text");
     cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", directory]).exits(0);
     cluster.anser(&["certs", "client", "client", "--ca", directory, "--dir", directory]).exits(0);
+    let config = cluster.nodes[0].directory.join("node.toml").display().to_string();
     let statuses = [
         (code(&["put", "key", "value"]), "a put"),
         (code(&["get", "key"]), "a get"),
@@ -43,6 +44,9 @@ pub fn lines(cluster: &TestCluster) -> Lines {
         (code(&["range", "default/group"]), "a range in a keyspace that is not grouped"),
         (code(&["watch", "nowhere/key"]), "a watch in a keyspace that does not exist"),
         (code(&["load", &format!("redis://127.0.0.1:{port}")]), "a Redis server that can't be reached"),
+        (code(&["leave", "--config", &config]), "leaving a cluster that needs the node"),
+        (code(&["node", "--check", "--config", &config]), "a check of a valid configuration"),
+        (code(&["node", "--check", "--config", directory]), "a check of an unreadable configuration"),
         (interrupted(cluster), "a load that Ctrl-C ended"),
     ];
     let statuses = statuses.into_iter().chain(silent_replica(cluster));
