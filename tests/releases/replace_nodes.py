@@ -36,7 +36,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
 import processes
 
-RELEASED = "8d82cfcea6a8"
+RELEASED = "dae24aaf48e2"
 """The commit of the newest release."""
 ROOT = Path(__file__).resolve().parents[2]
 KEYS = [f"key-{number:02}" for number in range(30)]
