@@ -28,5 +28,6 @@ pub mod redis;
 pub mod refusals;
 pub mod stalls;
 pub mod store;
+mod time_slice;
 pub mod tls;
 mod watched_files;

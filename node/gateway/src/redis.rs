@@ -21,7 +21,6 @@ mod outcome;
 mod pop;
 mod retry_codes;
 mod session;
-mod time_slice;
 mod transaction;
 
 pub use listener::serve;

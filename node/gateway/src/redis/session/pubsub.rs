@@ -16,8 +16,8 @@ pub(crate) use publishing::{Audience, Held, Outgoing, publish_pipelined};
 
 use crate::metrics::CloseReason;
 use crate::redis::session::Service;
-use crate::redis::time_slice::TimeSlice;
 use crate::store::StoreError;
+use crate::time_slice::TimeSlice;
 use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
 use anser_resp::{Protocol, Publication};
 use broadcast::Broadcast;

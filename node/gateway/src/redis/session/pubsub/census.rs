@@ -5,8 +5,8 @@
 
 use super::topics::SharedTopics;
 use crate::cause::Cause;
-use crate::redis::time_slice::TimeSlice;
 use crate::store::Store;
+use crate::time_slice::TimeSlice;
 use anser_model::KeyspaceId;
 use anser_proto::gateway::{GatewayReply, GatewayRequest, names_bytes};
 use anser_resp::{Frame, Pattern, TopicKind};
