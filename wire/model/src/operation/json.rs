@@ -87,7 +87,11 @@ fn put_bytes(out: &mut String, bytes: &[u8]) {
         match character {
             '"' | '\\' => out.extend(['\\', character]),
             '\n' => out.push_str("\\n"),
-            ..' ' => out.push_str(&format!("\\u{:04x}", u32::from(character))),
+            // Not `format!`, which would allocate for each of millions of zero bytes.
+            ..' ' => {
+                out.push_str(if character < '\x10' { "\\u000" } else { "\\u001" });
+                out.push(char::from_digit(u32::from(character) % 16, 16).unwrap_or('0'));
+            }
             _ => out.push(character),
         }
     }

@@ -4,6 +4,9 @@ use super::{signed, size};
 use crate::operation::BitRange;
 use core::ops::Range;
 
+/// Long ranges are read in words, since one request can read a whole string hundreds of times in one step.
+const WORD_BITS: usize = 64;
+
 /// The bit at an offset; `None` past the end.
 pub(super) fn get(bytes: &[u8], offset: u64) -> Option<bool> {
     bytes.get(size(offset / 8)).map(|byte| byte & (0x80 >> (offset % 8)) != 0)
@@ -24,9 +27,13 @@ fn clamp(start: i64, end: i64, length: usize) -> Range<usize> {
 }
 
 pub(super) fn count(bytes: &[u8], range: BitRange) -> u64 {
-    masked(bytes, offsets(bytes, range, substring))
-        .map(|(_, byte, mask)| u64::from((byte & mask).count_ones()))
-        .sum()
+    let offsets = offsets(bytes, range, substring);
+    let (start, words) = whole_words(bytes, &offsets);
+    let end = start + words.len() * WORD_BITS;
+    let edges = masked(bytes, offsets.start..start).chain(masked(bytes, end..offsets.end));
+    let in_edges: u64 = edges.map(|(_, byte, mask)| u64::from((byte & mask).count_ones())).sum();
+    let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
+    in_edges + in_words
 }
 
 /// The offset of the first bit with a value. A range without an end continues with zeros.
@@ -37,7 +44,20 @@ pub(super) fn find(bytes: &[u8], bit: bool, range: BitRange) -> Option<usize> {
         let matches = mask & if bit { byte } else { !byte };
         (matches != 0).then(|| index * 8 + matches.leading_zeros() as usize)
     };
-    masked(bytes, offsets).find_map(first_match).or(padding)
+    let (start, words) = whole_words(bytes, &offsets);
+    let without_match = if bit { 0 } else { u64::MAX };
+    let skipped = words.iter().take_while(|word| u64::from_ne_bytes(**word) == without_match).count();
+    let rest = masked(bytes, start + skipped * WORD_BITS..offsets.end);
+    masked(bytes, offsets.start..start).chain(rest).find_map(first_match).or(padding)
+}
+
+/// The words that lie entirely within the bit offsets, and the offset at which they start.
+fn whole_words<'a>(bytes: &'a [u8], offsets: &Range<usize>) -> (usize, &'a [[u8; 8]]) {
+    let first = offsets.start.div_ceil(WORD_BITS);
+    match bytes.as_chunks().0.get(first..offsets.end / WORD_BITS) {
+        Some(words) => (first * WORD_BITS, words),
+        None => (offsets.end, &[]),
+    }
 }
 
 /// The bit offsets of a range.
@@ -55,4 +75,28 @@ fn masked(bytes: &[u8], offsets: Range<usize>) -> impl Iterator<Item = (usize, u
         let after = (index * 8 + 8).saturating_sub(offsets.end);
         (index, *byte, (0xff >> before) & (0xff << after))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_and_single_bits_agree_for_every_range() {
+        let mut bytes = [0; 35];
+        bytes[9..27].fill(0xff);
+        bytes[1] = 0b0010_0100;
+        bytes[34] = 1;
+        let length = bytes.len() * 8;
+        for start in 0..length {
+            for end in start..length {
+                let range = BitRange { start: signed(start), end: Some(signed(end)), is_in_bits: true };
+                let with = |bit| (start..=end).filter(move |offset| get(&bytes, *offset as u64) == Some(bit));
+                assert_eq!(count(&bytes, range), with(true).count() as u64, "{start} to {end}");
+                for bit in [false, true] {
+                    assert_eq!(find(&bytes, bit, range), with(bit).next(), "{start} to {end}");
+                }
+            }
+        }
+    }
 }
