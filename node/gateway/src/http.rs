@@ -10,6 +10,7 @@
 //! | `etags`, `expiry` | its conditions, and the expiry of its value |
 //! | `keys`, `batch`, `pages`, `watches` | the handlers |
 //! | [`documents`], `problem` | the JSON of results and errors |
+//! | `json_text`, `json_writer` | its encoding in steps, and its charge |
 
 mod batch;
 mod browsers;
@@ -23,6 +24,8 @@ mod etags;
 mod expiry;
 mod handover;
 mod hosts;
+mod json_text;
+mod json_writer;
 mod keys;
 mod meter;
 mod openapi;

@@ -28,6 +28,7 @@ mod walk;
 pub(crate) use access::Opened;
 pub use catalogue::{Keyspace, KeyspaceInfo};
 pub use error::StoreError;
+pub(crate) use large_reads::ListedElements;
 pub use mailbox::{Mailbox, Node, Standing};
 pub(crate) use persistence::{PERSISTENCE, Persistence};
 pub(crate) use request::transfer_time;
@@ -348,6 +349,11 @@ impl Store {
             self.0.bulk_writes.record(keyspace.id, &key, bytes, &executed.replies);
         }
         Ok(executed)
+    }
+
+    /// Makes large reads wait while a reply, whose elements have this much memory, is being encoded.
+    pub(crate) fn hold_elements(&self, bytes: usize) -> ListedElements {
+        self.0.large_reads.hold_elements(bytes)
     }
 
     /// Whether a collection is being filled so quickly that its writes may wait for long.

@@ -109,6 +109,12 @@ impl Combine {
         matches!(self.0, Combination::Algebra(_))
     }
 
+    /// Whether the replies so far exceed the limit of a set operation. The elements of further replies cannot
+    /// change the request's reply, and need not be kept.
+    pub fn has_too_many_members(&self, replies: &[Reply]) -> bool {
+        self.is_set_operation() && count_members(replies) > MEMBERS_MAX
+    }
+
     /// The result of a set operation as a value, or else the request's error.
     pub(crate) fn collection(&self, replies: Vec<Reply>) -> Result<Collection, Frame> {
         match &self.0 {

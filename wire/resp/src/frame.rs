@@ -6,6 +6,10 @@
 //! 1e300 with 301 digits where Redis writes `1e+300`, and copies line breaks into errors. The tests use that
 //! crate to decode this module's output.
 
+mod encoder;
+
+pub use encoder::Encoder;
+
 use crate::error_reply::{ErrorClass, ErrorReply};
 use anser_model::operation::Score;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -197,22 +201,14 @@ impl Frame {
             Frame::Null | Frame::NullArray if is_resp3 => out.put_slice(b"_\r\n"),
             Frame::Null => out.put_slice(b"$-1\r\n"),
             Frame::NullArray => out.put_slice(b"*-1\r\n"),
-            Frame::Several(frames) => frames.iter().for_each(|frame| frame.encode(protocol, out)),
-            Frame::Array(items) | Frame::Set(items) | Frame::Push(items) => {
-                let marker = match self {
-                    Frame::Set(_) if is_resp3 => b'~',
-                    Frame::Push(_) if is_resp3 => b'>',
-                    _ => b'*',
-                };
-                length(marker, items.len(), out);
+            Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
+                self.encode_head(protocol, out);
                 items.iter().for_each(|item| item.encode(protocol, out));
             }
             Frame::Map(pairs) | Frame::Pairs(pairs) => {
-                let is_map = is_resp3 && matches!(self, Frame::Map(_));
-                let count = if is_resp3 { pairs.len() } else { 2 * pairs.len() };
-                length(if is_map { b'%' } else { b'*' }, count, out);
+                self.encode_head(protocol, out);
                 for (first, second) in pairs {
-                    if is_resp3 && !is_map {
+                    if self.nests_pairs(protocol) {
                         length(b'*', 2, out);
                     }
                     first.encode(protocol, out);
@@ -220,6 +216,25 @@ impl Frame {
                 }
             }
         }
+    }
+
+    /// Appends the line that precedes the frame's elements, if it has one.
+    fn encode_head(&self, protocol: Protocol, out: &mut BytesMut) {
+        let is_resp3 = protocol == Protocol::Resp3;
+        match self {
+            Frame::Set(items) if is_resp3 => length(b'~', items.len(), out),
+            Frame::Push(items) if is_resp3 => length(b'>', items.len(), out),
+            Frame::Array(items) | Frame::Set(items) | Frame::Push(items) => length(b'*', items.len(), out),
+            Frame::Map(pairs) if is_resp3 => length(b'%', pairs.len(), out),
+            Frame::Pairs(pairs) if is_resp3 => length(b'*', pairs.len(), out),
+            Frame::Map(pairs) | Frame::Pairs(pairs) => length(b'*', 2 * pairs.len(), out),
+            _ => {}
+        }
+    }
+
+    /// Whether each of the frame's pairs is an array of its own.
+    fn nests_pairs(&self, protocol: Protocol) -> bool {
+        protocol == Protocol::Resp3 && matches!(self, Frame::Pairs(_))
     }
 }
 

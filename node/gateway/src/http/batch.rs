@@ -22,6 +22,7 @@ mod tests;
 use super::buffers::Buffers;
 use super::call::Call;
 use super::expiry::EXPIRES_AT;
+use super::json_text::JsonBody;
 use super::keys::{CONTEXT, idempotency_header};
 use super::openapi::{BatchIdempotencyHeader, KeyspacePath, RequestOptions};
 use super::problem::Problem;
@@ -33,7 +34,6 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use document::BatchJson;
 use operation::Operation;
 use pace::Pace;
@@ -67,9 +67,7 @@ pub(super) async fn run_batch(call: Call) -> Result<Response, Problem> {
     query.finish()?;
     check_headers(&headers)?;
     let content = run(&scope, &api.buffers, &api.stopping, idempotency_header(&headers)?, body).await?;
-    let mut response = Response::new(content.into());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
+    Ok(content.into_response().await)
 }
 
 /// Returns the body of the response.
@@ -79,7 +77,7 @@ async fn run(
     stopping: &CancellationToken,
     idempotency_key: Option<&str>,
     body: Body,
-) -> Result<Bytes, Problem> {
+) -> Result<JsonBody, Problem> {
     let (content, charge) = buffers.read(body, BODY_BYTES_MAX, too_large).await?;
     let pace = Pace::start(scope, stopping);
     // The same key with another body names another request.
@@ -102,7 +100,7 @@ async fn run(
     if operations.iter().any(Operation::is_write) {
         scope.store.authorize(&scope.caller, &scope.keyspace.name, Permission::Write)?;
     }
-    let results = Results::new(buffers, charge, operations.len())?;
+    let results = Results::new(charge, operations.len())?;
     if is_atomic {
         atomic::run(scope, &pace, &operations, &results).await?;
     } else {

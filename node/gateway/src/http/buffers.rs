@@ -1,17 +1,16 @@
-//! The memory of request and response bodies.
+//! The memory of request and response bodies, and of the keys that watches know.
 //!
 //! Invariant: all large bodies together stay within one limit, however slowly their clients send or read. A
 //! request is charged as its bytes arrive, so a declared length reserves nothing.
+//!
+//! Deliberately absent: waiting for room, since the holders of partial charges would wait for each other.
 
 use super::problem::Problem;
 use super::stale_input::{self, StaleBody};
 use crate::cause::Cause;
 use axum::body::{Body, HttpBody};
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -25,26 +24,28 @@ const BODY_PAUSE_MAX: Duration = Duration::from_secs(10);
 const BODY_BYTES_PER_SECOND_MIN: usize = 16 << 10;
 
 /// The memory that all connections share.
-pub(super) struct Buffers {
-    used: Arc<AtomicUsize>,
+pub(super) struct Buffers(Arc<Budget>);
+
+struct Budget {
+    used: AtomicUsize,
     bytes_max: usize,
 }
 
 /// A body that counts against the limit until it is dropped.
-struct Charged {
+struct Charged<C> {
     content: Bytes,
-    charge: Charge,
+    _charge: C,
 }
 
 /// Memory that counts against the limit until this is dropped.
 pub(super) struct Charge {
-    used: Arc<AtomicUsize>,
+    budget: Arc<Budget>,
     bytes: usize,
 }
 
 impl Buffers {
     pub fn new(bytes_max: usize) -> Buffers {
-        Buffers { used: Arc::default(), bytes_max }
+        Buffers(Arc::new(Budget { used: AtomicUsize::new(0), bytes_max }))
     }
 
     /// Reads a request's body of at most `limit` bytes, and passes it to `write`.
@@ -84,7 +85,7 @@ impl Buffers {
             if bytes > limit {
                 return Err(too_large());
             }
-            self.raise(&mut charge, bytes)?;
+            charge.raise(bytes)?;
             content.extend_from_slice(&chunk);
             let earned = Duration::from_secs((bytes / BODY_BYTES_PER_SECOND_MIN) as u64);
             deadline = Instant::now().min(started + earned) + BODY_PAUSE_MAX;
@@ -97,38 +98,13 @@ impl Buffers {
         if content.len() <= UNCHARGED_BYTES_MAX {
             return Ok(content);
         }
-        let mut charged = Charged { content, charge: self.no_charge() };
-        self.raise(&mut charged.charge, charged.content.len())?;
-        Ok(Bytes::from_owner(charged))
+        let mut charge = self.no_charge();
+        charge.raise(content.len())?;
+        Ok(Bytes::from_owner(Charged { content, _charge: charge }))
     }
 
-    /// The response to a read, with a JSON document.
-    pub fn json(&self, document: &impl Serialize) -> Result<Response, Problem> {
-        let content = serde_json::to_vec(document).map_err(Problem::bug)?;
-        let mut response = Response::new(self.hold(content.into())?.into());
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        Ok(response)
-    }
-
-    fn no_charge(&self) -> Charge {
-        Charge { used: Arc::clone(&self.used), bytes: 0 }
-    }
-
-    /// Raises a charge to at least `bytes`. A single body may exceed the limit, so that every key stays
-    /// readable.
-    pub fn raise(&self, charge: &mut Charge, bytes: usize) -> Result<(), Problem> {
-        if bytes <= UNCHARGED_BYTES_MAX.max(charge.bytes) {
-            return Ok(());
-        }
-        let others = self.used.load(Relaxed) - charge.bytes;
-        if others > 0 && others + bytes > self.bytes_max {
-            return Err(Problem::unavailable(
-                "too many large values are in transit; nothing was changed; retry later or reduce concurrency",
-            ));
-        }
-        self.used.fetch_add(bytes - charge.bytes, Relaxed);
-        charge.bytes = bytes;
-        Ok(())
+    pub fn no_charge(&self) -> Charge {
+        Charge { budget: Arc::clone(&self.0), bytes: 0 }
     }
 }
 
@@ -138,20 +114,54 @@ impl Charge {
         self.bytes
     }
 
-    /// Charges a response's body instead, until it has been sent. This cannot fail, so that the results of
-    /// writes are never lost.
-    pub fn transfer_to(mut self, content: Bytes) -> Bytes {
-        if content.len() <= UNCHARGED_BYTES_MAX {
+    /// The limit on all charges together.
+    pub fn limit_bytes(&self) -> usize {
+        self.budget.bytes_max
+    }
+
+    /// Raises the charge of a body to at least `bytes`.
+    pub fn raise(&mut self, bytes: usize) -> Result<(), Problem> {
+        if self.try_raise(bytes, self.limit_bytes()) {
+            return Ok(());
+        }
+        Err(Problem::unavailable(
+            "too many large values are in transit; nothing was changed; retry later or reduce concurrency",
+        ))
+    }
+
+    /// Raises the charge to at least `bytes`, unless all charges would then exceed `total_bytes_max`. A sole
+    /// charge may exceed that, so that every key stays readable.
+    pub fn try_raise(&mut self, bytes: usize, total_bytes_max: usize) -> bool {
+        if bytes <= UNCHARGED_BYTES_MAX.max(self.bytes) {
+            return true;
+        }
+        let others = self.budget.used.load(Relaxed) - self.bytes;
+        if others > 0 && others + bytes > total_bytes_max {
+            return false;
+        }
+        self.set(bytes);
+        true
+    }
+
+    /// Changes the charge, even beyond the limit. This cannot fail, so that the results of writes are never
+    /// lost.
+    pub fn set(&mut self, bytes: usize) {
+        let bytes = if bytes > UNCHARGED_BYTES_MAX { bytes } else { 0 };
+        self.budget.used.fetch_add(bytes, Relaxed);
+        self.budget.used.fetch_sub(self.bytes, Relaxed);
+        self.bytes = bytes;
+    }
+
+    /// Keeps the charge until this part of a response has been sent.
+    pub fn cover(self: &Arc<Charge>, content: Bytes) -> Bytes {
+        if self.bytes == 0 {
             return content;
         }
-        self.used.fetch_add(content.len(), Relaxed);
-        self.used.fetch_sub(self.bytes, Relaxed);
-        self.bytes = content.len();
-        Bytes::from_owner(Charged { content, charge: self })
+        Bytes::from_owner(Charged { content, _charge: Arc::clone(self) })
     }
 }
 
-impl AsRef<[u8]> for Charged {
+impl<C> AsRef<[u8]> for Charged<C> {
     fn as_ref(&self) -> &[u8] {
         &self.content
     }
@@ -159,7 +169,7 @@ impl AsRef<[u8]> for Charged {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.used.fetch_sub(self.bytes, Relaxed);
+        self.budget.used.fetch_sub(self.bytes, Relaxed);
     }
 }
 

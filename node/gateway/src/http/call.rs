@@ -22,7 +22,6 @@ use axum::http::{HeaderMap, HeaderName, Method, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use std::cell::Cell;
 use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
 
@@ -32,8 +31,8 @@ pub(super) struct Api {
     pub store: Store,
     pub buffers: Buffers,
     pub meter: Meter,
-    /// The memory of the keys that large watches know.
-    pub watched_bytes: Cell<usize>,
+    /// The memory of the keys that watches know. Not a part of `buffers`, since watches hold it for good.
+    pub watched_keys: Buffers,
     /// Cancelled when the node stops.
     pub stopping: CancellationToken,
 }

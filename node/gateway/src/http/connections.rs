@@ -22,7 +22,6 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
@@ -67,13 +66,14 @@ struct Server {
 /// Serves on the gateway's `LocalSet` until `stopping` is cancelled, and the running requests are answered.
 pub async fn serve(source: Source, config: ApiConfig, store: Store, stopping: CancellationToken) {
     let buffers = Buffers::new(store.config().buffer_bytes_max);
+    let watched_keys = Buffers::new(store.config().buffer_bytes_max);
     let mut server = Server {
         api: Rc::new(Api {
             config,
             store,
             buffers,
             meter: Meter::register(),
-            watched_bytes: Cell::new(0),
+            watched_keys,
             stopping: stopping.clone(),
         }),
         routes: Routes::new(routes::router()),

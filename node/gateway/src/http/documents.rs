@@ -3,6 +3,7 @@
 //!
 //! Invariant: programs rely on these documents, so fields may be added but never renamed.
 
+use super::json_text::{Document, ValueJson};
 use anser_model::{DotAuthor, InstanceId, Key, KeyspaceName, NodeId};
 use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
 use base64::Engine;
@@ -10,6 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
+
+const TEXT: &str = "text/plain";
+const BINARY: &str = "application/octet-stream";
 
 /// The acknowledgement of a put or delete.
 #[derive(Debug, Serialize, ToSchema)]
@@ -83,8 +87,10 @@ struct GetReceiptJson {
 #[schema(as = Version)]
 pub(super) struct VersionJson {
     /// The value, or null if it is not UTF-8.
-    value: Option<String>,
-    value_base64: String,
+    #[schema(value_type = Option<String>)]
+    value: Option<ValueJson>,
+    #[schema(value_type = String)]
+    value_base64: ValueJson,
     content_type: &'static str,
     /// Unix time in milliseconds.
     written_at_ms: u64,
@@ -217,6 +223,12 @@ impl CollectionJson {
         CollectionJson { r#type: type_name.to_owned(), items: None, length: Some(length), expires_at_ms }
     }
 
+    /// A collection with a placeholder for its items, which the caller writes.
+    pub(super) fn without_items(type_name: &str, expires_at_ms: Option<u64>) -> CollectionJson {
+        let items = Some(RawValue::NULL.to_owned());
+        CollectionJson { r#type: type_name.to_owned(), items, length: None, expires_at_ms }
+    }
+
     /// Takes a collection's JSON rendering. Also escapes the control characters that JSON allows in strings,
     /// since they may reach a terminal.
     pub fn new(rendering: &str, expires_at_ms: Option<u64>) -> serde_json::Result<CollectionJson> {
@@ -233,10 +245,11 @@ impl CollectionJson {
 
 impl From<&ShownVersion> for VersionJson {
     fn from(version: &ShownVersion) -> VersionJson {
+        let value = ValueJson::text(&version.value);
         VersionJson {
-            content_type: content_type(&version.value),
-            value: text(&version.value),
-            value_base64: STANDARD.encode(&version.value),
+            content_type: if value.is_some() { TEXT } else { BINARY },
+            value,
+            value_base64: ValueJson::Base64(version.value.clone()),
             written_at_ms: version.written_at_ms,
             expires_at_ms: version.expires_at_ms,
             dot: version.dot.to_string(),
@@ -244,9 +257,33 @@ impl From<&ShownVersion> for VersionJson {
     }
 }
 
+impl Document for VersionJson {
+    fn values(&mut self) -> impl Iterator<Item = &mut ValueJson> {
+        self.value.iter_mut().chain([&mut self.value_base64])
+    }
+}
+
+impl Document for FoundJson {
+    fn values(&mut self) -> impl Iterator<Item = &mut ValueJson> {
+        self.versions.iter_mut().flat_map(Document::values)
+    }
+}
+
+impl Document for ChangeJson {
+    fn values(&mut self) -> impl Iterator<Item = &mut ValueJson> {
+        self.versions.iter_mut().flat_map(Document::values)
+    }
+}
+
+impl Document for EntryJson {
+    fn values(&mut self) -> impl Iterator<Item = &mut ValueJson> {
+        self.versions.iter_mut().flat_map(Document::values)
+    }
+}
+
 /// A value's content type. None is stored; it follows from the bytes.
 pub fn content_type(value: &[u8]) -> &'static str {
-    if std::str::from_utf8(value).is_ok() { "text/plain" } else { "application/octet-stream" }
+    if std::str::from_utf8(value).is_ok() { TEXT } else { BINARY }
 }
 
 /// The revision of a key that exists in a linearizable keyspace, where a dot has no author.

@@ -4,6 +4,7 @@ use super::call::{Call, single_header};
 use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::etags::{Tags, etag};
 use super::expiry::{EXPIRES_AT, Expiry};
+use super::json_writer::{JsonWriter, value_bytes};
 use super::openapi::{
     ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, IdempotencyHeader, KeyPath, RawValue,
     RequestOptions,
@@ -77,15 +78,21 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
         }
         _ if excluded.is_some_and(|tags| matches(&tags)) => StatusCode::NOT_MODIFIED.into_response(),
         [version] => {
-            let is_text = std::str::from_utf8(&version.value).is_ok();
+            let value = api.buffers.hold(version.value.clone())?;
+            let is_text = std::str::from_utf8(&value).is_ok();
             let media_type = if is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
-            let mut response = Response::new(api.buffers.hold(version.value.clone())?.into());
+            let mut response = Response::new(value.into());
             response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
             response
         }
         siblings => {
-            let document = FoundJson::new(&scope.keyspace.name, &key, siblings, &context, receipt);
-            (StatusCode::MULTIPLE_CHOICES, api.buffers.json(&document)?).into_response()
+            let mut writer = JsonWriter::new(&api.buffers);
+            writer.reserve(value_bytes(siblings))?;
+            writer.text.push(FoundJson::new(&scope.keyspace.name, &key, siblings, &context, receipt));
+            let body = writer.finish()?;
+            // Boxed, so that it does not enlarge the future of every get.
+            let response = Box::pin(body.into_response()).await;
+            (StatusCode::MULTIPLE_CHOICES, response).into_response()
         }
     };
     add_version_headers(response.headers_mut(), context, revision);

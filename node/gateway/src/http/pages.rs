@@ -5,6 +5,7 @@
 use super::call::Call;
 use super::cursor::Cursor;
 use super::documents::{CollectionJson, EntryJson, revision_of};
+use super::json_writer::JsonWriter;
 use super::openapi::{KeyspacePath, PageOptions, RangeBounds, RequestOptions};
 use super::problem::Problem;
 use crate::store::{Scope, Walk, Walked};
@@ -15,7 +16,6 @@ use anser_proto::range::{RangeOptions, RangeQuery};
 use anser_proto::scan::{KeyContent, ScannedKey};
 use axum::response::Response;
 use bytes::Bytes;
-use serde::Serialize;
 use std::time::{Duration, Instant};
 use utoipa::ToSchema;
 
@@ -27,7 +27,8 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 const FILL_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A page of keys.
-#[derive(Serialize, ToSchema)]
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it only describes the document that `Filling` assembles")]
 struct Page {
     /// There may be fewer than the limit, or none, although more keys follow.
     items: Vec<EntryJson>,
@@ -42,7 +43,8 @@ struct Filling<'a> {
     limit: usize,
     has_values: bool,
     started: Instant,
-    items: Vec<EntryJson>,
+    writer: JsonWriter,
+    items: usize,
     bytes: usize,
 }
 
@@ -70,13 +72,17 @@ pub(super) async fn list_keys(call: Call) -> Result<Response, Problem> {
     let order = [&scope.keyspace.id.0.to_be_bytes()[..], &[u8::from(is_reverse)], group].concat();
     let cursor = query.bytes("cursor").map(|text| Cursor::decode(&text, &order)).transpose()?;
     query.finish()?;
+    let mut writer = JsonWriter::new(&api.buffers);
+    writer.text.push_encoded(r#"{"items":["#);
     let mut page =
-        Filling { scope: &scope, limit, has_values, started: Instant::now(), items: Vec::new(), bytes: 0 };
+        Filling { scope: &scope, limit, has_values, started: Instant::now(), writer, items: 0, bytes: 0 };
     let next = match range {
         Some(range) => page.read_range(range, is_reverse, cursor).await?,
         None => page.scan(prefix.map(Bytes::from).unwrap_or_default(), cursor.unwrap_or_default()).await?,
     };
-    api.buffers.json(&Page { items: page.items, cursor: next.map(|next| next.encode(&order)) })
+    let cursor = serde_json::Value::from(next.map(|next| next.encode(&order)));
+    page.writer.text.push_encoded(format!(r#"],"cursor":{cursor}}}"#));
+    Ok(page.writer.finish()?.into_response().await)
 }
 
 fn parse_limit(text: &str) -> Result<usize, String> {
@@ -101,7 +107,10 @@ impl Filling<'_> {
         while let Some(request) = query.request() {
             let page = self.scope.range_page(&request).await?;
             query.advance(&page).map_err(Problem::bug)?;
-            page.entries.into_iter().try_for_each(|entry| self.add(entry))?;
+            self.writer.reserve(page.payload_bytes())?;
+            for entry in page.entries {
+                self.add(entry).await?;
+            }
             if self.is_full() || self.is_late() {
                 return Ok(page.next.map(|next| Cursor { offset: 0, key: next.key }));
             }
@@ -113,11 +122,12 @@ impl Filling<'_> {
         let walk = Walk::new(self.scope, cursor.offset).starting_at(cursor.key);
         let mut walk = walk.with_prefix(prefix).with_values(self.has_values);
         while let Some(entries) = walk.step().await? {
+            self.writer.reserve(entries.iter().map(|walked| walked.entry.payload_bytes()).sum())?;
             for Walked { offset, entry } in entries {
                 if self.is_full() {
                     return Ok(Some(Cursor { offset, key: entry.key.into() }));
                 }
-                self.add(entry)?;
+                self.add(entry).await?;
             }
             if self.is_full() || self.is_late() {
                 break;
@@ -127,20 +137,31 @@ impl Filling<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX
+        self.items >= self.limit || self.bytes >= PAGE_BYTES_MAX
     }
 
     fn is_late(&self) -> bool {
         self.started.elapsed() >= FILL_TIME_MAX
     }
 
-    fn add(&mut self, scanned: ScannedKey) -> Result<(), Problem> {
-        self.bytes += scanned.payload_bytes();
+    async fn add(&mut self, scanned: ScannedKey) -> Result<(), Problem> {
+        let data_bytes = scanned.payload_bytes();
+        if self.items > 0 {
+            self.writer.text.push_encoded(",");
+        }
+        self.items += 1;
+        self.bytes += data_bytes;
+        self.write(scanned).await?;
+        self.writer.end_item(data_bytes).await
+    }
+
+    async fn write(&mut self, scanned: ScannedKey) -> Result<(), Problem> {
         let (entry, hidden, versions) = match scanned.content {
             KeyContent::Omitted | KeyContent::Kind(_) => (None, Vec::new(), Vec::new()),
             KeyContent::Large(large) => {
                 let collection = CollectionJson::large(large.kind.name(), large.length, large.expires_at_ms);
-                self.items.push(EntryJson::new(&scanned.key, &[], vec![collection], Some(large.revision.0)));
+                let revision = Some(large.revision.0);
+                self.writer.text.push(EntryJson::new(&scanned.key, &[], vec![collection], revision));
                 return Ok(());
             }
             KeyContent::Values(versions) => (None, Vec::new(), versions),
@@ -149,15 +170,21 @@ impl Filling<'_> {
         };
         let mut revision = revision_of(&versions);
         let mut collections = Vec::new();
+        let mut outlines = Vec::new();
         if let Some(Entry { value: Value::Collection(visible), revision: current, expires_at_ms }) = entry {
             // In an available keyspace the revision is a digest.
             revision = self.scope.keyspace.is_linearizable.then_some(current.0);
             for collection in [visible].into_iter().chain(hidden) {
-                collections
-                    .push(CollectionJson::new(&collection.to_json(), expires_at_ms).map_err(Problem::bug)?);
+                outlines.push(CollectionJson::without_items(collection.kind().name(), expires_at_ms));
+                collections.push(collection);
             }
         }
-        self.items.push(EntryJson::new(&scanned.key, &versions, collections, revision));
+        let document = EntryJson::new(&scanned.key, &versions, outlines, revision);
+        let after_items = self.writer.text.push_until_raw(document);
+        for (collection, after) in collections.iter().zip(after_items) {
+            self.writer.write_items(collection).await?;
+            self.writer.text.push_encoded(after);
+        }
         Ok(())
     }
 }

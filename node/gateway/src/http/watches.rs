@@ -7,9 +7,14 @@
 //! event `listed` tells it when that is complete.
 
 mod range;
+#[cfg(test)]
+mod tests;
 
+use super::buffers::Buffers;
 use super::call::{Api, Call};
 use super::documents::FoundJson;
+use super::json_text::{Document, JsonBody, JsonText};
+use super::json_writer::{JsonWriter, value_bytes};
 use super::meter::Slot;
 use super::openapi::{KeyPath, KeyspacePath, RangeBounds, RequestOptions};
 use super::problem::Problem;
@@ -21,11 +26,9 @@ use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use futures_util::{StreamExt, TryFutureExt, stream};
 use range::RangeWatch;
 use send_wrapper::SendWrapper;
-use serde::Serialize;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -133,37 +136,48 @@ async fn respond(call: Call, selection: Selection) -> Result<Response, Problem> 
             let waits = WatchLoop::new(watcher);
             Subject::Key(Box::new(KeyWatch { key: key.clone(), waits, marker: Marker::default() }))
         }
-        Selection::Range(range) => Subject::Range(Box::new(RangeWatch::new(&api, &scope, range))),
+        Selection::Range(range) => {
+            Subject::Range(Box::new(RangeWatch::new(&scope, range, &api.watched_keys)))
+        }
     };
     let mut watch = Watch { api, scope, subject, _slot: slot };
     let first = watch.read(Duration::MAX).await?;
     let later = stream::unfold(Some(watch), |watch| async { Some(watch?.next_events().await) });
-    let events = stream::iter([first]).chain(later).take_until(stopping).map(Ok::<_, Infallible>);
-    Ok((HEADERS, Body::from_stream(SendWrapper::new(events))).into_response())
+    let events = stream::iter([first]).chain(later).take_until(stopping);
+    let chunks = events.flat_map(JsonBody::into_chunks).map(Ok::<_, Infallible>);
+    Ok((HEADERS, Body::from_stream(SendWrapper::new(chunks))).into_response())
 }
 
 impl Watch {
     /// Waits until there is something to send. Also returns the watch, unless it has ended.
-    async fn next_events(mut self) -> (Bytes, Option<Watch>) {
+    async fn next_events(mut self) -> (JsonBody, Option<Watch>) {
         let started = Instant::now();
         loop {
             let result = self.read(SILENCE_MAX.saturating_sub(started.elapsed())).await;
             let is_silent = started.elapsed() >= SILENCE_MAX;
             match result {
                 Ok(events) if !events.is_empty() => return (events, Some(self)),
-                Ok(_) if is_silent => return (Bytes::from_static(b":\n\n"), Some(self)),
-                Err(problem) if is_silent || !problem.is_temporary() => {
-                    let event = format!("event: problem\n{}", event(&problem));
-                    return (event.into(), problem.is_temporary().then_some(self));
+                Ok(_) if is_silent => return (notice(&self.api.buffers, ":\n\n"), Some(self)),
+                Ok(_) => {}
+                Err(problem) => {
+                    let continues = problem.is_temporary() && !self.is_crowded_out();
+                    if is_silent || !continues {
+                        let json = serde_json::to_string(&problem).unwrap_or_default();
+                        let event = notice(&self.api.buffers, format!("event: problem\ndata: {json}\n\n"));
+                        return (event, continues.then_some(self));
+                    }
                 }
-                Ok(_) | Err(_) => {}
             }
         }
     }
 
+    fn is_crowded_out(&self) -> bool {
+        matches!(&self.subject, Subject::Range(watch) if watch.is_crowded_out())
+    }
+
     /// Waits until a read is due, and returns the events of its next request. An idle range is not read, and
     /// returns no events once it has waited for `idle_max`.
-    async fn read(&mut self, idle_max: Duration) -> Result<Bytes, Problem> {
+    async fn read(&mut self, idle_max: Duration) -> Result<JsonBody, Problem> {
         match &mut self.subject {
             Subject::Key(watch) => {
                 watch.waits.wait(&self.scope).await;
@@ -171,28 +185,39 @@ impl Watch {
                 let events = Box::pin(watch.read(&self.api, &self.scope)).await;
                 events.inspect_err(|_| watch.waits.on_read_failed())
             }
-            Subject::Range(watch) => watch.next_events(&self.scope, idle_max).await,
+            Subject::Range(watch) => watch.next_events(&self.api.buffers, &self.scope, idle_max).await,
         }
     }
 }
 
 impl KeyWatch {
-    async fn read(&mut self, api: &Api, scope: &Scope) -> Result<Bytes, Problem> {
+    async fn read(&mut self, api: &Api, scope: &Scope) -> Result<JsonBody, Problem> {
         let GetReply { versions, context, receipt } = scope.get(&self.key).await?;
         self.waits.on_read(earliest_expiry_ms(&versions));
         if !self.marker.record_key(&self.key, &versions) {
-            return Ok(Bytes::new());
+            return Ok(notice(&api.buffers, ""));
         }
-        let found = FoundJson::new(&scope.keyspace.name, &self.key, &versions, &context, receipt);
+        let mut writer = JsonWriter::new(&api.buffers);
+        let event = writer.reserve(value_bytes(&versions)).and_then(|()| {
+            let found = FoundJson::new(&scope.keyspace.name, &self.key, &versions, &context, receipt);
+            push_event(&mut writer.text, found);
+            writer.finish()
+        });
         // A state that could not be sent is reported after the next read.
-        api.buffers.hold(event(&found).into()).inspect_err(|_| self.marker = Marker::default())
+        event.inspect_err(|_| self.marker = Marker::default())
     }
 }
 
 /// JSON escapes line breaks, so a value cannot forge an event.
-fn event(document: &impl Serialize) -> String {
-    match serde_json::to_string(document) {
-        Ok(json) => format!("data: {json}\n\n"),
-        Err(error) => unreachable!("failed to encode an event: {error}"),
-    }
+fn push_event(text: &mut JsonText, document: impl Document) {
+    text.push_encoded("data: ");
+    text.push(document);
+    text.push_encoded("\n\n");
+}
+
+/// A short part of a stream, which is never refused.
+fn notice(buffers: &Buffers, lines: impl AsRef<[u8]>) -> JsonBody {
+    let mut text = JsonText::default();
+    text.push_encoded(lines);
+    text.finish(buffers.no_charge())
 }

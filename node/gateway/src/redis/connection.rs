@@ -7,6 +7,7 @@
 //! read, and would deadlock. Its commands continue until the unread replies reach their limit.
 
 mod dispatch;
+mod encoding;
 mod group;
 mod lanes;
 mod output;
@@ -27,6 +28,7 @@ use crate::redis::session::pubsub;
 use crate::stalls::InputWatch;
 use anser_resp::{ErrorReply, Frame};
 use dispatch::{Dispatched, Dispatcher};
+use encoding::Encoding;
 use pipeline::Pipeline;
 use socket::Socket;
 use std::future::poll_fn;
@@ -57,6 +59,8 @@ const BLOCKED_INPUT_BYTES_MAX: usize = 64 << 20;
 /// The task yields after it has dispatched commands of this size, or made this many passes.
 const TURN_BYTES_MAX: usize = 32 << 10;
 const TURN_PASSES_MAX: usize = 16;
+/// This many bytes of replies count as one byte of commands.
+const REPLY_BYTES_PER_TURN_BYTE: usize = pipeline::COLLECTED_BYTES_MAX / TURN_BYTES_MAX;
 
 /// How a turn of the task ends, unless it waits.
 enum Turn {
@@ -73,6 +77,8 @@ pub(crate) struct Connection<S> {
     input_watch: InputWatch,
     dispatcher: Dispatcher,
     pipeline: Pipeline,
+    /// The reply that is partly in the output. No command and no message advances until it is complete.
+    encoding: Option<Box<Encoding>>,
     /// Set once no further command will be dispatched.
     closing: Option<CloseReason>,
     /// Whether the input has no complete command.
@@ -100,6 +106,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             dispatcher: Dispatcher::new(session.clone()),
             pipeline: Pipeline::new(session.clone()),
             session,
+            encoding: None,
             closing: None,
             needs_input: true,
             is_paused: false,
@@ -132,7 +139,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         self.session.check_login();
-        if self.session.client.is_subscribed()
+        let was_encoding = self.encoding.is_some();
+        if !was_encoding
+            && self.session.client.is_subscribed()
             && let Err(end) = self.encode_messages()
         {
             return Poll::Ready(end);
@@ -142,11 +151,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if self.session.client.is_evicted() {
                 return Poll::Ready(self.overflow("the buffers of all connections exceed their limit"));
             }
-            let has_advanced = self.pass(cx, &mut turn_bytes);
+            let has_advanced = if was_encoding { self.resume(cx) } else { self.pass(cx, &mut turn_bytes) };
             if let Some(end) = self.check_limits() {
                 return Poll::Ready(end);
             }
-            if turn_bytes >= TURN_BYTES_MAX {
+            if turn_bytes >= TURN_BYTES_MAX || was_encoding || self.encoding.is_some() {
                 break;
             }
             if !has_advanced && !self.is_timer_due(cx) {
@@ -156,8 +165,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Poll::Ready(Turn::Yield)
     }
 
-    /// Moves a subscriber's messages to the output. None arrives during a turn, and a confirmation is encoded
-    /// in the turn in which its command takes effect, so both keep their order.
+    /// Moves a subscriber's messages to the output. None is moved between the effect of a command and the
+    /// encoding of its confirmation, and no command runs before they are moved, so both keep their order.
     fn encode_messages(&mut self) -> Result<(), Turn> {
         const TOO_SLOW: &str = "it does not read its messages as fast as they are published";
         let messages = pubsub::commands::take_messages(&self.session).map_err(|reason| match reason {
@@ -204,11 +213,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             has_advanced |= self.dispatch(turn_bytes);
             has_advanced |= self.pipeline.start_requests();
         }
-        has_advanced |= self.pipeline.collect(cx);
+        if let Some(reply_bytes) = self.pipeline.collect(cx) {
+            has_advanced = true;
+            *turn_bytes += reply_bytes / REPLY_BYTES_PER_TURN_BYTE;
+        }
         has_advanced |= self.encode_replies(cx);
         has_advanced |= self.write(cx);
         self.detect_end_of_pipeline();
         has_advanced
+    }
+
+    /// Continues a large reply instead of a pass.
+    fn resume(&mut self, cx: &mut Context<'_>) -> bool {
+        // The client itself has caused the wait of its later commands.
+        self.session.waits.restart();
+        self.encode_replies(cx) | self.write(cx)
     }
 
     fn dispatch(&mut self, turn_bytes: &mut usize) -> bool {
@@ -256,7 +275,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     fn detect_end_of_pipeline(&mut self) {
         if self.socket.is_drained() && self.socket.is_flushed() && !self.has_further_commands() {
             self.session.has_failed_watch.set(false);
-            if self.pipeline.replies.is_empty() {
+            if self.pipeline.replies.is_empty() && self.encoding.is_none() {
                 self.answered_writes = self.session.writes();
             }
         }
@@ -275,10 +294,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Moves the replies that are next in order to the output. Returns whether there were any.
+    /// Moves the replies that are next in order to the output, as far as one turn allows. Returns whether
+    /// there were any.
     fn encode_replies(&mut self, cx: &mut Context<'_>) -> bool {
         let unanswered = self.pipeline.replies.len();
-        while let Some(mut due) = self.pipeline.replies.pop() {
+        let mut allowance = encoding::TURN_COST_MAX;
+        loop {
+            if let Some(encoding) = &mut self.encoding {
+                let output = &mut self.socket.output.replies;
+                if self.session.client.is_evicted() || !encoding.advance(&mut allowance, output) {
+                    break;
+                }
+                self.encoding = None;
+            }
+            let Some(mut due) = self.pipeline.replies.pop() else { break };
             if let Frame::Error(error) = &due.frame {
                 let neighbours = self.neighbours(cx);
                 if self.must_close_instead(neighbours) {
@@ -292,8 +321,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 self.session.report_refusal(error);
                 self.session.note_error(error);
             }
-            due.frame.encode(due.protocol, &mut self.socket.output.replies);
             self.is_output_due |= due.ends_batch;
+            if due.bytes <= encoding::SMALL_BYTES_MAX.min(allowance) {
+                due.frame.encode(due.protocol, &mut self.socket.output.replies);
+                allowance -= due.bytes;
+            } else {
+                let encoding = Encoding::new(self.session.store(), due.frame, due.bytes, due.protocol);
+                self.encoding = Some(Box::new(encoding));
+                self.report_usage();
+            }
         }
         self.pipeline.replies.len() < unanswered
     }
@@ -366,13 +402,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.socket.output.len() > UNREAD_BYTES_PAUSE && !self.has_stalled_for(STALL)
     }
 
-    /// Reports the connection's memory, and decides whether it ends.
-    fn check_limits(&mut self) -> Option<Turn> {
-        let Session { service, client, transaction_bytes, .. } = &*self.session;
+    /// Reports the connection's memory. This may evict it.
+    fn report_usage(&self) {
+        let Session { service, client, transaction_bytes, listed_bytes, .. } = &*self.session;
         let own = self.socket.bytes()
             + self.dispatcher.bytes()
             + self.pipeline.bytes()
+            + self.encoding.as_ref().map_or(0, |encoding| encoding.unencoded_bytes())
             + transaction_bytes.get()
+            + listed_bytes.get()
             + client.subscriber.borrow().own_bytes();
         let shared = self.socket.output.message_bytes() + client.subscriber.borrow().message_bytes();
         let usage = Usage { own, shared };
@@ -380,6 +418,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             service.clients.report(client, usage);
             service.store.metrics().buffer_bytes(service.clients.bytes());
         }
+        client.note_activity();
+    }
+
+    /// Reports the connection's memory, and decides whether it ends.
+    fn check_limits(&mut self) -> Option<Turn> {
+        self.report_usage();
         let unread_bytes = self.socket.output.len();
         if self.session.is_logged_in() {
             self.login_deadline = None;
@@ -395,7 +439,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             return Some(self.overflow("too many commands wait behind its blocking pop"));
         }
         let reason = self.closing?;
-        if self.pipeline.has_finished() && self.socket.is_flushed() {
+        if self.pipeline.has_finished() && self.encoding.is_none() && self.socket.is_flushed() {
             return Some(Turn::Close(reason));
         }
         self.has_stalled_for(STALL_WHEN_CLOSING_MAX).then_some(Turn::Abort(reason))

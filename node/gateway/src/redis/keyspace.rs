@@ -10,14 +10,17 @@ mod tests;
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::store::{Keyspace, Scope, Store, StoreError, Walk, Walked};
+use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Kind};
 use anser_model::ring::Permission;
 use anser_proto::Version;
 use anser_proto::scan::KeyContent;
 use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use slices::{Cursor, Slices};
+use std::cell::Cell;
 
 /// `KEYS` fails beyond this number of matches, and `DBSIZE` estimates beyond this number of keys.
 const KEYS_MAX: usize = 10_000;
@@ -34,20 +37,29 @@ pub(crate) fn is_write(action: &KeyspaceAction) -> bool {
     matches!(action, KeyspaceAction::Flush | KeyspaceAction::FlushAll)
 }
 
-/// Runs a command on the keyspace of a `SELECT` index.
-pub async fn run(store: &Store, caller: &Caller, index: u32, action: KeyspaceAction) -> Frame {
+/// Runs a command on the keyspace of a `SELECT` index. Meanwhile, `listed_bytes` is the size of the keys that
+/// it holds for its reply.
+pub async fn run(
+    store: &Store,
+    caller: &Caller,
+    index: u32,
+    action: KeyspaceAction,
+    listed_bytes: &Cell<usize>,
+) -> Frame {
     let result = async {
         let scope = Scope::new(store, caller, &store.keyspace(index)?);
         match action {
-            KeyspaceAction::Scan(scan) => scope.scan(&scan).await,
-            KeyspaceAction::Keys(pattern) => scope.keys(&pattern).await,
+            KeyspaceAction::Scan(scan) => scope.scan(&scan, listed_bytes).await,
+            KeyspaceAction::Keys(pattern) => scope.keys(&pattern, listed_bytes).await,
             KeyspaceAction::Size => scope.size().await,
             KeyspaceAction::RandomKey => scope.random_key().await,
             KeyspaceAction::Flush => flush(store, caller, std::slice::from_ref(&scope.keyspace)).await,
             KeyspaceAction::FlushAll => flush(store, caller, &store.keyspaces()?).await,
         }
     };
-    result.await.unwrap_or_else(|error| error.frame())
+    let frame = result.await.unwrap_or_else(|error| error.frame());
+    listed_bytes.set(0);
+    frame
 }
 
 /// Deletes every key of the keyspaces, if the caller may write to all of them.
@@ -71,6 +83,11 @@ async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result
     Ok(Frame::OK)
 }
 
+/// A copy of a key, which does not keep the key's whole page in memory.
+fn detached(key: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(key)
+}
+
 impl Scope {
     fn walk(&self, cursor: u64) -> Walk<'_> {
         Walk::new(self, cursor)
@@ -78,7 +95,7 @@ impl Scope {
 
     /// Returns whole pages until `COUNT` keys were examined. Not exactly `COUNT` keys, since the next call
     /// would read the rest of the page again.
-    async fn scan(&self, scan: &Scan) -> Result<Frame, StoreError> {
+    async fn scan(&self, scan: &Scan, listed_bytes: &Cell<usize>) -> Result<Frame, StoreError> {
         let prefix = scan.pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
         let start = Cursor::decode(scan.cursor);
         let mut walk = self.walk(start.offset).with_prefix(prefix).with_types(scan.type_name.is_some());
@@ -90,7 +107,9 @@ impl Scope {
         let mut examined = 0;
         while let Some(entries) = walk.step().await? {
             examined += entries.len();
+            let mut slice = TimeSlice::start();
             for Walked { offset, entry } in entries {
+                slice.yield_if_spent().await;
                 let key = entry.key.as_bytes();
                 // Without `TYPE`, the page has no types, and any one passes.
                 let kind = if let KeyContent::Kind(kind) = entry.content { kind } else { Kind::String };
@@ -101,8 +120,9 @@ impl Scope {
                     first.add(key)?;
                 } else {
                     later_bytes += key.len();
-                    later.push((offset, key.clone()));
+                    later.push((offset, detached(key)));
                 }
+                listed_bytes.set(first.bytes() + later_bytes);
             }
             if walk.cursor() == Some(start.offset) {
                 continue;
@@ -121,16 +141,19 @@ impl Scope {
         Ok(Scan::frame(walk.cursor().unwrap_or(0), keys))
     }
 
-    async fn keys(&self, pattern: &Pattern) -> Result<Frame, StoreError> {
+    async fn keys(&self, pattern: &Pattern, listed_bytes: &Cell<usize>) -> Result<Frame, StoreError> {
         let mut walk = self.walk(0).with_prefix(pattern.prefix());
         let mut found = Vec::new();
         let mut bytes = 0;
         while let Some(entries) = walk.step().await? {
-            for key in
-                entries.iter().map(|walked| walked.entry.key.as_bytes()).filter(|key| pattern.matches(key))
-            {
-                bytes += key.len();
-                found.push(Frame::Bulk(key.clone()));
+            let mut slice = TimeSlice::start();
+            for key in entries.iter().map(|walked| walked.entry.key.as_bytes()) {
+                slice.yield_if_spent().await;
+                if pattern.matches(key) {
+                    bytes += key.len();
+                    listed_bytes.set(bytes);
+                    found.push(Frame::Bulk(detached(key)));
+                }
             }
             if found.len() > KEYS_MAX || bytes > REPLY_BYTES_MAX {
                 return Err(StoreError::Refused(

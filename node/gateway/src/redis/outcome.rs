@@ -55,6 +55,14 @@ pub(crate) fn replies_too_large() -> StoreError {
     StoreError::refused(Cause::Limit, Refusal::Replies)
 }
 
+/// The error of a read whose reply does not fit the buffers of all connections.
+pub(crate) fn no_room() -> StoreError {
+    StoreError::refused(
+        Cause::Overloaded,
+        "too many large replies are in transit; nothing was changed; retry later or reduce concurrency",
+    )
+}
+
 /// The error that replaces a reply beyond [`REPLY_BYTES_MAX`], after its command has run.
 pub(crate) fn reply_too_large() -> Frame {
     let limit = REPLY_BYTES_MAX >> 20;
@@ -77,6 +85,20 @@ pub(crate) fn frame_bytes(frame: &Frame) -> usize {
         }
     };
     size_of::<Frame>() + content
+}
+
+/// The number of a frame's elements at all levels, with the frame itself.
+pub(crate) fn count_frames(frame: &Frame) -> usize {
+    let elements: usize = match frame {
+        Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
+            items.iter().map(count_frames).sum()
+        }
+        Frame::Map(pairs) | Frame::Pairs(pairs) => {
+            pairs.iter().map(|(first, second)| count_frames(first) + count_frames(second)).sum()
+        }
+        _ => 0,
+    };
+    1 + elements
 }
 
 #[cfg(test)]

@@ -120,6 +120,8 @@ pub(crate) struct Session {
     pub(crate) writes_before_outage: Cell<Option<u64>>,
     /// The size of the running transaction's replies.
     pub(crate) transaction_bytes: Cell<usize>,
+    /// The size of the keys that a running `KEYS` or `SCAN` has found.
+    pub(crate) listed_bytes: Cell<usize>,
     /// Held while a script runs, so that one connection cannot occupy every script thread.
     pub(crate) script_turn: Mutex<()>,
 }
@@ -143,6 +145,7 @@ impl Session {
             has_quit: Cell::new(false),
             writes_before_outage: Cell::new(None),
             transaction_bytes: Cell::new(0),
+            listed_bytes: Cell::new(0),
             script_turn: Mutex::new(()),
         };
         session.set_caller(caller);
@@ -308,7 +311,7 @@ impl Session {
             Err(error) => return error.frame(),
         };
         self.writes.update(|writes| writes + u64::from(keyspace::is_write(&action)));
-        let frame = keyspace::run(self.store(), &caller, self.database(), action).await;
+        let frame = keyspace::run(self.store(), &caller, self.database(), action, &self.listed_bytes).await;
         if !frame.is_error() {
             self.waits.restart();
         }

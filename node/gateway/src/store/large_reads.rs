@@ -2,17 +2,21 @@
 //!
 //! A coordinator lists a collection in one step, and takes its requests in order. Many such reads at once
 //! would therefore delay every other client. The cost of a read is the size of its last reply, so a read
-//! passes freely until it has been answered once.
+//! passes freely until it has been answered once. Only random elements with repetitions have a cost before.
+//!
+//! The encoding of a reply yields. Further reads wait for it, so that replies cannot pile up.
 //!
 //! Deliberately absent: strings, whose bytes are shared instead of copied element by element.
 
-use anser_model::operation::{Command, Reply, Value};
+use anser_model::operation::{
+    Command, ELEMENT_OVERHEAD_BYTES, MapCommand, Reply, SetCommand, SortedSetCommand, Value,
+};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::client::GetReply;
 use foldhash::HashMap;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, Hash, Hasher};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 /// Smaller replies cost about as much as the rest of their request.
 const LARGE_BYTES_MIN: usize = 32 << 10;
@@ -34,21 +38,60 @@ pub(super) struct LargeReads {
     /// The size of the last reply, by the hash of its read. A collision only misjudges a cost.
     costs: RefCell<HashMap<u64, u32>>,
     /// One permit per byte.
-    pub(super) in_flight: Semaphore,
+    in_flight: Semaphore,
+    /// The memory of the elements of the replies that are being encoded.
+    element_bytes: watch::Sender<usize>,
+}
+
+/// The elements of a reply, which count until this is dropped.
+pub(crate) struct ListedElements {
+    /// `None` if they are too few to count.
+    total: Option<watch::Sender<usize>>,
+    bytes: usize,
+}
+
+impl Drop for ListedElements {
+    fn drop(&mut self) {
+        if let Some(total) = &self.total {
+            total.send_modify(|total| *total -= self.bytes);
+        }
+    }
 }
 
 impl LargeReads {
     pub(super) fn new() -> LargeReads {
-        LargeReads { costs: RefCell::default(), in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX) }
+        LargeReads {
+            costs: RefCell::default(),
+            in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX),
+            element_bytes: watch::Sender::new(0),
+        }
     }
 
-    /// The permits that a read needs, if its last reply was large.
+    /// The permits that a read needs, if its last reply was large, or its commands ask for a large one.
     pub(super) fn cost(&self, read: Read<'_>) -> Option<u32> {
         let costs = self.costs.borrow();
-        if costs.is_empty() {
-            return None;
+        if !costs.is_empty()
+            && let Some(cost) = costs.get(&read.hash(costs.hasher()))
+        {
+            return Some(*cost);
         }
-        costs.get(&read.hash(costs.hasher())).copied()
+        let bytes = read.commands.iter().map(repeated_bytes).fold(0, usize::saturating_add);
+        (bytes >= LARGE_BYTES_MIN).then_some(bytes.min(IN_FLIGHT_BYTES_MAX) as u32)
+    }
+
+    /// Waits until the reads in flight and the replies that are being encoded leave room for a read.
+    pub(super) async fn admit(&self, cost: u32) -> Option<SemaphorePermit<'_>> {
+        let permit = self.in_flight.acquire_many(cost).await.ok()?;
+        self.element_bytes.subscribe().wait_for(|bytes| *bytes < IN_FLIGHT_BYTES_MAX).await.ok()?;
+        Some(permit)
+    }
+
+    pub(super) fn hold_elements(&self, bytes: usize) -> ListedElements {
+        if bytes < LARGE_BYTES_MIN {
+            return ListedElements { total: None, bytes };
+        }
+        self.element_bytes.send_modify(|total| *total += bytes);
+        ListedElements { total: Some(self.element_bytes.clone()), bytes }
     }
 
     /// Records the bytes of collections in a reply.
@@ -80,6 +123,18 @@ impl Read<'_> {
             state.write(&postcard::to_allocvec(&run.first()).unwrap_or_default());
         }
         state.finish()
+    }
+}
+
+/// The least size of the reply of a command that repeats elements, however small its collection is.
+fn repeated_bytes(command: &Command) -> usize {
+    match command {
+        Command::Map(MapCommand::Random(count @ ..0))
+        | Command::Set(SetCommand::Random(count @ ..0))
+        | Command::SortedSet(SortedSetCommand::Random(count @ ..0)) => {
+            usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX).saturating_mul(ELEMENT_OVERHEAD_BYTES)
+        }
+        _ => 0,
     }
 }
 

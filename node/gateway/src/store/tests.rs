@@ -165,6 +165,24 @@ fn large_reads_run_few_at_a_time_and_other_reads_pass_them() {
 }
 
 #[test]
+fn repeated_elements_wait_for_other_encodings_from_their_first_read_on() {
+    let random = |count| Command::Set(SetCommand::Random(count));
+    fake::run(
+        |_| fake::done(),
+        async |store, caller, _| {
+            let encoding = store.hold_elements(4 << 20);
+            assert_eq!(execute(store, caller, random(-300_000)).await, Err(StoreError::WaitedTooLong));
+            for count in [-100, 300_000] {
+                execute(store, caller, random(count)).await.unwrap();
+            }
+            let finish = async { drop(encoding) };
+            let (result, ()) = tokio::join!(biased; execute(store, caller, random(i64::MIN)), finish);
+            result.unwrap();
+        },
+    );
+}
+
+#[test]
 fn refused_write_is_not_sent_again_after_a_stall() {
     fake::run(
         |_| failed(Failure::Overloaded),

@@ -22,6 +22,11 @@ const VERSION: u8 = 1;
 /// The memory of a key beyond its bytes, with the unused half of the map's nodes and the allocator's share.
 const KEY_OVERHEAD_BYTES: usize = 128;
 
+/// The approximate memory of a key in a map or a set.
+pub(super) fn key_memory_bytes(key: &Key) -> usize {
+    key.as_bytes().len() + KEY_OVERHEAD_BYTES
+}
+
 /// A key of a range whose state differs from the one last reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {

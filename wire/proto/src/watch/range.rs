@@ -13,6 +13,7 @@ mod replicas;
 #[cfg(test)]
 mod tests;
 
+use super::marker::{earliest_expiry_ms, key_memory_bytes};
 use super::{
     ARMING_TIMEOUT, ChangesReply, Difference, Marker, Selection, WaitReply, WatchStep, WatchSteps, Watcher,
 };
@@ -117,6 +118,21 @@ impl RangeWatcher {
     /// The marker of all recorded reports.
     pub fn marker(&self) -> &Marker {
         &self.marker
+    }
+
+    /// The approximate size in memory, once these differences are recorded.
+    pub fn memory_bytes_with(&self, differences: &[Difference]) -> usize {
+        let mut bytes = self.marker.memory_bytes() + self.backlog.memory_bytes();
+        let mut expiring = 0;
+        for Difference { key, versions } in differences {
+            match (self.marker.own_key(key), versions.as_slice()) {
+                (None, [_, ..]) => bytes += key_memory_bytes(key),
+                (Some(_), []) => bytes = bytes.saturating_sub(key_memory_bytes(key)),
+                _ => {}
+            }
+            expiring += usize::from(earliest_expiry_ms(versions).is_some());
+        }
+        bytes + self.expiries.memory_bytes_with(expiring)
     }
 
     /// The node that should read the next page, if it matters.

@@ -10,6 +10,7 @@ use super::pace::{Pace, READS_MAX};
 use super::results::{ResultJson, Results};
 use crate::http::problem::Problem;
 use crate::store::{Locks, Scope, StoreError};
+use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::operation::{Command, Reply};
 use anser_proto::transaction::Ending;
@@ -27,7 +28,7 @@ struct Transaction<'a> {
     scope: &'a Scope,
     pace: &'a Pace<'a>,
     operations: &'a [Operation],
-    results: &'a Results<'a>,
+    results: &'a Results,
 }
 
 /// Commits the operations, and gives each a result. Only status 504 means that an error may have had an
@@ -36,7 +37,7 @@ pub(super) async fn run(
     scope: &Scope,
     pace: &Pace<'_>,
     operations: &[Operation],
-    results: &Results<'_>,
+    results: &Results,
 ) -> Result<(), Problem> {
     let restart_by = Instant::now() + scope.timeout.unwrap_or(scope.store.config().wait_max);
     let locks = scope.store.begin(scope.caller.clone(), scope.keyspace.clone(), scope.start_by()).await?;
@@ -66,7 +67,9 @@ impl Transaction<'_> {
             self.pace.check().map_err(Interruption::Failed)?;
             let commands = step.iter().map(|operation| self.command(operation)).collect();
             let replies = locks.stage(commands).await.map_err(Interruption::Ended)?;
+            let mut slice = TimeSlice::start();
             for (operation, reply) in step.iter().zip(replies) {
+                slice.yield_if_spent().await;
                 let recorded = self.record(operation, reply);
                 recorded.map_err(|problem| Interruption::Failed(self.explain(operation, problem)))?;
             }
@@ -87,15 +90,18 @@ impl Transaction<'_> {
 
     /// Records the provisional result of an operation, unless that fails the whole batch.
     fn record(&self, operation: &Operation, reply: Reply) -> Result<(), Problem> {
+        let data_bytes = reply.payload_bytes();
         let Reply::Value(entry) = reply else {
-            self.results.set(operation.index, &ResultJson::of_write(Some(&reply))?);
+            self.results.set(operation.index, ResultJson::of_write(Some(&reply))?);
             return Ok(());
         };
         operation.check_read(entry.as_ref().map(|entry| entry.revision))?;
-        let result = entry.map_or_else(ResultJson::absent, |entry| {
-            ResultJson::of_value(&entry.value.render(), Some(entry.revision), entry.expires_at_ms)
-        });
-        self.results.set_read(operation.index, &result)
+        self.results.set_read(operation.index, data_bytes, || match entry {
+            Some(entry) => {
+                ResultJson::of_value(&entry.value.render(), Some(entry.revision), entry.expires_at_ms)
+            }
+            None => ResultJson::absent(),
+        })
     }
 
     /// The error of the batch, given that of an operation.

@@ -7,6 +7,7 @@ use super::operation::{Change, Operation};
 use super::pace::{KEYS_MAX, Pace, READS_MAX};
 use super::results::{ResultJson, Results};
 use crate::http::documents::revision_of;
+use crate::http::json_writer::value_bytes;
 use crate::http::problem::Problem;
 use crate::store::Scope;
 use anser_model::Key;
@@ -21,7 +22,7 @@ struct Run<'a> {
     scope: &'a Scope,
     pace: &'a Pace<'a>,
     identity: Option<&'a str>,
-    results: &'a Results<'a>,
+    results: &'a Results,
     reads: Semaphore,
 }
 
@@ -31,7 +32,7 @@ pub(super) async fn run(
     pace: &Pace<'_>,
     operations: &[Operation],
     identity: Option<&str>,
-    results: &Results<'_>,
+    results: &Results,
 ) {
     let mut by_key: BTreeMap<&Key, Vec<&Operation>> = BTreeMap::new();
     for operation in operations {
@@ -60,7 +61,7 @@ impl Run<'_> {
                 if problem.is_temporary() || problem.is_unknown() {
                     unfinished.get_or_insert(operation.index);
                 }
-                self.results.set(operation.index, &problem.into());
+                self.results.set(operation.index, problem.into());
             }
         }
     }
@@ -71,11 +72,10 @@ impl Run<'_> {
         self.results.check_room()?;
         let GetReply { versions, context, .. } = self.scope.get(&operation.key).await?;
         operation.check_read(revision_of(&versions).map(Revision))?;
-        let mut result = ResultJson::of_versions(&versions);
-        if !self.scope.keyspace.is_linearizable {
-            result = result.with_context(context);
-        }
-        self.results.set_read(operation.index, &result)
+        self.results.set_read(operation.index, value_bytes(&versions), || {
+            let result = ResultJson::of_versions(&versions);
+            if self.scope.keyspace.is_linearizable { result } else { result.with_context(context) }
+        })
     }
 
     async fn write(&self, operation: &Operation, change: &Change) -> Result<(), Problem> {
@@ -89,7 +89,7 @@ impl Run<'_> {
         } else {
             ResultJson::success(None).with_context(self.scope.put(&write, &change.context).await?.context)
         };
-        self.results.set(operation.index, &result);
+        self.results.set(operation.index, result);
         Ok(())
     }
 }

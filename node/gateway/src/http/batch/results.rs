@@ -1,17 +1,16 @@
 //! The results of a batch, and their memory. The comments of the documents appear in the OpenAPI description.
 //!
 //! Invariant: the result of a write is never refused, since its memory is charged before any operation
-//! starts. The result of a get is charged when it arrives, and is replaced by an error if it does not fit.
+//! starts. The result of a get is charged before it is built, and is replaced by an error if it does not fit.
 
 use crate::cause::Cause;
-use crate::http::buffers::{Buffers, Charge};
+use crate::http::buffers::Charge;
 use crate::http::documents::{VersionJson, revision_of};
+use crate::http::json_text::{Document, JsonBody, JsonText, ValueJson};
 use crate::http::problem::Problem;
 use crate::store::StoreError;
 use anser_model::operation::{Reply, Revision};
 use anser_proto::client::ShownVersion;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
@@ -19,7 +18,7 @@ use utoipa::ToSchema;
 
 /// The memory of an operation and its result, without their keys and values.
 const OPERATION_BYTES: usize = 1 << 10;
-/// No further get has a result once those of the earlier ones have this size.
+/// No further get has a result once those of the earlier ones hold this much memory.
 pub(super) const READ_BYTES_MAX: usize = 16 << 20;
 
 /// The results of a batch.
@@ -39,10 +38,12 @@ pub(super) struct ResultJson {
     status: u16,
     /// After a get with status 200: the value, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value: Option<ValueJson>,
     /// The value, if it is not.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value_base64: Option<ValueJson>,
     /// The Unix time in milliseconds at which the value expires, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at_ms: Option<u64>,
@@ -64,22 +65,21 @@ pub(super) struct ResultJson {
 }
 
 /// The results so far, as JSON text.
-pub(super) struct Results<'a> {
-    buffers: &'a Buffers,
+pub(super) struct Results {
     charge: RefCell<Charge>,
     /// The charge for the request, and for results without values.
     base_bytes: usize,
     read_bytes: Cell<usize>,
-    texts: RefCell<Vec<Vec<u8>>>,
+    texts: RefCell<Vec<JsonText>>,
 }
 
 impl ResultJson {
     /// The result of a get that has found one value.
-    pub fn of_value(value: &[u8], revision: Option<Revision>, expires_at_ms: Option<u64>) -> ResultJson {
-        let text = std::str::from_utf8(value).ok();
+    pub fn of_value(value: &Bytes, revision: Option<Revision>, expires_at_ms: Option<u64>) -> ResultJson {
+        let text = ValueJson::text(value);
         ResultJson {
-            value: text.map(str::to_owned),
-            value_base64: text.is_none().then(|| STANDARD.encode(value)),
+            value_base64: text.is_none().then(|| ValueJson::Base64(value.clone())),
+            value: text,
             expires_at_ms,
             ..ResultJson::success(revision)
         }
@@ -128,9 +128,17 @@ impl ResultJson {
         ResultJson { context: Some(context), ..self }
     }
 
-    /// No field can fail to serialize.
-    fn to_text(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
+    fn into_text(self) -> JsonText {
+        let mut text = JsonText::default();
+        text.push(self);
+        text
+    }
+}
+
+impl Document for ResultJson {
+    fn values(&mut self) -> impl Iterator<Item = &mut ValueJson> {
+        let siblings = self.versions.iter_mut().flat_map(Document::values);
+        self.value.iter_mut().chain(&mut self.value_base64).chain(siblings)
     }
 }
 
@@ -141,17 +149,16 @@ impl From<Problem> for ResultJson {
     }
 }
 
-impl<'a> Results<'a> {
+impl Results {
     /// Adds the memory of the operations to the charge for the request's body.
-    pub fn new(buffers: &'a Buffers, mut charge: Charge, operations: usize) -> Result<Results<'a>, Problem> {
+    pub fn new(mut charge: Charge, operations: usize) -> Result<Results, Problem> {
         let base_bytes = charge.bytes() + operations * OPERATION_BYTES;
-        buffers.raise(&mut charge, base_bytes)?;
+        charge.raise(base_bytes)?;
         Ok(Results {
-            buffers,
             charge: RefCell::new(charge),
             base_bytes,
             read_bytes: Cell::new(0),
-            texts: RefCell::new(vec![Vec::new(); operations]),
+            texts: RefCell::new((0..operations).map(|_| JsonText::default()).collect()),
         })
     }
 
@@ -165,47 +172,50 @@ impl<'a> Results<'a> {
         Err(Problem::new(Cause::Limit, detail))
     }
 
-    /// Records the result of a get, if there is room for it.
-    pub fn set_read(&self, index: usize, result: &ResultJson) -> Result<(), Problem> {
+    /// Builds and records the result of a get that has found `data_bytes`, if there is room for it.
+    pub fn set_read(
+        &self,
+        index: usize,
+        data_bytes: usize,
+        build: impl FnOnce() -> ResultJson,
+    ) -> Result<(), Problem> {
         self.check_room()?;
-        let text = result.to_text();
-        let read_bytes = self.read_bytes.get() + text.len();
-        self.buffers.raise(&mut self.charge.borrow_mut(), self.base_bytes + read_bytes)?;
+        let mut charge = self.charge.borrow_mut();
+        charge.raise(self.base_bytes + self.read_bytes.get() + data_bytes)?;
+        let text = build().into_text();
+        let read_bytes = self.read_bytes.get() + text.held_bytes();
+        charge.raise(self.base_bytes + read_bytes)?;
         self.read_bytes.set(read_bytes);
         self.store(index, text);
         Ok(())
     }
 
     /// Records a result without a value.
-    pub fn set(&self, index: usize, result: &ResultJson) {
-        self.store(index, result.to_text());
+    pub fn set(&self, index: usize, result: ResultJson) {
+        self.store(index, result.into_text());
     }
 
     /// Discards the results of a transaction's run, before the next.
     pub fn clear(&self) {
-        self.texts.borrow_mut().fill(Vec::new());
+        self.texts.borrow_mut().fill_with(JsonText::default);
         self.read_bytes.set(0);
     }
 
     /// The [`ResultsJson`], which stays charged until it has been sent.
-    pub fn into_body(self) -> Bytes {
-        const START: &[u8] = br#"{"results":["#;
-        const END: &[u8] = b"]}";
-        let texts = self.texts.into_inner();
-        let text_bytes: usize = texts.iter().map(|text| text.len() + 1).sum();
-        let mut content = Vec::with_capacity(START.len() + text_bytes + END.len());
-        content.extend_from_slice(START);
-        for (index, text) in texts.into_iter().enumerate() {
+    pub fn into_body(self) -> JsonBody {
+        let mut body = JsonText::default();
+        body.push_encoded(r#"{"results":["#);
+        for (index, text) in self.texts.into_inner().into_iter().enumerate() {
             if index > 0 {
-                content.push(b',');
+                body.push_encoded(",");
             }
-            content.extend_from_slice(&text);
+            body.append(text);
         }
-        content.extend_from_slice(END);
-        self.charge.into_inner().transfer_to(content.into())
+        body.push_encoded("]}");
+        body.finish(self.charge.into_inner())
     }
 
-    fn store(&self, index: usize, text: Vec<u8>) {
+    fn store(&self, index: usize, text: JsonText) {
         if let Some(place) = self.texts.borrow_mut().get_mut(index) {
             *place = text;
         }

@@ -2,7 +2,7 @@
 
 use super::document::{BatchJson, OPERATIONS_MAX};
 use super::pace::{KEYS_MAX, READS_MAX};
-use super::results::READ_BYTES_MAX;
+use super::results::{READ_BYTES_MAX, ResultJson, Results};
 use super::run;
 use crate::config::Config;
 use crate::http::buffers::Buffers;
@@ -17,6 +17,7 @@ use anser_proto::client::{
     ClientRequest, Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, ShownVersion,
 };
 use anser_proto::register::ExecuteReply;
+use axum::body::to_bytes;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proptest::prelude::*;
@@ -100,7 +101,8 @@ impl Gateway<'_> {
     async fn send(&self, idempotency_key: Option<&str>, text: String) -> Result<Value, Problem> {
         let body =
             run(&self.scope, &self.buffers, &CancellationToken::new(), idempotency_key, text.into()).await?;
-        Ok(serde_json::from_slice(&body).unwrap())
+        let content = to_bytes(body.into_response().await.into_body(), usize::MAX).await.unwrap();
+        Ok(serde_json::from_slice(&content).unwrap())
     }
 
     async fn statuses(&self, operations: impl IntoIterator<Item = Value>) -> Vec<u64> {
@@ -222,6 +224,15 @@ fn reads_fail_beyond_the_memory_limits_but_writes_keep_their_results() {
         assert!(gateway.send(None, many).await.unwrap_err().is_temporary());
         assert!(gateway.requests().is_empty());
     });
+}
+
+#[test]
+fn result_that_does_not_fit_is_refused_before_it_is_built() {
+    let buffers = Buffers::new(BUFFER_BYTES_MAX);
+    let results = Results::new(buffers.no_charge(), 1).unwrap();
+    let _others = buffers.hold(vec![0; BUFFER_BYTES_MAX].into()).unwrap();
+    let build = || -> ResultJson { panic!("the result was built") };
+    assert!(results.set_read(0, 1 << 20, build).unwrap_err().is_temporary());
 }
 
 #[test]

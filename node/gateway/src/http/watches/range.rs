@@ -1,95 +1,118 @@
 //! The events of the watch of a range, and the memory of the keys that it knows.
 //!
-//! Invariant: the keys of all large watches together stay within one limit.
+//! Invariant (I-173): the keys of all watches together stay within one limit. A page is charged before its
+//! keys are recorded. A watch that finds no room ends, since it would otherwise hold the room of others.
 
-use super::event;
+use super::{notice, push_event};
 use crate::cause::Cause;
-use crate::http::call::Api;
+use crate::http::buffers::{Buffers, Charge};
 use crate::http::documents::ChangeJson;
+use crate::http::json_text::JsonBody;
+use crate::http::json_writer::{JsonWriter, value_bytes};
 use crate::http::problem::Problem;
 use crate::store::{Scope, WatchLoop};
 use anser_model::group::GroupRange;
-use anser_proto::watch::{RangeWatcher, ReadBy};
-use bytes::Bytes;
-use std::rc::Rc;
+use anser_proto::watch::{Difference, RangeWatcher, ReadBy};
 use std::time::{Duration, Instant};
 
 /// Follows the first listing. An `EventSource` needs its empty `data` field, which has no colon, so that
 /// clients which parse every `data:` line as a change never see it.
 const LISTED_EVENT: &[u8] = b"event: listed\ndata\n\n";
-/// A watch of up to this many keys is not charged, since the limit on watches bounds those.
-const UNCHARGED_KEYS_MAX: usize = 10_000;
+/// Watches that are still listing leave one in this many bytes free, so that they end no established watch.
+const RESERVED_PARTS: usize = 8;
 
 pub(super) struct RangeWatch {
-    api: Rc<Api>,
     waits: WatchLoop<RangeWatcher>,
-    /// This watch's part of [`Api::watched_bytes`].
-    charged_bytes: usize,
+    /// The memory of the watcher.
+    charge: Charge,
+    is_listed: bool,
+    is_crowded_out: bool,
 }
 
 impl RangeWatch {
-    pub fn new(api: &Rc<Api>, scope: &Scope, range: GroupRange) -> RangeWatch {
+    pub fn new(scope: &Scope, range: GroupRange, watched_keys: &Buffers) -> RangeWatch {
         let watcher = RangeWatcher::new(scope.keyspace.name.clone(), range, scope.level);
-        RangeWatch { api: Rc::clone(api), waits: WatchLoop::new(watcher), charged_bytes: 0 }
+        RangeWatch {
+            waits: WatchLoop::new(watcher),
+            charge: watched_keys.no_charge(),
+            is_listed: false,
+            is_crowded_out: false,
+        }
+    }
+
+    /// Whether other watches have left no room for its keys, so that it must end.
+    pub fn is_crowded_out(&self) -> bool {
+        self.is_crowded_out
     }
 
     /// Waits until a read is due, and returns the events of its page. Returns none after the first wait that
     /// ends beyond `idle_max`.
-    pub async fn next_events(&mut self, scope: &Scope, idle_max: Duration) -> Result<Bytes, Problem> {
+    pub async fn next_events(
+        &mut self,
+        buffers: &Buffers,
+        scope: &Scope,
+        idle_max: Duration,
+    ) -> Result<JsonBody, Problem> {
         if self.waits.watcher.take_listing_end() {
-            return Ok(Bytes::from_static(LISTED_EVENT));
+            self.is_listed = true;
+            return Ok(notice(buffers, LISTED_EVENT));
         }
         let started = Instant::now();
         while !self.waits.step(scope).await {
             // Failed reads must end the silence with their problem.
             if started.elapsed() >= idle_max && self.waits.watcher.request().is_none() {
-                return Ok(Bytes::new());
+                return Ok(notice(buffers, ""));
             }
         }
         // Boxed, so that it does not enlarge every idle watch.
-        let events = Box::pin(self.read_page(scope)).await;
+        let events = Box::pin(self.read_page(buffers, scope)).await;
         events.inspect_err(|_| self.waits.on_read_failed())
     }
 
-    async fn read_page(&mut self, scope: &Scope) -> Result<Bytes, Problem> {
-        let keyspace = &scope.keyspace.name;
+    async fn read_page(&mut self, buffers: &Buffers, scope: &Scope) -> Result<JsonBody, Problem> {
         let request =
             self.waits.watcher.request().ok_or_else(|| Problem::bug("a watch has nothing to read"))?;
         let page = scope.range_page(&request).await?;
+        let page = self.waits.watcher.compare(page).map_err(Problem::bug)?;
+        self.reserve(self.waits.watcher.memory_bytes_with(&page.differences))?;
+        let events = encode(buffers, scope, &page.differences).await?;
+        // Only a page whose events will be sent counts as reported.
         let now = self.waits.now();
         let watcher = &mut self.waits.watcher;
-        let page = watcher.compare(page).map_err(Problem::bug)?;
-        let events: String = page
-            .differences
-            .iter()
-            .map(|one| event(&ChangeJson::new(keyspace, &one.key, &one.versions)))
-            .collect();
-        let events = self.api.buffers.hold(events.into())?;
         for difference in watcher.advance(page, ReadBy::Preferred, now) {
             watcher.record(&difference);
         }
-        self.charge()?;
+        self.charge.set(watcher.memory_bytes_with(&[]));
         Ok(events)
     }
 
-    /// Charges the known keys. Fails if they have grown beyond the limit.
-    fn charge(&mut self) -> Result<(), Problem> {
-        let marker = self.waits.watcher.marker();
-        let bytes = if marker.key_count() > UNCHARGED_KEYS_MAX { marker.memory_bytes() } else { 0 };
-        let total_bytes = self.api.watched_bytes.get() - self.charged_bytes + bytes;
-        if total_bytes > self.api.store.config().buffer_bytes_max {
-            let message = "the large watches at this node have too many keys; narrow the range with a prefix \
-                           or a start, use another node, or raise `[limits] memory`";
+    /// Raises the charge for the watcher to at least `bytes`.
+    fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
+        let limit_bytes = self.charge.limit_bytes();
+        if bytes > limit_bytes {
+            let message = "the range has too many keys for a watch at this node; narrow it with a prefix or a \
+                           start, or raise `[limits] memory`";
             return Err(Problem::new(Cause::Limit, message));
         }
-        self.api.watched_bytes.set(total_bytes);
-        self.charged_bytes = bytes;
-        Ok(())
+        let reserved_bytes = if self.is_listed { 0 } else { limit_bytes / RESERVED_PARTS };
+        if self.charge.try_raise(bytes, limit_bytes - reserved_bytes) {
+            return Ok(());
+        }
+        self.is_crowded_out = true;
+        Err(Problem::unavailable(
+            "the watches at this node have too many keys, so this one has ended; retry later, use another \
+             node, narrow the range, or raise `[limits] memory`",
+        ))
     }
 }
 
-impl Drop for RangeWatch {
-    fn drop(&mut self) {
-        self.api.watched_bytes.update(|bytes| bytes - self.charged_bytes);
+async fn encode(buffers: &Buffers, scope: &Scope, differences: &[Difference]) -> Result<JsonBody, Problem> {
+    let data_bytes = |one: &Difference| one.key.as_bytes().len() + value_bytes(&one.versions);
+    let mut writer = JsonWriter::new(buffers);
+    writer.reserve(differences.iter().map(data_bytes).sum())?;
+    for one in differences {
+        push_event(&mut writer.text, ChangeJson::new(&scope.keyspace.name, &one.key, &one.versions));
+        writer.end_item(data_bytes(one)).await?;
     }
+    writer.finish()
 }

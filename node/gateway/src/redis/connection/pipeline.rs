@@ -24,6 +24,10 @@ use tokio::time::Instant;
 const COMMAND_BYTES_MAX: usize = 16 << 20;
 /// No request starts while others run and the replies that wait for them exceed this size.
 const HELD_BYTES_MAX: usize = 16 << 20;
+/// No further result is collected in a pass once its replies have this size.
+pub(super) const COLLECTED_BYTES_MAX: usize = 4 << 20;
+/// A read with a smaller reply is never refused for its size.
+const REFUSED_BYTES_MIN: usize = 16 << 10;
 /// The memory of an unfinished command, besides its key and data.
 const WORK_OVERHEAD_BYTES: usize = 384;
 /// A script counts as this many commands in flight, since it holds the whole value of its key.
@@ -293,14 +297,17 @@ impl Pipeline {
         });
     }
 
-    /// Records the results of finished work. Returns whether there was any.
-    pub(super) fn collect(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Records the results of finished work. Returns the size of its requests' replies, if there was any.
+    pub(super) fn collect(&mut self, cx: &mut Context<'_>) -> Option<usize> {
         let mut has_finished = false;
-        while let Some(finished) = self.tasks.poll(cx) {
+        let mut collected_bytes = 0;
+        while collected_bytes < COLLECTED_BYTES_MAX
+            && let Some(finished) = self.tasks.poll(cx)
+        {
             has_finished = true;
             let (ticket, bytes, frame) = match finished {
                 Finished::Request { key, origins, copies, result } => {
-                    self.finish_request(key, origins, copies, result);
+                    self.finish_request(key, origins, copies, result, &mut collected_bytes);
                     continue;
                 }
                 Finished::Script { key, ticket, bytes, frame } => {
@@ -325,15 +332,17 @@ impl Pipeline {
             self.command_bytes -= bytes;
             self.replies.fill(ticket, frame, self.session.protocol());
         }
-        has_finished
+        has_finished.then_some(collected_bytes)
     }
 
+    /// `collected_bytes` is the size of the replies that the connection has not reported yet.
     fn finish_request(
         &mut self,
         key: Key,
         mut origins: Vec<Origin>,
         copies: Vec<Command>,
         result: Result<Vec<Reply>, StoreError>,
+        collected_bytes: &mut usize,
     ) {
         self.window.finish(origins.len());
         let finished = match &result {
@@ -355,11 +364,18 @@ impl Pipeline {
         let mut replies = result.map(Vec::into_iter);
         let protocol = self.session.protocol();
         for Origin { ticket, form, is_write, bytes, .. } in origins {
-            let result = match &mut replies {
+            let mut result = match &mut replies {
                 Ok(replies) => replies.next().ok_or_else(unexpected_reply),
                 Err(error) => Err(error.clone()),
             };
-            self.window.observe(result.as_ref().map_or(0, Reply::payload_bytes));
+            let reply_bytes = result.as_ref().map_or(0, Reply::payload_bytes);
+            self.window.observe(reply_bytes);
+            // Only a read is refused, since a refusal must have no effect.
+            if reply_bytes >= REFUSED_BYTES_MIN && !is_write && !self.admits(*collected_bytes + reply_bytes) {
+                result = Err(outcome::no_room());
+            } else {
+                *collected_bytes += reply_bytes;
+            }
             self.command_bytes -= bytes;
             match form {
                 Form::Whole(render) => {
@@ -369,6 +385,10 @@ impl Pipeline {
                 Form::Part(part) => self.replies.fill_part(ticket, part, is_write, result, protocol),
             }
         }
+    }
+
+    fn admits(&self, reply_bytes: usize) -> bool {
+        self.session.service.clients.admits(&self.session.client, reply_bytes)
     }
 }
 

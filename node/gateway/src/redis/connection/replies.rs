@@ -20,6 +20,8 @@ pub(super) struct Ticket(pub(super) u64);
 pub(super) struct Due {
     pub(super) frame: Frame,
     pub(super) protocol: Protocol,
+    /// The memory of the frame.
+    pub(super) bytes: usize,
     /// Whether the client may be waiting for this reply before it sends more.
     pub(super) ends_batch: bool,
 }
@@ -127,19 +129,28 @@ impl Replies {
     ) {
         let Some(Slot { state: State::Gathering(gathering), bytes, .. }) = self.slot(ticket) else { return };
         let Gathering { combine, replies, missing, parts } = &mut **gathering;
-        let mut added = result.as_ref().map_or(0, Reply::payload_bytes);
+        let before = *bytes;
+        let added = result.as_ref().map_or(0, Reply::payload_bytes);
         if *bytes + added > REPLY_BYTES_MAX {
             parts.record::<()>(false, Err(outcome::replies_too_large()));
         }
-        match (parts.record(is_write, result), replies.get_mut(part)) {
-            (Some(reply), Some(place)) if !parts.has_failed() => *place = reply,
-            _ => added = 0,
+        let reply = parts.record(is_write, result);
+        if parts.has_failed() {
+            // The room is released at once, so that one of several competing commands can finish.
+            *replies = Vec::new();
+            *bytes = 0;
+        } else if let Some(reply) = reply
+            && (matches!(reply, Reply::Rejected(_)) || !combine.has_too_many_members(replies))
+            && let Some(place) = replies.get_mut(part)
+        {
+            *place = reply;
+            *bytes += added;
         }
-        *bytes += added;
         *missing -= 1;
         let frame =
             (*missing == 0).then(|| parts.error().unwrap_or_else(|| combine.frame(std::mem::take(replies))));
-        self.bytes += added;
+        let after = *bytes;
+        self.bytes = self.bytes - before + after;
         if let Some(frame) = frame {
             self.fill(ticket, frame, protocol);
         }
@@ -154,7 +165,7 @@ impl Replies {
             self.slots.shrink_to(IDLE_SLOTS_MAX);
         }
         let State::Ready(frame, protocol) = slot.state else { return None };
-        Some(Due { frame, protocol, ends_batch: slot.ends_batch })
+        Some(Due { frame, protocol, bytes: slot.bytes, ends_batch: slot.ends_batch })
     }
 }
 
@@ -192,8 +203,25 @@ mod tests {
         for part in 0..100 {
             assert_eq!(replies.has_failed(ticket), part > 64);
             replies.fill_part(ticket, part, false, Ok(Reply::Bytes(value.clone())), Protocol::Resp2);
-            assert!(replies.bytes() <= REPLY_BYTES_MAX);
+            assert!(replies.bytes() <= if part < 64 { REPLY_BYTES_MAX } else { 1000 });
         }
         assert!(replies.pop().unwrap().frame.is_error());
+    }
+
+    #[test]
+    fn set_operation_keeps_no_operand_beyond_its_limit() {
+        let Ok(Action::Keys { combine, .. }) = anser_resp::parse(&["SUNION", "a", "b"].map(Bytes::from), 0)
+        else {
+            panic!("SUNION has parts");
+        };
+        let mut replies = Replies::default();
+        let operand = Reply::Items(vec![Bytes::new(); 150_000]);
+        let ticket = replies.reserve_parts(5, combine);
+        for part in 0..5 {
+            replies.fill_part(ticket, part, false, Ok(operand.clone()), Protocol::Resp2);
+            assert!(replies.bytes() <= 2 * operand.payload_bytes());
+        }
+        let Frame::Error(error) = replies.pop().unwrap().frame else { panic!("expected an error") };
+        assert!(error.ends_with(b"use fewer keys"), "{error:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of whole connections, with a stream in memory and a scripted coordinator.
 
 mod conversations;
+mod large_replies;
 
 use super::{CloseReason, Connection};
 use crate::redis::session::{Service, Session};

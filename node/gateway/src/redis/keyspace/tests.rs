@@ -11,7 +11,7 @@ use anser_proto::scan::{KeyContent, ScanReply, ScannedKey};
 use anser_proto::{Body, Version};
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -34,9 +34,13 @@ fn keyspace(counts: [u32; 8]) -> impl FnMut(&ClientRequest) -> Option<Body> {
 }
 
 async fn command(store: &Store, caller: &Caller, line: &str) -> Frame {
+    charged_command(store, caller, line, &Cell::default()).await
+}
+
+async fn charged_command(store: &Store, caller: &Caller, line: &str, listed_bytes: &Cell<usize>) -> Frame {
     let arguments: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
     let Ok(Action::Keyspace(action)) = anser_resp::parse(&arguments, 0) else { panic!("{line}") };
-    run(store, caller, 0, action).await
+    run(store, caller, 0, action, listed_bytes).await
 }
 
 #[test]
@@ -60,6 +64,26 @@ fn scan_returns_each_key_once_across_uneven_partitions() {
             assert_eq!(found, all, "COUNT {count}");
         }
     });
+}
+
+#[test]
+fn matches_are_charged_while_the_next_page_is_read() {
+    for line in ["KEYS *", "SCAN 0 COUNT 5000"] {
+        let listed_bytes = Rc::new(Cell::new(0));
+        let before_last_page = Rc::new(Cell::new(0));
+        let mut pages = keyspace([150; 8]);
+        let current = Rc::clone(&listed_bytes);
+        let seen = Rc::clone(&before_last_page);
+        let coordinator = move |request: &ClientRequest| {
+            seen.set(current.get());
+            pages(request)
+        };
+        fake::run(coordinator, async |store, caller, _| {
+            assert!(!charged_command(store, caller, line, &listed_bytes).await.is_error());
+        });
+        assert!(before_last_page.get() > 10_000, "{line}");
+        assert_eq!(listed_bytes.get(), 0);
+    }
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! Invariant: whenever the connections together report more than the budget, the largest ones are evicted
 //! until the rest fits. Not backpressure on all of them, since one client could then stall every other.
 //!
+//! A read whose reply would cause that is refused instead, unless another connection hoards memory.
+//!
 //! A message counts once, however many subscribers have not read it. It adds to the size of each of them.
 
 use super::pubsub::PubSub;
@@ -16,7 +18,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Waker;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A connection that has done nothing for this long does not release its memory by itself.
+const IDLE: Duration = Duration::from_secs(1);
+/// The activity of smaller connections is not recorded, since that would cost every command time.
+const TRACKED_BYTES_MIN: usize = 16 << 10;
+/// A connection hoards memory if it has over this many times that of a reader.
+const HOARDING_FACTOR: usize = 2;
 
 /// The part of a connection's state that other connections can see.
 pub(crate) struct Client {
@@ -26,6 +35,8 @@ pub(crate) struct Client {
     pub(crate) details: RefCell<Details>,
     pub(crate) subscriber: RefCell<Subscriber>,
     usage: Cell<Usage>,
+    /// When its task last ran with a large usage.
+    active_at: Cell<tokio::time::Instant>,
     is_evicted: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
@@ -59,6 +70,19 @@ impl Client {
     /// The memory that the connection last reported.
     pub(crate) fn usage(&self) -> Usage {
         self.usage.get()
+    }
+
+    /// Records that the connection's task has run.
+    pub(crate) fn note_activity(&self) {
+        if self.usage().total() >= TRACKED_BYTES_MIN {
+            self.active_at.set(tokio::time::Instant::now());
+        }
+    }
+
+    /// Whether it deserves eviction more than a reader that needs `needed_bytes`.
+    fn is_hoarding(&self, needed_bytes: usize) -> bool {
+        let factor = if self.active_at.get().elapsed() >= IDLE { 1 } else { HOARDING_FACTOR };
+        !self.is_evicted() && self.usage().total() > factor * needed_bytes
     }
 
     /// Whether the connection must close to free its memory.
@@ -125,6 +149,7 @@ impl Clients {
             details: RefCell::default(),
             subscriber: RefCell::default(),
             usage: Cell::default(),
+            active_at: Cell::new(tokio::time::Instant::now()),
             is_evicted: Cell::new(false),
             waker: RefCell::new(None),
         });
@@ -176,6 +201,13 @@ impl Clients {
             self.set_usage(client, usage);
             self.evict();
         }
+    }
+
+    /// Whether a connection may keep the reply of a read: it fits, or else it evicts a hoarding connection.
+    pub(crate) fn admits(&self, client: &Client, reply_bytes: usize) -> bool {
+        let needed_bytes = client.usage().total() + reply_bytes;
+        self.bytes() + reply_bytes <= self.bytes_max.saturating_add(self.evicted_bytes.get())
+            || self.open.borrow().values().any(|other| other.is_hoarding(needed_bytes))
     }
 
     /// Queues a message for a subscriber. This may evict any connection too.

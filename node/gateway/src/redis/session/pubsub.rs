@@ -18,8 +18,9 @@ use crate::metrics::CloseReason;
 use crate::redis::session::Service;
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
+use anser_model::KeyspaceId;
 use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
-use anser_resp::{Protocol, Publication};
+use anser_resp::{Protocol, Publication, TopicKind};
 use broadcast::Broadcast;
 use bytes::Bytes;
 use events::{EVENTS, SWITCH_MASTER};
@@ -28,7 +29,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use topics::SharedTopics;
+use topics::{SharedTopics, Topic};
 
 /// Log filters name this target.
 const LOG_TARGET: &str = "anser_gateway::session::pubsub";
@@ -55,7 +56,10 @@ impl PubSub {
 
     /// Sends `+switch-master` to those clients.
     pub(crate) fn announce_switch(&self, payload: Bytes, service: &Service) {
-        self.deliver(Message { keyspace: EVENTS, channel: SWITCH_MASTER.into(), payload }, service);
+        let publication = Publication { channel: SWITCH_MASTER.into(), payload };
+        for topic in self.matching(EVENTS, &publication.channel) {
+            self.deliver_to(&topic, &publication, service);
+        }
     }
 
     /// Waits until the local subscribers have the messages before `end`.
@@ -67,23 +71,41 @@ impl PubSub {
         let _ = timeout(INBOX_WAIT_MAX, self.delivered.subscribe().wait_for(is_done)).await;
     }
 
-    fn deliver(&self, message: Message, service: &Service) {
-        let clients = &service.clients;
+    /// Each matching pattern needs its own copy of a message. Between two copies, subscribers can
+    /// write theirs, and evicted ones to close.
+    async fn deliver(&self, message: Message, service: &Service, slice: &mut TimeSlice) {
         let Message { keyspace, channel, payload } = message;
         let publication = Publication { channel, payload };
-        for (pattern, ids) in self.topics.read().matching(keyspace, &publication.channel) {
-            let frame = publication.frame(pattern);
-            let mut resp2 = None;
-            let mut resp3 = None;
-            for client in ids.iter().filter_map(|id| clients.find(*id)) {
-                // A connection takes its messages before its next command, which may change the protocol.
-                let protocol = client.details.borrow().protocol;
-                let encoded = if protocol == Protocol::Resp2 { &mut resp2 } else { &mut resp3 };
-                let message = encoded
-                    .get_or_insert_with(|| Broadcast::new(&frame, protocol, clients.broadcast_bytes()));
-                clients.queue_message(&client, message);
-                client.wake();
-            }
+        for topic in self.matching(keyspace, &publication.channel) {
+            self.deliver_to(&topic, &publication, service);
+            slice.yield_if_spent().await;
+        }
+    }
+
+    fn matching(&self, keyspace: KeyspaceId, channel: &Bytes) -> Vec<Topic> {
+        let topic = |pattern: Option<&Bytes>| match pattern {
+            Some(pattern) => Topic { keyspace, kind: TopicKind::Pattern, name: pattern.clone() },
+            None => Topic { keyspace, kind: TopicKind::Channel, name: channel.clone() },
+        };
+        self.topics.read().matching(keyspace, channel).map(|(pattern, _)| topic(pattern)).collect()
+    }
+
+    /// Queues a message for the current subscribers of one topic.
+    fn deliver_to(&self, topic: &Topic, publication: &Publication, service: &Service) {
+        let clients = &service.clients;
+        let topics = self.topics.read();
+        let Some(ids) = topics.subscribers_of(topic) else { return };
+        let frame = publication.frame((topic.kind == TopicKind::Pattern).then_some(&topic.name));
+        let mut resp2 = None;
+        let mut resp3 = None;
+        for client in ids.iter().filter_map(|id| clients.find(*id)) {
+            // A connection takes its messages before its next command, which may change the protocol.
+            let protocol = client.details.borrow().protocol;
+            let encoded = if protocol == Protocol::Resp2 { &mut resp2 } else { &mut resp3 };
+            let message =
+                encoded.get_or_insert_with(|| Broadcast::new(&frame, protocol, clients.broadcast_bytes()));
+            clients.queue_message(&client, message);
+            client.wake();
         }
     }
 }
@@ -108,7 +130,7 @@ async fn collect(service: Rc<Service>) {
             Ok(ChannelReply::Collected { next, messages }) => {
                 let mut slice = TimeSlice::start();
                 for message in messages {
-                    pubsub.deliver(message, &service);
+                    pubsub.deliver(message, &service, &mut slice).await;
                     slice.yield_if_spent().await;
                 }
                 pubsub.delivered.send_replace(Some(next));
@@ -141,6 +163,44 @@ fn replace_inbox(service: &Service, first: Option<Position>) {
             suppressed,
             "disconnected the Redis subscribers, because they may have missed messages; check the network \
              between the members"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::fake;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn subscriber_takes_the_copies_for_its_patterns_while_they_are_made() {
+        const PATTERNS: usize = 60;
+        fake::run(
+            |_| None,
+            async |store, _, _| {
+                let service = Service::new(store.clone());
+                let client = service.clients.add(store.config().reported_address());
+                let keyspace = KeyspaceId(1);
+                let pattern =
+                    |stars| Topic { keyspace, kind: TopicKind::Pattern, name: "*".repeat(stars).into() };
+                let topics: Vec<Topic> = (1..=PATTERNS).map(pattern).collect();
+                service.pubsub.topics.write().add(client.id, &BTreeSet::from_iter(&topics)).unwrap();
+                let message = Message { keyspace, channel: "news".into(), payload: vec![0; 1 << 20].into() };
+                let mut slice = TimeSlice::start();
+                let take = async {
+                    let mut counts: Vec<usize> = Vec::new();
+                    for _ in 0..=PATTERNS {
+                        counts.push(client.subscriber.borrow_mut().take_messages().unwrap().len());
+                        tokio::task::yield_now().await;
+                    }
+                    counts
+                };
+                let ((), counts) =
+                    tokio::join!(biased; service.pubsub.deliver(message, &service, &mut slice), take);
+                assert_eq!(counts.iter().sum::<usize>(), PATTERNS);
+                assert!(counts[0] < PATTERNS);
+            },
         );
     }
 }

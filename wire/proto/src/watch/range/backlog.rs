@@ -3,6 +3,7 @@
 //! Invariant (I-83): a key leaves the backlog only with a page that covers it, and that was requested after
 //! the key was added.
 
+use crate::watch::marker::key_memory_bytes;
 use crate::watch::{JOURNAL_KEYS_MAX, Marker};
 use alloc::collections::BTreeSet;
 use anser_model::Key;
@@ -54,6 +55,11 @@ impl Backlog {
 
     pub fn is_rescanning(&self) -> bool {
         self.rescan.is_some()
+    }
+
+    /// The approximate size in memory.
+    pub fn memory_bytes(&self) -> usize {
+        self.named.iter().map(key_memory_bytes).sum()
     }
 
     /// Adds single keys of the watched range.

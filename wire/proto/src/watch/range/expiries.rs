@@ -11,6 +11,8 @@ use anser_model::Key;
 
 /// Most indexed keys. Refilling the index visits the whole marker, once for this many changes.
 const INDEXED_MAX: usize = 1024;
+/// The memory of an indexed key, whose bytes are the marker's.
+const INDEXED_BYTES: usize = 112;
 
 /// An index of the earliest expiry times in a marker.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +29,11 @@ impl Expiries {
             expiries.insert(key, at_ms);
         }
         expiries
+    }
+
+    /// The approximate size in memory, once this many further keys expire.
+    pub fn memory_bytes_with(&self, added: usize) -> usize {
+        (self.earliest.len() + added).min(INDEXED_MAX) * INDEXED_BYTES
     }
 
     pub fn earliest_ms(&self) -> Option<u64> {

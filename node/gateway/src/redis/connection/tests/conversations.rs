@@ -18,17 +18,17 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 const SLOW: Duration = Duration::from_millis(1500);
 const HEALTHY: Fault = |_, _| None;
 
-struct Client {
-    stream: BufReader<DuplexStream>,
-    session: Rc<Session>,
+pub(super) struct Client {
+    pub stream: BufReader<DuplexStream>,
+    pub session: Rc<Session>,
 }
 
 impl Client {
-    async fn send(&mut self, input: &str) {
+    pub async fn send(&mut self, input: &str) {
         self.stream.write_all(input.as_bytes()).await.unwrap();
     }
 
-    async fn line(&mut self) -> String {
+    pub async fn line(&mut self) -> String {
         let mut line = String::new();
         timeout(CLIENT_TIMEOUT, self.stream.read_line(&mut line))
             .await
@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// Sends a pipeline, and asserts the first word of each line of its replies.
-    async fn expect(&mut self, input: &str, words: &str) {
+    pub async fn expect(&mut self, input: &str, words: &str) {
         self.send(input).await;
         assert_eq!(self.words(words.split(' ').count()).await.join(" "), words, "{input:?}");
     }
@@ -59,7 +59,7 @@ fn start(fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
 }
 
 /// Like [`start`], with other settings.
-fn start_with(config: Config, fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
+pub(super) fn start_with(config: Config, fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
     fake::run_with(config, coordinator(fault), async |store, caller, fake| {
         let service = Rc::new(Service::new(store.clone()));
         let connect = || {

@@ -94,8 +94,11 @@ impl Topics {
 
     /// The subscribers of a channel, without those of patterns.
     pub fn subscribers(&self, keyspace: KeyspaceId, channel: &Bytes) -> Option<&Subscribers> {
-        let topic = Topic { keyspace, kind: TopicKind::Channel, name: channel.clone() };
-        self.entries.get(&topic).map(|entry| &entry.subscribers)
+        self.subscribers_of(&Topic { keyspace, kind: TopicKind::Channel, name: channel.clone() })
+    }
+
+    pub fn subscribers_of(&self, topic: &Topic) -> Option<&Subscribers> {
+        self.entries.get(topic).map(|entry| &entry.subscribers)
     }
 
     /// The receivers of a message: first those of its channel, then those of each matching pattern.
