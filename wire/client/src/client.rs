@@ -9,7 +9,7 @@ use crate::transport::peer::Peer;
 use crate::transport::routing::route;
 use crate::transport::settings::Settings;
 use crate::transport::shared::Shared;
-use crate::transport::{CLOSE_TIMEOUT, bootstrap, monitor, renewal};
+use crate::transport::{CLOSE_TIMEOUT, bootstrap, monitor, renewal, witnesses};
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use std::fmt;
 use std::sync::Arc;
@@ -76,7 +76,9 @@ impl Client {
         let writer = random_writer().map_err(|why| HostError::new(ConnectError::Credentials(why)))?;
         let found = bootstrap::connect(&settings.hosts, &settings.tls).await?;
         let shared = Arc::new(Shared::new(found.endpoint, settings, found.view, writer));
-        shared.clock.compare(found.clock.ms());
+        if let Some(sample) = found.sample {
+            witnesses::check_clock(&shared, found.node, sample).await;
+        }
         monitor::spawn(&shared);
         if let Some(files) = found.files {
             renewal::spawn(&shared, files);

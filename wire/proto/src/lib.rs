@@ -16,6 +16,7 @@ pub mod admin;
 pub mod batch;
 pub mod channel;
 pub mod client;
+pub mod client_clock;
 pub mod cut;
 pub mod envelope;
 pub mod frame;

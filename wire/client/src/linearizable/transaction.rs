@@ -112,7 +112,8 @@ impl<C: Codec> KeyspaceHandle<C> {
         let shared = &target.client.shared;
         let started = Instant::now();
         let version = Box::pin(cluster_version(shared, target.options.timeout / VERSION_PARTS)).await;
-        let mut driver = Driver::new(shared.request_ids(1), shared.clock.stamp(), VALUE_BYTES_MAX, version);
+        let mut driver =
+            Driver::new(shared.request_ids(1), shared.clock.stamp().hlc, VALUE_BYTES_MAX, version);
         loop {
             let slot = Arc::new(Mutex::new(Some(Run::new(driver))));
             let result = body(Transaction { keyspace: self.clone(), run: Arc::clone(&slot) }).await;

@@ -4,11 +4,13 @@
 use super::delivery::Candidates;
 use super::overdue::Overdue;
 use crate::transport::attempt;
+use crate::transport::monitor;
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::shared::Shared;
 use crate::transport::throttle::Slot;
-use anser_model::{Hlc, Key, KeyspaceName};
+use anser_model::{Key, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::client_clock::Timestamp;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Driver, Patience};
 use anser_proto::update::needs_probe;
@@ -31,7 +33,7 @@ pub(super) struct Call<'a> {
     pub is_first_candidate: bool,
     /// Whether an earlier attempt had an unknown outcome.
     pub retry: bool,
-    pub issued: Hlc,
+    pub issued: Timestamp,
     pub started: Instant,
     /// The attempt's timeout, unless a large request or reply makes progress.
     pub slice: Duration,
@@ -189,16 +191,9 @@ impl<'a> Call<'a> {
         let call =
             peer.call_while_progressing(&shared.endpoint, Role::Coordinator, body, timeout.min(left), left);
         let answer = self.receive(call.await, Some(slot));
-        match answer {
-            // An overdue rejection cannot reissue its write, but later writes must not be rejected too.
-            Attempt::Denied(Failure::BadClock { node_ms }) => {
-                shared.clock.correct_if_ahead(self.issued, node_ms)
-            }
-            Attempt::Done(_) => {
-                peer.note_latency(self.kind(), sent.elapsed());
-                peer.note_progress();
-            }
-            _ => {}
+        if let Attempt::Done(_) = answer {
+            peer.note_latency(self.kind(), sent.elapsed());
+            peer.note_progress();
         }
         answer
     }
@@ -212,8 +207,11 @@ impl<'a> Call<'a> {
             _ => {}
         }
         let (answer, clock) = attempt::classify(result);
-        if let Some(clock) = clock {
-            self.shared.clock.follow(clock);
+        // An overdue rejection cannot reissue its write, but it still corrects the clock for later writes.
+        if let Some(clock) = clock
+            && self.shared.clock.on_reply(self.issued, &answer, clock)
+        {
+            monitor::refresh_soon(self.shared);
         }
         answer
     }

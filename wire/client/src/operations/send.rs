@@ -12,6 +12,7 @@ use crate::transport::routing::route;
 use crate::transport::shared::Shared;
 use anser_model::{Hlc, RequestId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::client_clock::Timestamp;
 use anser_proto::retry::{Attempt, Cause, Driver, Kind, OpError, Step};
 use anser_proto::snapshot::{NoCut, SnapshotReply};
 use anser_proto::{Capability, Role};
@@ -31,7 +32,7 @@ struct Sending<'a> {
     /// The first of the reserved request IDs.
     reserved: RequestId,
     rid: RequestId,
-    issued: Hlc,
+    issued: Timestamp,
     /// Whether a node may have accepted a write with the timestamp `issued`.
     maybe_accepted: bool,
 }
@@ -62,7 +63,7 @@ impl<'a> Sending<'a> {
         // The IDs are reserved in one step, right after the timestamp: nodes infer a wrong clock if IDs and
         // timestamps are in different orders.
         let (issued, reserved) = match subject.request_ids() {
-            0 => (Hlc::default(), RequestId { writer: 0, seq: 0 }),
+            0 => (Timestamp::default(), RequestId { writer: 0, seq: 0 }),
             count => (shared.clock.stamp(), shared.request_ids(count)),
         };
         let mut rid = reserved;
@@ -95,7 +96,7 @@ impl<'a> Sending<'a> {
             let answer = match self.driver.next(self.elapsed, self.random.f64()) {
                 Step::Try { candidate, slice, retry } => {
                     let Some(call) = self.start_call(candidates, candidate, slice, retry) else { continue };
-                    let request = || request(self.rid, self.issued, retry);
+                    let request = || request(self.rid, self.issued.hlc, retry);
                     let answer = match subject {
                         Subject::Get(..) | Subject::Put(..) | Subject::Page { .. } => {
                             Some(call.plain(Role::Coordinator, request).await)
@@ -197,7 +198,7 @@ impl<'a> Sending<'a> {
     }
 
     fn reissue(&mut self, node_ms: Option<u64>) {
-        let (issued, delay) = self.shared.clock.reissue(self.issued, node_ms);
+        let (issued, delay) = self.shared.clock.reissue(self.issued.hlc, node_ms);
         self.issued = issued;
         self.reserved = self.shared.request_ids(self.delivery.subject.request_ids());
         self.rid = self.reserved;
@@ -226,7 +227,7 @@ impl<'a> Sending<'a> {
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
         if self.maybe_accepted {
-            self.shared.clock.note_accepted(self.issued);
+            self.shared.clock.note_accepted(self.issued.hlc);
         }
         if self.driver.refused() > 0 {
             self.shared.refused.fetch_add(self.driver.refused(), Ordering::Relaxed);

@@ -5,11 +5,13 @@
 
 use crate::error::{ConnectError, HostError, Tried};
 use crate::transport::attempt;
+use crate::transport::clock::{sample_of, system_ms};
 use crate::transport::peer::Peer;
 use crate::transport::routing::view::View;
 use crate::transport::settings::Tls;
-use anser_model::Hlc;
+use anser_model::NodeId;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
+use anser_proto::client_clock::Sample;
 use anser_proto::retry::Attempt;
 use anser_proto::{Body, Role};
 use anser_quic::{
@@ -42,7 +44,9 @@ pub(crate) struct Bootstrap {
     /// The files that the credentials were loaded from, if any.
     pub files: Option<CredentialFiles>,
     pub view: View,
-    pub clock: Hlc,
+    /// The node that returned the ring, and the sample of its clock.
+    pub node: NodeId,
+    pub sample: Option<Sample>,
 }
 
 /// The resolved addresses, each with the index of its first host in the profile.
@@ -93,9 +97,9 @@ pub(crate) async fn connect(hosts: &[HostPort], tls: &Tls) -> Result<Bootstrap, 
             }
             Event::Replied(address, found) => {
                 match (*found).and_then(|found| first_view(address, found, &race.positions)) {
-                    Ok((view, clock)) => {
+                    Ok(FirstView { view, node, sample }) => {
                         race.finish(&view);
-                        return Ok(Bootstrap { endpoint, files, view, clock });
+                        return Ok(Bootstrap { endpoint, files, view, node, sample });
                     }
                     Err(AddressError { why, not_allowed }) => {
                         refused = refused.or_else(|| not_allowed.then(|| why.clone()));
@@ -217,7 +221,7 @@ pub(crate) struct AddressError {
 pub(crate) struct RingResponse {
     pub connection: ClientConnection,
     pub ring: RingReply,
-    pub clock: Hlc,
+    pub sample: Option<Sample>,
 }
 
 /// Dials an address and requests the ring. Retries while the node is not ready or is overloaded.
@@ -232,10 +236,12 @@ pub(crate) async fn fetch_ring(
     let mut refusal = None;
     while left() > Duration::ZERO {
         let body = Body::Client(ClientRequest::DescribeRing);
+        let sent_ms = system_ms();
         let (answer, clock) = attempt::classify(connection.call(Role::Membership, body, left()).await);
         match answer {
             Attempt::Done(Outcome::Ring(ring)) => {
-                return Ok(RingResponse { connection, ring, clock: clock.unwrap_or_default() });
+                let sample = sample_of(sent_ms, clock, system_ms());
+                return Ok(RingResponse { connection, ring, sample });
             }
             Attempt::NotReady => {
                 refusal = Some("the node is not serving yet, or was removed; its /ready page has the reason");
@@ -281,14 +287,21 @@ fn dial_error(error: DialError) -> AddressError {
     AddressError { why, not_allowed }
 }
 
+/// A usable reply: the view, its source, and the sample of that node's clock.
+struct FirstView {
+    view: View,
+    node: NodeId,
+    sample: Option<Sample>,
+}
+
 /// Builds the first view, and keeps the connection. The home data centre is that of the profile's first node,
 /// whichever node replied first.
 fn first_view(
     address: SocketAddr,
     found: RingResponse,
     positions: &Positions,
-) -> Result<(View, Hlc), AddressError> {
-    let RingResponse { connection, mut ring, clock } = found;
+) -> Result<FirstView, AddressError> {
+    let RingResponse { connection, mut ring, sample } = found;
     let node = connection.node();
     if !ring.addresses.iter().any(|(known, _)| *known == node) {
         ring.addresses.push((node, address));
@@ -302,5 +315,5 @@ fn first_view(
     if let Some(peer) = view.peer(&node) {
         peer.set_link(connection);
     }
-    Ok((view, clock))
+    Ok(FirstView { view, node, sample })
 }

@@ -19,6 +19,7 @@ pub(crate) mod runtime;
 pub(crate) mod settings;
 pub(crate) mod shared;
 pub(crate) mod throttle;
+pub(crate) mod witnesses;
 
 use std::time::Duration;
 

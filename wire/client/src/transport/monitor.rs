@@ -1,14 +1,16 @@
-//! A background task that refreshes the ring and the keyspace modes, and probes failed nodes, so that no
-//! operation has to pay for them.
+//! A background task that refreshes the ring and the keyspace modes, samples the nodes' clocks, and probes
+//! failed nodes, so that no operation has to pay for them.
 
 use crate::transport::attempt;
 use crate::transport::bootstrap;
+use crate::transport::clock::sample_of;
 use crate::transport::modes;
 use crate::transport::peer::Peer;
 use crate::transport::probes::Probes;
 use crate::transport::routing::route;
 use crate::transport::routing::view::View;
 use crate::transport::shared::Shared;
+use crate::transport::witnesses;
 use anser_proto::client::{ClientRequest, Outcome, RingReply};
 use anser_proto::retry::Attempt;
 use anser_proto::{Body, Role};
@@ -54,7 +56,8 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     });
 }
 
-/// Schedules a refresh of the view, which may list removed nodes or lack new ones.
+/// Schedules a refresh of the view, which may list removed nodes or lack new ones. A refresh also samples the
+/// nodes' clocks.
 pub(crate) fn refresh_soon(shared: &Shared) {
     shared.used.store(true, Ordering::Relaxed);
     shared.outdated.store(true, Ordering::Relaxed);
@@ -75,11 +78,12 @@ async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant, probes: &mut Probe
     } else {
         REFRESH_INTERVAL
     };
-    let used = shared.used.load(Ordering::Relaxed);
+    // The correction of an idle client must not outlast the error of its clock.
+    let is_needed = shared.used.load(Ordering::Relaxed) || is_any_unreachable || shared.clock.is_corrected();
     // A node cannot refuse a request for the ring, and those of a thousand clients take much of a small
     // node's time. The routine ones can wait, since replies reveal a new ring version.
     let is_deferred = every == REFRESH_INTERVAL && view.peers.iter().any(|peer| peer.is_overloaded());
-    if refreshed.elapsed() >= every && (used || is_any_unreachable) && !is_deferred {
+    if refreshed.elapsed() >= every && is_needed && !is_deferred {
         shared.used.store(false, Ordering::Relaxed);
         shared.outdated.store(false, Ordering::Relaxed);
         *refreshed = Instant::now();
@@ -100,14 +104,16 @@ async fn refresh(shared: &Shared, view: &View) {
             continue;
         }
         let body = Body::Client(ClientRequest::DescribeRing);
+        let sent_ms = shared.clock.local_ms();
         let (answer, clock) =
             attempt::classify(peer.call(&shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await);
-        if let Some(clock) = clock {
-            shared.clock.follow(clock);
-        }
+        let sample = sample_of(sent_ms, clock, shared.clock.local_ms());
         is_any_slow |= answer == Attempt::TIMED_OUT && peer.is_connected();
         if let Attempt::Done(Outcome::Ring(ring)) = answer {
             update(shared, view, ring);
+            if let Some(sample) = sample {
+                witnesses::check_clock(shared, peer.node, sample).await;
+            }
             learn_modes(shared, &peer).await;
             return;
         }

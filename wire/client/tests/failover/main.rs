@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)] // Clippy does not treat an integration test's helpers as tests.
 
 mod cancellation;
+mod clocks;
 mod connecting;
 mod handles;
 mod linearizable;

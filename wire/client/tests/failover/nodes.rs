@@ -8,7 +8,7 @@ use anser_proto::client::{
     ClientReply, ClientRequest, Failure, Outcome, PutReceipt, PutReply, PutRequest, RingReply,
 };
 use anser_proto::hello::Hello;
-use anser_proto::{Body, Envelope, Tick, Version};
+use anser_proto::{Body, Envelope, Role, Tick, Version};
 use anser_quic::{
     ClusterCell, Credentials, Identity, InboundSink, Kind, Limits, NetworkConfig, NetworkHandle, NodeNetwork,
     PemPair, Source, create_ca, issue,
@@ -16,7 +16,7 @@ use anser_quic::{
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The name of the tests' cluster.
 const CLUSTER: &str = "test";
@@ -44,6 +44,8 @@ struct MockNode {
     others: OnceLock<Box<OthersScript>>,
     admin: OnceLock<Box<AdminScript>>,
     ring_script: OnceLock<Box<RingScript>>,
+    /// How far the clock in the replies of membership is ahead. `None` if they report no time.
+    ahead_ms: Mutex<Option<i64>>,
 }
 
 /// The mock nodes, and a directory with client credentials.
@@ -52,6 +54,11 @@ pub struct Nodes {
     ids: Vec<NodeId>,
     networks: Vec<NodeNetwork>,
     directory: tempfile::TempDir,
+}
+
+/// This machine's clock, as Unix time in milliseconds.
+pub fn system_ms() -> u64 {
+    u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
 /// The reply to a successful write.
@@ -184,6 +191,11 @@ impl Nodes {
         assert!(self.mocks[at].ring_script.set(Box::new(script)).is_ok());
     }
 
+    /// Makes one node's membership report a time that is this far ahead of this machine's.
+    pub fn set_clock(&self, at: usize, ahead_ms: i64) {
+        *self.mocks[at].ahead_ms.lock().unwrap() = Some(ahead_ms);
+    }
+
     /// Offers the requests that are unanswered so far to `script`, once.
     pub fn reply_late(&self, script: impl Fn(&ClientRequest) -> Option<Outcome>) {
         for mock in &self.mocks {
@@ -191,7 +203,7 @@ impl Nodes {
                 if let Body::Client(request) = &envelope.body
                     && let Some(outcome) = script(request)
                 {
-                    mock.reply(envelope, outcome);
+                    mock.reply(envelope, Hlc::default(), outcome);
                 }
             }
         }
@@ -238,8 +250,18 @@ fn write_pair(directory: &Path, name: &str, pair: &PemPair) {
 }
 
 impl MockNode {
-    fn reply(&self, request: Envelope, outcome: Outcome) {
-        self.send_back(request, Body::ClientReply(ClientReply { clock: Hlc::default(), outcome }));
+    /// The time that the reply to a request reports.
+    fn clock(&self, request: &Envelope) -> Hlc {
+        match *self.ahead_ms.lock().unwrap() {
+            Some(ahead_ms) if request.to.role == Role::Membership => {
+                Hlc::from_ms(system_ms().saturating_add_signed(ahead_ms))
+            }
+            _ => Hlc::default(),
+        }
+    }
+
+    fn reply(&self, request: Envelope, clock: Hlc, outcome: Outcome) {
+        self.send_back(request, Body::ClientReply(ClientReply { clock, outcome }));
     }
 
     fn send_back(&self, request: Envelope, body: Body) {
@@ -274,8 +296,10 @@ impl InboundSink for MockNode {
                 continue;
             }
             let Body::Client(request) = &envelope.body else { continue };
+            // The clock is read first, so a slow script delays only the reply.
+            let clock = self.clock(&envelope);
             match self.answer(request) {
-                Some(outcome) => self.reply(envelope, outcome),
+                Some(outcome) => self.reply(envelope, clock, outcome),
                 None => self.unanswered.lock().unwrap().push(envelope),
             }
         }
