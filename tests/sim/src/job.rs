@@ -44,6 +44,8 @@ pub(crate) enum Job {
     Client { client: usize, generation: u64 },
     /// A client learns that its request was not sent.
     ClientNotSent { client: usize, generation: u64 },
+    /// A client's pause between samples of the nodes' clocks ends, or its round times out.
+    ClockSample { client: usize, rounds: u64 },
     /// A node's gateway takes a turn.
     Gateway(usize),
     /// A gateway gets the reply to its request for messages.
@@ -106,6 +108,7 @@ impl Job {
             Job::Start { node, .. } => (7, *node, &[]),
             Job::Client { client, .. } => (8, *client, &[]),
             Job::ClientNotSent { client, .. } => (9, *client, &[]),
+            Job::ClockSample { client, .. } => (25, *client, &[]),
             Job::Fault(which) => (10, *which, &[]),
             Job::Undo(_) => (11, 0, &[]),
             Job::Stop { node, .. } => (12, *node, &[]),
@@ -151,6 +154,8 @@ pub(crate) enum Undo {
     LowDiskSpace(usize),
     Restart(usize),
     Clock(usize),
+    /// The endpoint whose link is congested.
+    Congestion(usize),
     LossBurst,
     Slowdown,
     /// The link, and the bandwidth that the overload leaves.

@@ -61,6 +61,8 @@ pub struct Profile {
     /// Whether additional clients take and read snapshots of the linearizable keyspaces. The ledgers are then
     /// paged.
     pub(crate) has_snapshots: bool,
+    /// Whether the clocks of all nodes and clients are exact. Otherwise each has a small error.
+    pub(crate) has_exact_clocks: bool,
     /// Whether faults that destroy data overlap, and the operator does nothing but join new machines.
     pub(crate) is_unattended: bool,
     /// In a profile of slowdowns, the longest sync while all disks are slow. Such a profile has the limits of
@@ -95,6 +97,7 @@ const FAULTS: Profile = Profile {
     has_groups: false,
     has_collections: false,
     has_snapshots: false,
+    has_exact_clocks: false,
     is_unattended: false,
     slow_sync_ms: None,
     faults: mixes::ALL,
@@ -204,6 +207,15 @@ const CUT_COLLECTIONS: Profile = Profile {
     faults: mixes::CUT_REGISTERS,
     ..COLLECTIONS
 };
+const CLOCKS: Profile = Profile {
+    name: "clocks",
+    partitions: 8,
+    keys: 2,
+    faults_ms: 8_000,
+    has_exact_clocks: true,
+    faults: mixes::DELAYS,
+    ..FAULTS
+};
 const SLOW: Profile = Profile {
     name: "slow",
     partitions: 8,
@@ -252,6 +264,11 @@ impl Profile {
         self.has_transactions || self.has_collections
     }
 
+    /// Whether the clients sample the nodes' clocks from the start.
+    pub(crate) fn samples_clocks(&self) -> bool {
+        self.faults.iter().any(|(kind, _)| *kind == Kind::ClientCongestion)
+    }
+
     /// Whether requests must succeed during the faults.
     pub(crate) fn has_slowdowns(&self) -> bool {
         self.slow_sync_ms.is_some()
@@ -269,7 +286,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 48] = [
+pub const PROFILES: [Profile; 50] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -444,6 +461,8 @@ pub const PROFILES: [Profile; 48] = [
         faults: mixes::SNAPSHOTS,
         ..COLLECTIONS
     },
+    CLOCKS,
+    Profile { name: "clocks_wrong", has_exact_clocks: false, faults: mixes::WRONG_CLOCKS, ..CLOCKS },
     SLOW,
     Profile { name: "slow_linearizable", keys: 8, has_registers: true, slow_sync_ms: Some(200), ..SLOW },
     Profile { name: "slow_types", keys: 3, has_types: true, slow_sync_ms: Some(150), ..SLOW },

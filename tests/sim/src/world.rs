@@ -12,7 +12,7 @@ use crate::profile::Profile;
 use crate::recorder::{Invariant, Situation};
 use crate::rng::SimRng;
 use crate::transport::{self, backlog, wan};
-use crate::workloads::Workloads;
+use crate::workloads::{Workloads, sampling};
 use crate::{Options, gateways};
 
 /// A cluster, and the components that act on it.
@@ -123,6 +123,7 @@ impl World {
             Job::ClientNotSent { client, generation } => {
                 workloads.client_not_sent(cluster, faults, client, generation)
             }
+            Job::ClockSample { client, rounds } => sampling::wake(cluster, faults, client, rounds),
             Job::Gateway(node) => gateways::take_turn(cluster, node),
             Job::Collected { node, reply, .. } => gateways::on_collected(cluster, node, *reply),
             Job::Calls(node) => calls::take_turn(cluster, node),

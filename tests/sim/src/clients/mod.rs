@@ -1,6 +1,7 @@
 //! Simulated clients. Like the SDK, each runs one operation at a time, retries it with the same request ID
 //! until its deadline, and passes the contexts that it receives to later writes.
 
+mod clock;
 mod collections;
 mod delivery;
 mod groups;
@@ -16,8 +17,9 @@ use crate::invariants::slow_is_not_down::Tally;
 use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::operation::{Command, KeyCommand};
-use anser_model::{Context, Hlc, Level};
+use anser_model::{Context, Level};
 use anser_proto::client::ClientRequest;
+pub(crate) use clock::{Clocks, SamplingRound};
 pub(crate) use collections::{CollectionClient, CollectionRequest};
 pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
 pub(crate) use groups::{KeyRange, RangeProgress, Round, WatchClient, Watching};
@@ -108,13 +110,7 @@ pub(crate) struct Client {
     pub writer: u128,
     pub writes: u64,
     pub requests_sent: u64,
-    pub clock: Hlc,
-    /// The highest timestamp of this client's writes that may have been applied.
-    pub max_applied: Hlc,
-    /// The minimum timestamp of the next write, if that reissues a rejected one.
-    pub min_timestamp: Option<Hlc>,
-    /// Error of the client's wall clock.
-    pub offset_ms: i64,
+    pub clocks: Clocks,
     /// Indexed by slot.
     pub sessions: Vec<Session>,
     pub current: Option<Operation>,
@@ -151,18 +147,17 @@ pub(crate) struct Client {
 
 impl Client {
     pub fn new(dc: usize, hot: Option<usize>, profile: &Profile, mut rng: SimRng) -> Client {
+        let writer = rng.u128();
+        let error_ms = i64::try_from(rng.below(401)).unwrap_or(0) - 200;
         Client {
             dc,
             think_ms: profile.think_ms,
             local_levels: profile.local_levels,
-            writer: rng.u128(),
-            offset_ms: i64::try_from(rng.below(401)).unwrap_or(0) - 200,
+            writer,
             rng,
             writes: 0,
             requests_sent: 0,
-            clock: Hlc::default(),
-            max_applied: Hlc::default(),
-            min_timestamp: None,
+            clocks: Clocks::new(if profile.has_exact_clocks { 0 } else { error_ms }),
             sessions: Vec::new(),
             current: None,
             delivery: None,

@@ -132,6 +132,9 @@ impl Cluster {
             let mut node =
                 Node::new(number, entry.clone(), bounds, SimRng::new(seed, &format!("node-{number}")), disk);
             node.coordinators = options.coordinators.unwrap_or(node.coordinators);
+            if profile.has_exact_clocks {
+                node.repair_clock();
+            }
             if profile.is_unattended && number >= founders {
                 node.presence = Presence::Unused;
             }

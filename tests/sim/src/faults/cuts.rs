@@ -100,9 +100,12 @@ pub(super) fn all_are_reachable(cluster: &Cluster) -> bool {
         | Undo::Stutter { .. }
         | Undo::LossBurst
         | Undo::Overload(..) => true,
-        Undo::Disk(_) | Undo::FullDisk(_) | Undo::LowDiskSpace(_) | Undo::Restart(_) | Undo::Clock(_) => {
-            false
-        }
+        Undo::Disk(_)
+        | Undo::FullDisk(_)
+        | Undo::LowDiskSpace(_)
+        | Undo::Restart(_)
+        | Undo::Clock(_)
+        | Undo::Congestion(_) => false,
     };
     !cluster.impairments.values().any(separates)
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod attrition;
 mod changes;
+mod clients;
 mod crashes;
 mod cuts;
 mod disks;
@@ -23,6 +24,7 @@ use crate::cluster::{Cluster, SYNC_US};
 use crate::disk::FreeSpace;
 use crate::job::{Job, Undo};
 use crate::kernel::{MS, SECOND};
+use crate::network::Congestion;
 use crate::operator;
 use crate::profile::Kind;
 use crate::recorder::{Injected, Situation};
@@ -134,6 +136,8 @@ impl Faults {
             | Kind::FullDisk
             | Kind::LowDiskSpace => disks::inject(cluster, kind, n, rng),
             Kind::ClockJump => inject_clock_jump(cluster, n, rng),
+            Kind::ClientClockStep => clients::set_clock(cluster, rng),
+            Kind::ClientCongestion => clients::congest(cluster, rng),
             Kind::LossBurst => {
                 cluster.recorder.count_fault(Injected::LossBurst);
                 cluster.network.loss = rng.between(50_000, 400_000);
@@ -193,6 +197,7 @@ impl Faults {
                 disks::publish_disk_space(cluster, n, anser_machine::DiskSpace::default())
             }
             Undo::Clock(n) => cluster.nodes[n].repair_clock(),
+            Undo::Congestion(end) => cluster.network.congestion[end] = Congestion::default(),
             Undo::Slowdown => self.slowdowns.end(cluster),
             Undo::Overload(link, bandwidth) => cluster.wan.end_overload(link, bandwidth),
             Undo::LossBurst => {

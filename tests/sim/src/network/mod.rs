@@ -29,6 +29,13 @@ pub(crate) enum Delivery {
     Lost,
 }
 
+/// The extra latency of all messages from and to one endpoint.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Congestion {
+    pub sending_us: u64,
+    pub receiving_us: u64,
+}
+
 /// The links between all endpoints. Endpoint indices list the nodes first, then the clients.
 #[derive(Debug)]
 pub(crate) struct Network {
@@ -39,6 +46,8 @@ pub(crate) struct Network {
     distance_us: u64,
     /// The number of active cuts on each directed link.
     cuts: Vec<Vec<u32>>,
+    /// Indexed by endpoint.
+    pub congestion: Vec<Congestion>,
     /// Probabilities, per million, of losing and of delaying a message.
     pub loss: u64,
     pub late: u64,
@@ -56,6 +65,7 @@ impl Network {
         let cuts = vec![vec![0; dcs.len()]; dcs.len()];
         Network {
             rng,
+            congestion: vec![Congestion::default(); dcs.len()],
             dcs,
             distance_us,
             cuts,
@@ -122,7 +132,8 @@ impl Network {
         }
         let far = if self.in_same_dc(from, to) { 0 } else { self.distance_us };
         let tail = if late { self.rng.wait(60 * MS).min(1500 * MS) } else { 0 };
-        far + 40 + self.rng.wait(120) + tail
+        let queued = self.congestion[from].sending_us + self.congestion[to].receiving_us;
+        far + 40 + self.rng.wait(120) + tail + queued
     }
 }
 

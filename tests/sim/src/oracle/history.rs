@@ -102,6 +102,8 @@ pub(crate) struct KeyHistory {
     pub writes: Vec<usize>,
     /// The writes that superseded older ones by timestamp.
     pub blind_superseders: BTreeMap<Stamp, usize>,
+    /// If all clocks are exact: the acknowledged blind writes, each with the time at which it began.
+    pub acked_blind_writes: Vec<(usize, u64)>,
     /// Acknowledged writes without exactly one dot: minted several times, or never because a newer write had
     /// superseded them.
     pub acked_twice: Vec<usize>,

@@ -159,6 +159,7 @@ impl Oracle {
                     write: keyspace.write,
                     writes: Vec::new(),
                     blind_superseders: BTreeMap::new(),
+                    acked_blind_writes: Vec::new(),
                     acked_twice: Vec::new(),
                     shown: Context::default(),
                     shown_writes: BTreeMap::new(),

@@ -3,8 +3,8 @@
 use crate::actor::{Actor, ActorHost, SHARDS};
 use crate::cluster::Cluster;
 use crate::invariants::{
-    clocks_are_corrected, hints_are_delivered, metadata_is_bounded, registers_make_progress, replicas_agree,
-    tombstones_are_collected, views_agree,
+    client_clocks_are_corrected, clocks_are_corrected, hints_are_delivered, metadata_is_bounded,
+    registers_make_progress, replicas_agree, tombstones_are_collected, views_agree,
 };
 use crate::kernel::{SECOND, true_wall_ms};
 use crate::node::Node;
@@ -23,6 +23,13 @@ pub(super) fn clocks_are_right(cluster: &Cluster) -> Result<(), String> {
     let at = cluster.now();
     let mut times = cluster.oracle.members().into_iter().map(|n| (n, cluster.nodes[n].now(at).wall_ms));
     times.try_for_each(|(n, wall_ms)| clocks_are_corrected::check(n, wall_ms, true_wall_ms(at)))
+}
+
+/// Checks that every client's corrected clock is close to the true time.
+pub(super) fn client_clocks_are_right(cluster: &Cluster) -> Result<(), String> {
+    let at = cluster.now();
+    let mut times = cluster.clients.iter().map(|client| client.clocks.time_ms(at)).enumerate();
+    times.try_for_each(|(c, time_ms)| client_clocks_are_corrected::check(c, time_ms, true_wall_ms(at)))
 }
 
 /// Whether every member has adopted the newest protocol version.

@@ -19,6 +19,7 @@ use crate::kernel::{MS, SECOND};
 use crate::observers::merkle;
 use crate::profile::Profile;
 use crate::recorder::{Invariant, Situation};
+use crate::workloads::sampling;
 use crate::world::World;
 use crate::{Options, Report, faults};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -113,6 +114,9 @@ fn run_faults(world: &mut World) {
         }
     }
     for c in 0..world.cluster.clients.len() {
+        if world.cluster.profile.samples_clocks() {
+            sampling::start(&mut world.cluster, c);
+        }
         world.begin(c);
     }
     merkle::check_trees(&mut world.cluster.view());

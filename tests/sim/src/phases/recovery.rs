@@ -62,6 +62,9 @@ pub(super) fn recover(world: &mut World) {
     await_moved(world);
     await_removed_nodes(world);
     world.require(Invariant::UpgradesComplete, UPGRADE_US, conditions::all_are_upgraded);
+    if world.cluster.profile.samples_clocks() {
+        world.require_ok(Invariant::ClientClocksAreCorrected, CLOCKS_US, conditions::client_clocks_are_right);
+    }
     skew_clock(world);
     converge(world);
 }

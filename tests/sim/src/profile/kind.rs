@@ -18,6 +18,10 @@ pub(crate) enum Kind {
     OneWay,
     /// A node's replies to a client are lost, and sometimes the client's requests too.
     ClientCut,
+    /// A client's requests, its replies or both take up to seconds longer.
+    ClientCongestion,
+    /// A client's system clock is set, and stays so.
+    ClientClockStep,
     /// Grey failure: a node is slow to process every event.
     Grey,
     /// A process is suspended for a while.
@@ -143,6 +147,8 @@ impl Kind {
             | Kind::SiteCrash
             | Kind::PowerLoss
             | Kind::ClientCut
+            | Kind::ClientCongestion
+            | Kind::ClientClockStep
             | Kind::Panic
             | Kind::Poison
             | Kind::Misrouted
@@ -202,6 +208,8 @@ impl Kind {
             Kind::Partition
             | Kind::OneWay
             | Kind::ClientCut
+            | Kind::ClientCongestion
+            | Kind::ClientClockStep
             | Kind::Grey
             | Kind::Pause
             | Kind::Stutter

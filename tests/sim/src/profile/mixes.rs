@@ -436,6 +436,23 @@ pub(super) const UNATTENDED: &[(Kind, u64)] = &[
     (Kind::OneWay, 6_000),
     (Kind::Partition, 20_000),
 ];
+/// Delays of every kind, and no wrong clock.
+pub(super) const DELAYS: &[(Kind, u64)] = &[
+    (Kind::ClientCongestion, 700),
+    (Kind::ClientCut, 3_000),
+    (Kind::Pause, 5_000),
+    (Kind::Grey, 6_000),
+    (Kind::Crash, 8_000),
+    (Kind::LossBurst, 8_000),
+];
+/// Wrong clocks of clients and nodes, and delays that hide them.
+pub(super) const WRONG_CLOCKS: &[(Kind, u64)] = &[
+    (Kind::ClientClockStep, 1_000),
+    (Kind::ClockJump, 3_000),
+    (Kind::ClientCongestion, 1_500),
+    (Kind::Pause, 6_000),
+    (Kind::Crash, 8_000),
+];
 /// Slowdowns admit no other fault.
 pub(super) const SLOWDOWNS: &[(Kind, u64)] = &[(Kind::Slowdown, 700)];
 pub(super) const STALE_DIRECTORIES: &[(Kind, u64)] =

@@ -103,6 +103,8 @@ names! {
         HealingCompletes = "healing_completes",
         MerkleTreesMatchData = "merkle_trees_match_data",
         ProtocolVersionIsRespected = "protocol_version_is_respected",
+        ClientClocksAreCorrected = "client_clocks_are_corrected",
+        LaterBlindWritesWin = "later_blind_writes_win",
         ClocksAreCorrected = "clocks_are_corrected",
         UpgradesComplete = "upgrades_complete",
         HealedClusterIsAvailable = "healed_cluster_is_available",

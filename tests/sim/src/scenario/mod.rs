@@ -136,6 +136,7 @@ impl Scenario {
             has_groups: false,
             has_collections: false,
             has_snapshots: false,
+            has_exact_clocks: false,
             is_unattended: false,
             slow_sync_ms: None,
             faults: &[],

@@ -7,7 +7,6 @@ use crate::kernel::SECOND;
 use crate::oracle::Oracle;
 use crate::oracle::collections::Collections;
 use crate::recorder::Invariant;
-use anser_model::Hlc;
 use anser_model::operation::Reply;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
@@ -66,10 +65,11 @@ pub(super) fn next_attempt(env: &mut Env<'_>, retry: bool) -> ClientRequest {
 
 /// Replaces a request whose timestamp was refused. `node_ms` is the time that the node asks for.
 pub(super) fn restamp(env: &mut Env<'_>, node_ms: Option<u64>) {
-    let (rid, issued) = env.stamp();
+    env.restamp(node_ms);
+    let (rid, issued) = env.next_identity();
     let request = &mut state(env.client).current.as_mut().expect("a request in flight").request;
     request.rid = rid;
-    request.issued = node_ms.map_or(issued, Hlc::from_ms);
+    request.issued = issued;
 }
 
 /// Ends a request, and returns the pause before the next one.

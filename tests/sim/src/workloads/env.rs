@@ -2,12 +2,12 @@
 
 use crate::clients::Client;
 use crate::cluster::Cluster;
-use crate::kernel::true_wall_ms;
 use crate::network::Network;
 use crate::oracle::Oracle;
 use crate::profile::Profile;
 use crate::recorder::Recorder;
 use anser_model::{Hlc, RequestId};
+use std::time::Duration;
 
 /// One client, and the parts of the cluster that its workload borrows.
 pub(super) struct Env<'a> {
@@ -42,10 +42,26 @@ impl Env<'_> {
 
     /// Draws a client's next request ID and timestamp.
     pub fn stamp(&mut self) -> (RequestId, Hlc) {
-        let wall_ms = true_wall_ms(self.recorder.now());
+        let clocks = &mut self.client.clocks;
+        clocks.issued = clocks.sdk.stamp(clocks.read(self.recorder.now()));
+        self.next_identity()
+    }
+
+    /// Replaces the refused timestamp of the request in flight. `node_ms` is the time in the refusal. Returns
+    /// the time until nodes will accept the new one.
+    pub fn restamp(&mut self, node_ms: Option<u64>) -> Duration {
+        let clocks = &mut self.client.clocks;
+        let now = clocks.read(self.recorder.now());
+        let (issued, delay) = clocks.sdk.reissue(clocks.issued.hlc, node_ms, now);
+        clocks.issued = issued;
+        delay
+    }
+
+    /// Draws a request ID for the client's latest timestamp.
+    pub fn next_identity(&mut self) -> (RequestId, Hlc) {
         let client = &mut *self.client;
         client.writes += 1;
-        client.clock = client.clock.tick(wall_ms.saturating_add_signed(client.offset_ms));
-        (RequestId { writer: client.writer, seq: client.writes }, client.clock)
+        self.oracle.types.clocks.note_client(client.clocks.time_ms(self.recorder.now()));
+        (RequestId { writer: client.writer, seq: client.writes }, client.clocks.issued.hlc)
     }
 }

@@ -13,6 +13,7 @@ mod plain;
 mod ranges;
 mod reads;
 mod registers;
+pub(crate) mod sampling;
 mod scans;
 mod snapshots;
 #[cfg(test)]
@@ -193,8 +194,12 @@ impl Workloads {
         bytes: &[u8],
     ) {
         let id = cluster.nodes[from].id();
-        let Envelope { op: OpId { seq, .. }, body, .. } =
-            frame::decode(bytes, id, id, Tick(cluster.now())).expect("a machine's message decodes");
+        let at = cluster.now();
+        let envelope = frame::decode(bytes, id, id, Tick(at)).expect("a machine's message decodes");
+        if envelope.op.generation == sampling::GENERATION {
+            return sampling::receive(cluster, faults, c, from, envelope);
+        }
+        let Envelope { op: OpId { seq, .. }, body, .. } = envelope;
         cluster
             .recorder
             .log(|| format!("node {from} -> client {c}: op {seq} {body:?}").chars().take(200).collect());
@@ -208,7 +213,14 @@ impl Workloads {
             return;
         }
         let (attempt, clock) = Attempt::of_reply(body);
-        client.clock = client.clock.max(clock.unwrap_or_default());
+        if let Some(seen) = clock {
+            let clocks = &mut client.clocks;
+            let now = clocks.read(at);
+            clocks.sdk.on_reply(clocks.issued, &attempt, seen, || now);
+            if clocks.sdk.take_sample_request() {
+                sampling::start(cluster, c);
+            }
+        }
         let env = &mut Env::of(cluster, c);
         let lost_us = match workload {
             Workload::Plain => plain::drops_ack(env, &attempt).then_some(0),

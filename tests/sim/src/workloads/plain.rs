@@ -4,9 +4,10 @@ use super::env::Env;
 use super::{acks, reads};
 use crate::clients::{Client, ContextKind, Intent, OpKind, Operation, Plan, Session, Token, Workload};
 use crate::invariants::{
-    Read, ReadStart, failed_writes_are_absent, no_phantom_values, receipts_are_accurate, short_id,
+    Read, ReadStart, failed_writes_are_absent, later_blind_writes_win, no_phantom_values,
+    receipts_are_accurate, short_id,
 };
-use crate::kernel::{MS, true_wall_ms};
+use crate::kernel::MS;
 use crate::oracle::{WriteOutcome, min_required};
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
@@ -15,13 +16,6 @@ use anser_proto::client::{ClientRequest, ContextArg, GetReply, GetRequest, Outco
 use anser_proto::retry::{Attempt, Cause, Kind, OpError};
 use std::time::Duration;
 
-/// How far ahead of their clocks nodes accept timestamps.
-const NODE_DRIFT_MS: u64 = 1000;
-/// A client does not order its writes after an earlier one whose timestamp is further ahead than this.
-const APPLIED_AHEAD_MS_MAX: u64 = 1500;
-/// Extra wait before reissuing a write, since other nodes' clocks may be slightly behind that of the refusing
-/// node.
-const CLOCKS_APART_MS: u64 = 100;
 /// The pause before a client repeats an operation that must succeed.
 const REPEAT_US: u64 = 20 * MS;
 
@@ -51,7 +45,11 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
         start.acked.clone_from(&slot.acked[(slot.sites.len() + 1).saturating_sub(needed)]);
         start.shown.clone_from(&slot.shown);
     }
-    let (request, write, rid) = new_request(env, &intent);
+    let (rid, issued) = match intent.kind {
+        OpKind::Get => (RequestId { writer: env.client.rng.u128(), seq: 0 }, Hlc::default()),
+        OpKind::Put(_) | OpKind::Delete(_) => env.stamp(),
+    };
+    let (request, write) = new_request(env, &intent, rid, issued);
     let plan = Plan {
         workload: Workload::Plain,
         kind: if write.is_some() { Kind::Put } else { Kind::Read },
@@ -68,28 +66,21 @@ fn current(client: &mut Client) -> &mut Operation {
     client.current.as_mut().expect("an operation in flight")
 }
 
-fn new_request(env: &mut Env<'_>, intent: &Intent) -> (ClientRequest, Option<usize>, RequestId) {
-    let wall_ms = true_wall_ms(env.recorder.now());
+fn new_request(
+    env: &mut Env<'_>,
+    intent: &Intent,
+    rid: RequestId,
+    issued: Hlc,
+) -> (ClientRequest, Option<usize>) {
     let client = &mut *env.client;
     let slot = &env.oracle.slots[intent.slot];
     let keyspace = slot.keyspace_name.clone();
     let key = slot.key.clone();
     let (context_kind, is_delete) = match intent.kind {
-        OpKind::Get => {
-            let rid = RequestId { writer: client.rng.u128(), seq: 0 };
-            return (ClientRequest::Get(GetRequest { keyspace, key, level: intent.level }), None, rid);
-        }
+        OpKind::Get => return (ClientRequest::Get(GetRequest { keyspace, key, level: intent.level }), None),
         OpKind::Put(context_kind) => (context_kind, false),
         OpKind::Delete(context_kind) => (context_kind, true),
     };
-    client.writes += 1;
-    let rid = RequestId { writer: client.writer, seq: client.writes };
-    let now_ms = wall_ms.saturating_add_signed(client.offset_ms);
-    let max_applied =
-        Some(client.max_applied).filter(|max_applied| max_applied.ms() <= now_ms + APPLIED_AHEAD_MS_MAX);
-    client.clock = client.clock.max(max_applied.unwrap_or_default()).tick(now_ms);
-    let issued = client.clock.max(client.min_timestamp.take().unwrap_or_default());
-    env.oracle.types.clocks.note_client(now_ms);
     let token = client.sessions[intent.slot].token.as_ref().filter(|_| context_kind == ContextKind::Token);
     env.recorder.sometimes_if(Situation::SiblingsResolved, token.is_some_and(|token| token.shown > 1));
     let context = match (token, context_kind) {
@@ -129,7 +120,7 @@ fn new_request(env: &mut Env<'_>, intent: &Intent) -> (ClientRequest, Option<usi
         level: intent.level,
         retry: false,
     };
-    (ClientRequest::Put(Box::new(put)), Some(number), rid)
+    (ClientRequest::Put(Box::new(put)), Some(number))
 }
 
 /// The coordinators to try: replicas in minter order with local ones first, then other members. A third
@@ -161,31 +152,23 @@ pub(super) fn next_attempt(env: &mut Env<'_>, retry: bool) -> ClientRequest {
     request
 }
 
-/// Ends a write whose timestamp was refused, and corrects the client's clock. Returns the time until
-/// nodes will accept the next timestamp.
+/// Ends a write whose timestamp was refused, and draws the next timestamp. Returns the time until nodes will
+/// accept that.
 pub(super) fn abandon_write(env: &mut Env<'_>, node_ms: Option<u64>) -> Duration {
     let write = current(env.client).write.take().expect("a write in flight");
     end_write(env, write, WriteOutcome::Failed);
-    let Some(node_ms) = node_ms else { return Duration::ZERO };
-    let client = &mut *env.client;
-    if env.oracle.writes[write].issued.ms() < node_ms {
-        env.recorder.sometimes(Situation::ClockBehind);
-        client.min_timestamp = Some(Hlc::from_ms(node_ms));
-        return Duration::ZERO;
+    if let Some(node_ms) = node_ms {
+        let is_behind = env.oracle.writes[write].issued.ms() < node_ms;
+        env.recorder.sometimes(if is_behind { Situation::ClockBehind } else { Situation::BadClock });
     }
-    env.recorder.sometimes(Situation::BadClock);
-    client.offset_ms = node_ms as i64 - true_wall_ms(env.recorder.now()) as i64;
-    client.clock = Hlc::from_ms(node_ms);
-    let taken_ms =
-        Some(client.max_applied.ms()).filter(|taken_ms| *taken_ms <= node_ms + APPLIED_AHEAD_MS_MAX);
-    let early_ms = taken_ms.unwrap_or_default().saturating_sub(node_ms + NODE_DRIFT_MS);
-    Duration::from_millis(if early_ms > 0 { early_ms + CLOCKS_APART_MS } else { 0 })
+    env.restamp(node_ms)
 }
 
 /// Replaces an abandoned write with a new one, and returns its candidates.
 pub(super) fn reissue_write(env: &mut Env<'_>) -> Vec<usize> {
     let intent = current(env.client).intent;
-    let (request, write, rid) = new_request(env, &intent);
+    let (rid, issued) = env.next_identity();
+    let (request, write) = new_request(env, &intent, rid, issued);
     let operation = current(env.client);
     operation.request = request;
     operation.write = write;
@@ -194,7 +177,7 @@ pub(super) fn reissue_write(env: &mut Env<'_>) -> Vec<usize> {
 
 /// Records that a write's timestamp may have been accepted.
 fn note_applied(env: &mut Env<'_>, write: usize) {
-    env.client.max_applied = env.client.max_applied.max(env.oracle.writes[write].issued);
+    env.client.clocks.sdk.note_accepted(env.oracle.writes[write].issued);
 }
 
 /// Checks the result of an operation, and returns the pause before the next one.
@@ -214,7 +197,6 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
 }
 
 fn give_up(env: &mut Env<'_>, operation: &Operation, error: &OpError) -> u64 {
-    env.client.min_timestamp = None;
     if let Some(write) = operation.write {
         let outcome = if error.maybe_applied { WriteOutcome::Unknown } else { WriteOutcome::Failed };
         end_write(env, write, outcome);
@@ -257,12 +239,33 @@ fn put_done(env: &mut Env<'_>, operation: &Operation, reply: &PutReply) {
     let slot = operation.intent.slot;
     acks::acknowledge(env, write, level, &reply.receipt);
     note_applied(env, write);
+    if let OpKind::Put(ContextKind::Blind) | OpKind::Delete(ContextKind::Blind) = operation.intent.kind {
+        record_blind_write(env, write, operation.start.at);
+    }
     env.recorder.sometimes_if(Situation::Overtaken, env.oracle.writes[write].dots.is_empty());
     let rid = env.oracle.writes[write].rid;
     env.log(|| format!("write {} (number {write}, key {slot}) is acknowledged at {level}", short_id(&rid)));
     let session = &mut env.client.sessions[slot];
     session.token = Some(Token { text: reply.context.clone(), shown: 1, seen: None });
     session.history.wrote.insert(operation.start.needed, write);
+}
+
+/// Records an acknowledged blind write that began at `began`, if it must replace all earlier writes.
+fn record_blind_write(env: &mut Env<'_>, write: usize, began: u64) {
+    let slot = env.oracle.writes[write].slot;
+    if !env.profile.has_exact_clocks || !env.oracle.slots[slot].supersedes {
+        return;
+    }
+    env.oracle.slots[slot].acked_blind_writes.push((write, began));
+    let backdated_ms = env.oracle.writes[write].issued.ms().saturating_sub(env.client.clocks.round_trip_ms);
+    let is_at_stake = |earlier: &usize| {
+        let written = &env.oracle.writes[*earlier];
+        written.rid.writer != env.client.writer
+            && written.issued.ms() > backdated_ms
+            && later_blind_writes_win::precedes(env.oracle, *earlier, began)
+    };
+    let has_close_predecessor = env.oracle.slots[slot].writes.iter().any(is_at_stake);
+    env.recorder.sometimes_if(Situation::BlindWriteWithinDelay, has_close_predecessor);
 }
 
 /// Whether the client treats a reply as lost. The write is then retried, and must be acknowledged again.
@@ -315,6 +318,7 @@ fn pause_us(client: &mut Client) -> u64 {
 mod tests {
     use super::*;
     use crate::cluster::Cluster;
+    use crate::kernel::true_wall_ms;
     use crate::phases::availability;
     use crate::{Options, profile};
 
@@ -323,7 +327,7 @@ mod tests {
         let mut cluster = Cluster::new(1, profile("calm").expect("a known profile"), Options::default());
         let true_ms = true_wall_ms(cluster.now());
         let env = &mut Env::of(&mut cluster, 0);
-        env.client.offset_ms = 5_000;
+        env.client.clocks.error_ms = 5_000;
         env.client
             .script
             .push_back(Intent { kind: OpKind::Put(ContextKind::Blind), ..availability::get_of_all(0) });

@@ -6,7 +6,6 @@ use crate::clients::{
     Client, Plan, RegisterClient, RegisterIntent, RegisterOperation, Seen, Workload, typed_form,
 };
 use crate::invariants::{registers_make_progress, short_id};
-use crate::kernel::true_wall_ms;
 use crate::linearizability::{Command as Invoked, Outcome as Ended, Reply};
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
@@ -116,27 +115,18 @@ pub(super) fn next_attempt(env: &Env<'_>, retry: bool) -> ClientRequest {
 
 /// Replaces a request whose timestamp was refused. `node_ms` is the time that the node asks for.
 pub(super) fn restamp(env: &mut Env<'_>, node_ms: Option<u64>) {
-    let RegisterOperation { rid, issued, .. } = *current(env.client);
-    let identity = reissue(env, rid, issued, node_ms);
+    let refused = current(env.client).rid;
+    let identity = reissue(env, refused, node_ms);
     let operation = current(env.client);
     (operation.rid, operation.issued) = identity;
 }
 
 /// The request ID and timestamp that replace those of a refused request.
-pub(super) fn reissue(
-    env: &mut Env<'_>,
-    refused: RequestId,
-    issued: Hlc,
-    node_ms: Option<u64>,
-) -> (RequestId, Hlc) {
+pub(super) fn reissue(env: &mut Env<'_>, refused: RequestId, node_ms: Option<u64>) -> (RequestId, Hlc) {
     env.recorder.sometimes(Situation::Reissued);
     history::record_failure(env.oracle, env.recorder, refused);
-    if let Some(node_ms) = node_ms.filter(|node_ms| *node_ms <= issued.ms()) {
-        env.client.offset_ms = node_ms as i64 - true_wall_ms(env.recorder.now()) as i64;
-        env.client.clock = Hlc::from_ms(node_ms);
-    }
-    let (rid, issued) = env.stamp();
-    (rid, issued.max(Hlc::from_ms(node_ms.unwrap_or(0))))
+    env.restamp(node_ms);
+    env.next_identity()
 }
 
 /// Checks and records a reply that carries a result. Returns the pause before the retry if the client

@@ -104,8 +104,8 @@ pub(super) fn next_attempt(env: &mut Env<'_>, retry: bool) -> ClientRequest {
 
 /// Replaces a request whose timestamp was refused.
 pub(super) fn restamp(env: &mut Env<'_>, node_ms: Option<u64>) {
-    let Transaction { rid, issued, .. } = *current(env.client);
-    let identity = registers::reissue(env, rid, issued, node_ms);
+    let refused = current(env.client).rid;
+    let identity = registers::reissue(env, refused, node_ms);
     let transaction = current(env.client);
     (transaction.rid, transaction.issued) = identity;
 }
