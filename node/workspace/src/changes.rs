@@ -1,9 +1,21 @@
 //! The writes of an evaluation, in the form in which replicas get them.
 //!
-//! Invariant: the writes turn each loaded value into its final copy, at any replica and at a later time.
+//! Invariant (I-163): the writes turn each loaded value into its final copy, whatever the replica's clock
+//! shows. If that copy has expired by then, they leave the key absent. Three rules ensure this:
+//!
+//! 1. A write contains no random choice, and no time that is relative or already past ([`replayable`]).
+//! 2. Only the last write of a key sets an expiry time ([`postpone_expiry`]).
+//! 3. The caller's condition, a guess or a revision, fails if the loaded value has expired at the replica.
+//!
+//! Not the evaluation's time in the request, since replicas of earlier releases could not use it. Not a write
+//! of the final copy, since that would cost as much as the whole collection.
 
 use anser_model::Key;
-use anser_model::operation::{Command, Comparison, Entry, Expiry, KeyCommand, Presence, Reply, SetCommand};
+use anser_model::operation::{
+    Command, Comparison, Entry, Expiry, KeyCommand, Presence, Reply, SetCommand, StringCommand,
+};
+
+pub(crate) const DELETE: Command = Command::Key(KeyCommand::Delete);
 
 /// The result of an evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,16 +27,54 @@ pub struct Changes {
     pub has_written: bool,
 }
 
-/// Removes the random choice and the comparison of times from a command that has changed its key.
-pub(crate) fn replayable(command: Command, reply: &Reply) -> Command {
-    match (command, reply) {
+/// What a command has done to the copy of its key.
+pub(crate) struct Effect<'a> {
+    pub reply: &'a Reply,
+    /// The key's expiry time before the command, if it had one.
+    pub old_expiry_ms: Option<u64>,
+    /// The key's content after the command.
+    pub entry: Option<&'a Entry>,
+}
+
+/// The writes that repeat the effect of a command, without its random choices and its readings of the clock.
+pub(crate) fn replayable(command: Command, effect: &Effect<'_>) -> impl Iterator<Item = Command> + use<> {
+    let new_expiry_ms = effect.entry.and_then(|entry| entry.expires_at_ms);
+    let mut write = match (command, effect.reply) {
         (Command::Set(SetCommand::Pop(_)), Reply::Items(members)) => {
             Command::Set(SetCommand::Remove(members.clone()))
         }
-        (Command::Key(KeyCommand::Expire { expiry, .. }), Reply::Integer(1)) => {
-            Command::Key(KeyCommand::Expire { expiry, presence: Presence::Any, comparison: Comparison::Any })
-        }
+        // Its condition has held here. At the replica, it would see a key whose expiry time is postponed.
+        (Command::Key(KeyCommand::Expire { expiry, .. }), _) => expire(expiry),
         (command, _) => command,
+    };
+    let mut default_expiry = None;
+    match expiry_of(&mut write) {
+        // The time has passed here, but it may not have at the replica.
+        Some(_) if effect.entry.is_none() => write = DELETE,
+        Some(expiry) => *expiry = absolute(new_expiry_ms),
+        // The command has created the key with the keyspace's TTL, which the replica would count anew.
+        None if new_expiry_ms != effect.old_expiry_ms => default_expiry = new_expiry_ms.map(Expiry::AtMs),
+        None => {}
+    }
+    [write].into_iter().chain(default_expiry.map(expire))
+}
+
+/// Lets only the last of a key's [`replayable`] writes set an expiry time. `entry` is their result.
+///
+/// An earlier time could pass before the replica runs the writes. The replica would then delete the key
+/// between two of them, and the remaining ones would create another value without that expiry time.
+pub(crate) fn postpone_expiry(writes: &mut Vec<Command>, entry: Option<&Entry>) {
+    let Some((last, earlier)) = writes.split_last_mut() else { return };
+    let mut is_postponed = false;
+    for expiry in earlier.iter_mut().filter_map(expiry_of) {
+        is_postponed = *expiry != Expiry::Never;
+        *expiry = Expiry::Never;
+    }
+    if is_postponed
+        && expiry_of(last).is_none()
+        && let Some(expires_at_ms) = entry.and_then(|entry| entry.expires_at_ms)
+    {
+        writes.push(expire(Expiry::AtMs(expires_at_ms)));
     }
 }
 
@@ -32,6 +82,29 @@ pub(crate) fn replayable(command: Command, reply: &Reply) -> Command {
 pub(crate) fn overwrite(entry: Option<&Entry>) -> Command {
     Command::Key(entry.map_or(KeyCommand::Delete, |entry| KeyCommand::Write {
         value: entry.value.clone(),
-        expiry: entry.expires_at_ms.map_or(Expiry::Never, Expiry::AtMs),
+        expiry: absolute(entry.expires_at_ms),
     }))
 }
+
+/// The expiry time that a command sets. `None` if it keeps that of an existing key, or only removes it.
+fn expiry_of(command: &mut Command) -> Option<&mut Expiry> {
+    match command {
+        Command::Put { expiry, .. }
+        | Command::Restore { expiry, .. }
+        | Command::Key(KeyCommand::Write { expiry, .. } | KeyCommand::Expire { expiry, .. })
+        | Command::String(StringCommand::GetAndExpire(expiry)) => Some(expiry),
+        Command::String(StringCommand::Set { expiry, .. }) => expiry.as_mut(),
+        _ => None,
+    }
+}
+
+fn expire(expiry: Expiry) -> Command {
+    Command::Key(KeyCommand::Expire { expiry, presence: Presence::Any, comparison: Comparison::Any })
+}
+
+fn absolute(expires_at_ms: Option<u64>) -> Expiry {
+    expires_at_ms.map_or(Expiry::Never, Expiry::AtMs)
+}
+
+#[cfg(test)]
+mod tests;

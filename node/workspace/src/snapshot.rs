@@ -41,6 +41,11 @@ impl Snapshot {
         self.sources.entry(key).or_default().replay.get_or_insert_default().record(command, reply);
     }
 
+    /// The content of a key; `None` if it is absent or has no copy.
+    pub(crate) fn entry(&self, key: &Key) -> Option<&Entry> {
+        self.sources.get(key)?.copy.as_ref()?.entry.as_ref()
+    }
+
     /// The large keys that have no copy.
     pub fn uncopied(&self) -> impl Iterator<Item = &Key> {
         self.sources.iter().filter(|(_, source)| source.copy.is_none()).map(|(key, _)| key)

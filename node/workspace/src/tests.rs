@@ -8,7 +8,7 @@ use anser_model::operation::{
 use anser_resp::Frame;
 use bytes::Bytes;
 
-const ENVIRONMENT: Environment = Environment {
+pub(crate) const ENVIRONMENT: Environment = Environment {
     next_revision: Revision(1),
     now_ms: 1000,
     default_ttl_ms: None,
@@ -17,17 +17,17 @@ const ENVIRONMENT: Environment = Environment {
     can_page: true,
 };
 
-fn key(name: &str) -> Key {
+pub(crate) fn key(name: &str) -> Key {
     Key::new(name.to_owned()).unwrap()
 }
 
-fn step(line: &str) -> Step {
+pub(crate) fn step(line: &str) -> Step {
     let arguments: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
     anser_resp::parse(&arguments, ENVIRONMENT.now_ms).unwrap().try_into().unwrap()
 }
 
 /// The key and the command of a request on one key.
-fn command(line: &str) -> (Key, Command) {
+pub(crate) fn command(line: &str) -> (Key, Command) {
     let Step::Key { key, command, .. } = step(line) else { panic!("{line}") };
     (key, command)
 }

@@ -2,21 +2,17 @@
 //!
 //! Invariant: no step sees the rejection of a limit, whether a copy or a replica produced it.
 
-use crate::changes::{Changes, overwrite, replayable};
+use crate::changes::{Changes, DELETE, Effect, overwrite, postpone_expiry, replayable};
 use crate::footprint::Footprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
 use crate::snapshot::{Snapshot, Source};
 use crate::step::Step;
 use anser_model::Key;
-use anser_model::operation::{
-    COMMANDS_MAX, Command, Content, Environment, KeyCommand, Reply, is_absent_delete,
-};
+use anser_model::operation::{COMMANDS_MAX, Command, Content, Environment, Reply, is_absent_delete};
 use anser_resp::{Frame, Pop};
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
-
-const DELETE: Command = Command::Key(KeyCommand::Delete);
 
 /// The limits of one evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,12 +141,16 @@ impl Workspace {
             (None, Some(copy)) => {
                 let content = Arc::make_mut(copy);
                 let needs_tombstone = is_absent_delete(&command, content.entry.as_ref(), &self.environment);
+                let old_expiry_ms = content.entry.as_ref().and_then(|entry| entry.expires_at_ms);
                 let (reply, faults, has_changed) =
                     content.execute(&command, &source.pages, &self.environment);
                 self.footprint.add_faults(key, faults);
-                let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&command);
-                if has_changed || (needs_tombstone && !is_repeated) {
-                    self.add_write(key, replayable(command, &reply))?;
+                let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&DELETE);
+                if has_changed {
+                    let effect = Effect { reply: &reply, old_expiry_ms, entry: content.entry.as_ref() };
+                    replayable(command, &effect).try_for_each(|write| self.add_write(key, write))?;
+                } else if needs_tombstone && !is_repeated {
+                    self.add_write(key, DELETE)?;
                 }
                 reply
             }
@@ -246,7 +246,8 @@ impl Workspace {
             self.writes.entry(key).or_default().insert(0, DELETE);
         }
         let mut writes = Vec::new();
-        for (key, commands) in mem::take(&mut self.writes) {
+        for (key, mut commands) in mem::take(&mut self.writes) {
+            postpone_expiry(&mut commands, self.state.entry(&key));
             writes.extend(self.condense(&key, commands).into_iter().map(|command| (key.clone(), command)));
         }
         Ok(Changes { writes, has_written })
@@ -271,8 +272,7 @@ impl Workspace {
             self.footprint.add_key(key)?;
         }
         let source = self.state.sources.get(key);
-        let entry = source.and_then(|source| source.copy.as_ref()?.entry.as_ref());
-        let is_expired = entry.is_some_and(|entry| entry.is_expired(self.environment.now_ms));
+        let is_expired = self.state.entry(key).is_some_and(|entry| entry.is_expired(self.environment.now_ms));
         if is_expired {
             self.expired.push(key.clone());
         }

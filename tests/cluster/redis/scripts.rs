@@ -6,6 +6,11 @@ use std::time::{Duration, Instant};
 /// Loses updates unless it is atomic.
 const INCREMENT: &str =
     "local n = (redis.call('GET', KEYS[1]) or 0) + 1; redis.call('SET', KEYS[1], n); return n";
+/// The start of a script that runs until the time `soon` has passed. Its own time stands still meanwhile.
+const SLOW_START: &str = "local call, key = redis.call, KEYS[1]
+    local time = call('TIME')
+    local soon = string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000) + 1)
+    for _ = 1, 1000000 do end";
 /// Most rounds of a check that a busy machine can disturb.
 const ROUNDS_MAX: usize = 5;
 
@@ -22,6 +27,27 @@ fn scripts_are_atomic_and_an_endless_one_delays_no_other_client() {
     }
     // A busy machine may stall one round, but a blocked gateway stalls all.
     assert!((0..ROUNDS_MAX).any(|_| is_responsive_during_an_endless_script(&gateways)));
+}
+
+#[test]
+fn expiry_time_that_passes_before_the_commit_is_neither_lost_nor_applied_early() {
+    let gateways = Gateways::start();
+    for database in [AVAILABLE, LINEARIZABLE] {
+        let connection = &mut gateways.connect(0, database);
+        let mut eval = |key, commands: &str| {
+            let script = format!("{SLOW_START} {commands}");
+            connection.call(&["EVAL", &script, "1", key])
+        };
+        let count = "call('INCR', key); call('PEXPIREAT', key, soon); return call('INCR', key)";
+        assert_eq!(eval("counter", count), "2");
+        let keep = "call('RPUSH', key, 'job'); call('PEXPIREAT', key, soon); return call('PERSIST', key)";
+        assert_eq!(eval("kept", keep), "1");
+        let lease_end = eval("lease", "call('SET', key, 1, 'PX', 600000); return call('PEXPIRETIME', key)");
+
+        assert_ne!(connection.run("PTTL counter"), Reply::Integer(-1));
+        connection.expect_pipeline(&[("LLEN kept", "1"), ("PTTL kept", "-1")]);
+        assert_eq!(connection.run("PEXPIRETIME lease"), lease_end);
+    }
 }
 
 fn load(connection: &mut Connection, script: &str) -> String {

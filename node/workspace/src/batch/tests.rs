@@ -181,6 +181,42 @@ fn expired_value_is_deleted_only_if_it_is_used() {
 }
 
 #[test]
+fn counter_whose_window_ends_before_the_commit_does_not_lose_its_expiry() {
+    // The counter is written without a lock, as the primary, and as a secondary.
+    for first in ["INCR n; PEXPIREAT n 1000025", "INCR n; PEXPIREAT n 1000025; INCR z"] {
+        for declared in ["n", "z"] {
+            let gateway = Gateway::default();
+            gateway.replicas_ahead_ms.set(30);
+            gateway.run_declaring(declared, &[first, "INCR n", "INCR n"]);
+            assert_eq!(gateway.replies()[1..], integers([2, 3]));
+            assert_eq!(gateway.plain("PTTL n"), Frame::Integer(-2), "{first}, declaring {declared}");
+        }
+    }
+}
+
+#[test]
+fn value_that_expires_before_the_commit_is_evaluated_again() {
+    for call in ["INCR n", "INCR a; INCR n"] {
+        let gateway = Gateway::default();
+        gateway.plain("SET n 7 PX 25");
+        gateway.replicas_ahead_ms.set(30);
+        gateway.run(&[call]);
+        assert_eq!(gateway.replies(), integers([1]), "{call}");
+        assert_eq!(gateway.plain("GET n"), Frame::bulk("1"));
+    }
+}
+
+#[test]
+fn paged_collection_survives_an_expiry_time_that_its_call_has_replaced() {
+    let gateway = Gateway::default();
+    gateway.fill_paged("jobs", 1000);
+    gateway.replicas_ahead_ms.set(30);
+    gateway.run(&["PEXPIREAT jobs 1000025; RPUSH jobs last; PEXPIRE jobs 100"]);
+    assert_eq!(gateway.plain("LLEN jobs"), Frame::Integer(1001));
+    assert_eq!(gateway.plain("PEXPIRETIME jobs"), Frame::Integer(1_000_100));
+}
+
+#[test]
 fn paged_collection_is_evaluated_on_its_pages() {
     let gateway = Gateway::default();
     gateway.fill_paged("jobs", 1000);

@@ -35,11 +35,13 @@ impl<E: Into<Failure>> From<E> for Obstacle {
     }
 }
 
-/// A copy of a plan's key.
+/// A copy of a plan's key. The default has no key.
+#[derive(Default)]
 struct Loaded {
     snapshot: Snapshot,
     /// `None` for an absent key.
     revision: Option<Revision>,
+    expires_at_ms: Option<u64>,
 }
 
 /// Commits a plan whose items name only `key`.
@@ -47,7 +49,7 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
     let Plan { session, start_by, .. } = *plan;
     let Some(key) = key else {
         let started = Instant::now();
-        let Evaluation { answers, .. } = evaluate(plan, &Snapshot::default()).await?;
+        let Evaluation { answers, .. } = evaluate(plan, &Loaded::default()).await?;
         session.waits.record_success(started, 0);
         return Ok(Verdict::Committed { answers, has_written: false });
     };
@@ -59,11 +61,12 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
         if needs_lock && held.is_none() {
             held = Some(session.store().wait_to_start(start_by, lock.acquire()).await?);
         }
-        let Loaded { snapshot, revision } = load(plan, key).await?;
+        let loaded = load(plan, key).await?;
+        let revision = loaded.revision;
         if plan.has_changed(key, revision) {
             return Ok(Verdict::WatchFailed);
         }
-        let mut running = pin!(evaluate(plan, &snapshot));
+        let mut running = pin!(evaluate(plan, &loaded));
         let Evaluation { answers, changes } =
             match timeout(session.service.limits.shared_run_max, &mut running).await {
                 Ok(evaluation) => evaluation?,
@@ -86,13 +89,13 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
 
 /// Finds the obstacle that [`commit`] would meet now, or after a flush, without writing.
 pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: bool) -> Result<(), Obstacle> {
-    let mut snapshot = Snapshot::default();
+    let mut loaded = Loaded::default();
     match key {
-        Some(key) if is_flushed => snapshot.add_copy(key.clone(), None),
-        Some(key) => snapshot = load(plan, key).await?.snapshot,
+        Some(key) if is_flushed => loaded.snapshot.add_copy(key.clone(), None),
+        Some(key) => loaded = load(plan, key).await?,
         None => {}
     }
-    evaluate(plan, &snapshot).await.map(drop)
+    evaluate(plan, &loaded).await.map(drop)
 }
 
 async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
@@ -110,14 +113,21 @@ async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
         _ => return Err(unexpected_reply().into()),
     };
     let revision = entry.as_ref().map(|entry| entry.revision);
+    let expires_at_ms = entry.as_ref().and_then(|entry| entry.expires_at_ms);
     let mut snapshot = Snapshot::default();
     snapshot.add_copy(key.clone(), entry);
-    Ok(Loaded { snapshot, revision })
+    Ok(Loaded { snapshot, revision, expires_at_ms })
 }
 
 /// Evaluates the plan, and checks that the client may send its writes.
-async fn evaluate(plan: &Plan<'_>, snapshot: &Snapshot) -> Result<Evaluation, Obstacle> {
-    let running = timeout_at(plan.evaluate_by(), plan.evaluate(snapshot, plan.environment()));
+async fn evaluate(plan: &Plan<'_>, loaded: &Loaded) -> Result<Evaluation, Obstacle> {
+    let mut environment = plan.environment();
+    // The read has found the value alive, so the plan runs before its expiry, whatever this node's clock
+    // shows. A plan without writes would otherwise report an expiry that no replica has decided.
+    if let Some(expires_at_ms) = loaded.expires_at_ms {
+        environment.now_ms = environment.now_ms.min(expires_at_ms.saturating_sub(1));
+    }
+    let running = timeout_at(plan.evaluate_by(), plan.evaluate(&loaded.snapshot, environment));
     let evaluation = match running.await.map_err(|_| StoreError::WaitedTooLong)? {
         Ok(evaluation) => evaluation,
         Err(Incomplete::Missing(key)) => return Err(Obstacle::OtherKey(key)),
@@ -145,7 +155,7 @@ async fn write_if_unchanged(
         return Ok(false);
     };
     for answer in answers {
-        // The replica may have another clock or lower limits than this node.
+        // The replica may have lower limits than this node, or uncover a concurrently created type.
         if let Answer::Reply(Reply::Rejected(why)) = answer {
             return Err(StoreError::Unknown(format!("a replica rejected one of its writes: {why}")).into());
         }

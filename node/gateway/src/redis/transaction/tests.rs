@@ -1,5 +1,6 @@
 //! Tests of blocks and scripts on a whole connection, against the real states of keys in both modes.
 
+mod clocks;
 mod examples;
 mod oracle;
 mod outages;
@@ -31,6 +32,8 @@ struct Setup {
     is_linearizable: bool,
     /// The cluster protocol version.
     version: Version,
+    /// The time of the replicas. That of the gateway is [`fake::WALL_MS`].
+    replica_ms: u64,
     value_bytes_max: usize,
     /// A larger collection is paged.
     unpaged_bytes: usize,
@@ -44,6 +47,7 @@ impl Setup {
         Setup {
             is_linearizable,
             version: Version::NEWEST,
+            replica_ms: fake::WALL_MS,
             value_bytes_max: Config::default().value_bytes_max,
             unpaged_bytes: anser_model::pages::PageSizes::default().unpaged_bytes,
             limits: Limits { shared_run_max: PATIENCE, ..Limits::default() },
@@ -94,6 +98,10 @@ type Request = Vec<Bytes>;
 
 fn request(line: &str) -> Request {
     line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+}
+
+fn eval(source: &str, keys: &str) -> Request {
+    ["EVAL".into(), source.to_owned().into()].into_iter().chain(request(keys)).collect()
 }
 
 struct Client<'a> {

@@ -31,6 +31,8 @@ pub struct Gateway {
     /// The replicas' limit on strings, if it is lower than the gateway's.
     pub replica_bytes_max: Cell<usize>,
     pub clock_ahead_ms: Cell<u64>,
+    /// The time that the replicas' clocks are ahead. It stands for the delay of a commit too.
+    pub replicas_ahead_ms: Cell<u64>,
     /// The request that is applied once without an answer.
     pub loses_reply_to: Cell<Option<&'static str>>,
     /// A request, and the call that arrives while it runs.
@@ -182,7 +184,7 @@ impl Gateway {
 
     /// `None` if the key is locked.
     fn propose(&self, key: &Key, commands: Vec<Command>) -> Option<Vec<Reply>> {
-        let clock = Hlc::from_ms(NOW_MS);
+        let clock = Hlc::from_ms(NOW_MS + self.replicas_ahead_ms.get());
         let proposer = Proposer {
             owner: 1,
             clock,

@@ -1,16 +1,12 @@
 //! Single blocks and scripts at their limits.
 
-use super::{Client, Request, Setup, is_error, request};
+use super::{Client, Setup, eval, is_error, request};
 use crate::redis::outcome::frame_bytes;
 use anser_model::operation::{Reply, Score};
 use anser_proto::Version;
 use anser_proto::client::ClientRequest;
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
-
-fn eval(source: &str, keys: &str) -> Request {
-    ["EVAL".into(), source.to_owned().into()].into_iter().chain(request(keys)).collect()
-}
 
 /// Fills a list with more than one command may read.
 async fn fill(client: &mut Client<'_>, key: &str) {

@@ -3,7 +3,7 @@
 //! Deliberately absent: flushes. A paged collection keeps its rows in its register.
 
 use super::Setup;
-use crate::store::fake::{WALL_MS, reply};
+use crate::store::fake::reply;
 use anser_model::operation::{
     COMMANDS_MAX, Command, PieceCommand, Reply, TransactionCommand, count_commands,
 };
@@ -63,14 +63,14 @@ impl Replicas {
     fn update(&mut self, key: &Key, request: &Request) -> Vec<Reply> {
         let state = self.states.entry(key.clone()).or_default();
         if request.is_read() {
-            return state.read(&request.commands, WALL_MS, 0);
+            return state.read(&request.commands, self.setup.replica_ms, 0);
         }
         let executor = Executor {
             writer: 1,
             author: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) },
             counter: self.counter,
-            now_ms: WALL_MS,
-            clock: Hlc::from_ms(WALL_MS),
+            now_ms: self.setup.replica_ms,
+            clock: Hlc::from_ms(self.setup.replica_ms),
             floor: Hlc::default(),
             default_ttl_ms: None,
             value_bytes_max: self.setup.value_bytes_max,
@@ -97,7 +97,7 @@ impl Replicas {
     fn propose(&mut self, key: &Key, request: Request) -> Vec<Reply> {
         let proposer = Proposer {
             owner: 1,
-            clock: Hlc::from_ms(WALL_MS),
+            clock: Hlc::from_ms(self.setup.replica_ms),
             floor: Hlc::default(),
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
