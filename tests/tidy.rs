@@ -51,6 +51,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "anser-compactor",
             "anser-syncer",
             "anser-hints",
+            "anser-resp",
             "anser-workspace",
         ],
     ),

@@ -1,11 +1,13 @@
 //! The gateways' side of scripts and moves: each node's process runs the product's queues and batches, as
 //! tasks that the simulator polls in virtual time.
 //!
-//! Deliberately absent: Lua and the Redis protocol. A [`program`] stands for a script.
+//! Deliberately absent: Lua and the Redis protocol. A [`program`] stands for a script, and may run the
+//! commands of a [`script`].
 
 mod process;
 mod program;
 mod requests;
+mod script;
 
 pub(crate) use process::Process;
 pub(crate) use program::Program;

@@ -18,6 +18,8 @@ pub(crate) const CALLS: u32 = OPERATOR - 2;
 /// The mean time between two turns of a gateway, in each of which it gets some calls.
 const TURN_US: u64 = 220 * MS;
 const CALLS_PER_TURN_MAX: u64 = 4;
+/// Most further calls of a turn, which use the keys that expire.
+const SCRIPTS_PER_TURN_MAX: u64 = 2;
 /// The range of the time for which a call may wait.
 const PATIENCE_US: (u64, u64) = (300 * MS, 4 * SECOND);
 /// All calls turn to another ledger at this interval.
@@ -38,6 +40,9 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
     run(cluster, n, |process| {
         for _ in 0..rng.between(1, CALLS_PER_TURN_MAX) {
             process.submit(Program::random(hot, &mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
+        }
+        for _ in 0..rng.below(SCRIPTS_PER_TURN_MAX + 1) {
+            process.submit(Program::on_expiring_keys(&mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
         }
     });
 }

@@ -8,7 +8,7 @@ use crate::recorder::Situation;
 use crate::rng::SimRng;
 use anser_machine::Now;
 use anser_model::operation::{
-    Command, Environment, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
+    Command, Environment, Expiry, KeyCommand, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
 };
 use anser_model::{Hlc, KeyspaceName};
 use anser_proto::retry::{Cause, OpError};
@@ -26,6 +26,8 @@ use std::time::Duration;
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest evaluation. Other calls arrive meanwhile.
 const EVALUATION_US_MAX: u64 = 200;
+/// The longest evaluation on keys that expire. It outlasts their nearest expiry times.
+const SCRIPT_US_MAX: u64 = 4000;
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -86,7 +88,12 @@ impl Process {
     pub fn submit(&mut self, program: Program, patience_us: u64) {
         let (_, began) = self.wiring().stamp();
         let deadline = self.wiring().now.tick.plus_us(patience_us);
-        let history = CallHistory { invoked: self.wiring().at, fate: Fate::Unknown, visits: Vec::new() };
+        let history = CallHistory {
+            invoked: self.wiring().at,
+            fate: Fate::Unknown,
+            visits: Vec::new(),
+            uses: Vec::new(),
+        };
         let number = self.gateway.record.borrow().calls.len();
         self.gateway.record.borrow_mut().calls.push(history);
         let keys = program.declared_keys();
@@ -163,6 +170,19 @@ fn situation_of(commands: &[Command], replies: &[Reply]) -> Option<Situation> {
     }
 }
 
+/// Whether a replica has run several writes of a key whose expiry time had passed when they were sent. Not
+/// under an earlier lock, since the replica would then use the time of that lock.
+fn has_expired_before_commit(commands: &[Command], replies: &[Reply], sent_ms: u64) -> bool {
+    use TransactionCommand::{Apply, Replace};
+    let [Command::Transaction(step), _, .., Command::Key(KeyCommand::Expire { expiry, .. })] = commands
+    else {
+        return false;
+    };
+    matches!(**step, Apply { .. } | Replace { guess: Some(_), .. })
+        && matches!(expiry, Expiry::AtMs(at_ms) if *at_ms <= sent_ms)
+        && replies.first() == Some(&Reply::Done)
+}
+
 impl Host for Gateway {
     type Ticket = Ticket;
     type Error = OpError;
@@ -201,7 +221,9 @@ impl Host for Gateway {
     }
 
     async fn evaluate(&self, ticket: &Ticket, mut fork: Workspace, is_alone: bool) -> Evaluated {
-        let us = self.wiring.borrow_mut().rng.below(EVALUATION_US_MAX);
+        let script = &ticket.program.script;
+        let us_max = if script.keys.is_empty() { EVALUATION_US_MAX } else { SCRIPT_US_MAX };
+        let us = self.wiring.borrow_mut().rng.below(us_max);
         sleep(&self.wiring, us).await;
         if self.wiring.borrow_mut().mishap() {
             if !is_alone {
@@ -212,16 +234,23 @@ impl Host for Gateway {
         }
         let (visits, is_undone) = ticket.program.run(ticket.number, &mut fork).expect("no real limit is met");
         self.history(ticket).visits = visits;
+        self.history(ticket).uses = script.run(ticket.number, &mut fork).expect("no real limit is met");
         if is_undone { Evaluated::Undone } else { Evaluated::Completed(Box::new(fork)) }
     }
 
     async fn send(&self, parts: Vec<Part>, timeout: Duration) -> Vec<Result<Vec<Reply>, PartError<OpError>>> {
+        let sent_ms = self.wiring.borrow().now.wall_ms;
         let results = send_all(&self.wiring, parts.clone(), timeout).await;
         let answered =
             parts.iter().zip(&results).filter_map(|(part, result)| Some((part, result.as_ref().ok()?)));
-        answered
-            .filter_map(|(part, replies)| situation_of(&part.commands, replies))
-            .for_each(|it| self.note(it));
+        for (part, replies) in answered {
+            if let Some(situation) = situation_of(&part.commands, replies) {
+                self.note(situation);
+            }
+            if has_expired_before_commit(&part.commands, replies, sent_ms) {
+                self.note(Situation::ExpiredBeforeCommit);
+            }
+        }
         results
     }
 

@@ -1,5 +1,6 @@
 //! A random script on the ledgers. Its keys and writes depend on its reads, so a wrong guess changes both.
 
+use super::script::Script;
 use crate::oracle::ledgers::{LEDGERS, Visit, ledger_key};
 use crate::rng::SimRng;
 use anser_model::Key;
@@ -33,6 +34,8 @@ pub(crate) struct Program {
     /// A ledger that it declares without using it.
     unused: Option<usize>,
     can_meet_limit: bool,
+    /// Its commands on the keys that expire.
+    pub script: Script,
 }
 
 impl Program {
@@ -52,11 +55,17 @@ impl Program {
         };
         let steps = (0..count).map(step).collect();
         let unused = (rng.below(8) == 0).then(|| rng.index(LEDGERS));
-        Program { steps, unused, can_meet_limit: rng.below(10) == 0 }
+        Program { steps, unused, can_meet_limit: rng.below(10) == 0, script: Script::default() }
+    }
+
+    /// Draws a program that uses no ledger.
+    pub fn on_expiring_keys(rng: &mut SimRng) -> Program {
+        Program { steps: Vec::new(), unused: None, can_meet_limit: false, script: Script::random(rng) }
     }
 
     pub fn declared_keys(&self) -> Vec<Key> {
-        self.steps.iter().filter_map(|step| step.ledger).chain(self.unused).map(ledger_key).collect()
+        let ledgers = self.steps.iter().filter_map(|step| step.ledger).chain(self.unused);
+        ledgers.map(ledger_key).chain(self.script.keys.iter().cloned()).collect()
     }
 
     /// Runs as the call with this number. Returns its visits, and whether it must be undone.

@@ -53,7 +53,8 @@ mod tests {
     fn call(invoked: u64, answered: u64, visits: &[(usize, usize, bool)]) -> CallHistory {
         let visit =
             |&(ledger, length, has_appended)| Visit { ledger, length, samples: Vec::new(), has_appended };
-        CallHistory { invoked, fate: Fate::Confirmed(answered), visits: visits.iter().map(visit).collect() }
+        let visits = visits.iter().map(visit).collect();
+        CallHistory { invoked, fate: Fate::Confirmed(answered), visits, uses: Vec::new() }
     }
 
     #[test]

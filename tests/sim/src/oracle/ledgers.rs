@@ -4,6 +4,7 @@
 //! show the order of all writes, and a length identifies the state that a call has read. Source: Kingsbury
 //! and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (2020).
 
+use super::expiring::KeyUse;
 use anser_model::Key;
 
 /// The number of ledgers.
@@ -44,6 +45,8 @@ pub(crate) struct CallHistory {
     pub fate: Fate,
     /// Those of its last evaluation.
     pub visits: Vec<Visit>,
+    /// That evaluation's uses of the keys that expire.
+    pub uses: Vec<KeyUse>,
 }
 
 impl CallHistory {

@@ -4,6 +4,7 @@
 //! Nodes, writes and keys are identified by index. The index of a key under test is called its *slot*.
 
 pub(crate) mod collections;
+pub(crate) mod expiring;
 mod gaps;
 mod gc;
 mod guarantees;

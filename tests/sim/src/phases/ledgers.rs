@@ -3,7 +3,7 @@
 use crate::callers::Program;
 use crate::calls;
 use crate::cluster::Cluster;
-use crate::invariants::{calls_are_serializable, guesses_are_confirmed};
+use crate::invariants::{calls_are_serializable, commits_match_evaluations, guesses_are_confirmed};
 use crate::kernel::SECOND;
 use crate::oracle::ledgers::Fate;
 use crate::recorder::Invariant;
@@ -40,6 +40,7 @@ pub(super) fn check_ledgers(world: &mut World) {
     world.require(Invariant::TransactionsFinish, IDLE_US, are_idle);
     let Cluster { callers, recorder, .. } = &mut world.cluster;
     let record = callers.record.borrow();
+    recorder.verify(Invariant::CommitsMatchEvaluations, commits_match_evaluations::check(&record.calls));
     let Some(ledgers) = &record.ledgers else {
         return recorder.verify(Invariant::TransactionsFinish, Err("a ledger cannot be read".to_owned()));
     };

@@ -53,6 +53,7 @@ names! {
         TransactionsFinish = "transactions_finish",
         GuessesAreConfirmed = "guesses_are_confirmed",
         CallsAreSerializable = "calls_are_serializable",
+        CommitsMatchEvaluations = "commits_match_evaluations",
         MergesAreLawful = "merges_are_lawful",
         RepliesMatchPlainValues = "replies_match_plain_values",
         UpdatesSurvive = "updates_survive",

@@ -230,6 +230,7 @@ names! {
         BatchUnknown = "the outcome of a batch was unknown",
         GuessWrong = "a secondary differed from its guess",
         DraftCleared = "a new evaluation no longer wrote a secondary",
+        ExpiredBeforeCommit = "an expiry time passed between an evaluation and its several writes",
         GuessedPageLoaded = "a gateway loaded pages",
         GuessedPageSwept = "a page that a gateway needed had been deleted",
         RequestBlocked = "a request waited for a transaction",
