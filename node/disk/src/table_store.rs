@@ -2,7 +2,7 @@
 //! formats 6 to 10, or in both during the migration.
 //!
 //! Invariant: the catalogues are valid, and new tables go to volumes, exactly if the directory `volumes`
-//! exists. It is created once both catalogues are durable, and only in a directory of format 11.
+//! exists. It is created once both catalogues are durable, and only in a directory of format 11 or later.
 
 use super::catalogue::{CATALOGUES, CatalogueFault, Catalogues, TableSizes};
 use super::durable::sync_dir;

@@ -37,7 +37,7 @@ const REPLACE_AFTER_MS: u64 = 3_000;
 const UPGRADES: u64 = 600_000;
 const OLD_NODES: u64 = 600_000;
 /// The older protocol versions that this build works with. The old nodes of a run all have the same one.
-const OLD_VERSIONS: [Version; 2] = [Version::THREE, Version::FOUR];
+const OLD_VERSIONS: [Version; 3] = [Version::THREE, Version::FOUR, Version::FIVE];
 /// The number of clients that only read, in a profile with groups.
 const GROUP_READERS: usize = 6;
 /// The number of clients that take snapshots, in a profile that has them. Their holds sometimes overlap.

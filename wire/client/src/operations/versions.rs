@@ -2,6 +2,7 @@
 
 use super::changes::{MEMBERS_KNOWN_WITHIN, PAUSE, older_than, order};
 use crate::error::RingError;
+use crate::transport::cluster_version::WANTED_VERSION;
 use crate::transport::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -40,7 +41,7 @@ pub(crate) async fn cluster_version(shared: &Shared, timeout: Duration) -> Versi
     if let Some(version) = shared.cluster_version.known() {
         return version;
     }
-    let old = tokio::time::timeout(timeout, old_members(shared, Version::NEWEST)).await;
+    let old = tokio::time::timeout(timeout, old_members(shared, WANTED_VERSION)).await;
     shared.cluster_version.learn(matches!(old, Ok(Ok(old)) if old.is_empty()))
 }
 

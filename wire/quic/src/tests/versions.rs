@@ -19,6 +19,8 @@ const SECOND: &[Version] = &[Version::TWO, Version::ONE];
 const THIRD: &[Version] = &[Version::THREE, Version::TWO, Version::ONE];
 /// The versions of release 0.4.0.
 const FOURTH: &[Version] = &[Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
+/// The versions of release 0.5.0.
+const FIFTH: &[Version] = &[Version::FIVE, Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
 const ALL: &[Version] = &Version::ALL;
 
 #[tokio::test]
@@ -26,6 +28,8 @@ async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
     let ca = TestCa::new("prod");
     for (ours, theirs, expected) in [
         (ALL, ALL, Version::NEWEST),
+        (ALL, FIFTH, Version::FIVE),
+        (FIFTH, ALL, Version::FIVE),
         (ALL, FOURTH, Version::FOUR),
         (FOURTH, ALL, Version::FOUR),
         (ALL, THIRD, Version::THREE),
@@ -52,6 +56,8 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
     let ca = TestCa::new("prod");
     for (client, node, expected) in [
         (ALL, ALL, Version::NEWEST),
+        (ALL, FIFTH, Version::FIVE),
+        (FIFTH, ALL, Version::FIVE),
         (ALL, FOURTH, Version::FOUR),
         (FOURTH, ALL, Version::FOUR),
         (ALL, THIRD, Version::THREE),
