@@ -522,6 +522,22 @@ tests:
               summary: "the guard disk_space keeps 1 dead members from being replaced"
               what_to_do: "Their replicas are not re-replicated. The `blocked:` line of `anser cluster status` has the remedy. See deploy/docs/recovery.md."
 
+  - name: a held removal alerts once, however many nodes report it, until the members are gone
+    interval: 1m
+    input_series:
+      - {series: 'anser_removal_blocked_members{job="anser", instance="n1"}', values: '0x5 2x20 0x5'}
+      - {series: 'anser_removal_blocked_members{job="anser", instance="n2"}', values: '0x5 2x20 0x5'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: AnserRemovalBlocked}
+      - eval_time: 20m
+        alertname: AnserRemovalBlocked
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: "2 silent members are not removed, because they may have the last copy of acknowledged writes"
+              what_to_do: "Tombstone GC is paused meanwhile. `anser cluster status` names them. Reconnect or start them. If one will never return, run `anser cluster remove NODE --dead`, which gives its writes up. See deploy/docs/recovery.md."
+      - {eval_time: 30m, alertname: AnserRemovalBlocked}
+
   - name: corruption alerts for an hour after its repair
     interval: 1m
     input_series:

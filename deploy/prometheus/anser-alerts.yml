@@ -119,6 +119,14 @@ groups:
           summary: "the guard {{ $labels.guard }} keeps {{ $value }} dead members from being replaced"
           what_to_do: "Their replicas are not re-replicated. The `blocked:` line of `anser cluster status` has the remedy. See deploy/docs/recovery.md."
 
+      - alert: AnserRemovalBlocked
+        expr: max(anser_removal_blocked_members{job="anser"}) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} silent members are not removed, because they may have the last copy of acknowledged writes"
+          what_to_do: "Tombstone GC is paused meanwhile. `anser cluster status` names them. Reconnect or start them. If one will never return, run `anser cluster remove NODE --dead`, which gives its writes up. See deploy/docs/recovery.md."
+
       - alert: AnserCorruptionFound
         expr: increase(anser_holes_found_total{job="anser"}[1h]) > 0 or anser_holes{job="anser"} > 0
         labels: {severity: ticket}

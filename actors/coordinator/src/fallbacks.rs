@@ -24,6 +24,34 @@ impl Fallbacks {
         need.met_if(|replica| self.counts(replica, &answered))
     }
 
+    /// Like [`Fallbacks::meet`], for a write. The `excluded` replicas count only in a quorum without fallback
+    /// nodes (I-169): no move would find a write that is on less than a majority of the replicas.
+    pub fn meet_for_write(
+        &self,
+        need: &Requirement,
+        excluded: &[NodeId],
+        answered: impl Fn(&NodeId) -> bool,
+    ) -> bool {
+        if excluded.is_empty() {
+            return self.meet(need, answered);
+        }
+        need.met_if(&answered) || self.meet(need, |node| answered(node) && !excluded.contains(node))
+    }
+
+    /// Like [`Fallbacks::assign`], under the rule of [`Fallbacks::meet_for_write`].
+    pub fn assign_for_write(
+        &mut self,
+        need: &Requirement,
+        plan: &Plan,
+        expected: impl Fn(&NodeId) -> bool,
+        is_up: impl Fn(&NodeId) -> bool,
+    ) -> (Vec<NodeId>, bool) {
+        if !plan.excluded.is_empty() && need.met_if(&expected) {
+            return (Vec::new(), true);
+        }
+        self.assign(need, plan, |node| expected(node) && !plan.excluded.contains(node), is_up)
+    }
+
     /// Whether `replica` or one of its fallback nodes answered.
     fn counts(&self, replica: &NodeId, answered: impl Fn(&NodeId) -> bool) -> bool {
         answered(replica) || self.0.iter().any(|one| one.replica == *replica && answered(&one.node))
@@ -113,6 +141,28 @@ mod tests {
             (vec![node(5), node(6), node(7)], false),
             "one replica has no fallback node"
         );
+    }
+
+    #[test]
+    fn excluded_replica_counts_only_in_a_quorum_of_replicas() {
+        let (plan, sites) = plan();
+        let plan = plan.excluding(node(1));
+        let need = Level::LocalQuorum.need(&sites, &sites[0].dc).unwrap();
+        let among = |all: &'static [u8]| move |node: &NodeId| all.contains(&node.0[0]);
+        let mut fallbacks = Fallbacks::default();
+        assert_eq!(fallbacks.assign_for_write(&need, &plan, among(&[1, 2]), |_| true), (vec![], true));
+        assert_eq!(
+            fallbacks.assign_for_write(&need, &plan, among(&[1]), among(&[1, 5])),
+            (vec![node(5)], false)
+        );
+        assert_eq!(fallbacks.assign_for_write(&need, &plan, among(&[1, 5]), |_| true), (vec![node(6)], true));
+        for (answered, is_met) in [(&[1, 2], true), (&[1, 5], false), (&[1, 6], false), (&[5, 6], true)] {
+            assert_eq!(
+                fallbacks.meet_for_write(&need, &plan.excluded, among(answered)),
+                is_met,
+                "{answered:?}"
+            );
+        }
     }
 
     #[test]

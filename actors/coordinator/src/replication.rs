@@ -63,8 +63,8 @@ impl Acks {
     }
 
     /// Whether the acknowledgements meet `need`, counting fallback nodes for their replicas.
-    pub fn meet(&self, need: &Requirement, fallbacks: &Fallbacks) -> bool {
-        fallbacks.meet(need, |node| self.has(node))
+    pub fn meet(&self, need: &Requirement, fallbacks: &Fallbacks, excluded: &[NodeId]) -> bool {
+        fallbacks.meet_for_write(need, excluded, |node| self.has(node))
     }
 
     /// Invalidates `node`'s acknowledgements of attempts before `since`, including those still in flight.
@@ -274,11 +274,14 @@ mod tests {
         let mut acks = Acks::default();
         acks.add(A, Attempt(1), true);
         acks.add(B, Attempt(1), true);
-        assert!(!acks.meet(&need, &Fallbacks::default()), "the new replica set has only one acknowledgement");
+        assert!(
+            !acks.meet(&need, &Fallbacks::default(), &[]),
+            "the new replica set has only one acknowledgement"
+        );
         acks.add(B, Attempt(1), true);
         assert_eq!(nodes(&acks), [A, B]);
         acks.add(e, Attempt(1), true);
-        assert!(acks.meet(&need, &Fallbacks::default()));
+        assert!(acks.meet(&need, &Fallbacks::default(), &[]));
     }
 
     #[test]

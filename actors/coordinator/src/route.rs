@@ -96,6 +96,8 @@ pub(crate) struct Quorum {
     pub durable: Option<Requirement>,
     /// The fallback nodes, in preference order.
     pub fallbacks: Vec<FallbackNode>,
+    /// The [excluded](Record::is_excluded) replicas, which do not count together with a fallback node.
+    pub excluded: Vec<NodeId>,
 }
 
 impl core::ops::Deref for Plan {
@@ -112,6 +114,13 @@ impl Plan {
     pub fn of_replicas(level: Level, replicas: Vec<Replica>, fallbacks: Vec<FallbackNode>) -> Plan {
         let quorum = Quorum { replicas, fallbacks, ..Quorum::nowhere(RingVersion(1), level) };
         Plan { partition: PartitionId(0), quorum: Arc::new(quorum) }
+    }
+
+    /// A plan of [`Plan::of_replicas`], with an excluded replica.
+    #[cfg(test)]
+    pub fn excluding(self, node: NodeId) -> Plan {
+        let quorum = Quorum { excluded: alloc::vec![node], ..Arc::into_inner(self.quorum).unwrap() };
+        Plan { partition: self.partition, quorum: Arc::new(quorum) }
     }
 
     /// The current replica set.
@@ -307,6 +316,11 @@ impl Quorum {
             need: level.need_in_rows(&rows, dc),
             durable: rows.iter().map(durable).collect::<Option<Vec<Requirement>>>().map(Requirement::of_all),
             fallbacks: fallbacks(record, profile, partition, &rows, &replicas),
+            excluded: replicas
+                .iter()
+                .map(|replica| replica.node)
+                .filter(|node| record.is_excluded(node))
+                .collect(),
             replicas,
         }
     }
@@ -324,6 +338,7 @@ impl Quorum {
             need: Err(none),
             durable: None,
             fallbacks: Vec::new(),
+            excluded: Vec::new(),
         }
     }
 }
@@ -348,7 +363,7 @@ fn strict_replicas(replicas: usize, read: usize) -> usize {
     read.max((replicas + 1).saturating_sub(read))
 }
 
-/// The fallback nodes of a partition, except an incoming replica.
+/// The fallback nodes of a partition, except an incoming replica and the excluded members.
 fn fallbacks(
     record: &Record,
     profile: &Replicas,
@@ -368,6 +383,7 @@ fn fallbacks(
     let fallbacks = record.placement.fallbacks(profile, partition).map(|member| member.node);
     fallbacks
         .filter(|node| replicas.iter().all(|replica| replica.node != *node))
+        .filter(|node| !record.is_excluded(node))
         .filter_map(fallback)
         .collect()
 }
@@ -416,6 +432,21 @@ mod tests {
             }
             assert_eq!(ring.profiles[0].quorums.len(), 3, "levels that can be met");
             assert!(ring.profiles[0].shared.len() <= shared_max);
+        }
+    }
+
+    #[test]
+    fn excluded_member_is_marked_as_a_replica_and_is_no_fallback_node() {
+        let before = ring_of(5);
+        let silent = NodeId([5; 16]);
+        let mut record = before.record.with_transitions(&[(silent, MemberState::Replaced)]).unwrap();
+        record.track_confirmations(&before.record, |node| *node == silent, |_| false);
+        let mut ring = Ring::new(Arc::new(record), before.dc.clone());
+        let keyspace_info = ring.keyspace(&KeyspaceName::default()).unwrap();
+        for partition in (0..256).map(PartitionId) {
+            let plan = ring.partition_plan(&keyspace_info, partition, Level::Quorum);
+            assert!(!plan.is_fallback(&silent));
+            assert_eq!(plan.excluded, plan.is_replica(&silent).then_some(silent).as_slice());
         }
     }
 

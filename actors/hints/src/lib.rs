@@ -8,11 +8,14 @@
 //! Invariant (I-18): a hint is dropped only if every replica fetched it after its last write. The shard
 //! rechecks the log position.
 //!
+//! The same requests serve the full handoff (`full_handoff.rs`), which also covers the node's own replicas.
+//!
 //! Source: DeCandia et al., "Dynamo" (2007), 4.6.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
 
+mod full_handoff;
 mod handoff;
 #[cfg(test)]
 mod tests;
@@ -28,10 +31,13 @@ use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
+use full_handoff::FullHandoff;
 use handoff::Handoff;
 
 /// Most concurrent handoffs, so that they do not crowd out client requests.
 const ACTIVE_MAX: usize = 16;
+/// Most concurrent requests of a full handoff. It has many, and a replica refuses those beyond its budget.
+const FULL_ACTIVE_MAX: usize = 4;
 /// First and longest timeout of a handoff. It starts short because the reply may be lost, and doubles after
 /// each timeout. Data merged before a timeout is kept.
 const HANDOFF_MS: u64 = 4_000;
@@ -46,6 +52,8 @@ const PASS_INTERVAL_MS: u64 = 500;
 enum Pending {
     /// A replica fetches a hint whose latest change was at log position `mark`.
     CatchUp { tree: TreeId, replica: NodeId, mark: u64 },
+    /// A replica fetches a tree for the full handoff that the ring version `asked_at` asked for.
+    Fetch { tree: TreeId, replica: NodeId, asked_at: RingVersion },
     /// A local shard drops delivered hints.
     Drop,
 }
@@ -58,7 +66,10 @@ pub struct HintStore {
     record: Option<Arc<Record>>,
     alive: BTreeSet<NodeId>,
     shards: BTreeMap<u32, Arc<HintedTrees>>,
+    /// For each shard, the ring version of its last report of hints.
+    reported_at: Vec<RingVersion>,
     handoffs: BTreeMap<TreeId, Handoff>,
+    full_handoff: Option<FullHandoff>,
     /// The handoffs that remain in the current pass.
     queue: Vec<(TreeId, NodeId)>,
     next_pass: Tick,
@@ -69,15 +80,17 @@ pub struct HintStore {
 }
 
 impl HintStore {
-    /// Creates the hint store of node `me`, for the given actor generation.
-    pub fn new(me: NodeId, generation: u32) -> HintStore {
+    /// Creates the hint store of node `me` with this number of shards, for the given actor generation.
+    pub fn new(me: NodeId, shards: u32, generation: u32) -> HintStore {
         HintStore {
             me,
             generation,
             record: None,
             alive: BTreeSet::new(),
             shards: BTreeMap::new(),
+            reported_at: alloc::vec![RingVersion(0); shards as usize],
             handoffs: BTreeMap::new(),
+            full_handoff: None,
             queue: Vec::new(),
             next_pass: Tick(0),
             pending: BTreeMap::new(),
@@ -107,6 +120,7 @@ impl HintStore {
 
     /// A node that leaves a replica set gives up what it has fetched, so it must fetch again if it returns.
     fn on_ring(&mut self, record: Arc<Record>) {
+        self.full_handoff = FullHandoff::follow(self.full_handoff.take(), &record, self.me);
         self.record = Some(record);
         let mut handoffs = core::mem::take(&mut self.handoffs);
         for (tree, handoff) in &mut handoffs {
@@ -125,7 +139,7 @@ impl HintStore {
         // Free the slots of replicas that went down.
         let alive = &self.alive;
         self.pending.retain(|_, (pending, _)| match pending {
-            Pending::CatchUp { replica, .. } => alive.contains(replica),
+            Pending::CatchUp { replica, .. } | Pending::Fetch { replica, .. } => alive.contains(replica),
             Pending::Drop => true,
         });
     }
@@ -166,10 +180,19 @@ impl HintStore {
                     handoff.end_turn(now.tick, replica, 0, 0);
                 }
             }
+            Pending::Fetch { tree, replica, asked_at } if replica == from.node => {
+                self.pending.remove(&op.seq);
+                if let (Some(record), Some(full)) = (&self.record, &mut self.full_handoff)
+                    && is_success
+                    && full.asked_at == asked_at
+                {
+                    full.on_fetched(record, tree, replica);
+                }
+            }
             Pending::Drop if from.node == self.me => {
                 self.pending.remove(&op.seq);
             }
-            Pending::CatchUp { .. } | Pending::Drop => {}
+            Pending::CatchUp { .. } | Pending::Fetch { .. } | Pending::Drop => {}
         }
         self.advance(now, out);
     }
@@ -224,7 +247,8 @@ impl HintStore {
     }
 
     fn is_idle(&self) -> bool {
-        self.record.is_none() || self.handoffs.is_empty()
+        let has_full_handoff = self.full_handoff.as_ref().is_some_and(|full| !full.is_reported());
+        self.record.is_none() || (self.handoffs.is_empty() && !has_full_handoff)
     }
 
     /// Starts a pass if one is due, and as many of its handoffs as there are free slots.
@@ -237,12 +261,48 @@ impl HintStore {
             self.drop_delivered(now, out);
             self.queue = self.undelivered(now);
             self.report_pending(out);
+            self.start_full_pass();
         }
         while self.pending.len() < ACTIVE_MAX
             && let Some((tree, replica)) = self.queue.pop()
         {
             self.hand_off(now, tree, replica, out);
         }
+        self.advance_full_handoff(now, out);
+    }
+
+    fn start_full_pass(&mut self) {
+        if let (Some(record), Some(full)) = (&self.record, &mut self.full_handoff) {
+            full.list_hints(record, self.reported_at.iter().copied(), self.handoffs.keys().copied());
+            full.start_pass(record, &self.alive);
+        }
+    }
+
+    /// Sends the queued requests of the full handoff in the slots that hints leave free, and reports its end.
+    fn advance_full_handoff(&mut self, now: Now, out: &mut Outbox) {
+        let Some(mut full) = self.full_handoff.take() else { return };
+        let fetches = self.pending.values().filter_map(|(pending, _)| match pending {
+            Pending::Fetch { tree, replica, .. } => Some((*tree, *replica)),
+            Pending::CatchUp { .. } | Pending::Drop => None,
+        });
+        let mut fetching: BTreeSet<(TreeId, NodeId)> = fetches.collect();
+        while fetching.len() < FULL_ACTIVE_MAX
+            && self.pending.len() < ACTIVE_MAX
+            && let Some((tree, replica, ms)) = full.next_request()
+        {
+            if fetching.insert((tree, replica)) {
+                let pending = Pending::Fetch { tree, replica, asked_at: full.asked_at };
+                self.ask(now, replica_of(replica, tree), ms, self.fetch_request(tree), pending, out);
+            }
+        }
+        if full.take_completion() {
+            out.publish(Fact::HandedOff(full.asked_at));
+        }
+        self.full_handoff = Some(full);
+    }
+
+    fn fetch_request(&self, tree: TreeId) -> SyncRequest {
+        SyncRequest::RepairTree { tree: name_of(tree), with: self.me }
     }
 
     /// The handoffs to live replicas that are needed and not in flight; at most one per hint and remote
@@ -250,7 +310,7 @@ impl HintStore {
     fn undelivered(&mut self, now: Now) -> Vec<(TreeId, NodeId)> {
         let reads = |(pending, _): &(Pending, Tick)| match pending {
             Pending::CatchUp { tree, replica, .. } => Some((*tree, *replica)),
-            Pending::Drop => None,
+            Pending::Fetch { .. } | Pending::Drop => None,
         };
         let reading: BTreeSet<(TreeId, NodeId)> = self.pending.values().filter_map(reads).collect();
         let mut needed = Vec::new();
@@ -278,9 +338,8 @@ impl HintStore {
         let mark = handoff.mark();
         let times = handoff.timeouts(&replica);
         let ms = backoff(HANDOFF_MS, HANDOFF_MS_MAX, times);
-        let to = Address { node: replica, role: Role::Replica, slot: u32::from(tree.partition.0) };
-        let request = SyncRequest::RepairTree { tree: name_of(tree), with: self.me };
-        self.ask(now, to, ms, request, Pending::CatchUp { tree, replica, mark }, out);
+        let pending = Pending::CatchUp { tree, replica, mark };
+        self.ask(now, replica_of(replica, tree), ms, self.fetch_request(tree), pending, out);
     }
 
     /// Asks the shards to drop the hints that all replicas have fetched.
@@ -339,6 +398,10 @@ impl HintStore {
     }
 }
 
+fn replica_of(node: NodeId, tree: TreeId) -> Address {
+    Address { node, role: Role::Replica, slot: u32::from(tree.partition.0) }
+}
+
 fn name_of(tree: TreeId) -> TreeName {
     TreeName { partition: tree.partition, keyspace: tree.keyspace }
 }
@@ -349,7 +412,10 @@ impl Machine for HintStore {
             Event::Message(envelope) => return self.on_message(now, envelope, out),
             Event::Fact(Fact::RingAdopted(record)) => self.on_ring(record),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, &peers),
-            Event::Fact(Fact::HintsChanged { shard, trees, .. }) => {
+            Event::Fact(Fact::HintsChanged { shard, trees, ring_version }) => {
+                if let Some(reported_at) = self.reported_at.get_mut(shard as usize) {
+                    *reported_at = ring_version;
+                }
                 self.shards.insert(shard, trees);
                 self.sync_handoffs();
                 self.report_pending(out);
@@ -372,6 +438,8 @@ impl Machine for HintStore {
                 && let Some(handoff) = self.handoffs.get_mut(&tree)
             {
                 handoff.timed_out(replica, seq, mark);
+            } else if let (Pending::Fetch { tree, .. }, Some(full)) = (pending, &mut self.full_handoff) {
+                full.on_timeout(tree);
             }
         }
         self.advance(now, out);

@@ -1,5 +1,7 @@
 //! Single-step tests of hinted handoff, on a ring with four members and three replicas in this data centre.
 
+mod full_handoff;
+
 use super::*;
 use anser_machine::{Effect, Lsn, PeerView};
 use anser_model::ring::{ClusterSpec, DcName, MemberState, Move, NodeName, RosterEntry, Weight, ZoneName};
@@ -39,6 +41,8 @@ struct Rig {
     ms: u64,
     tree: TreeId,
     counts: Vec<Count>,
+    /// The ring version of the last full handoff that was completed.
+    confirmed: Option<RingVersion>,
 }
 
 impl Rig {
@@ -54,7 +58,8 @@ impl Rig {
         };
         let partition = PartitionId((0..8).find(held).unwrap());
         let tree = TreeId { partition, keyspace: KeyspaceId(1) };
-        let mut rig = Rig { store: HintStore::new(node(1), 3), ms: 0, tree, counts: Vec::new() };
+        let mut rig =
+            Rig { store: HintStore::new(node(1), 1, 3), ms: 0, tree, counts: Vec::new(), confirmed: None };
         assert_eq!(rig.step(Some(Event::Fact(Fact::RingAdopted(ring.clone())))), []);
         assert_eq!(rig.holds(Some(5)), []);
         rig
@@ -74,8 +79,9 @@ impl Rig {
             match effect {
                 Effect::Send(envelope) => sent.push(envelope),
                 Effect::Count(count) => self.counts.push(count),
+                Effect::Publish(Fact::HandedOff(asked_at)) => self.confirmed = Some(asked_at),
                 Effect::Disk(_) | Effect::Publish(_) => {
-                    panic!("a hint store has no disk and publishes no facts")
+                    panic!("a hint store has no disk and publishes no other fact")
                 }
             }
         }

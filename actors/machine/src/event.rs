@@ -10,7 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
-use anser_model::ring::{DcName, HeldHealing, MoveProgress, Record, Replicas};
+use anser_model::ring::{DcName, HeldHealing, HeldRemoval, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
@@ -49,6 +49,11 @@ pub enum Fact {
     StutteringChanged(Arc<BTreeSet<NodeId>>),
     /// The long-dead members that a guard keeps from being replaced, as this node sees them.
     HealingHeld(Arc<[HeldHealing]>),
+    /// The members that are due for removal but may have the last copy of a write, as this node sees them.
+    RemovalsHeld(Arc<[HeldRemoval]>),
+    /// A majority of each key's replicas has fetched all that this node stored at this ring version, which
+    /// asked for a confirmation.
+    HandedOff(RingVersion),
     /// The cluster's answer to this node's requests to join; `None` once the answers have ceased. It is
     /// obsolete when the node has a ring record.
     JoinAnswered(Option<JoinStatus>),

@@ -177,6 +177,8 @@ impl Components {
             Fact::ConditionsChanged(conditions) => self.topology.on_conditions(&conditions),
             Fact::RisksChanged(reports) => self.topology.on_risks(&reports),
             Fact::HealingHeld(held) => self.topology.on_held_healing(held),
+            Fact::RemovalsHeld(held) => self.topology.on_held_removals(held),
+            Fact::HandedOff(asked_at) => self.topology.on_handed_off(cx, cx.local.config.member, asked_at),
             Fact::LogGrown { shard, records } => self.own_directory.on_log_length(shard, records),
             Fact::TablesChanged { shard, tables } => {
                 self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.data_bytes).sum());
@@ -409,7 +411,7 @@ impl Components {
         if snapshot.is_some() {
             self.topology.on_peers_changed();
         }
-        self.topology.review(cx, self.swim.peers());
+        self.topology.review(cx, self.swim.peers(), self.versions.cluster());
         if self.topology.report(cx, self.swim.peers(), &self.shards) {
             self.proposer().propose(cx);
             self.topology.defer_proposal(cx);

@@ -9,6 +9,7 @@
 //! holds all required data.
 
 mod admission;
+mod confirmations;
 mod cooldown;
 mod downtime;
 mod replacements;
@@ -24,13 +25,14 @@ use admission::{Admission, Members};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_model::ring::{HeldHealing, MemberState, Move, MoveProgress, Record, RosterEntry};
+use anser_model::ring::{HeldHealing, HeldRemoval, MemberState, Move, MoveProgress, Record, RosterEntry};
 use anser_model::{Member, NodeId, RingVersion};
-use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
 use anser_proto::join::JoinRequest;
-use anser_proto::risk::RiskReport;
+use anser_proto::risk::{ComingRemoval, RiskReport};
 use anser_proto::sync::Condition;
+use anser_proto::{Tick, Version};
+use confirmations::PendingConfirmations;
 use cooldown::Cooldown;
 use downtime::Downtime;
 use shards::MoveReport;
@@ -57,6 +59,7 @@ struct RosterStates {
 pub(crate) struct Topology {
     downtime: Downtime,
     admission: Admission,
+    confirmations: PendingConfirmations,
     states: RosterStates,
     /// This node's last report, and the driver that it went to.
     last_report: Option<(MoveReport, NodeId)>,
@@ -79,6 +82,23 @@ impl Topology {
         self.downtime.on_published(held);
     }
 
+    pub fn on_held_removals(&mut self, held: Arc<[HeldRemoval]>) {
+        self.downtime.on_removals_published(held);
+    }
+
+    /// Records that a member has completed the full handoff that `asked_at` asked for. It may be this node.
+    pub fn on_handed_off(&mut self, cx: &Context, member: Member, asked_at: RingVersion) {
+        self.confirmations.insert(member, asked_at);
+        if member.node == cx.me() {
+            self.report_at = None;
+        }
+    }
+
+    /// The members that will be removed unless they return, for an operator.
+    pub fn coming_removals(&self, cx: &Context, peers: &PeerTable, record: &Record) -> Vec<ComingRemoval> {
+        self.downtime.coming_removals(cx, peers, record)
+    }
+
     /// Learns which members report a full disk.
     pub fn on_conditions(&mut self, conditions: &BTreeMap<NodeId, Arc<Condition>>) {
         let full = conditions.iter().filter(|(_, condition)| condition.is_disk_full);
@@ -93,8 +113,12 @@ impl Topology {
 
     /// Finds the dead members that are due for replacement or removal, and the nodes that may join. Precedes
     /// [`Self::report`].
-    pub fn review(&mut self, cx: &mut Context, peers: &PeerTable) {
+    pub fn review(&mut self, cx: &mut Context, peers: &PeerTable, cluster_version: Version) {
+        self.downtime.on_cluster_version(cluster_version);
         self.downtime.review(cx, peers);
+        if let Some(record) = cx.record() {
+            self.confirmations.follow(cx.now, &record);
+        }
         self.admission.review(cx);
     }
 
@@ -145,6 +169,7 @@ impl Topology {
         let is_driver = driver == cx.me();
         let report = (shards.move_report(&record), driver);
         if self.report_at.is_none_or(|at| at <= cx.now) || self.last_report.as_ref() != Some(&report) {
+            self.confirmations.send_own(cx, driver);
             let MoveReport { version, complete, failed } = report.0.clone();
             self.last_report = Some(report);
             self.report_at = Some(cx.now.plus_ms(REPORT_INTERVAL_MS));
@@ -183,15 +208,19 @@ impl Topology {
         self.propose_at = Some(cx.now.plus_ms(gap_ms.max(members * PROPOSAL_GAP_MS_PER_MEMBER)));
     }
 
-    /// The record that follows `base`, if a member's state changes, nodes join, a move starts or ends, or a
-    /// drained or long-replaced member can be removed.
+    /// The record that follows `base`, if a member's state changes, nodes join, a move starts or ends, a
+    /// member is excluded or has confirmed, or a drained or long-replaced member can be removed.
     pub fn next_record(&self, cx: &Context, peers: &PeerTable, base: &Record) -> Option<Record> {
+        let delays_moves = self.confirmations.delays_moves(cx.now, peers, base);
         let can_receive = |member: &Member| {
-            peers.is_alive(&member.node)
+            !delays_moves
+                && peers.is_alive(&member.node)
                 && self.cooldowns.get(&member.node).is_none_or(|cooldown| cooldown.is_over(cx.now))
         };
         let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.ring_version);
         let is_expired = |node: &NodeId| self.downtime.is_expired(cx, peers, base, node);
+        let is_silent = |node: &NodeId| !peers.is_up(node);
+        let has_confirmed = |member: &Member| self.confirmations.has_confirmed(base, member);
         let members = Members { record: base, peers, downtime: &self.downtime };
         base.with_transitions(&self.downtime.plan(cx, peers, base).transitions)
             .or_else(|| self.admission.next_record(cx, &members))
@@ -203,12 +232,24 @@ impl Topology {
                 )
             })
             .or_else(|| base.without_decommissioned(is_drained))
-            .or_else(|| base.without_replaced(is_expired))
+            .or_else(|| {
+                if !self.downtime.tracks_confirmations(base) {
+                    return None;
+                }
+                base.with_confirmations(is_silent, has_confirmed)
+            })
+            .or_else(|| base.without_replaced(is_expired, is_silent))
     }
 
-    /// Completes `next`, the successor of `base`: the nodes that join in it replace members that are gone.
-    pub fn with_successors(&self, cx: &Context, peers: &PeerTable, base: &Record, next: Record) -> Record {
-        self.downtime.with_successors(cx, peers, base, &next).unwrap_or(next)
+    /// Completes `next`, the successor of `base`: the nodes that join in it replace members that are gone,
+    /// and it has the exclusions and the confirmations that are due.
+    pub fn complete(&self, cx: &Context, peers: &PeerTable, base: &Record, next: Record) -> Record {
+        let mut next = self.downtime.with_successors(cx, peers, base, &next).unwrap_or(next);
+        if self.downtime.tracks_confirmations(base) {
+            let has_confirmed = |member: &Member| self.confirmations.has_confirmed(base, member);
+            next.track_confirmations(base, |node| !peers.is_up(node), has_confirmed);
+        }
+        next
     }
 
     /// Starts a cooldown for the target of each failed move. Called when the successor of `base` is proposed.
@@ -243,6 +284,7 @@ impl Topology {
             || self.states.has_leaving
             || self.downtime.has_change()
             || self.admission.has_change()
+            || !self.confirmations.is_empty()
     }
 
     /// The progress of one of the record's moves, according to the members' reports.

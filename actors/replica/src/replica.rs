@@ -270,6 +270,8 @@ impl Replica {
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
+            | Fact::RemovalsHeld(_)
+            | Fact::HandedOff(_)
             | Fact::JoinAnswered(_)
             | Fact::ConditionsChanged(_)
             | Fact::RisksChanged(_)

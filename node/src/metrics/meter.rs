@@ -425,6 +425,8 @@ impl Meter {
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
+            | Fact::RemovalsHeld(_)
+            | Fact::HandedOff(_)
             | Fact::JoinAnswered(_)
             | Fact::ConditionsChanged(_)
             | Fact::RisksChanged(_)

@@ -116,6 +116,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_partition_health", "Partitions of the cluster, by the state of their worst keyspace"),
     ("anser_partitions_by_live_replicas", "Partitions of a keyspace, by their number of live replicas"),
     ("anser_healing_blocked_members", "Long-dead members that a guard keeps from being replaced"),
+    ("anser_removal_blocked_members", "Members due for removal that may have the last copy of a write"),
     ("anser_holes", "Corrupt key ranges of this node's replicas that are not repaired yet"),
     ("anser_holes_stuck_partitions", "Partitions of this node with a hole that lacks enough intact sources"),
     ("anser_scrub_age_seconds", "Time since the last scrub of a table, or since the schedule began"),

@@ -1,4 +1,4 @@
-//! The metrics of corruption, scrubbing, and healing that a guard holds back.
+//! The metrics of corruption, scrubbing, and the healing and removals that a guard holds back.
 
 use anser_machine::Fact;
 use anser_model::ring::{Guard, HeldHealing};
@@ -20,6 +20,7 @@ impl RiskMeter {
         meter.on_corruption(0, Corruption::default());
         meter.refresh(0);
         record_held_healing(&[]);
+        record_held_removals(0);
         meter
     }
 
@@ -28,6 +29,7 @@ impl RiskMeter {
             Fact::ReplicasChanged { shard, copies } => self.on_corruption(*shard, copies.corruption()),
             Fact::ScrubChanged(scrub) => self.scrub = *scrub,
             Fact::HealingHeld(held) => record_held_healing(held),
+            Fact::RemovalsHeld(held) => record_held_removals(held.len()),
             _ => {}
         }
     }
@@ -63,6 +65,10 @@ fn record_held_healing(held: &[HeldHealing]) {
     }
 }
 
+fn record_held_removals(members: usize) {
+    gauge!("anser_removal_blocked_members").set(members as f64);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -88,6 +94,7 @@ mod tests {
             "anser_scrub_age_seconds 9",
             "anser_scrub_late_seconds 3",
             "anser_healing_blocked_members{guard=\"disk_space\"} 0",
+            "anser_removal_blocked_members 0",
         ] {
             assert!(page.lines().any(|known| known == line), "{line} in {page}");
         }

@@ -2,7 +2,7 @@
 
 use super::rebuild_progress::RebuildProgress;
 use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, GcPause, Peers, ReplicaSummary};
-use anser_model::ring::{HeldHealing, Record};
+use anser_model::ring::{HeldHealing, HeldRemoval, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
 use anser_proto::cut::CutReport;
@@ -24,6 +24,8 @@ pub(crate) struct Facts {
     pub(crate) stuttering: Arc<BTreeSet<NodeId>>,
     /// The long-dead members that a guard keeps from being replaced.
     pub(crate) held_healing: Arc<[HeldHealing]>,
+    /// The members that are due for removal, but may have the last copy of a write.
+    pub(crate) held_removals: Arc<[HeldRemoval]>,
     /// Whether each shard is serving.
     pub(crate) serving: BTreeMap<u32, bool>,
     /// The state of each shard's replicas.

@@ -8,7 +8,7 @@ use super::facts::Facts;
 use super::rebuild_progress::{Estimate, RebuildProgress};
 use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::NodeId;
-use anser_model::ring::{MemberState, Record};
+use anser_model::ring::{HeldRemoval, MemberState, Record};
 use anser_proto::gossip::PeerState;
 use anser_proto::join::JoinStatus;
 use std::collections::BTreeSet;
@@ -72,6 +72,15 @@ pub(crate) fn log_liveness(facts: &Facts, now: &Peers) {
             }
             (Some(PeerState::Dead), PeerState::Alive) => tracing::info!("{} is back", facts.name_of(node)),
             (None | Some(_), PeerState::Alive | PeerState::Suspect | PeerState::Dead) => {}
+        }
+    }
+}
+
+/// Logs the members whose removal is held from now on.
+pub(crate) fn log_held_removals(facts: &Facts, now: &[HeldRemoval]) {
+    for held in now {
+        if facts.held_removals.iter().all(|known| known.member != held.member) {
+            tracing::warn!("{held}");
         }
     }
 }
@@ -220,7 +229,7 @@ pub(crate) fn expiry(seconds_left: u64) -> String {
 }
 
 /// An age, in the largest unit of which it has at least two.
-pub(crate) fn age(seconds: u64) -> String {
+pub fn age(seconds: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(86_400, "days"), (3_600, "h"), (60, "min")];
     let (size, unit) = UNITS.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
     format!("{} {unit}", seconds / size)

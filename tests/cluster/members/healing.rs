@@ -2,7 +2,7 @@
 
 use super::{check_ring, ring};
 use crate::console;
-use anser_testkit::{SOON, Setup, TestCluster, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
 use serde_json::{Value, json};
 
 /// Waits for a `cluster status --json` that meets `condition`.
@@ -32,6 +32,27 @@ fn second_dead_member_is_healed_and_both_are_removed() {
     status_when(&cluster, "both are removed", |status| status["members"].as_array().unwrap().len() == 3);
     check_ring(&cluster, 3);
     assert_eq!(cluster.cli("get k --consistency all").exits(0).out, b"kept");
+}
+
+#[test]
+fn members_that_fall_silent_together_wait_for_the_operator() {
+    let words = &["--nodes", "5", "--no-restart"];
+    let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s"), ("ANSER_CLUSTER_REMOVE_AFTER", "10s")];
+    let cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
+    cluster.take_down(&[3, 4]);
+    wait_for("the removal is announced", SOON, || {
+        cluster.cli("cluster status").exits(0).text().contains("n5 is due for removal in")
+    });
+    let blocked = || cluster.nodes[0].metric("anser_removal_blocked_members", &[]);
+    wait_for("both removals are held", READY_WITHIN, || blocked() == 2.0);
+    let text = cluster.cli("cluster status").exits(0).text();
+    assert!(text.contains("`anser cluster remove n5 --dead`"), "{text}");
+    let status = status_when(&cluster, "the live members have confirmed", |status| {
+        status["removals"][0]["held"]["partners"] == json!(["n5"])
+    });
+    assert_eq!(status["members"].as_array().unwrap().len(), 5);
+    let is_held = |blocker: &Value| blocker["kind"] == "removal_held";
+    assert!(status["blockers"].as_array().unwrap().iter().any(is_held), "{status}");
 }
 
 #[test]

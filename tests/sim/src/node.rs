@@ -343,7 +343,7 @@ impl Node {
                     SyncerConfig { me: member.node, shards: SHARDS, gc_schedule: self.bounds.gc_schedule };
                 Actor::Syncer(Box::new(Syncer::new(config, generation)))
             }
-            HINTS => Actor::Hints(Box::new(HintStore::new(member.node, generation))),
+            HINTS => Actor::Hints(Box::new(HintStore::new(member.node, SHARDS, generation))),
             shard => {
                 let shard = shard - FIRST_SHARD;
                 self.instances[shard] = InstanceId(self.rng.u64());

@@ -6,8 +6,8 @@ use crate::operations::changes::{self, order};
 use crate::transport::modes::with_modes;
 use crate::transport::monitor;
 pub use anser_model::ring::{
-    BadNamePattern, Blocker, Guard, HeldHealing, JoinPolicy, JoinPolicyChange, MemberChange, NamePattern,
-    NodeName, Warning, Weight,
+    BadNamePattern, Blocker, Guard, HeldHealing, HeldRemoval, JoinPolicy, JoinPolicyChange, MemberChange,
+    NamePattern, NodeName, Warning, Weight,
 };
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};

@@ -253,6 +253,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         | ClientRequest::DescribeModes
         | ClientRequest::DescribeGroups
         | ClientRequest::DescribeJoinPolicies
+        | ClientRequest::DescribeRemovals
         | ClientRequest::DescribeRecord => true,
     }
 }

@@ -10,7 +10,7 @@ use crate::cut::CutReport;
 use crate::gossip::PeerState;
 use crate::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::register::{ExecuteReply, ExecuteRequest};
-use crate::risk::RisksReply;
+use crate::risk::{ComingRemoval, RisksReply};
 use crate::scan::{ScanReply, ScanRequest};
 pub use crate::shown_version::ShownVersion;
 use crate::snapshot::{SnapshotReply, SnapshotRequest};
@@ -86,6 +86,9 @@ pub enum ClientRequest {
     /// Waits for a change in a range, and names the changed keys. Sent to a coordinator. Needs
     /// [`crate::Capability::Journals`].
     Follow(Box<FollowRequest>),
+    /// Asks for the coming automatic removals. Sent to membership. Needs
+    /// [`crate::Capability::Confirmations`].
+    DescribeRemovals,
 }
 
 /// A request to write or delete a key.
@@ -191,6 +194,8 @@ pub enum Outcome {
     JoinPolicies(Vec<(DcName, JoinPolicy)>),
     /// The reply to [`ClientRequest::Follow`]. A node that cannot name the changes sends `Ticket` instead.
     Changes(Box<ChangesReply>),
+    /// The reply to [`ClientRequest::DescribeRemovals`], sorted by name.
+    Removals(Vec<ComingRemoval>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -390,6 +395,7 @@ impl ClientRequest {
             | ClientRequest::DescribeModes
             | ClientRequest::DescribeGroups
             | ClientRequest::DescribeJoinPolicies
+            | ClientRequest::DescribeRemovals
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
@@ -438,6 +444,7 @@ impl ClientReply {
             Outcome::Risks(risks) => risks.payload_bytes(),
             Outcome::Cuts(cuts) => cuts.iter().map(|(_, cut)| size_of_val(cut.unreachable.as_slice())).sum(),
             Outcome::JoinPolicies(policies) => size_of_val(policies.as_slice()),
+            Outcome::Removals(removals) => size_of_val(removals.as_slice()),
             Outcome::Hints(hints) => size_of_val(hints.as_slice()),
             Outcome::WanLinks(links) => size_of_val(links.as_slice()),
             Outcome::Cluster(_)

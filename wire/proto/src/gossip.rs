@@ -149,6 +149,14 @@ pub enum Gossip {
     Join(Box<JoinRequest>),
     /// The reply to `Join`.
     JoinReply(JoinReply),
+    /// Confirms that a majority of each key's replicas has fetched all that the sender stores. Sent to the
+    /// proposer of the next record. Needs [`Confirmations`](crate::Capability::Confirmations).
+    HandedOff {
+        /// The sender's data directory.
+        directory: DirectoryId,
+        /// The ring version that asked for the confirmation.
+        asked_at: RingVersion,
+    },
 }
 
 /// A Paxos ballot: one attempt to decide a ring record. The higher ballot wins.
@@ -260,6 +268,7 @@ impl Gossip {
             | Gossip::Stuttering { .. }
             | Gossip::Join(_)
             | Gossip::JoinReply(_)
+            | Gossip::HandedOff { .. }
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => false,
         }
@@ -291,6 +300,7 @@ impl Gossip {
             | Gossip::Stuttering { .. }
             | Gossip::Join(_)
             | Gossip::JoinReply(_)
+            | Gossip::HandedOff { .. }
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => 0,
         }

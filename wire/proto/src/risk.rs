@@ -1,11 +1,11 @@
 //! The reports of the risks to a member's data: corruption, scrubbing, lost pages, a paused tombstone GC, its
 //! disk space and its certificates.
 //!
-//! All of them need [`RiskReports`](crate::Capability::RiskReports). Times are Unix times in milliseconds, so
-//! a report stays true while it is stored and passed on.
+//! The reports need [`RiskReports`](crate::Capability::RiskReports). Their times are Unix times in
+//! milliseconds, so a report stays true while it is stored and passed on.
 
 use alloc::vec::Vec;
-use anser_model::ring::{DiskUsage, HeldHealing};
+use anser_model::ring::{DiskUsage, HeldHealing, HeldRemoval, NodeName};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 
@@ -174,4 +174,16 @@ impl RisksReply {
         let rebuilding = self.rebuilding.iter().map(|(_, partitions)| size_of_val(partitions.as_slice()));
         size_of_val(self.reports.as_slice()) + rebuilding.sum::<usize>()
     }
+}
+
+/// A silent member that is replaced or leaving, and is removed automatically unless it returns. Needs
+/// [`Confirmations`](crate::Capability::Confirmations).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComingRemoval {
+    /// The member.
+    pub member: NodeName,
+    /// The time from the reply until `remove_after` is over; 0 if it is.
+    pub due_in_ms: u64,
+    /// Why the member would be kept, if its removal were due now.
+    pub held: Option<HeldRemoval>,
 }

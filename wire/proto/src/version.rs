@@ -101,6 +101,9 @@ pub enum Capability {
     Guesses,
     /// The messages of [`snapshot`](crate::snapshot) and [`pin`](crate::pin).
     Snapshots,
+    /// Ring records with [confirmations](anser_model::ring::Confirmations),
+    /// [`Gossip::HandedOff`](crate::gossip::Gossip::HandedOff), and the request for the coming removals.
+    Confirmations,
 }
 
 impl Capability {
@@ -136,6 +139,7 @@ impl Capability {
             | Capability::Snapshots
             | Capability::LargeBudget
             | Capability::AllOrNothing => Version::FIVE,
+            Capability::Confirmations => Version::SIX,
         }
     }
 }

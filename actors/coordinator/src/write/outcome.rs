@@ -25,7 +25,8 @@ impl QuorumWrite {
             let is_lost = cx.view.is_dead(&anchor) || replication.given_up().any(|node| node == anchor);
             return if is_lost { Progress::Failed(self.unknown()) } else { Progress::Wait };
         }
-        let is_met = self.need().is_some_and(|need| self.acks.meet(need, &self.fallbacks));
+        let is_met =
+            self.need().is_some_and(|need| self.acks.meet(need, &self.fallbacks, &self.plan.excluded));
         if is_met && self.meets_read_need(|node| self.acks.has(node)) {
             return Progress::Done(());
         }
@@ -46,11 +47,11 @@ impl QuorumWrite {
         }
         let mut fallbacks = core::mem::take(&mut self.fallbacks);
         let (assigned, mut is_possible) = match self.awaits_silent {
-            true => fallbacks.assign(need, &self.plan, expected, is_up),
-            false => fallbacks.assign(need, &self.plan, responsive, is_up),
+            true => fallbacks.assign_for_write(need, &self.plan, expected, is_up),
+            false => fallbacks.assign_for_write(need, &self.plan, responsive, is_up),
         };
         // A silent replica may still answer.
-        is_possible = is_possible || fallbacks.meet(need, expected);
+        is_possible = is_possible || fallbacks.meet_for_write(need, &self.plan.excluded, expected);
         self.fallbacks = fallbacks;
         assigned.into_iter().for_each(|node| self.store(node, cx));
         is_possible
@@ -60,7 +61,7 @@ impl QuorumWrite {
     pub fn can_begin(&self, view: &View) -> bool {
         let is_up = |node: &NodeId| !view.is_dead(node);
         self.need().is_some_and(|need| match self.is_sloppy {
-            true => Fallbacks::default().assign(need, &self.plan, is_up, is_up).1,
+            true => Fallbacks::default().assign_for_write(need, &self.plan, is_up, is_up).1,
             false => need.met_if(is_up) && self.meets_read_need(is_up),
         })
     }

@@ -313,7 +313,7 @@ impl Proposer<'_> {
                 record
             }
         };
-        let mut record = self.topology.with_successors(cx, self.peers, base, record);
+        let mut record = self.topology.complete(cx, self.peers, base, record);
         if self.versions.cluster().supports(Capability::ReplacementTimes) {
             record.set_replacement_times(cx.corrected_wall_ms);
         }

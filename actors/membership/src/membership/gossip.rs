@@ -2,7 +2,7 @@
 
 use super::Components;
 use crate::context::{Context, Sender};
-use anser_model::RingVersion;
+use anser_model::{Member, RingVersion};
 use anser_proto::Role;
 use anser_proto::gossip::{DirectoryMark, Gossip, RememberedMark};
 use anser_proto::join::JoinReply;
@@ -88,6 +88,9 @@ impl Components {
                 self.topology.on_report(node, ring_version, complete_moves, failed_moves)
             }
             Gossip::ReadyToLeave { ring_version } => self.topology.on_drained(node, ring_version),
+            Gossip::HandedOff { directory, asked_at } => {
+                self.topology.on_handed_off(cx, Member { node, folder: directory }, asked_at)
+            }
             Gossip::Stuttering { ttl_ms } => self.stutter.on_report(cx, node, ttl_ms),
             Gossip::Join(_) => cx.reply(from, Gossip::JoinReply(JoinReply::Member)),
             // The ping tells the sender this node's address. The reply's ring version causes a pull.

@@ -111,6 +111,9 @@ impl Components {
             (ClientRequest::DescribeJoinPolicies, Some(record)) => {
                 Outcome::JoinPolicies(record.join_policies.clone().into_iter().collect())
             }
+            (ClientRequest::DescribeRemovals, Some(record)) => {
+                Outcome::Removals(self.topology.coming_removals(cx, self.swim.peers(), &record))
+            }
             (ClientRequest::DescribeDifferences, Some(_)) => {
                 Outcome::Differences(self.describe_differences(cx, Version::THREE))
             }

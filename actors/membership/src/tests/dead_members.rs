@@ -5,7 +5,7 @@ use super::single_node::{SingleNode, rumour, sent_gossip};
 use crate::{Config, RemoveAfter};
 use anser_machine::{Effect, Event, Fact};
 use anser_model::ring::{DiskUsage, Guard, MemberState, MoveProgress, Record};
-use anser_model::{ClusterId, NodeId};
+use anser_model::{ClusterId, DirectoryId, NodeId, RingVersion};
 use anser_proto::Version;
 use anser_proto::gossip::{Gossip, PeerState};
 use anser_proto::risk::RiskReport;
@@ -20,6 +20,8 @@ struct Driver {
     node: SingleNode,
     /// The guards that were published last.
     guards: Vec<Guard>,
+    /// The members whose removal was last published as held.
+    held_removals: usize,
 }
 
 impl Driver {
@@ -29,7 +31,11 @@ impl Driver {
         let replace_after_ms = Some(REPLACE_AFTER_MS);
         let protocol = cluster_version;
         let config = Config { replace_after_ms, remove_after, protocol, cluster_version, ..config(0, 1) };
-        Driver { node: SingleNode::configured(config).join(members, Some(&record)), guards: Vec::new() }
+        Driver {
+            node: SingleNode::configured(config).join(members, Some(&record)),
+            guards: Vec::new(),
+            held_removals: 0,
+        }
     }
 
     /// The first record that the node proposes within `seconds`.
@@ -41,6 +47,8 @@ impl Driver {
             for effect in &effects {
                 if let Effect::Publish(Fact::HealingHeld(held)) = effect {
                     self.guards = held.iter().map(|held| held.guard).collect();
+                } else if let Effect::Publish(Fact::RemovalsHeld(held)) = effect {
+                    self.held_removals = held.len();
                 }
             }
             for (.., gossip) in sent_gossip(&effects) {
@@ -93,6 +101,62 @@ fn time_of_replacement_is_recorded_only_once_every_member_can_read_it() {
         let expected = has_time.then_some(driver.node.now().wall_ms);
         assert_eq!(record.replaced_at_ms.get(&dead()).copied(), expected, "protocol {version}");
     }
+}
+
+#[test]
+fn replaced_member_is_excluded_only_once_every_member_can_read_that() {
+    for (version, is_excluded) in [(Version::FIVE, false), (Version::SIX, true)] {
+        let record = Driver::new(genesis(5), RemoveAfter::Off, version).proposal_within(30).unwrap();
+        assert_eq!(record.is_excluded(&dead()), is_excluded, "protocol {version}");
+        assert_eq!(record.confirmations.is_empty(), !is_excluded, "protocol {version}");
+    }
+}
+
+#[test]
+fn moves_wait_briefly_for_the_confirmations_of_an_exclusion() {
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::SIX);
+    let replaced = driver.proposal_within(30).unwrap();
+    driver.adopt(replaced);
+    assert_eq!(driver.proposal_within(4), None);
+    assert!(!driver.proposal_within(2).unwrap().moves.is_empty());
+}
+
+#[test]
+fn before_protocol_6_any_other_silent_member_holds_a_removal() {
+    let record = healed(&genesis(6), Some(100 * HOUR_MS));
+    let mut record = record.with_transitions(&[(member(5).node, MemberState::Replaced)]).unwrap();
+    while let Some(next) = record.advance_moves(|_| MoveProgress::Complete, |_| true, |_| true) {
+        record = next;
+    }
+    let mut driver = Driver::new(record, RemoveAfter::Ms(20_000), Version::FIVE);
+    assert_eq!(driver.proposal_within(60), None);
+    assert_eq!(driver.held_removals, 2);
+}
+
+#[test]
+fn removal_waits_for_each_directory_to_confirm_the_version_that_asked() {
+    // The member was replaced before the upgrade.
+    let record = healed(&genesis(5), Some(100 * HOUR_MS));
+    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS), Version::SIX);
+    let excluding = driver.proposal_within(5).unwrap();
+    assert!(excluding.is_excluded(&dead()));
+    let asked_at = excluding.ring_version;
+    driver.adopt(excluding);
+    let confirmation = |n: usize| Gossip::HandedOff { directory: member(n).folder, asked_at };
+
+    driver.node.receive(1, Gossip::HandedOff { directory: DirectoryId([99; 16]), asked_at });
+    driver.node.receive(2, Gossip::HandedOff { directory: member(2).folder, asked_at: RingVersion(1) });
+    assert_eq!(driver.proposal_within(30), None);
+    assert_eq!(driver.held_removals, 1);
+
+    driver.node.event(Event::Fact(Fact::HandedOff(asked_at)));
+    for n in 1..4 {
+        driver.node.receive(n, confirmation(n));
+    }
+    let confirmed = driver.proposal_within(2).unwrap();
+    assert_eq!(confirmed.removed, []);
+    driver.adopt(confirmed);
+    assert!(driver.removes_within(2));
 }
 
 #[test]

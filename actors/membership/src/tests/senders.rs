@@ -90,7 +90,10 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
                 Gossip::PushRingDelta { base: own_record().ring_version, delta }
             }
             Gossip::PushRingDelta { .. } => Gossip::Stuttering { ttl_ms: 6000 },
-            Gossip::Stuttering { .. } => super::auto_join::request(9),
+            Gossip::Stuttering { .. } => {
+                Gossip::HandedOff { directory: member(1).folder, asked_at: ring_version }
+            }
+            Gossip::HandedOff { .. } => super::auto_join::request(9),
             Gossip::Join(_) => Gossip::JoinReply(JoinReply::Redirect { node: target, address: address(9) }),
             Gossip::JoinReply(_) => return None,
         })

@@ -1,5 +1,6 @@
 //! Tracks how long members have been dead. After `replace_after`, a member is replaced until it returns.
-//! After a further `remove_after`, it is removed. A node that joins replaces it after a minute already.
+//! After a further `remove_after`, it is removed, unless it may have the last copy of a write. A node that
+//! joins replaces it after a minute already.
 //!
 //! Invariant (I-122): the wall clock alone removes no member. This process must also have seen the member
 //! dead and replaced for `replace_after`, on its monotonic clock.
@@ -9,12 +10,14 @@ use crate::context::Context;
 use crate::swim::PeerTable;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use anser_machine::Fact;
 use anser_model::ring::{
-    DcName, DiskUsage, HealingPlan, HeldHealing, Liveness, MemberState, Record, RosterEntry,
+    DcName, DiskUsage, HealingPlan, HeldHealing, HeldRemoval, Liveness, MemberState, Record, RosterEntry,
 };
 use anser_model::{NodeId, RingVersion};
-use anser_proto::Tick;
+use anser_proto::risk::ComingRemoval;
+use anser_proto::{Capability, Tick, Version};
 
 /// A member that has been dead for this long, or for `replace_after` if that is shorter, is *gone*: a node
 /// that joins takes its place. A reboot is usually over by then.
@@ -35,10 +38,14 @@ pub(super) struct Downtime {
     full_disks: BTreeSet<NodeId>,
     /// The inputs of the last review. `None` once a member's liveness or disk has changed.
     reviewed: Option<Inputs>,
-    /// Whether the last review found a member to replace, reinstate or remove.
+    /// Whether the last review found a member to replace, reinstate, exclude or remove.
     has_change: bool,
     /// The published members that a guard holds back.
     held: Arc<[HeldHealing]>,
+    /// The published members that are due for removal, but may have the last copy of a write.
+    held_removals: Arc<[HeldRemoval]>,
+    /// Whether every member is known to support [`Capability::Confirmations`].
+    supports_confirmations: bool,
     /// The time at which the next member becomes overdue or expires, or its replacement stalls.
     next_deadline: Option<Tick>,
 }
@@ -79,6 +86,27 @@ impl Downtime {
         }
     }
 
+    /// Like [`Self::on_published`], for the held removals.
+    pub fn on_removals_published(&mut self, held: Arc<[HeldRemoval]>) {
+        if self.held_removals != held {
+            self.held_removals = held;
+            self.reviewed = None;
+        }
+    }
+
+    pub fn on_cluster_version(&mut self, version: Version) {
+        if !self.supports_confirmations && version.supports(Capability::Confirmations) {
+            self.supports_confirmations = true;
+            self.reviewed = None;
+        }
+    }
+
+    /// Whether the successor of `base` has exclusions and confirmations. If `base` has any, another node has
+    /// already seen that every member supports them.
+    pub fn tracks_confirmations(&self, base: &Record) -> bool {
+        self.supports_confirmations || !base.confirmations.is_empty()
+    }
+
     /// Follows the record, the peers and the time, and publishes the members that a guard holds back.
     pub fn review(&mut self, cx: &mut Context, peers: &PeerTable) {
         let Some(record) = cx.record() else { return };
@@ -101,8 +129,17 @@ impl Downtime {
             return;
         }
         let plan = self.plan(cx, peers, &record);
-        let removable = record.removable_members(|node| inputs.expired.contains(node));
-        self.has_change = !plan.transitions.is_empty() || !removable.is_empty();
+        let is_silent = |node: &NodeId| !peers.is_up(node);
+        let removable = record.removable_members(|node| inputs.expired.contains(node), is_silent);
+        let has_exclusion =
+            self.tracks_confirmations(&record) && !record.members_to_exclude(is_silent).is_empty();
+        self.has_change = !plan.transitions.is_empty() || !removable.is_empty() || has_exclusion;
+        let held_removals: Vec<HeldRemoval> =
+            inputs.expired.iter().filter_map(|node| record.held_removal(node, is_silent)).collect();
+        if *self.held_removals != held_removals {
+            self.held_removals = held_removals.into();
+            cx.out.publish(Fact::RemovalsHeld(Arc::clone(&self.held_removals)));
+        }
         self.reviewed = Some(inputs);
         if *self.held != plan.held {
             self.held = plan.held.into();
@@ -168,6 +205,21 @@ impl Downtime {
     pub fn is_expired(&self, cx: &Context, peers: &PeerTable, record: &Record, node: &NodeId) -> bool {
         self.liveness(cx, peers, node) == Liveness::LongDead
             && self.expires_at(cx, record, node).is_some_and(|at| at <= cx.now)
+    }
+
+    /// The outgoing members that are dead, sorted by name. Empty if a setting disables their removal.
+    pub fn coming_removals(&self, cx: &Context, peers: &PeerTable, record: &Record) -> Vec<ComingRemoval> {
+        let describe = |node: &NodeId| {
+            let due_at = self.expires_at(cx, record, node)?.max(self.overdue_at(cx, node)?);
+            Some(ComingRemoval {
+                member: record.entry(node)?.name.clone(),
+                due_in_ms: due_at.max(cx.now).since_us(cx.now).div_ceil(1000),
+                held: record.held_removal(node, |node| !peers.is_up(node)),
+            })
+        };
+        let mut removals: Vec<ComingRemoval> = self.replaced_since.keys().filter_map(describe).collect();
+        removals.sort_by(|a, b| a.member.cmp(&b.member));
+        removals
     }
 
     /// A member that has never been in contact counts as dead.

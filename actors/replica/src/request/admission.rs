@@ -145,8 +145,9 @@ fn refusal_of_lost(shard: &Shard, ring: &Assignment, partition: PartitionId) -> 
     if is_lost { Refusal::Lost } else { Refusal::NotServing }
 }
 
-/// Checks a replica's request to read one keyspace of a partition, or all. Hints can be read too, once every
-/// member supports them.
+/// Checks a replica's request to read one keyspace of a partition, or all. Hints and joining replicas can
+/// be read too, to hand off what they store. No rebuild or move takes them for a source, since its epoch is
+/// this one.
 pub(super) fn admit_transfer(
     shard: &Shard,
     requester: &Requester,
@@ -162,15 +163,6 @@ pub(super) fn admit_transfer(
     check_sender(requester, epoch, ring)?;
     if requester.from.role != Role::Replica {
         return Err(Refusal::NotAllowed);
-    }
-    let is_source = keyspace.is_none_or(|keyspace| {
-        ring.is_current_replica(keyspace, partition)
-                || ring.is_hinted(keyspace, partition)
-                // A joining replica reads its own keys to compare them with a source's.
-                || (requester.from == requester.to && ring.accepts_writes(keyspace, partition))
-    });
-    if !is_source {
-        return Err(Refusal::NotServing);
     }
     check_gc_generation(shard, gc_generation)
 }

@@ -4,8 +4,8 @@
 //! [`super::status`].
 //!
 //! During a move a partition has a current and a future replica set. Members of either accept writes and
-//! serve reads, since coordinators query both. Only current replicas mint and serve as transfer sources,
-//! because the joining one may still lack older writes.
+//! serve reads, since coordinators query both. Only current replicas mint and are sources of rebuilds
+//! and moves, because the joining one may still lack older writes.
 
 use crate::config::ReplicaConfig;
 use crate::span;

@@ -12,6 +12,7 @@ mod new_node;
 pub mod plan;
 pub mod rebalance;
 pub mod reconcile;
+mod removals;
 pub mod repair;
 mod ring;
 mod risks;

@@ -1,7 +1,7 @@
 //! What threatens the cluster's data, for `cluster status` and `cluster ring`: replicas that are not live,
-//! blockers, partial cuts, and the members' risk reports.
+//! blockers, coming removals, partial cuts, and the members' risk reports.
 
-use super::blockers;
+use super::{blockers, removals};
 use crate::output::name_of;
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{Client, ClusterReply};
@@ -9,6 +9,7 @@ use anser_model::NodeId;
 use anser_model::ring::LiveReplicas;
 use anser_node::runtime::{Cuts, MemberRisks, Risk, RiskContext};
 use anser_proto::gossip::PeerState;
+use anser_proto::risk::ComingRemoval;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -21,6 +22,8 @@ pub(super) struct Risks {
     pub members: Option<BTreeMap<NodeId, MemberRisks>>,
     /// `None` if no node supports their reports.
     pub cuts: Option<Cuts>,
+    /// `None` if no node reports them.
+    pub removals: Option<Vec<ComingRemoval>>,
 }
 
 /// The partitions of the keyspaces that share a replication setting.
@@ -35,9 +38,14 @@ pub(super) struct LiveReplicasJson {
 
 impl Risks {
     pub async fn find(client: &Client, cluster: &ClusterReply, ring: &Ring) -> Risks {
-        let (mut blockers, reply, cuts) =
-            tokio::join!(blockers::find(client, cluster, ring), client.risks(cluster), client.cuts(cluster));
+        let (mut blockers, reply, cuts, removals) = tokio::join!(
+            blockers::find(client, cluster, ring),
+            client.risks(cluster),
+            client.cuts(cluster),
+            client.removals(cluster)
+        );
         blockers.extend(reply.iter().flat_map(|reply| reply.held_healing.clone()).map(Blocker::HealingHeld));
+        blockers.extend(removals.iter().flatten().filter_map(removals::blocker));
         let live_replicas = ring.live_replicas(cluster, reply.as_ref());
         let members = reply.map(|reply| {
             let context = RiskContext {
@@ -56,7 +64,13 @@ impl Risks {
             (member.state != PeerState::Dead).then(|| member.name.to_string())
         };
         let cuts = cuts.map(|cuts| Cuts::new(cuts.iter().map(|(node, report)| (node, report)), live_name));
-        Risks { live_replicas: live_replicas.into_iter().map(Into::into).collect(), blockers, members, cuts }
+        Risks {
+            live_replicas: live_replicas.into_iter().map(Into::into).collect(),
+            blockers,
+            members,
+            cuts,
+            removals,
+        }
     }
 
     /// Whether every replica is live.

@@ -54,6 +54,7 @@ impl StatusArgs {
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
         let notes = notes.chain(ring.iter().flat_map(rebalancing_notes)).chain(risks.ring_lines());
+        let notes = notes.chain(risks.removals.iter().flatten().filter_map(super::removals::announcement));
         let notes = notes.chain(risks.reported().into_iter().flatten().map(|risk| risk.message));
         let notes = notes.chain(policies.iter().flat_map(auto_join::lines));
         let tables = core::iter::once(table(&cluster)).chain(data_centres::lines(&centres));

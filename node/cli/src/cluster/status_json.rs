@@ -11,6 +11,7 @@ use anser_client::ring::{Blocker, Ring};
 use anser_client::{ClusterReply, DataCentre, Differences, MemberView};
 use anser_model::NodeId;
 use anser_node::runtime::{Cuts, MemberRisks, Risk};
+use anser_proto::risk::ComingRemoval;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -37,6 +38,8 @@ pub struct StatusJson {
     risks: Option<Vec<Risk>>,
     /// The pairs of live members without a connection; `None` if no node supports their reports.
     cuts: Option<Cuts>,
+    /// The members that will be removed unless they return; `None` if no node reports them.
+    removals: Option<Vec<ComingRemoval>>,
     /// The join policies by data centre; `None` if no node reported them.
     auto_join: Option<Policies>,
 }
@@ -94,6 +97,7 @@ impl StatusJson {
             live_replicas: ring.map(|_| risks.live_replicas.clone()),
             risks: risks.reported(),
             cuts: risks.cuts.clone(),
+            removals: risks.removals.clone(),
             auto_join: None,
         }
     }

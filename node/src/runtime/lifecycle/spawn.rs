@@ -67,7 +67,8 @@ pub(crate) fn start(
     let syncer: Factory = Arc::new(move |generation| {
         Box::new(Syncer::new(SyncerConfig { me: member.node, shards, gc_schedule }, generation))
     });
-    let hints: Factory = Arc::new(move |generation| Box::new(HintStore::new(member.node, generation)));
+    let hints: Factory =
+        Arc::new(move |generation| Box::new(HintStore::new(member.node, shards, generation)));
     // Every operation of the local and remote coordinators may queue at a replica.
     let replica_requests_max = config.max_inflight.saturating_mul(4);
     let replicas = arbiters.shards().zip(0..).map(|(arbiter, shard)| {

@@ -69,6 +69,10 @@ impl PeerTracker {
                 facts.peers = peers.clone();
             }
             Fact::HealingHeld(held) => facts.held_healing = held.clone(),
+            Fact::RemovalsHeld(held) => {
+                messages::log_held_removals(&facts, held);
+                facts.held_removals = held.clone();
+            }
             Fact::JoinAnswered(status) => {
                 status.iter().copied().for_each(messages::log_join_status);
                 facts.join_status = *status;
@@ -120,6 +124,7 @@ impl PeerTracker {
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
             | Fact::HintsRuledOut(_)
+            | Fact::HandedOff(_)
             | Fact::LossAccepted(_)
             | Fact::LogGrown { .. }
             | Fact::PeerSeen { .. } => {}

@@ -198,6 +198,7 @@ impl Names {
             }
             Gossip::PushRing { records } => format!("{} records", records.len()),
             Gossip::QueryClock | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
+            Gossip::HandedOff { asked_at, .. } => format!("for ring version {}", asked_at.0),
             Gossip::Stuttering { ttl_ms } => format!("for {ttl_ms} ms"),
             Gossip::Join(request) => format!("as {} in {}", request.name, request.dc),
             Gossip::JoinReply(reply) => format!("{reply:?}"),
@@ -372,6 +373,8 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::TablesChanged { .. }
         | Fact::RootsChanged { .. }
         | Fact::HealingHeld(_)
+        | Fact::RemovalsHeld(_)
+        | Fact::HandedOff(_)
         | Fact::JoinAnswered(_)
         | Fact::ConditionsChanged(_)
         | Fact::RisksChanged(_)

@@ -7,7 +7,7 @@ use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use anser_proto::cut::CutReport;
 use anser_proto::retry::Attempt;
-use anser_proto::risk::RisksReply;
+use anser_proto::risk::{ComingRemoval, RisksReply};
 use anser_proto::{Capability, Role};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,10 @@ impl Client {
     /// none replies, as before release 0.5.0. It may change in any release.
     #[doc(hidden)]
     pub async fn risks(&self, cluster: &ClusterReply) -> Option<RisksReply> {
-        match self.ask_syncer(cluster, Capability::RiskReports, ClientRequest::DescribeRisks).await? {
+        match self
+            .ask_member(cluster, Capability::RiskReports, Role::Syncer, ClientRequest::DescribeRisks)
+            .await?
+        {
             Outcome::Risks(risks) => Some(*risks),
             _ => None,
         }
@@ -31,16 +34,31 @@ impl Client {
     /// Like [`Client::risks`], for the members that report a partial cut. It may change in any release.
     #[doc(hidden)]
     pub async fn cuts(&self, cluster: &ClusterReply) -> Option<Vec<(NodeId, CutReport)>> {
-        match self.ask_syncer(cluster, Capability::CutReports, ClientRequest::DescribeCuts).await? {
+        match self
+            .ask_member(cluster, Capability::CutReports, Role::Syncer, ClientRequest::DescribeCuts)
+            .await?
+        {
             Outcome::Cuts(cuts) => Some(cuts),
             _ => None,
         }
     }
 
-    async fn ask_syncer(
+    /// Like [`Client::risks`], for the members that will be removed unless they return. It may change in any
+    /// release.
+    #[doc(hidden)]
+    pub async fn removals(&self, cluster: &ClusterReply) -> Option<Vec<ComingRemoval>> {
+        let request = ClientRequest::DescribeRemovals;
+        match self.ask_member(cluster, Capability::Confirmations, Role::Membership, request).await? {
+            Outcome::Removals(removals) => Some(removals),
+            _ => None,
+        }
+    }
+
+    async fn ask_member(
         &self,
         cluster: &ClusterReply,
         needed: Capability,
+        role: Role,
         request: ClientRequest,
     ) -> Option<Outcome> {
         let dead = dead_members(cluster);
@@ -50,7 +68,7 @@ impl Client {
         for peer in peers.into_iter().take(ATTEMPTS_MAX) {
             let ask = async {
                 peer.version(&self.shared.endpoint).await.filter(|version| version.supports(needed))?;
-                Some(self.shared.send(peer, Role::Syncer, request.clone(), REPLY_TIMEOUT).await)
+                Some(self.shared.send(peer, role, request.clone(), REPLY_TIMEOUT).await)
             };
             if let Ok(Some(Attempt::Done(outcome))) = tokio::time::timeout(REPLY_TIMEOUT, ask).await {
                 return Some(outcome);

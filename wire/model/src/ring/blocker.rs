@@ -5,7 +5,7 @@
 //! replica.
 
 use super::catalogue::Replicas;
-use super::guard::HeldHealing;
+use super::guard::{HeldHealing, HeldRemoval};
 use super::names::joined;
 use super::record::Record;
 use super::roster::MemberState;
@@ -52,6 +52,9 @@ pub enum Blocker {
     /// A guard keeps long-dead members from being replaced. The nodes report this, since only they know how
     /// long a member has been dead.
     HealingHeld(HeldHealing),
+    /// A member is due for its automatic removal, but may have the last copy of acknowledged writes. The
+    /// nodes report this too.
+    RemovalHeld(HeldRemoval),
 }
 
 impl Record {
@@ -113,6 +116,7 @@ impl fmt::Display for Blocker {
                  there, lower its share with `anser cluster weight {node} WEIGHT`, or run `anser cluster remove {node}`"
             ),
             Blocker::HealingHeld(held) => held.fmt(f),
+            Blocker::RemovalHeld(held) => held.fmt(f),
             Blocker::HandoffPending { leaving, down } => {
                 write!(f, "the removal of {} waits for hinted handoff", joined(leaving, ", "))?;
                 write_down(f, down)?;

@@ -56,6 +56,7 @@ impl Record {
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
             replaced_at_ms: BTreeMap::new(),
+            confirmations: super::Confirmations::default(),
             join_policies: BTreeMap::new(),
             roster,
         };

@@ -1,9 +1,12 @@
-//! The guards that hold back the replacement of long-dead members, and their descriptions for operators.
+//! The guards that hold back the replacement or the removal of long-dead members, and their descriptions for
+//! operators.
 //!
-//! Deliberately absent: the decision, which is `Record::plan_healing`.
+//! Deliberately absent: the decisions, which are `Record::plan_healing` and `Record::held_removal`.
 
 use super::names::joined;
 use crate::name::{DcName, NodeName};
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use serde::{Deserialize, Serialize};
@@ -78,5 +81,42 @@ impl fmt::Display for HeldHealing {
                 joined(&self.short_of_space, ", ")
             ),
         }
+    }
+}
+
+/// A silent member that is not removed automatically, because it may have the last copy of a write that a
+/// quorum acknowledged. Displays as one line that includes the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HeldRemoval {
+    /// The member.
+    pub member: NodeName,
+    /// Whether it meets a quorum by itself, because a keyspace has had one replica in its data centre.
+    pub is_quorum_alone: bool,
+    /// The other members with which it may have acknowledged writes.
+    pub partners: Vec<NodeName>,
+    /// The number of further partners, which were removed as dead or have lost their data directories.
+    pub lost_directories: usize,
+}
+
+impl fmt::Display for HeldRemoval {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let member = &self.member;
+        write!(
+            f,
+            "{member} is not removed automatically, because it may have the last copy of writes that "
+        )?;
+        if self.is_quorum_alone {
+            f.write_str("it acknowledged alone, in a keyspace with one replica in its data centre")?;
+        } else {
+            let mut partners: Vec<String> = self.partners.iter().map(ToString::to_string).collect();
+            match self.lost_directories {
+                0 => {}
+                1 => partners.push("a node whose data is gone".to_string()),
+                lost => partners.push(format!("{lost} nodes whose data is gone")),
+            }
+            write!(f, "it acknowledged together with {}", partners.join(", "))?;
+        }
+        write!(f, "; bring it back, or give those writes up with `anser cluster remove {member} --dead`")
     }
 }

@@ -7,6 +7,7 @@ mod access;
 mod blocker;
 mod catalogue;
 mod change;
+mod confirmations;
 mod delta;
 mod genesis;
 mod grouped;
@@ -35,9 +36,10 @@ pub use change::{
     Change, ChangeError, DiskUsage, Electorate, HealingPlan, Liveness, MemberChange, MemberChanges,
     Properties, ReplicationChange, VoteStatus,
 };
+pub use confirmations::Confirmations;
 pub use delta::RecordDelta;
 pub use genesis::ClusterSpec;
-pub use guard::{Guard, HeldHealing};
+pub use guard::{Guard, HeldHealing, HeldRemoval};
 pub use hash::{KeyPosition, position_of};
 pub use join_policy::{JoinPolicy, JoinPolicyChange, JoinRefusal};
 pub use live_replicas::LiveReplicas;

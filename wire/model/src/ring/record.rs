@@ -1,8 +1,8 @@
 //! The ring record: all metadata that the nodes must agree on, at one ring version.
 //!
-//! An epoch is the last ring version that changed a replica set or a keyspace's quorum rules. A request
-//! therefore needs only one number to identify the topology that it assumes, and a replica can serve it
-//! without knowing about records that did not affect the key.
+//! An epoch is the last ring version that changed a replica set or a keyspace's quorum rules, or that
+//! excluded a member. A request therefore needs only one number to identify the topology that it assumes, and
+//! a replica can serve it without knowing about records that did not affect the key.
 //!
 //! Invariant: every record, whether computed or decoded, has passed [`Record::check`].
 
@@ -14,6 +14,7 @@ pub use moves::{Move, MoveProgress};
 pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
+use super::confirmations::Confirmations;
 use super::join_policy::JoinPolicy;
 use crate::group::leading_group;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
@@ -82,6 +83,10 @@ pub struct Record {
     /// The data centres that nodes may join by themselves. Format 7 appends them to the fields of format 6.
     #[serde(skip)]
     pub join_policies: BTreeMap<DcName, JoinPolicy>,
+    /// The excluded members, and those that have yet to confirm that. Format 8 appends them to the fields of
+    /// format 7.
+    #[serde(skip)]
+    pub confirmations: Confirmations,
 }
 
 /// Why a ring record could not be decoded or created.
@@ -113,14 +118,15 @@ impl Record {
 
     /// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least
     /// one. The access list, the modes, the grouping and the join policies have requests of their own;
-    /// without them and the times of replacement, the record encodes in format 1 or 2, which 0.2.0 clients
-    /// read.
+    /// without them, the times of replacement and the confirmations, the record encodes in format 1 or 2,
+    /// which 0.2.0 clients read.
     pub fn redacted(&self) -> Record {
         Record {
             mac_keys: alloc::vec![[0; 32]],
             access: AccessList::default(),
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
+            confirmations: Confirmations::default(),
             replaced_at_ms: BTreeMap::new(),
             join_policies: BTreeMap::new(),
             ..self.clone()

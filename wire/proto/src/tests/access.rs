@@ -169,6 +169,7 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         | ClientRequest::DescribeModes
         | ClientRequest::DescribeGroups
         | ClientRequest::DescribeJoinPolicies
+        | ClientRequest::DescribeRemovals
         | ClientRequest::DescribeRecord => (Role::Membership, SESSIONS),
     }
 }
@@ -196,6 +197,7 @@ fn gossip_senders(gossip: &Gossip) -> &'static [Identity] {
         | Gossip::Removed
         | Gossip::PushRingDelta { .. }
         | Gossip::Stuttering { .. }
+        | Gossip::HandedOff { .. }
         | Gossip::JoinReply(_)
         | Gossip::RemovedWithProof { .. } => GOSSIPERS,
         // Only the certificate with the name in the sample.

@@ -42,6 +42,7 @@ pub(super) fn gossip() -> Vec<Body> {
             delta: RecordDelta::between(&[7; 40], &[&b"new"[..], &[7; 40]].concat().into()),
         },
         Gossip::Stuttering { ttl_ms: 6_000 },
+        Gossip::HandedOff { directory: anser_model::DirectoryId([4; 16]), asked_at: RingVersion(300) },
     ];
     all.into_iter().map(Body::Gossip).collect()
 }

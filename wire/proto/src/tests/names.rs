@@ -116,6 +116,7 @@ fn client_name(request: &ClientRequest) -> String {
         ClientRequest::Follow(_) => "client follow".into(),
         ClientRequest::DescribeGroups => "client describe groups".into(),
         ClientRequest::DescribeJoinPolicies => "client describe join policies".into(),
+        ClientRequest::DescribeRemovals => "client describe removals".into(),
         ClientRequest::DescribeRing => "client describe ring".into(),
         ClientRequest::DescribeCluster => "client describe cluster".into(),
         ClientRequest::DescribeDifferences => "client describe differences".into(),
@@ -139,6 +140,7 @@ fn client_reply_name(outcome: &Outcome) -> String {
         Outcome::Scan(_) => "client reply scan".into(),
         Outcome::Groups(_) => "client reply groups".into(),
         Outcome::JoinPolicies(_) => "client reply join policies".into(),
+        Outcome::Removals(_) => "client reply removals".into(),
         Outcome::Range(_) => "client reply range".into(),
         Outcome::Snapshot(reply) => format!("client reply snapshot {}", snapshot_samples::reply_name(reply)),
         Outcome::Ticket(Some(_)) => "client reply ticket".into(),
@@ -277,6 +279,7 @@ fn gossip_name(gossip: &Gossip) -> &'static str {
         Gossip::RemovedWithProof { .. } => "removed with proof",
         Gossip::PushRingDelta { .. } => "push ring delta",
         Gossip::Stuttering { .. } => "stuttering",
+        Gossip::HandedOff { .. } => "handed off",
         Gossip::Join(_) => "join",
         Gossip::JoinReply(reply) => super::join_samples::reply_name(reply),
     }

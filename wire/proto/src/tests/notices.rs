@@ -9,7 +9,7 @@ use crate::risk::{
     CertificateRisks, Corruption, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply, ScrubStatus,
 };
 use crate::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
-use anser_model::ring::{DiskUsage, HeldHealing};
+use anser_model::ring::{DiskUsage, HeldHealing, HeldRemoval};
 use anser_model::{Hlc, KeyspaceId, PartitionId};
 
 fn notice(rebuilding_partitions: Vec<PartitionId>) -> Body {
@@ -32,6 +32,7 @@ pub(super) fn samples() -> Vec<Body> {
     };
     let cut = CutReport { unreachable: vec![node(3)] };
     let cuts = Outcome::Cuts(vec![(node(1), cut.clone())]);
+    let removals = Outcome::Removals(vec![coming_removal()]);
     vec![
         Body::Synced(SyncReply::BacklogArriving),
         notice(vec![PartitionId(1), PartitionId(300)]),
@@ -41,6 +42,8 @@ pub(super) fn samples() -> Vec<Body> {
         Body::Synced(SyncReply::Cut(cut)),
         Body::Client(ClientRequest::DescribeCuts),
         Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: cuts }),
+        Body::Client(ClientRequest::DescribeRemovals),
+        Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: removals }),
     ]
 }
 
@@ -62,6 +65,12 @@ fn risk_report() -> RiskReport {
 /// The disk of `n2` holds back the replacement of `n1`. Only the model constructs this type.
 fn held_healing() -> HeldHealing {
     postcard::from_bytes(b"\x03dc1\x01\x02n1\x03\x01\x02n2").unwrap()
+}
+
+/// The removal of `n1`, which may share writes with `n2` and three lost directories.
+fn coming_removal() -> crate::risk::ComingRemoval {
+    let held: HeldRemoval = postcard::from_bytes(b"\x02n1\x00\x01\x02n2\x03").unwrap();
+    crate::risk::ComingRemoval { member: held.member.clone(), due_in_ms: 300, held: Some(held) }
 }
 
 #[test]

@@ -67,6 +67,7 @@ impl ClusterOverview {
         let keyspaces = record.keyspaces.iter().map(|one| keyspace(one, record, &survey, meter));
         let held = facts.held_healing.iter().map(ToString::to_string);
         let blockers = survey.blockers.iter().map(Blocker::to_string).chain(held);
+        let blockers = blockers.chain(facts.held_removals.iter().map(ToString::to_string));
         let live_name =
             |node: &NodeId| (*node == me || facts.is_live_member(node)).then(|| facts.name_of(node));
         let cuts = Cuts::new(facts.cuts.iter().map(|(node, report)| (node, &**report)), live_name);

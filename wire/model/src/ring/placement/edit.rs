@@ -138,6 +138,13 @@ impl Placement {
         }
     }
 
+    /// Starts a new epoch in every replica set.
+    pub(in crate::ring) fn set_all_epochs(&mut self, version: RingVersion) {
+        for table in &mut self.tables {
+            table.epochs.fill(version);
+        }
+    }
+
     /// Copies the epochs of another placement that has the same replica sets.
     #[must_use]
     pub(in crate::ring) fn with_epochs_of(mut self, other: &Placement) -> Placement {

@@ -8,6 +8,7 @@
 //! - Format 5 encodes records with grouped keyspaces.
 //! - Format 6 encodes records with times of replacement.
 //! - Format 7 encodes records with join policies.
+//! - Format 8 encodes records with exclusions or awaited confirmations.
 //!
 //! The content alone decides the format, so all nodes compute the same hash, and nodes of an older release
 //! can read every record until a newer feature is used.
@@ -18,6 +19,7 @@ use crate::key::KeyspaceName;
 use crate::level::Level;
 use crate::ring::access::AccessList;
 use crate::ring::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
+use crate::ring::confirmations::Confirmations;
 use crate::ring::placement::PlacementOfFormat1;
 use crate::ring::roster::RosterEntry;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -41,6 +43,8 @@ const FORMAT_WITH_GROUPS: u8 = 5;
 const FORMAT_WITH_TIMES: u8 = 6;
 /// Format 6, whose times may be absent, followed by the join policies.
 const FORMAT_WITH_POLICIES: u8 = 7;
+/// Format 7, whose policies may be absent, followed by the confirmations.
+const FORMAT_WITH_CONFIRMATIONS: u8 = 8;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -93,6 +97,9 @@ impl Record {
     pub fn encode(&self) -> Bytes {
         if self.ring_version == RingVersion(1) {
             self.encode_as_genesis()
+        } else if !self.confirmations.is_empty() {
+            let format_6 = (self, &self.access, &self.linearizable, &self.grouped, &self.replaced_at_ms);
+            encode(FORMAT_WITH_CONFIRMATIONS, &(format_6, &self.join_policies, &self.confirmations))
         } else if !self.join_policies.is_empty() {
             let format_6 = (self, &self.access, &self.linearizable, &self.grouped, &self.replaced_at_ms);
             encode(FORMAT_WITH_POLICIES, &(format_6, &self.join_policies))
@@ -164,6 +171,23 @@ impl Record {
                 }
                 Record { access, linearizable, grouped, replaced_at_ms, join_policies, ..record }
             }
+            Some((&FORMAT_WITH_CONFIRMATIONS, content)) => {
+                let (format_6, join_policies, confirmations): ((Record, _, _, _, _), _, Confirmations) =
+                    decode(content)?;
+                let (record, access, linearizable, grouped, replaced_at_ms) = format_6;
+                if confirmations.is_empty() || record.ring_version == RingVersion(1) {
+                    return Err(BadRecord::Malformed);
+                }
+                Record {
+                    access,
+                    linearizable,
+                    grouped,
+                    replaced_at_ms,
+                    join_policies,
+                    confirmations,
+                    ..record
+                }
+            }
             Some((format, _)) => return Err(BadRecord::UnknownFormat(*format)),
             None => return Err(BadRecord::Malformed),
         };
@@ -234,6 +258,7 @@ impl From<RecordOfFormat1> for Record {
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
             replaced_at_ms: BTreeMap::new(),
+            confirmations: Confirmations::default(),
             join_policies: BTreeMap::new(),
         }
     }

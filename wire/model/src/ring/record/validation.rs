@@ -26,6 +26,7 @@ impl Record {
             .and_then(|()| self.check_linearizable())
             .and_then(|()| self.check_grouped())
             .and_then(|()| self.check_replacement_times())
+            .and_then(|()| self.confirmations.check(self.ring_version))
             .and_then(|()| self.access.check(&self.roster))
             .map_err(BadRecord::Rule)
     }
@@ -127,7 +128,7 @@ impl Record {
     }
 
     /// Whether the member list has this node with this data directory.
-    fn lists(&self, member: &Member) -> bool {
+    pub(in crate::ring) fn lists(&self, member: &Member) -> bool {
         self.entry(&member.node).is_some_and(|entry| entry.member == *member)
     }
 }

@@ -16,12 +16,12 @@ fn replacing() -> Record {
 
 #[test]
 fn only_a_replaced_member_of_a_settled_ring_is_removed() {
-    assert_eq!(replacing().without_replaced(|_| true), None, "it still has replicas");
+    assert_eq!(replacing().without_replaced(|_| true, |_| false), None, "it still has replicas");
     let healed = settled(replacing(), &[4]);
-    assert_eq!(healed.without_replaced(|_| false), None);
+    assert_eq!(healed.without_replaced(|_| false, |_| false), None);
     let draining = changed(&healed, 3, MemberChange::Drain);
-    assert_eq!(draining.without_replaced(|_| true), None, "other replicas are moving");
-    let next = settled(draining, &[4]).without_replaced(|_| true).unwrap();
+    assert_eq!(draining.without_replaced(|_| true, |_| false), None, "other replicas are moving");
+    let next = settled(draining, &[4]).without_replaced(|_| true, |_| false).unwrap();
     assert_eq!(next.removed, [node(4)], "the drained member stays");
     assert_eq!(Record::decode(&next.encode()), Ok(next));
 }
@@ -30,8 +30,8 @@ fn only_a_replaced_member_of_a_settled_ring_is_removed() {
 fn member_that_dies_while_it_leaves_is_removed_once_its_replicas_have_moved() {
     let record = genesis((1..=4).map(|id| entry(id, "dc1")).collect(), 8);
     let leaving = changed(&record, 4, MemberChange::Remove);
-    assert_eq!(leaving.without_replaced(|_| true), None);
-    assert_eq!(settled(leaving, &[4]).without_replaced(|_| true).unwrap().removed, [node(4)]);
+    assert_eq!(leaving.without_replaced(|_| true, |_| false), None);
+    assert_eq!(settled(leaving, &[4]).without_replaced(|_| true, |_| false).unwrap().removed, [node(4)]);
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn time_of_replacement_lasts_exactly_as_long_as_the_replacement() {
     assert_eq!(healed.replaced_at_ms, [(node(4), REPLACED_AT_MS)].into());
     let successors = [
         healed.with_transitions(&[(node(4), MemberState::Serving)]).unwrap(),
-        healed.without_replaced(|_| true).unwrap(),
+        healed.without_replaced(|_| true, |_| false).unwrap(),
         changed(&healed, 4, MemberChange::Keep),
         changed(&healed, 4, MemberChange::RemoveDead),
     ];
