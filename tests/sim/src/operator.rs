@@ -113,11 +113,16 @@ fn unused_machines<'a>(cluster: &'a Cluster, dc: &'a DcName) -> impl Iterator<It
 }
 
 /// Whether enough machines would be left without node `n`. One more is kept in reserve, since a member that
-/// is only down may be removed too.
+/// is only down may be removed too, and so is one for each member that a long cut strikes.
 pub(crate) fn can_replace(cluster: &Cluster, n: usize) -> bool {
     let dc = &cluster.nodes[n].entry.dc;
     let needed = machines_needed(&cluster.oracle, dc).max(unreplaced_deaths(cluster, dc) + 2);
-    machines_in(cluster, dc) + unused_machines(cluster, dc).count() > needed + 1
+    let may_be_removed = |other: &&usize| {
+        let node = &cluster.nodes[**other];
+        node.entry.dc == *dc && node.presence == Presence::InService && cluster.oracle.is_member(**other)
+    };
+    let cut_off = cluster.oracle.attrition.cut_off.iter().filter(may_be_removed).count();
+    machines_in(cluster, dc) + unused_machines(cluster, dc).count() > needed + 1 + cut_off
 }
 
 /// Whether a new machine has yet to become a member.

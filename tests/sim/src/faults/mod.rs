@@ -10,6 +10,7 @@ mod cuts;
 mod disks;
 mod holds;
 mod impostors;
+mod long_cut;
 mod misrouting;
 mod relays;
 mod rounds;
@@ -32,6 +33,7 @@ use crate::rng::SimRng;
 use anser_proto::Version;
 use attrition::Attrition;
 use holds::HoldFault;
+use long_cut::LongCut;
 use relays::RelayFault;
 use rounds::RoundFault;
 use slowdowns::Slowdowns;
@@ -62,6 +64,7 @@ pub(crate) struct Faults {
     pub update: UpdateFault,
     slowdowns: Slowdowns,
     attrition: Attrition,
+    long_cut: LongCut,
 }
 
 impl Faults {
@@ -75,7 +78,8 @@ impl Faults {
         let at = cluster.now();
         let is_spared = (kind.terminates() && at < self.spared_until)
             || (kind.separates() && cluster.nodes.iter().any(|node| node.is_stale))
-            || (matches!(kind, Kind::Death | Kind::Wipe) && self.attrition.is_waiting());
+            || (matches!(kind, Kind::Death | Kind::Wipe) && self.attrition.is_waiting())
+            || (kind == Kind::LongCut && self.long_cut.has_begun());
         if !is_spared && !cluster.options.skip.contains(&number) {
             cluster.recorder.log(|| format!("fault {number}: {kind:?}"));
             let machines: Vec<usize> = cluster.in_service().collect();
@@ -97,6 +101,9 @@ impl Faults {
             Kind::PowerLoss => sites::cut_power(cluster, rng),
             Kind::Partition | Kind::LongPartition | Kind::OneWay | Kind::ClientCut => {
                 self.cut(cluster, kind, n, rng)
+            }
+            Kind::LongCut => {
+                self.until = self.until.max(cluster.now() + self.long_cut.strike(cluster, n, rng))
             }
             Kind::PartialCut => self.cut_one_link(cluster, n, rng),
             Kind::Grey => {

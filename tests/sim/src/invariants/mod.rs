@@ -70,6 +70,7 @@ pub(crate) mod receipts_are_accurate;
 pub(crate) mod records_outlive_intents;
 pub(crate) mod registers_make_progress;
 pub(crate) mod removals_are_final;
+pub(crate) mod removals_keep_acked_writes;
 pub(crate) mod removed_nodes_stay_out;
 pub(crate) mod replicas_agree;
 pub(crate) mod replies_match_plain_values;

@@ -15,6 +15,8 @@ use anser_proto::{Body, Version};
 /// The oldest protocol version at which a node may receive a message.
 fn since(body: &Body) -> Version {
     match body {
+        Body::Gossip(Gossip::HandedOff { .. }) => Version::SIX,
+        Body::Gossip(gossip) if has_confirmations(gossip) => Version::SIX,
         _ if has_stubs(body) => Version::FIVE,
         Body::Blocked | Body::Detour(_) | Body::Indirect(_) | Body::ForwardUpdate(_) => Version::FIVE,
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
@@ -58,6 +60,16 @@ fn is_for_guesses(command: &Command) -> bool {
 
 fn is_long_commit(request: &Request) -> bool {
     matches!(request.transaction(), Some(TransactionCommand::Commit { .. })) && request.commands.len() > 1
+}
+
+fn has_confirmations(gossip: &Gossip) -> bool {
+    // A record starts with its format.
+    let needs_them = |record: &[u8]| record.first().is_some_and(|format| *format >= 8);
+    match gossip {
+        Gossip::Accept { record, .. } => needs_them(record),
+        Gossip::PushRing { records } => records.iter().any(|record| needs_them(record)),
+        _ => false,
+    }
 }
 
 fn has_stubs(body: &Body) -> bool {

@@ -4,13 +4,14 @@ use super::types::writers;
 use super::{View, merkle};
 use crate::invariants::{
     access_is_enforced, groups_have_one_position, moves_keep_acked_writes, one_record_per_version,
-    protocol_version_is_respected, removed_nodes_stay_out, stale_directories_are_detected, voters_can_vote,
+    protocol_version_is_respected, removals_keep_acked_writes, removed_nodes_stay_out,
+    stale_directories_are_detected, voters_can_vote,
 };
-use crate::node::Node;
+use crate::node::{Node, Presence};
 use crate::oracle::Oracle;
 use crate::recorder::{Invariant, Recorder, Situation};
 use anser_machine::{ClockOffsets, DirectoryTrust, Fact};
-use anser_model::ring::{MemberState, Record, RosterEntry};
+use anser_model::ring::{HeldRemoval, MemberState, Record, RosterEntry};
 use anser_proto::Version;
 use anser_proto::gossip::PeerState;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ pub(crate) fn observe(view: &mut View<'_>, n: usize, fact: &Fact) {
             }
         }
         Fact::DirectoryChecked(trust) => follow_directory(view, n, *trust),
+        Fact::RemovalsHeld(held) => held.iter().for_each(|held| observe_held_removal(view, n, held)),
         Fact::ClusterProtocol(version) => observe_adoption(view, n, *version),
         Fact::ClocksCompared(clocks) => observe_clocks(view.recorder, n, clocks),
         Fact::RingAdopted(record) => {
@@ -83,6 +85,7 @@ fn follow_replica_sets(view: &mut View<'_>, record: &Arc<Record>) {
         view.recorder.sometimes_if(Situation::Succeeded, has_replaced);
     }
     view.recorder.log(|| view.oracle.summarize(record));
+    check_automatic_removals(view, record);
     for slot in view.oracle.follow(record) {
         view.recorder.sometimes(Situation::ReplicaSetChanged);
         view.recorder.log(|| format!("key {slot} is on nodes {:?}", view.oracle.slots[slot].nodes));
@@ -90,6 +93,35 @@ fn follow_replica_sets(view: &mut View<'_>, record: &Arc<Record>) {
             .verify(Invariant::MovesKeepAckedWrites, moves_keep_acked_writes::check(view.oracle, slot));
         view.oracle.rebase_guarantees(slot);
     }
+}
+
+/// Checks the members that `record` removes although no operator has asked for that.
+fn check_automatic_removals(view: &mut View<'_>, record: &Record) {
+    let before = &view.oracle.newest;
+    if record.changes != before.changes {
+        return;
+    }
+    for node in before.outgoing_members().filter(|node| record.entry(node).is_none()) {
+        let removed = view.oracle.node(&node);
+        let is_cut_off = view.oracle.attrition.cut_off.contains(&removed)
+            && view.nodes[removed].presence != Presence::Gone;
+        view.recorder.sometimes_if(Situation::RemovedWhileCutOff, is_cut_off);
+        view.recorder
+            .sometimes_if(Situation::RemovedAgain, view.profile.is_unattended && !before.removed.is_empty());
+        let result = removals_keep_acked_writes::check(view.oracle, record, removed);
+        view.recorder.verify(Invariant::RemovalsKeepAckedWrites, result);
+    }
+}
+
+/// Observes the alert of node `n` that a member is not removed.
+fn observe_held_removal(view: &mut View<'_>, n: usize, held: &HeldRemoval) {
+    view.recorder.log(|| format!("node {n} warns: {held}"));
+    let Some(member) = view.nodes.iter().position(|node| node.entry.name == held.member) else { return };
+    view.oracle.attrition.alerted.insert(member);
+    let oracle = &*view.oracle;
+    let stays = |other: usize| oracle.is_member(other) && !oracle.newest.is_excluded(&oracle.ids[other]);
+    let has_last_copy = removals_keep_acked_writes::last_copy(oracle, member, stays).is_some();
+    view.recorder.sometimes_if(Situation::LastCopyKept, has_last_copy);
 }
 
 /// Observes a node's verdict on its own directory.

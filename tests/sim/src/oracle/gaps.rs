@@ -42,6 +42,10 @@ pub(crate) struct Attrition {
     pub wiped: BTreeSet<(usize, PartitionId)>,
     /// The partitions that have had a gap without enough sources. Only these may stay unhealed.
     pub blocked: BTreeSet<PartitionId>,
+    /// The nodes that the long cut of the run separates from the others, or will.
+    pub cut_off: BTreeSet<usize>,
+    /// The members that some node has reported as held back from their removal.
+    pub alerted: BTreeSet<usize>,
 }
 
 /// The positions of a Merkle tree.

@@ -65,6 +65,10 @@ pub(crate) struct WriteHistory {
     pub kept_by: Vec<usize>,
     /// The fallback nodes that hold it as a hint.
     pub hinted_at: Vec<usize>,
+    /// Whether it was acknowledged at `quorum`, `local_quorum` or a higher named level.
+    pub has_quorum: bool,
+    /// The nodes that have lost it with their data directories.
+    pub wiped_from: Vec<usize>,
     /// Whether tombstone GC has erased it on some replica, and whether it had been superseded by then.
     pub collected: bool,
     pub must_stay_deleted: bool,

@@ -77,6 +77,11 @@ impl Oracle {
 
     /// Records the loss of a node's data directory.
     pub fn lose_directory(&mut self, node: usize) {
+        for write in 0..self.writes.len() {
+            if self.knows(self.stores[node].durable(self.writes[write].slot), write) {
+                self.writes[write].wiped_from.push(node);
+            }
+        }
         self.stores[node].lose_all();
         self.holes[node] = NodeHoles::default();
         self.attrition
@@ -156,7 +161,7 @@ impl Oracle {
     }
 
     /// Whether a state covers a write, or one that superseded it.
-    fn knows_of(&self, state: &KeyState, write: usize) -> bool {
+    pub fn knows_of(&self, state: &KeyState, write: usize) -> bool {
         self.any_successor(write, |successor| self.knows(state, successor))
     }
 

@@ -342,6 +342,8 @@ impl Oracle {
             held_by: Vec::new(),
             kept_by: Vec::new(),
             hinted_at: Vec::new(),
+            has_quorum: false,
+            wiped_from: Vec::new(),
             collected: false,
             must_stay_deleted: false,
         });

@@ -8,7 +8,8 @@ use std::sync::Arc;
 impl Oracle {
     /// Switches to a newer ring record, and returns the slots whose replica sets have changed.
     pub fn follow(&mut self, record: &Arc<Record>) -> Vec<usize> {
-        // The removal of a replaced member gives up its hints.
+        // The removal of a replaced member gives up its hints. That is no excuse for a write that a quorum
+        // acknowledged: `removals_keep_acked_writes` has required another copy of it.
         for replaced in self.newest.replaced_members().collect::<Vec<_>>() {
             if record.entry(&replaced).is_none() {
                 self.lose_all_hints(self.node(&replaced), false);

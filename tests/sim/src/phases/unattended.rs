@@ -1,6 +1,7 @@
 //! The end of an unattended run: the cluster must heal by itself, as far as the faults have left it sources.
 //!
-//! Deliberately absent: every operator command, and the restart of a node that has stopped.
+//! Deliberately absent: the restart of a node that has stopped, and every operator command but the one that
+//! the alert of a held removal names.
 
 use super::availability::{self, get_of_all};
 use super::recovery::{self, AGREEMENT_US};
@@ -18,6 +19,7 @@ use crate::setup::REMOVE_AFTER_MS;
 use crate::workloads::history;
 use crate::world::World;
 use anser_model::operation::Command;
+use anser_model::ring::{Change, MemberChange, MemberChanges};
 use anser_model::{KeyState, Level};
 
 /// Time limit for healing. Gaps that overlap wait 90 s for each other, and a move may follow.
@@ -68,7 +70,7 @@ pub(super) fn check_stuck(world: &mut World) {
     }
 }
 
-/// Requires the removal of the dead members, and the convergence that it allows.
+/// Requires the removal of the dead members outside the guard, and the convergence that it allows.
 pub(super) fn converge(world: &mut World) {
     let cluster = &mut world.cluster;
     // A run without removal has shown that healing does not depend on it. Now the setting changes.
@@ -78,9 +80,10 @@ pub(super) fn converge(world: &mut World) {
             cluster.restart(n, 10 * MS);
         }
     }
+    await_joins(world, Invariant::HealingCompletes, AGREEMENT_US, only_guarded_members_remain);
+    remove_guarded_members(world);
     await_joins(world, Invariant::HealingCompletes, AGREEMENT_US, |cluster| {
-        let is_gone = |n: &usize| cluster.nodes[*n].presence == Presence::Gone;
-        if let Some(n) = cluster.oracle.members().into_iter().find(is_gone) {
+        if let Some(n) = dead_members(cluster).first() {
             return Err(format!("the dead node {n} is still a member"));
         }
         conditions::views_agree(cluster)?;
@@ -89,6 +92,46 @@ pub(super) fn converge(world: &mut World) {
     });
     recovery::await_removed_nodes(world);
     recovery::converge(world);
+}
+
+fn dead_members(cluster: &Cluster) -> Vec<usize> {
+    let is_gone = |n: &usize| cluster.nodes[*n].presence == Presence::Gone;
+    cluster.oracle.members().into_iter().filter(is_gone).collect()
+}
+
+/// Every live member must have confirmed. A dead one may remain only if it has raised an alert, and could
+/// have met a quorum with nodes that were dead or wiped before they confirmed.
+fn only_guarded_members_remain(cluster: &Cluster) -> Result<(), String> {
+    let record = &cluster.oracle.newest;
+    let dead = dead_members(cluster);
+    for n in cluster.oracle.members() {
+        let node = &cluster.nodes[n];
+        if !dead.contains(&n) {
+            if record.confirmations.awaited_from(&node.entry.member).is_some() {
+                return Err(format!("node {n} has not confirmed"));
+            }
+        } else if record.held_removal(&node.id(), |_| false).is_none() {
+            return Err(format!("the dead node {n} is outside the guard, but still a member"));
+        } else if !cluster.oracle.attrition.alerted.contains(&n) {
+            return Err(format!("the removal of node {n} is held, but raises no alert"));
+        }
+    }
+    Ok(())
+}
+
+/// Acts on the alerts, since tombstone GC waits for the dead members.
+fn remove_guarded_members(world: &mut World) {
+    let end = world.cluster.now() + AGREEMENT_US;
+    while world.cluster.now() < end && world.cluster.recorder.violation().is_none() {
+        let cluster = &mut world.cluster;
+        let dead = dead_members(cluster);
+        let at = cluster.oracle.members().into_iter().find(|n| cluster.nodes[*n].up);
+        let Some(at) = at.filter(|_| !dead.is_empty()) else { return };
+        let changes = dead.iter().map(|n| (cluster.nodes[*n].entry.name.clone(), MemberChange::RemoveDead));
+        let changes = MemberChanges { changes: changes.collect(), since: None, fewer_replicas: false };
+        operator::request_change(cluster, at, JOIN_US / MS, Change::Members(changes));
+        world.run_for(JOIN_US);
+    }
 }
 
 fn is_healed(cluster: &Cluster) -> Result<(), String> {

@@ -90,6 +90,8 @@ pub(crate) enum Kind {
     Swizzle,
     /// A network partition that lasts from tens of seconds to half an hour.
     LongPartition,
+    /// Two members of a data centre are cut off for longer than their removal takes, one after the other.
+    LongCut,
     /// A node is upgraded to the newest protocol version. In profiles with this fault, some nodes may start
     /// on an older one.
     Upgrade,
@@ -128,6 +130,7 @@ impl Kind {
         match self {
             Kind::Partition
             | Kind::LongPartition
+            | Kind::LongCut
             | Kind::OneWay
             | Kind::LongCrash
             | Kind::Grey
@@ -229,6 +232,7 @@ impl Kind {
             | Kind::ChangeRegisterReplicas
             | Kind::ChangeMembers
             | Kind::Join
+            | Kind::LongCut
             | Kind::LongPartition => false,
         }
     }

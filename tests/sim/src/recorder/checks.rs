@@ -74,6 +74,7 @@ names! {
         SnapshotsAreConsistent = "snapshots_are_consistent",
         RingVersionsGrow = "ring_versions_grow",
         MovesKeepAckedWrites = "moves_keep_acked_writes",
+        RemovalsKeepAckedWrites = "removals_keep_acked_writes",
         MovesComplete = "moves_complete",
         OneRecordPerVersion = "one_record_per_version",
         VotersCanVote = "voters_can_vote",

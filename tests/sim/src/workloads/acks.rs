@@ -24,6 +24,7 @@ pub(super) fn acknowledge(env: &mut Env<'_>, write: usize, level: Level, receipt
     let result = acks_survive_replica_loss::check(env.oracle, write, guarantee.needed);
     env.recorder.verify(Invariant::AcksSurviveReplicaLoss, result);
     env.oracle.acknowledge(write, guarantee, env.recorder.now(), held_by);
+    env.oracle.writes[write].has_quorum = !matches!(level, Level::Count(_) | Level::LocalOne);
     if fallbacks > 0 {
         env.oracle.record_hints(write);
     }
