@@ -43,10 +43,10 @@ jobs:
       matrix:
         # All stages together exceed the time limit of one job.
         stages:
-          - simulator
+          - simulator torture
           - mutations storage fuzzers
           # The kubelets of the stage `kubernetes` need cgroup v1, which these runners lack.
-          - --except simulator mutations storage fuzzers kubernetes
+          - --except simulator torture mutations storage fuzzers kubernetes
     steps:
       - uses: actions/checkout@v4
         with:

@@ -4,7 +4,7 @@
  * applies to a call (pread, pwrite, sync, flock) on a file whose path contains PATH, if the call touches the bytes FROM
  * to TO. WHAT is an errno, or 0 to block for as long as the rule exists. `flock` rules apply only to read-only
  * descriptors, on which a network file system refuses exclusive locks. Each injected fault appends a dot to a file with
- * the name of the rules file and the extension ".met". A rule for the call `slow` delays each sync by WHAT ms. */
+ * the name of the rules file and the extension ".met". */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -53,13 +53,6 @@ static int fails(const char *call, int fd, long long at, long long length) {
     return what > 0;
 }
 
-/* Sleeps if a rule makes the syncs of this file slow. */
-static void delay_sync(int fd) {
-    const char *rules = getenv("FAULTY_RULES");
-    int delay_ms = rules ? rule(rules, "slow", fd, 0, 1) : -1;
-    if (delay_ms > 0) usleep(delay_ms * 1000);
-}
-
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
 
 ssize_t pread64(int fd, void *to, size_t length, off64_t at) {
@@ -71,12 +64,10 @@ ssize_t pwrite64(int fd, const void *from, size_t length, off64_t at) {
 }
 
 int fdatasync(int fd) {
-    delay_sync(fd);
     return fails("sync", fd, 0, 1) ? -1 : REAL(fdatasync)(fd);
 }
 
 int fsync(int fd) {
-    delay_sync(fd);
     return fails("sync", fd, 0, 1) ? -1 : REAL(fsync)(fd);
 }
 

@@ -1,0 +1,145 @@
+"""Sends each request through a client that is chosen at random, and records it in the key's history."""
+
+import itertools
+import math
+import random
+import threading
+import time
+from collections import defaultdict
+from dataclasses import replace
+from pathlib import Path
+
+from calls import Client, Refused, Request, Unknown, expand, label_of
+from cluster import Cluster
+from history import Failure, Key, Operation, Outcome, now
+from http_client import HttpClient
+from network import Host
+from redis_client import RedisClient
+from sdk_client import SdkClient
+
+INTERFACES = {kind.interface: kind for kind in (SdkClient, HttpClient, RedisClient)}
+# Each host has one long-lived client of each interface. A short-lived one starts whenever all are busy, and
+# for this share of the other requests.
+SHORT_LIVED_SHARE = 0.06
+SHORT_LIVED_REQUESTS_MAX = 12
+# The share of requests that may also go to a node that is down or frozen.
+BLIND_SHARE = 0.1
+ANSWERS_WITHIN_S = 90
+RETRY_PAUSE_S = 0.3
+
+
+class Clients:
+    def __init__(self, cluster: Cluster, driver: Path) -> None:
+        self.cluster = cluster
+        self.driver = driver
+        self.lock = threading.Lock()
+        self.numbers = itertools.count(1)
+        self.idle: defaultdict[tuple[str, Host], list[Client]] = defaultdict(list)
+        self.long_lived: dict[tuple[str, Host], Client] = {}
+        self.requests_left: dict[Client, float] = {}
+
+    def send(self, key: Key, request: Request, chance: random.Random, interface: str = "") -> Operation:
+        """Sends a request through a client that supports it, and adds it to the history."""
+        operation = self.send_unrecorded(request, chance, interface)
+        key.operations.append(operation)
+        return operation
+
+    def send_unrecorded(
+        self, request: Request, chance: random.Random, interface: str = "", site: str = ""
+    ) -> Operation:
+        suitable = [name for name, kind in INTERFACES.items() if request.action in kind.actions]
+        interface = interface or chance.choice(suitable)
+        client = self.borrow(interface, self.choose_host(interface, chance, site), chance)
+        try:
+            return perform(client, request)
+        finally:
+            self.give_back(client)
+
+    def insist(self, request: Request, chance: random.Random, site: str = "") -> Operation:
+        """Repeats a read, through one client after another, until the healthy cluster answers it."""
+        deadline = now() + ANSWERS_WITHIN_S
+        while not (read := self.send_unrecorded(request, chance, site=site)).is_ok:
+            if now() > deadline:
+                raise Failure(f"{request.keyspace.name}/{request.key} cannot be read: {read}")
+            time.sleep(RETRY_PAUSE_S)
+        return read
+
+    def choose_host(self, interface: str, chance: random.Random, site: str = "") -> Host:
+        if interface == "sdk":
+            hosts = self.cluster.applications
+        else:
+            members = self.cluster.members
+            running = [machine for machine in members if machine.is_running]
+            hosts = [one.host for one in (running if running and chance.random() > BLIND_SHARE else members)]
+        return chance.choice([host for host in hosts if host.site == site] or hosts)
+
+    def create(self, interface: str, host: Host) -> Client:
+        if interface == "sdk":
+            return self.create_sdk(host)
+        return (HttpClient if interface == "http" else RedisClient)(host, next(self.numbers))
+
+    def create_sdk(self, host: Host) -> SdkClient:
+        return SdkClient(host, next(self.numbers), self.sdk_command, self.cluster.logs / "sdk.log")
+
+    def sdk_command(self, host: Host) -> list[str]:
+        files = [self.cluster.certs / name for name in ("ca.pem", "client.pem", "client.key")]
+        return [str(self.driver), *map(str, files), *self.cluster.addresses_for(host)]
+
+    def borrow(self, interface: str, host: Host, chance: random.Random) -> Client:
+        with self.lock:
+            idle = self.idle[interface, host]
+            if idle and chance.random() > SHORT_LIVED_SHARE:
+                return idle.pop(chance.randrange(len(idle)))
+            client = self.create(interface, host)
+            is_long_lived = self.long_lived.setdefault((interface, host), client) is client
+            self.requests_left[client] = (
+                math.inf if is_long_lived else chance.randint(1, SHORT_LIVED_REQUESTS_MAX)
+            )
+            return client
+
+    def give_back(self, client: Client) -> None:
+        with self.lock:
+            self.requests_left[client] -= 1
+            if self.requests_left[client] > 0:
+                self.idle[client.interface, client.host].append(client)
+                return
+            del self.requests_left[client]
+        client.close()
+
+    def veterans(self) -> list[Client]:
+        """The long-lived clients whose hosts still exist. Use them only while no workload runs."""
+        hosts = self.cluster.applications + [machine.host for machine in self.cluster.members]
+        return [client for client in self.long_lived.values() if client.host in hosts]
+
+    def close(self) -> None:
+        for client in self.requests_left:
+            client.close()
+
+
+def perform(client: Client, request: Request) -> Operation:
+    operation = describe(client, request, now())
+    try:
+        operation.result = client.perform(replace(request, value=expand(request.value)))
+        if request.action == "get" or request.action == "swap":
+            operation.result = sorted(map(label_of, operation.result))
+    except (Refused, Unknown) as error:
+        operation.outcome = Outcome.REFUSED if isinstance(error, Refused) else Outcome.UNKNOWN
+        operation.result = str(error)
+    operation.ended = now()
+    return operation
+
+
+def describe(client: Client, request: Request, started: float) -> Operation:
+    return Operation(
+        request.action,
+        started,
+        now(),
+        value=request.value,
+        ttl_ms=request.ttl_ms,
+        accounts=request.accounts,
+        amount=request.amount,
+        client=client.name,
+        interface=client.interface,
+        host=client.host.name,
+        site=client.host.site,
+    )

@@ -1,0 +1,293 @@
+"""The faults. Each is a task that injects itself, waits, and ends; any of them may overlap."""
+
+import random
+import shutil
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import NamedTuple
+
+import damage
+from cluster import TICK_S, Cluster, Task
+from history import now
+from machine import Machine, fail_power
+from network import Host, Impairment
+
+OUTAGE_S = (2, 16)
+# Longer than two replacements and removals in a row, and than the retention of tombstones.
+LONG_OUTAGE_S = (50, 75)
+BOOT_S = (0, 1)
+SLOW_BOOT_S = (10, 20)
+CLOCK_ERRORS_S = [0.3, 0.9, 3, 30, 1200]
+LINK_DELAY_S = (0.05, 0.9)
+LINK_LOSSES = [0, 0, 0.05, 0.3]
+SYNC_DELAYS_S = [0.05, 0.2, 3]
+# Less than the node's reserve, and nothing.
+FREE_BYTES = [100 << 20, 0]
+
+
+class Scene(NamedTuple):
+    """What one fault acts on, with its own random numbers."""
+
+    name: str
+    cluster: Cluster
+    chance: random.Random
+
+    def event(self, details: str) -> AbstractContextManager[None]:
+        return self.cluster.event(self.name, details)
+
+    def duration(self, bounds: tuple[float, float] = OUTAGE_S) -> float:
+        return round(self.chance.uniform(*bounds), 1)
+
+    def machine(self) -> Machine:
+        return self.chance.choice(self.cluster.machines)
+
+    def member(self) -> Machine:
+        """A member, and if possible one that runs."""
+        members = self.cluster.members
+        return self.chance.choice([machine for machine in members if machine.is_running] or members)
+
+    def area(self, around: Host, scopes: list[str]) -> tuple[str, Callable[[Host], bool]]:
+        """The name of a host, zone, site or the whole cluster, and a test for its hosts."""
+        match self.chance.choice(scopes):
+            case "host":
+                return around.name, lambda host: host is around
+            case "site" if len(self.cluster.sites) > 1:
+                return f"site {around.site}", lambda host: host.site == around.site
+            case "zone" | "site":
+                zone = (around.site, around.zone)
+                return f"zone {'/'.join(zone)}", lambda host: (host.site, host.zone) == zone
+            case _:
+                return "all machines", lambda _: True
+
+    def impair(self, details: str, impairment: Impairment, seconds: float) -> Task:
+        office = self.cluster.office
+        applies = impairment.applies
+        impairment.applies = lambda source, target: office not in (source, target) and applies(source, target)
+        with self.event(f"{details} for {seconds} s"), self.cluster.network.impaired(impairment):
+            yield seconds
+
+
+def kill(scene: Scene) -> Task:
+    machine = scene.machine()
+    seconds = scene.duration()
+    with scene.event(f"{machine.name} for {seconds} s"):
+        machine.kill(seconds)
+        yield seconds
+
+
+def restart(scene: Scene) -> Task:
+    machine = scene.machine()
+    seconds = scene.duration()
+    with scene.event(f"{machine.name} for {seconds} s"):
+        machine.stop(seconds)
+        yield seconds
+
+
+def pause(scene: Scene) -> Task:
+    machine = scene.machine()
+    seconds = scene.duration()
+    with scene.event(f"{machine.name} for {seconds} s"):
+        machine.pause(seconds)
+        yield seconds
+
+
+def power_failure(scene: Scene, harm: damage.Harm | None = None) -> Task:
+    """The machines of an area lose their power, and one of them is slow to boot."""
+    centre = scene.member()
+    name, contains = scene.area(centre.host, ["host", "zone", "site", "all", "all"])
+    machines = [machine for machine in scene.cluster.machines if contains(machine.host)]
+    slow = scene.chance.choice([machine for machine in machines if machine is not centre] or machines)
+    seconds = scene.duration(SLOW_BOOT_S)
+    with scene.event(f"{name}; {slow.name} boots after {seconds} s"):
+        fail_power(machines)
+        if harm:
+            damage_directory(scene, centre, harm)
+        for machine in machines:
+            machine.boot_at = now() + (seconds if machine is slow else scene.duration(BOOT_S))
+        yield seconds
+
+
+def cut_link(scene: Scene) -> Task:
+    first, second = (machine.host for machine in scene.chance.sample(scene.cluster.machines, 2))
+    is_one_way = scene.chance.random() < 0.3
+    links = [(first, second)] if is_one_way else [(first, second), (second, first)]
+    details = f"from {first.name} to {second.name}" + ("" if is_one_way else " and back")
+    seconds = scene.duration(LONG_OUTAGE_S if scene.chance.random() < 0.1 else OUTAGE_S)
+    yield from scene.impair(details, Impairment(lambda *link: link in links, loss=1), seconds)
+
+
+def cut(scene: Scene, bounds: tuple[float, float] = OUTAGE_S) -> Task:
+    """Cuts an area off, together with its clients."""
+    name, contains = scene.area(scene.machine().host, ["host", "zone", "site"])
+    impairment = Impairment(lambda source, target: contains(source) != contains(target), loss=1)
+    yield from scene.impair(name, impairment, scene.duration(bounds))
+
+
+def long_cut(scene: Scene) -> Task:
+    return cut(scene, LONG_OUTAGE_S)
+
+
+def slow_link(scene: Scene) -> Task:
+    """Congests the link of an area or of a client's host, in one direction or both."""
+    is_client = scene.chance.random() < 0.5
+    around = scene.chance.choice(scene.cluster.applications) if is_client else scene.machine().host
+    name, contains = scene.area(around, ["host"] if is_client else ["host", "zone", "site"])
+    direction = scene.chance.choice(["to", "from", "to and from"])
+
+    def applies(source: Host, target: Host) -> bool:
+        crosses = contains(source) != contains(target)
+        return crosses and ("to" if contains(target) else "from") in direction.split()
+
+    impairment = Impairment(applies, scene.chance.uniform(*LINK_DELAY_S), scene.chance.choice(LINK_LOSSES))
+    details = f"{impairment.delay_s:.2f} s and {impairment.loss:.0%} loss {direction} {name}"
+    yield from scene.impair(details, impairment, scene.duration())
+
+
+def shift_clock(scene: Scene, host: Host) -> Task:
+    error_s = scene.chance.choice(CLOCK_ERRORS_S) * scene.chance.choice([-1, 1])
+    seconds = scene.duration()
+    with scene.event(f"{host.name} by {error_s:+} s for {seconds} s"):
+        host.shift_clock(error_s)
+        yield seconds
+        host.shift_clock(0)
+
+
+def wrong_clock(scene: Scene) -> Task:
+    is_client = scene.chance.random() < 0.25
+    return shift_clock(
+        scene, scene.chance.choice(scene.cluster.applications) if is_client else scene.machine().host
+    )
+
+
+def slow_disk(scene: Scene) -> Task:
+    machine = scene.machine()
+    delay_s = scene.chance.choice(SYNC_DELAYS_S)
+    seconds = scene.duration()
+    with scene.event(f"{machine.name}, {delay_s} s for each sync, for {seconds} s"):
+        machine.host.delay_syncs(delay_s)
+        yield seconds
+        machine.host.delay_syncs(0)
+
+
+def full_disk(scene: Scene) -> Task:
+    machine = scene.machine()
+    free_bytes = scene.chance.choice(FREE_BYTES)
+    seconds = scene.duration()
+    with scene.event(f"{machine.name}, {free_bytes >> 20} MiB free, for {seconds} s"):
+        machine.disk.fill(free_bytes)
+        machine.is_disk_full = machine.is_disk_full or free_bytes == 0
+        yield seconds
+        if not machine.is_terminated:
+            machine.disk.free()
+        # A start that has met the full disk may take a moment to fail.
+        yield OUTAGE_S[0]
+        machine.is_disk_full = machine.disk.filler.exists()
+
+
+def damage_directory(scene: Scene, machine: Machine, harm: damage.Harm) -> None:
+    files = sorted(file for file in machine.data.rglob("*") if file.is_file())
+    file, description = damage.damage(files, harm, scene.chance)
+    with scene.event(f"{machine.name}, {file.relative_to(machine.data)}: {description}"):
+        machine.note(f"{file}: {description}")
+
+
+def damage_machines(scene: Scene, machines: list[Machine], harms: list[damage.Harm]) -> Task:
+    """Kills the nodes, and damages a file of each before it starts again."""
+    seconds = scene.duration()
+    with scene.event(f"{', '.join(machine.name for machine in machines)} killed for {seconds} s"):
+        for machine in machines:
+            machine.kill(seconds)
+            machine.disk.sync()
+            damage_directory(scene, machine, scene.chance.choice(harms))
+        yield seconds
+
+
+def bit_rot(scene: Scene) -> Task:
+    return damage_machines(scene, [scene.member()], [damage.flip_bit, damage.zero_block])
+
+
+def bit_rot_everywhere(scene: Scene) -> Task:
+    return damage_machines(scene, scene.cluster.members, [damage.flip_bit])
+
+
+def lost_file(scene: Scene) -> Task:
+    return damage_machines(scene, [scene.member()], [damage.truncate, damage.delete])
+
+
+def damaging_power_failure(scene: Scene) -> Task:
+    return power_failure(scene, damage.flip_bit)
+
+
+def lost_disk(scene: Scene) -> Task:
+    machine = scene.member()
+    seconds = scene.duration()
+    with scene.event(f"{machine.name} starts with an empty disk after {seconds} s"):
+        machine.kill(seconds)
+        shutil.rmtree(machine.data)
+        machine.disk.sync()
+        yield seconds
+
+
+def lost_machine(scene: Scene) -> Task:
+    """A machine ends without its hook. The cluster must replace and remove its member."""
+    machine = scene.member()
+    seconds = scene.duration()
+    with scene.event(f"{machine.name}; its successor is launched after {seconds} s"):
+        scene.cluster.terminate(machine)
+        yield seconds
+        scene.cluster.launch_beside(machine)
+
+
+def join_and_leave(scene: Scene) -> Task:
+    """A new machine joins, and then an old one leaves."""
+    old = scene.member()
+    new = scene.cluster.launch_beside(old)
+    with scene.event(f"{new.name} joins, and then {old.name} leaves"):
+        while not new.has_joined and not new.is_terminated:
+            yield TICK_S
+        # A machine that was lost meanwhile has a successor of its own, so the new one is surplus.
+        yield from scene.cluster.retire(new if old.is_terminated else old)
+
+
+def early_leave(scene: Scene) -> Task:
+    """A new machine runs its termination hook before it has joined."""
+    new = scene.cluster.launch_beside(scene.member())
+    seconds = scene.duration()
+    with scene.event(f"{new.name} is launched, and leaves after {seconds} s"):
+        yield seconds
+        yield from scene.cluster.retire(new)
+
+
+def wrong_issuer_clock(scene: Scene) -> Task:
+    return shift_clock(scene, scene.cluster.office)
+
+
+class Fault(NamedTuple):
+    inject: Callable[[Scene], Task]
+    weight: int
+    # A storm has at most one fault of each group. The manual promises to survive one loss of data at a time.
+    group: str = ""
+
+
+FAULTS = {
+    "kill": Fault(kill, 4),
+    "restart": Fault(restart, 1),
+    "pause": Fault(pause, 2),
+    "power_failure": Fault(power_failure, 2),
+    "cut_link": Fault(cut_link, 2),
+    "cut": Fault(cut, 3),
+    "long_cut": Fault(long_cut, 1, "long"),
+    "slow_link": Fault(slow_link, 3),
+    "wrong_clock": Fault(wrong_clock, 2),
+    "slow_disk": Fault(slow_disk, 1),
+    "full_disk": Fault(full_disk, 2),
+    "bit_rot": Fault(bit_rot, 2, "loss"),
+    "lost_disk": Fault(lost_disk, 1, "loss"),
+    "lost_machine": Fault(lost_machine, 1, "loss"),
+    "join_and_leave": Fault(join_and_leave, 1, "members"),
+    "damaging_power_failure": Fault(damaging_power_failure, 2, "loss"),
+    "bit_rot_everywhere": Fault(bit_rot_everywhere, 1, "loss"),
+    "lost_file": Fault(lost_file, 1, "loss"),
+    "early_leave": Fault(early_leave, 1, "members"),
+    "wrong_issuer_clock": Fault(wrong_issuer_clock, 1),
+}

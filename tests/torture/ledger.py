@@ -1,0 +1,87 @@
+"""Judges the histories of the keys. It knows only what the clients saw, and trusts no report of the nodes."""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
+
+from check_bank import check_bank
+from check_types import check_collection, check_counter, check_queue
+from check_values import check_expiring, check_limiter, check_value
+from exemptions import exemption_for
+from history import Event, Key, Outcome, Source, Violation
+
+CHECKERS: dict[str, Callable[[Key], Iterator[Violation]]] = {
+    "value": check_value,
+    "expiring": check_expiring,
+    "limiter": check_limiter,
+    "counter": check_counter,
+    "collection": check_collection,
+    "queue": check_queue,
+    "bank": check_bank,
+}
+READS = {"get", "count", "elements", "audit", "ttl"}
+EXEMPT_SHARE_MAX = 0.05
+# In a workload with fewer keys, a single one would decide. Its keys count only towards the share of the run.
+WORKLOAD_KEYS_MIN = 100
+
+
+def violations(key: Key, events: list[Event]) -> list[Violation]:
+    """The violations in a key's history that no exemption covers."""
+    return [found for found in CHECKERS[key.kind](key) if not exemption_for(found, events)]
+
+
+class Totals:
+    """Counts the keys and outcomes of a whole run, to tell whether the run has tested anything."""
+
+    def __init__(self) -> None:
+        self.keys: Counter[str] = Counter()
+        self.exempt_keys: Counter[str] = Counter()
+        self.exemptions: Counter[str] = Counter()
+        self.outcomes: defaultdict[str, Counter[Outcome]] = defaultdict(Counter)
+        # The acknowledged writes of a workload, or for watches and backups their results with a value.
+        self.acknowledged: Counter[str] = Counter()
+
+    def add(self, key: Key, events: list[Event]) -> None:
+        exemptions = {exemption_for(found, events) for found in CHECKERS[key.kind](key)}
+        names = [exemption.name for exemption in exemptions if exemption]
+        self.keys[key.workload] += 1
+        self.exempt_keys[key.workload] += bool(names)
+        self.exemptions.update(names)
+        self.count_operations(key)
+
+    def count_operations(self, key: Key) -> None:
+        for operation in key.operations:
+            if operation.source is Source.BACKUP:
+                self.acknowledged["backups"] += bool(operation.result)
+            elif operation.source is Source.WATCH:
+                self.acknowledged["watches"] += bool(operation.result)
+            elif operation.action not in READS:
+                self.outcomes[key.workload][operation.outcome] += 1
+                if operation.is_ok and key.workload != "watches":
+                    self.acknowledged[key.workload] += 1
+
+    def idle_workloads(self, names: Iterable[str]) -> list[str]:
+        return [
+            f"the workload {name} has acknowledged nothing" for name in names if not self.acknowledged[name]
+        ]
+
+    def problems(self, workloads: Iterable[str]) -> list[str]:
+        found = self.idle_workloads(workloads)
+        shares = [("the run", self.exempt_keys.total(), self.keys.total())]
+        for name, keys in self.keys.items():
+            if keys >= WORKLOAD_KEYS_MIN:
+                shares.append((f"the workload {name}", self.exempt_keys[name], keys))
+        for subject, exempt, keys in shares:
+            if exempt > EXEMPT_SHARE_MAX * keys:
+                found.append(f"exemptions cover {exempt} of the {keys} keys of {subject}")
+        return found
+
+    def __str__(self) -> str:
+        lines = []
+        for name, keys in sorted(self.keys.items()):
+            writes = ", ".join(f"{self.outcomes[name][outcome]} {outcome.value}" for outcome in Outcome)
+            lines.append(f"{name}: {keys} keys, {self.exempt_keys[name]} exempt; writes: {writes}")
+        lines.append(
+            f"{self.acknowledged['watches']} reports of watches, {self.acknowledged['backups']} restored keys"
+        )
+        lines += [f"exemption {name}: {count}" for name, count in sorted(self.exemptions.items())]
+        return "\n".join(lines)

@@ -1,0 +1,164 @@
+"""A machine: a host, a disk, and a node under a supervisor that starts it whenever the machine is up."""
+
+import math
+import shutil
+import signal
+from pathlib import Path
+
+import processes
+
+from disk import Disk
+from history import Failure, now
+from http_client import API_PORT, HEALTH_PORT, Response, health_page
+from network import Host
+from redis_client import PORT as REDIS_PORT
+
+QUIC_PORT = 7400
+# The name of all machines, as in deploy/docs/autoscaling.md.
+SEEDS_NAME = "anser.test"
+SEEDS = f"{SEEDS_NAME}:{QUIC_PORT}"
+RESTART_PAUSE_S = 2
+STOPS_WITHIN_S = 90
+# A node whose disk fills within this time of its start may still be opening its store.
+OPENS_WITHIN_S = 30
+LOG_LINES_SHOWN = 8
+
+
+class Machine:
+    def __init__(self, anser: Path, host: Host, directory: Path, log: Path, timers: dict[str, str]) -> None:
+        self.anser = anser
+        self.host = host
+        self.name = host.name
+        self.directory = directory
+        self.log = log
+        directory.mkdir()
+        self.token = Path(shutil.copy(directory.with_name("certs") / "token", directory))
+        self.disk = Disk(directory / "disk")
+        self.data = self.disk.root / "data"
+        self.settings = timers | {
+            "ANSER_NODE_DATA_DIR": str(self.data),
+            "ANSER_LISTEN_HTTP": f"127.0.0.1:{HEALTH_PORT}",
+            "ANSER_LISTEN_API": f"127.0.0.1:{API_PORT}",
+            "ANSER_LISTEN_REDIS": f"127.0.0.1:{REDIS_PORT}",
+        }
+        self.process: processes.Process | None = None
+        self.started = now()
+        # The machine is down until `boot_at`, and frozen until `resume_at`.
+        self.boot_at = now()
+        self.resume_at: float | None = None
+        self.stop_by: float | None = None
+        self.is_disk_full = False
+        self.refused_starts = 0
+        # The latest answer to the load balancer's health check.
+        self.readiness = Response(0, "")
+        self.joined = math.inf
+        self.is_leaving = False
+        self.is_terminated = False
+
+    @property
+    def has_joined(self) -> bool:
+        return self.joined < math.inf
+
+    @property
+    def is_running(self) -> bool:
+        return self.process is not None and self.resume_at is None and self.stop_by is None
+
+    def supervise(self) -> None:
+        if self.process and self.process.poll() is not None:
+            self.note_exit(self.process.returncode)
+        if self.process and self.resume_at is not None and now() >= self.resume_at:
+            self.process.send_signal(signal.SIGCONT)
+            self.resume_at = None
+        if self.stop_by is not None and now() > self.stop_by:
+            raise Failure(f"{self.name} has not stopped within {STOPS_WITHIN_S} s of SIGTERM")
+        if not self.process and now() >= self.boot_at:
+            self.start()
+
+    def start(self) -> None:
+        command: list[str | Path] = [self.anser, "node", "--token-file", self.token, "--seeds", SEEDS]
+        command += ["--dc", self.host.site, "--zone", self.host.zone, "--dir", self.directory]
+        self.note("the node starts")
+        with self.host.entered():
+            self.process = processes.start(command, self.log, self.host.environment | self.settings)
+        self.started = now()
+
+    def note_exit(self, status: int) -> None:
+        # A node that has not answered yet may not have installed its signal handler.
+        is_stopped = status == 0 or (status == -signal.SIGTERM and self.readiness.status == 0)
+        if self.is_disk_full and now() - self.started < OPENS_WITHIN_S and self.readiness.status != 200:
+            # This is the exemption `START_ON_FULL_DISK`.
+            self.refused_starts += 1
+            self.boot_at = max(self.boot_at, now() + RESTART_PAUSE_S)
+        elif self.stop_by is None or not is_stopped:
+            tail = self.log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
+            raise Failure("\n  ".join([f"{self.name} has exited with status {status}:", *tail]))
+        self.forget_process()
+
+    def forget_process(self) -> None:
+        self.process = None
+        self.resume_at = None
+        self.stop_by = None
+        self.readiness = Response(0, "")
+
+    def kill(self, down_s: float) -> None:
+        """Sends SIGKILL, and keeps the machine down for at least that long."""
+        if self.process:
+            self.note("SIGKILL")
+            status = processes.kill(self.process)
+            if status != -signal.SIGKILL:
+                self.note_exit(status)
+        self.forget_process()
+        self.boot_at = max(self.boot_at, now() + down_s)
+
+    def stop(self, down_s: float) -> None:
+        """Sends SIGTERM to a running node, without waiting for its end."""
+        if self.process and self.is_running:
+            self.note("SIGTERM")
+            self.process.terminate()
+            self.stop_by = now() + STOPS_WITHIN_S
+        self.boot_at = max(self.boot_at, now() + down_s)
+
+    def pause(self, seconds: float) -> None:
+        if self.process:
+            self.note("SIGSTOP")
+            self.process.send_signal(signal.SIGSTOP)
+            self.resume_at = max(self.resume_at or 0, now() + seconds)
+
+    def terminate(self) -> None:
+        self.kill(math.inf)
+        self.is_terminated = True
+        self.disk.destroy()
+
+    def page(self, path: str) -> Response:
+        return health_page(self.host, path)
+
+    def metric(self, name: str) -> float:
+        """The sum of a metric's series, or infinity if the node does not report it."""
+        lines = self.page("/metrics").text.splitlines()
+        samples = [float(line.split()[-1]) for line in lines if line.startswith((f"{name} ", f"{name}{{"))]
+        return sum(samples) if samples else math.inf
+
+    def start_hook(self, *words: str) -> processes.Process:
+        """Starts a command on this machine, with nothing but the node's own files."""
+        command: list[str | Path] = [self.anser, *words, "--config", self.directory / "node.toml"]
+        with self.host.entered():
+            return processes.start(command, self.log.with_suffix(".hooks.log"), self.settings)
+
+    def note(self, text: str) -> None:
+        """Marks the node's log with the time of the schedule."""
+        with self.log.open("a") as log:
+            log.write(f"--- {now():.1f} s: {text}\n")
+
+
+def fail_power(machines: list[Machine]) -> None:
+    """Cuts the power of these machines at once. Each starts again as soon as it is supervised."""
+    # The nodes freeze first, so that none reacts to the errors of its disk.
+    for machine in machines:
+        machine.pause(0)
+    for machine in machines:
+        machine.note("the power fails")
+        machine.disk.cut_power()
+    for machine in machines:
+        machine.kill(0)
+        machine.disk.restore_power()
+        machine.boot_at = now()

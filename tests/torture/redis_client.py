@@ -1,0 +1,210 @@
+"""A client of the Redis gateway."""
+
+import socket
+from collections.abc import Sequence
+from io import BufferedReader
+from typing import Any
+
+from calls import FIELD, Client, Refused, Request, Unknown, connect, is_readable
+from network import Host
+
+PORT = 6379
+Command = Sequence[object]
+
+# The recipient is not declared, so that transfers lock their accounts in any order.
+TRANSFER = """
+    redis.call('SET', KEYS[1], (redis.call('GET', KEYS[1]) or 0) - ARGV[2])
+    return redis.call('INCRBY', ARGV[1], ARGV[2])"""
+AUDIT = "return redis.call('MGET', unpack(KEYS))"
+# Rate limiters whose window begins with the first hit, or at a multiple of its length.
+SLIDING_WINDOW = """
+    local hits = redis.call('INCR', KEYS[1])
+    if hits == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
+    return hits"""
+FIXED_WINDOW = """
+    local hits = redis.call('INCR', KEYS[1])
+    if hits == 1 then
+        local time = redis.call('TIME')
+        local now = time[1] * 1000 + math.floor(time[2] / 1000)
+        redis.call('PEXPIREAT', KEYS[1], string.format('%.0f', now - now % ARGV[1] + ARGV[1]))
+    end
+    return hits"""
+
+
+class ErrorReply(str):
+    pass
+
+
+class RedisClient(Client):
+    interface = "redis"
+    actions = frozenset(
+        "get put delete swap increment count add remove elements pop transfer audit hit ttl".split()
+    )
+
+    def __init__(self, host: Host, number: int) -> None:
+        super().__init__(host, number)
+        self.connection: tuple[socket.socket, BufferedReader] | None = None
+        self.database = 0
+
+    def perform(self, request: Request) -> Any:
+        self.prepare(request.keyspace.database)
+        key = request.key
+        value = request.value
+        match request.action, request.shape:
+            case "get", _:
+                return listed(self.call("GET", key))
+            case "put", _:
+                self.call("SET", key, value, *(["PX", request.ttl_ms] if request.ttl_ms else []))
+            case "delete", _:
+                self.call("DEL", key)
+            case "swap", _:
+                return listed(self.call("SET", key, value, "GET"))
+            case "increment", shape:
+                return self.call("HINCRBY", key, FIELD, 1) if shape == "map" else self.call("INCR", key)
+            case "count", shape:
+                return int((self.call("HGET", key, FIELD) if shape == "map" else self.call("GET", key)) or 0)
+            case "add" | "remove" | "elements", shape:
+                reply = self.call(*collection_command(request))
+                return {"add": None, "remove": bool(reply), "elements": reply}[request.action]
+            case "pop", "blocking":
+                return (self.call("BLPOP", key, "0.3") or [])[1:]
+            case "pop", _:
+                return listed(self.call("LPOP", key))
+            case "transfer", _:
+                self.transfer(request)
+            case "audit", "block":
+                return [int(reply or 0) for reply in self.block(*(["GET", one] for one in request.accounts))]
+            case "audit", _:
+                balances = self.call("EVAL", AUDIT, len(request.accounts), *request.accounts)
+                return [int(balance or 0) for balance in balances]
+            case "hit", _:
+                return self.hit(request)
+            case "ttl", _:
+                return self.call("PTTL", key)
+        return None
+
+    def transfer(self, request: Request) -> None:
+        sender, recipient = request.accounts
+        amount = request.amount
+        if request.shape == "block":
+            self.block(["DECRBY", sender, amount], ["INCRBY", recipient, amount])
+        elif request.shape == "script":
+            self.call("EVAL", TRANSFER, 1, sender, recipient, amount)
+        else:
+            try:
+                self.call("WATCH", sender, recipient)
+                first, second = (int(self.call("GET", account) or 0) for account in request.accounts)
+            except (Refused, Unknown) as error:
+                # Closing the connection ends its watch.
+                self.close()
+                raise Refused(str(error)) from error
+            self.block(["SET", sender, first - amount], ["SET", recipient, second + amount])
+
+    def hit(self, request: Request) -> Any:
+        """Writes a key in one atomic step that leaves it with an expiry time."""
+        key = request.key
+        window_ms = request.ttl_ms
+        draft = f"{key}-draft"
+        match request.shape:
+            case "sliding" | "fixed":
+                script = SLIDING_WINDOW if request.shape == "sliding" else FIXED_WINDOW
+                return self.call("EVAL", script, 1, key, window_ms)
+            case "rename":
+                return self.block(["SET", draft, 1, "PX", window_ms], ["RENAME", draft, key])
+            case "copy":
+                return self.block(["SET", draft, 1, "PX", window_ms], ["COPY", draft, key, "REPLACE"])
+            case _:
+                return self.block(["INCR", key], ["PEXPIRE", key, window_ms])
+
+    def prepare(self, database: int) -> None:
+        # An idle connection is readable only if the node has closed it.
+        if self.connection and is_readable(self.connection[0].fileno()):
+            self.close()
+        if not self.connection:
+            connection = connect(self.host, PORT)
+            self.connection = (connection, connection.makefile("rb"))
+            self.database = 0
+        if database != self.database:
+            try:
+                self.call("SELECT", database)
+            except (Refused, Unknown) as error:
+                self.close()
+                raise Refused(str(error)) from error
+            self.database = database
+
+    def call(self, *words: object) -> Any:
+        return checked(self.exchange([list(words)])[0])
+
+    def block(self, *commands: Command) -> list[Any]:
+        replies = self.exchange([["MULTI"], *commands, ["EXEC"]])
+        if isinstance(replies[0], ErrorReply):
+            raise Unknown(f"the commands may have run without MULTI: {replies}")
+        results: list[Any] | None = checked(replies[-1])
+        if results is None:
+            raise Refused("a watched key has changed")
+        if any(isinstance(result, ErrorReply) for result in results):
+            raise Unknown(f"a part of the block has failed: {results}")
+        return results
+
+    def exchange(self, commands: list[Command]) -> list[Any]:
+        assert self.connection
+        connection, reader = self.connection
+        try:
+            connection.sendall(b"".join(map(encode, commands)))
+            return [read_reply(reader) for _ in commands]
+        except OSError as error:
+            self.close()
+            raise Unknown(f"no reply: {error}") from error
+
+    def close(self) -> None:
+        for part in self.connection or ():
+            part.close()
+        self.connection = None
+
+
+def collection_command(request: Request) -> Command:
+    key = request.key
+    value = request.value
+    commands: dict[str, list[Command]] = {
+        "set": [["SADD", key, value], ["SREM", key, value], ["SMEMBERS", key]],
+        "list": [["RPUSH", key, value], ["LREM", key, 0, value], ["LRANGE", key, 0, -1]],
+        "map": [["HSET", key, value, 1], ["HDEL", key, value], ["HKEYS", key]],
+        "sorted_set": [["ZADD", key, 1, value], ["ZREM", key, value], ["ZRANGE", key, 0, -1]],
+    }
+    return commands[request.shape][["add", "remove", "elements"].index(request.action)]
+
+
+def listed(value: str | None) -> list[str]:
+    return [] if value is None else [value]
+
+
+def checked(reply: Any) -> Any:
+    if isinstance(reply, ErrorReply):
+        raise Unknown(reply) if reply.startswith("UNKNOWN") else Refused(reply)
+    return reply
+
+
+def encode(command: Command) -> bytes:
+    words = [str(word).encode() for word in command]
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+def read_reply(reader: BufferedReader) -> Any:
+    line = reader.readline()
+    if not line.endswith(b"\r\n"):
+        raise ConnectionError("the node closed the connection")
+    kind = line[:1]
+    text = line[1:-2].decode(errors="replace")
+    if kind in b"+-":
+        return text if kind == b"+" else ErrorReply(text)
+    number = int(text)
+    if kind == b":":
+        return number
+    if number < 0:
+        return None
+    if kind == b"*":
+        return [read_reply(reader) for _ in range(number)]
+    data = reader.read(number + 2)
+    if len(data) < number + 2:
+        raise ConnectionError("the node closed the connection")
+    return data[:-2].decode(errors="replace")

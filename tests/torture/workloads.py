@@ -1,0 +1,205 @@
+"""The workloads. Each is a function that takes one step: a request, or a few in a row.
+
+All workers and interfaces share a few current keys. A key is retired after some steps, so that its history
+stays short, and no later write hides a loss.
+"""
+
+import itertools
+import random
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from calls import Request
+from check_bank import BASE, TRANSFERS_MAX
+from clients import Clients
+from history import LINEARIZABLE, SLOPPY, Key, Keyspace, Operation
+
+STEPS_PER_KEY = 20
+SHAPES = ["set", "list", "map", "sorted_set"]
+ACCOUNTS = 5
+# Large values fill the memtables, so that the nodes flush and compact.
+PADDING_BYTES = [0, 0, 0, 0, 100, 2000, 65536]
+TTL_MS = (50, 6000)
+WINDOWS_MS = [10, 25, 50, 100, 250, 1000]
+RECENT_EXPIRING_KEYS = 6
+WATCHED_KEYSPACES = [LINEARIZABLE, SLOPPY]
+
+
+class Keys:
+    """The keys of one episode."""
+
+    numbers = itertools.count(1)
+
+    def __init__(self) -> None:
+        self.lock = threading.Lock()
+        self.all: list[Key] = []
+        self.current: dict[tuple[str, Keyspace, str], tuple[Key, int]] = {}
+        self.expiring: list[Key] = []
+        self.watched: list[Key] = []
+
+    def create(self, workload: str, keyspace: Keyspace, kind: str, shape: str = "") -> Key:
+        key = Key(f"{workload}-{next(self.numbers)}", keyspace, kind, workload, shape)
+        if kind == "bank":
+            key.accounts = tuple(f"{key.name}-{letter}" for letter in "abcdefgh"[:ACCOUNTS])
+        self.all.append(key)
+        return key
+
+    def take(self, workload: str, keyspace: Keyspace, kind: str, shape: str = "") -> tuple[Key, int]:
+        """The current key of this sort, and the number of earlier steps on it."""
+        with self.lock:
+            key, steps = self.current.get((workload, keyspace, shape), (None, STEPS_PER_KEY))
+            if not key or steps >= STEPS_PER_KEY:
+                key = self.create(workload, keyspace, kind, shape)
+                steps = 0
+            self.current[workload, keyspace, shape] = (key, steps + 1)
+            return key, steps
+
+
+class Worker:
+    """One thread of the application."""
+
+    def __init__(self, clients: Clients, keys: Keys, chance: random.Random) -> None:
+        self.clients = clients
+        self.keys = keys
+        self.chance = chance
+
+    def keyspace(self) -> Keyspace:
+        return self.chance.choice([LINEARIZABLE, *self.clients.cluster.keyspaces])
+
+    def send(self, key: Key, action: str, interface: str = "", **fields: Any) -> Operation:
+        fields.setdefault("shape", key.shape)
+        request = Request(action, key.keyspace, key.name, **fields)
+        return self.clients.send(key, request, self.chance, interface)
+
+    def element(self) -> str:
+        return f"v{next(Keys.numbers)}"
+
+    def value(self) -> str:
+        padding = self.chance.choice(PADDING_BYTES)
+        return self.element() + (f"+{padding}" if padding else "")
+
+    def happens(self, probability: float) -> bool:
+        return self.chance.random() < probability
+
+
+def write_value(worker: Worker, key: Key) -> None:
+    if worker.happens(0.2):
+        worker.send(key, "delete")
+    elif key.keyspace.is_linearizable and worker.happens(0.4):
+        worker.send(key, "swap", value=worker.value())
+    else:
+        worker.send(key, "put", value=worker.value())
+
+
+def values(worker: Worker) -> None:
+    key, _ = worker.keys.take("values", worker.keyspace(), "value")
+    for _ in range(worker.chance.choice([0, 1, 1, 2])):
+        write_value(worker, key)
+    worker.send(key, "get")
+
+
+def counters(worker: Worker) -> None:
+    key, _ = worker.keys.take("counters", worker.keyspace(), "counter", worker.chance.choice(["", "map"]))
+    worker.send(key, "increment" if worker.happens(0.75) else "count")
+
+
+def collections(worker: Worker) -> None:
+    key, _ = worker.keys.take("collections", worker.keyspace(), "collection", worker.chance.choice(SHAPES))
+    added = key.acknowledged("add")
+    if worker.happens(0.2):
+        worker.send(key, "elements")
+    elif added and worker.happens(0.2):
+        worker.send(key, "remove", value=worker.chance.choice(added).value)
+    else:
+        worker.send(key, "add", value=worker.element())
+
+
+def expiry(worker: Worker) -> None:
+    recent = worker.keys.expiring[-RECENT_EXPIRING_KEYS:]
+    if recent and worker.happens(0.7):
+        worker.send(worker.chance.choice(recent), "get")
+        return
+    key = worker.keys.create("expiry", worker.keyspace(), "expiring")
+    if worker.happens(0.5):
+        worker.send(key, "put", value=worker.value())
+    worker.send(key, "put", value=worker.value(), ttl_ms=worker.chance.randint(*TTL_MS))
+    worker.keys.expiring.append(key)
+
+
+def limiters(worker: Worker) -> None:
+    """A burst of scripts or blocks, each of which sets a near expiry time."""
+    keyspace = worker.keyspace() if worker.happens(0.3) else LINEARIZABLE
+    # By default, an available keyspace refuses scripts that write, and blocks across keys.
+    variants = ["sliding", "fixed", "block", "rename", "copy"] if keyspace.is_linearizable else ["block"]
+    variant = worker.chance.choice(variants)
+    key, _ = worker.keys.take("limiters", keyspace, "limiter", variant)
+    window_ms = worker.chance.choice(WINDOWS_MS)
+    for _ in range(worker.chance.randint(1, 4)):
+        if not worker.send(key, "hit", ttl_ms=window_ms).is_ok:
+            break
+    worker.send(key, "ttl")
+
+
+def use_bank(worker: Worker, workload: str, interface: str, shape: str) -> None:
+    key, steps = worker.keys.take(workload, LINEARIZABLE, "bank")
+    assert steps < TRANSFERS_MAX
+    if worker.happens(0.3):
+        worker.send(key, "audit", interface, shape=shape, accounts=key.accounts)
+    else:
+        accounts = tuple(worker.chance.sample(key.accounts, 2))
+        worker.send(key, "transfer", interface, shape=shape, accounts=accounts, amount=BASE**steps)
+
+
+def transactions(worker: Worker) -> None:
+    """Transfers in the SDK's transactions, atomic batches, scripts, and blocks after `WATCH`."""
+    use_bank(worker, "transactions", "", worker.chance.choice(["script", "script", "watch"]))
+
+
+def blocks(worker: Worker) -> None:
+    """Transfers in plain `MULTI` blocks, which are atomic by default."""
+    use_bank(worker, "blocks", "redis", "block")
+
+
+def queues(worker: Worker) -> None:
+    key, _ = worker.keys.take("queues", LINEARIZABLE, "queue", "list")
+    if worker.happens(0.55):
+        worker.send(key, "add", value=worker.element())
+    else:
+        worker.send(key, "pop", shape=worker.chance.choice(["list", "blocking"]))
+
+
+def watches(worker: Worker) -> None:
+    """Changes a key that `watchers.py` follows."""
+    write_value(worker, worker.chance.choice(worker.keys.watched))
+
+
+STEPS: dict[str, Callable[[Worker], None]] = {
+    step.__name__: step
+    for step in (values, counters, collections, expiry, limiters, transactions, blocks, queues, watches)
+}
+# `backups.py` runs the last one, once in each episode.
+WEIGHTS = {
+    "values": 5,
+    "counters": 4,
+    "collections": 6,
+    "expiry": 2,
+    "limiters": 2,
+    "transactions": 2,
+    "blocks": 1,
+    "queues": 2,
+    "watches": 1,
+    "backups": 1,
+}
+
+
+def final_read(key: Key) -> Request:
+    """The request that reads the whole state of a key."""
+    actions = {
+        "counter": "count",
+        "collection": "elements",
+        "queue": "elements",
+        "bank": "audit",
+        "limiter": "ttl",
+    }
+    return Request(actions.get(key.kind, "get"), key.keyspace, key.name, key.shape, accounts=key.accounts)
