@@ -1,4 +1,4 @@
-"""Sends each request through a client that is chosen at random, and records it in the key's history."""
+"""Sends each request through a client that is chosen at random, and describes its outcome."""
 
 import itertools
 import math
@@ -6,12 +6,13 @@ import random
 import threading
 import time
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
 from calls import Client, Refused, Request, Unknown, expand, label_of
 from cluster import Cluster
-from history import Failure, Key, Operation, Outcome, now
+from history import Failure, Operation, Outcome, now
 from http_client import HttpClient
 from network import Host
 from redis_client import RedisClient
@@ -21,7 +22,8 @@ INTERFACES = {kind.interface: kind for kind in (SdkClient, HttpClient, RedisClie
 # Each host has one long-lived client of each interface. A short-lived one starts whenever all are busy, and
 # for this share of the other requests.
 SHORT_LIVED_SHARE = 0.06
-SHORT_LIVED_REQUESTS_MAX = 12
+SHORT_LIVED_REQUESTS = [1, 3, 10, 60]
+IDLE_PER_HOST_MAX = 4
 # The share of requests that may also go to a node that is down or frozen.
 BLIND_SHARE = 0.1
 ANSWERS_WITHIN_S = 90
@@ -38,18 +40,26 @@ class Clients:
         self.long_lived: dict[tuple[str, Host], Client] = {}
         self.requests_left: dict[Client, float] = {}
 
-    def send(self, key: Key, request: Request, chance: random.Random, interface: str = "") -> Operation:
-        """Sends a request through a client that supports it, and adds it to the history."""
-        operation = self.send_unrecorded(request, chance, interface)
-        key.operations.append(operation)
-        return operation
+    def send(self, request: Request, chance: random.Random, interface: str = "", site: str = "") -> Operation:
+        """Sends a request through any client that supports it."""
+        interface = interface or choose_interface(request, chance)
+        return self.send_through(
+            self.borrow(interface, self.choose_host(interface, chance, site), chance), request
+        )
 
-    def send_unrecorded(
-        self, request: Request, chance: random.Random, interface: str = "", site: str = ""
-    ) -> Operation:
-        suitable = [name for name, kind in INTERFACES.items() if request.action in kind.actions]
-        interface = interface or chance.choice(suitable)
-        client = self.borrow(interface, self.choose_host(interface, chance, site), chance)
+    def send_at_once(self, request: Request, chance: random.Random, count: int) -> list[Operation]:
+        """Sends a request through several clients of one host at once, as a busy application does."""
+        interface = choose_interface(request, chance)
+        host = self.choose_host(interface, chance)
+        # Each further SDK client would be another process.
+        clients = [
+            self.borrow(interface, host, chance)
+            for _ in range(min(count, 2) if interface == "sdk" else count)
+        ]
+        with ThreadPoolExecutor(len(clients)) as threads:
+            return list(threads.map(lambda client: self.send_through(client, request), clients))
+
+    def send_through(self, client: Client, request: Request) -> Operation:
         try:
             return perform(client, request)
         finally:
@@ -58,7 +68,7 @@ class Clients:
     def insist(self, request: Request, chance: random.Random, site: str = "") -> Operation:
         """Repeats a read, through one client after another, until the healthy cluster answers it."""
         deadline = now() + ANSWERS_WITHIN_S
-        while not (read := self.send_unrecorded(request, chance, site=site)).is_ok:
+        while not (read := self.send(request, chance, site=site)).is_ok:
             if now() > deadline:
                 raise Failure(f"{request.keyspace.name}/{request.key} cannot be read: {read}")
             time.sleep(RETRY_PAUSE_S)
@@ -92,16 +102,16 @@ class Clients:
                 return idle.pop(chance.randrange(len(idle)))
             client = self.create(interface, host)
             is_long_lived = self.long_lived.setdefault((interface, host), client) is client
-            self.requests_left[client] = (
-                math.inf if is_long_lived else chance.randint(1, SHORT_LIVED_REQUESTS_MAX)
-            )
+            self.requests_left[client] = math.inf if is_long_lived else chance.choice(SHORT_LIVED_REQUESTS)
             return client
 
     def give_back(self, client: Client) -> None:
         with self.lock:
             self.requests_left[client] -= 1
-            if self.requests_left[client] > 0:
-                self.idle[client.interface, client.host].append(client)
+            left = self.requests_left[client]
+            idle = self.idle[client.interface, client.host]
+            if left == math.inf or (left > 0 and len(idle) < IDLE_PER_HOST_MAX):
+                idle.append(client)
                 return
             del self.requests_left[client]
         client.close()
@@ -114,6 +124,10 @@ class Clients:
     def close(self) -> None:
         for client in self.requests_left:
             client.close()
+
+
+def choose_interface(request: Request, chance: random.Random) -> str:
+    return chance.choice([name for name, kind in INTERFACES.items() if request.action in kind.actions])
 
 
 def perform(client: Client, request: Request) -> Operation:

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 BLOCK_BYTES = 4096
-# Half of the damage hits the file that was written last, as a failing disk or a power failure does.
-NEWEST_SHARE = 0.5
+# Most damage hits the file that was written last, as a failing disk or a power failure does.
+NEWEST_SHARE = 0.6
 # Damage to that file lies this close to the end of its data.
-TAIL_BYTES = [1 << 10, 1 << 13, 1 << 16]
+TAIL_BYTES = [1 << 10, 1 << 12, 1 << 15]
 
 Harm = Callable[[Path, int, random.Random], str]
 

@@ -91,10 +91,10 @@ def pause(scene: Scene) -> Task:
         yield seconds
 
 
-def power_failure(scene: Scene, harm: damage.Harm | None = None) -> Task:
+def lose_power(scene: Scene, scopes: list[str], harm: damage.Harm | None) -> Task:
     """The machines of an area lose their power, and one of them is slow to boot."""
     centre = scene.member()
-    name, contains = scene.area(centre.host, ["host", "zone", "site", "all", "all"])
+    name, contains = scene.area(centre.host, scopes)
     machines = [machine for machine in scene.cluster.machines if contains(machine.host)]
     slow = scene.chance.choice([machine for machine in machines if machine is not centre] or machines)
     seconds = scene.duration(SLOW_BOOT_S)
@@ -105,6 +105,10 @@ def power_failure(scene: Scene, harm: damage.Harm | None = None) -> Task:
         for machine in machines:
             machine.boot_at = now() + (seconds if machine is slow else scene.duration(BOOT_S))
         yield seconds
+
+
+def power_failure(scene: Scene) -> Task:
+    return lose_power(scene, ["host", "zone", "site", "all"], None)
 
 
 def cut_link(scene: Scene) -> Task:
@@ -215,7 +219,8 @@ def lost_file(scene: Scene) -> Task:
 
 
 def damaging_power_failure(scene: Scene) -> Task:
-    return power_failure(scene, damage.flip_bit)
+    """All machines lose their power, which damages a file on one of them."""
+    return lose_power(scene, ["all"], damage.flip_bit)
 
 
 def lost_disk(scene: Scene) -> Task:

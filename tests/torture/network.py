@@ -5,7 +5,6 @@ Each namespace has only a TUN device, so no packet can leave the test. Not netem
 
 import ctypes
 import fcntl
-import heapq
 import itertools
 import os
 import random
@@ -14,7 +13,6 @@ import socket
 import struct
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -25,10 +23,9 @@ CLONE_NEWNET = 0x40000000
 TUNSETIFF = 0x400454CA
 IFF_TUN_WITHOUT_HEADER = 0x1001
 PACKET_BYTES_MAX = 2048
-PACKETS_IN_FLIGHT_MAX = 50_000
-HOSTS_MAX = 250
-IDLE_POLL_S = 0.2
-LAN_DELAY_S = 0.001
+HOSTS = 256
+RELAY_NICENESS = -10
+WAN_DELAY_S = (0.005, 0.04)
 LAN_LOSS = 0.0005
 WAN_LOSS = 0.002
 CONTROL_TIMEOUT_S = 1
@@ -105,64 +102,66 @@ class Impairment:
     loss: float = 0
 
 
+class RelayState(ctypes.Structure):
+    """`struct network` in `relay.c`."""
+
+    _fields_ = [
+        ("is_open", ctypes.c_int32),
+        ("devices", ctypes.c_int32 * HOSTS),
+        ("delay_ms", ctypes.c_int32 * HOSTS * HOSTS),
+        ("loss", ctypes.c_float * HOSTS * HOSTS),
+    ]
+
+
 class Network:
     def __init__(self, directory: Path, seed: int) -> None:
         self.directory = directory
-        self.random = random.Random(seed)
-        self.wan_delay_s = self.random.uniform(0.005, 0.04)
-        self.by_address: dict[bytes, Host] = {}
-        self.by_device: dict[int, Host] = {}
-        self.impairments: tuple[Impairment, ...] = ()
-        self.in_flight: list[tuple[float, int, int, bytes]] = []
-        self.sequence = itertools.count()
+        self.wan_delay_s = random.Random(seed).uniform(*WAN_DELAY_S)
+        # By the last byte of their addresses.
+        self.hosts: dict[int, Host] = {}
+        self.impairments: list[Impairment] = []
+        self.state = RelayState(is_open=True)
         self.devices = select.epoll()
-        self.is_open = True
-        self.relay = threading.Thread(target=self.run, daemon=True)
+        self.relay = threading.Thread(target=self.run_relay, args=(seed,), daemon=True)
         self.relay.start()
 
+    def run_relay(self, seed: int) -> None:
+        # Busy nodes must not starve the network, which would make them busier still.
+        with suppress(PermissionError):
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), RELAY_NICENESS)
+        library = ctypes.CDLL(str(self.directory.parent / "relay.so"))
+        library.relay(ctypes.byref(self.state), self.devices.fileno(), seed)
+
     def add_host(self, name: str, site: str, zone: str) -> Host:
-        assert len(self.by_address) < HOSTS_MAX
-        host = Host(name, f"10.0.0.{len(self.by_address) + 1}", site, zone, self.directory)
-        self.by_address[socket.inet_aton(host.address)] = host
-        self.by_device[host.device] = host
+        number = len(self.hosts) + 1
+        assert number < HOSTS - 1
+        host = Host(name, f"10.0.0.{number}", site, zone, self.directory)
+        self.hosts[number] = host
+        self.update_links()
+        self.state.devices[number] = host.device
         self.devices.register(host.device, select.EPOLLIN)
         return host
 
     @contextmanager
     def impaired(self, impairment: Impairment) -> Iterator[None]:
-        self.impairments += (impairment,)
-        try:
-            yield
-        finally:
-            self.impairments = tuple(other for other in self.impairments if other is not impairment)
+        self.impairments.append(impairment)
+        self.update_links()
+        yield
+        self.impairments.remove(impairment)
+        self.update_links()
 
-    def run(self) -> None:
-        while self.is_open:
-            wait_s = self.in_flight[0][0] - time.monotonic() if self.in_flight else IDLE_POLL_S
-            for device, _ in self.devices.poll(max(wait_s, 0)):
-                self.route(self.by_device[device], os.read(device, PACKET_BYTES_MAX))
-            now = time.monotonic()
-            while self.in_flight and self.in_flight[0][0] <= now:
-                _, _, device, packet = heapq.heappop(self.in_flight)
-                # A device that refuses a packet loses it, like any other link.
-                with suppress(OSError):
-                    os.write(device, packet)
-
-    def route(self, source: Host, packet: bytes) -> None:
-        is_ipv4 = packet[0] >> 4 == 4
-        target = self.by_address.get(packet[16:20])
-        if not is_ipv4 or not target or len(self.in_flight) >= PACKETS_IN_FLIGHT_MAX:
-            return
-        is_local = source.site == target.site
-        delay_s = LAN_DELAY_S if is_local else self.wan_delay_s
-        loss = LAN_LOSS if is_local else WAN_LOSS
-        for impairment in self.impairments:
-            if impairment.applies(source, target):
-                delay_s += impairment.delay_s
-                loss += impairment.loss
-        if self.random.random() >= loss:
-            due = time.monotonic() + delay_s
-            heapq.heappush(self.in_flight, (due, next(self.sequence), target.device, packet))
+    def update_links(self) -> None:
+        for (row, source), (column, target) in itertools.product(self.hosts.items(), repeat=2):
+            is_local = source.site == target.site
+            delay_s = 0 if is_local else self.wan_delay_s
+            loss = LAN_LOSS if is_local else WAN_LOSS
+            for impairment in self.impairments:
+                if impairment.applies(source, target):
+                    delay_s += impairment.delay_s
+                    loss += impairment.loss
+            # The relay adds up to a millisecond.
+            self.state.delay_ms[row][column] = round(delay_s * 1000)
+            self.state.loss[row][column] = loss
 
     def check_cut(self, source: Host, target: Host) -> None:
         """The control for cuts: a packet that is sent during one is lost, and a later one arrives."""
@@ -185,9 +184,9 @@ class Network:
             assert any(is_delivered() for _ in range(CONTROL_ATTEMPTS)), "the relay delivers no packet"
 
     def close(self) -> None:
-        self.is_open = False
+        self.state.is_open = False
         self.relay.join()
         self.devices.close()
-        for host in self.by_device.values():
+        for host in self.hosts.values():
             os.close(host.device)
             os.close(host.namespace)

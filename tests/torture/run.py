@@ -42,8 +42,6 @@ WEIGHTS = (
 # A long run uses a new cluster, with the next seed, after this time.
 CLUSTER_S = 600
 SEEDS = 1_000_000
-# The relay is a thread, and must not wait long for another.
-THREAD_SWITCH_S = 0.001
 
 
 def parse_options() -> argparse.Namespace:
@@ -105,10 +103,9 @@ class Run:
         subprocess.run(["mount", "-t", "tmpfs", "torture", self.work], check=True)
         (self.work / "hosts").touch()
         subprocess.run(["mount", "--bind", self.work / "hosts", "/etc/hosts"], check=True)
-        library = self.work / "preload.so"
-        subprocess.run(
-            ["cc", "-O2", "-shared", "-fPIC", "-o", library, HERE / "preload.c", "-ldl"], check=True
-        )
+        for name in ("preload", "relay"):
+            files: list[str | Path] = ["-o", self.work / f"{name}.so", HERE / f"{name}.c"]
+            subprocess.run(["cc", "-O2", "-shared", "-fPIC", *files, "-ldl"], check=True)
         # A later build must not replace the programs during the run.
         shutil.copy(self.options.anser, self.work / "anser")
         shutil.copy(self.options.client, self.work / "client")
@@ -181,7 +178,6 @@ def main() -> int:
     logs = isolation.logs_directory()
     if not logs:
         return isolation.run_isolated([*sys.argv, "--seed", str(options.seed)])
-    sys.setswitchinterval(THREAD_SWITCH_S)
     for name, behaviour in KNOWN_FAULTS.items():
         say(f"known fault {name}, {'on' if options.weights[name] else 'off'}: {behaviour}")
     run = Run(options, logs)

@@ -157,7 +157,7 @@ class Trial:
         chance = self.fork()
         request = final_read(key)
         if waited_s > REPAIR_AFTER_S:
-            self.clients.send_unrecorded(replace(request, action="repair"), chance, "http")
+            self.clients.send(replace(request, action="repair"), chance, "http")
         # Two clients in one site, or one in each of several, must agree.
         sites = self.cluster.sites if len(self.cluster.sites) > 1 else self.cluster.sites * 2
         if key.keyspace.has_fresh_reads or not is_recent:

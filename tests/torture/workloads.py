@@ -16,12 +16,13 @@ from clients import Clients
 from history import LINEARIZABLE, SLOPPY, Key, Keyspace, Operation
 
 STEPS_PER_KEY = 20
+BURST = (2, 6)
 SHAPES = ["set", "list", "map", "sorted_set"]
 ACCOUNTS = 5
 # Large values fill the memtables, so that the nodes flush and compact.
 PADDING_BYTES = [0, 0, 0, 0, 100, 2000, 65536]
 TTL_MS = (50, 6000)
-WINDOWS_MS = [10, 25, 50, 100, 250, 1000]
+WINDOWS_MS = [2, 10, 25, 100, 1000]
 RECENT_EXPIRING_KEYS = 6
 WATCHED_KEYSPACES = [LINEARIZABLE, SLOPPY]
 
@@ -70,7 +71,14 @@ class Worker:
     def send(self, key: Key, action: str, interface: str = "", **fields: Any) -> Operation:
         fields.setdefault("shape", key.shape)
         request = Request(action, key.keyspace, key.name, **fields)
-        return self.clients.send(key, request, self.chance, interface)
+        operation = self.clients.send(request, self.chance, interface)
+        key.operations.append(operation)
+        return operation
+
+    def send_burst(self, key: Key, action: str, **fields: Any) -> None:
+        """Sends the same request several times at once, so that the nodes combine them."""
+        request = Request(action, key.keyspace, key.name, key.shape, **fields)
+        key.operations.extend(self.clients.send_at_once(request, self.chance, self.chance.randint(*BURST)))
 
     def element(self) -> str:
         return f"v{next(Keys.numbers)}"
@@ -101,7 +109,10 @@ def values(worker: Worker) -> None:
 
 def counters(worker: Worker) -> None:
     key, _ = worker.keys.take("counters", worker.keyspace(), "counter", worker.chance.choice(["", "map"]))
-    worker.send(key, "increment" if worker.happens(0.75) else "count")
+    if worker.happens(0.1):
+        worker.send_burst(key, "increment")
+    else:
+        worker.send(key, "increment" if worker.happens(0.7) else "count")
 
 
 def collections(worker: Worker) -> None:
@@ -134,10 +145,7 @@ def limiters(worker: Worker) -> None:
     variants = ["sliding", "fixed", "block", "rename", "copy"] if keyspace.is_linearizable else ["block"]
     variant = worker.chance.choice(variants)
     key, _ = worker.keys.take("limiters", keyspace, "limiter", variant)
-    window_ms = worker.chance.choice(WINDOWS_MS)
-    for _ in range(worker.chance.randint(1, 4)):
-        if not worker.send(key, "hit", ttl_ms=window_ms).is_ok:
-            break
+    worker.send_burst(key, "hit", ttl_ms=worker.chance.choice(WINDOWS_MS))
     worker.send(key, "ttl")
 
 
