@@ -15,6 +15,7 @@ from network import Host, Impairment
 OUTAGE_S = (2, 16)
 # Longer than two replacements and removals in a row, and than the retention of tombstones.
 LONG_OUTAGE_S = (50, 75)
+BATTERY_S = [0, 3, 6, 10]
 BOOT_S = (0, 1)
 SLOW_BOOT_S = (10, 20)
 CLOCK_ERRORS_S = [0.3, 0.9, 3, 30, 1200]
@@ -92,15 +93,25 @@ def pause(scene: Scene) -> Task:
 
 
 def lose_power(scene: Scene, scopes: list[str], harm: damage.Harm | None) -> Task:
-    """The machines of an area lose their power, and one of them is slow to boot."""
+    """The machines of an area lose their power. One may have a weaker battery, and one is slow to boot."""
     centre = scene.member()
     name, contains = scene.area(centre.host, scopes)
     machines = [machine for machine in scene.cluster.machines if contains(machine.host)]
-    slow = scene.chance.choice([machine for machine in machines if machine is not centre] or machines)
+    others = [machine for machine in machines if machine is not centre]
+    weak = scene.chance.choice(others or machines)
+    slow = scene.chance.choice(others or machines)
+    lead_s = scene.chance.choice(BATTERY_S) if others else 0
     seconds = scene.duration(SLOW_BOOT_S)
-    with scene.event(f"{name}; {slow.name} boots after {seconds} s"):
+    with scene.event(
+        f"{name}; {weak.name} fails {lead_s} s earlier, and {slow.name} boots after {seconds} s"
+    ):
+        if lead_s:
+            fail_power([weak])
+            weak.boot_at = now() + lead_s + 1
+            yield lead_s
+        machines = [machine for machine in machines if not machine.is_terminated]
         fail_power(machines)
-        if harm:
+        if harm and centre in machines:
             damage_directory(scene, centre, harm)
         for machine in machines:
             machine.boot_at = now() + (seconds if machine is slow else scene.duration(BOOT_S))
@@ -120,15 +131,19 @@ def cut_link(scene: Scene) -> Task:
     yield from scene.impair(details, Impairment(lambda *link: link in links, loss=1), seconds)
 
 
-def cut(scene: Scene, bounds: tuple[float, float] = OUTAGE_S) -> Task:
+def cut_area(scene: Scene, scopes: list[str], bounds: tuple[float, float]) -> Task:
     """Cuts an area off, together with its clients."""
-    name, contains = scene.area(scene.machine().host, ["host", "zone", "site"])
+    name, contains = scene.area(scene.machine().host, scopes)
     impairment = Impairment(lambda source, target: contains(source) != contains(target), loss=1)
     yield from scene.impair(name, impairment, scene.duration(bounds))
 
 
+def cut(scene: Scene) -> Task:
+    return cut_area(scene, ["host", "zone", "site"], OUTAGE_S)
+
+
 def long_cut(scene: Scene) -> Task:
-    return cut(scene, LONG_OUTAGE_S)
+    return cut_area(scene, ["zone", "site"], LONG_OUTAGE_S)
 
 
 def slow_link(scene: Scene) -> Task:

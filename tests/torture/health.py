@@ -8,7 +8,7 @@ from calls import Refused, Request, Unknown
 from clients import Clients, perform
 from cluster import Cluster
 from history import Failure, Key, now
-from machine import QUIC_PORT
+from machine import QUIC_PORT, Machine
 from redis_client import RedisClient
 
 TTL_S = 600
@@ -17,10 +17,15 @@ EXPIRY_PROBES_MAX = 12
 EXPIRY_ATTEMPTS_MAX = 10
 
 
+def members_seen_by(machine: Machine) -> list[dict[str, str]]:
+    view = machine.page("/api/v1/cluster")
+    # A node that is no member lists none.
+    return json.loads(view.text).get("members", []) if view.status == 200 else []
+
+
 def dead_members(cluster: Cluster) -> list[str]:
     """The addresses of the members whose machines no longer exist."""
-    view = cluster.machines[0].page("/api/v1/cluster")
-    members = json.loads(view.text)["members"] if view.status == 200 else []
+    members = members_seen_by(cluster.machines[0])
     addresses = {f"{machine.host.address}:{QUIC_PORT}" for machine in cluster.machines}
     return [member["address"] for member in members if member["address"] not in addresses]
 
@@ -33,8 +38,7 @@ def unhealed(cluster: Cluster) -> str | None:
         if safety.status != 200 or not machine.has_joined:
             return f"{machine.name} is not safe to stop: {safety.text}"
     for machine in cluster.machines:
-        view = machine.page("/api/v1/cluster")
-        members = json.loads(view.text)["members"] if view.status == 200 else []
+        members = members_seen_by(machine)
         alive = {member["address"] for member in members if member["state"] == "alive"}
         if alive != addresses:
             return f"{machine.name} sees {sorted(alive)} alive, instead of {sorted(addresses)}"

@@ -23,16 +23,19 @@ SHORT_TIMERS = {
 
 def draw_storm(deck: Deck, chance: random.Random) -> list[tuple[float, str, float]]:
     """The start, name and seed of each fault."""
-    storm = []
-    groups = set()
+    drawn = []
     start_s = chance.expovariate(1 / FAULT_INTERVAL_S)
     while deck.full and start_s < STORM_S:
-        name = deck.draw()
+        drawn.append((start_s, deck.draw(), chance.random()))
+        start_s += chance.expovariate(1 / FAULT_INTERVAL_S)
+    # Of each group, any one fault stays. Not the first, since it would rarely meet other faults.
+    storm = []
+    groups = set()
+    for start_s, name, seed in chance.sample(drawn, len(drawn)):
         group = FAULTS[name].group
         if not group or group not in groups:
-            storm.append((start_s, name, chance.random()))
+            storm.append((start_s, name, seed))
         groups.add(group)
-        start_s += chance.expovariate(1 / FAULT_INTERVAL_S)
     return storm
 
 
