@@ -23,7 +23,8 @@ INTERFACES = {kind.interface: kind for kind in (SdkClient, HttpClient, RedisClie
 # for this share of the other requests.
 SHORT_LIVED_SHARE = 0.06
 SHORT_LIVED_REQUESTS = [1, 3, 10, 60]
-IDLE_PER_HOST_MAX = 4
+# An idle SDK client costs CPU time, since it probes every node.
+IDLE_PER_HOST_MAX = {"sdk": 2, "http": 4, "redis": 4}
 # The share of requests that may also go to a node that is down or frozen.
 BLIND_SHARE = 0.1
 ANSWERS_WITHIN_S = 90
@@ -110,7 +111,7 @@ class Clients:
             self.requests_left[client] -= 1
             left = self.requests_left[client]
             idle = self.idle[client.interface, client.host]
-            if left == math.inf or (left > 0 and len(idle) < IDLE_PER_HOST_MAX):
+            if left == math.inf or (left > 0 and len(idle) < IDLE_PER_HOST_MAX[client.interface]):
                 idle.append(client)
                 return
             del self.requests_left[client]

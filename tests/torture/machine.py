@@ -84,14 +84,15 @@ class Machine:
 
     def note_exit(self, status: int) -> None:
         # A node that has not answered yet may not have installed its signal handler.
-        is_stopped = status == 0 or (status == -signal.SIGTERM and self.readiness.status == 0)
-        if self.is_disk_full and now() - self.started < OPENS_WITHIN_S and self.readiness.status != 200:
+        is_clean = status == 0 or (status == -signal.SIGTERM and self.readiness.status == 0)
+        is_starting = now() - self.started < OPENS_WITHIN_S and self.readiness.status != 200
+        if self.stop_by is None or not is_clean:
+            if not (self.is_disk_full and is_starting):
+                tail = self.log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
+                raise Failure("\n  ".join([f"{self.name} has exited with status {status}:", *tail]))
             # This is the exemption `START_ON_FULL_DISK`.
             self.refused_starts += 1
             self.boot_at = max(self.boot_at, now() + RESTART_PAUSE_S)
-        elif self.stop_by is None or not is_stopped:
-            tail = self.log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
-            raise Failure("\n  ".join([f"{self.name} has exited with status {status}:", *tail]))
         self.forget_process()
 
     def forget_process(self) -> None:

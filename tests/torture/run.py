@@ -52,7 +52,7 @@ def parse_options() -> argparse.Namespace:
     add("--client", type=Path, default=ROOT / "target/debug/examples/torture-client", help="the SDK client")
     add("--seed", type=int, default=random.randrange(SEEDS), help="default: a random one")
     add("--seconds", type=int, default=120, help="the time after which no further storm begins")
-    add("--rate", type=float, default=10, help="the workloads' steps per second")
+    add("--rate", type=float, default=8, help="the workloads' steps per second; half in three sites")
     add("--weight", nargs="+", action="extend", default=[], metavar="NAME=N", help="0 turns one off")
     add("--only", nargs="+", default=[], metavar="NAME", help="turns off the others of the same kind")
     add("--known-faults", action="store_true", help="also injects the faults of known_faults.py")

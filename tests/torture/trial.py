@@ -1,5 +1,6 @@
 """One cluster under test. It goes through episodes: clients work during faults, it heals, and all is read."""
 
+import math
 import random
 import threading
 from collections.abc import Iterator
@@ -23,6 +24,8 @@ from workloads import STEPS, WATCHED_KEYSPACES, Keys, Worker, final_read
 WORKERS = 12
 READERS = 4
 HEALS_WITHIN_S = 400
+# The workloads rest if healing takes longer, since a busy machine may lack the CPU time for both.
+LOADED_HEALING_S = 90
 COLLECTS_WITHIN_S = 400
 CONVERGES_WITHIN_S = 60
 # Anti-entropy between sites may take minutes to find a write. After this time, a read repairs it.
@@ -49,6 +52,7 @@ class Trial:
         self.keys: list[Key] = []
         # A scenario sets this during its last episode, which then waits for tombstone GC and reads all keys.
         self.is_ending = False
+        self.rest_from = math.inf
 
     def fork(self) -> random.Random:
         return random.Random(self.chance.random())
@@ -58,8 +62,10 @@ class Trial:
         self.heal()
 
     def heal(self) -> None:
+        self.rest_from = now() + LOADED_HEALING_S
         self.scheduler.complete("a fault, join or leave", [], HEALS_WITHIN_S)
         self.scheduler.wait_for(lambda: health.unhealed(self.cluster), HEALS_WITHIN_S)
+        self.rest_from = math.inf
 
     @contextmanager
     def episode(self) -> Iterator[Keys]:
@@ -98,8 +104,11 @@ class Trial:
 
     def work(self, worker: Worker, stopping: threading.Event) -> None:
         deck = Deck({name: self.load.weights[name] for name in STEPS}, worker.chance)
-        while not stopping.wait(worker.chance.expovariate(self.load.steps_per_s / WORKERS)):
-            STEPS[deck.draw()](worker)
+        # Several sites hold twice as many replicas, so each step costs twice as much.
+        steps_per_s = self.load.steps_per_s / min(len(self.cluster.sites), 2)
+        while not stopping.wait(worker.chance.expovariate(steps_per_s / WORKERS)):
+            if now() < self.rest_from:
+                STEPS[deck.draw()](worker)
 
     def idle_workload(self, keys: Keys) -> str | None:
         totals = ledger.Totals()
