@@ -42,10 +42,12 @@ def unhealed(cluster: Cluster) -> str | None:
         alive = {member["address"] for member in members if member["state"] == "alive"}
         if alive != addresses:
             return f"{machine.name} sees {sorted(alive)} alive, instead of {sorted(addresses)}"
-    # Several silent members might form a quorum, so their removal may wait for an operator. One cannot.
+    # A removal may wait for an operator, with an alert, if the member might have the last copy of a write.
     dead = dead_members(cluster)
-    if len(dead) == 1 and "ANSER_CLUSTER_REMOVE_AFTER" in cluster.plan.timers:
-        return f"the dead member at {dead[0]} has not been removed"
+    if dead and "ANSER_CLUSTER_REMOVE_AFTER" in cluster.plan.timers:
+        held = max(machine.metric("anser_removal_blocked_members", absent=0) for machine in cluster.machines)
+        if held < len(dead):
+            return f"the dead members at {dead} are not removed, and no alert says why"
     for machine in cluster.machines:
         if not dead and machine.metric("anser_hints_pending"):
             return f"{machine.name} has undelivered hints"

@@ -133,11 +133,11 @@ class Machine:
     def page(self, path: str) -> Response:
         return health_page(self.host, path)
 
-    def metric(self, name: str) -> float:
-        """The sum of a metric's series, or infinity if the node does not report it."""
+    def metric(self, name: str, absent: float = math.inf) -> float:
+        """The sum of a metric's series, or `absent` if the node does not report it."""
         lines = self.page("/metrics").text.splitlines()
         samples = [float(line.split()[-1]) for line in lines if line.startswith((f"{name} ", f"{name}{{"))]
-        return sum(samples) if samples else math.inf
+        return sum(samples) if samples else absent
 
     def start_hook(self, *words: str) -> processes.Process:
         """Starts a command on this machine, with nothing but the node's own files."""
