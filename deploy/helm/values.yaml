@@ -32,6 +32,7 @@ rebalanceTimeout: 24h
 # Settings of deploy/node.toml, by section. A change restarts the nodes one at a time. For example:
 #   limits: {memory: 1GiB}
 #   log: {format: json}
+#   redis: {multi: per_key}
 settings: {}
 
 # A node's memory target defaults to a quarter of the memory limit, which should be at least 512Mi. Below 2432Mi, also lower

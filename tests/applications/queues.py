@@ -87,3 +87,4 @@ def assert_no_failures():
     assert total("refusals_total") == total('refusals_total{reason="probe"}'), "a command was refused"
     assert total('errors_total{code="UNKNOWN"}') == 0, "a write had an unknown outcome"
     assert total('connections_closed_total{reason="unavailable"}') == 0, "a blocking command got no result"
+    assert total("multi_fallbacks_total") == 0, "a block was atomic only per key"

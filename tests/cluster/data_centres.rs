@@ -73,7 +73,7 @@ fn init_and_join_advise_local_quorum_while_quorum_needs_one_site() {
         .reports(&["wait for the WAN", "keyspace alter carts --read local_quorum"]);
     site.anser(&["keyspace", "create", "locks", "--mode=linearizable", "--profile=alice.toml"])
         .exits(0)
-        .reports(&["waits for the WAN", "MULTI is atomic only per key"]);
+        .reports(&["waits for the WAN"]);
     site.anser(&["join", &site.address(3), "--profile=alice.toml", "--no-wait"])
         .exits(0)
         .reports(&["while dc2 is down", ADVISED]);

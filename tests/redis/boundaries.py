@@ -112,8 +112,20 @@ def script_cases(is_linearizable: bool) -> Iterator[Case]:
         yield Case(f"a script on {count} keys", [call], is_refused)
 
 
+def block_cases(is_linearizable: bool) -> Iterator[Case]:
+    """A block runs per key beyond a limit of transactions, but not beyond a limit of one key."""
+    for count in (4096, 4097):
+        exists: Command = ["EXISTS", *[f"limit:{number}" for number in range(1, count)]]
+        yield Case(f"a block on {count} keys", in_block(exists), False)
+    for length in (7 * MIB, 9 * MIB):
+        writes: list[Command] = [["SET", key, b"x" * length] for key in (KEY, OTHER)]
+        yield Case(f"a block with two strings of {length} bytes", [["MULTI"], *writes, ["EXEC"]], False)
+    if is_linearizable:
+        yield Case("a block with a string too long", in_block(["SETRANGE", KEY, str(16 * MIB), "x"]), True)
+
+
 def cases(is_linearizable: bool) -> list[Case]:
-    return [*command_cases(is_linearizable), *script_cases(is_linearizable)]
+    return [*command_cases(is_linearizable), *block_cases(is_linearizable), *script_cases(is_linearizable)]
 
 
 def contents(server: Connection) -> list[Reply]:

@@ -18,10 +18,6 @@ use anser_node::duration;
 use replication::ReplicationArgs;
 use serde_json::json;
 
-/// The word "linearizable" suggests more than the gateway's default gives.
-const PLAIN_MULTI_NOTE: &str = "note: a plain Redis MULTI is atomic only per key, unless node.toml has \
-    `multi = \"atomic\"` under [redis]";
-
 /// Subcommands of `anser keyspace`.
 #[derive(Debug, clap::Subcommand)]
 pub enum KeyspaceCommand {
@@ -212,9 +208,6 @@ async fn create(
     explain(client, definition::create(client, name, mode, is_grouped, properties).await).await?;
     let created = Definition::find(client, name).await?;
     failover_advice::print_about(client, std::slice::from_ref(&created)).await;
-    if mode == Mode::Linearizable {
-        output::note(PLAIN_MULTI_NOTE);
-    }
     Ok(created)
 }
 

@@ -78,8 +78,10 @@ pub enum Conditional {
 /// Which `MULTI` blocks are atomic across keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Multi {
-    /// Only those that need it: after `WATCH`, or with a command or script on several keys. Some libraries
-    /// wrap every pipeline in `MULTI`.
+    /// All in a linearizable keyspace that can be transactions. The others run as with `PerKey`, since some
+    /// libraries wrap every pipeline in `MULTI`.
+    Auto,
+    /// Only those that need it: after `WATCH`, or with a command or script on several keys.
     PerKey,
     /// All. Available keyspaces refuse those that use several keys.
     Atomic,
@@ -105,7 +107,7 @@ impl Default for Config {
             keyspaces: vec![KeyspaceName::default()],
             is_development: false,
             conditional: Conditional::Refuse,
-            multi: Multi::PerKey,
+            multi: Multi::Auto,
             flush: false,
             password_file: None,
             tls: None,

@@ -8,7 +8,7 @@
 //! | [`auth`], [`tls`] | identifying clients |
 //! | [`stalls`] | input that has waited while the process did not run |
 //! | [`config`], [`duration`] | settings |
-//! | [`refusals`], [`metrics`], [`process`], [`platform`] | reports for the operator |
+//! | [`refusals`], `fallbacks`, [`metrics`], [`process`], [`platform`] | reports for the operator |
 //!
 //! Everything runs on the network thread, one task per connection, so the gateway adds no thread switch. Only
 //! scripts and password hashes run elsewhere.
@@ -20,6 +20,7 @@ pub mod auth;
 pub mod cause;
 pub mod config;
 pub mod duration;
+mod fallbacks;
 pub mod http;
 pub mod metrics;
 pub mod platform;

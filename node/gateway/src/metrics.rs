@@ -2,7 +2,7 @@
 //!
 //! Invariant: every label has a closed set of values, and every series exists from the start at 0.
 
-use crate::refusals;
+use crate::{fallbacks, refusals};
 use ::metrics::{Counter, Gauge, counter, gauge};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -117,6 +117,7 @@ impl Metrics {
             counter!(LOGINS, "outcome" => outcome).increment(0);
         }
         refusals::register();
+        fallbacks::register();
         Metrics {
             totals: Rc::default(),
             connections: gauge!("anser_redis_connections"),

@@ -50,7 +50,8 @@ use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::{Body, Capability, Role, Tick, Version};
 use anser_quic::LogLimiter;
-use bulk_writes::{BULK_TIMEOUT, BulkWrites};
+use bulk_writes::BulkWrites;
+pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
 use catalogue::Catalogue;
 use exchange::Exchange;
 use identities::Identities;
@@ -313,8 +314,7 @@ impl Store {
             timeout: None,
             persistence: Some(persistence),
         };
-        if commands.iter().any(|command| large_reads::may_list(command) || bulk_writes::is_scattered(command))
-        {
+        if commands.iter().any(|command| large_reads::may_list(command) || is_scattered(command)) {
             // Boxed, so that it does not enlarge the future of a plain get or put.
             return Box::pin(self.deliver_to_collection(delivery, key, commands, start_by)).await;
         }
@@ -330,7 +330,7 @@ impl Store {
         start_by: Instant,
     ) -> Result<Executed, StoreError> {
         let Delivery { keyspace, bytes, .. } = delivery;
-        let is_scattered = commands.iter().any(bulk_writes::is_scattered) && self.can_page(keyspace);
+        let is_scattered = commands.iter().any(is_scattered) && self.can_page(keyspace);
         if is_scattered && self.is_being_filled(keyspace, &key) {
             delivery.timeout = Some(BULK_TIMEOUT);
         }
@@ -359,6 +359,11 @@ impl Store {
     /// Whether a collection is being filled so quickly that its writes may wait for long.
     pub(crate) fn is_being_filled(&self, keyspace: &Keyspace, key: &Key) -> bool {
         self.0.bulk_writes.is_bulk(keyspace.id, key)
+    }
+
+    /// Counts the `bytes` of a transaction's commands that have added elements to a collection.
+    pub(crate) fn record_growth(&self, keyspace: &Keyspace, key: &Key, bytes: usize) {
+        self.0.bulk_writes.record_growth(keyspace.id, key, bytes);
     }
 
     async fn deliver(

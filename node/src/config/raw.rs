@@ -186,6 +186,7 @@ pub(super) enum Conditional {
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Multi {
+    Auto,
     PerKey,
     Atomic,
 }

@@ -42,6 +42,7 @@ pub(super) fn validate(
         keyspaces: raw.keyspaces.unwrap_or(usual.keyspaces),
         is_development: raw.development.unwrap_or(usual.is_development),
         multi: raw.multi.map_or(usual.multi, |multi| match multi {
+            Multi::Auto => gateway::Multi::Auto,
             Multi::PerKey => gateway::Multi::PerKey,
             Multi::Atomic => gateway::Multi::Atomic,
         }),

@@ -160,7 +160,10 @@ fn redis_gateway_is_off_and_strict_unless_configured() {
     let redis = parse(GOOD, &environment).unwrap().gateway.unwrap();
     assert_eq!(redis.keyspaces.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["sessions", "locks"]);
     assert_eq!((redis.conditional, redis.flush), (Conditional::BestEffort, true));
-    assert_eq!((usual.multi, redis.multi), (Multi::PerKey, Multi::Atomic));
+    assert_eq!((usual.multi, redis.multi), (Multi::Auto, Multi::Atomic));
+    for (name, multi) in [("auto", Multi::Auto), ("per_key", Multi::PerKey)] {
+        assert_eq!(parse(&on, &[("ANSER_REDIS_MULTI", name)]).unwrap().gateway.unwrap().multi, multi);
+    }
     assert_eq!((redis.connections_max, redis.requests_max), (7, 1));
     assert_eq!(redis.wait_max, Duration::from_millis(500));
     assert_eq!(redis.password_file.as_deref(), Some(Path::new("/etc/anser/passwords")));
@@ -179,7 +182,7 @@ fn unsafe_or_invalid_redis_settings_are_rejected() {
         ("127.0.0.1:6379", "keyspaces = []", ["[redis] keyspaces", "empty"]),
         ("127.0.0.1:6379", "keyspaces = [\"A\"]", ["keyspaces", "a-z"]),
         ("127.0.0.1:6379", "conditional = \"yes\"", ["conditional", "`refuse` or `best_effort`"]),
-        ("127.0.0.1:6379", "multi = \"yes\"", ["multi", "`per_key` or `atomic`"]),
+        ("127.0.0.1:6379", "multi = \"yes\"", ["multi", "`auto`, `per_key`, `atomic`"]),
         ("127.0.0.1:6379", "max_connections = 0", ["max_connections", "nonzero"]),
         ("127.0.0.1:6379", "max_wait = \"off\"", ["[redis] max_wait", "100ms to 10m"]),
         ("127.0.0.1:6379", "max_wait = \"1h\"", ["[redis] max_wait", "100ms to 10m"]),

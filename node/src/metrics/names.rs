@@ -102,6 +102,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("anser_redis_connections_closed_total", "Closed Redis connections, by reason"),
     ("anser_redis_connections_rejected_total", "Redis connections rejected at the connection limit"),
     ("anser_redis_logins_total", "Password logins at the Redis gateway, by outcome"),
+    ("anser_redis_multi_fallbacks_total", "MULTI blocks that could not be transactions, by reason"),
     ("anser_redis_script_retries_total", "Lua scripts that ran again because their key had changed"),
 ];
 

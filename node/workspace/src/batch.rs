@@ -25,6 +25,7 @@ mod attempt;
 mod drafts;
 mod evaluation;
 mod guesses;
+mod homes;
 mod host;
 mod queues;
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Transactions are atomic per key, and `WATCH` detects every change of its key.
+//! Transactions are atomic at least per key, and `WATCH` detects every change of its key.
 
 mod across_keys;
 mod contention;
+mod fallbacks;
 
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
 use anser_testkit::Setup;

@@ -57,6 +57,9 @@ pub(super) struct Submission {
     /// See [`Call::keys`].
     pub keys: Vec<Key>,
     pub source: Option<Key>,
+    pub needs_locks: bool,
+    /// See [`Call::began`].
+    pub began: Hlc,
     pub deadline: Instant,
     pub is_alone: bool,
 }
@@ -64,8 +67,18 @@ pub(super) struct Submission {
 impl Batches {
     /// Queues a call, and returns the receiver of its messages.
     pub(super) fn submit(&self, store: &Store, submission: Submission) -> mpsc::UnboundedReceiver<Message> {
-        let Submission { caller, keyspace, limits, shared_run_max, keys, source, deadline, is_alone } =
-            submission;
+        let Submission {
+            caller,
+            keyspace,
+            limits,
+            shared_run_max,
+            keys,
+            source,
+            needs_locks,
+            began,
+            deadline,
+            is_alone,
+        } = submission;
         let scope = (keyspace.id, Rc::from(caller.name()));
         let runner = Runner {
             store: store.clone(),
@@ -81,7 +94,8 @@ impl Batches {
             ticket: Ticket { caller, messages },
             keys,
             source,
-            began: store.stamp(),
+            needs_locks,
+            began,
             deadline: store.tick().plus_us(left.as_micros() as u64),
         };
         let queued = if is_alone { Err(call) } else { self.0.add(scope, call) };

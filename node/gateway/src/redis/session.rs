@@ -16,6 +16,7 @@ mod waits;
 pub(crate) use limits::Limits;
 
 use crate::auth::Caller;
+use crate::fallbacks::{Fallback, Fallbacks};
 use crate::redis::batches::Batches;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
@@ -50,6 +51,7 @@ pub(crate) struct Service {
     pub(crate) pubsub: PubSub,
     sentinel: Sentinel,
     pub(crate) refusals: Refusals,
+    pub(crate) fallbacks: Fallbacks,
     /// Keyed by the message.
     pub(crate) warnings: LogLimiter<&'static str>,
     started: Instant,
@@ -67,6 +69,7 @@ impl Service {
             pubsub: PubSub::default(),
             sentinel: Sentinel::default(),
             refusals: Refusals::default(),
+            fallbacks: Fallbacks::default(),
             warnings: LogLimiter::default(),
             started: Instant::now(),
             store,
@@ -193,6 +196,11 @@ impl Session {
     /// Tells the operator about an error, if it is a refusal.
     pub(crate) fn report_refusal(&self, error: &ErrorReply) {
         self.service.refusals.report(error, self.client.address, self.database(), self.store().now_ms());
+    }
+
+    /// Tells the operator that a block on this many keys runs per key.
+    pub(crate) fn report_fallback(&self, fallback: Fallback, keys: usize) {
+        self.service.fallbacks.report(fallback, keys, self.client.address, self.database());
     }
 
     /// Forgets every `WATCH`, whether it succeeded or failed.

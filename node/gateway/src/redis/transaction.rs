@@ -3,15 +3,18 @@
 //! Invariant (I-64): a transaction's commands on one key take effect together, or are all refused. A refusal
 //! that is known beforehand aborts the transaction before anything has run.
 //!
-//! A transaction is atomic across keys only if its commands, a `WATCH` or `[redis] multi` ask for that.
+//! A transaction must be atomic across keys if its commands, a `WATCH` or `[redis] multi = "atomic"` ask for
+//! that. By default, any other in a linearizable keyspace is too, if it can be.
 //!
 //! | module | part |
 //! |---|---|
 //! | `block`, `per_key`, `pace` | `EXEC`, its division by key, and the keys that run at once |
+//! | `auto` | the default: a transaction, or else the reason to run per key |
 //! | `call` | scripts and their cache |
 //! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
 //! | `commit` | the choice between one `request`, a `combined` call, a `revision` and `staged` commands |
 
+mod auto;
 mod block;
 mod call;
 mod combined;
@@ -126,6 +129,10 @@ pub(crate) struct Transaction {
     /// The number of keyspace commands.
     stage: usize,
     bytes: usize,
+    /// The data in the writes.
+    written_bytes: usize,
+    /// Whether the commands of some key exceed one request.
+    exceeds_request: bool,
     /// Whether a single command needs several keys to be atomic.
     spans_keys: bool,
     is_aborted: bool,
@@ -246,11 +253,13 @@ impl Transaction {
         }
         usage.commands += 1;
         usage.payload_bytes += command.payload_bytes();
+        if !command.is_read() {
+            self.written_bytes += command.payload_bytes();
+        }
         let bytes_max = session.store().config().value_bytes_max;
         let commands_max = session.service.limits.request_commands_max;
-        if (usage.commands > commands_max || usage.payload_bytes > bytes_max)
-            && session.check_conditional().is_err()
-        {
+        self.exceeds_request |= usage.commands > commands_max || usage.payload_bytes > bytes_max;
+        if self.exceeds_request && session.check_conditional().is_err() {
             let why = format!(
                 "a transaction has at most {commands_max} commands and {bytes_max} bytes per key, unless \
                  conditional commands are allowed; split it, or use a pipeline without MULTI"
@@ -277,7 +286,16 @@ impl Transaction {
         let allowance = WAIT_PER_KEY * key_count + transfer_time(self.bytes);
         let only_watched = watched.keys().filter(|key| !self.keys.contains_key(*key));
         let keys = self.keys.keys().chain(only_watched).cloned().collect();
-        let queued = Queued { actions: self.actions, watched, is_across_keys, keys, arrival, allowance };
+        let queued = Queued {
+            actions: self.actions,
+            watched,
+            is_across_keys,
+            keys,
+            written_bytes: self.written_bytes,
+            fits_requests: !self.exceeds_request,
+            arrival,
+            allowance,
+        };
         block::run(session, queued).await
     }
 }

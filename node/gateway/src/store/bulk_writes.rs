@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time limit of a write to such a collection. The collection keeps that status for as long.
-pub(super) const BULK_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const BULK_TIMEOUT: Duration = Duration::from_secs(60);
 /// A collection is being filled if it grows by this many bytes within [`WINDOW`]. Fewer cause no backlog.
 const BULK_BYTES_MIN: usize = 256 << 10;
 const WINDOW: Duration = Duration::from_secs(10);
@@ -38,7 +38,14 @@ impl BulkWrites {
     /// Counts a request with `bytes` of data, if it has added or removed elements. Rewriting the fields of a
     /// small map causes no backlog.
     pub(super) fn record(&self, keyspace: KeyspaceId, key: &Key, bytes: usize, replies: &[Reply]) {
-        if bytes >= REQUEST_BYTES_MIN && replies.iter().any(|reply| matches!(reply, Reply::Integer(1..))) {
+        if replies.iter().any(|reply| matches!(reply, Reply::Integer(1..))) {
+            self.record_growth(keyspace, key, bytes);
+        }
+    }
+
+    /// Counts commands with `bytes` of data that have added or removed elements.
+    pub(super) fn record_growth(&self, keyspace: KeyspaceId, key: &Key, bytes: usize) {
+        if bytes >= REQUEST_BYTES_MIN {
             self.add(keyspace, key, bytes);
         }
     }
@@ -77,6 +84,6 @@ impl BulkWrites {
 }
 
 /// Whether a command changes elements that are ordered by the hash of their name.
-pub(super) fn is_scattered(command: &Command) -> bool {
+pub(crate) fn is_scattered(command: &Command) -> bool {
     matches!(command, Command::Map(_) | Command::Set(_) | Command::SortedSet(_)) && !command.is_read()
 }

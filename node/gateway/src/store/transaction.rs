@@ -10,7 +10,7 @@ use crate::cause::Cause;
 use anser_model::operation::{Command, Environment, Reply, Revision, TransactionCommand};
 use anser_model::ring::Permission;
 use anser_model::{Hlc, Key};
-use anser_proto::transaction::{Driver, Ending, KeyLimits, Part, PartError, Step};
+use anser_proto::transaction::{Driver, Ending, KeyLimits, Limit, Part, PartError, Step};
 use anser_proto::{Capability, Tick};
 use futures_util::future::join_all;
 use std::cell::Cell;
@@ -34,13 +34,18 @@ pub(crate) struct Locks<'a> {
     _admitted: SemaphorePermit<'a>,
 }
 
+impl StoreError {
+    /// The refusal of a transaction that exceeds a limit.
+    pub(crate) fn transaction_too_large(limit: Limit) -> StoreError {
+        StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it"))
+    }
+}
+
 impl Store {
     /// Checks that a caller may run transactions in a keyspace. Even a read locks its key, and so writes.
     pub(crate) fn check_transaction(&self, caller: &Caller, keyspace: &Keyspace) -> Result<(), StoreError> {
         self.authorize(caller, &keyspace.name, Permission::Write)?;
-        if keyspace.is_linearizable
-            && !self.0.exchange.node.cluster_version().supports(Capability::Transactions)
-        {
+        if keyspace.is_linearizable && !self.has_transactions() {
             return Err(StoreError::Refused(
                 Cause::Unsupported,
                 "using several keys atomically is not supported until every member runs release 0.4.0; see \
@@ -90,6 +95,11 @@ impl Store {
         start_by: Instant,
     ) -> Result<SemaphorePermit<'_>, StoreError> {
         self.admit(ADMITTED_BYTES, start_by).await
+    }
+
+    /// Whether every member supports transactions.
+    pub(crate) fn has_transactions(&self) -> bool {
+        self.0.exchange.node.cluster_version().supports(Capability::Transactions)
     }
 
     /// Whether every member supports transactions that rely on guesses.
@@ -211,9 +221,7 @@ impl Locks<'_> {
                 let pause = self.driver.restart(jitter).filter(|_| Instant::now() < restart_by);
                 pause.ok_or(StoreError::TimedOut { needed: 0, answered: 0 })
             }
-            Ending::TooLarge(limit) => {
-                Err(StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it")))
-            }
+            Ending::TooLarge(limit) => Err(StoreError::transaction_too_large(limit)),
             Ending::Rejected(why) => Err(StoreError::rejected(why)),
             Ending::Failed(error) | Ending::Unknown(error) => Err(error),
             Ending::Committed | Ending::Cancelled => {

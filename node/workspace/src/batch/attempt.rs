@@ -18,6 +18,8 @@ use std::time::Duration;
 const CALLS_MAX: usize = 64;
 /// Most keys that are peeked at before an evaluation has used them.
 const PREFETCHED_MAX: usize = 128;
+/// Most keys that are peeked at to explain a timeout.
+const SUSPECTS_MAX: usize = 16;
 /// A request that follows the primary's lock gets at least this time, even after the deadline. A large
 /// transaction has many waves of them.
 const FOLLOW_UP_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -134,7 +136,10 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             result = self.transact(primary, None).await;
         };
         let outcome = match outcome {
-            Outcome::Failed(failure) => Outcome::Failed(self.explain(failure)),
+            Outcome::Failed(failure) => {
+                self.look_for_locks(&failure).await;
+                Outcome::Failed(self.explain(failure))
+            }
             outcome => outcome,
         };
         (self.members, outcome)
@@ -143,6 +148,9 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     async fn first_run(&mut self) -> Result<(), Interruption<H::Error>> {
         if self.members.is_empty() {
             return Ok(());
+        }
+        if let Some(primary) = self.certain_primary().cloned() {
+            return self.transact(primary, None).await;
         }
         if let Some(key) = self.waiting.key().cloned()
             && self.expects_locks(&key).await?
@@ -168,6 +176,15 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         }
         let Some(primary) = self.primary(&evaluation).cloned() else { unreachable!("a key is used") };
         self.transact(primary, Some(evaluation)).await
+    }
+
+    /// The primary of a queue's batch that is certain to be a transaction. A rehearsal would only add peeks.
+    fn certain_primary(&self) -> Option<&Key> {
+        let queued = self.waiting.key()?;
+        let Member { call, .. } = self.members.iter().find(|member| member.call.needs_locks)?;
+        // A single call does not lock the key of its queue for nothing.
+        let is_worthwhile = self.members.len() > 1 || call.keys.contains(queued);
+        if is_worthwhile { Some(queued) } else { call.keys.first() }
     }
 
     /// Whether the batch will need locks like the previous one, so that evaluating it first would be in vain.
@@ -247,7 +264,9 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         primary: &Key,
         rehearsal: Option<Evaluation>,
     ) -> Result<Evaluation, Interruption<H::Error>> {
-        self.driver.expect_keys(self.precedent.keys.len());
+        let certain = self.members.iter().filter(|member| member.call.needs_locks);
+        let declared = certain.map(|member| member.call.keys.len()).max().unwrap_or(0);
+        self.driver.expect_keys(self.precedent.keys.len().max(declared));
         self.driver.stage(vec![(primary.clone(), Command::Piece(PieceCommand::Image))]);
         let Some(Reply::Image(image)) = self.drive(Duration::ZERO).await?.pop() else {
             return Err(Interruption::Restart(Failure::Expired));
@@ -377,16 +396,30 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         Duration::from_micros(self.deadline().since_us(self.host.now()))
     }
 
+    /// Peeks again after a timeout, since a batch without a rehearsal waits for a lock that it has not seen.
+    async fn look_for_locks(&mut self, failure: &Failure<H::Error>) {
+        if !self.is_timeout(failure) || self.has_met_lock() {
+            return;
+        }
+        let Some(member) = self.members.iter().find(|member| member.call.needs_locks) else { return };
+        let keys = self.waiting.key().into_iter().chain(&member.call.keys).take(SUSPECTS_MAX);
+        self.guesses.forget();
+        let _too_large = self.guesses.peek(self.host, keys).await;
+    }
+
     /// Attributes a lack of time to locks, if the batch has met one.
     fn explain(&self, failure: Failure<H::Error>) -> Failure<H::Error> {
-        let is_timeout = match &failure {
+        if self.is_timeout(&failure) && self.has_met_lock() { Failure::Locked } else { failure }
+    }
+
+    fn is_timeout(&self, failure: &Failure<H::Error>) -> bool {
+        match failure {
             Failure::Request(error) => self.host.classify(error) == ErrorClass::Timeout,
             failure => matches!(failure, Failure::Expired),
-        };
-        if is_timeout && (self.has_conflict || self.guesses.has_met_lock()) {
-            Failure::Locked
-        } else {
-            failure
         }
+    }
+
+    fn has_met_lock(&self) -> bool {
+        self.has_conflict || self.guesses.has_met_lock()
     }
 }

@@ -16,6 +16,8 @@ pub struct Call<T> {
     pub keys: Vec<Key>,
     /// The key from which it moves an item, if it is a move.
     pub source: Option<Key>,
+    /// Whether it is known to use several keys. Its batch then locks its primary before any evaluation.
+    pub needs_locks: bool,
     /// The time of its arrival, which is its priority for locks.
     pub began: Hlc,
     /// The end of all its waits for locks, and of its restarts.

@@ -6,6 +6,7 @@
 
 use super::attempt::{Attempt, Precedent, Waiting};
 use super::evaluation::Member;
+use super::homes::Homes;
 use super::host::{Call, ErrorClass, Failure, Host, Outcome};
 use anser_model::Key;
 use std::cell::RefCell;
@@ -19,6 +20,7 @@ struct State<S, T> {
     queues: BTreeMap<(S, Key), VecDeque<Call<T>>>,
     /// The number of waiting or running calls that declare a key.
     users: BTreeMap<(S, Key), usize>,
+    homes: Homes<S>,
 }
 
 /// The duty to serve a new queue. Dropping it drops the waiting calls.
@@ -32,7 +34,8 @@ pub struct Turn<S: Clone + Ord, T> {
 
 impl<S, T> Default for Queues<S, T> {
     fn default() -> Queues<S, T> {
-        Queues(Rc::new(RefCell::new(State { queues: BTreeMap::new(), users: BTreeMap::new() })))
+        let state = State { queues: BTreeMap::new(), users: BTreeMap::new(), homes: Homes::default() };
+        Queues(Rc::new(RefCell::new(state)))
     }
 }
 
@@ -63,14 +66,19 @@ impl<S: Clone + Ord, T> Queues<S, T> {
 }
 
 impl<S: Clone + Ord, T> State<S, T> {
-    /// A key that has a queue; else one that another call declares; else a move's source; else the least.
-    fn choose(&self, scope: &S, call: &Call<T>) -> Option<Key> {
-        let rank = |key: &&Key| {
-            let name = (scope.clone(), (*key).clone());
-            let is_source = call.source.as_ref() == Some(key);
-            (!self.queues.contains_key(&name), !self.users.contains_key(&name), !is_source, name.1)
-        };
-        call.keys.iter().min_by_key(rank).cloned()
+    /// A move's source that another call declares; else the [home](Homes) of the call's keys; else a move's
+    /// source; else the least key.
+    fn choose(&mut self, scope: &S, call: &Call<T>) -> Option<Key> {
+        if let [only] = call.keys.as_slice() {
+            return Some(only.clone());
+        }
+        let is_contended = |key: &&Key| self.users.contains_key(&(scope.clone(), (*key).clone()));
+        if let Some(source) = call.source.as_ref().filter(is_contended) {
+            return Some(source.clone());
+        }
+        let contended: Vec<&Key> = call.keys.iter().filter(is_contended).collect();
+        let home = self.homes.choose(scope, &call.keys, &contended, call.began.ms());
+        home.or_else(|| call.source.as_ref().or(call.keys.iter().min()).cloned())
     }
 
     fn count(&mut self, scope: &S, keys: &[Key]) {

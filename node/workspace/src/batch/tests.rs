@@ -41,6 +41,27 @@ fn moves_share_three_writes_and_lock_their_source_first() {
 }
 
 #[test]
+fn block_on_several_keys_peeks_only_at_its_secondaries() {
+    let gateway = Gateway::default();
+    gateway.run(&["block INCR a; INCR b"]);
+    assert_eq!(gateway.requests(), ["lock a", "replace b", "commit a"]);
+    assert_eq!(gateway.peeks.get(), 1);
+}
+
+#[test]
+fn blocks_on_overlapping_keys_come_to_share_one_transaction() {
+    let gateway = Gateway::default();
+    let chain = ["block INCR a; INCR b", "block INCR b; INCR c", "block INCR c; INCR d"];
+    gateway.run(&[chain, chain].concat());
+    gateway.run(&chain);
+    assert_eq!(gateway.requests(), ["lock a", "replace b, replace c, replace d", "commit a"]);
+    assert_eq!(gateway.replies(), integers([5, 5, 3]));
+
+    gateway.run(&["block INCR c; INCR d"]);
+    assert_eq!(gateway.requests(), ["lock c", "replace d", "commit c"]);
+}
+
+#[test]
 fn move_from_an_empty_list_is_only_a_read() {
     let gateway = Gateway::default();
     gateway.run(&["LMOVE z a LEFT LEFT"]);
@@ -155,10 +176,12 @@ fn call_joins_until_the_lock_arrives_but_not_during_a_read() {
 
 #[test]
 fn call_that_waits_for_a_lock_until_its_deadline_says_so() {
-    let gateway = Gateway::default();
-    gateway.lock_forever("a");
-    gateway.run(&["INCR a"]);
-    assert_eq!(gateway.outcomes(), [Outcome::Failed(Failure::Locked)]);
+    for call in ["INCR a", "block INCR a; INCR b"] {
+        let gateway = Gateway::default();
+        gateway.lock_forever("a");
+        gateway.run(&[call]);
+        assert_eq!(gateway.outcomes(), [Outcome::Failed(Failure::Locked)], "{call}");
+    }
 }
 
 #[test]

@@ -6,8 +6,7 @@ use anser_testkit::Setup;
 
 #[test]
 fn linearizable_keyspace_changes_several_keys_atomically() {
-    let gateways =
-        Gateways::start_as(Setup { settings: &[("ANSER_REDIS_MULTI", "atomic")], ..Setup::default() });
+    let gateways = Gateways::start();
     let connection = &mut gateways.connect(0, LINEARIZABLE);
     let other = &mut gateways.connect(1, LINEARIZABLE);
     watch_covers_every_key(connection, other);
@@ -20,8 +19,18 @@ fn linearizable_keyspace_changes_several_keys_atomically() {
     for line in ["RENAME a b", "BLMOVE a b LEFT LEFT 0", "EVAL return(redis.call('get','b')) 1 a"] {
         available.run(line).is_error("ERR", "anser keyspace create NAME --mode linearizable");
     }
+}
+
+#[test]
+fn atomic_setting_refuses_the_blocks_that_cannot_be_transactions() {
+    let settings = &[("ANSER_REDIS_MULTI", "atomic")];
+    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], settings, ..Setup::default() });
+    let available = &mut gateways.connect(0, AVAILABLE);
     exec(available, &["INCR a", "INCR b"]).is_error("EXECABORT", "--mode linearizable");
     assert_eq!(exec(available, &["INCR a", "INCR a"]), "[1, 2]");
+    let linearizable = &mut gateways.connect(0, LINEARIZABLE);
+    exec(linearizable, &["INCR a", "INCR b", "DBSIZE"]).is_error("EXECABORT", "cannot be atomic");
+    assert_eq!(exec(linearizable, &["INCR a", "INCR b"]), "[1, 1]");
 }
 
 fn watch_covers_every_key(connection: &mut Connection, other: &mut Connection) {

@@ -97,7 +97,10 @@ impl Process {
         let number = self.gateway.record.borrow().calls.len();
         self.gateway.record.borrow_mut().calls.push(history);
         let keys = program.declared_keys();
-        let call = Call { ticket: Ticket { number, program }, keys, source: None, began, deadline };
+        // A gateway knows that of its blocks, but not of its scripts.
+        let needs_locks = keys.len() > 1 && number.is_multiple_of(2);
+        let call =
+            Call { ticket: Ticket { number, program }, keys, source: None, needs_locks, began, deadline };
         let gateway = self.gateway.clone();
         match self.queues.add((), call) {
             Ok(None) => {}

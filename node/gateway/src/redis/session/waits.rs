@@ -39,8 +39,13 @@ impl Waits {
 
     /// Records the success of a request with `bytes` of data.
     pub(crate) fn record_success(&self, started: Instant, bytes: usize) {
+        self.record_rounds(started, 1, bytes);
+    }
+
+    /// Records the success of several rounds of requests in sequence, with `bytes` of data in all.
+    pub(crate) fn record_rounds(&self, started: Instant, rounds: u32, bytes: usize) {
         let now = Instant::now();
-        if now <= started + self.wait_max / PROMPT_PARTS + transfer_time(bytes) {
+        if now <= started + self.wait_max / PROMPT_PARTS * rounds + transfer_time(bytes) {
             self.restarted.set(now);
         }
     }

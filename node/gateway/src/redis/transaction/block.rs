@@ -3,12 +3,15 @@
 //! Invariant (I-64): a refusal aborts the whole block, unless another key of it has been written. The refused
 //! key's commands then get its error, and so does everything from the next command on the whole keyspace on.
 
+use super::auto::{self, Attempt, Outline};
 use super::call::{self, Prepared};
 use super::commit;
 use super::failure::Failure;
 use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Answer, Item, Plan, Verdict};
 use super::revision::Obstacle;
+use crate::config::Multi;
+use crate::fallbacks::Fallback;
 use crate::redis::keyspace;
 use crate::redis::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, reply_too_large};
 use crate::redis::retry_codes::Neighbours;
@@ -31,6 +34,10 @@ pub(super) struct Queued {
     pub is_across_keys: bool,
     /// The keys that they name or watch.
     pub keys: Vec<Key>,
+    /// The data in their writes.
+    pub written_bytes: usize,
+    /// Whether the commands of each key fit one request.
+    pub fits_requests: bool,
     /// When `EXEC` was read.
     pub arrival: Instant,
     /// The additional time to start their requests.
@@ -143,13 +150,41 @@ impl<'a> Block<'a> {
     }
 
     async fn commit(&self) -> Result<Vec<Frame>, Frame> {
-        let Queued { is_across_keys, keys, watched, .. } = &self.queued;
+        let Queued { is_across_keys, keys, written_bytes, fits_requests, .. } = &self.queued;
         if *is_across_keys {
             return self.commit_across_keys(None).await;
         }
         if self.is_one_scripted_plan() {
             return replies(commit::on_key(&self.plan(), keys.first()).await);
         }
+        if !self.is_transaction_by_default() {
+            return self.commit_divided(None).await;
+        }
+        let outline = Outline {
+            keys,
+            written_bytes: *written_bytes,
+            has_keyspace_command: !self.stages.is_empty(),
+            fits_requests: *fits_requests && !self.items.iter().any(Item::is_script),
+        };
+        match Box::pin(auto::commit(self.plan(), outline)).await.map_err(failed)? {
+            Attempt::Ended(verdict) => replies(Ok(verdict)),
+            Attempt::FallsBack(fallback) => self.commit_divided(Some(fallback)).await,
+        }
+    }
+
+    /// Whether `multi = "auto"` applies. A script may use further keys, whatever it declares.
+    fn is_transaction_by_default(&self) -> bool {
+        let has_script = self.items.iter().any(Item::is_script);
+        let may_use_several_keys = self.queued.keys.len() > 1 || (has_script && self.stages.is_empty());
+        may_use_several_keys
+            && self.session.store().config().multi == Multi::Auto
+            && self.session.is_linearizable()
+    }
+
+    /// Commits per key, unless a script or a set operation turns out to need a transaction. `fallback` is the
+    /// reason why the block is no transaction by default.
+    async fn commit_divided(&self, fallback: Option<Fallback>) -> Result<Vec<Frame>, Frame> {
+        let Queued { keys, watched, .. } = &self.queued;
         let shares = Shares::new(self.session, &self.items, watched).await;
         let may_lock = self.stages.is_empty() && keys.len() <= self.session.store().key_limits().keys_max;
         if may_lock && shares.writes_an_operand() && self.session.check_transaction().is_ok() {
@@ -160,7 +195,12 @@ impl<'a> Block<'a> {
             later.push(Shares::new(self.session, items, watched).await);
         }
         match self.rehearse(&shares, &later, may_lock).await {
-            Ok(()) => self.commit_per_key(&shares, &later).await,
+            Ok(()) => {
+                if let Some(fallback) = fallback {
+                    self.session.report_fallback(fallback, keys.len());
+                }
+                self.commit_per_key(&shares, &later).await
+            }
             Err(Obstacle::LargeValue) => self.commit_across_keys(None).await,
             Err(Obstacle::OtherKey(key)) => {
                 let plan = Plan { may_add_keys: self.stages.is_empty(), ..self.plan() };

@@ -7,7 +7,6 @@
 
 use super::failure::Failure;
 use super::plan::{Answer, Incomplete, Item, Plan, Verdict};
-use crate::cause::Cause;
 use crate::redis::batches::{LOCK_WAIT, Message, Submission};
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
@@ -26,8 +25,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     if started >= plan.start_by {
         return Err(StoreError::WaitedTooLong.into());
     }
-    check_named_keys(plan).map_err(|limit| failure_of_batch(batch::Failure::TooLarge(limit)))?;
-    let deadline = plan.start_by + LOCK_WAIT;
+    check_named_keys(plan).map_err(Failure::TooLarge)?;
+    let deadline = plan.start_by + plan.lock_wait;
     let submission = Submission {
         caller: session.caller()?,
         keyspace: session.keyspace()?,
@@ -35,6 +34,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         shared_run_max: session.service.limits.shared_run_max,
         keys: plan.declared_keys(),
         source: source(plan),
+        needs_locks: needs_locks(plan),
+        began: plan.overdue_since.unwrap_or_else(|| session.store().stamp()),
         deadline,
         // Any earlier write of its batch to a watched key would make it fail.
         is_alone: !plan.watched.is_empty(),
@@ -85,6 +86,14 @@ fn source(plan: &Plan<'_>) -> Option<Key> {
     }
 }
 
+/// Whether the plan uses several keys, whatever their values are.
+fn needs_locks(plan: &Plan<'_>) -> bool {
+    let is_fixed = |item: &&Item| matches!(item, Item::Step(Step::Key { .. } | Step::Keys { .. }));
+    let mut keys = plan.items.iter().filter(is_fixed).flat_map(Item::keys);
+    let first = keys.next();
+    keys.any(|key| Some(key) != first)
+}
+
 async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Verdict, Failure>) {
     match run(plan, &mut fork).await {
         Ok(verdict) => (Evaluated::Completed(Box::new(fork)), Ok(verdict)),
@@ -95,6 +104,10 @@ async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Ve
 async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> {
     // The requests of the batch may carry the login of another connection.
     plan.session.check_transaction()?;
+    // A library that has given up may send the block again.
+    if plan.overdue_since.is_some() && plan.session.ending.is_cancelled() {
+        return Err(StoreError::Locked.into());
+    }
     if has_watched_change(plan, fork).map_err(failure_of)? {
         return Ok(Verdict::WatchFailed);
     }
@@ -160,9 +173,7 @@ fn failure_of_batch(failure: batch::Failure<StoreError>) -> Failure {
         batch::Failure::Rejected(why) => return why.into(),
         batch::Failure::Locked => StoreError::Locked,
         batch::Failure::Expired => StoreError::WaitedTooLong,
-        batch::Failure::TooLarge(limit) => {
-            StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it"))
-        }
+        batch::Failure::TooLarge(limit) => return Failure::TooLarge(limit),
         batch::Failure::LostPage => StoreError::lost_page(),
         // The request may have left an intent, which is never committed.
         batch::Failure::Request(StoreError::Unknown(_)) => StoreError::TimedOut { needed: 0, answered: 0 },

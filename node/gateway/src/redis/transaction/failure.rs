@@ -3,6 +3,7 @@
 use crate::cause::Cause;
 use crate::store::StoreError;
 use anser_model::operation::Rejection;
+use anser_proto::transaction::Limit;
 use anser_resp::{ErrorClass, ErrorReply};
 use anser_script::Stop;
 use anser_workspace::Refusal;
@@ -14,6 +15,8 @@ pub(crate) enum Failure {
     Refused(Refusal),
     /// A script has met a limit, or lacks a command or a library.
     Stopped(Stop),
+    /// The commands exceed a limit of transactions.
+    TooLarge(Limit),
     Store(StoreError),
 }
 
@@ -21,7 +24,7 @@ impl Failure {
     /// Whether the commands themselves are the cause, and not the state of the cluster or the login.
     pub(super) fn is_refusal(&self) -> bool {
         match self {
-            Failure::Refused(_) | Failure::Stopped(_) => true,
+            Failure::Refused(_) | Failure::Stopped(_) | Failure::TooLarge(_) => true,
             Failure::Store(StoreError::Refused(..)) => true,
             Failure::Store(error) => matches!(error.cause(), Cause::Limit | Cause::ValueTooLarge),
         }
@@ -54,6 +57,7 @@ impl From<Failure> for StoreError {
             Failure::Stopped(stop) => {
                 StoreError::Refused(cause_of_stop(&stop), format!("{stop} (the script wrote nothing)"))
             }
+            Failure::TooLarge(limit) => StoreError::transaction_too_large(limit),
             Failure::Store(error) => error,
         }
     }

@@ -53,9 +53,14 @@ impl<'a> Deadline<'a> {
     /// Starts the wait again, after a plan of a block that has written. Not if the client may have given up,
     /// since its library then sends the block a second time.
     pub(super) fn extend(&mut self) {
-        let store = self.session.store();
-        if !self.session.ending.is_cancelled() && store.sockets().detector().last_end() == self.last_stall {
-            self.start_by = self.start_by.max(Instant::now() + store.config().wait_max);
+        if self.is_awaited() {
+            self.start_by = self.start_by.max(Instant::now() + self.session.store().config().wait_max);
         }
+    }
+
+    /// Whether nothing suggests that the client has given up.
+    pub(super) fn is_awaited(&self) -> bool {
+        let store = self.session.store();
+        !self.session.ending.is_cancelled() && store.sockets().detector().last_end() == self.last_stall
     }
 }

@@ -5,12 +5,13 @@
 use super::call::Call;
 use super::failure::Failure;
 use crate::cause::Cause;
+use crate::redis::batches::LOCK_WAIT;
 use crate::redis::outcome::frame_bytes;
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_model::Key;
 use anser_model::operation::{Command, Environment, Reply, Revision};
+use anser_model::{Hlc, Key};
 use anser_resp::Frame;
 use anser_script::Stop;
 use anser_workspace::{Changes, Halt, Snapshot, Step, Workspace};
@@ -140,12 +141,26 @@ pub(super) struct Plan<'a> {
     pub may_add_keys: bool,
     /// No request starts after this time.
     pub start_by: Instant,
+    /// A batch waits for locks, and restarts, for this much longer.
+    pub lock_wait: Duration,
+    /// If its usual time has ended in a wait for locks: the time of its first attempt, which remains its
+    /// priority. It then commits only while its client is connected.
+    pub overdue_since: Option<Hlc>,
 }
 
 impl<'a> Plan<'a> {
     pub(super) fn new(session: &'a Session, items: &'a [Item], start_by: Instant) -> Plan<'a> {
         let reply_bytes_max = session.service.limits.workspace.reply_bytes_max;
-        Plan { session, items, watched: Watched::new(), reply_bytes_max, may_add_keys: true, start_by }
+        Plan {
+            session,
+            items,
+            watched: Watched::new(),
+            reply_bytes_max,
+            may_add_keys: true,
+            start_by,
+            lock_wait: LOCK_WAIT,
+            overdue_since: None,
+        }
     }
 
     /// The time at which an evaluation is abandoned.

@@ -63,6 +63,7 @@ pub(super) async fn commit(plan: &Plan<'_>, added: Option<Key>) -> Result<Verdic
         match ending {
             // The replica may have lower limits than this node.
             Ending::Rejected(why) => return Err(why.into()),
+            Ending::TooLarge(limit) => return Err(Failure::TooLarge(limit)),
             Ending::Unknown(_) => session.record_transaction(0),
             _ => {}
         }

@@ -1,5 +1,6 @@
 //! Tests of blocks and scripts on a whole connection, against the real states of keys in both modes.
 
+mod auto;
 mod clocks;
 mod examples;
 mod oracle;
@@ -8,7 +9,7 @@ mod programs;
 mod properties;
 mod replicas;
 
-use crate::config::{Conditional, Config};
+use crate::config::{Conditional, Config, Multi};
 use crate::redis::connection::Connection;
 use crate::redis::session::{Limits, Service, Session};
 use crate::store::fake::{self, Fake};
@@ -30,6 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug)]
 struct Setup {
     is_linearizable: bool,
+    multi: Multi,
     /// The cluster protocol version.
     version: Version,
     /// The time of the replicas. That of the gateway is [`fake::WALL_MS`].
@@ -46,6 +48,7 @@ impl Setup {
     fn real(is_linearizable: bool) -> Setup {
         Setup {
             is_linearizable,
+            multi: Config::default().multi,
             version: Version::NEWEST,
             replica_ms: fake::WALL_MS,
             value_bytes_max: Config::default().value_bytes_max,
@@ -55,11 +58,17 @@ impl Setup {
         }
     }
 
+    /// Like [`Setup::real`], with blocks that are atomic across keys only if they need it.
+    fn per_key(is_linearizable: bool) -> Setup {
+        Setup { multi: Multi::PerKey, ..Setup::real(is_linearizable) }
+    }
+
     fn run(self, test: impl AsyncFnOnce(&mut Client<'_>)) {
         let name = KeyspaceName::new("tested").unwrap();
         let config = Config {
             keyspaces: vec![name.clone()],
             conditional: Conditional::BestEffort,
+            multi: self.multi,
             flush: true,
             value_bytes_max: self.value_bytes_max,
             wait_max: PATIENCE,

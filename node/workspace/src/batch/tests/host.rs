@@ -39,6 +39,8 @@ pub struct Gateway {
     pub arrives_during: Cell<Option<(&'static str, &'static str)>>,
     /// The number of further loads that find their pages deleted.
     pub failed_loads: Cell<usize>,
+    /// The number of peeks so far.
+    pub peeks: Cell<usize>,
     registers: RefCell<BTreeMap<Key, Register>>,
     /// The registers that peeks see, if they are stale.
     frozen: RefCell<Option<BTreeMap<Key, Register>>>,
@@ -56,7 +58,7 @@ fn key(name: &str) -> Key {
 }
 
 fn steps(text: &str) -> impl Iterator<Item = Step> {
-    text.trim_start_matches("slow ").split("; ").map(|line| {
+    text.trim_start_matches("slow ").trim_start_matches("block ").split("; ").map(|line| {
         let arguments: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
         anser_resp::parse(&arguments, NOW_MS).unwrap().try_into().unwrap()
     })
@@ -116,7 +118,9 @@ impl Gateway {
         let ticket = Ticket(self.results.borrow().len(), text.to_owned());
         self.results.borrow_mut().push((Frame::Null, None));
         let keys = declared.map_or_else(named, |key| vec![key]);
-        let call = Call { ticket, keys, source, began: Hlc(1), deadline: self.now().plus_ms(4000) };
+        let needs_locks = text.starts_with("block ");
+        let call =
+            Call { ticket, keys, source, needs_locks, began: Hlc(1), deadline: self.now().plus_ms(4000) };
         self.queues.add((), call).unwrap_or_else(|_| panic!("{text} has no key"))
     }
 
@@ -212,6 +216,7 @@ impl Gateway {
     fn answer(&self, Part { key, commands }: Part) -> Option<Vec<Reply>> {
         match &commands[0] {
             Command::Piece(PieceCommand::Peek) => {
+                self.peeks.update(|peeks| peeks + 1);
                 let guess =
                     |all: &BTreeMap<Key, Register>| all.get(&key).map(Register::guess).unwrap_or_default();
                 let image =

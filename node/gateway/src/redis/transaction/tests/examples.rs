@@ -58,7 +58,7 @@ fn refused_key_keeps_the_replies_of_other_keys_and_stops_a_later_flush() {
 
 #[test]
 fn refused_set_operation_keeps_all_its_sets() {
-    let mut setup = Setup::real(true);
+    let mut setup = Setup::per_key(true);
     setup.limits.workspace.reply_bytes_max = 10_000;
     setup.run(async |client| {
         client.run(&format!("SADD large {}", "x".repeat(20_000))).await;
@@ -72,7 +72,7 @@ fn refused_set_operation_keeps_all_its_sets() {
 #[test]
 fn block_deletes_no_value_that_its_reply_has_no_room_for() {
     for is_linearizable in [false, true] {
-        let mut setup = Setup::real(is_linearizable);
+        let mut setup = Setup::per_key(is_linearizable);
         setup.limits.workspace.reply_bytes_max = 100_000;
         setup.run(async |client| {
             // Each value exceeds the room of a plan that runs beside 63 others.
@@ -95,7 +95,7 @@ fn block_deletes_no_value_that_its_reply_has_no_room_for() {
 
 #[test]
 fn block_stops_at_a_full_reply_while_replicas_cannot_undo() {
-    let mut setup = Setup::real(true);
+    let mut setup = Setup::per_key(true);
     setup.limits.workspace.reply_bytes_max = 100_000;
     setup.run(async |client| {
         client.fake.version.set(Version::FOUR);
@@ -109,7 +109,7 @@ fn block_stops_at_a_full_reply_while_replicas_cannot_undo() {
 
 #[test]
 fn limit_on_the_replies_of_one_key_refuses_no_other_key() {
-    Setup::real(true).run(async |client| {
+    Setup::per_key(true).run(async |client| {
         client.run("SETRANGE large 9000000 x").await;
         let writes = (0..200).map(|key| request(&format!("SET {key} 1")));
         let reply = client.exec(["GET large"; 3].map(request).into_iter().chain(writes)).await;
@@ -131,7 +131,7 @@ fn script_after_a_command_on_all_keys_is_rehearsed_too() {
 
 #[test]
 fn refused_script_publishes_nothing_although_its_block_does() {
-    let mut setup = Setup::real(true);
+    let mut setup = Setup::per_key(true);
     // There is room for the reply of either script, but not of both.
     setup.limits.workspace.reply_bytes_max = 3500;
     setup.run(async |client| {
@@ -149,7 +149,7 @@ fn refused_script_publishes_nothing_although_its_block_does() {
 #[test]
 fn block_becomes_atomic_before_any_write_if_its_script_uses_another_key() {
     let block = [request("INCR n"), eval("return redis.call('INCR', 'n')", "1 other"), request("INCR n")];
-    Setup::real(true).run(async |client| {
+    Setup::per_key(true).run(async |client| {
         assert_eq!(client.exec(block.clone()).await, Frame::Array([1, 2, 3].map(Frame::Integer).into()));
     });
     Setup::real(false).run(async |client| {
@@ -160,7 +160,7 @@ fn block_becomes_atomic_before_any_write_if_its_script_uses_another_key() {
 
 #[test]
 fn script_without_keys_does_not_fail_the_watch_of_its_block() {
-    Setup::real(true).run(async |client| {
+    Setup::per_key(true).run(async |client| {
         client.run("WATCH n").await;
         let reply = client.exec([request("INCR n"), eval("return 7", "0")]).await;
         assert_eq!(reply, Frame::Array([1, 7].map(Frame::Integer).into()));

@@ -1,7 +1,7 @@
-//! Tests of pops and moves while the replicas fail. Time is virtual.
+//! Tests of pops, moves and blocks while the replicas fail. Time is virtual.
 
 use super::replicas::Replicas;
-use super::{Client, Setup, is_error};
+use super::{Client, Setup, is_error, request};
 use crate::redis::connection::Connection;
 use crate::redis::session::{Service, Session};
 use crate::store::fake::{self, reply};
@@ -9,7 +9,7 @@ use anser_model::KeyspaceId;
 use anser_model::operation::TransactionCommand;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_resp::Frame;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
@@ -29,6 +29,8 @@ enum Onset {
     LostReply,
     /// Like `LostReply`, for the next commit of a transaction.
     LostCommitReply,
+    /// It waits for another transaction's lock until its timeout.
+    Contention,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -38,28 +40,43 @@ enum Health {
     /// An outage of this length begins with the next request.
     Failing(Onset, Duration),
     DownUntil(Instant),
+    /// Requests for a lock have this fate until this time. All others succeed.
+    LocksFailUntil(Onset, Instant),
 }
 
 /// The failures of the replicas.
 #[derive(Clone, Default)]
-struct Outage(Rc<RefCell<Health>>);
+struct Outage {
+    health: Rc<RefCell<Health>>,
+    has_granted_lock: Rc<Cell<bool>>,
+}
 
 impl Outage {
     fn begin(&self, onset: Onset, seconds: u64) {
-        self.0.replace(Health::Failing(onset, Duration::from_secs(seconds)));
+        self.health.replace(Health::Failing(onset, Duration::from_secs(seconds)));
+    }
+
+    fn fail_locks(&self, onset: Onset, seconds: u64) {
+        self.health.replace(Health::LocksFailUntil(onset, Instant::now() + Duration::from_secs(seconds)));
     }
 
     /// The fate of a request; `None` if it succeeds.
     fn strike(&self, request: &ClientRequest) -> Option<Onset> {
         let ClientRequest::Execute(execute) = request else { return None };
         let is_commit = matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }));
-        let mut health = self.0.borrow_mut();
+        let is_lock = execute.request.new_claim().is_some();
+        let mut health = self.health.borrow_mut();
         match *health {
             Health::Up => None,
             Health::Failing(Onset::LostCommitReply, _) if !is_commit => None,
             Health::Failing(onset, length) => {
                 *health = Health::DownUntil(Instant::now() + length);
                 Some(onset)
+            }
+            Health::LocksFailUntil(onset, end) if is_lock && Instant::now() < end => Some(onset),
+            Health::LocksFailUntil(..) => {
+                self.has_granted_lock.update(|has_granted| has_granted || is_lock);
+                None
             }
             Health::DownUntil(end) => (Instant::now() < end).then_some(Onset::Refusal),
         }
@@ -72,9 +89,13 @@ fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
     let outage = Outage::default();
     let shared = outage.clone();
     let coordinator = move |request: &ClientRequest| match shared.strike(request) {
-        None => replicas.answer(request),
+        None => {
+            replicas.looks_locked =
+                matches!(*shared.health.borrow(), Health::LocksFailUntil(Onset::Contention, _));
+            replicas.answer(request)
+        }
         Some(Onset::Refusal) => reply(Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 })),
-        Some(Onset::LostRequest) => None,
+        Some(Onset::LostRequest | Onset::Contention) => None,
         Some(Onset::LostReply | Onset::LostCommitReply) => {
             replicas.answer(request);
             None
@@ -221,4 +242,74 @@ fn pop_is_not_sent_again_after_its_input_has_ended() {
             assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
         });
     }
+}
+
+#[test]
+fn block_that_cannot_lock_its_keys_fails_instead_of_running_per_key() {
+    for (onset, seconds_max) in [(Onset::Contention, 35), (Onset::Refusal, 4), (Onset::LostRequest, 4)] {
+        run(async |producer, _, outage| {
+            outage.fail_locks(onset, 50);
+            let sent = Instant::now();
+            let reply = producer.exec(["SET job:c queued", "RPUSH jobs c"].map(request)).await;
+            assert!(is_error(&reply, "TRYAGAIN") || is_error(&reply, "NOREPLICAS"), "{reply:?}");
+            assert!(sent.elapsed().as_secs() <= seconds_max, "{:?}", sent.elapsed());
+            assert_eq!(producer.run("EXISTS job:c").await, Frame::Integer(0));
+            assert_eq!(producer.run("LLEN jobs").await, Frame::Integer(2));
+        });
+    }
+}
+
+#[test]
+fn block_outwaits_the_backpressure_of_a_collection_that_blocks_are_filling() {
+    run(async |loader, _, _| {
+        let large = format!("HSET users ada {}", "x".repeat(300_000));
+        assert!(!loader.exec([large.as_str(), "INCR count"].map(request)).await.is_error());
+        for line in ["MULTI", "HSET users bob x", "INCR count"] {
+            loader.run(line).await;
+        }
+        loader.fake.is_holding.set(true);
+        send(loader, "EXEC\n").await;
+        sleep(Duration::from_secs(20)).await;
+        loader.fake.release();
+        assert_eq!(loader.read().await, Frame::Array([1, 2].map(Frame::Integer).into()));
+    });
+}
+
+#[test]
+fn pipeline_of_blocks_is_not_cut_off_while_their_requests_are_prompt() {
+    run(async |client, _, _| {
+        client.fake.delay.set(Duration::from_millis(400));
+        send(client, &"MULTI\nINCR a\nINCR b\nEXEC\n".repeat(5)).await;
+        for count in 1..=5 {
+            for _ in ["OK", "QUEUED", "QUEUED"] {
+                client.read().await;
+            }
+            assert_eq!(client.read().await, Frame::Array(vec![Frame::Integer(count); 2]));
+        }
+    });
+}
+
+#[test]
+fn block_outwaits_contention_while_its_client_is_connected() {
+    run(async |producer, _, outage| {
+        outage.fail_locks(Onset::Contention, 10);
+        let reply = producer.exec(["SET job:c queued", "RPUSH jobs c"].map(request)).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::OK, Frame::Integer(3)]));
+    });
+}
+
+#[test]
+fn overdue_block_has_no_effect_once_its_client_has_left() {
+    run(async |producer, other, outage| {
+        outage.fail_locks(Onset::Contention, 2);
+        producer.fake.delay.set(Duration::from_millis(400));
+        send(producer, "MULTI\nSET job:c queued\nRPUSH jobs c\nEXEC\n").await;
+        // The client leaves after the second attempt has asked for its lock, and before that is evaluated.
+        while !outage.has_granted_lock.get() {
+            sleep(Duration::from_millis(50)).await;
+        }
+        producer.stream.shutdown().await.unwrap();
+        assert!(remaining_output(producer).await.contains("nothing was changed"));
+        assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
+    });
 }

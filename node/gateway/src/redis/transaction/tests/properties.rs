@@ -5,6 +5,7 @@ use super::programs::{
     Element, HOARD_BYTES, KEYS, Name, Operation, Program, SPIN_INSTRUCTIONS, Text, VALUE_UNITS_MAX,
 };
 use super::{Client, Setup, is_error};
+use crate::config::Multi;
 use crate::redis::session::Limits;
 use anser_proto::Version;
 use anser_resp::Frame;
@@ -40,18 +41,24 @@ struct Observation {
 
 #[test]
 fn programs_complete_or_are_refused_without_effect_at_low_limits() {
-    for is_linearizable in [false, true] {
+    for (is_linearizable, multi) in [(false, Multi::Auto), (true, Multi::PerKey), (true, Multi::Auto)] {
+        let is_atomic = is_linearizable && multi == Multi::Auto;
         let mut endings = BTreeMap::<Ending, usize>::new();
         for seed in 0..SEEDS {
             let mut random = Rng::with_seed(seed);
             let scale = if seed % 16 == 0 { LARGE_SCALE } else { 1 };
-            let setup = low_limits(is_linearizable, scale, &mut random);
+            let mut setup = Setup { multi, ..low_limits(is_linearizable, scale, &mut random) };
+            if is_atomic {
+                // Otherwise a block falls back if a transaction has to write one of its values whole.
+                setup.limits.workspace.key_writes_max = setup.limits.request_commands_max;
+            }
             for ending in run_seed(setup, scale, seed) {
                 *endings.entry(ending).or_default() += 1;
             }
         }
-        println!("linearizable: {is_linearizable}; {endings:?}");
-        let possible = if is_linearizable { 5 } else { 4 };
+        println!("linearizable: {is_linearizable}; {multi:?}; {endings:?}");
+        assert_eq!(endings.contains_key(&Ending::PartlyRefused), !is_atomic, "{endings:?}");
+        let possible = if multi == Multi::PerKey { 5 } else { 4 };
         assert!(endings.len() == possible && endings.values().all(|count| *count >= 20), "{endings:?}");
     }
 }
@@ -62,6 +69,7 @@ fn small_programs_meet_no_real_limit() {
     for seed in 0..SEEDS / 3 {
         let mut setup = Setup::real(seed % 4 > 0);
         setup.version = if seed % 4 == 1 { Version::FOUR } else { Version::NEWEST };
+        setup.multi = if seed / 4 % 3 == 0 { Multi::Auto } else { Multi::PerKey };
         setup.unpaged_bytes = VALUE_UNITS_MAX;
         setup.limits.copied_bytes_max = VALUE_UNITS_MAX;
         setup.limits.rounds_before_copy = 3;

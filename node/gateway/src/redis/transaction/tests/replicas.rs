@@ -22,11 +22,13 @@ pub(super) struct Replicas {
     states: HashMap<Key, KeyState>,
     /// See [`Executor::counter`].
     counter: u64,
+    /// Whether peeks report a lock on every key.
+    pub(super) looks_locked: bool,
 }
 
 impl Replicas {
     pub(super) fn new(setup: Setup) -> Replicas {
-        Replicas { setup, registers: HashMap::new(), states: HashMap::new(), counter: 0 }
+        Replicas { setup, registers: HashMap::new(), states: HashMap::new(), counter: 0, looks_locked: false }
     }
 
     /// The coordinator's reply. It fails all scans.
@@ -44,8 +46,9 @@ impl Replicas {
         }
         let replies = match self.setup.is_linearizable {
             true if *commands == [Command::Piece(PieceCommand::Peek)] => {
-                let guess = self.registers.get(&execute.key).map(Register::guess);
-                vec![Reply::Image(Box::new(guess.unwrap_or_default()))]
+                let mut guess = self.registers.get(&execute.key).map(Register::guess).unwrap_or_default();
+                guess.is_locked |= self.looks_locked;
+                vec![Reply::Image(Box::new(guess))]
             }
             true => self.decide(&execute.key, &execute.request),
             false => self.update(&execute.key, &execute.request),

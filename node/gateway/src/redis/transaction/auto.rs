@@ -1,0 +1,165 @@
+//! `[redis] multi = "auto"`: commits a block as a transaction, unless it cannot be one.
+//!
+//! Invariant (I-170): only the block itself, its client's grant or the protocol version make it fall back to
+//! a commit per key. Contention and faults never do, since other clients then see half a block most often.
+
+use super::commit;
+use super::failure::Failure;
+use super::pace::Deadline;
+use super::plan::{Answer, Item, Plan, Verdict};
+use crate::cause::Cause;
+use crate::fallbacks::Fallback;
+use crate::redis::session::Session;
+use crate::store::{BULK_TIMEOUT, StoreError, is_scattered};
+use anser_model::Key;
+use anser_model::operation::Command;
+use anser_model::ring::Permission;
+use anser_proto::transaction::{COMMAND_BYTES_MAX, Limit};
+use anser_resp::Frame;
+use anser_workspace::Step;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A transaction sends one round of requests for each so many keys, besides its first lock and its commit.
+const KEYS_PER_ROUND: usize = 128;
+/// A block that other transactions keep from its keys starts no further attempt after this time.
+const CONTENTION_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The pause before such an attempt.
+const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
+
+/// What is known about a block before it runs.
+pub(super) struct Outline<'a> {
+    /// The distinct keys that it names.
+    pub keys: &'a [Key],
+    /// The data in its writes.
+    pub written_bytes: usize,
+    pub has_keyspace_command: bool,
+    /// Whether the items of each key are commands that fit one request.
+    pub fits_requests: bool,
+}
+
+/// The end of a block that has not failed.
+pub(super) enum Attempt {
+    /// It has run as a transaction.
+    Ended(Verdict),
+    /// It has had no effect, and must run per key.
+    FallsBack(Fallback),
+}
+
+/// Commits the plan of a whole block in a linearizable keyspace.
+pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<Attempt, Failure> {
+    let session = plan.session;
+    if let Some(fallback) = known_fallback(session, &outline)? {
+        return Ok(Attempt::FallsBack(fallback));
+    }
+    let keyspace = session.keyspace()?;
+    let mut scattered = plan.items.iter().filter_map(scattered_write);
+    let is_bulk = scattered.any(|(key, _)| session.store().is_being_filled(&keyspace, key));
+    if is_bulk {
+        // Such a collection is not locked until its earlier edits are flushed.
+        plan.lock_wait = BULK_TIMEOUT;
+    }
+    let started = Instant::now();
+    let deadline = Deadline::new(session, plan.start_by);
+    let verdict = match outwait_contention(&mut plan, &deadline).await {
+        Ok(verdict) => verdict,
+        Err(failure) => {
+            let Some(fallback) = fallback_after(&failure, &outline) else { return Err(failure) };
+            // The attempt may have used up the time in which the block had to start.
+            if deadline.is_awaited() {
+                session.waits.restart();
+            }
+            return Ok(Attempt::FallsBack(fallback));
+        }
+    };
+    if let Verdict::Committed { answers, .. } = &verdict {
+        for (key, bytes) in growth(plan.items, answers) {
+            session.store().record_growth(&keyspace, key, bytes);
+        }
+    }
+    // The commands behind the block must not fail because it has taken several rounds, or met backpressure.
+    if is_bulk {
+        session.waits.restart();
+    } else {
+        let rounds = 2 + outline.keys.len().div_ceil(KEYS_PER_ROUND);
+        session.waits.record_rounds(started, rounds as u32, outline.written_bytes);
+    }
+    Ok(Attempt::Ended(verdict))
+}
+
+/// Commits a plan as a transaction, and tries again after contention while its client waits. Applications do
+/// not expect `EXEC` to fail for that. Not one long deadline, which would also delay the error after a fault.
+async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {
+    let store = plan.session.store();
+    let began = store.stamp();
+    let ends_at = Instant::now() + CONTENTION_WAIT_MAX;
+    // A block that is late already has waited for its own connection, and not for locks.
+    let is_in_time = Instant::now() < plan.start_by;
+    loop {
+        let result = commit::across_keys(plan, None).await;
+        let has_waited =
+            matches!(result, Err(Failure::Store(StoreError::Locked | StoreError::WaitedTooLong)));
+        let may_continue = is_in_time && Instant::now() < ends_at && deadline.is_awaited();
+        if !has_waited || !may_continue {
+            return result;
+        }
+        sleep(CONTENTION_PAUSE).await;
+        plan.start_by = Instant::now() + store.config().wait_max;
+        plan.overdue_since = Some(began);
+    }
+}
+
+/// The reason to run per key that is known before any request.
+fn known_fallback(session: &Session, outline: &Outline<'_>) -> Result<Option<Fallback>, StoreError> {
+    let store = session.store();
+    let key_bytes = outline.keys.iter().map(|key| key.as_bytes().len()).sum();
+    let has_too_many_keys = store.key_limits().check(outline.keys.len(), key_bytes).is_err();
+    let fallback = if store.permission(&session.caller()?, &session.keyspace()?.name)? == Permission::Read {
+        Some(Fallback::ReadGrant)
+    } else if outline.has_keyspace_command {
+        Some(Fallback::Commands)
+    } else if !store.has_transactions() {
+        Some(Fallback::Upgrade)
+    } else if has_too_many_keys || outline.written_bytes > COMMAND_BYTES_MAX {
+        Some(Fallback::Size)
+    } else {
+        None
+    };
+    Ok(fallback)
+}
+
+/// The reason to restart per key after a transaction without effect. A limit of one key or one script is no
+/// such reason: the block would meet it again, after it had written its other keys.
+fn fallback_after(failure: &Failure, outline: &Outline<'_>) -> Option<Fallback> {
+    match failure {
+        Failure::TooLarge(Limit::ReplyBytes) => Some(Fallback::ReadLimit),
+        Failure::TooLarge(Limit::Keys(_) | Limit::KeyBytes(_) | Limit::CommandBytes) => Some(Fallback::Size),
+        // A transaction may write a key's whole value, where a plain request holds only its commands.
+        Failure::Store(error) if error.cause() == Cause::ValueTooLarge && outline.fits_requests => {
+            Some(Fallback::Size)
+        }
+        Failure::Store(_) | Failure::Refused(_) | Failure::Stopped(_) => None,
+    }
+}
+
+fn scattered_write(item: &Item) -> Option<(&Key, &Command)> {
+    match item {
+        Item::Step(Step::Key { key, command, .. }) if is_scattered(command) => Some((key, command)),
+        _ => None,
+    }
+}
+
+/// The data in the commands that have added elements to each collection, or removed some.
+fn growth<'a>(items: &'a [Item], answers: &[Answer]) -> BTreeMap<&'a Key, usize> {
+    let mut growth = BTreeMap::new();
+    for (item, answer) in items.iter().zip(answers) {
+        // `HMSET` replies with a status instead of a number.
+        if let Some((key, command)) = scattered_write(item)
+            && matches!(answer, Answer::Frame(Frame::Integer(1..) | Frame::Simple(_)))
+        {
+            *growth.entry(key).or_default() += command.payload_bytes();
+        }
+    }
+    growth
+}

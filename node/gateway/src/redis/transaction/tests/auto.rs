@@ -1,0 +1,122 @@
+//! Which blocks are transactions with `multi = "auto"`, and which run per key.
+
+use super::{Client, Request, Setup, is_error, request};
+use anser_model::operation::{COMMANDS_MAX, TransactionCommand};
+use anser_proto::Version;
+use anser_proto::client::ClientRequest;
+use anser_resp::Frame;
+
+/// The steps of transactions since the last call.
+fn steps(client: &Client<'_>) -> Vec<TransactionCommand> {
+    let step = |request: &ClientRequest| match request {
+        ClientRequest::Execute(execute) => execute.request.transaction().cloned(),
+        _ => None,
+    };
+    client.fake.batches.take().concat().iter().filter_map(step).collect()
+}
+
+/// Runs a block whose commands must all succeed. Returns whether it has committed as a transaction.
+async fn is_transaction(client: &mut Client<'_>, block: impl IntoIterator<Item = Request>) -> bool {
+    steps(client);
+    let reply = client.exec(block).await;
+    assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)), "{reply:.300?}");
+    steps(client).iter().any(|step| matches!(step, TransactionCommand::Commit { .. }))
+}
+
+fn increments(keys: usize) -> impl Iterator<Item = Request> {
+    (0..keys).map(|key| request(&format!("INCR {key}")))
+}
+
+#[test]
+fn block_on_several_keys_is_a_transaction_by_default() {
+    Setup::real(true).run(async |client| {
+        for (lines, expected) in [
+            (&["HSET job state queued", "PUBLISH news job", "RPUSH queue job"][..], true),
+            (&["MSET a 1 b 2"], true),
+            (&["GET a", "GET b"], true),
+            (&["INCR a", "EXPIRE a 100", "PUBLISH news a"], false),
+            (&["PING"], false),
+        ] {
+            let block = lines.iter().copied().map(request);
+            assert_eq!(is_transaction(client, block).await, expected, "{lines:?}");
+        }
+        assert_eq!(client.fake.published.take(), ["job", "a"]);
+    });
+    for setup in [Setup::real(false), Setup::per_key(true)] {
+        setup.run(async |client| assert!(!is_transaction(client, increments(2)).await));
+    }
+}
+
+#[test]
+fn block_with_too_many_keys_for_a_transaction_runs_per_key() {
+    for (version, keys_max) in [(Version::NEWEST, 4096), (Version::FOUR, 256)] {
+        Setup { version, ..Setup::real(true) }.run(async |client| {
+            assert!(is_transaction(client, increments(keys_max)).await);
+            assert!(!is_transaction(client, increments(keys_max + 1)).await);
+            assert_eq!(client.run("GET 0").await, Frame::bulk("2"));
+        });
+    }
+}
+
+#[test]
+fn block_runs_per_key_until_the_cluster_has_transactions() {
+    let setup = Setup { version: Version::THREE, ..Setup::real(true) };
+    setup.run(async |client| assert!(!is_transaction(client, increments(2)).await));
+}
+
+#[test]
+fn block_that_writes_too_much_for_a_transaction_locks_nothing() {
+    Setup::real(true).run(async |client| {
+        let value = "x".repeat(9 << 20);
+        let reply = client.exec(["a", "b"].map(|key| request(&format!("SET {key} {value}")))).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::OK; 2]));
+        assert!(steps(client).is_empty());
+    });
+}
+
+#[test]
+fn block_beyond_the_read_limit_restarts_per_key_and_takes_effect_once() {
+    for version in [Version::NEWEST, Version::FOUR] {
+        Setup { version, ..Setup::real(true) }.run(async |client| {
+            for key in 0..5 {
+                client.run(&format!("SETRANGE large{key} 15000000 x")).await;
+            }
+            let lengths = (0..5).map(|key| request(&format!("STRLEN large{key}")));
+            let others = ["INCR count", "PUBLISH news once"].map(request);
+            assert!(!is_transaction(client, lengths.chain(others)).await);
+            assert_eq!(client.run("GET count").await, Frame::bulk("1"));
+            assert_eq!(client.fake.published.take(), ["once"]);
+        });
+    }
+}
+
+#[test]
+fn full_request_on_a_value_beyond_max_value_still_runs() {
+    Setup { value_bytes_max: 20_000, unpaged_bytes: 1 << 20, ..Setup::real(true) }.run(async |client| {
+        let item = "x".repeat(15_000);
+        for _ in 0..2 {
+            client.run(&format!("RPUSH list {item}")).await;
+        }
+        let pushes = std::iter::repeat_n(request("RPUSH list x"), COMMANDS_MAX);
+        is_transaction(client, pushes.chain(increments(1))).await;
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(2 + COMMANDS_MAX as i64));
+    });
+}
+
+#[test]
+fn limit_of_one_key_aborts_the_whole_block() {
+    Setup::real(true).run(async |client| {
+        let reply = client.exec(["INCR count", "SETRANGE text 20000000 x"].map(request)).await;
+        assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
+        assert_eq!(client.run("EXISTS count text").await, Frame::Integer(0));
+    });
+}
+
+#[test]
+fn block_after_watch_never_runs_per_key() {
+    Setup::real(true).run(async |client| {
+        client.run("WATCH 0").await;
+        assert!(is_error(&client.exec(increments(4097)).await, "EXECABORT"));
+        assert_eq!(client.run("EXISTS 0 1").await, Frame::Integer(0));
+    });
+}
