@@ -82,7 +82,7 @@ pub(super) async fn watch_key(call: Call) -> Result<Response, Problem> {
 /// Watch a range
 ///
 /// Sends the current keys, and then each one that changes or is removed. The data of each event is a
-/// `Change`. One event named `listed`, without data, follows the current keys.
+/// `Change`. One event named `listed` follows the current keys. Its data is `{"event":"listed"}`.
 #[utoipa::path(
     get,
     path = "/v1/watch/{keyspace}",
