@@ -42,8 +42,8 @@ resources:
   limits: {memory: 2560Mi}
 
 readiness:
-  # Takes a node out of service while it reaches no local quorum. If false, the probe uses /ready instead of /ready?quorum.
-  requireQuorum: true
+  # Whether a node is taken out of service while it reaches no local quorum: true, false, or auto for data centres of three or more nodes.
+  requireQuorum: auto
 
 # Kubernetes does not let an upgrade change these.
 persistence:

@@ -30,7 +30,8 @@ def rolling_update(release: Release) -> None:
         release.helm("upgrade", "--reuse-values", "--wait")
     assert min(len(endpoints) for _, endpoints in history) == 2, "the new selector has dropped the old pods"
     for pod in release.node_pods().values():
-        assert pod["spec"]["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/ready?quorum"
+        probe = pod["spec"]["containers"][0]["readinessProbe"]
+        assert probe["httpGet"]["path"] == "/ready?quorum&min_nodes=3"
     release.settle(dc1=3)
     release.passed("helm upgrade --reuse-values: the Service always had 2 of the 3 pods")
 
@@ -48,8 +49,8 @@ def rollouts(release: Release) -> None:
     release.settle(dc1=2, dc2=2)
     release.passed("helm install of the chart 0.3.0: 2 members in each of 2 data centres")
 
-    # Of two nodes, neither has a local quorum without the other.
-    release.values += [LAYOUT, "--set=readiness.requireQuorum=false"]
+    # Of two nodes, neither has a local quorum without the other. Each must stay ready nevertheless.
+    release.values.append(LAYOUT)
     with load(release), replacing(release, PODS):
         release.helm("upgrade", SETTING, "--wait")
     release.passed("helm upgrade --wait: every pod was replaced, one at a time, and dc1 before dc2")

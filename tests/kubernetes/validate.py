@@ -120,14 +120,18 @@ def check_update_strategies() -> None:
 def check_endpoints() -> None:
     """The Service selects a label exactly if the pods have it and the upgrade hook maintains it."""
     redis = "redis.enabled=true"
+    default = "/ready?quorum&min_nodes=3"
     for values, path, delay_s, has_label in (
-        ("nodes=3", "/ready?quorum", 0, False),
+        ("nodes=3", default, 0, False),
+        # The same path, so that scaling restarts no pod.
+        ("nodes=2", default, 0, False),
+        ("nodes=2,readiness.requireQuorum=true", "/ready?quorum", 0, False),
         (f"{redis},readiness.requireQuorum=false", "/ready", 10, True),
-        (f"{redis},redis.service.endpointDelaySeconds=45", "/ready?quorum", 45, True),
-        (f"{redis},redis.service.endpointDelaySeconds=0", "/ready?quorum", 0, False),
-        (f"{redis},image.tag=0.4.0", "/ready?quorum", 10, False),
+        (f"{redis},redis.service.endpointDelaySeconds=45", default, 45, True),
+        (f"{redis},redis.service.endpointDelaySeconds=0", default, 0, False),
+        (f"{redis},image.tag=0.4.0", default, 10, False),
         # As with `--reuse-values` from the chart of 0.4.0.
-        (f"{redis},redis.service.endpointDelaySeconds=null,readiness=null", "/ready?quorum", 10, True),
+        (f"{redis},redis.service.endpointDelaySeconds=null,readiness=null", default, 10, True),
     ):
         objects = submit("anser", *DEFAULTS, f"--set={values},certificates.external=null")
         templates = pod_templates(objects)

@@ -3,9 +3,13 @@ When a pod is an endpoint of the Service FULLNAME-redis. Every template takes th
 defaults of values.yaml, which `helm upgrade --reuse-values` omits for values that the previous chart lacked.
 */}}
 
-{{/* Images before 0.5.0 ignore the query. */}}
+{{/*
+The node counts its data centre's nodes, not the chart, since a path that depends on the count would restart all pods
+when it changes. Images before 0.5.0 ignore the query, and those of 0.5.0 ignore min_nodes.
+*/}}
 {{- define "anser.readinessPath" -}}
-/ready{{ if dig "requireQuorum" true (.Values.readiness | default dict) }}?quorum{{ end }}
+{{- $required := dig "requireQuorum" "auto" (.Values.readiness | default dict) -}}
+/ready{{ if $required }}?quorum{{ end }}{{ if eq (toString $required) "auto" }}&min_nodes=3{{ end }}
 {{- end }}
 
 {{/* The seconds for which a pod keeps serving after it has left the Service. Empty if there is no such delay. */}}

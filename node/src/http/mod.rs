@@ -33,8 +33,9 @@ pub trait View: Send + Sync + 'static {
     fn serves(&self) -> Result<(), String>;
     /// Checks that the node and all its replicas serve, so that another node may be stopped.
     fn ready(&self) -> Result<(), String>;
-    /// Checks that the node reaches a local quorum of replicas for some partition.
-    fn reaches_quorum(&self) -> Result<(), String>;
+    /// Checks that the node reaches a local quorum of replicas for some partition. It passes in a data centre
+    /// with fewer than `min_nodes` nodes that hold replicas.
+    fn reaches_quorum(&self, min_nodes: usize) -> Result<(), String>;
     /// Checks that all data stays available, and the ring can still change, if the node stops now.
     fn safe_to_stop(&self) -> Result<(), String>;
     /// Details for `/ready`, such as rebuild progress and quarantined directories.
@@ -164,15 +165,27 @@ async fn slow_disk_page(
 
 async fn ready_page(State(pages): State<Pages>, uri: Uri) -> Response {
     let notes = pages.view.notes();
-    let mut parameters = uri.query().into_iter().flat_map(|query| query.split('&'));
-    let needs_quorum = parameters.any(|parameter| parameter.split('=').next() == Some("quorum"));
-    match pages.view.ready().and_then(|()| if needs_quorum { pages.view.reaches_quorum() } else { Ok(()) }) {
+    let Ok(min_nodes) = parameter(&uri, "min_nodes").map_or(Ok(0), str::parse) else {
+        let body = json!({ "ok": false, "reason": "min_nodes must be a number, such as 3" });
+        return (StatusCode::BAD_REQUEST, Json(body)).into_response();
+    };
+    let mut check = pages.view.ready();
+    if check.is_ok() && parameter(&uri, "quorum").is_some() {
+        check = pages.view.reaches_quorum(min_nodes);
+    }
+    match check {
         Ok(()) => Json(json!({ "ok": true, "serves": true, "notes": notes })).into_response(),
         Err(reason) => {
             let serves = pages.view.serves().is_ok();
             unavailable(json!({ "ok": false, "serves": serves, "reason": reason, "notes": notes }))
         }
     }
+}
+
+/// The value of a query parameter. It is empty if the parameter has only a name.
+fn parameter<'a>(uri: &'a Uri, wanted: &str) -> Option<&'a str> {
+    let mut parameters = uri.query()?.split('&').map(|text| text.split_once('=').unwrap_or((text, "")));
+    parameters.find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
 fn verdict(check: Result<(), String>) -> Response {

@@ -52,6 +52,10 @@ fn node_without_a_quorum_closes_only_their_connections(gateways: &Gateways) {
     assert_eq!([checked.try_reply(), subscriber.try_reply(), worker.try_reply()], [None, None, None]);
     assert_eq!(nodes[0].metric("anser_redis_connections_closed_total", &[("reason", "unavailable")]), 0.0);
     assert_eq!([status("/ready"), status("/ready?quorum")], [200, 503]);
+    // The three nodes are exempt only from a check that needs four.
+    assert_eq!(status("/ready?quorum&min_nodes=3"), 503);
+    assert_eq!(status("/ready?quorum&min_nodes=4"), 200);
+    assert_eq!(status("/ready?quorum&min_nodes=many"), 400);
     open(gateways, 0).expect(ADDRESS, "nil");
     assert!(open(gateways, 0).run("SENTINEL MASTERS").to_string().contains("s_down"));
     assert!(matches!(idle.run("GET k"), Reply::Error(_)));

@@ -207,7 +207,7 @@ impl store::Node for Session {
 
     fn standing(&self) -> Standing {
         match self.view.get() {
-            Some(view) if view.reaches_quorum().is_err() => Standing::Failing,
+            Some(view) if view.reaches_quorum(0).is_err() => Standing::Failing,
             Some(view) if view.ready().is_ok() => Standing::Ready,
             Some(view) if view.serves().is_ok() => Standing::Serving,
             _ => Standing::Failing,

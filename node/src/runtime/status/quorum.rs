@@ -1,15 +1,20 @@
 //! Whether this node reaches a local quorum of replicas, for `/ready?quorum` and Sentinel's discovery.
 //!
 //! One partition is enough. If more were required, the same few failures would make every node unready.
+//!
+//! A caller can exempt small data centres. Of two nodes, neither has a quorum without the other, so a load
+//! balancer would lose both when one fails, although the survivor still serves the level `one`.
 
 use anser_model::ring::{Record, Replicas};
 use anser_model::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
-/// Checks that some partition has a quorum in every keyspace.
+/// Checks that some partition has a quorum in every keyspace. It passes if the replicas that count are on
+/// fewer than `min_nodes` nodes.
 pub(super) fn check(
     record: &Record,
     me: NodeId,
+    min_nodes: usize,
     is_reachable: impl Fn(&NodeId) -> bool,
 ) -> Result<(), String> {
     let dc = record.entry(&me).map(|entry| &entry.dc);
@@ -25,6 +30,11 @@ pub(super) fn check(
     };
     let mut partitions = (0..record.partitions).map(PartitionId);
     if partitions.any(|partition| settings.iter().all(|setting| has_quorum(setting, partition))) {
+        return Ok(());
+    }
+    let mut holders = record.placement.replica_counts();
+    holders.retain(|node, _| !is_local || record.entry(node).map(|entry| &entry.dc) == dc);
+    if holders.len() < min_nodes {
         return Ok(());
     }
     Err("this node reaches a local quorum of replicas for no partition; check the other nodes of its data \
@@ -63,7 +73,7 @@ mod tests {
     }
 
     fn passes(record: &Record, reachable: &[u8]) -> bool {
-        check(record, NodeId([0; 16]), |node| reachable.contains(&node.0[0])).is_ok()
+        check(record, NodeId([0; 16]), 0, |node| reachable.contains(&node.0[0])).is_ok()
     }
 
     #[test]
@@ -79,6 +89,14 @@ mod tests {
         ];
         for (dcs, reachable, expected) in cases {
             assert_eq!(passes(&cluster(dcs), reachable), expected, "{dcs} {reachable:?}");
+        }
+    }
+
+    #[test]
+    fn survivor_of_two_nodes_passes_if_small_data_centres_are_exempt() {
+        let cases = [("aa", true), ("aabbb", true), ("aaa", false), ("aaabb", false)];
+        for (dcs, expected) in cases {
+            assert_eq!(check(&cluster(dcs), NodeId([0; 16]), 3, |_| false).is_ok(), expected, "{dcs}");
         }
     }
 

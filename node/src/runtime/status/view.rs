@@ -104,10 +104,10 @@ impl View for NodeView {
         check_replicas(&self.switchboard.peers().facts(), &self.quarantined)
     }
 
-    fn reaches_quorum(&self) -> Result<(), String> {
+    fn reaches_quorum(&self, min_nodes: usize) -> Result<(), String> {
         let facts = self.switchboard.peers().facts();
         let record = facts.record.as_ref().ok_or("this node has not joined a cluster")?;
-        quorum::check(record, self.me, |node| facts.is_reachable(node))
+        quorum::check(record, self.me, min_nodes, |node| facts.is_reachable(node))
     }
 
     fn safe_to_stop(&self) -> Result<(), String> {
