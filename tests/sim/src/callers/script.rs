@@ -7,8 +7,8 @@ use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_workspace::{Halt, Step, Workspace};
 use bytes::Bytes;
 
-/// Most commands of a script.
-const COMMANDS_MAX: u64 = 5;
+/// Most random commands of a script.
+const COMMANDS_MAX: u64 = 4;
 /// The ranges of the expiry times. They end about at the commit, soon after it, and after the run.
 const TTLS_MS: [(u64, u64); 4] = [(1, 4), (1, 4), (5, 500), (DISTANT_MS, 2 * DISTANT_MS)];
 
@@ -50,11 +50,16 @@ impl Script {
             _ => (["set-0", "set-1"], ON_SETS.as_slice()),
         };
         names.rotate_left(rng.index(2));
+        let with_keys = |text: &str| text.replace("$a", names[0]).replace("$b", names[1]);
         let mut commands = Vec::new();
+        // Half of the scripts begin like a rate limiter at the end of its window. Random commands alone
+        // seldom write a key again after they have given it a near expiry time.
+        if rng.below(2) == 0 {
+            commands.extend([writes[0], "PEXPIREAT $a $end", writes[0]].map(|text| (with_keys(text), 1)));
+        }
         for _ in 0..rng.between(1, COMMANDS_MAX) {
             let choices = [writes, &ON_ANY_TYPE][rng.index(2)];
-            let text = choices[rng.index(choices.len())];
-            let text = text.replace("$a", names[0]).replace("$b", names[1]);
+            let text = with_keys(choices[rng.index(choices.len())]);
             let (least, most) = TTLS_MS[rng.index(TTLS_MS.len())];
             commands.push((text, rng.between(least, most)));
         }
