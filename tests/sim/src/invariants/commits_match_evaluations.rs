@@ -72,7 +72,7 @@ mod tests {
 
     /// Checks calls that run one after another. Each finds the first content, and leaves the second.
     fn check_in_order(contents: &[(Option<Content>, Option<Content>)]) -> Result<(), String> {
-        let call = |((found, left), at)| CallHistory {
+        let call = |((found, left), at): (_, u64)| CallHistory {
             invoked: 2 * at,
             fate: Fate::Confirmed(2 * at + 1),
             visits: Vec::new(),
