@@ -43,7 +43,7 @@ def scale(trial: Trial, largest: int) -> int:
             launch(trial, [machine])
             retire(trial, [machine])
     trial.heal()
-    retire(trial, cluster.machines[len(first) :])
+    retire(trial, cluster.machines[: largest - len(first)])
     youngest = max(machine.joined for machine in cluster.machines)
     trial.scheduler.sleep(youngest + cluster.plan.certificate_s + 1 - now())
     return len(killed)

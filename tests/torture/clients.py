@@ -27,6 +27,8 @@ SHORT_LIVED_REQUESTS = [1, 3, 10, 60]
 IDLE_PER_HOST_MAX = {"sdk": 2, "http": 4, "redis": 4}
 # The share of requests that may also go to a node that is down or frozen.
 BLIND_SHARE = 0.1
+# Handshakes are costly. Without this limit, a slow cluster would get more of them, and become slower still.
+SDK_START_INTERVAL_S = 0.7
 ANSWERS_WITHIN_S = 90
 RETRY_PAUSE_S = 0.3
 
@@ -36,6 +38,7 @@ class Clients:
         self.cluster = cluster
         self.driver = driver
         self.lock = threading.Lock()
+        self.last_sdk_start = 0.0
         self.numbers = itertools.count(1)
         self.idle: defaultdict[tuple[str, Host], list[Client]] = defaultdict(list)
         self.long_lived: dict[tuple[str, Host], Client] = {}
@@ -93,6 +96,10 @@ class Clients:
         return SdkClient(host, next(self.numbers), self.sdk_command, self.cluster.logs / "sdk.log")
 
     def sdk_command(self, host: Host) -> list[str]:
+        """Waits until the next SDK client may start, and returns its command line."""
+        with self.lock:
+            start = self.last_sdk_start = max(now(), self.last_sdk_start + SDK_START_INTERVAL_S)
+        time.sleep(max(0, start - now()))
         files = [self.cluster.certs / name for name in ("ca.pem", "client.pem", "client.key")]
         return [str(self.driver), *map(str, files), *self.cluster.addresses_for(host)]
 

@@ -102,9 +102,8 @@ def lose_power(scene: Scene, scopes: list[str], harm: damage.Harm | None) -> Tas
     slow = scene.chance.choice(others or machines)
     lead_s = scene.chance.choice(BATTERY_S) if others else 0
     seconds = scene.duration(SLOW_BOOT_S)
-    with scene.event(
-        f"{name}; {weak.name} fails {lead_s} s earlier, and {slow.name} boots after {seconds} s"
-    ):
+    details = f"{name}; {slow.name} boots after {seconds} s"
+    with scene.event(details + (f", and {weak.name} fails {lead_s} s earlier" if lead_s else "")):
         if lead_s:
             fail_power([weak])
             weak.boot_at = now() + lead_s + 1

@@ -44,9 +44,10 @@ class SdkClient(Client):
             self.process.stdin.flush()
 
     def connect(self) -> None:
+        command = self.command(self.host)
         with self.host.entered(), self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                self.command(self.host),
+                command,
                 env=os.environ | self.host.environment,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
