@@ -51,6 +51,9 @@ pub struct ClientClock {
     /// What was known about the nodes' time at the local time `bounded_at_ms`.
     bounds: Bounds,
     bounded_at_ms: u64,
+    /// The latest correction that came from several nodes, or zero. A sample is compared with this, not with
+    /// the current correction, since a wrong node would otherwise confirm its own time.
+    confirmed_ms: i64,
     /// Whether the local clock has stepped, or a single reply has changed the correction, since the last
     /// samples were adopted.
     is_in_doubt: bool,
@@ -69,6 +72,7 @@ impl ClientClock {
             local: LocalClock::new(now),
             bounds: Bounds::UNKNOWN,
             bounded_at_ms: 0,
+            confirmed_ms: 0,
             is_in_doubt: false,
             is_sample_due: false,
             last: Hlc::default(),
@@ -155,7 +159,7 @@ impl ClientClock {
     /// Whether other nodes must be sampled before this sample is adopted.
     pub fn needs_witnesses(&self, sample: Sample) -> bool {
         let correction_ms = self.refined_by(sample).correction_ms();
-        self.is_in_doubt || correction_ms.abs_diff(self.correction_ms()) >= TOLERANCE_MS
+        self.is_in_doubt || correction_ms.abs_diff(self.confirmed_ms) >= TOLERANCE_MS
     }
 
     /// Updates the correction from samples of different nodes: a first one, and those of the witnesses that
@@ -163,7 +167,7 @@ impl ClientClock {
     pub fn adopt(&mut self, samples: &[Sample], now: Reading) {
         let bounds = match *samples {
             [] => return,
-            [sample] if !self.needs_witnesses(sample) => self.refined_by(sample),
+            [sample] if !self.is_in_doubt => self.refined_by(sample),
             // The earlier bounds get no vote, since they may come from a wrong clock or predate a step.
             _ => Bounds::of_majority(samples),
         };
@@ -171,11 +175,15 @@ impl ClientClock {
         self.is_sample_due = false;
         let before_ms = self.now_ms(now);
         self.bounds = bounds;
+        if samples.len() > 1 {
+            self.confirmed_ms = bounds.correction_ms();
+        }
         let ignored_ms = self.local.ignored_jump_ms(now);
         if ignored_ms != 0 && bounds.allows(ignored_ms) {
             // The backward jump has set the system clock right, so it needs no correction any more.
             self.local = LocalClock::new(now);
             self.bounds = Bounds::UNKNOWN;
+            self.confirmed_ms = 0;
         }
         self.bounded_at_ms = self.local.time_ms(now);
         let now_ms = self.now_ms(now);

@@ -162,6 +162,41 @@ fn correction_from_a_lone_wrong_node_ends_when_another_answers() {
 }
 
 #[test]
+fn lone_wrong_node_does_not_confirm_its_own_time() {
+    let mut machine = Machine::new(0);
+    machine.check(&[-800], INSTANT);
+    machine.check(&[-800, 0, 0], INSTANT);
+    assert_eq!(machine.off_ms(), 0);
+}
+
+#[test]
+fn drifting_node_does_not_move_a_correction_in_small_steps() {
+    let mut machine = Machine::new(HOUR_MS);
+    machine.check(&RIGHT, INSTANT);
+    for steps in 1..=20 {
+        machine.check(&[-40 * steps, 0, 0], INSTANT);
+        assert!(machine.off_ms().unsigned_abs() < TOLERANCE_MS, "after {steps} steps");
+    }
+}
+
+#[test]
+fn slow_sample_of_the_only_node_keeps_a_correction() {
+    let mut machine = Machine::new(-800);
+    machine.check(&[0], INSTANT);
+    machine.check(&[0], Delays { up_ms: 0, down_ms: 600 });
+    assert_eq!(machine.off_ms(), -1);
+}
+
+#[test]
+fn one_node_does_not_confirm_a_step() {
+    let mut machine = Machine::new(0);
+    machine.check(&RIGHT, INSTANT);
+    machine.error_ms = 800;
+    machine.check(&[800, 0, 0], INSTANT);
+    assert_eq!(machine.off_ms(), 0);
+}
+
+#[test]
 fn rejection_by_a_wrong_node_lasts_only_until_the_next_samples() {
     let mut machine = Machine::new(0);
     machine.be_rejected(-5000, INSTANT);
