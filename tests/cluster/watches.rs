@@ -164,7 +164,6 @@ fn range_of_over_ten_thousand_keys_is_listed_once_and_outlives_a_node() {
     let mut http = Http::open(cluster.nodes[0].http);
     http.get("watch/readings?group=day").expect(200);
     assert_eq!(http.events_before("listed"), KEYS);
-    assert_eq!(http.event().unwrap(), serde_json::json!({ "event": "listed" }));
 
     cluster.cli("put readings/{day}00007 2").exits(0);
     assert_eq!(lines.next().unwrap(), "{day}00007\t2");

@@ -15,10 +15,10 @@ use anser_model::group::GroupRange;
 use anser_proto::watch::{Difference, RangeWatcher, ReadBy};
 use std::time::{Duration, Instant};
 
-/// Follows the first listing. An `EventSource` needs its empty `data` field, which has no colon, so that
-/// clients which parse every `data:` line as a change never see it.
-/// Its data is a JSON object, since clients may parse the data of every event without looking at its name.
-const LISTED_EVENT: &[u8] = b"event: listed\ndata: {\"event\":\"listed\"}\n\n";
+/// Follows the first listing. Its data is a JSON object, since clients may parse the data of every event
+/// without looking at its name. The optional space after the colon is omitted, so that clients which take
+/// every line that starts with `data: ` for a change never see it.
+const LISTED_EVENT: &[u8] = b"event: listed\ndata:{\"event\":\"listed\"}\n\n";
 /// Watches that are still listing leave one in this many bytes free, so that they end no established watch.
 const RESERVED_PARTS: usize = 8;
 

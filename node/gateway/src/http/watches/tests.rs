@@ -79,6 +79,19 @@ fn watches_of_a_small_group_share_one_limit_and_leave_room_to_grow() {
 }
 
 #[test]
+fn end_of_the_listing_has_a_json_object_but_not_the_prefix_of_a_change() {
+    with_group(async |scope, _| {
+        let bodies = &Buffers::new(1 << 20);
+        let mut watch = watch(scope, &Buffers::new(1 << 20));
+        assert_eq!(read(&mut watch, scope, bodies).await.unwrap(), 100);
+        let event = watch.next_events(bodies, scope, Duration::MAX).await.unwrap();
+        let chunks: Vec<Bytes> = event.into_chunks().collect().await;
+        let text = String::from_utf8(chunks.concat()).unwrap();
+        assert_eq!(text, "event: listed\ndata:{\"event\":\"listed\"}\n\n");
+    });
+}
+
+#[test]
 fn watch_that_can_never_fit_is_not_invited_to_retry() {
     with_group(async |scope, _| {
         let bodies = &Buffers::new(1 << 20);
