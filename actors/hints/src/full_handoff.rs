@@ -19,6 +19,9 @@ use anser_model::{Level, NodeId, PartitionId, Requirement, RingVersion, backoff}
 struct TreeProgress {
     readers: BTreeSet<NodeId>,
     timeouts: u32,
+    /// For each replica, the sequence number of the last request that timed out. The fetch of a large group
+    /// continues beyond any timeout, so its late reply must count.
+    overdue: BTreeMap<NodeId, u64>,
 }
 
 /// A full handoff, from the ring's request until the ring has recorded its completion.
@@ -52,6 +55,7 @@ impl FullHandoff {
         // A node that leaves a replica set gives up what it has fetched.
         for (tree, progress) in &mut handoff.trees {
             progress.readers.retain(|node| is_in(&replica_sets(record, *tree), node));
+            progress.overdue.retain(|node, _| is_in(&replica_sets(record, *tree), node));
         }
         if handoff.listing_since.is_some() {
             handoff.list_replicas(record);
@@ -113,10 +117,17 @@ impl FullHandoff {
         }
     }
 
-    pub fn on_timeout(&mut self, tree: TreeId) {
+    pub fn on_timeout(&mut self, tree: TreeId, replica: NodeId, seq: u64) {
         if let Some(progress) = self.trees.get_mut(&tree) {
             progress.timeouts = progress.timeouts.saturating_add(1);
+            progress.overdue.insert(replica, seq);
         }
+    }
+
+    /// The tree that `replica` was asked for in request `seq`, if that has timed out.
+    pub fn overdue_tree(&self, replica: NodeId, seq: u64) -> Option<TreeId> {
+        let mut trees = self.trees.iter();
+        trees.find(|(_, progress)| progress.overdue.get(&replica) == Some(&seq)).map(|(tree, _)| *tree)
     }
 
     /// Returns true once, when the handoff has become complete.

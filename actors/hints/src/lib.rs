@@ -199,6 +199,11 @@ impl HintStore {
 
     /// The handoff that a replica's reply belongs to, if its request has timed out but is still current.
     fn overdue(&self, replica: NodeId, seq: u64) -> Option<Pending> {
+        if let Some(full) = &self.full_handoff
+            && let Some(tree) = full.overdue_tree(replica, seq)
+        {
+            return Some(Pending::Fetch { tree, replica, asked_at: full.asked_at });
+        }
         let mut handoffs = self.handoffs.iter();
         let (tree, handoff) = handoffs
             .find(|(_, handoff)| handoff.is_overdue(&replica, seq) && !handoff.is_read_by(&replica))?;
@@ -438,8 +443,11 @@ impl Machine for HintStore {
                 && let Some(handoff) = self.handoffs.get_mut(&tree)
             {
                 handoff.timed_out(replica, seq, mark);
-            } else if let (Pending::Fetch { tree, .. }, Some(full)) = (pending, &mut self.full_handoff) {
-                full.on_timeout(tree);
+            } else if let Pending::Fetch { tree, replica, asked_at } = pending
+                && let Some(full) = &mut self.full_handoff
+                && asked_at == full.asked_at
+            {
+                full.on_timeout(tree, replica, seq);
             }
         }
         self.advance(now, out);

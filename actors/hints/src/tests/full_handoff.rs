@@ -90,3 +90,30 @@ fn fetch_for_an_earlier_exclusion_does_not_count() {
     assert!(rig.run_pass(|_| true).contains(&late.to.slot));
     assert_eq!(rig.confirmed, Some(second.ring_version));
 }
+
+/// A replica refuses a second fetch of a large group, and reports the first when it ends.
+#[test]
+fn fetch_that_outlasts_every_timeout_counts_unless_the_ring_has_asked_again() {
+    for has_asked_again in [false, true] {
+        let mut record = excluding(&ring(5), 5);
+        let mut rig = Rig::asked_to_confirm(&record, &[2, 3]);
+        rig.reports(false, record.ring_version);
+        let slow = rig.pass(PASS_INTERVAL_MS);
+        let slow_partition = slow.first().unwrap().to.slot;
+        if has_asked_again {
+            record = excluding(&record, 4);
+            rig.step(Some(Event::Fact(Fact::RingAdopted(Arc::clone(&record)))));
+            rig.reports(false, record.ring_version);
+            rig.pass(PASS_INTERVAL_MS);
+        }
+        let mut repeated = rig.pass(HANDOFF_MS_MAX);
+        while let Some(request) = repeated.pop() {
+            repeated.extend(rig.answer(&request, Body::Refused(Refusal::Busy)));
+        }
+        for request in &slow {
+            assert_eq!(rig.answer(request, FETCHED), []);
+        }
+        assert_eq!(rig.run_pass(|_| true).contains(&slow_partition), has_asked_again);
+        assert_eq!(rig.confirmed, Some(record.ring_version));
+    }
+}

@@ -9,7 +9,10 @@ use anser_proto::sync::{SyncReply, TreeName};
 
 /// A shard of a grouped keyspace, with this many keys in the group `g`.
 pub fn with_group(config: ReplicaConfig, keys: usize) -> Bench {
-    let mut ring = ring();
+    with_group_in(ring(), config, keys)
+}
+
+fn with_group_in(mut ring: Record, config: ReplicaConfig, keys: usize) -> Bench {
     ring.grouped.insert(KEYSPACE);
     let mut bench = Bench::with_ring(config, FakeDisk::default(), ring);
     for number in 0..keys {
@@ -131,24 +134,45 @@ fn repair_lists_a_large_group_in_pages_beyond_its_deadline_and_reports_the_count
     assert_eq!(answers, [(99, Body::Synced(listed)), (99, Body::Synced(repaired))]);
 }
 
-#[test]
-fn handoff_does_not_list_a_large_group() {
-    let mut bench = with_group(config(1), 1100);
-    let holder = member(2).node;
+/// A shard with a large group, which has accepted a handoff from node `holder`. Node 4 is no replica.
+fn in_handoff_from(holder: u8) -> Bench {
+    let ring = Record { roster: ring_of(4).roster, ..ring() };
+    let mut bench = with_group_in(ring, config(1), 1100);
+    let holder = member(holder).node;
     let mut offer =
         bench.sync_request(Role::Hints, SyncRequest::RepairTree { tree: tree(&bench), with: holder });
     offer.from.node = holder;
     assert_eq!(bench.step(Event::Message(offer)), []);
     descend_to_the_group(&mut bench);
-    let (asked, listed) = next_range_request(&mut bench);
-    assert_eq!(listed, 0);
+    bench
+}
+
+#[test]
+fn handoff_does_not_list_a_large_group() {
+    let mut bench = in_handoff_from(4);
+    let request_for_all_keys = |bench: &mut Bench| {
+        bench.run_until_idle();
+        let asked = bench.asked().remove(0);
+        let Body::Replicate(ReplicaRequest::ReadRange { except, .. }) = &asked.body else {
+            panic!("{asked:?}")
+        };
+        assert!(except.is_empty());
+        asked
+    };
+    let asked = request_for_all_keys(&mut bench);
     let hint = bench.entry("{g}new", &foreign(2, "hinted"));
     bench.answer(&asked, range(vec![hint], Some(key("{g}new"))));
-    let (asked, listed) = next_range_request(&mut bench);
-    assert_eq!(listed, 0);
+    let asked = request_for_all_keys(&mut bench);
     let answers = bench.answer(&asked, range(Vec::new(), None));
     assert!(
         matches!(answers[..], [(_, Body::Synced(SyncReply::TreeRepaired { keys: 1, .. }))]),
         "{answers:?}"
     );
+}
+
+#[test]
+fn full_handoff_of_a_replica_does_not_fetch_the_equal_keys_of_a_group() {
+    let mut bench = in_handoff_from(2);
+    let (_, listed) = next_range_request(&mut bench);
+    assert_eq!(listed, 1024);
 }

@@ -195,11 +195,14 @@ impl Session {
         }
     }
 
-    /// Makes a diff read hints. A few hinted keys of a group must not cost a listing of the whole group.
+    /// Makes a diff serve a handoff. A few hinted keys of a group must not cost a listing of the whole group.
+    /// A replica has the whole group, however, and would send all its values without that listing.
     pub fn read_hints(&mut self, shard: &Shard) {
         self.is_handoff = true;
+        let (Scope::Tree(tree), Ok(ring)) = (self.scope, shard.serving()) else { return };
+        let is_replica = ring.current_replicas(tree).any(|node| node == self.source);
         if let Reader::Diff(diff) = &mut self.reader {
-            diff.skips_local_keys = self.scope.is_grouped(shard);
+            diff.skips_local_keys = self.scope.is_grouped(shard) && !is_replica;
         }
     }
 
