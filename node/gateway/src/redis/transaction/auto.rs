@@ -98,8 +98,11 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     let is_in_time = Instant::now() < plan.start_by;
     loop {
         let result = commit::across_keys(plan, None).await;
-        let has_waited =
-            matches!(result, Err(Failure::Store(StoreError::Locked | StoreError::WaitedTooLong)));
+        // A proposer reports a wait for a lock as overload, and the batch's peeks may have missed that lock.
+        let has_waited = matches!(
+            result,
+            Err(Failure::Store(StoreError::Locked | StoreError::WaitedTooLong | StoreError::Overloaded))
+        );
         let may_continue = is_in_time && Instant::now() < ends_at && deadline.is_awaited();
         if !has_waited || !may_continue {
             return result;

@@ -31,6 +31,8 @@ enum Onset {
     LostCommitReply,
     /// It waits for another transaction's lock until its timeout.
     Contention,
+    /// It is refused as after a wait for a lock, but no peek finds one.
+    UnseenContention,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -95,6 +97,7 @@ fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
             replicas.answer(request)
         }
         Some(Onset::Refusal) => reply(Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 })),
+        Some(Onset::UnseenContention) => reply(Outcome::Failed(Failure::Overloaded)),
         Some(Onset::LostRequest | Onset::Contention) => None,
         Some(Onset::LostReply | Onset::LostCommitReply) => {
             replicas.answer(request);
@@ -293,6 +296,15 @@ fn pipeline_of_blocks_is_not_cut_off_while_their_requests_are_prompt() {
 fn block_outwaits_contention_while_its_client_is_connected() {
     run(async |producer, _, outage| {
         outage.fail_locks(Onset::Contention, 10);
+        let reply = producer.exec(["SET job:c queued", "RPUSH jobs c"].map(request)).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::OK, Frame::Integer(3)]));
+    });
+}
+
+#[test]
+fn block_outwaits_locks_that_no_peek_finds() {
+    run(async |producer, _, outage| {
+        outage.fail_locks(Onset::UnseenContention, 10);
         let reply = producer.exec(["SET job:c queued", "RPUSH jobs c"].map(request)).await;
         assert_eq!(reply, Frame::Array(vec![Frame::OK, Frame::Integer(3)]));
     });
