@@ -16,7 +16,11 @@ use anser_proto::transaction::{KeyLimits, Limit};
 use anser_workspace::batch::{self, Evaluated, Outcome};
 use anser_workspace::{Step, Workspace};
 use std::collections::BTreeSet;
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// After its deadline, a batch may need this long to release its keys and to find out why it has failed.
+const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
 
 /// Commits a plan. No other command of the connection may be running on its keys.
 pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
@@ -27,6 +31,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     }
     check_named_keys(plan).map_err(Failure::TooLarge)?;
     let deadline = plan.start_by + plan.lock_wait;
+    let needs_locks = needs_locks(plan);
     let submission = Submission {
         caller: session.caller()?,
         keyspace: session.keyspace()?,
@@ -34,14 +39,17 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         shared_run_max: session.service.limits.shared_run_max,
         keys: plan.declared_keys(),
         source: source(plan),
-        needs_locks: needs_locks(plan),
+        needs_locks,
         began: plan.overdue_since.unwrap_or_else(|| session.store().stamp()),
         deadline,
         // Any earlier write of its batch to a watched key would make it fail.
         is_alone: !plan.watched.is_empty(),
     };
     let mut inbox = session.service.batches.submit(session.store(), submission);
-    let mut message = match session.store().wait_to_start(deadline, inbox.recv()).await {
+    // Without a rehearsal, no message precedes the first lock. Only the batch can tell whether that is late
+    // because of contention or because of a fault.
+    let heard_by = if needs_locks { deadline + DIAGNOSIS_WAIT } else { deadline };
+    let mut message = match session.store().wait_to_start(heard_by, inbox.recv()).await {
         Ok(message) => message,
         Err(_) if Instant::now() >= deadline => return Err(StoreError::Locked.into()),
         Err(error) => return Err(error.into()),
