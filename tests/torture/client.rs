@@ -1,8 +1,8 @@
 //! The SDK client of the torture test: `torture-client CA CERTIFICATE KEY HOST...`.
 //!
 //! It connects, prints one line, and then answers each line of JSON on stdin with one line on stdout. An
-//! answer is `{"ok": RESULT}`, `{"refused": WHY}` or `{"unknown": WHY}`. The action `watch` instead answers with
-//! each report of its watch. It judges nothing, and repeats no request.
+//! answer is `{"ok": RESULT}`, `{"refused": WHY}` or `{"unknown": WHY}`. The action `watch` instead answers
+//! with each report of its watch. It judges nothing, and repeats no request.
 //!
 //! It uses only the SDK of 0.5.0, so that it also builds against that release.
 
