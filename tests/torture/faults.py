@@ -22,8 +22,7 @@ CLOCK_ERRORS_S = [0.3, 0.9, 3, 30, 1200]
 LINK_DELAY_S = (0.05, 0.9)
 LINK_LOSSES = [0, 0, 0.05, 0.3]
 SYNC_DELAYS_S = [0.05, 0.2, 3]
-# Less than the node's reserve, and nothing.
-FREE_BYTES = [100 << 20, 0]
+BELOW_RESERVE_BYTES = 100 << 20
 
 
 class Scene(NamedTuple):
@@ -187,9 +186,8 @@ def slow_disk(scene: Scene) -> Task:
         machine.host.delay_syncs(0)
 
 
-def full_disk(scene: Scene) -> Task:
+def fill_disk(scene: Scene, free_bytes: int) -> Task:
     machine = scene.machine()
-    free_bytes = scene.chance.choice(FREE_BYTES)
     seconds = scene.duration()
     with scene.event(f"{machine.name}, {free_bytes >> 20} MiB free, for {seconds} s"):
         machine.disk.fill(free_bytes)
@@ -199,7 +197,15 @@ def full_disk(scene: Scene) -> Task:
             machine.disk.free()
         # A start that has met the full disk may take a moment to fail.
         yield OUTAGE_S[0]
-        machine.is_disk_full = machine.disk.filler.exists()
+        machine.is_disk_full = machine.is_disk_full and machine.disk.filler.exists()
+
+
+def nearly_full_disk(scene: Scene) -> Task:
+    return fill_disk(scene, BELOW_RESERVE_BYTES)
+
+
+def full_disk(scene: Scene) -> Task:
+    return fill_disk(scene, 0)
 
 
 def damage_directory(scene: Scene, machine: Machine, harm: damage.Harm) -> None:
@@ -299,7 +305,8 @@ FAULTS = {
     "slow_link": Fault(slow_link, 3),
     "wrong_clock": Fault(wrong_clock, 2),
     "slow_disk": Fault(slow_disk, 1),
-    "full_disk": Fault(full_disk, 2),
+    "nearly_full_disk": Fault(nearly_full_disk, 1),
+    "full_disk": Fault(full_disk, 1),
     "bit_rot": Fault(bit_rot, 2, "loss"),
     "lost_disk": Fault(lost_disk, 1, "loss"),
     "lost_machine": Fault(lost_machine, 1, "loss"),

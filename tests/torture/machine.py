@@ -19,8 +19,6 @@ SEEDS_NAME = "anser.test"
 SEEDS = f"{SEEDS_NAME}:{QUIC_PORT}"
 RESTART_PAUSE_S = 2
 STOPS_WITHIN_S = 90
-# A node whose disk fills within this time of its start may still be opening its store.
-OPENS_WITHIN_S = 30
 LOG_LINES_SHOWN = 8
 
 
@@ -42,7 +40,8 @@ class Machine:
             "ANSER_LISTEN_REDIS": f"127.0.0.1:{REDIS_PORT}",
         }
         self.process: processes.Process | None = None
-        self.started = now()
+        # Whether the current process has ever been ready.
+        self.has_served = False
         # The machine is down until `boot_at`, and frozen until `resume_at`.
         self.boot_at = now()
         self.resume_at: float | None = None
@@ -64,6 +63,8 @@ class Machine:
         return self.process is not None and self.resume_at is None and self.stop_by is None
 
     def supervise(self) -> None:
+        if self.readiness.status == 200:
+            self.has_served = True
         if self.process and self.process.poll() is not None:
             self.note_exit(self.process.returncode)
         if self.process and self.resume_at is not None and now() >= self.resume_at:
@@ -80,14 +81,13 @@ class Machine:
         self.note("the node starts")
         with self.host.entered():
             self.process = processes.start(command, self.log, self.host.environment | self.settings)
-        self.started = now()
+        self.has_served = False
 
     def note_exit(self, status: int) -> None:
         # A node that has not answered yet may not have installed its signal handler.
         is_clean = status == 0 or (status == -signal.SIGTERM and self.readiness.status == 0)
-        is_starting = now() - self.started < OPENS_WITHIN_S and self.readiness.status != 200
         if self.stop_by is None or not is_clean:
-            if not (self.is_disk_full and is_starting):
+            if self.has_served or not self.is_disk_full:
                 tail = self.log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
                 raise Failure("\n  ".join([f"{self.name} has exited with status {status}:", *tail]))
             # This is the exemption `START_ON_FULL_DISK`.
