@@ -25,6 +25,8 @@ const LIBRARY: &str = "faulty.so";
 /// The errno values for an unreadable sector and for an unsuitable file descriptor.
 const EIO: u32 = 5;
 const EBADF: u32 = 9;
+/// The errno value for a full disk.
+const ENOSPC: u32 = 28;
 /// In place of an errno: the call blocks.
 const HANGS: u32 = 0;
 /// A byte range that covers any file.
@@ -213,6 +215,23 @@ fn syncs_fail(commit_log: CommitLog, what: u32, meanwhile: impl FnOnce(&TestNode
     ledger.assert_valid_reads();
     cluster.assert_holds(&ledger, None);
     assert!(!node.directory.join("data.aside-1").exists(), "the data directory is not quarantined");
+}
+
+#[test]
+fn node_restarts_itself_once_its_full_disk_has_space() {
+    let disk = Faulty::new(SLED);
+    let cluster = TestCluster::start_as(disk.setup(&["--no-restart"]));
+    let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
+    load.await_writes(WRITES);
+    let node = &cluster.nodes[1];
+    disk.begin("sync", &format!("{}/data/", node.name), ALL, ENOSPC);
+    wait_for("the node serves only reads", SOON, || node.log().contains("the disk is not writable"));
+    disk.end();
+    // No supervisor starts the node again.
+    wait_for("the node restarts", READY_WITHIN, || node.log().contains("to reopen the store for writing"));
+    cluster.wait_healthy();
+    cluster.cli("put afterwards value --consistency all --timeout 30s").exits(0);
+    cluster.assert_holds(&load.end(), None);
 }
 
 #[test]

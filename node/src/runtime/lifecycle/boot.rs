@@ -42,6 +42,10 @@ pub fn run(config_path: &Path, supervised: bool, commit: &'static str) -> Result
             );
             Err(restart::in_place()).context("cannot restart with an empty data directory")
         }
+        StopReason::DiskWritable => {
+            tracing::info!("restarting, to reopen the store for writing");
+            Err(restart::in_place()).context("cannot restart to reopen the store for writing")
+        }
         StopReason::DiskFailed => bail!(
             "the store in {} has stopped (see the log for the reason); restart the node, and check the disk if that fails",
             data_dir.display()
@@ -63,6 +67,8 @@ enum StopReason {
     StaleDirectory,
     /// The network can no longer receive. The supervisor should restart the node.
     NetworkFailed,
+    /// The store had become read-only, and was stopped so that a restart reopens it for writing.
+    DiskWritable,
     /// A disk error stopped the store, whose state is unknown until it is reopened. The supervisor should
     /// restart the node.
     DiskFailed,
@@ -100,7 +106,7 @@ async fn serve(config: Config, supervised: bool, commit: &'static str) -> Result
     let network = node.network.handle();
     let ended = tokio::select! {
         () = stop_requested => StopReason::Requested,
-        () = disk.failed() => StopReason::DiskFailed,
+        () = disk.failed() => if disk.is_read_only() { StopReason::DiskWritable } else { StopReason::DiskFailed },
         () = network.failed() => StopReason::NetworkFailed,
         () = node.switchboard.peers().directory_is_replaceable() => StopReason::StaleDirectory,
     };
