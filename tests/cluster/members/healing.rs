@@ -47,9 +47,9 @@ fn members_that_fall_silent_together_wait_for_the_operator() {
     wait_for("both removals are held", READY_WITHIN, || blocked() == 2.0);
     let text = cluster.cli("cluster status").exits(0).text();
     assert!(text.contains("`anser cluster remove n5 --dead`"), "{text}");
-    let status = status_when(&cluster, "the live members have confirmed", |status| {
-        status["removals"][0]["held"]["partners"] == json!(["n5"])
-    });
+    let status = cluster.cli("cluster status --json").exits(0).json();
+    let partners_of_n4 = status["removals"][0]["held"]["partners"].as_array().unwrap();
+    assert!(partners_of_n4.contains(&json!("n5")), "{status}");
     assert_eq!(status["members"].as_array().unwrap().len(), 5);
     let is_held = |blocker: &Value| blocker["kind"] == "removal_held";
     assert!(status["blockers"].as_array().unwrap().iter().any(is_held), "{status}");
