@@ -17,7 +17,8 @@ use anser_proto::retry::Attempt;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
 /// Marks the requests for samples. A client's other requests have its number as their generation.
-pub(super) const GENERATION: u32 = u32::MAX;
+/// The injected requests of `faults` have the three higher values.
+pub(super) const GENERATION: u32 = u32::MAX - 3;
 /// The pause between rounds. It is shorter than the SDK's, like the faults.
 const INTERVAL_US: u64 = SECOND;
 /// The time limit of a round.
