@@ -17,6 +17,11 @@ fn block_that_cannot_be_a_transaction_runs_per_key_and_is_reported() {
     assert_eq!(exec(&mut gateways.connect(0, AVAILABLE), &["INCR a", "INCR b"]), "[1, 1]");
     assert_eq!(fallbacks(), 0.0);
 
+    gateways.cluster.anser(&["access", "grant", "default", "db2", "read"]).exits(0);
+    assert_eq!(exec(connection, &["GET a", "GET b"]), r#"["2", "1"]"#);
+    assert!(matches!(exec(connection, &["GET a", "INCR b"]), Reply::Error(_)));
+    gateways.cluster.anser(&["access", "grant", "default", "db2", "write"]).exits(0);
+
     assert_eq!(exec(connection, &["INCR a", "INCR b", "DBSIZE"]), "[3, 2, 2]");
     let absent: String = (0..4096).map(|key| format!(" absent{key}")).collect();
     assert_eq!(exec(connection, &["INCR a", &format!("EXISTS{absent}")]), "[4, 0]");
@@ -24,9 +29,6 @@ fn block_that_cannot_be_a_transaction_runs_per_key_and_is_reported() {
         connection.expect(&format!("SETRANGE large{key} 14999999 x"), "15000000");
     }
     assert_eq!(exec(connection, &["INCR a", "EXISTS large0 large1 large2 large3 large4"]), "[5, 5]");
-    gateways.cluster.anser(&["access", "grant", "default", "db2", "read"]).exits(0);
-    assert_eq!(exec(connection, &["GET a", "GET b"]), r#"["5", "2"]"#);
-    assert!(matches!(exec(connection, &["GET a", "INCR b"]), Reply::Error(_)));
 
     assert_eq!(fallbacks(), 4.0);
     let log = node.log();
