@@ -15,7 +15,7 @@ use crate::rng::SimRng;
 use std::collections::VecDeque;
 
 /// The longest time until the second member follows.
-const STAGGER_US_MAX: u64 = 9 * SECOND;
+const STAGGER_US_MAX: u64 = 16 * SECOND;
 /// How long both are cut off. That suffices to detect, replace and remove both.
 const TOGETHER_US: u64 = 14 * SECOND;
 /// The range of the duration of the second member's return.

@@ -26,11 +26,14 @@ pub(crate) fn last_copy(oracle: &Oracle, n: usize, stays: impl Fn(usize) -> bool
         let written = &oracle.writes[*write];
         let slot = written.slot;
         let has = |node: usize| oracle.knows_of(oracle.stores[node].durable(slot), *write);
-        if !written.has_quorum || oracle.slots[slot].interval || !has(n) {
+        let covers = |node: usize| oracle.knows(oracle.stores[node].durable(slot), *write);
+        if !written.has_quorum || oracle.slots[slot].interval || !covers(n) {
             return false;
         }
+        // The search among a write's successors is slow, so it comes last.
         let nodes = || 0..oracle.stores.len();
-        if nodes().any(|node| stays(node) && has(node)) {
+        let staying = || nodes().filter(|node| stays(*node));
+        if staying().any(covers) || staying().any(has) {
             return false;
         }
         let losers: Vec<usize> =
