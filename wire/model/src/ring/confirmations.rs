@@ -21,50 +21,11 @@ mod tests;
 use super::catalogue::Replicas;
 use super::record::Record;
 use super::roster::{MemberState, RosterEntry};
-use crate::id::{Member, NodeId, PartitionId, RingVersion};
+use super::standings::{Confirmations, QuorumSizes, Standing};
+use crate::id::{Member, NodeId, PartitionId};
 use crate::name::DcName;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use serde::{Deserialize, Serialize};
-
-/// The exclusions in a ring record, and the members that have yet to confirm them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Confirmations {
-    /// The last ring version that asked all members to confirm.
-    asked_at: RingVersion,
-    /// The data directories that are excluded, or have not confirmed since `asked_at`. A lost directory needs
-    /// an operator or a new disk, so these grow no faster than the list of removed nodes.
-    standings: BTreeMap<Member, Standing>,
-}
-
-/// What is known of the writes in one data directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Standing {
-    dc: DcName,
-    /// The ring version up to which it has confirmed the exclusions.
-    confirmed: RingVersion,
-    /// The ring version that excluded it.
-    excluded_at: Option<RingVersion>,
-    /// The smallest quorums of the records under which it may have acknowledged a write. A member that is cut
-    /// off keeps using its last record, whatever happens to the keyspaces afterwards.
-    quorums: QuorumSizes,
-}
-
-/// The fewest nodes that meet `quorum` and `local_quorum` for some key that a data centre stores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct QuorumSizes {
-    pub overall: usize,
-    pub local: usize,
-}
-
-impl QuorumSizes {
-    /// The sizes for a data centre without replicas, whose members are in no quorum.
-    const NONE: QuorumSizes = QuorumSizes { overall: u16::MAX as usize, local: u16::MAX as usize };
-
-    fn min(self, other: QuorumSizes) -> QuorumSizes {
-        QuorumSizes { overall: self.overall.min(other.overall), local: self.local.min(other.local) }
-    }
-}
 
 /// The quorum sizes of each data centre under one record.
 pub(super) struct Quorums(BTreeMap<DcName, QuorumSizes>);
@@ -98,59 +59,6 @@ impl Quorums {
 
     fn have_grown_since(&self, before: &Quorums) -> bool {
         before.0.iter().any(|(dc, sizes)| self.in_dc(dc).min(*sizes) != self.in_dc(dc))
-    }
-}
-
-impl Standing {
-    fn has_confirmed(&self, other: &Standing) -> bool {
-        other.excluded_at.is_some_and(|excluded_at| excluded_at <= self.confirmed)
-    }
-
-    /// One confirmation suffices for a pair, since either of the two has all the writes that they share.
-    fn may_share_writes_with(&self, other: &Standing) -> bool {
-        !self.has_confirmed(other) && !other.has_confirmed(self)
-    }
-}
-
-impl Confirmations {
-    /// Whether no member is excluded, and none has to confirm.
-    pub fn is_empty(&self) -> bool {
-        self.standings.is_empty()
-    }
-
-    /// The last ring version that asked all members to confirm; 0 while nothing is awaited or excluded.
-    pub fn asked_at(&self) -> RingVersion {
-        self.asked_at
-    }
-
-    /// The ring version that `member` is asked to confirm, unless it has done so.
-    pub fn awaited_from(&self, member: &Member) -> Option<RingVersion> {
-        let standing = self.standings.get(member)?;
-        (standing.confirmed < self.asked_at).then_some(self.asked_at)
-    }
-
-    /// For an excluded member: the directories that may share writes with it, each with its data centre, and
-    /// the sizes of the quorums that they could have formed.
-    pub(super) fn partners_of(&self, member: &Member) -> Option<(Vec<(Member, &DcName)>, QuorumSizes)> {
-        let own = self.standings.get(member).filter(|own| own.excluded_at.is_some())?;
-        let others = self.standings.iter().filter(|(other, _)| *other != member);
-        let partners = others.filter(|(_, standing)| standing.may_share_writes_with(own));
-        Some((partners.map(|(other, standing)| (*other, &standing.dc)).collect(), own.quorums))
-    }
-
-    pub(super) fn check(&self, ring_version: RingVersion) -> Result<(), &'static str> {
-        let is_valid = |standing: &Standing| {
-            standing.confirmed <= self.asked_at && standing.excluded_at <= Some(self.asked_at)
-        };
-        if self.asked_at <= ring_version && self.standings.values().all(is_valid) {
-            Ok(())
-        } else {
-            Err("has a confirmation or an exclusion of a later ring version")
-        }
-    }
-
-    fn is_excluded(&self, member: &Member) -> bool {
-        self.standings.get(member).is_some_and(|standing| standing.excluded_at.is_some())
     }
 }
 

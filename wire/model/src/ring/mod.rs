@@ -25,6 +25,7 @@ mod roster;
 mod samples;
 mod secret;
 mod sources;
+mod standings;
 mod transitional;
 mod warning;
 
@@ -36,7 +37,6 @@ pub use change::{
     Change, ChangeError, DiskUsage, Electorate, HealingPlan, Liveness, MemberChange, MemberChanges,
     Properties, ReplicationChange, VoteStatus,
 };
-pub use confirmations::Confirmations;
 pub use delta::RecordDelta;
 pub use genesis::ClusterSpec;
 pub use guard::{Guard, HeldHealing, HeldRemoval};
@@ -48,4 +48,5 @@ pub use placement::{Placement, PlacementError};
 pub use record::{BadRecord, ChangeId, Move, MoveProgress, Record};
 pub use roster::{MemberState, RosterEntry, Weight};
 pub use sources::intersects_majorities;
+pub use standings::Confirmations;
 pub use warning::Warning;

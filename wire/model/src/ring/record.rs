@@ -14,8 +14,8 @@ pub use moves::{Move, MoveProgress};
 pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
-use super::confirmations::Confirmations;
 use super::join_policy::JoinPolicy;
+use super::standings::Confirmations;
 use crate::group::leading_group;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use crate::key::{Key, KeyspaceName};
