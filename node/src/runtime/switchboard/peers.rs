@@ -2,7 +2,7 @@
 
 use crate::runtime::facts::Facts;
 use crate::runtime::messages;
-use anser_machine::{DirectoryTrust, Fact};
+use anser_machine::{DirectoryTrust, Fact, Peers};
 use anser_model::NodeId;
 use anser_proto::Envelope;
 use anser_quic::{ClusterCell, Identity, LogLimiter, NetworkHandle};
@@ -58,13 +58,7 @@ impl PeerTracker {
                 facts.record = Some(record.clone());
             }
             Fact::PeersChanged(peers) => {
-                if let Some(network) = self.network.get() {
-                    for (node, peer) in peers.iter() {
-                        if facts.peers.get(node).is_none_or(|before| before.address != peer.address) {
-                            network.set_address(*node, peer.address);
-                        }
-                    }
-                }
+                self.update_addresses(&facts, peers);
                 messages::log_liveness(&facts, peers);
                 facts.peers = peers.clone();
             }
@@ -128,6 +122,16 @@ impl PeerTracker {
             | Fact::LossAccepted(_)
             | Fact::LogGrown { .. }
             | Fact::PeerSeen { .. } => {}
+        }
+    }
+
+    /// Passes the addresses that differ from the known ones to the network.
+    fn update_addresses(&self, known: &Facts, peers: &Peers) {
+        let Some(network) = self.network.get() else { return };
+        for (node, peer) in peers.iter() {
+            if known.peers.get(node).is_none_or(|before| before.address != peer.address) {
+                network.set_address(*node, peer.address);
+            }
         }
     }
 
