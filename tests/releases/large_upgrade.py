@@ -2,10 +2,10 @@
 """Upgrades three nodes that each hold gigabytes, with a downgrade on the way.
 
 The released build founds the cluster and loads small and large values. Two nodes are upgraded, flush, compact
-and scrub in the mixed cluster, and are downgraded again. Then all three are upgraded, and migrate their
-tables to volumes. Each replacement runs under the load and the checks of `replace_nodes.py`.
+and scrub in the mixed cluster, and are downgraded again. Then all three are upgraded. Each replacement runs
+under the load and the checks of `replace_nodes.py`.
 
-After the downgrade and after the migration, each node alone must return every loaded value.
+After the downgrade and after the upgrade, each node alone must return every loaded value.
 
     tests/releases/large_upgrade.py [--old ANSER] [--new ANSER] [--gigabytes 2]
 """
@@ -128,11 +128,6 @@ def has_worked(node: Node) -> bool:
     return all(metric(node, f"anser_{name}_total") > 0 for name in counters)
 
 
-def has_migrated(node: Node) -> bool:
-    """Whether a node has deleted its table database."""
-    return not (node.folder / "data" / node.name / "store/tables").exists()
-
-
 def upgrade(old: Path, new: Path, nodes: list[Node], data_bytes: int) -> None:
     """The whole story."""
     folder = nodes[0].folder
@@ -165,11 +160,9 @@ def upgrade(old: Path, new: Path, nodes: list[Node], data_bytes: int) -> None:
     for node in nodes:
         rolling.replace(node, nodes, new, writer, (old, new))
     rolling.speak_anew(nodes, rolling.protocol(new))
-    # This restart is likely to interrupt the migration.
+    # This restart opens a directory that has the new format.
     rolling.replace(nodes[0], nodes, new, writer, (old, new))
-    for node in nodes:
-        wait_for(f"{node.name} has migrated", WORK_WITHIN_S, partial(has_migrated, node))
-    print("migrated", flush=True)
+    print("upgraded", flush=True)
     check_each_node(old, nodes, expected)
     for node in nodes:
         node.stop()
