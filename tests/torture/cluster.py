@@ -27,6 +27,8 @@ ISSUER_PORT = 7390
 PARTITIONS = 64
 NODES_PER_SITE_MAX = 12
 HEALTH_CHECK_INTERVAL_S = 1.5
+# What `/ready` says on a removed node: with its data directory, and with an empty one that cannot join.
+REMOVED_REASONS = ("was permanently removed", "its key was removed permanently")
 COMMAND_TIMEOUT_S = 180
 TICK_S = 0.1
 # A resolver may read the file at any time, so it is overwritten in one piece of constant size.
@@ -164,7 +166,8 @@ class Cluster:
                 machine.joined = now()
                 # A member must renew its certificate without the token.
                 machine.token.unlink()
-            if "permanently removed" in machine.readiness.text and not machine.is_leaving:
+            is_removed = any(reason in machine.readiness.text for reason in REMOVED_REASONS)
+            if is_removed and not machine.is_leaving:
                 self.terminate(machine)
                 successor = self.launch_beside(machine)
                 with self.event("removal", f"{machine.name} was removed, and {successor.name} is launched"):
