@@ -145,12 +145,7 @@ impl Faults {
             Kind::ClockJump => inject_clock_jump(cluster, n, rng),
             Kind::ClientClockStep => clients::set_clock(cluster, rng),
             Kind::ClientCongestion => clients::congest(cluster, rng),
-            Kind::LossBurst => {
-                cluster.recorder.count_fault(Injected::LossBurst);
-                cluster.network.loss = rng.between(50_000, 400_000);
-                cluster.network.late = 200_000;
-                cluster.undo_after(rng.wait(SECOND), Undo::LossBurst);
-            }
+            Kind::LossBurst => inject_loss_burst(cluster, rng),
             Kind::LostDirectory | Kind::StaleDirectory | Kind::FlippedBits => {
                 disks::destroy_data(cluster, kind, n, rng)
             }
@@ -248,6 +243,14 @@ pub(crate) fn plan(cluster: &mut Cluster) {
             SimRng::new(cluster.seed, &format!("first-{which}")).wait(cluster.profile.faults[which].1 * MS);
         cluster.schedule.after(us, Job::Fault(which));
     }
+}
+
+/// For a while, the network drops many messages and delays others.
+fn inject_loss_burst(cluster: &mut Cluster, rng: &mut SimRng) {
+    cluster.recorder.count_fault(Injected::LossBurst);
+    cluster.network.loss = rng.between(50_000, 400_000);
+    cluster.network.late = 200_000;
+    cluster.undo_after(rng.wait(SECOND), Undo::LossBurst);
 }
 
 /// Half of the jumps are of the system clock. The others reach the machines.
