@@ -123,6 +123,16 @@ impl Formatter for WithGaps {
     }
 }
 
+impl Part {
+    fn encoded_length(&self) -> usize {
+        match self {
+            Part::Encoded(text) => text.len(),
+            Part::Text(value) => escaped_length(value),
+            Part::Base64(value) => value.len().div_ceil(3) * 4,
+        }
+    }
+}
+
 impl JsonText {
     /// The memory of the text and of its deferred values.
     pub fn held_bytes(&self) -> usize {
@@ -182,8 +192,12 @@ impl JsonText {
     /// Completes the text. The charge must have been raised to [`JsonText::held_bytes`].
     pub fn finish(mut self, mut charge: Charge) -> JsonBody {
         self.seal();
-        let buffered_bytes = (ESCAPE_BYTES_MAX * self.deferred_bytes).min(BUFFERED_BYTES_MAX);
-        charge.set(self.held_bytes() + buffered_bytes);
+        if self.deferred_bytes <= CHUNK_BYTES {
+            // A connection buffers several such events, so an upper bound for each would add up.
+            charge.set(self.parts.iter().map(Part::encoded_length).sum());
+        } else {
+            charge.set(self.held_bytes() + BUFFERED_BYTES_MAX);
+        }
         JsonBody { parts: self.parts, charge: Arc::new(charge) }
     }
 
@@ -239,8 +253,7 @@ impl JsonBody {
         let mut length = 0;
         for part in &self.parts {
             match part {
-                Part::Encoded(text) => length += text.len(),
-                Part::Base64(value) => length += value.len().div_ceil(3) * 4,
+                Part::Encoded(_) | Part::Base64(_) => length += part.encoded_length(),
                 Part::Text(value) => {
                     for step in value.chunks(STEP_BYTES) {
                         length += escaped_length(step);

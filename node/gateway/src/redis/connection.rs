@@ -89,8 +89,6 @@ pub(crate) struct Connection<S> {
     is_output_due: bool,
     /// When the output began to wait for the end of its batch.
     batch_started: Option<Instant>,
-    /// When the client last accepted output, if some remains.
-    blocked_since: Option<Instant>,
     /// The session's writes at the time when the client last had all its replies.
     answered_writes: u64,
     login_deadline: Option<Instant>,
@@ -112,7 +110,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             is_paused: false,
             is_output_due: false,
             batch_started: None,
-            blocked_since: None,
             answered_writes: 0,
             login_deadline: None,
             timer: None,
@@ -326,7 +323,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 due.frame.encode(due.protocol, &mut self.socket.output.replies);
                 allowance -= due.bytes;
             } else {
-                let encoding = Encoding::new(self.session.store(), due.frame, due.bytes, due.protocol);
+                let queued_elements = self.pipeline.replies.due_elements();
+                let encoding = Encoding::new(self.session.store(), due, queued_elements);
                 self.encoding = Some(Box::new(encoding));
                 self.report_usage();
             }
@@ -365,7 +363,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             return false;
         }
         // A transaction that is on its way must arrive before the client can see that its `WATCH` has failed.
-        if self.session.has_failed_watch.get() && self.blocked_since.is_none() && !self.is_batch_old() {
+        if self.session.has_failed_watch.get() && self.blocked_since().is_none() && !self.is_batch_old() {
             return false;
         }
         let has_next_command = self.closing.is_none() && !self.needs_input && self.has_further_commands();
@@ -381,9 +379,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.batch_started = None;
         if self.socket.is_flushed() {
             self.is_output_due = false;
-            self.blocked_since = None;
-        } else if has_written || self.blocked_since.is_none() {
-            self.blocked_since = Some(Instant::now());
+            self.session.client.blocked_since.set(None);
+        } else if has_written || self.blocked_since().is_none() {
+            self.session.client.blocked_since.set(Some(Instant::now()));
         }
         self.is_paused && !self.must_pause()
     }
@@ -393,21 +391,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.batch_started.get_or_insert_with(Instant::now).elapsed() >= BATCH_AGE_MAX
     }
 
-    fn has_stalled_for(&self, time: Duration) -> bool {
-        self.blocked_since.is_some_and(|since| since.elapsed() >= time)
+    fn blocked_since(&self) -> Option<Instant> {
+        self.session.client.blocked_since.get()
     }
 
     /// Whether new commands wait for the client to read.
     fn must_pause(&self) -> bool {
-        self.socket.output.len() > UNREAD_BYTES_PAUSE && !self.has_stalled_for(STALL)
+        self.socket.output.len() > UNREAD_BYTES_PAUSE && !self.session.client.has_stalled_for(STALL)
     }
 
     /// Reports the connection's memory. This may evict it.
     fn report_usage(&self) {
         let Session { service, client, transaction_bytes, listed_bytes, .. } = &*self.session;
-        let own = self.socket.bytes()
-            + self.dispatcher.bytes()
-            + self.pipeline.bytes()
+        let own = self.socket.bytes() + self.dispatcher.bytes() + self.pipeline.bytes()
+            - self.encoding.as_ref().map_or(0, |encoding| encoding.queued_surplus_bytes())
             + self.encoding.as_ref().map_or(0, |encoding| encoding.unencoded_bytes())
             + transaction_bytes.get()
             + listed_bytes.get()
@@ -428,11 +425,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.session.is_logged_in() {
             self.login_deadline = None;
         } else if *self.login_deadline.get_or_insert_with(|| Instant::now() + LOGIN_TIMEOUT) <= Instant::now()
-            || (unread_bytes > UNREAD_BYTES_MAX_BEFORE_LOGIN && self.blocked_since.is_some())
+            || (unread_bytes > UNREAD_BYTES_MAX_BEFORE_LOGIN && self.blocked_since().is_some())
         {
             return Some(Turn::Abort(CloseReason::Access));
         }
-        if unread_bytes > UNREAD_BYTES_MAX && self.has_stalled_for(STALL) {
+        if unread_bytes > UNREAD_BYTES_MAX && self.session.client.has_stalled_for(STALL) {
             return Some(self.overflow("it does not read its replies"));
         }
         if self.socket.input.len() > BLOCKED_INPUT_BYTES_MAX {
@@ -442,7 +439,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.pipeline.has_finished() && self.encoding.is_none() && self.socket.is_flushed() {
             return Some(Turn::Close(reason));
         }
-        self.has_stalled_for(STALL_WHEN_CLOSING_MAX).then_some(Turn::Abort(reason))
+        self.session.client.has_stalled_for(STALL_WHEN_CLOSING_MAX).then_some(Turn::Abort(reason))
     }
 
     #[cold]
@@ -462,7 +459,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Sets the timer to the next time limit, if there is one. Returns whether that has been reached.
     fn is_timer_due(&mut self, cx: &mut Context<'_>) -> bool {
         let stall = if self.is_paused { Some(STALL) } else { self.closing.map(|_| STALL_WHEN_CLOSING_MAX) };
-        let stall_deadline = self.blocked_since.zip(stall).map(|(since, stall)| since + stall);
+        let stall_deadline = self.blocked_since().zip(stall).map(|(since, stall)| since + stall);
         // A client's timeout must not run out while its reply waits for that of a slow command.
         let batch_deadline = self.batch_started.map(|started| started + BATCH_AGE_MAX);
         let Some(deadline) =

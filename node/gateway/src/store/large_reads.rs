@@ -80,9 +80,12 @@ impl LargeReads {
     }
 
     /// Waits until the reads in flight and the replies that are being encoded leave room for a read.
-    pub(super) async fn admit(&self, cost: u32) -> Option<SemaphorePermit<'_>> {
+    pub(super) async fn admit(&self, read: Read<'_>, cost: u32) -> Option<SemaphorePermit<'_>> {
         let permit = self.in_flight.acquire_many(cost).await.ok()?;
-        self.element_bytes.subscribe().wait_for(|bytes| *bytes < IN_FLIGHT_BYTES_MAX).await.ok()?;
+        // The reply of a plain get has no elements.
+        if !read.commands.is_empty() {
+            self.element_bytes.subscribe().wait_for(|bytes| *bytes < IN_FLIGHT_BYTES_MAX).await.ok()?;
+        }
         Some(permit)
     }
 
@@ -156,4 +159,18 @@ pub(super) fn listed_bytes(replies: &[Reply]) -> usize {
 pub(super) fn rendered_bytes(found: &GetReply) -> usize {
     let values = found.versions.iter().map(|version| &version.value);
     values.filter(|value| matches!(value.first(), Some(b'[' | b'{'))).map(|value| value.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{IN_FLIGHT_BYTES_MAX, Key, KeyspaceId, LargeReads, Read};
+    use futures_util::FutureExt;
+
+    #[test]
+    fn plain_get_does_not_wait_for_encodings() {
+        let reads = LargeReads::new();
+        let _encoding = reads.hold_elements(IN_FLIGHT_BYTES_MAX);
+        let get = Read { keyspace: KeyspaceId(0), key: &Key::new("k").unwrap(), commands: &[] };
+        assert!(reads.admit(get, 40_000).now_or_never().is_some());
+    }
 }

@@ -198,7 +198,7 @@ impl Store {
         let large_reads = &self.0.large_reads;
         let Some(cost) = large_reads.cost(read) else { return Ok(None) };
         let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
-        Box::pin(self.wait_to_start(start_by, large_reads.admit(cost))).await
+        Box::pin(self.wait_to_start(start_by, large_reads.admit(read, cost))).await
     }
 
     /// Waits for something that a request needs before it has any effect. Fails at `start_by`, and if the

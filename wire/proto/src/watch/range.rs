@@ -135,6 +135,12 @@ impl RangeWatcher {
         bytes + self.expiries.memory_bytes_with(expiring)
     }
 
+    /// Frees the memory of many changed keys that are not read yet, by rescanning them instead. That changes
+    /// the next request, so none may be in flight.
+    pub fn shrink_backlog(&mut self) {
+        self.backlog.hurry(&self.range);
+    }
+
     /// The node that should read the next page, if it matters.
     pub fn node(&self) -> Option<NodeId> {
         self.round.map(|round| round.node)

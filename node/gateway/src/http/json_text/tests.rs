@@ -132,3 +132,11 @@ async fn items_equal_the_rendering_of_their_collection() {
         assert!(items == rendering["items"], "{:?}", collection.kind());
     }
 }
+
+#[test]
+fn unsent_small_events_leave_room_for_large_bodies() {
+    let buffers = Buffers::new(MIB);
+    let text = [version(vec![b'a'; 5000])];
+    let _unsent: Vec<JsonBody> = (0..20).map(|_| body(&buffers, &text).unwrap()).collect();
+    assert!(buffers.hold(vec![0; MIB / 2].into()).is_ok());
+}

@@ -71,6 +71,11 @@ impl RangeWatch {
     }
 
     async fn read_page(&mut self, buffers: &Buffers, scope: &Scope) -> Result<JsonBody, Problem> {
+        // The names of changed keys only save reads, so they may not take the room that watches need.
+        let bytes = self.waits.watcher.memory_bytes_with(&[]);
+        if bytes > self.unreserved_bytes() || !self.charge.try_raise(bytes, self.unreserved_bytes()) {
+            self.waits.watcher.shrink_backlog();
+        }
         let request =
             self.waits.watcher.request().ok_or_else(|| Problem::bug("a watch has nothing to read"))?;
         let page = scope.range_page(&request).await?;
@@ -87,6 +92,11 @@ impl RangeWatch {
         Ok(events)
     }
 
+    /// The part of the limit that is not reserved for the growth of established watches.
+    fn unreserved_bytes(&self) -> usize {
+        self.charge.limit_bytes() - self.charge.limit_bytes() / RESERVED_PARTS
+    }
+
     /// Raises the charge for the watcher to at least `bytes`.
     fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
         let limit_bytes = self.charge.limit_bytes();
@@ -95,8 +105,8 @@ impl RangeWatch {
                            start, or raise `[limits] memory`";
             return Err(Problem::new(Cause::Limit, message));
         }
-        let reserved_bytes = if self.is_listed { 0 } else { limit_bytes / RESERVED_PARTS };
-        if self.charge.try_raise(bytes, limit_bytes - reserved_bytes) {
+        let total_bytes_max = if self.is_listed { limit_bytes } else { self.unreserved_bytes() };
+        if self.charge.try_raise(bytes, total_bytes_max) {
             return Ok(());
         }
         self.is_crowded_out = true;

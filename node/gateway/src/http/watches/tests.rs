@@ -10,6 +10,7 @@ use anser_model::{Dot, DotAuthor, InstanceId, Key, NodeId};
 use anser_proto::client::{ClientRequest, Outcome, ShownVersion};
 use anser_proto::range::RangeReply;
 use anser_proto::scan::{KeyContent, ScannedKey};
+use anser_proto::watch::{ChangesReply, JournalPosition, Ticket};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use std::cell::Cell;
@@ -18,22 +19,29 @@ use std::time::Duration;
 
 /// The memory of each key in a watch.
 const KEY_BYTES: usize = 1000;
+const NODE: NodeId = NodeId([1; 16]);
+
+fn key(number: usize) -> Key {
+    Key::new(format!("{{g}}{number:0869}")).unwrap()
+}
+
+/// A page of keys that have each been written `counter` times.
+fn page(keys: usize, counter: u64) -> Outcome {
+    let entry = |number| {
+        let dot = Dot { actor: DotAuthor { node: NODE, life: InstanceId(1) }, counter };
+        let version = ShownVersion { value: "v".into(), dot, written_at_ms: counter, expires_at_ms: None };
+        ScannedKey { position: 0, key: key(number), content: KeyContent::Values(vec![version]) }
+    };
+    let entries = (0..keys).map(entry).collect();
+    Outcome::Range(Box::new(RangeReply { entries, next: None, unread: Vec::new() }))
+}
 
 /// Runs a test on a group whose number of keys it can change. Its watches poll.
 fn with_group(test: impl AsyncFnOnce(&Scope, &Cell<usize>)) {
     let keys = Rc::new(Cell::new(100));
     let count = Rc::clone(&keys);
-    let entry = |number: usize| {
-        let dot = Dot { actor: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, counter: 1 };
-        let version = ShownVersion { value: "v".into(), dot, written_at_ms: 1, expires_at_ms: None };
-        let key = Key::new(format!("{{g}}{number:0869}")).unwrap();
-        ScannedKey { position: 0, key, content: KeyContent::Values(vec![version]) }
-    };
     let coordinator = move |request: &ClientRequest| match request {
-        ClientRequest::ScanRange(_) => {
-            let entries = (0..count.get()).map(entry).collect();
-            reply(Outcome::Range(Box::new(RangeReply { entries, next: None, unread: Vec::new() })))
-        }
+        ClientRequest::ScanRange(_) => reply(page(count.get(), 1)),
         _ => reply(Outcome::Ticket(None)),
     };
     fake::run(coordinator, async |store, caller, _| {
@@ -112,5 +120,30 @@ fn events_without_room_are_sent_after_a_later_read() {
         assert!(!watch.is_crowded_out());
         drop(others);
         assert_eq!(read(&mut watch, scope, bodies).await.unwrap(), 100);
+    });
+}
+
+#[test]
+fn overwritten_keys_end_no_watch() {
+    let mut round = 0;
+    let coordinator = move |request: &ClientRequest| {
+        if let ClientRequest::ScanRange(_) = request {
+            return reply(page(100, round));
+        }
+        round += 1;
+        reply(Outcome::Changes(Box::new(ChangesReply {
+            ticket: Ticket { node: NODE, generation: 1, number: round },
+            now_ms: round,
+            replicas: vec![(NODE, Some(JournalPosition { owner: 1, number: round }))],
+            keys: Some((0..100).map(key).collect()),
+        })))
+    };
+    fake::run(coordinator, async |store, caller, _| {
+        let scope = &Scope::new(store, caller, &store.keyspace(0).unwrap());
+        let bodies = &Buffers::new(1 << 20);
+        let mut watch = watch(scope, &Buffers::new(150 * KEY_BYTES));
+        for events in [100, 1, 100, 100] {
+            assert_eq!(read(&mut watch, scope, bodies).await.unwrap(), events);
+        }
     });
 }

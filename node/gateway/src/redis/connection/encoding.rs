@@ -3,9 +3,9 @@
 //! Invariant (I-172): its encoded size is charged before the first step. The steps never wait for the client,
 //! so the reads that wait for them cannot depend on a client either.
 
-use crate::redis::outcome::count_frames;
+use super::replies::Due;
 use crate::store::{ListedElements, Store};
-use anser_resp::{Encoder, Frame, Protocol};
+use anser_resp::{Encoder, Frame};
 use bytes::BytesMut;
 
 /// A reply with up to this much memory is encoded in one step.
@@ -19,23 +19,28 @@ pub(super) struct Encoding {
     encoder: Encoder,
     /// The expected size of the remaining output.
     unencoded_bytes: usize,
+    /// The elements of the replies that wait only for this one.
+    queued_elements: usize,
     _elements: ListedElements,
 }
 
 impl Encoding {
-    /// `memory_bytes` is that of the frame.
-    pub(super) fn new(store: &Store, frame: Frame, memory_bytes: usize, protocol: Protocol) -> Encoding {
-        let elements = count_frames(&frame);
-        let element_bytes = elements * size_of::<Frame>();
+    pub(super) fn new(store: &Store, reply: Due, queued_elements: usize) -> Encoding {
         Encoding {
-            encoder: Encoder::new(frame, protocol),
-            unencoded_bytes: memory_bytes.saturating_sub(element_bytes) + elements * ELEMENT_BYTES,
-            _elements: store.hold_elements(element_bytes),
+            encoder: Encoder::new(reply.frame, reply.protocol),
+            unencoded_bytes: reply.bytes - surplus_bytes(reply.elements),
+            queued_elements,
+            _elements: store.hold_elements((reply.elements + queued_elements) * size_of::<Frame>()),
         }
     }
 
     pub(super) fn unencoded_bytes(&self) -> usize {
         self.unencoded_bytes
+    }
+
+    /// The memory of the queued replies that is not charged, since it delays large reads instead.
+    pub(super) fn queued_surplus_bytes(&self) -> usize {
+        surplus_bytes(self.queued_elements)
     }
 
     /// Encodes as much as `allowance` permits, and deducts the work from it. Returns whether it has finished.
@@ -45,4 +50,9 @@ impl Encoding {
         self.unencoded_bytes = self.unencoded_bytes.saturating_sub(out.len() - before);
         self.encoder.has_finished()
     }
+}
+
+/// The memory that elements take beyond the size of their encoding.
+fn surplus_bytes(elements: usize) -> usize {
+    elements * (size_of::<Frame>() - ELEMENT_BYTES)
 }

@@ -39,6 +39,11 @@ impl<T> Lanes<T> {
         !self.ready.is_empty()
     }
 
+    /// The work that waits for a key.
+    pub(super) fn waiting(&self, key: &Key) -> impl Iterator<Item = &T> {
+        self.queues.get(key).into_iter().flatten()
+    }
+
     pub(super) fn push(&mut self, key: Key, work: T) {
         match self.queues.entry(key) {
             Entry::Occupied(mut queue) => queue.get_mut().push_back(work),

@@ -46,6 +46,13 @@ impl Work {
             Work::Command(_, Origin { ticket, .. }) | Work::Script(_, ticket, _) => ticket.0,
         }
     }
+
+    fn may_write(&self) -> bool {
+        match self {
+            Work::Command(_, origin) => origin.is_write,
+            Work::Script(..) => true,
+        }
+    }
 }
 
 /// The destination and properties of a command's reply.
@@ -360,18 +367,22 @@ impl Pipeline {
             let repeated = copies.into_iter().skip(finished).zip(origins.drain(finished..));
             self.lanes.put_back(&key, repeated.map(|(command, origin)| Work::Command(command, origin)));
         }
-        self.lanes.finish(key);
+        let last_write = origins.iter().rposition(|origin| origin.is_write);
         let mut replies = result.map(Vec::into_iter);
         let protocol = self.session.protocol();
-        for Origin { ticket, form, is_write, bytes, .. } in origins {
+        for (index, Origin { ticket, form, is_write, bytes, .. }) in origins.into_iter().enumerate() {
             let mut result = match &mut replies {
                 Ok(replies) => replies.next().ok_or_else(unexpected_reply),
                 Err(error) => Err(error.clone()),
             };
             let reply_bytes = result.as_ref().map_or(0, Reply::payload_bytes);
             self.window.observe(reply_bytes);
-            // Only a read is refused, since a refusal must have no effect.
-            if reply_bytes >= REFUSED_BYTES_MIN && !is_write && !self.admits(*collected_bytes + reply_bytes) {
+            // A refusal must have no effect, so a write is never refused. Neither is a read that precedes a
+            // write of its key, since the client could not read the same value again.
+            let may_refuse = reply_bytes >= REFUSED_BYTES_MIN
+                && last_write.is_none_or(|write| write < index)
+                && !self.lanes.waiting(&key).any(Work::may_write);
+            if may_refuse && !self.make_room(*collected_bytes + reply_bytes) {
                 result = Err(outcome::no_room());
             } else {
                 *collected_bytes += reply_bytes;
@@ -385,10 +396,11 @@ impl Pipeline {
                 Form::Part(part) => self.replies.fill_part(ticket, part, is_write, result, protocol),
             }
         }
+        self.lanes.finish(key);
     }
 
-    fn admits(&self, reply_bytes: usize) -> bool {
-        self.session.service.clients.admits(&self.session.client, reply_bytes)
+    fn make_room(&self, reply_bytes: usize) -> bool {
+        self.session.service.clients.make_room(&self.session.client, reply_bytes)
     }
 }
 

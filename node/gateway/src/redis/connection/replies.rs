@@ -22,6 +22,8 @@ pub(super) struct Due {
     pub(super) protocol: Protocol,
     /// The memory of the frame.
     pub(super) bytes: usize,
+    /// The number of its elements at all levels.
+    pub(super) elements: usize,
     /// Whether the client may be waiting for this reply before it sends more.
     pub(super) ends_batch: bool,
 }
@@ -30,6 +32,8 @@ struct Slot {
     state: State,
     /// The memory of `state`.
     bytes: usize,
+    /// The number of a ready frame's elements at all levels.
+    elements: usize,
     ends_batch: bool,
 }
 
@@ -70,6 +74,12 @@ impl Replies {
         self.bytes
     }
 
+    /// The elements of the replies that wait for no command.
+    pub(super) fn due_elements(&self) -> usize {
+        let due = self.slots.iter().take_while(|slot| matches!(slot.state, State::Ready(..)));
+        due.map(|slot| slot.elements).sum()
+    }
+
     /// Reserves the position of the next command's reply.
     pub(super) fn reserve(&mut self) -> Ticket {
         self.push(State::Running)
@@ -88,7 +98,7 @@ impl Replies {
 
     fn push(&mut self, state: State) -> Ticket {
         let ticket = Ticket(self.first + self.slots.len() as u64);
-        self.slots.push_back(Slot { state, bytes: 0, ends_batch: false });
+        self.slots.push_back(Slot { state, bytes: 0, elements: 0, ends_batch: false });
         ticket
     }
 
@@ -103,10 +113,11 @@ impl Replies {
 
     pub(super) fn fill(&mut self, ticket: Ticket, frame: Frame, protocol: Protocol) {
         let Some(slot) = self.slot(ticket) else { return };
-        let (frame, bytes) = match outcome::frame_bytes(&frame) {
-            bytes if bytes > REPLY_BYTES_MAX => (outcome::reply_too_large(), 0),
-            bytes => (frame, bytes),
-        };
+        let bytes = outcome::frame_bytes(&frame);
+        if bytes > REPLY_BYTES_MAX {
+            return self.fill(ticket, outcome::reply_too_large(), protocol);
+        }
+        slot.elements = outcome::count_frames(&frame);
         slot.state = State::Ready(frame, protocol);
         let released = std::mem::replace(&mut slot.bytes, bytes);
         self.bytes = self.bytes - released + bytes;
@@ -165,7 +176,7 @@ impl Replies {
             self.slots.shrink_to(IDLE_SLOTS_MAX);
         }
         let State::Ready(frame, protocol) = slot.state else { return None };
-        Some(Due { frame, protocol, bytes: slot.bytes, ends_batch: slot.ends_batch })
+        Some(Due { frame, protocol, bytes: slot.bytes, elements: slot.elements, ends_batch: slot.ends_batch })
     }
 }
 

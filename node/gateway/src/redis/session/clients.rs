@@ -3,7 +3,8 @@
 //! Invariant: whenever the connections together report more than the budget, the largest ones are evicted
 //! until the rest fits. Not backpressure on all of them, since one client could then stall every other.
 //!
-//! A read whose reply would cause that is refused instead, unless another connection hoards memory.
+//! A read whose reply would cause that is refused instead, unless other connections hoard memory or have
+//! stopped reading.
 //!
 //! A message counts once, however many subscribers have not read it. It adds to the size of each of them.
 
@@ -14,6 +15,7 @@ use crate::metrics::CloseReason;
 use anser_resp::Protocol;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -22,6 +24,8 @@ use std::time::{Duration, Instant};
 
 /// A connection that has done nothing for this long does not release its memory by itself.
 const IDLE: Duration = Duration::from_secs(1);
+/// A client that has accepted none of its output for this long gives way to any reader.
+const STALLED: Duration = Duration::from_secs(5);
 /// The activity of smaller connections is not recorded, since that would cost every command time.
 const TRACKED_BYTES_MIN: usize = 16 << 10;
 /// A connection hoards memory if it has over this many times that of a reader.
@@ -37,6 +41,8 @@ pub(crate) struct Client {
     usage: Cell<Usage>,
     /// When its task last ran with a large usage.
     active_at: Cell<tokio::time::Instant>,
+    /// When it last accepted output, if some remains.
+    pub(crate) blocked_since: Cell<Option<tokio::time::Instant>>,
     is_evicted: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
@@ -77,6 +83,11 @@ impl Client {
         if self.usage().total() >= TRACKED_BYTES_MIN {
             self.active_at.set(tokio::time::Instant::now());
         }
+    }
+
+    /// Whether it has output, and has accepted none for this long.
+    pub(crate) fn has_stalled_for(&self, time: Duration) -> bool {
+        self.blocked_since.get().is_some_and(|since| since.elapsed() >= time)
     }
 
     /// Whether it deserves eviction more than a reader that needs `needed_bytes`.
@@ -150,6 +161,7 @@ impl Clients {
             subscriber: RefCell::default(),
             usage: Cell::default(),
             active_at: Cell::new(tokio::time::Instant::now()),
+            blocked_since: Cell::new(None),
             is_evicted: Cell::new(false),
             waker: RefCell::new(None),
         });
@@ -203,11 +215,38 @@ impl Clients {
         }
     }
 
-    /// Whether a connection may keep the reply of a read: it fits, or else it evicts a hoarding connection.
-    pub(crate) fn admits(&self, client: &Client, reply_bytes: usize) -> bool {
+    /// Returns whether a connection may keep the reply of a read. It may if the reply fits, if stalled
+    /// connections give way, or if its next report will evict a hoarding connection.
+    pub(crate) fn make_room(&self, client: &Client, reply_bytes: usize) -> bool {
         let needed_bytes = client.usage().total() + reply_bytes;
-        self.bytes() + reply_bytes <= self.bytes_max.saturating_add(self.evicted_bytes.get())
+        let missing_bytes = (self.bytes() + reply_bytes).saturating_sub(self.allowed_bytes());
+        missing_bytes == 0
+            || self.evict_stalled(client, missing_bytes)
             || self.open.borrow().values().any(|other| other.is_hoarding(needed_bytes))
+    }
+
+    /// Evicts the largest stalled connections, if they can free the missing bytes. Returns whether they can.
+    fn evict_stalled(&self, reader: &Client, mut missing_bytes: usize) -> bool {
+        let mut stalled = self.list();
+        stalled
+            .retain(|other| other.id != reader.id && !other.is_evicted() && other.has_stalled_for(STALLED));
+        if stalled.iter().map(|other| other.usage().own).sum::<usize>() < missing_bytes {
+            return false;
+        }
+        stalled.sort_by_key(|other| Reverse(other.usage().own));
+        for other in stalled {
+            self.mark_evicted(&other);
+            missing_bytes = missing_bytes.saturating_sub(other.usage().own);
+            if missing_bytes == 0 {
+                break;
+            }
+        }
+        true
+    }
+
+    /// The budget, and the memory that the evicted connections are about to free.
+    fn allowed_bytes(&self) -> usize {
+        self.bytes_max.saturating_add(self.evicted_bytes.get())
     }
 
     /// Queues a message for a subscriber. This may evict any connection too.
@@ -222,14 +261,18 @@ impl Clients {
     }
 
     fn evict(&self) {
-        while self.bytes() > self.bytes_max.saturating_add(self.evicted_bytes.get()) {
+        while self.bytes() > self.allowed_bytes() {
             let open = self.open.borrow();
             let remaining = open.values().filter(|client| !client.is_evicted());
             let Some(largest) = remaining.max_by_key(|client| client.usage().total()) else { return };
-            self.evicted_bytes.update(|bytes| bytes + largest.usage().total());
-            largest.is_evicted.set(true);
-            largest.wake();
+            self.mark_evicted(largest);
         }
+    }
+
+    fn mark_evicted(&self, client: &Client) {
+        self.evicted_bytes.update(|bytes| bytes + client.usage().total());
+        client.is_evicted.set(true);
+        client.wake();
     }
 
     fn set_usage(&self, client: &Client, usage: Usage) {

@@ -93,7 +93,7 @@ impl Backlog {
         }
     }
 
-    /// Trades listed keys for round trips, because the round is late.
+    /// Lists more keys, to save round trips and memory.
     pub fn hurry(&mut self, range: &GroupRange) {
         if self.named.len() > LATE_KEYS_MAX {
             self.rescan_named_keys(range);

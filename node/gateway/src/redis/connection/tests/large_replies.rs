@@ -68,6 +68,27 @@ fn write_is_never_refused_for_its_reply() {
 }
 
 #[test]
+fn read_is_not_refused_before_a_write_of_its_key() {
+    // The first write shares the read's request, and the second waits for it.
+    for write in ["DEL large", "EVAL \"return redis.call('DEL', KEYS[1])\" 1 large"] {
+        with_bitmap(async |connect| {
+            let _readers = [start_reading(connect()).await, start_reading(connect()).await];
+            connect().expect(&format!("GETRANGE large 0 5999999\n{write}\n"), "$6000000").await;
+        });
+    }
+}
+
+#[test]
+fn stalled_connection_makes_room_for_a_read_of_the_same_value() {
+    with_bitmap(async |connect| {
+        let holders = [start_reading(connect()).await, start_reading(connect()).await];
+        sleep(Duration::from_secs(6)).await;
+        finish_reading(&mut start_reading(connect()).await).await;
+        assert_eq!(holders.iter().filter(|holder| holder.session.client.is_evicted()).count(), 1);
+    });
+}
+
+#[test]
 fn idle_or_much_larger_connection_makes_room_for_a_read() {
     for (pause, read, length) in
         [(0, "GETRANGE large 0 2999999", 3_000_000), (3, "GETRANGE large 0 5999999", 6_000_000)]
@@ -112,6 +133,14 @@ fn long_reply_is_encoded_in_turns_and_completed_before_the_next() {
         assert!(writes.concat() == format!(":1\r\n*100000\r\n{}{pong}", "$1\r\nm\r\n".repeat(100_000)));
         assert!(writes.iter().all(|write| write.len() < 200_000), "{} writes", writes.len());
     }
+}
+
+#[test]
+fn replies_behind_an_encoding_are_charged_by_their_encoded_size() {
+    let input = format!("SADD s m\n{}", "SRANDMEMBER s -30000\n".repeat(8));
+    let (writes, reason) = writes_of(&input, 5 * MIB);
+    assert_eq!(reason, CloseReason::Client);
+    assert_eq!(writes.concat().matches("*30000\r\n").count(), 8);
 }
 
 #[test]
