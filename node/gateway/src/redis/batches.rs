@@ -161,6 +161,7 @@ impl Host for Runner {
             Cause::Overloaded | Cause::TimedOut | Cause::UnknownOutcome => ErrorClass::Timeout,
             // A coordinator says so too if a request has no time left for another proposer.
             _ if *error == StoreError::ReplicasNotReady => ErrorClass::Timeout,
+            Cause::TooFewReplicas => ErrorClass::OfOneKey,
             // A call that only deletes may free the space that the others lack.
             Cause::DiskFull | Cause::Limit | Cause::ValueTooLarge | Cause::LoginRequired => {
                 ErrorClass::OfOneCall

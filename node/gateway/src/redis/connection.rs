@@ -56,6 +56,8 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 const BATCH_AGE_MAX: Duration = Duration::from_millis(50);
 /// The input that may wait behind a blocking pop. It has to be read, since a disconnection arrives after it.
 const BLOCKED_INPUT_BYTES_MAX: usize = 64 << 20;
+/// The input that is read behind a block that waits for locks, for the same reason.
+const LOOKAHEAD_BYTES_MAX: usize = 256 << 10;
 /// The task yields after it has dispatched commands of this size, or made this many passes.
 const TURN_BYTES_MAX: usize = 32 << 10;
 const TURN_PASSES_MAX: usize = 16;
@@ -184,7 +186,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> bool {
         let has_waited = self.has_stalled_commands();
         // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
-        let wants_input = self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking();
+        let wants_input =
+            self.needs_input || self.socket.input.is_empty() || self.watches_for_disconnection();
         let mut has_advanced = wants_input && self.closing.is_none() && self.socket.read(cx);
         if has_waited || self.input_watch.is_stale() {
             self.closing.get_or_insert(CloseReason::Stall);
@@ -218,6 +221,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         has_advanced |= self.write(cx);
         self.detect_end_of_pipeline();
         has_advanced
+    }
+
+    /// Whether the running command must learn that its client has left, even if further commands follow.
+    fn watches_for_disconnection(&self) -> bool {
+        self.dispatcher.is_blocking()
+            || (self.session.has_patient_block.get() && self.socket.input.len() < LOOKAHEAD_BYTES_MAX)
     }
 
     /// Continues a large reply instead of a pass.

@@ -107,6 +107,8 @@ pub(crate) struct Session {
     /// Whether a `WATCH` has failed, and the next command may have been sent without seeing that error. A
     /// transaction is then aborted. Later ones are not, since libraries send no `UNWATCH` after the error.
     pub(crate) has_failed_watch: Cell<bool>,
+    /// Whether a block is running that tries again for as long as its client is connected.
+    pub(crate) has_patient_block: Cell<bool>,
     pub(crate) waits: Waits,
     /// The number of writes that are running, or may have been applied.
     writes: Cell<u64>,
@@ -141,6 +143,7 @@ impl Session {
             origin: Cell::default(),
             watch: RefCell::default(),
             has_failed_watch: Cell::new(false),
+            has_patient_block: Cell::new(false),
             writes: Cell::new(0),
             durable: Cell::new(None),
             confirmed: Cell::new(0),

@@ -44,6 +44,15 @@ pub(super) trait Waiting<T> {
     fn take(&mut self) -> Option<Call<T>>;
 }
 
+/// The end of a batch.
+pub(super) struct BatchEnd<H: Host> {
+    pub members: Vec<Member<H::Ticket>>,
+    /// The outcome of the members that are not postponed.
+    pub outcome: Outcome<H::Error>,
+    /// The size of its last copies of the keys.
+    pub copied_bytes: usize,
+}
+
 /// Why a run has not committed.
 enum Interruption<E> {
     /// It has had no effect, and may start again. Otherwise the batch fails like this.
@@ -114,8 +123,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         }
     }
 
-    /// Returns the calls, and the outcome of those that are not postponed.
-    pub async fn run(mut self) -> (Vec<Member<H::Ticket>>, Outcome<H::Error>) {
+    pub async fn run(mut self) -> BatchEnd<H> {
         self.fill();
         let mut result = self.first_run().await;
         let outcome = loop {
@@ -142,7 +150,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             }
             outcome => outcome,
         };
-        (self.members, outcome)
+        BatchEnd { members: self.members, outcome, copied_bytes: self.guesses.bytes() }
     }
 
     async fn first_run(&mut self) -> Result<(), Interruption<H::Error>> {
@@ -244,6 +252,8 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
                 return Err(Failure::Expired.into());
             }
             is_late = self.host.now() >= self.deadline();
+            // An evaluation must not predate the writes that it reads, or its TTLs would cut theirs short.
+            self.environment.now_ms = self.host.environment().now_ms;
             evaluation = self.evaluate().await?;
         }
         self.driver.commit(drafts.remaining(evaluation));

@@ -80,6 +80,11 @@ impl Guesses {
         !self.busy.is_empty()
     }
 
+    /// The size of the copies and their pages.
+    pub fn bytes(&self) -> usize {
+        self.image_bytes + self.page_bytes
+    }
+
     /// Forgets all copies and locks, so that the keys are peeked at again.
     pub fn forget(&mut self) {
         self.snapshot.sources.clear();

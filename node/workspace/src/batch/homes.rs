@@ -2,8 +2,9 @@
 //!
 //! Each queue runs its own transactions, and those that share a key run one after another. Calls on
 //! `{a, b}`, `{b, c}` and `{c, d}` would need three of them at every gateway. A contended key therefore
-//! remembers its *home*: the least contended key that calls have connected it with. Gateways with the same
-//! workload find the same home, so they wait for one primary instead of wounding each other.
+//! remembers its *home*: the first, in key order, of the contended keys that calls have connected it with.
+//! Gateways with the same workload find the same home, so they wait for one primary instead of wounding each
+//! other.
 //!
 //! Invariant: only a call that declares a home prolongs it, so keys that are no longer used together part.
 

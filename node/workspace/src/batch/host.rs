@@ -72,6 +72,8 @@ pub enum ErrorClass {
     Timeout,
     /// A single call may be the cause, for example by its size or its login.
     OfOneCall,
+    /// Too few replicas of one key are up. Calls on other keys may succeed.
+    OfOneKey,
     /// Any other call would fail too.
     OfCluster,
 }

@@ -4,11 +4,12 @@
 //! Correctness does not depend on the choice of a queue. Their length is bounded by the connections, each of
 //! which has a bounded number of calls.
 
-use super::attempt::{Attempt, Precedent, Waiting};
+use super::attempt::{Attempt, BatchEnd, Precedent, Waiting};
 use super::evaluation::Member;
 use super::homes::Homes;
 use super::host::{Call, ErrorClass, Failure, Host, Outcome};
 use anser_model::Key;
+use anser_proto::transaction::REPLY_BYTES_MAX;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -103,16 +104,50 @@ impl<S: Clone + Ord, T> Turn<S, T> {
     pub async fn serve<H: Host<Ticket = T>>(mut self, host: &H) {
         let mut precedent = Precedent::default();
         while let Some(first) = self.take() {
-            let (members, outcome) = Attempt::new(host, first, &mut self, &mut precedent).run().await;
+            let BatchEnd { members, outcome, copied_bytes } =
+                Attempt::new(host, first, &mut self, &mut precedent).run().await;
             let (postponed, included): (Vec<_>, _) = members.into_iter().partition(|it| it.is_postponed);
             self.end_batch(postponed);
-            let is_of_one_call = is_of_one_call(host, &outcome);
+            let may_succeed_alone = self.may_succeed_alone(host, &outcome, &included);
+            // Each call that runs alone makes its own copies, so large ones must take turns.
+            let are_large = copied_bytes.saturating_mul(included.len()) > REPLY_BYTES_MAX;
             for Member { call, .. } in included {
-                match is_of_one_call {
-                    true => host.separate(call),
-                    false => host.finish(call.ticket, outcome.clone()),
+                if !may_succeed_alone {
+                    host.finish(call.ticket, outcome.clone());
+                } else if are_large {
+                    Box::pin(run_alone(host, call)).await;
+                } else {
+                    host.separate(call);
                 }
             }
+        }
+    }
+
+    /// Whether the calls of a failed batch may succeed on their own.
+    fn may_succeed_alone<H: Host>(
+        &self,
+        host: &H,
+        outcome: &Outcome<H::Error>,
+        members: &[Member<T>],
+    ) -> bool {
+        let Outcome::Failed(failure) = outcome else { return false };
+        match failure {
+            Failure::TooLarge(_) | Failure::Rejected(_) | Failure::LostPage => true,
+            Failure::Locked | Failure::Expired => false,
+            Failure::Request(error) => match host.classify(error) {
+                ErrorClass::OfOneCall => true,
+                ErrorClass::OfOneKey => self.has_unshared_key(members),
+                ErrorClass::Timeout | ErrorClass::OfCluster => false,
+            },
+        }
+    }
+
+    /// Whether the batch may have used a key that one of its calls does not need. Scripts that declare the same
+    /// keys may still use different ones.
+    fn has_unshared_key(&self, members: &[Member<T>]) -> bool {
+        match members {
+            [only] => !only.call.keys.contains(&self.name.1),
+            _ => true,
         }
     }
 
@@ -147,17 +182,6 @@ impl<S: Clone + Ord, T> Drop for Turn<S, T> {
     }
 }
 
-/// Whether the calls of a failed batch may succeed on their own.
-fn is_of_one_call<H: Host>(host: &H, outcome: &Outcome<H::Error>) -> bool {
-    match outcome {
-        Outcome::Failed(Failure::TooLarge(_) | Failure::Rejected(_) | Failure::LostPage) => true,
-        Outcome::Failed(Failure::Request(error)) => host.classify(error) == ErrorClass::OfOneCall,
-        Outcome::Failed(Failure::Locked | Failure::Expired) | Outcome::Confirmed | Outcome::Unknown(_) => {
-            false
-        }
-    }
-}
-
 /// The queue of a call that runs alone.
 struct Nobody;
 
@@ -173,7 +197,8 @@ impl<T> Waiting<T> for Nobody {
 
 /// Runs a call as a batch of its own, outside any queue.
 pub async fn run_alone<H: Host>(host: &H, call: Call<H::Ticket>) {
-    let (members, outcome) = Attempt::new(host, call, &mut Nobody, &mut Precedent::default()).run().await;
+    let BatchEnd { members, outcome, .. } =
+        Attempt::new(host, call, &mut Nobody, &mut Precedent::default()).run().await;
     for Member { call, .. } in members {
         host.finish(call.ticket, outcome.clone());
     }

@@ -273,3 +273,35 @@ fn call_uses_at_most_4096_keys_and_the_next_one_gets_its_own_batch() {
     gateway.run(&[&deletes(0..4096)]);
     assert_eq!(gateway.replies(), [Frame::error(format!("{}; split it", Limit::Keys(4096)))]);
 }
+
+#[test]
+fn unavailable_key_fails_only_the_calls_that_use_it() {
+    let gateway = Gateway::default();
+    gateway.unavailable.set(Some("c"));
+    gateway.run(&["block INCR a; INCR b", "block INCR a; INCR c", "block INCR a; INCR d"]);
+    assert_eq!(gateway.outcomes(), [CONFIRMED, Outcome::Failed(Failure::Request(())), CONFIRMED]);
+    assert_eq!(gateway.plain("GET a"), Frame::bulk("2"));
+}
+
+#[test]
+fn evaluation_after_a_wait_for_a_key_has_the_current_time() {
+    let gateway = Gateway::default();
+    gateway.freeze_peeks();
+    gateway.plain("SADD s other");
+    gateway.delays.set(Some(("replace s", 1500)));
+    gateway.run(&["block INCR a; SADD s own; PEXPIRE s 1000"]);
+    assert_eq!(gateway.plain("SCARD s"), Frame::Integer(2));
+    assert_eq!(gateway.plain("PTTL s"), Frame::Integer(1000));
+}
+
+#[test]
+fn calls_of_a_batch_with_large_copies_run_alone_in_turn() {
+    let gateway = Gateway::default();
+    gateway.replica_bytes_max.set(16 << 20);
+    for name in ["b", "c", "d", "e", "f"] {
+        gateway.plain(&format!("SETRANGE {name} 13999999 x"));
+    }
+    gateway.run(&["block EXISTS a b c", "block EXISTS a d e f"]);
+    assert_eq!(gateway.replies(), integers([2, 3]));
+    assert_eq!(gateway.separations.get(), 0);
+}

@@ -219,6 +219,7 @@ impl Host for Gateway {
         match error.cause {
             Cause::Denied(_) => ErrorClass::OfOneCall,
             Cause::Overloaded | Cause::Unconfirmed(_) => ErrorClass::Timeout,
+            Cause::Unavailable { .. } => ErrorClass::OfOneKey,
             _ => ErrorClass::OfCluster,
         }
     }

@@ -62,7 +62,10 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<A
     }
     let started = Instant::now();
     let deadline = Deadline::new(session, plan.start_by);
-    let verdict = match outwait_contention(&mut plan, &deadline).await {
+    session.has_patient_block.set(true);
+    let result = outwait_contention(&mut plan, &deadline).await;
+    session.has_patient_block.set(false);
+    let verdict = match result {
         Ok(verdict) => verdict,
         Err(failure) => {
             let Some(fallback) = fallback_after(&failure, &outline) else { return Err(failure) };
@@ -78,8 +81,9 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<A
             session.store().record_growth(&keyspace, key, bytes);
         }
     }
-    // The commands behind the block must not fail because it has taken several rounds, or met backpressure.
-    if is_bulk {
+    // The commands behind the block must not fail because it has met backpressure or contention. If the client
+    // may have given up, they get only the time that its rounds explain.
+    if is_bulk || deadline.is_awaited() {
         session.waits.restart();
     } else {
         let rounds = 2 + outline.keys.len().div_ceil(KEYS_PER_ROUND);

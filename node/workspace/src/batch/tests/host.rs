@@ -28,7 +28,7 @@ pub struct Ticket(usize, String);
 
 #[derive(Default)]
 pub struct Gateway {
-    /// The replicas' limit on strings, if it is lower than the gateway's.
+    /// The replicas' limit on strings, if it differs from the gateway's.
     pub replica_bytes_max: Cell<usize>,
     pub clock_ahead_ms: Cell<u64>,
     /// The time that the replicas' clocks are ahead. It stands for the delay of a commit too.
@@ -39,6 +39,12 @@ pub struct Gateway {
     pub arrives_during: Cell<Option<(&'static str, &'static str)>>,
     /// The number of further loads that find their pages deleted.
     pub failed_loads: Cell<usize>,
+    /// The key whose requests are refused for a lack of replicas.
+    pub unavailable: Cell<Option<&'static str>>,
+    /// A request, and the milliseconds that it takes once.
+    pub delays: Cell<Option<(&'static str, u64)>>,
+    /// The number of calls that were started outside their queue.
+    pub separations: Cell<usize>,
     /// The number of peeks so far.
     pub peeks: Cell<usize>,
     registers: RefCell<BTreeMap<Key, Register>>,
@@ -282,7 +288,7 @@ impl Host for Gateway {
     }
 
     fn classify(&self, (): &()) -> ErrorClass {
-        ErrorClass::Timeout
+        if self.unavailable.get().is_some() { ErrorClass::OfOneKey } else { ErrorClass::Timeout }
     }
 
     async fn evaluate(
@@ -309,6 +315,11 @@ impl Host for Gateway {
             self.arrives_during.take();
             assert!(self.add(None, text).is_none());
         }
+        if let Some((_, ms)) = self.delays.get().filter(|(delayed, _)| *delayed == names) {
+            self.delays.take();
+            self.clock_ahead_ms.update(|ahead_ms| ahead_ms + ms);
+            self.replicas_ahead_ms.update(|ahead_ms| ahead_ms + ms);
+        }
         let is_lost = self.loses_reply_to.get() == Some(&names) && self.loses_reply_to.take().is_some();
         self.requests.borrow_mut().extend(Some(names).filter(|names| !names.is_empty()));
         let send = |part| match self.answer(part) {
@@ -319,7 +330,14 @@ impl Host for Gateway {
                 Err(PartError { error: (), maybe_applied: false })
             }
         };
-        parts.into_iter().map(send).collect()
+        let unavailable = self.unavailable.get().map(key);
+        let send_if_available = |part: Part| {
+            if Some(&part.key) == unavailable.as_ref() {
+                return Err(PartError { error: (), maybe_applied: false });
+            }
+            send(part)
+        };
+        parts.into_iter().map(send_if_available).collect()
     }
 
     async fn pause(&self, longest: Duration) {
@@ -331,6 +349,7 @@ impl Host for Gateway {
     }
 
     fn separate(&self, call: Call<Ticket>) {
+        self.separations.update(|count| count + 1);
         self.separated.borrow_mut().push(call);
     }
 }

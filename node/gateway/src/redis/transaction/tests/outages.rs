@@ -283,6 +283,7 @@ fn pipeline_of_blocks_is_not_cut_off_while_their_requests_are_prompt() {
     run(async |client, _, _| {
         client.fake.delay.set(Duration::from_millis(400));
         send(client, &"MULTI\nINCR a\nINCR b\nEXEC\n".repeat(5)).await;
+        client.stream.shutdown().await.unwrap();
         for count in 1..=5 {
             for _ in ["OK", "QUEUED", "QUEUED"] {
                 client.read().await;
@@ -323,5 +324,33 @@ fn overdue_block_has_no_effect_once_its_client_has_left() {
         producer.stream.shutdown().await.unwrap();
         assert!(remaining_output(producer).await.contains("nothing was changed"));
         assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn block_before_further_commands_stops_trying_once_its_client_has_left() {
+    run(async |producer, other, outage| {
+        outage.fail_locks(Onset::Contention, 10);
+        send(producer, "MULTI\nSET job:c queued\nRPUSH jobs c\nEXEC\nPING\nPING\n").await;
+        sleep(Duration::from_secs(5)).await;
+        producer.stream.shutdown().await.unwrap();
+        assert!(remaining_output(producer).await.contains("nothing was changed"));
+        assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn block_does_not_fail_because_its_predecessor_has_waited_for_locks() {
+    run(async |client, _, _| {
+        client.fake.is_holding.set(true);
+        send(client, &"MULTI\nINCR a\nINCR b\nEXEC\n".repeat(2)).await;
+        sleep(Duration::from_millis(3500)).await;
+        client.fake.release();
+        for count in 1..=2 {
+            for _ in ["OK", "QUEUED", "QUEUED"] {
+                client.read().await;
+            }
+            assert_eq!(client.read().await, Frame::Array(vec![Frame::Integer(count); 2]));
+        }
     });
 }
