@@ -5,7 +5,8 @@
 //! are exact, the correction is zero, so a blind write has a later timestamp than those acknowledged before.
 //!
 //! The caller regularly takes a [`Sample`] of one node's clock. If [`ClientClock::needs_witnesses`], it also
-//! samples [`WITNESSES`] other nodes. It then passes all the samples to [`ClientClock::adopt`].
+//! samples [`WITNESSES`] other nodes. It then passes all the samples to [`ClientClock::adopt`]. If no witness
+//! answers, it calls [`ClientClock::adopt_unwitnessed`] instead.
 //!
 //! Deliberately absent: I/O and the reading of clocks.
 
@@ -42,6 +43,18 @@ pub struct Timestamp {
     pub hlc: Hlc,
     /// The local time of issue. A node that rejects the timestamp reads its clock after this time.
     local_ms: u64,
+    /// The monotonic clock at that time.
+    elapsed_ms: u64,
+}
+
+impl Timestamp {
+    /// The timestamp of an attempt that began at this time of the monotonic clock. The round trip of its
+    /// rejection then excludes the earlier attempts.
+    #[must_use]
+    pub fn sent_at(self, elapsed_ms: u64) -> Timestamp {
+        let delay_ms = elapsed_ms.saturating_sub(self.elapsed_ms);
+        Timestamp { local_ms: self.local_ms.saturating_add(delay_ms), elapsed_ms, ..self }
+    }
 }
 
 /// Issues the timestamps of one client, and estimates the nodes' time.
@@ -85,6 +98,11 @@ impl ClientClock {
         self.bounds.correction_ms()
     }
 
+    /// Whether the correction rests on one node only, so that further samples must not wait.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.is_in_doubt || self.correction_ms().abs_diff(self.confirmed_ms) >= TOLERANCE_MS
+    }
+
     /// The uncorrected local time, in milliseconds since the Unix epoch. A [`Sample`] is measured in it.
     pub fn local_ms(&mut self, now: Reading) -> u64 {
         if self.local.advance(now) {
@@ -108,7 +126,7 @@ impl ClientClock {
             self.last = self.last.max(self.accepted);
         }
         self.last = self.last.tick(now_ms);
-        Timestamp { hlc: self.last, local_ms }
+        Timestamp { hlc: self.last, local_ms, elapsed_ms: now.elapsed_ms() }
     }
 
     /// Records that a node may have accepted a write with this timestamp.
@@ -190,6 +208,16 @@ impl ClientClock {
         if now_ms.saturating_add(TOLERANCE_MS) <= before_ms {
             // The latest timestamps came from the wrong time. `accepted` keeps this client's writes in order.
             self.last = Hlc::from_ms(now_ms);
+        }
+    }
+
+    /// Handles a sample whose witnesses have not answered. One node may set a clock about which nothing is
+    /// known. Otherwise it may only move the correction back towards the confirmed one.
+    pub fn adopt_unwitnessed(&mut self, sample: Sample, now: Reading) {
+        let distance_ms = |bounds: Bounds| bounds.correction_ms().abs_diff(self.confirmed_ms);
+        let is_returning = distance_ms(self.refined_by(sample)) <= distance_ms(self.bounds);
+        if is_returning || self.is_in_doubt || self.bounds == Bounds::UNKNOWN {
+            self.adopt(&[sample], now);
         }
     }
 

@@ -11,6 +11,8 @@ pub(crate) struct Clocks {
     pub sdk: ClientClock,
     /// The latest timestamp, which is that of the request in flight if it has one.
     pub issued: Timestamp,
+    /// The virtual time at which the latest attempt began.
+    pub attempted_at: u64,
     /// Whether rounds of sampling are scheduled.
     pub is_sampling: bool,
     /// The number of rounds so far, which identifies their requests and timers.
@@ -27,6 +29,8 @@ pub(crate) struct SamplingRound {
     pub sent_ms: u64,
     /// The nodes whose replies are outstanding.
     pub awaited: Vec<usize>,
+    /// Whether witnesses were asked.
+    pub has_witnesses: bool,
     pub samples: Vec<Sample>,
 }
 
@@ -40,6 +44,7 @@ impl Clocks {
             error_ms,
             sdk: ClientClock::new(reading(0, error_ms)),
             issued: Timestamp::default(),
+            attempted_at: 0,
             is_sampling: false,
             rounds: 0,
             round: None,

@@ -130,6 +130,7 @@ impl Workloads {
             Workload::Snapshots => snapshots::next_attempt(env.client),
             Workload::Watches | Workload::ParkedWait => watches::next_attempt(env.client),
         };
+        cluster.client(c).clocks.attempted_at = at;
         let timeout = await_reply(cluster, c, Awaited::Reply { node: n, seq }, slice);
         let node = cluster.nodes[n].id();
         let envelope = Envelope {
@@ -216,7 +217,9 @@ impl Workloads {
         if let Some(seen) = clock {
             let clocks = &mut client.clocks;
             let now = clocks.read(at);
-            clocks.sdk.on_reply(clocks.issued, &attempt, seen, || now);
+            let issued =
+                if is_current { clocks.issued.sent_at(clocks.attempted_at / MS) } else { clocks.issued };
+            clocks.sdk.on_reply(issued, &attempt, seen, || now);
             if clocks.sdk.take_sample_request() {
                 sampling::start(cluster, c);
             }

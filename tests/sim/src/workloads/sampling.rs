@@ -89,6 +89,7 @@ fn ask(cluster: &mut Cluster, faults: &mut Faults, c: usize, first: Option<usize
     let sent_ms = clocks.sdk.local_ms(clocks.read(at));
     let round = clocks.round.as_mut().expect("a round in progress");
     round.sent_ms = sent_ms;
+    round.has_witnesses = first.is_some() && !nodes.is_empty();
     round.awaited.clone_from(&nodes);
     let seq = clocks.rounds;
     for n in nodes {
@@ -111,7 +112,10 @@ fn end_round(cluster: &mut Cluster, c: usize) {
     let client = cluster.client(c);
     let clocks = &mut client.clocks;
     let round = clocks.round.take().expect("a round in progress");
-    clocks.sdk.adopt(&round.samples, clocks.read(at));
+    match round.samples[..] {
+        [sample] if round.has_witnesses => clocks.sdk.adopt_unwitnessed(sample, clocks.read(at)),
+        _ => clocks.sdk.adopt(&round.samples, clocks.read(at)),
+    }
     clocks.rounds += 1;
     let correction_ms = clocks.sdk.correction_ms();
     // Like the SDK, an idle client samples only while it corrects its clock.

@@ -209,7 +209,7 @@ impl<'a> Call<'a> {
         let (answer, clock) = attempt::classify(result);
         // An overdue rejection cannot reissue its write, but it still corrects the clock for later writes.
         if let Some(clock) = clock
-            && self.shared.clock.on_reply(self.issued, &answer, clock)
+            && self.shared.clock.on_reply(self.issued, self.started, &answer, clock)
         {
             monitor::refresh_soon(self.shared);
         }

@@ -44,9 +44,11 @@ impl Clock {
         }
     }
 
-    /// Learns from a reply and the clock in it. Returns whether the nodes' clocks should be sampled soon.
+    /// Learns from the reply to an attempt that began at `started`, and from the clock in it.
+    /// Returns whether the nodes' clocks should be sampled soon.
     #[must_use]
-    pub fn on_reply(&self, issued: Timestamp, attempt: &Attempt, seen: Hlc) -> bool {
+    pub fn on_reply(&self, issued: Timestamp, started: Instant, attempt: &Attempt, seen: Hlc) -> bool {
+        let issued = issued.sent_at(millis(started.saturating_duration_since(self.start)));
         let mut state = self.state();
         state.on_reply(issued, attempt, seen, || self.read());
         state.take_sample_request()
@@ -74,6 +76,11 @@ impl Clock {
         self.state().correction_ms() != 0
     }
 
+    /// Whether the correction rests on one node only.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.state().is_unconfirmed()
+    }
+
     /// Whether other nodes must be sampled before this sample is adopted.
     pub fn needs_witnesses(&self, sample: Sample) -> bool {
         self.state().needs_witnesses(sample)
@@ -83,6 +90,12 @@ impl Clock {
     pub fn adopt(&self, samples: &[Sample]) {
         let now = self.read();
         self.state().adopt(samples, now);
+    }
+
+    /// Handles a sample whose witnesses have not answered.
+    pub fn adopt_unwitnessed(&self, sample: Sample) {
+        let now = self.read();
+        self.state().adopt_unwitnessed(sample, now);
     }
 
     fn read(&self) -> Reading {

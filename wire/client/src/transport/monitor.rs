@@ -82,7 +82,8 @@ async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant, probes: &mut Probe
     let is_needed = shared.used.load(Ordering::Relaxed) || is_any_unreachable || shared.clock.is_corrected();
     // A node cannot refuse a request for the ring, and those of a thousand clients take much of a small
     // node's time. The routine ones can wait, since replies reveal a new ring version.
-    let is_deferred = every == REFRESH_INTERVAL && view.peers.iter().any(|peer| peer.is_overloaded());
+    let is_routine = every == REFRESH_INTERVAL && !shared.clock.is_unconfirmed();
+    let is_deferred = is_routine && view.peers.iter().any(|peer| peer.is_overloaded());
     if refreshed.elapsed() >= every && is_needed && !is_deferred {
         shared.used.store(false, Ordering::Relaxed);
         shared.outdated.store(false, Ordering::Relaxed);

@@ -26,7 +26,11 @@ pub(crate) async fn check_clock(shared: &Shared, node: NodeId, sample: Sample) {
         let peers = route::any_order(&shared.view(), &mut shared.random());
         let witnesses = peers.iter().filter(|peer| peer.node != node).take(WITNESSES);
         let requests: Vec<_> = witnesses.map(|peer| take_sample(shared, peer)).collect();
+        let has_witnesses = !requests.is_empty();
         samples.extend(join_all(requests).await.into_iter().flatten());
+        if has_witnesses && samples.len() == 1 {
+            return shared.clock.adopt_unwitnessed(sample);
+        }
     }
     shared.clock.adopt(&samples);
 }

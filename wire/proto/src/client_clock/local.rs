@@ -23,6 +23,10 @@ impl Reading {
         Reading { system_ms, elapsed_ms }
     }
 
+    pub(super) fn elapsed_ms(self) -> u64 {
+        self.elapsed_ms
+    }
+
     fn base_ms(self) -> i64 {
         difference_ms(self.system_ms, self.elapsed_ms)
     }

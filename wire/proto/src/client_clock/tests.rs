@@ -170,6 +170,31 @@ fn lone_wrong_node_does_not_confirm_its_own_time() {
 }
 
 #[test]
+fn node_whose_witnesses_are_silent_does_not_set_a_checked_clock() {
+    for (was_checked, off_ms) in [(true, 0), (false, -900)] {
+        let mut machine = Machine::new(0);
+        if was_checked {
+            machine.check(&RIGHT, INSTANT);
+        }
+        let sample = machine.sample(-900, INSTANT);
+        machine.clock.adopt_unwitnessed(sample, machine.read());
+        assert_eq!(machine.off_ms(), off_ms);
+        assert_eq!(machine.clock.is_unconfirmed(), !was_checked);
+    }
+}
+
+#[test]
+fn rejection_is_timed_from_its_own_attempt() {
+    let mut machine = Machine::new(HOUR_MS);
+    let issued = machine.stamp();
+    machine.wait(700);
+    let node_ms = machine.true_ms;
+    let rejection = Attempt::Denied(Failure::BadClock { node_ms });
+    machine.receive(issued.sent_at(machine.elapsed_ms), &rejection, node_ms);
+    assert_eq!(machine.off_ms(), 0);
+}
+
+#[test]
 fn drifting_node_does_not_move_a_correction_in_small_steps() {
     let mut machine = Machine::new(HOUR_MS);
     machine.check(&RIGHT, INSTANT);
