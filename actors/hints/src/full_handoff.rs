@@ -92,7 +92,13 @@ impl FullHandoff {
             let is_possible = |need: &&Requirement| need.met_if(|node| has_all(node) || alive.contains(node));
             let majorities = majorities(record, me, *tree);
             let Some(need) = majorities.iter().find(is_possible) else { continue };
-            let lacking: BTreeSet<NodeId> = need.lacking(has_all).into_iter().collect();
+            let mut lacking: BTreeSet<NodeId> = need.lacking(has_all).into_iter().collect();
+            // The target of a move would fetch the whole tree, without the move's limit on bandwidth.
+            if let Some(target) = move_target(record, *tree)
+                && need.met_if(|node| has_all(node) || (alive.contains(node) && *node != target))
+            {
+                lacking.remove(&target);
+            }
             self.queue.extend(lacking.intersection(alive).map(|node| (*tree, *node)));
         }
     }
@@ -146,11 +152,10 @@ impl FullHandoff {
         for keyspace in record.keyspaces.iter().filter(|keyspace| !record.is_linearizable(keyspace.id)) {
             for partition in (0..record.partitions).map(PartitionId) {
                 let mut replicas = record.placement.replicas(&keyspace.replicas, partition);
-                let joining = record.move_in_flight(&keyspace.replicas, partition).and_then(|one| one.joins);
-                if replicas.any(|member| member.node == self.me)
-                    || joining.is_some_and(|member| member.node == self.me)
+                let tree = TreeId { partition, keyspace: keyspace.id };
+                if replicas.any(|member| member.node == self.me) || move_target(record, tree) == Some(self.me)
                 {
-                    self.trees.entry(TreeId { partition, keyspace: keyspace.id }).or_default();
+                    self.trees.entry(tree).or_default();
                 }
             }
         }
@@ -183,6 +188,12 @@ fn majorities(record: &Record, me: NodeId, tree: TreeId) -> Vec<Requirement> {
 fn replica_sets(record: &Record, tree: TreeId) -> Vec<Vec<ReplicaSite>> {
     let keyspace = record.keyspace_by_id(tree.keyspace).into_iter();
     keyspace.flat_map(|keyspace| record.replica_sets(&keyspace.replicas, tree.partition)).collect()
+}
+
+/// The node to which a replica of a tree is moving.
+fn move_target(record: &Record, tree: TreeId) -> Option<NodeId> {
+    let keyspace = record.keyspace_by_id(tree.keyspace)?;
+    Some(record.move_in_flight(&keyspace.replicas, tree.partition)?.joins?.node)
 }
 
 fn is_in(sets: &[Vec<ReplicaSite>], node: &NodeId) -> bool {

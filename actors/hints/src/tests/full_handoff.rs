@@ -1,6 +1,7 @@
 //! The full handoff of node 1, after the ring has excluded node 4.
 
 use super::*;
+use anser_model::ring::MoveProgress;
 
 const FETCHED: Body = Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 });
 
@@ -116,4 +117,19 @@ fn fetch_that_outlasts_every_timeout_counts_unless_the_ring_has_asked_again() {
         assert_eq!(rig.run_pass(|_| true).contains(&slow_partition), has_asked_again);
         assert_eq!(rig.confirmed, Some(record.ring_version));
     }
+}
+
+#[test]
+fn target_of_a_move_is_not_asked_while_the_current_replicas_suffice() {
+    let replaced = excluding(&ring(4), 4);
+    let moving = replaced.advance_moves(|_| MoveProgress::InFlight, |_| true, |other| *other != node(4));
+    let record = Arc::new(moving.unwrap());
+    let mut rig = Rig::asked_to_confirm(&record, &[2, 3]);
+    rig.reports(false, record.ring_version);
+    rig.run_pass(|request| {
+        let mut moves = record.moves.iter().filter(|one| u32::from(one.partition.0) == request.to.slot);
+        assert!(!moves.any(|one| one.joins.is_some_and(|target| target.node == request.to.node)));
+        true
+    });
+    assert_eq!(rig.confirmed, Some(record.ring_version));
 }

@@ -142,8 +142,8 @@ impl<S: Clone + Ord, T> Turn<S, T> {
         }
     }
 
-    /// Whether the batch may have used a key that one of its calls does not need. Scripts that declare the same
-    /// keys may still use different ones.
+    /// Whether the batch may have used a key that one of its calls does not need. Scripts that declare the
+    /// same keys may still use different ones.
     fn has_unshared_key(&self, members: &[Member<T>]) -> bool {
         match members {
             [only] => !only.call.keys.contains(&self.name.1),

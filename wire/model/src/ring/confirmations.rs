@@ -105,7 +105,11 @@ impl Record {
                 standing.confirmed = standing.confirmed.max(before.confirmations.asked_at);
             }
         }
-        for entry in self.roster.iter().filter(|entry| !is_outgoing(entry)) {
+        // A leaving member that has returned serves its remaining replicas like any other.
+        let is_serving = |entry: &&RosterEntry| {
+            !is_outgoing(entry) || (entry.state == MemberState::Leaving && !is_silent(&entry.member.node))
+        };
+        for entry in self.roster.iter().filter(is_serving) {
             if let Some(standing) = self.confirmations.standings.get_mut(&entry.member) {
                 standing.excluded_at = None;
             }

@@ -81,8 +81,8 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<A
             session.store().record_growth(&keyspace, key, bytes);
         }
     }
-    // The commands behind the block must not fail because it has met backpressure or contention. If the client
-    // may have given up, they get only the time that its rounds explain.
+    // The commands behind the block must not fail because it has met backpressure or contention. If the
+    // client may have given up, they get only the time that its rounds explain.
     if is_bulk || deadline.is_awaited() {
         session.waits.restart();
     } else {

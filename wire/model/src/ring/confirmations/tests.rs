@@ -200,6 +200,21 @@ fn leaving_member_is_excluded_only_once_it_is_silent() {
 }
 
 #[test]
+fn leaving_member_that_returns_counts_again_until_its_next_silence() {
+    let mut cluster = Cluster::new(&[5]);
+    cluster.adopt(changed(&cluster.record, 5, MemberChange::Remove));
+    cluster.silent = vec![5];
+    cluster.confirm();
+    cluster.silent.clear();
+    cluster.confirm();
+    assert!(!cluster.record.is_excluded(&node(5)));
+    cluster.silent = vec![4, 5];
+    cluster.confirm();
+    cluster.confirm();
+    assert_eq!(cluster.partners(5).unwrap(), ["n4"], "the earlier confirmation of n4 no longer counts");
+}
+
+#[test]
 fn exclusion_starts_a_new_epoch_for_every_key() {
     let before = genesis((1..=6).map(|id| entry(id, "dc1")).collect(), 8);
     let mut record = before.with_transitions(&[(node(6), MemberState::Replaced)]).unwrap();
