@@ -435,7 +435,7 @@ pub(super) const UNATTENDED: &[(Kind, u64)] = &[
     (Kind::SlowDisk, 3_000),
     (Kind::OneWay, 6_000),
     (Kind::Partition, 20_000),
-    (Kind::LongCut, 8_000),
+    (Kind::LongCut, 4_000),
 ];
 /// Delays of every kind, and no wrong clock.
 pub(super) const DELAYS: &[(Kind, u64)] = &[
