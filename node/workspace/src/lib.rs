@@ -16,6 +16,7 @@ pub mod batch;
 mod changes;
 mod footprint;
 mod halt;
+mod key_map;
 mod replay;
 mod snapshot;
 mod step;

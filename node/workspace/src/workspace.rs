@@ -235,7 +235,7 @@ impl Workspace {
     pub fn finish(mut self) -> Result<Changes, Halt> {
         self.require_replies()?;
         let mut has_written = !self.writes.is_empty();
-        for replay in self.state.sources.values().filter_map(|source| source.replay.as_ref()) {
+        for replay in self.state.sources.iter().filter_map(|(_, source)| source.replay.as_ref()) {
             if !replay.is_complete() {
                 return Err(Refusal::Diverged.into());
             }

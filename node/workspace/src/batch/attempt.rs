@@ -25,6 +25,11 @@ const SUSPECTS_MAX: usize = 16;
 const FOLLOW_UP_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The request that confirms a batch gets at least this time, since its timeout leaves all calls unknown.
 const CONFIRMATION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// The further time of a request for each MiB in the batch's keys. However small its commands are, a lock
+/// replicates both the value and the draft of its key, and the keys share the network.
+const TIME_PER_MIB: Duration = Duration::from_millis(500);
+/// For the length of a lease, this many bytes of values count as one key.
+const BYTES_PER_KEY: usize = 2 << 10;
 
 /// The last evaluation in a queue, which predicts the next one.
 #[derive(Default)]
@@ -182,6 +187,10 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         if evaluation.keys.is_empty() || self.apply(&evaluation).await? {
             return Ok(());
         }
+        if self.time_left().is_zero() {
+            // The request for a lock would fail at once, and blame the replicas for the slow evaluation.
+            return Err(Failure::Expired.into());
+        }
         let Some(primary) = self.primary(&evaluation).cloned() else { unreachable!("a key is used") };
         self.transact(primary, Some(evaluation)).await
     }
@@ -308,6 +317,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             // The size may follow from a wrong guess, so the keys are locked before it is reported.
             due.iter_mut().for_each(|replacement| replacement.writes.clear());
         }
+        self.driver.expect_keys(self.guesses.image_bytes() / BYTES_PER_KEY);
         self.driver.replace(due.clone());
         let mut is_wrong = false;
         for (mut replacement, verdict) in due.into_iter().zip(self.drive(FOLLOW_UP_TIMEOUT_MIN).await?) {
@@ -385,7 +395,8 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
                 Step::Staged(replies) => return Ok(replies),
                 Step::Ended(ending) => return Err(ending),
             };
-            let timeout = self.driver.timeout(self.time_left().max(timeout_min));
+            let transfer_time = TIME_PER_MIB * (self.guesses.image_bytes() >> 20) as u32;
+            let timeout = self.driver.timeout(self.time_left().max(timeout_min) + transfer_time);
             self.driver.record(self.host.send(parts, timeout).await);
         }
     }

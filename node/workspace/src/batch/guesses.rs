@@ -85,6 +85,11 @@ impl Guesses {
         self.image_bytes + self.page_bytes
     }
 
+    /// The size of the copies alone.
+    pub fn image_bytes(&self) -> usize {
+        self.image_bytes
+    }
+
     /// Forgets all copies and locks, so that the keys are peeked at again.
     pub fn forget(&mut self) {
         self.snapshot.sources.clear();
@@ -102,7 +107,7 @@ impl Guesses {
     /// Replaces the copy of a key. Returns false, and changes nothing, if the image is malformed.
     pub fn adopt(&mut self, key: &Key, image: &Image) -> bool {
         let Some(content) = image.decode() else { return false };
-        let source = self.snapshot.sources.entry(key.clone()).or_default();
+        let source = self.snapshot.sources.get_or_insert_default(key.clone());
         source.copy = Some(Arc::new(content));
         source.pages.cached = image.pages.clone();
         source.pages.budget = Budget::Large;

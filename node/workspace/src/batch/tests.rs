@@ -305,3 +305,13 @@ fn calls_of_a_batch_with_large_copies_run_alone_in_turn() {
     assert_eq!(gateway.replies(), integers([2, 3]));
     assert_eq!(gateway.separations.get(), 0);
 }
+
+#[test]
+fn small_command_on_a_large_value_gets_time_to_replicate_it() {
+    let gateway = Gateway::default();
+    gateway.replica_bytes_max.set(16 << 20);
+    gateway.plain("SETRANGE b 9999999 x");
+    gateway.delays.set(Some(("replace b", 6000)));
+    gateway.run(&["block INCR a; EXPIRE b 999"]);
+    assert_eq!(gateway.requests(), ["lock a", "replace b", "commit a"]);
+}

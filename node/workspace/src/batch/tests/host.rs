@@ -41,7 +41,7 @@ pub struct Gateway {
     pub failed_loads: Cell<usize>,
     /// The key whose requests are refused for a lack of replicas.
     pub unavailable: Cell<Option<&'static str>>,
-    /// A request, and the milliseconds that it takes once.
+    /// A request, and the milliseconds that it takes once. Its reply is lost if that exceeds its timeout.
     pub delays: Cell<Option<(&'static str, u64)>>,
     /// The number of calls that were started outside their queue.
     pub separations: Cell<usize>,
@@ -315,8 +315,11 @@ impl Host for Gateway {
             self.arrives_during.take();
             assert!(self.add(None, text).is_none());
         }
-        if let Some((_, ms)) = self.delays.get().filter(|(delayed, _)| *delayed == names) {
+        if let Some((delayed, ms)) = self.delays.get().filter(|(name, _)| *name == names) {
             self.delays.take();
+            if Duration::from_millis(ms) > timeout {
+                self.loses_reply_to.set(Some(delayed));
+            }
             self.clock_ahead_ms.update(|ahead_ms| ahead_ms + ms);
             self.replicas_ahead_ms.update(|ahead_ms| ahead_ms + ms);
         }

@@ -1,0 +1,65 @@
+//! A map by key whose clones share most of their memory.
+//!
+//! Each script of a block runs in a clone of the block's keys. With a plain map, a block of thousands of
+//! scripts would take quadratic time.
+
+use anser_model::Key;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+/// The square root of a transaction's limit on keys. A clone copies the buckets' pointers, and its first
+/// change copies one bucket.
+const BUCKETS: u64 = 64;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeyMap<V> {
+    buckets: BTreeMap<u64, Arc<BTreeMap<Key, V>>>,
+}
+
+impl<V: Clone + Default> KeyMap<V> {
+    pub fn get(&self, key: &Key) -> Option<&V> {
+        self.buckets.get(&bucket_of(key))?.get(key)
+    }
+
+    pub fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
+        Arc::make_mut(self.buckets.get_mut(&bucket_of(key))?).get_mut(key)
+    }
+
+    pub fn get_or_insert_default(&mut self, key: Key) -> &mut V {
+        Arc::make_mut(self.buckets.entry(bucket_of(&key)).or_default()).entry(key).or_default()
+    }
+
+    /// The entries, in an order that is arbitrary but the same in every run.
+    pub fn iter(&self) -> impl Iterator<Item = (&Key, &V)> {
+        self.buckets.values().flat_map(|bucket| bucket.iter())
+    }
+
+    pub fn clear(&mut self) {
+        self.buckets.clear();
+    }
+}
+
+fn bucket_of(key: &Key) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(key.as_bytes()) % BUCKETS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, Key, KeyMap};
+
+    #[test]
+    fn change_of_a_clone_copies_few_entries_and_leaves_the_original() {
+        let key = |number: usize| Key::new(format!("job:{number}")).unwrap();
+        let shared = Arc::new(0);
+        let mut original = KeyMap::default();
+        for number in 0..4096 {
+            *original.get_or_insert_default(key(number)) = Arc::clone(&shared);
+        }
+        let mut clone = original.clone();
+        *clone.get_mut(&key(7)).unwrap() = Arc::new(1);
+        assert!(Arc::strong_count(&shared) < 4096 + 128);
+        assert_eq!(original.get(&key(7)), Some(&shared));
+        assert_eq!(clone.iter().map(|(_, value)| **value).sum::<u8>(), 1);
+    }
+}
