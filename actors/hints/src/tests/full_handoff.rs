@@ -131,5 +131,5 @@ fn target_of_a_move_is_not_asked_while_the_current_replicas_suffice() {
         assert!(!moves.any(|one| one.joins.is_some_and(|target| target.node == request.to.node)));
         true
     });
-    assert_eq!(rig.confirmed, Some(record.ring_version));
+    assert_eq!(rig.confirmed, Some(replaced.ring_version));
 }

@@ -35,6 +35,15 @@ async fn start_reading(mut client: Client) -> Client {
     client
 }
 
+/// Starts two readers, and leaves only 1 MiB of the budget.
+async fn fill_budget(connect: &dyn Fn() -> Client) -> [Client; 2] {
+    let holders = [start_reading(connect()).await, start_reading(connect()).await];
+    let clients = &holders[0].session.service.clients;
+    let other = clients.add(([127, 0, 0, 1], 1).into());
+    clients.report(&other, Usage { own: 20 * MIB - clients.bytes() - MIB, shared: 0 });
+    holders
+}
+
 async fn finish_reading(client: &mut Client) {
     client.stream.read_exact(&mut vec![0; 8 * MIB + 2]).await.unwrap();
     client.expect("PING\n", "+PONG").await;
@@ -72,7 +81,7 @@ fn read_is_not_refused_before_a_write_of_its_key() {
     // The first write shares the read's request, and the second waits for it.
     for write in ["DEL large", "EVAL \"return redis.call('DEL', KEYS[1])\" 1 large"] {
         with_bitmap(async |connect| {
-            let _readers = [start_reading(connect()).await, start_reading(connect()).await];
+            let _holders = fill_budget(connect).await;
             connect().expect(&format!("GETRANGE large 0 5999999\n{write}\n"), "$6000000").await;
         });
     }
@@ -94,11 +103,7 @@ fn idle_or_much_larger_connection_makes_room_for_a_read() {
         [(0, "GETRANGE large 0 2999999", 3_000_000), (3, "GETRANGE large 0 5999999", 6_000_000)]
     {
         with_bitmap(async |connect| {
-            let holders = [start_reading(connect()).await, start_reading(connect()).await];
-            // The remaining room is too small for either read.
-            let clients = &holders[0].session.service.clients;
-            let other = clients.add(([127, 0, 0, 1], 1).into());
-            clients.report(&other, Usage { own: 20 * MIB - clients.bytes() - MIB, shared: 0 });
+            let holders = fill_budget(connect).await;
             sleep(Duration::from_secs(pause)).await;
             connect().expect(&format!("{read}\n"), &format!("${length}")).await;
             assert_eq!(holders.iter().filter(|holder| holder.session.client.is_evicted()).count(), 1);
