@@ -213,6 +213,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             has_advanced |= self.dispatch(turn_bytes);
             has_advanced |= self.pipeline.start_requests();
         }
+        self.pipeline.is_followed = self.dispatcher.has_command();
         if let Some(reply_bytes) = self.pipeline.collect(cx) {
             has_advanced = true;
             *turn_bytes += reply_bytes / REPLY_BYTES_PER_TURN_BYTE;

@@ -115,6 +115,8 @@ pub(super) struct Pipeline {
     window: Window,
     tasks: Tasks<Finished>,
     is_at_barrier: bool,
+    /// Whether a command waits outside the pipeline, such as a block. It may write any key.
+    pub(super) is_followed: bool,
     /// Whether no further request may start.
     is_halted: bool,
     publications: Option<Publications>,
@@ -131,6 +133,7 @@ impl Pipeline {
             window: Window::new(),
             tasks: Tasks::new(),
             is_at_barrier: false,
+            is_followed: false,
             is_halted: false,
             publications: None,
             command_bytes: 0,
@@ -381,7 +384,8 @@ impl Pipeline {
             // write of its key, since the client could not read the same value again.
             let may_refuse = reply_bytes >= REFUSED_BYTES_MIN
                 && last_write.is_none_or(|write| write < index)
-                && !self.lanes.waiting(&key).any(Work::may_write);
+                && !self.lanes.waiting(&key).any(Work::may_write)
+                && !self.is_followed;
             if may_refuse && !self.make_room(*collected_bytes + reply_bytes) {
                 result = Err(outcome::no_room());
             } else {

@@ -78,8 +78,9 @@ fn write_is_never_refused_for_its_reply() {
 
 #[test]
 fn read_is_not_refused_before_a_write_of_its_key() {
-    // The first write shares the read's request, and the second waits for it.
-    for write in ["DEL large", "EVAL \"return redis.call('DEL', KEYS[1])\" 1 large"] {
+    // The first write shares the read's request, the second waits for its key, and the third is a barrier.
+    let queued = format!("{}DEL large", "TTL large\n".repeat(80));
+    for write in ["DEL large", &queued, "MULTI\nDEL large\nEXEC"] {
         with_bitmap(async |connect| {
             let _holders = fill_budget(connect).await;
             connect().expect(&format!("GETRANGE large 0 5999999\n{write}\n"), "$6000000").await;
