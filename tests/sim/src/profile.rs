@@ -286,7 +286,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 50] = [
+pub const PROFILES: [Profile; 51] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -470,6 +470,13 @@ pub const PROFILES: [Profile; 50] = [
     UNATTENDED_DCS,
     Profile { name: "unattended_linearizable", keys: 3, has_registers: true, ..UNATTENDED },
     Profile { name: "unattended_linearizable_dcs", has_registers: true, ..UNATTENDED_DCS },
+    Profile {
+        name: "unattended_removals",
+        nodes_per_dc: (5, 7),
+        spares: 3,
+        faults: mixes::LONG_CUT,
+        ..UNATTENDED
+    },
     Profile {
         name: "long",
         nodes_per_dc: (3, 7),

@@ -437,6 +437,9 @@ pub(super) const UNATTENDED: &[(Kind, u64)] = &[
     (Kind::Partition, 20_000),
     (Kind::LongCut, 4_000),
 ];
+/// A long cut, with so few other faults that its members are replaced and become due for removal.
+pub(super) const LONG_CUT: &[(Kind, u64)] =
+    &[(Kind::LongCut, 1_000), (Kind::Crash, 30_000), (Kind::Wipe, 40_000)];
 /// Delays of every kind, and no wrong clock.
 pub(super) const DELAYS: &[(Kind, u64)] = &[
     (Kind::ClientCongestion, 700),
