@@ -85,9 +85,14 @@ class ExitExemption(NamedTuple):
     quotation: str
 
 
-# The only exit that the test allows. `machine.py` applies it.
+# The only failed exits that the test allows. `machine.py` applies them.
 START_ON_FULL_DISK = ExitExemption(
     "start-on-a-full-disk", "node/docs/reference/fault-tolerance.md", "A node cannot start on such a disk"
+)
+STALLED_SHUTDOWN = ExitExemption(
+    "stalled-shutdown",
+    "deploy/docs/upgrade.md",
+    "If its machine or disk stalls meanwhile, it may exit with status 2",
 )
 
 

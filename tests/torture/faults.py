@@ -182,6 +182,7 @@ def slow_disk(scene: Scene) -> Task:
     seconds = scene.duration()
     with scene.event(f"{machine.name}, {delay_s} s for each sync, for {seconds} s"):
         machine.host.delay_syncs(delay_s)
+        machine.note_stall(seconds + delay_s)
         yield seconds
         machine.host.delay_syncs(0)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import processes
 
 from disk import Disk
+from exemptions import STALLED_SHUTDOWN, START_ON_FULL_DISK, ExitExemption
 from history import Failure, now
 from http_client import API_PORT, HEALTH_PORT, Response, health_page
 from network import Host
@@ -47,7 +48,10 @@ class Machine:
         self.resume_at: float | None = None
         self.stop_by: float | None = None
         self.is_disk_full = False
-        self.refused_starts = 0
+        # The end of its latest pause or slow disk, and the time of its latest SIGTERM.
+        self.stalled_until = 0.0
+        self.stopped_at = math.inf
+        self.exempt_exits: list[ExitExemption] = []
         # The latest answer to the load balancer's health check.
         self.readiness = Response(0, "")
         self.joined = math.inf
@@ -86,12 +90,13 @@ class Machine:
     def note_exit(self, status: int) -> None:
         # A node that has not answered yet may not have installed its signal handler.
         is_clean = status == 0 or (status == -signal.SIGTERM and self.readiness.status == 0)
-        if self.stop_by is None or not is_clean:
+        if self.stop_by is not None and status == 2 and self.stalled_until > self.stopped_at:
+            self.exempt_exits.append(STALLED_SHUTDOWN)
+        elif self.stop_by is None or not is_clean:
             if self.has_served or not self.is_disk_full:
                 tail = self.log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
                 raise Failure("\n  ".join([f"{self.name} has exited with status {status}:", *tail]))
-            # This is the exemption `START_ON_FULL_DISK`.
-            self.refused_starts += 1
+            self.exempt_exits.append(START_ON_FULL_DISK)
             self.boot_at = max(self.boot_at, now() + RESTART_PAUSE_S)
         self.forget_process()
 
@@ -116,6 +121,7 @@ class Machine:
         if self.process and self.is_running:
             self.note("SIGTERM")
             self.process.terminate()
+            self.stopped_at = now()
             self.stop_by = now() + STOPS_WITHIN_S
         self.boot_at = max(self.boot_at, now() + down_s)
 
@@ -124,6 +130,10 @@ class Machine:
             self.note("SIGSTOP")
             self.process.send_signal(signal.SIGSTOP)
             self.resume_at = max(self.resume_at or 0, now() + seconds)
+            self.note_stall(seconds)
+
+    def note_stall(self, seconds: float) -> None:
+        self.stalled_until = max(self.stalled_until, now() + seconds)
 
     def terminate(self) -> None:
         self.kill(math.inf)

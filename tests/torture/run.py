@@ -25,7 +25,6 @@ import storms  # noqa: E402
 import workloads  # noqa: E402
 from cluster import LAYOUTS, Cluster, Plan  # noqa: E402
 from disk import check_power_failure  # noqa: E402
-from exemptions import START_ON_FULL_DISK  # noqa: E402
 from faults import FAULTS  # noqa: E402
 from history import Failure, now, say  # noqa: E402
 from known_faults import KNOWN_FAULTS  # noqa: E402
@@ -126,8 +125,8 @@ class Run:
         self.trial.finish()
         for key in self.trial.keys:
             self.totals.add(key, cluster.events)
-        if refused_starts := sum(machine.refused_starts for machine in cluster.launched):
-            self.totals.exemptions[START_ON_FULL_DISK.name] += refused_starts
+        for machine in cluster.launched:
+            self.totals.exemptions.update(exemption.name for exemption in machine.exempt_exits)
         self.trial = None
         self.seed += 1
         shutil.rmtree(directory)

@@ -8,7 +8,7 @@ from typing import Any
 
 import ledger
 from check_bank import BASE, TRANSFERS_MAX, digit
-from exemptions import EXEMPTIONS, START_ON_FULL_DISK, exemption_for
+from exemptions import EXEMPTIONS, STALLED_SHUTDOWN, START_ON_FULL_DISK, exemption_for
 from history import LINEARIZABLE, SLOPPY, STRICT, Event, Key, Keyspace, Operation, Outcome, Rule, Source
 from linearizability import unexplained_operation
 
@@ -251,7 +251,11 @@ class Exemptions(Checker):
         return exemption.name if exemption else None
 
     def test_manual_has_each_quotation(self) -> None:
-        for _, page, quotation in [*(exemption[:3] for exemption in EXEMPTIONS), START_ON_FULL_DISK]:
+        for _, page, quotation in [
+            *(exemption[:3] for exemption in EXEMPTIONS),
+            START_ON_FULL_DISK,
+            STALLED_SHUTDOWN,
+        ]:
             self.assertIn(quotation, " ".join((ROOT / page).read_text().split()), page)
 
     def test_wrong_clock_excuses_only_the_order_of_blind_writes_of_its_time(self) -> None:
