@@ -73,7 +73,9 @@ impl Oracle {
             }
             let knows = |node: &usize| self.knows(self.counted(*node, slot), write);
             let kept_by: Vec<usize> = set.iter().copied().filter(knows).collect();
-            let hinted_at: Vec<usize> = self.others(slot).filter(knows).collect();
+            // A node that was removed while it was cut off still has its data, but can never hand it off.
+            let may_hand_off = |node: &usize| !self.newest.removed.contains(&self.ids[*node]);
+            let hinted_at: Vec<usize> = self.others(slot).filter(may_hand_off).filter(knows).collect();
             let is_lost = |node: &usize| self.is_missing(*node, slot);
             let had =
                 |node: &usize| self.stores[*node].durable_history(slot).any(|state| self.knows(state, write));
