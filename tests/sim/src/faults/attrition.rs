@@ -98,7 +98,8 @@ impl Attrition {
             return;
         }
         // A lost majority of the votes is a decision for the operator.
-        if !cluster.has_all_votes() || !tolerates(cluster, &gaps, left_us) {
+        let is_sole_voter = cluster.oracle.newest.voters == [cluster.nodes[n].entry.member];
+        if is_sole_voter || !cluster.has_all_votes() || !tolerates(cluster, &gaps, left_us) {
             if cluster.now() < waits_until {
                 self.waits_until = Some(waits_until);
                 cluster.schedule.after(RETRY_US, Job::Strike { kind, node: n, seed: rng.u64() });
