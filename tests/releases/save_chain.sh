@@ -1,13 +1,10 @@
 #!/usr/bin/env bash
 # Saves a full backup and two incremental ones: save_chain.sh ANSER RELEASE
 set -euo pipefail
-anser=$(realpath "$1")
-release=$(realpath "$(dirname "$0")")/$2
-scratch=$(mktemp -d)
-cd "$scratch"
+source "$(dirname "$0")/preamble.sh"
 "$anser" dev --nodes 1 --port 27600 >log 2>&1 &
 dev=$!
-trap 'kill "$dev"; wait "$dev" || true; rm -rf "$scratch"' EXIT
+trap 'kill "$dev"; wait "$dev" || true; rm -rf "$work"' EXIT
 timeout 60 sh -c 'until grep -qx ready log; do sleep 0.2; done'
 
 for key in kept changed deleted; do

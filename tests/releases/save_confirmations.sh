@@ -5,18 +5,12 @@
 # Creates confirmations.tar.gz in this directory's RELEASE, which confirmations.rs checks. Listens on 127.0.0.1, on
 # ports PORT (default 17400) to PORT + 9.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/confirmations.tar.gz
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-cd "$work"
+source "$(dirname "$0")/preamble.sh"
+prepare_archive confirmations.tar.gz
 
-export ANSER_PROFILE=$work/cluster/client.toml
 export ANSER_LIMITS_MEMORY=128MiB
 export ANSER_STORAGE_COMMIT_LOG=files # It leaves no obsolete bytes, which keeps the archive small.
-ANSER_CLUSTER_REPLACE_AFTER=2s "$anser" dev --dir cluster --nodes 5 --port "${PORT:-17400}" --no-restart > ready 2> log &
-dev=$!
-trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
+ANSER_CLUSTER_REPLACE_AFTER=2s start_cluster --nodes 5 --port "${PORT:-17400}"
 
 # Repeats a command for up to two minutes, until it succeeds.
 await() {

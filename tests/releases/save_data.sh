@@ -4,19 +4,12 @@
 # Makes data.tar.gz in this folder's RELEASE. What is in it is checked by data.rs, for each release alike. It listens on
 # 127.0.0.1, UDP and TCP ports 17400 to 17405.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/data.tar.gz
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
-cd "$work"
+source "$(dirname "$0")/preamble.sh"
+prepare_archive data.tar.gz
 
-export ANSER_PROFILE=$work/cluster/client.toml
 export ANSER_LIMITS_MEMORY=128MiB # the least: a few megabytes fill a memtable
-"$anser" dev --dir cluster --port 17400 --no-restart > ready 2> words &
-dev=$!
-trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
-for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
+start_cluster --port 17400
+await_ready
 
 put() { "$anser" put --consistency all --timeout 30s "$@" > /dev/null; }
 rows() { seq "$1" "$2" | sed "s/.*/{\"key\":\"row-&\",\"value\":\"the $3 value of row &\"}/" | "$anser" load --consistency all -; }

@@ -4,18 +4,12 @@
 # Creates groups.tar.gz in this directory's RELEASE, which groups.rs checks. Listens on 127.0.0.1, on
 # ports PORT (default 17400) and PORT + 1.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/groups.tar.gz
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-cd "$work"
+source "$(dirname "$0")/preamble.sh"
+prepare_archive groups.tar.gz
 
-export ANSER_PROFILE=$work/cluster/client.toml
 export ANSER_LIMITS_MEMORY=128MiB # The minimum, so that a few megabytes fill a memtable.
-"$anser" dev --dir cluster --nodes 1 --port "${PORT:-17400}" --no-restart > ready 2> log &
-dev=$!
-trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
-for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
+start_cluster --nodes 1 --port "${PORT:-17400}"
+await_ready
 
 for mode in available linearizable; do
     "$anser" keyspace create "$mode" --grouped --mode "$mode"

@@ -5,11 +5,8 @@
 # Creates healing.tar.gz in this directory's RELEASE, which healing.rs checks. It takes seven minutes, since
 # expired values become stubs only after six. Listens on 127.0.0.1, on ports 17400 to 17407.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/healing.tar.gz
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-cd "$work"
+source "$(dirname "$0")/preamble.sh"
+prepare_archive healing.tar.gz
 pids=()
 trap 'kill "${pids[@]}" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
 

@@ -5,11 +5,8 @@
 # Creates pages.tar.gz in this directory's RELEASE, which pages.rs checks. Listens on 127.0.0.1, on
 # ports PORT (default 17400) and PORT + 1.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/pages.tar.gz
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-cd "$work"
+source "$(dirname "$0")/preamble.sh"
+prepare_archive pages.tar.gz
 trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
 
 # Starts a cluster with one linearizable keyspace. Both have the given name.

@@ -4,18 +4,12 @@
 # Creates policy.tar.gz in this directory's RELEASE, which policy.rs checks. Listens on 127.0.0.1, on
 # ports PORT (default 17400) and PORT + 1.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/policy.tar.gz
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-cd "$work"
+source "$(dirname "$0")/preamble.sh"
+prepare_archive policy.tar.gz
 
-export ANSER_PROFILE=$work/cluster/client.toml
 export ANSER_LIMITS_MEMORY=128MiB
-"$anser" dev --dir cluster --nodes 1 --port "${PORT:-17400}" --no-restart > ready 2> log &
-dev=$!
-trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
-for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
+start_cluster --nodes 1 --port "${PORT:-17400}"
+await_ready
 
 "$anser" cluster auto-join --dc dc1 --names 'auto-*' --max-nodes 12
 

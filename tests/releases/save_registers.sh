@@ -4,20 +4,13 @@
 # Creates registers.tar.gz in this directory's RELEASE, which registers.rs checks. Listens on 127.0.0.1, on
 # ports PORT (default 17400) and PORT + 1.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/registers.tar.gz
+source "$(dirname "$0")/preamble.sh"
+prepare_archive registers.tar.gz
 port=${PORT:-17400}
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
-cd "$work"
 
-export ANSER_PROFILE=$work/cluster/client.toml
 export ANSER_LIMITS_MEMORY=128MiB # The minimum, so that a few megabytes fill a memtable.
-"$anser" dev --dir cluster --nodes 1 --port "$port" --no-restart > ready 2> log &
-dev=$!
-trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
-for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
+start_cluster --nodes 1 --port "$port"
+await_ready
 for _ in {1..30}; do "$anser" keyspace create bank --mode linearizable && break; sleep 1; done
 
 put() { "$anser" put --timeout 30s "$@" > /dev/null; }

@@ -4,20 +4,14 @@
 # Creates sparse.tar.gz in this directory's RELEASE, which sparse.rs checks.
 # Listens on 127.0.0.1, on ports PORT (default 17400) and PORT + 1.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/sparse.tar.gz
+source "$(dirname "$0")/preamble.sh"
+prepare_archive sparse.tar.gz
 port=${PORT:-17400}
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-cd "$work"
 
-export ANSER_PROFILE=$work/cluster/client.toml
 export ANSER_LIMITS_MEMORY=128MiB # The minimum, so that indexes of 2 MiB count as large.
 export ANSER_LIMITS_SCRUB=20s
 export ANSER_STORAGE_COMMIT_LOG=files # It leaves no obsolete bytes, which keeps the archive small.
-"$anser" dev --dir cluster --nodes 1 --port "$port" --no-restart > ready 2> log &
-dev=$!
-trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
+start_cluster --nodes 1 --port "$port"
 
 # Repeats a command for up to ten minutes, until it succeeds.
 await() {

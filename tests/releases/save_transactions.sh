@@ -4,12 +4,8 @@
 # Creates transactions.tar.gz in this directory's RELEASE, which transactions.rs checks. No command can stop a
 # transaction halfway, so transactions/save.rs sends the single steps. Run it in the release's source tree.
 set -eu
-anser=$(realpath "$1")
-releases=$(realpath "$(dirname "$0")")
-saved=$releases/$2/transactions.tar.gz
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+source "$(dirname "$0")/preamble.sh"
+prepare_archive transactions.tar.gz
 
 cd "$releases"
 ANSER_SAVE_BINARY=$anser ANSER_SAVE_TO=$work/cluster \

@@ -4,20 +4,13 @@
 # Creates values.tar.gz in this directory's RELEASE, which values.rs checks. Listens on 127.0.0.1, on
 # ports PORT (default 17400) and PORT + 1.
 set -eu
-anser=$(realpath "$1")
-saved=$(realpath "$(dirname "$0")")/$2/values.tar.gz
+source "$(dirname "$0")/preamble.sh"
+prepare_archive values.tar.gz
 port=${PORT:-17400}
-mkdir -p "$(dirname "$saved")"
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
-cd "$work"
 
-export ANSER_PROFILE=$work/cluster/client.toml
 export ANSER_LIMITS_MEMORY=128MiB # The minimum, so that a few megabytes fill a memtable.
-"$anser" dev --dir cluster --nodes 1 --port "$port" --no-restart > ready 2> log &
-dev=$!
-trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
-for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
+start_cluster --nodes 1 --port "$port"
+await_ready
 metrics() { curl -sf "http://127.0.0.1:$((port + 1))/metrics"; }
 for _ in {1..600}; do grep -q '^format.* 1[0-9]$' cluster/n1/data/identity && break; sleep 0.1; done
 
