@@ -59,8 +59,10 @@ impl Operation {
                     shard.append(key, &state, &bytes, stored, out);
                 }
             }
-            // Not `check_capacity`, since a purge must also work on a full disk.
-            Action::Erase(_) if !shard.log.budget.admits(0) => return Err(Refusal::Busy.into()),
+            // A purge needs memory like any write. It skips `check_capacity`, to work on a full disk too.
+            Action::Erase(_) if shard.are_memtables_full() || !shard.log.budget.admits(0) => {
+                return Err(Refusal::Busy.into());
+            }
             Action::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
             Action::Register(request) => {
                 return RegisterStep { shard, operation: self, key, stored, out }.execute(now, request);

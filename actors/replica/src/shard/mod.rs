@@ -332,9 +332,13 @@ impl Shard {
         if !self.disk_space.admits(footprint) {
             return Err(Refusal::DiskFull);
         }
-        let is_full = self.engine.is_full() || self.status.holds_back_flush(&self.engine);
         let may_queue = self.log.budget.admits(0) && self.log.unsynced() < self.config.limits.pending_max;
-        if !is_full && may_queue { Ok(()) } else { Err(Refusal::Busy) }
+        if !self.are_memtables_full() && may_queue { Ok(()) } else { Err(Refusal::Busy) }
+    }
+
+    /// Whether no state may be appended until a flush has made room.
+    pub fn are_memtables_full(&self) -> bool {
+        self.engine.is_full() || self.status.holds_back_flush(&self.engine)
     }
 
     /// Writes a key's new state to the commit log and the memtable, and updates `stored` to match.

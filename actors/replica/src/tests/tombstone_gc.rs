@@ -24,3 +24,23 @@ fn a_value_written_after_gc_selected_the_tombstone_survives() {
         assert_eq!(values(state), expected);
     }
 }
+
+#[test]
+fn purge_waits_for_a_flush_while_the_memtables_are_full() {
+    let mut config = config(1);
+    config.limits.engine.memtable_bytes = 1;
+    config.limits.engine.frozen_max = 1;
+    let mut bench = Bench::warm(config, FakeDisk::default());
+    bench.minted("other", write(1, "value", Supersedes::Nothing));
+    let delete = Write { body: anser_model::Body::Tombstone, ..write(2, "", Supersedes::Present) };
+    let (_, state) = bench.minted("k", delete);
+    bench.now.wall_ms += 60_000;
+    let purge = ReplicaRequest::PurgeState { place: bench.place(&key("k")), key: key("k"), state };
+    assert_refused(bench.ask(Header::default(), purge.clone()), Refusal::Busy);
+
+    bench.serve_disk();
+    let (gc, mut answers) = bench.ask(Header::default(), purge);
+    answers.extend(bench.serve_disk());
+    answers.extend(bench.sync());
+    assert!(answers.contains(&(gc, DURABLE)), "{answers:?}");
+}
