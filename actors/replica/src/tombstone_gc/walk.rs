@@ -119,6 +119,11 @@ impl ExpiryWalk {
         // A later pass repeats the requests that have timed out.
         pass.awaited.clear();
         pass.page = None;
+        if now.tick > self.next_step_at.plus_ms(REPLY_TIMEOUT_MS) && !pass.tasks.is_empty() {
+            // The walk was suspended, and GC may have collected these keys. A read would create them again.
+            pass.tasks.clear();
+            pass.is_worth_repeating = true;
+        }
         self.next_step_at = now.tick.plus_ms(REPLY_TIMEOUT_MS);
         if !pass.tasks.is_empty() {
             return pass.send_batch(shard, now, out);

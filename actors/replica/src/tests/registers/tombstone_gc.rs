@@ -100,3 +100,21 @@ fn walk_has_an_expired_register_read_but_leaves_a_tombstone_alone() {
         assert!(requests.len() == reads && requests.iter().all(is_read), "{requests:?}");
     }
 }
+
+#[test]
+fn walk_forgets_its_queued_reads_during_a_long_suspension() {
+    for (suspended_ms, reads) in [(100, 1), (10_000, 0)] {
+        let value = operation::Value::Bytes(Bytes::from_static(b"v"));
+        let expiring = Command::Put { value, expiry: Expiry::AfterMs(10), condition: Condition::None };
+        let mut bench = holding(&proposal(ballot(1), request(1, expiring)), 0);
+        bench.confirm_time(bench.now.wall_ms);
+        bench.pause_gc(true);
+        bench.timeout();
+        bench.run_until_idle();
+
+        bench.pause_gc(false);
+        bench.now.tick = bench.now.tick.plus_ms(suspended_ms);
+        bench.pause_gc(true);
+        assert_eq!(bench.walk().len(), reads, "after {suspended_ms} ms");
+    }
+}
