@@ -28,7 +28,7 @@ mod types;
 
 use anser_machine::Lsn;
 use anser_model::level::ReplicaSite;
-use anser_model::ring::{Blind, Durability, QuorumKind, Record};
+use anser_model::ring::{Blind, Durability, MemberState, QuorumKind, Record};
 use anser_model::{
     Context, Dot, Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId, RingVersion,
 };
@@ -243,6 +243,14 @@ impl Oracle {
     /// The indices of the members in the newest ring record.
     pub fn members(&self) -> Vec<usize> {
         (0..self.ids.len()).filter(|node| self.is_member(*node)).collect()
+    }
+
+    /// The members that are not leaving. A leaving member stops as soon as its decommission ends.
+    pub fn staying_members(&self) -> Vec<usize> {
+        let stays = |node: &usize| {
+            self.newest.entry(&self.ids[*node]).is_some_and(|entry| entry.state != MemberState::Leaving)
+        };
+        (0..self.ids.len()).filter(stays).collect()
     }
 
     /// The replicas of a key that are intact and not rebuilding.

@@ -27,7 +27,7 @@ pub(super) fn check_ledgers(world: &mut World) {
     if world.cluster.callers.keyspace.is_none() {
         return;
     }
-    let members = world.cluster.oracle.members();
+    let members = world.cluster.oracle.staying_members();
     let mut rng = SimRng::new(world.cluster.seed, "last calls");
     let earlier = world.cluster.callers.record.borrow().calls.len();
     for n in members.iter().take(GATEWAYS) {
