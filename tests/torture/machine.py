@@ -20,6 +20,7 @@ SEEDS_NAME = "anser.test"
 SEEDS = f"{SEEDS_NAME}:{QUIC_PORT}"
 RESTART_PAUSE_S = 2
 STOPS_WITHIN_S = 90
+LATE_SHUTDOWN = "shutdown did not finish within"
 LOG_LINES_SHOWN = 8
 
 
@@ -90,11 +91,12 @@ class Machine:
     def note_exit(self, status: int) -> None:
         # A node that has not answered yet may not have installed its signal handler.
         is_clean = status == 0 or (status == -signal.SIGTERM and self.readiness.status == 0)
-        if self.stop_by is not None and status == 2 and self.stalled_until > self.stopped_at:
+        tail = self.log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
+        is_late = status == 2 and any(LATE_SHUTDOWN in line for line in tail)
+        if self.stop_by is not None and is_late and self.stalled_until > self.stopped_at:
             self.exempt_exits.append(STALLED_SHUTDOWN)
         elif self.stop_by is None or not is_clean:
             if self.has_served or not self.is_disk_full:
-                tail = self.log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
                 raise Failure("\n  ".join([f"{self.name} has exited with status {status}:", *tail]))
             self.exempt_exits.append(START_ON_FULL_DISK)
             self.boot_at = max(self.boot_at, now() + RESTART_PAUSE_S)
