@@ -104,3 +104,18 @@ async fn other_nodes_outvote_a_wrong_bootstrap_node() {
         assert!(started.elapsed() < SHORT * 6, "every client has adopted the wrong clock");
     }
 }
+
+#[tokio::test]
+async fn overload_does_not_prolong_an_unconfirmed_correction() {
+    let nodes = start(&[-HOUR_MS]);
+    nodes.script(|_, _| Some(Outcome::Failed(Failure::Overloaded)));
+    let client = nodes.client("client").await.unwrap();
+    put(&client, DELAY).await.unwrap_err();
+    assert_eq!(correction_hours(&client), -1);
+    nodes.set_clock(0, 0);
+    let started = Instant::now();
+    while !is_uncorrected(&client) {
+        assert!(started.elapsed() < SHORT * 6, "the correction has stayed");
+        put(&client, SHORT).await.unwrap_err();
+    }
+}
