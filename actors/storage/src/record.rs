@@ -106,6 +106,18 @@ pub(crate) fn tree_in(bytes: &[u8]) -> Option<TreeId> {
     tree_of(reader.length_prefixed()?).map(|(tree, _)| tree)
 }
 
+/// A record's encoded state, without verifying the checksum. It suits only records that were never stored.
+pub fn state_in(bytes: &[u8]) -> Option<&[u8]> {
+    let (content, _checksum) = bytes.split_last_chunk::<4>()?;
+    let mut reader = ByteReader::new(content);
+    let kind = reader.byte()?;
+    reader.length_prefixed()?;
+    if kind == KIND_NEXT {
+        superseded(&mut reader)?;
+    }
+    Some(reader.rest())
+}
+
 fn superseded(reader: &mut ByteReader<'_>) -> Option<Superseded> {
     let fingerprint = Fingerprint(reader.array().map(u128::from_le_bytes)?);
     Some(Superseded { fingerprint, bytes: u32::try_from(reader.varint()?).ok()? })

@@ -2,6 +2,7 @@
 //! reply per actor. Jobs that arrive meanwhile form the next group.
 
 mod pacing;
+mod transactions;
 
 use crate::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
 use crate::sled_trees::garbage;
@@ -14,6 +15,7 @@ use pacing::{BATCH_JOBS, GROUP_BYTES, LastCommit, backlog_pause};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use transactions::RecentTransactions;
 
 /// Maximum number of jobs in a group.
 const GROUP_JOBS_MAX: usize = 16_384;
@@ -61,6 +63,7 @@ pub(super) fn run(store: &Store) {
     let mut open = None;
     let mut pause = Duration::ZERO;
     let mut enough = BATCH_JOBS;
+    let mut transactions = RecentTransactions::default();
     loop {
         let backlog = backlog_pause(store.port.tables.len());
         if !backlog.is_zero() {
@@ -71,6 +74,7 @@ pub(super) fn run(store: &Store) {
         let Some(jobs) = taken else { return };
         let began = Instant::now();
         let mut load = LastCommit { jobs: jobs.len(), bytes: 0 };
+        let skips_wait = transactions.observe(&jobs);
         let mut jobs = jobs.into_iter();
         while jobs.len() > 0 {
             if !store.port.accepts_writes() {
@@ -84,7 +88,7 @@ pub(super) fn run(store: &Store) {
                 }
             }
         }
-        pause = load.wait_limit(began.elapsed());
+        pause = if skips_wait { Duration::ZERO } else { load.wait_limit(began.elapsed()) };
         enough = load.target_jobs(store.port.commit.len());
     }
 }

@@ -26,7 +26,7 @@ const BATCH_BYTES: usize = GROUP_BYTES / 4;
 const WAIT_SYNCS: u32 = 10;
 /// The multiple after a group of fewer than [`MANY_JOBS`], whose writers may not write again soon.
 const WAIT_SYNCS_SMALL_GROUP: u32 = 5;
-const MANY_JOBS: usize = 8;
+pub(super) const MANY_JOBS: usize = 8;
 /// The absolute wait limit: long enough for a group of [`BATCH_JOBS_MAX`] to form.
 const WAIT_MAX: Duration = Duration::from_millis(8);
 
