@@ -185,10 +185,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Advances every stage once. Returns whether another pass may advance further.
     fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> bool {
         let has_waited = self.has_stalled_commands();
-        // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
-        let wants_input =
-            self.needs_input || self.socket.input.is_empty() || self.watches_for_disconnection();
-        let mut has_advanced = wants_input && self.closing.is_none() && self.socket.read(cx);
+        let mut has_advanced = self.closing.is_none() && self.read(cx);
         if has_waited || self.input_watch.is_stale() {
             self.closing.get_or_insert(CloseReason::Stall);
             self.pipeline.halt();
@@ -213,7 +210,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             has_advanced |= self.dispatch(turn_bytes);
             has_advanced |= self.pipeline.start_requests();
         }
-        self.pipeline.is_followed = self.dispatcher.has_command();
+        self.pipeline.is_followed = self.has_further_commands();
         if let Some(reply_bytes) = self.pipeline.collect(cx) {
             has_advanced = true;
             *turn_bytes += reply_bytes / REPLY_BYTES_PER_TURN_BYTE;
@@ -224,10 +221,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         has_advanced
     }
 
-    /// Whether the running command must learn that its client has left, even if further commands follow.
-    fn watches_for_disconnection(&self) -> bool {
-        self.dispatcher.is_blocking()
-            || (self.session.has_patient_block.get() && self.socket.input.len() < LOOKAHEAD_BYTES_MAX)
+    /// Reads if input is needed, or if the running command must learn that its client has left.
+    fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
+        if self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking() {
+            return self.socket.read(cx);
+        }
+        let has_room = self.socket.input.len() < LOOKAHEAD_BYTES_MAX;
+        self.session.has_patient_block.get() && has_room && self.socket.read_ahead(cx)
     }
 
     /// Continues a large reply instead of a pass.

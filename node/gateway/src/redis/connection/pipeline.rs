@@ -117,6 +117,8 @@ pub(super) struct Pipeline {
     is_at_barrier: bool,
     /// Whether a command waits outside the pipeline, such as a block. It may write any key.
     pub(super) is_followed: bool,
+    /// The position of the newest command that may write, or else 0.
+    newest_write: u64,
     /// Whether no further request may start.
     is_halted: bool,
     publications: Option<Publications>,
@@ -134,6 +136,7 @@ impl Pipeline {
             tasks: Tasks::new(),
             is_at_barrier: false,
             is_followed: false,
+            newest_write: 0,
             is_halted: false,
             publications: None,
             command_bytes: 0,
@@ -199,12 +202,20 @@ impl Pipeline {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
         let origin = Origin { ticket, form, arrival, is_write: !command.is_read(), is_alone: false, bytes };
-        self.lanes.push(key, Work::Command(command, origin));
+        self.push(key, Work::Command(command, origin));
     }
 
     pub(super) fn add_script(&mut self, key: Key, call: Call, arrival: Instant) {
         self.command_bytes += WORK_OVERHEAD_BYTES + call.bytes();
-        self.lanes.push(key, Work::Script(Box::new(call), self.replies.reserve(), arrival));
+        let ticket = self.replies.reserve();
+        self.push(key, Work::Script(Box::new(call), ticket, arrival));
+    }
+
+    fn push(&mut self, key: Key, work: Work) {
+        if work.may_write() {
+            self.newest_write = work.position();
+        }
+        self.lanes.push(key, work);
     }
 
     /// Whether a further `PUBLISH` can join others, and any other command must wait.
@@ -381,10 +392,12 @@ impl Pipeline {
             let reply_bytes = result.as_ref().map_or(0, Reply::payload_bytes);
             self.window.observe(reply_bytes);
             // A refusal must have no effect, so a write is never refused. Neither is a read that precedes a
-            // write of its key, since the client could not read the same value again.
+            // write of its key, since the client could not read the same value again. The refusal of a part
+            // drops the values of the other parts too, so a write of any key counts for it.
             let may_refuse = reply_bytes >= REFUSED_BYTES_MIN
                 && last_write.is_none_or(|write| write < index)
                 && !self.lanes.waiting(&key).any(Work::may_write)
+                && (matches!(form, Form::Whole(_)) || self.newest_write <= ticket.0)
                 && !self.is_followed;
             if may_refuse && !self.make_room(*collected_bytes + reply_bytes) {
                 result = Err(outcome::no_room());

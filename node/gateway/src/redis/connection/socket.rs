@@ -102,6 +102,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         true
     }
 
+    /// Reads behind commands that wait. They keep their time of arrival, so that their wait still ends.
+    pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>) -> bool {
+        let arrival = self.arrival;
+        let has_read = self.read(cx);
+        self.arrival = arrival;
+        has_read
+    }
+
     /// Writes as much output as the stream accepts. Returns whether it accepted any.
     ///
     /// After an error, output is discarded, so that commands which have arrived still run, as in Redis.

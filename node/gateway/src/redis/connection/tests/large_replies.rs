@@ -80,12 +80,23 @@ fn write_is_never_refused_for_its_reply() {
 fn read_is_not_refused_before_a_write_of_its_key() {
     // The first write shares the read's request, the second waits for its key, and the third is a barrier.
     let queued = format!("{}DEL large", "TTL large\n".repeat(80));
-    for write in ["DEL large", &queued, "MULTI\nDEL large\nEXEC"] {
+    // The fourth is not parsed while the pipeline is full.
+    let unparsed = format!("{}DEL large", "TTL other\n".repeat(1100));
+    for write in ["DEL large", &queued, "MULTI\nDEL large\nEXEC", &unparsed] {
         with_bitmap(async |connect| {
             let _holders = fill_budget(connect).await;
             connect().expect(&format!("GETRANGE large 0 5999999\n{write}\n"), "$6000000").await;
         });
     }
+}
+
+#[test]
+fn read_of_several_keys_is_not_refused_before_a_write_of_any() {
+    with_bitmap(async |connect| {
+        connect().expect("SETRANGE medium 5999999 x\n", ":6000000").await;
+        let _holders = fill_budget(connect).await;
+        connect().expect("MGET small medium\nDEL small\n", "*2").await;
+    });
 }
 
 #[test]
