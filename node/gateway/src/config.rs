@@ -38,7 +38,7 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// Most open connections.
     pub connections_max: usize,
-    /// The limit on the buffers of all connections together.
+    /// The limit on the buffers of all connections together. The copies in transactions have the same limit.
     pub buffer_bytes_max: usize,
     /// The size limit of a value.
     pub value_bytes_max: usize,

@@ -15,6 +15,7 @@
 mod batches;
 mod blocked;
 mod connection;
+mod copy_budget;
 pub mod keyspace;
 mod listener;
 mod outcome;

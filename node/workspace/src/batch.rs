@@ -27,6 +27,7 @@ mod evaluation;
 mod guesses;
 mod homes;
 mod host;
+mod interruption;
 mod queues;
 #[cfg(test)]
 mod tests;

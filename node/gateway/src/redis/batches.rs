@@ -3,6 +3,7 @@
 //! A task serves one queue, or runs one call alone. It is no part of a connection, so a client that leaves
 //! or stalls holds up no other call.
 
+use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::store::{Keyspace, PERSISTENCE, Store, StoreError};
@@ -10,7 +11,7 @@ use anser_model::operation::{Environment, Reply};
 use anser_model::{Hlc, Key, KeyspaceId};
 use anser_proto::Tick;
 use anser_proto::transaction::{Driver, Part, PartError};
-use anser_workspace::batch::{self, Call, ErrorClass, Evaluated, Host, Outcome};
+use anser_workspace::batch::{self, Call, ErrorClass, Evaluated, Failure, Host, Outcome};
 use anser_workspace::{Limits, Workspace};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
@@ -19,13 +20,17 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// A call waits for locks, and restarts, until this long after the latest start of its command.
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
 
-/// The calls of a gateway that wait for a batch, by keyspace and client name.
-#[derive(Default)]
-pub(crate) struct Batches(batch::Queues<(KeyspaceId, Rc<str>), Ticket>);
+/// The calls of a gateway that wait for a batch.
+pub(crate) struct Batches {
+    /// By keyspace and client name.
+    queues: batch::Queues<(KeyspaceId, Rc<str>), Ticket>,
+    budget: CopyBudget,
+}
 
 /// A batch's message to one of its calls.
 pub(super) enum Message {
@@ -43,6 +48,8 @@ pub(super) enum Message {
 /// A batch's handle of one of its calls.
 struct Ticket {
     caller: Caller,
+    ending: CancellationToken,
+    is_repeated: bool,
     /// It holds at most two messages, since a batch awaits each evaluation unless it gives the call up.
     messages: mpsc::UnboundedSender<Message>,
 }
@@ -50,6 +57,10 @@ struct Ticket {
 /// A call, without its commands.
 pub(super) struct Submission {
     pub caller: Caller,
+    /// Cancelled once the client's connection ends.
+    pub ending: CancellationToken,
+    /// Whether an earlier submission of the call has run out of time.
+    pub is_repeated: bool,
     pub keyspace: Keyspace,
     pub limits: Limits,
     /// A longer evaluation makes the call run alone.
@@ -65,10 +76,16 @@ pub(super) struct Submission {
 }
 
 impl Batches {
+    pub(crate) fn new(copied_bytes_max: usize) -> Batches {
+        Batches { queues: batch::Queues::default(), budget: CopyBudget::new(copied_bytes_max) }
+    }
+
     /// Queues a call, and returns the receiver of its messages.
     pub(super) fn submit(&self, store: &Store, submission: Submission) -> mpsc::UnboundedReceiver<Message> {
         let Submission {
             caller,
+            ending,
+            is_repeated,
             keyspace,
             limits,
             shared_run_max,
@@ -87,18 +104,19 @@ impl Batches {
             limits,
             shared_run_max,
             durable: Cell::new(0),
+            memory: self.budget.empty_reservation(),
         };
         let (messages, inbox) = mpsc::unbounded_channel();
         let left = deadline.saturating_duration_since(Instant::now());
         let call = Call {
-            ticket: Ticket { caller, messages },
+            ticket: Ticket { caller, ending, is_repeated, messages },
             keys,
             source,
             needs_locks,
             began,
             deadline: store.tick().plus_us(left.as_micros() as u64),
         };
-        let queued = if is_alone { Err(call) } else { self.0.add(scope, call) };
+        let queued = if is_alone { Err(call) } else { self.queues.add(scope, call) };
         match queued {
             Ok(None) => {}
             Ok(Some(turn)) => drop(spawn_local(async move {
@@ -106,13 +124,12 @@ impl Batches {
                     turn.serve(&runner).await;
                 }
             })),
-            Err(call) => runner.separate(call),
+            Err(call) => runner.separate(call, 0),
         }
         inbox
     }
 }
 
-#[derive(Clone)]
 struct Runner {
     store: Store,
     keyspace: Keyspace,
@@ -121,6 +138,7 @@ struct Runner {
     limits: Limits,
     shared_run_max: Duration,
     durable: Cell<u8>,
+    memory: Reservation,
 }
 
 impl Runner {
@@ -193,17 +211,47 @@ impl Host for Runner {
         sleep(longest.mul_f64(self.store.jitter())).await;
     }
 
+    fn try_reserve_memory(&self, bytes: usize) -> bool {
+        self.memory.try_raise(bytes)
+    }
+
+    async fn await_memory(&self, bytes: usize, timeout: Duration) -> bool {
+        self.memory.renew(bytes, timeout).await
+    }
+
+    fn release_memory(&self) {
+        self.memory.release();
+    }
+
+    fn is_abandoned(&self, Call { ticket, deadline, .. }: &Call<Ticket>) -> bool {
+        // A client may also close only its sending side, and so a call that is in time still runs.
+        let has_left = ticket.ending.is_cancelled() || ticket.messages.is_closed();
+        has_left && (ticket.is_repeated || *deadline <= self.now())
+    }
+
     fn finish(&self, ticket: Ticket, outcome: Outcome<StoreError>) {
         let _gone = ticket.messages.send(Message::Finish { outcome, durable: self.durable.get() });
     }
 
-    fn separate(&self, call: Call<Ticket>) {
-        let runner = Runner { caller: RefCell::new(call.ticket.caller.clone()), ..self.clone() };
+    fn separate(&self, call: Call<Ticket>, expected_bytes: usize) {
+        let runner = Runner {
+            store: self.store.clone(),
+            keyspace: self.keyspace.clone(),
+            caller: RefCell::new(call.ticket.caller.clone()),
+            limits: self.limits,
+            shared_run_max: self.shared_run_max,
+            durable: Cell::new(0),
+            memory: self.memory.budget().empty_reservation(),
+        };
         spawn_local(async move {
-            let left = Duration::from_micros(call.deadline.since_us(runner.now()));
-            match runner.store.admit_transaction(Instant::now() + left).await {
+            let time_left = || Duration::from_micros(call.deadline.since_us(runner.now()));
+            // The memory comes first, so that waiting calls take no admission from plain commands.
+            if !runner.await_memory(expected_bytes, time_left()).await {
+                return runner.finish(call.ticket, Outcome::Failed(Failure::NoMemory));
+            }
+            match runner.store.admit_transaction(Instant::now() + time_left()).await {
                 Ok(_admitted) => batch::run_alone(&runner, call).await,
-                Err(error) => runner.finish(call.ticket, Outcome::Failed(batch::Failure::Request(error))),
+                Err(error) => runner.finish(call.ticket, Outcome::Failed(Failure::Request(error))),
             }
         });
     }

@@ -64,7 +64,7 @@ impl Service {
             scripts: Scripts::new(anser_script::Limits::default()),
             limits: Limits::default(),
             key_locks: KeyLocks::default(),
-            batches: Batches::default(),
+            batches: Batches::new(store.config().buffer_bytes_max),
             blocked: Rc::default(),
             pubsub: PubSub::default(),
             sentinel: Sentinel::default(),

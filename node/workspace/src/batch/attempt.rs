@@ -7,6 +7,7 @@ use super::drafts::Drafts;
 use super::evaluation::{Evaluation, Evaluator, Member};
 use super::guesses::{Guesses, LoadError, part};
 use super::host::{Call, ErrorClass, Failure, Host, Outcome};
+use super::interruption::Interruption;
 use anser_model::Key;
 use anser_model::operation::{Command, Environment, Image, PieceCommand, Reply, TransactionCommand};
 use anser_proto::Tick;
@@ -30,6 +31,8 @@ const CONFIRMATION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIME_PER_MIB: Duration = Duration::from_millis(500);
 /// For the length of a lease, this many bytes of values count as one key.
 const BYTES_PER_KEY: usize = 2 << 10;
+/// A batch that has lacked memory waits for this multiple of its copies, since it may have further keys.
+const RESERVATION_GROWTH: usize = 2;
 
 /// The last evaluation in a queue, which predicts the next one.
 #[derive(Default)]
@@ -39,6 +42,8 @@ pub(super) struct Precedent {
     /// Whether no call has declared one of them.
     has_undeclared: bool,
     has_written: bool,
+    /// The size of the copies. A primary is locked before its own size is known.
+    image_bytes: usize,
 }
 
 /// The calls that may still join a batch.
@@ -56,41 +61,6 @@ pub(super) struct BatchEnd<H: Host> {
     pub outcome: Outcome<H::Error>,
     /// The size of its last copies of the keys.
     pub copied_bytes: usize,
-}
-
-/// Why a run has not committed.
-enum Interruption<E> {
-    /// It has had no effect, and may start again. Otherwise the batch fails like this.
-    Restart(Failure<E>),
-    Ended(Outcome<E>),
-}
-
-impl<E> From<Failure<E>> for Interruption<E> {
-    fn from(failure: Failure<E>) -> Interruption<E> {
-        Interruption::Ended(Outcome::Failed(failure))
-    }
-}
-
-impl<E> From<LoadError<E>> for Interruption<E> {
-    fn from(error: LoadError<E>) -> Interruption<E> {
-        match error {
-            LoadError::Swept => Interruption::Restart(Failure::Expired),
-            LoadError::Failed(failure) => failure.into(),
-        }
-    }
-}
-
-impl<E> From<Ending<E>> for Interruption<E> {
-    fn from(ending: Ending<E>) -> Interruption<E> {
-        match ending {
-            Ending::Committed => Interruption::Ended(Outcome::Confirmed),
-            Ending::Conflict | Ending::Cancelled => Interruption::Restart(Failure::Locked),
-            Ending::TooLarge(limit) => Failure::TooLarge(limit).into(),
-            Ending::Rejected(why) => Failure::Rejected(why).into(),
-            Ending::Failed(error) => Interruption::Restart(Failure::Request(error)),
-            Ending::Unknown(error) => Interruption::Ended(Outcome::Unknown(error)),
-        }
-    }
 }
 
 pub(super) struct Attempt<'a, H: Host, W> {
@@ -129,9 +99,36 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     }
 
     pub async fn run(mut self) -> BatchEnd<H> {
+        let mut outcome = self.run_with_restarts().await;
+        while matches!(outcome, Outcome::Failed(Failure::NoMemory)) && self.await_memory().await {
+            outcome = self.run_with_restarts().await;
+        }
+        if let Outcome::Failed(failure) = outcome {
+            self.look_for_locks(&failure).await;
+            outcome = Outcome::Failed(self.explain(failure));
+        }
+        self.host.release_memory();
+        BatchEnd { members: self.members, outcome, copied_bytes: self.guesses.bytes() }
+    }
+
+    /// Drops the copies, and waits for room to make them again. Returns whether the batch may start again.
+    /// It holds no lock meanwhile, since the batches that have the memory may need its keys.
+    async fn await_memory(&mut self) -> bool {
+        let bytes = self.guesses.bytes() * RESERVATION_GROWTH;
+        self.guesses.forget();
+        if self.driver.restart(1.0).is_none() || !self.host.await_memory(bytes, self.time_left()).await {
+            return false;
+        }
+        self.environment = self.host.environment();
+        self.next_primary = None;
+        true
+    }
+
+    /// Runs the batch until it has an outcome, and has released its locks.
+    async fn run_with_restarts(&mut self) -> Outcome<H::Error> {
         self.fill();
         let mut result = self.first_run().await;
-        let outcome = loop {
+        loop {
             self.driver.cancel();
             let _ended = self.drive(FOLLOW_UP_TIMEOUT_MIN).await;
             let failure = match result {
@@ -147,15 +144,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             self.host.pause(longest).await;
             self.guesses.forget();
             result = self.transact(primary, None).await;
-        };
-        let outcome = match outcome {
-            Outcome::Failed(failure) => {
-                self.look_for_locks(&failure).await;
-                Outcome::Failed(self.explain(failure))
-            }
-            outcome => outcome,
-        };
-        BatchEnd { members: self.members, outcome, copied_bytes: self.guesses.bytes() }
+        }
     }
 
     async fn first_run(&mut self) -> Result<(), Interruption<H::Error>> {
@@ -183,6 +172,9 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             if is_same_read && evaluation.writes.is_empty() {
                 return Ok(());
             }
+        }
+        while self.drop_abandoned_calls() {
+            evaluation = self.evaluate().await?;
         }
         if evaluation.keys.is_empty() || self.apply(&evaluation).await? {
             return Ok(());
@@ -255,8 +247,8 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         let mut evaluation = self.lock(&primary, rehearsal).await?;
         let mut drafts = Drafts::new(primary);
         let mut is_late = false;
-        // Each repetition has locked a further key.
-        while self.replace(&mut drafts, &evaluation).await? {
+        // Each repetition has locked a further key, or has fewer calls.
+        while self.replace(&mut drafts, &evaluation).await? || self.drop_abandoned_calls() {
             if is_late {
                 return Err(Failure::Expired.into());
             }
@@ -267,6 +259,15 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         }
         self.driver.commit(drafts.remaining(evaluation));
         self.drive(CONFIRMATION_TIMEOUT_MIN).await.map(drop).map_err(Interruption::from)
+    }
+
+    /// Fails the calls whose libraries may have sent them again. Returns whether there were any.
+    fn drop_abandoned_calls(&mut self) -> bool {
+        let count = self.members.len();
+        for abandoned in self.members.extract_if(.., |member| self.host.is_abandoned(&member.call)) {
+            self.host.finish(abandoned.call.ticket, Outcome::Failed(Failure::Expired));
+        }
+        self.members.len() < count
     }
 
     /// The key of the queue, unless a rehearsal has not used it. Under contention even an unused one, so that
@@ -317,7 +318,6 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             // The size may follow from a wrong guess, so the keys are locked before it is reported.
             due.iter_mut().for_each(|replacement| replacement.writes.clear());
         }
-        self.driver.expect_keys(self.guesses.image_bytes() / BYTES_PER_KEY);
         self.driver.replace(due.clone());
         let mut is_wrong = false;
         for (mut replacement, verdict) in due.into_iter().zip(self.drive(FOLLOW_UP_TIMEOUT_MIN).await?) {
@@ -378,24 +378,30 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             keys: evaluation.keys.clone(),
             has_undeclared: evaluation.keys.iter().any(|key| !declared.contains(key)),
             has_written: !evaluation.writes.is_empty(),
+            image_bytes: self.guesses.image_bytes(),
         };
         Ok(evaluation)
     }
 
     /// Replaces a guess with an image that a quorum has decided.
     fn adopt(&mut self, key: &Key, image: &Image) -> Result<(), Failure<H::Error>> {
-        if self.guesses.adopt(key, image) { Ok(()) } else { Err(Failure::Expired) }
+        if !self.guesses.adopt(key, image) {
+            return Err(Failure::Expired);
+        }
+        self.guesses.reserve(self.host)
     }
 
     /// Sends requests until the driver has replies, or the run ends.
     async fn drive(&mut self, timeout_min: Duration) -> Result<Vec<Reply>, Ending<H::Error>> {
+        let value_bytes = self.guesses.image_bytes().max(self.precedent.image_bytes);
+        let transfer_time = TIME_PER_MIB * (value_bytes >> 20) as u32;
+        self.driver.expect_keys(value_bytes / BYTES_PER_KEY);
         loop {
             let parts = match self.driver.step() {
                 Step::Send(parts) => parts,
                 Step::Staged(replies) => return Ok(replies),
                 Step::Ended(ending) => return Err(ending),
             };
-            let transfer_time = TIME_PER_MIB * (self.guesses.image_bytes() >> 20) as u32;
             let timeout = self.driver.timeout(self.time_left().max(timeout_min) + transfer_time);
             self.driver.record(self.host.send(parts, timeout).await);
         }

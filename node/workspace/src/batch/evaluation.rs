@@ -102,7 +102,7 @@ impl<H: Host> Evaluator<'_, H> {
                 Evaluated::Completed(fork) => Some(*fork),
                 Evaluated::Undone => None,
                 Evaluated::Slow => {
-                    self.host.separate(call);
+                    self.host.separate(call, 0);
                     continue;
                 }
                 Evaluated::Gone => continue,

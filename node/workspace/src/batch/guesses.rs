@@ -90,6 +90,11 @@ impl Guesses {
         self.image_bytes
     }
 
+    /// Reserves the memory of the copies and their pages.
+    pub fn reserve<H: Host>(&self, host: &H) -> Result<(), Failure<H::Error>> {
+        if host.try_reserve_memory(self.bytes()) { Ok(()) } else { Err(Failure::NoMemory) }
+    }
+
     /// Forgets all copies and locks, so that the keys are peeked at again.
     pub fn forget(&mut self) {
         self.snapshot.sources.clear();
@@ -136,6 +141,7 @@ impl Guesses {
             if self.image_bytes > REPLY_BYTES_MAX {
                 return Err(Failure::TooLarge(Limit::ReplyBytes));
             }
+            self.reserve(host)?;
         }
         Ok(())
     }
@@ -159,6 +165,7 @@ impl Guesses {
         if self.page_bytes > PAGE_BYTES_MAX {
             return Err(LoadError::Failed(Failure::TooLarge(Limit::ReplyBytes)));
         }
+        self.reserve(host).map_err(LoadError::Failed)?;
         for wave in steps.chunks(WAVE_MAX) {
             let parts = wave.iter().map(|(key, step)| part(key, PieceCommand::Load(step.clone()))).collect();
             for ((key, step), result) in wave.iter().zip(host.send(parts, LOAD_TIMEOUT).await) {

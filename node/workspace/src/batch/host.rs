@@ -55,6 +55,8 @@ pub enum Failure<E> {
     Locked,
     /// Its deadline passed for another reason.
     Expired,
+    /// The copies of other batches left no room for its own.
+    NoMemory,
     /// It exceeds a limit of transactions.
     TooLarge(Limit),
     /// A replica rejected one of its writes.
@@ -114,9 +116,22 @@ pub trait Host {
     /// Waits for a random time of at most `longest`.
     async fn pause(&self, longest: Duration);
 
+    /// Raises the batch's reservation of memory to `bytes`, unless it would have to wait.
+    fn try_reserve_memory(&self, bytes: usize) -> bool;
+
+    /// Releases the reservation, and waits for one of `bytes`. Returns whether it has succeeded in time.
+    async fn await_memory(&self, bytes: usize, timeout: Duration) -> bool;
+
+    /// Releases the reservation.
+    fn release_memory(&self);
+
+    /// Whether a call is overdue, and its client has left.
+    fn is_abandoned(&self, call: &Call<Self::Ticket>) -> bool;
+
     /// Ends a call.
     fn finish(&self, ticket: Self::Ticket, outcome: Outcome<Self::Error>);
 
-    /// Starts [`run_alone`](super::run_alone) for a call that has had no effect.
-    fn separate(&self, call: Call<Self::Ticket>);
+    /// Starts [`run_alone`](super::run_alone) for a call that has had no effect, once it has a reservation of
+    /// `expected_bytes`.
+    fn separate(&self, call: Call<Self::Ticket>, expected_bytes: usize);
 }

@@ -9,7 +9,6 @@ use super::evaluation::Member;
 use super::homes::Homes;
 use super::host::{Call, ErrorClass, Failure, Host, Outcome};
 use anser_model::Key;
-use anser_proto::transaction::REPLY_BYTES_MAX;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -109,15 +108,12 @@ impl<S: Clone + Ord, T> Turn<S, T> {
             let (postponed, included): (Vec<_>, _) = members.into_iter().partition(|it| it.is_postponed);
             self.end_batch(postponed);
             let may_succeed_alone = self.may_succeed_alone(host, &outcome, &included);
-            // Each call that runs alone makes its own copies, so large ones must take turns.
-            let are_large = copied_bytes.saturating_mul(included.len()) > REPLY_BYTES_MAX;
             for Member { call, .. } in included {
-                if !may_succeed_alone {
-                    host.finish(call.ticket, outcome.clone());
-                } else if are_large {
-                    Box::pin(run_alone(host, call)).await;
+                if may_succeed_alone {
+                    // Each call makes its own copies, so large ones must take turns.
+                    host.separate(call, copied_bytes);
                 } else {
-                    host.separate(call);
+                    host.finish(call.ticket, outcome.clone());
                 }
             }
         }
@@ -133,7 +129,7 @@ impl<S: Clone + Ord, T> Turn<S, T> {
         let Outcome::Failed(failure) = outcome else { return false };
         match failure {
             Failure::TooLarge(_) | Failure::Rejected(_) | Failure::LostPage => true,
-            Failure::Locked | Failure::Expired => false,
+            Failure::Locked | Failure::Expired | Failure::NoMemory => false,
             Failure::Request(error) => match host.classify(error) {
                 ErrorClass::OfOneCall => true,
                 ErrorClass::OfOneKey => self.has_unshared_key(members),

@@ -303,7 +303,8 @@ fn calls_of_a_batch_with_large_copies_run_alone_in_turn() {
     }
     gateway.run(&["block EXISTS a b c", "block EXISTS a d e f"]);
     assert_eq!(gateway.replies(), integers([2, 3]));
-    assert_eq!(gateway.separations.get(), 0);
+    let expected_bytes = gateway.separations.take();
+    assert!(matches!(expected_bytes[..], [(70_000_000..), (70_000_000..)]), "{expected_bytes:?}");
 }
 
 #[test]
@@ -314,4 +315,66 @@ fn small_command_on_a_large_value_gets_time_to_replicate_it() {
     gateway.delays.set(Some(("replace b", 6000)));
     gateway.run(&["block INCR a; EXPIRE b 999"]);
     assert_eq!(gateway.requests(), ["lock a", "replace b", "commit a"]);
+}
+
+#[test]
+fn large_primary_gets_a_long_lease_after_its_rehearsal_or_its_previous_batch() {
+    let gateway = Gateway::default();
+    gateway.replica_bytes_max.set(16 << 20);
+    gateway.plain("SETRANGE a 1999999 x");
+    gateway.run(&["EXPIRE a 999; INCR b"]);
+    assert_eq!(gateway.leases_ms.take(), [1000, 1000]);
+    gateway.arrives_during.set(Some(("commit a", "block EXPIRE a 999; INCR b")));
+    gateway.run(&["block EXPIRE a 999; INCR b"]);
+    assert_eq!(gateway.leases_ms.take(), [250, 1000, 1000, 1000]);
+}
+
+#[test]
+fn batch_releases_its_locks_before_it_waits_for_memory() {
+    for has_stale_peeks in [false, true] {
+        let gateway = Gateway::default();
+        if has_stale_peeks {
+            gateway.freeze_peeks();
+        }
+        gateway.plain("SETRANGE b 900 x");
+        gateway.free_bytes.set(Some(500));
+        gateway.run(&["block INCR a; APPEND b y"]);
+        let released = if has_stale_peeks { "replace b; release a, release b" } else { "release a" };
+        let requests = gateway.requests().join("; ");
+        assert!(requests.starts_with(&format!("lock a; {released}; await memory; lock a")), "{requests}");
+        assert_eq!(gateway.replies(), integers([902]));
+        assert_eq!(gateway.plain("GET a"), Frame::bulk("1"));
+        assert_eq!(gateway.reserved_bytes.get(), 0);
+    }
+}
+
+#[test]
+fn pages_need_memory_too() {
+    let gateway = Gateway::default();
+    gateway.fill_paged("jobs", 1000);
+    gateway.free_bytes.set(Some(1000));
+    gateway.run(&["LRANGE jobs 0 -1; LLEN jobs"]);
+    assert_eq!(gateway.requests()[0], "await memory");
+    assert_eq!(gateway.replies(), integers([1000]));
+}
+
+#[test]
+fn evaluation_after_a_wait_for_memory_has_the_current_time() {
+    let gateway = Gateway::default();
+    gateway.plain("SETRANGE b 900 x");
+    gateway.free_bytes.set(Some(500));
+    gateway.run(&["PEXPIRE b 1000"]);
+    assert_eq!(gateway.requests(), ["await memory", "apply b"]);
+    assert_eq!(gateway.plain("PTTL b"), Frame::Integer(1000));
+}
+
+#[test]
+fn abandoned_call_has_no_effect_and_fails_no_other() {
+    for call in ["INCR b", "block INCR a; INCR b"] {
+        let gateway = Gateway::default();
+        gateway.abandoned.set(Some(1));
+        gateway.run(&[call; 3]);
+        assert_eq!(gateway.outcomes(), [CONFIRMED, Outcome::Failed(Failure::Expired), CONFIRMED]);
+        assert_eq!(gateway.plain("GET b"), Frame::bulk("2"));
+    }
 }

@@ -28,6 +28,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 const EVALUATION_US_MAX: u64 = 200;
 /// The longest evaluation on keys that expire. It outlasts their nearest expiry times.
 const SCRIPT_US_MAX: u64 = 4000;
+/// The longest wait for memory. It outlasts those expiry times too.
+const MEMORY_WAIT_MAX: Duration = Duration::from_millis(20);
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -105,7 +107,7 @@ impl Process {
         match self.queues.add((), call) {
             Ok(None) => {}
             Ok(Some(turn)) => self.tasks.push(Box::pin(async move { turn.serve(&gateway).await })),
-            Err(call) => gateway.separate(call),
+            Err(call) => gateway.separate(call, 0),
         }
     }
 
@@ -263,6 +265,21 @@ impl Host for Gateway {
         sleep(&self.wiring, us).await;
     }
 
+    fn try_reserve_memory(&self, _bytes: usize) -> bool {
+        !self.wiring.borrow_mut().mishap()
+    }
+
+    async fn await_memory(&self, _bytes: usize, timeout: Duration) -> bool {
+        self.pause(timeout.min(MEMORY_WAIT_MAX)).await;
+        timeout >= MEMORY_WAIT_MAX
+    }
+
+    fn release_memory(&self) {}
+
+    fn is_abandoned(&self, _: &Call<Ticket>) -> bool {
+        self.wiring.borrow_mut().mishap()
+    }
+
     fn finish(&self, ticket: Ticket, outcome: Outcome<OpError>) {
         let fate = match outcome {
             Outcome::Confirmed => Fate::Confirmed(self.wiring.borrow().at),
@@ -275,7 +292,7 @@ impl Host for Gateway {
         self.history(&ticket).fate = fate;
     }
 
-    fn separate(&self, call: Call<Ticket>) {
+    fn separate(&self, call: Call<Ticket>, _expected_bytes: usize) {
         self.separated.borrow_mut().push(call);
     }
 }

@@ -34,6 +34,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let needs_locks = needs_locks(plan);
     let submission = Submission {
         caller: session.caller()?,
+        ending: session.ending.clone(),
+        is_repeated: plan.overdue_since.is_some(),
         keyspace: session.keyspace()?,
         limits: session.service.limits.workspace,
         shared_run_max: session.service.limits.shared_run_max,
@@ -112,10 +114,6 @@ async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Ve
 async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> {
     // The requests of the batch may carry the login of another connection.
     plan.session.check_transaction()?;
-    // A library that has given up may send the block again.
-    if plan.overdue_since.is_some() && plan.session.ending.is_cancelled() {
-        return Err(StoreError::Locked.into());
-    }
     if has_watched_change(plan, fork).map_err(failure_of)? {
         return Ok(Verdict::WatchFailed);
     }
@@ -181,6 +179,7 @@ fn failure_of_batch(failure: batch::Failure<StoreError>) -> Failure {
         batch::Failure::Rejected(why) => return why.into(),
         batch::Failure::Locked => StoreError::Locked,
         batch::Failure::Expired => StoreError::WaitedTooLong,
+        batch::Failure::NoMemory => StoreError::Overloaded,
         batch::Failure::TooLarge(limit) => return Failure::TooLarge(limit),
         batch::Failure::LostPage => StoreError::lost_page(),
         // The request may have left an intent, which is never committed.

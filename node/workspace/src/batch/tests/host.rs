@@ -19,6 +19,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 const NOW_MS: u64 = 1_000_000;
+const MEMORY_WAIT_MS: u64 = 1500;
 const VALUE_BYTES_MAX: usize = 1000;
 const SIZES: PageSizes =
     PageSizes { unpaged_bytes: 2000, edits_bytes: usize::MAX, backlog_bytes: usize::MAX, page_bytes: 200 };
@@ -43,8 +44,15 @@ pub struct Gateway {
     pub unavailable: Cell<Option<&'static str>>,
     /// A request, and the milliseconds that it takes once. Its reply is lost if that exceeds its timeout.
     pub delays: Cell<Option<(&'static str, u64)>>,
-    /// The number of calls that were started outside their queue.
-    pub separations: Cell<usize>,
+    /// The expected bytes of each call that was started outside its queue.
+    pub separations: RefCell<Vec<usize>>,
+    /// The memory that a batch gets without a wait, if that is limited.
+    pub free_bytes: Cell<Option<usize>>,
+    pub reserved_bytes: Cell<usize>,
+    /// The lease of each request for a lock, in milliseconds.
+    pub leases_ms: RefCell<Vec<u64>>,
+    /// The number of the call whose client has left.
+    pub abandoned: Cell<Option<usize>>,
     /// The number of peeks so far.
     pub peeks: Cell<usize>,
     registers: RefCell<BTreeMap<Key, Register>>,
@@ -187,6 +195,11 @@ impl Gateway {
         self.propose(&key(name), vec![PageCommand::Install { flush: frozen.flush, tree }.into()]).unwrap();
     }
 
+    fn advance_wall_clocks(&self, ms: u64) {
+        self.clock_ahead_ms.update(|ahead_ms| ahead_ms + ms);
+        self.replicas_ahead_ms.update(|ahead_ms| ahead_ms + ms);
+    }
+
     fn request_id(&self) -> RequestId {
         self.last_seq.update(|seq| seq + 1);
         RequestId { writer: 1, seq: self.last_seq.get() }
@@ -207,6 +220,7 @@ impl Gateway {
         };
         let rid = self.request_id();
         let requests = [Request { rid, issued: Hlc(clock.0 + rid.seq), retry: false, commands }];
+        self.leases_ms.borrow_mut().extend(requests[0].new_claim().map(|claim| claim.lease_ms));
         let pages = self.pages.borrow();
         let paging = Paging { sizes: Some(SIZES), pages: &pages };
         let mut registers = self.registers.borrow_mut();
@@ -320,8 +334,7 @@ impl Host for Gateway {
             if Duration::from_millis(ms) > timeout {
                 self.loses_reply_to.set(Some(delayed));
             }
-            self.clock_ahead_ms.update(|ahead_ms| ahead_ms + ms);
-            self.replicas_ahead_ms.update(|ahead_ms| ahead_ms + ms);
+            self.advance_wall_clocks(ms);
         }
         let is_lost = self.loses_reply_to.get() == Some(&names) && self.loses_reply_to.take().is_some();
         self.requests.borrow_mut().extend(Some(names).filter(|names| !names.is_empty()));
@@ -347,12 +360,31 @@ impl Host for Gateway {
         self.tick.update(|tick| tick.plus_us(longest.as_micros() as u64));
     }
 
+    fn try_reserve_memory(&self, bytes: usize) -> bool {
+        bytes <= self.reserved_bytes.get() || self.free_bytes.get().is_none_or(|free| bytes <= free)
+    }
+
+    async fn await_memory(&self, bytes: usize, _timeout: Duration) -> bool {
+        self.requests.borrow_mut().push("await memory".to_owned());
+        self.advance_wall_clocks(MEMORY_WAIT_MS);
+        self.reserved_bytes.set(bytes);
+        true
+    }
+
+    fn release_memory(&self) {
+        self.reserved_bytes.set(0);
+    }
+
+    fn is_abandoned(&self, call: &Call<Ticket>) -> bool {
+        self.abandoned.get() == Some(call.ticket.0)
+    }
+
     fn finish(&self, Ticket(number, _): Ticket, outcome: Outcome<()>) {
         assert_eq!(self.results.borrow_mut()[number].1.replace(outcome), None, "a call ends once");
     }
 
-    fn separate(&self, call: Call<Ticket>) {
-        self.separations.update(|count| count + 1);
+    fn separate(&self, call: Call<Ticket>, expected_bytes: usize) {
+        self.separations.borrow_mut().push(expected_bytes);
         self.separated.borrow_mut().push(call);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::replicas::Replicas;
 use super::{Client, Setup, is_error, request};
+use crate::config::Config;
 use crate::redis::connection::Connection;
 use crate::redis::session::{Service, Session};
 use crate::store::fake::{self, reply};
@@ -104,7 +105,9 @@ fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
             None
         }
     };
-    fake::run(coordinator, async |store, caller, fake| {
+    // Several transactions are admitted at once.
+    let config = Config { requests_max: 64, ..fake::config() };
+    fake::run_with(config, coordinator, async |store, caller, fake| {
         let mut record = fake::record();
         record.linearizable.insert(KeyspaceId(1));
         fake.join(record);
@@ -323,6 +326,8 @@ fn overdue_block_has_no_effect_once_its_client_has_left() {
         }
         producer.stream.shutdown().await.unwrap();
         assert!(remaining_output(producer).await.contains("nothing was changed"));
+        // The batch releases its keys after that reply, and these replicas let no command wait for a lock.
+        sleep(Duration::from_secs(2)).await;
         assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
     });
 }
@@ -352,5 +357,56 @@ fn block_does_not_fail_because_its_predecessor_has_waited_for_locks() {
             }
             assert_eq!(client.read().await, Frame::Array(vec![Frame::Integer(count); 2]));
         }
+    });
+}
+
+#[test]
+fn slow_block_commits_after_its_deadline_only_if_its_client_waits() {
+    for (has_left, length) in [(false, 3), (true, 2)] {
+        run(async |producer, other, _| {
+            other.run("SETRANGE a 9999999 x").await;
+            // The block is evaluated after its lock and a peek. The lock of `jobs` is then slow.
+            producer.fake.delay.set(Duration::from_millis(100));
+            send(producer, "MULTI\nEXPIRE a 999\nRPUSH jobs c\nEXEC\n").await;
+            sleep(Duration::from_millis(150)).await;
+            producer.fake.is_holding.set(true);
+            sleep(Duration::from_secs(5)).await;
+            if has_left {
+                producer.stream.shutdown().await.unwrap();
+            }
+            sleep(Duration::from_secs(1)).await;
+            producer.fake.release();
+            sleep(Duration::from_secs(2)).await;
+            assert_eq!(other.run("LLEN jobs").await, Frame::Integer(length));
+        });
+    }
+}
+
+#[test]
+fn later_input_does_not_prolong_the_wait_of_commands_behind_a_failing_block() {
+    run(async |client, other, outage| {
+        outage.fail_locks(Onset::LostRequest, 50);
+        send(client, "MULTI\nINCR a\nINCR b\nEXEC\nPING\nINCR old\n").await;
+        sleep(Duration::from_millis(3500)).await;
+        send(client, "PING\n").await;
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(other.run("EXISTS old").await, Frame::Integer(0));
+    });
+}
+
+#[test]
+fn blocks_whose_copies_exceed_the_budget_together_take_turns() {
+    run(async |first, second, _| {
+        for key in 0..8 {
+            first.run(&format!("SETRANGE {key} 13999999 x")).await;
+        }
+        first.fake.delay.set(Duration::from_millis(100));
+        let sent = Instant::now();
+        let time = async |client: &mut Client<'_>, line| {
+            assert_eq!(client.exec([request(line)]).await, Frame::Array(vec![Frame::Integer(4)]));
+            sent.elapsed()
+        };
+        let (one, other) = tokio::join!(time(first, "EXISTS 0 1 2 3"), time(second, "EXISTS 4 5 6 7"));
+        assert!(one.abs_diff(other) >= Duration::from_millis(300), "{one:?} and {other:?}");
     });
 }
