@@ -154,6 +154,12 @@ pub(super) fn observe_rebuilding_replica(view: &mut View<'_>, n: usize, envelope
         {
             view.recorder.sometimes(Situation::WriteAtRebuild);
         }
+        // A handoff also reads the keyspaces that are not under test, where the node may be no replica.
+        if matches!(envelope.body, Body::Replicated(ReplicaReply::Range { .. }))
+            && view.oracle.may_hold_hints(n, partition, envelope.ring_version)
+        {
+            return;
+        }
         let result = rebuilding_replicas_are_silent::check(envelope);
         view.recorder.verify(Invariant::RebuildingReplicasAreSilent, result);
     }

@@ -145,6 +145,15 @@ impl Oracle {
         self.lost[node].contains_key(&partition) && self.rings.at(epoch).is_none_or(holds_all)
     }
 
+    /// Whether a node is outside a partition's replica sets in any keyspace, also one that is not under test.
+    pub fn may_hold_hints(&self, node: usize, partition: PartitionId, epoch: RingVersion) -> bool {
+        let Some(record) = self.rings.at(epoch) else { return false };
+        record.keyspaces.iter().any(|keyspace| {
+            let mut sites = record.replica_sets(&keyspace.replicas, partition).flatten();
+            sites.all(|site| site.node != self.ids[node])
+        })
+    }
+
     /// Whether a node that was removed as dead is still in a replica set, or may yet be removed. Its replicas
     /// are as good as lost until they have moved.
     pub(super) fn lacks_removed_replicas(&self) -> bool {
