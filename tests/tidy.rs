@@ -22,11 +22,11 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
     ("anser-client", &["anser-model", "anser-proto", "anser-quic"]),
     ("anser-issuer", &["anser-model", "anser-proto", "anser-quic"]),
     ("anser-resp", &["anser-model"]),
-    ("anser-workspace", &["anser-model", "anser-proto", "anser-resp"]),
-    ("anser-script", &["anser-model", "anser-resp", "anser-workspace"]),
+    ("anser-evaluator", &["anser-model", "anser-proto", "anser-resp"]),
+    ("anser-script", &["anser-model", "anser-resp", "anser-evaluator"]),
     (
         "anser-gateway",
-        &["anser-model", "anser-proto", "anser-quic", "anser-resp", "anser-script", "anser-workspace"],
+        &["anser-model", "anser-proto", "anser-quic", "anser-resp", "anser-script", "anser-evaluator"],
     ),
     ("anser-machine", &["anser-model", "anser-proto"]),
     ("anser-storage", &["anser-model", "anser-machine"]),
@@ -52,7 +52,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "anser-syncer",
             "anser-hints",
             "anser-resp",
-            "anser-workspace",
+            "anser-evaluator",
         ],
     ),
     (

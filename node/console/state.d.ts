@@ -1,4 +1,4 @@
-// The document at `/console/state`, which `node/src/http/console` and `node/src/runtime/status/console` build.
+// The document at `/console/state`, which `node/server/src/http/console` and `node/server/src/runtime/status/console` build.
 
 /** Absent, replicated, moving, under-replicated, without a quorum, or offline. */
 export type Health = "-" | "r" | "m" | "u" | "q" | "o";

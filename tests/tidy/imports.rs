@@ -71,7 +71,7 @@ impl Library {
         let mut pending = vec![Path::new()];
         while let Some(path) = pending.pop() {
             let stem = if path.is_empty() { "lib".to_owned() } else { path.join("/") };
-            let text = read(&format!("{stem}.rs")).or_else(|| read(&format!("{stem}/mod.rs")));
+            let text = read(&format!("{stem}.rs"));
             let module = Module::parse(&text.unwrap_or_else(|| panic!("the module {stem} has no file")));
             pending.extend(module.children.iter().map(|child| join(&path, child)));
             modules.insert(path, module);
@@ -256,7 +256,7 @@ mod tests {
             ("lib.rs", "mod a; mod b; mod c; pub use a::{inner::Item, Old as New, *}; struct Root;"),
             ("a.rs", "mod inner; use crate::b::B; pub struct Globbed;"),
             ("a/inner.rs", ""),
-            ("b/mod.rs", "mod x; mod y; use x::X; pub struct B;"),
+            ("b.rs", "mod x; mod y; use x::X; pub struct B;"),
             ("b/x.rs", "use super::y::Y;"),
             ("b/y.rs", ""),
             ("c.rs", "use crate::a::A;"),
@@ -270,18 +270,18 @@ mod tests {
 
     #[test]
     fn cycles_are_found_through_every_kind_of_path() {
-        assert!(has_cycle("b/mod.rs", "fn f() { crate::a::g() }"));
-        assert!(has_cycle("b/mod.rs", "use crate::{\n    b::{y::{self, Y}},\n    a::Z,\n};"));
-        assert!(has_cycle("b/mod.rs", "use super::a::Z;"));
-        assert!(has_cycle("b/mod.rs", "use crate::c::C;"));
+        assert!(has_cycle("b.rs", "fn f() { crate::a::g() }"));
+        assert!(has_cycle("b.rs", "use crate::{\n    b::{y::{self, Y}},\n    a::Z,\n};"));
+        assert!(has_cycle("b.rs", "use super::a::Z;"));
+        assert!(has_cycle("b.rs", "use crate::c::C;"));
         assert!(has_cycle("b/y.rs", "use super::super::{Root, a};"));
     }
 
     #[test]
     fn re_exports_hide_no_cycle() {
-        assert!(has_cycle("b/mod.rs", "use crate::Item;"));
-        assert!(has_cycle("b/mod.rs", "use crate::New;"));
-        assert!(has_cycle("b/mod.rs", "use crate::Globbed;"));
+        assert!(has_cycle("b.rs", "use crate::Item;"));
+        assert!(has_cycle("b.rs", "use crate::New;"));
+        assert!(has_cycle("b.rs", "use crate::Globbed;"));
     }
 
     #[test]

@@ -4,8 +4,8 @@
 //! its memory limit bounds. Once a run is stopped every check fails, so `pcall` cannot continue it.
 
 use crate::cache::SOURCE_BYTES_MAX;
+use anser_evaluator::Halt;
 use anser_resp::ErrorReply;
-use anser_workspace::Halt;
 use mlua::Lua;
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! The input and the result of a run.
 
 use crate::cache::Script;
+use anser_evaluator::Workspace;
 use anser_model::ring::Permission;
 use anser_resp::{ErrorReply, Frame, Publication};
-use anser_workspace::Workspace;
 use bytes::Bytes;
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Lua 5.1 scripts, in a sandbox.
 //!
 //! A run is a pure function: it executes the script's commands in a fork of a
-//! [`Workspace`](anser_workspace::Workspace), and returns the reply and that fork. A run can therefore be
+//! [`Workspace`](anser_evaluator::Workspace), and returns the reply and that fork. A run can therefore be
 //! stopped or repeated at any point.
 //!
 //! Invariant: every run ends within its [`Limits`], and leaves nothing that another run can observe.

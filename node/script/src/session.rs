@@ -6,9 +6,9 @@
 use crate::budget::{Limits, Stop};
 use crate::invocation::{Invocation, Outcome, ServerInfo};
 use crate::json;
+use anser_evaluator::{Refusal, Step, Workspace};
 use anser_model::ring::Permission;
 use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, Protocol, Publication, Spec};
-use anser_workspace::{Refusal, Step, Workspace};
 use bytes::Bytes;
 use std::sync::Arc;
 

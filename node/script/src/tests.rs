@@ -7,11 +7,11 @@ mod patterns;
 mod transcript;
 
 use crate::{Invocation, Limits, LoadError, Scripts, ServerInfo, Stop};
+use anser_evaluator::{Snapshot, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, Entry, Environment, Reply, Revision, execute};
 use anser_model::ring::Permission;
 use anser_resp::{Frame, Protocol};
-use anser_workspace::{Snapshot, Workspace};
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +72,7 @@ impl Client {
     fn workspace(&self) -> Workspace {
         let mut snapshot = Snapshot::default();
         snapshot.add_copy(Key::new("k").unwrap(), self.entry.clone());
-        Workspace::new(&snapshot, self.environment, anser_workspace::Limits::default())
+        Workspace::new(&snapshot, self.environment, anser_evaluator::Limits::default())
     }
 
     fn invocation(&self, source: &str, arguments: &[&str]) -> Result<Invocation, LoadError> {

@@ -4,9 +4,9 @@
 
 use crate::cause::Cause;
 use crate::store::StoreError;
+pub(crate) use anser_evaluator::REPLY_BYTES_MAX;
+use anser_evaluator::Refusal;
 use anser_resp::{ErrorClass, Frame};
-pub(crate) use anser_workspace::REPLY_BYTES_MAX;
-use anser_workspace::Refusal;
 
 /// A connection closes beyond this size of unread output, if it is a subscriber or has stopped reading.
 pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;

@@ -6,6 +6,8 @@ use super::requests::{Wiring, send_all, sleep};
 use crate::oracle::ledgers::{CallHistory, Fate, LEDGERS, ledger_key};
 use crate::recorder::Situation;
 use crate::rng::SimRng;
+use anser_evaluator::batch::{Call, ErrorClass, Evaluated, Host, Outcome, Queues, run_alone};
+use anser_evaluator::{Limits, Workspace};
 use anser_machine::Now;
 use anser_model::operation::{
     Command, Environment, Expiry, KeyCommand, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
@@ -14,8 +16,6 @@ use anser_model::{Hlc, KeyspaceName};
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::transaction::{Driver, Part, PartError};
 use anser_proto::{Tick, Version};
-use anser_workspace::batch::{Call, ErrorClass, Evaluated, Host, Outcome, Queues, run_alone};
-use anser_workspace::{Limits, Workspace};
 use std::cell::{RefCell, RefMut};
 use std::pin::Pin;
 use std::rc::Rc;

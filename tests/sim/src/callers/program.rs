@@ -3,9 +3,9 @@
 use super::script::Script;
 use crate::oracle::ledgers::{LEDGERS, Visit, ledger_key};
 use crate::rng::SimRng;
+use anser_evaluator::{Halt, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, End, ListCommand, Reply};
-use anser_workspace::{Halt, Workspace};
 
 /// Most steps of a program.
 const STEPS_MAX: usize = 3;

@@ -2,9 +2,9 @@
 
 use crate::oracle::expiring::{Content, DISTANT_MS, KeyUse};
 use crate::rng::SimRng;
+use anser_evaluator::{Halt, Step, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
-use anser_workspace::{Halt, Step, Workspace};
 use bytes::Bytes;
 
 /// Most random commands of a script.

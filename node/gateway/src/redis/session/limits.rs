@@ -5,7 +5,7 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    pub(crate) workspace: anser_workspace::Limits,
+    pub(crate) workspace: anser_evaluator::Limits,
     /// The number of commands between `MULTI` and `EXEC`.
     pub(crate) queued_max: usize,
     /// Their memory.
@@ -26,7 +26,7 @@ pub(crate) struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            workspace: anser_workspace::Limits::default(),
+            workspace: anser_evaluator::Limits::default(),
             queued_max: 100_000,
             queued_bytes_max: 64 << 20,
             request_commands_max: COMMANDS_MAX,

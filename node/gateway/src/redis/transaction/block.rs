@@ -18,9 +18,9 @@ use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, Watched};
 use crate::store::StoreError;
+use anser_evaluator::{Refusal, Step};
 use anser_model::Key;
 use anser_resp::{Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction};
-use anser_workspace::{Refusal, Step};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Commits a plan as one call of a [batch](anser_workspace::batch), in a linearizable keyspace.
+//! Commits a plan as one call of a [batch](anser_evaluator::batch), in a linearizable keyspace.
 //!
 //! The task of the call's queue sends the requests. The call evaluates its own plan whenever that task asks,
 //! and keeps the result until it learns the outcome.
@@ -10,11 +10,11 @@ use super::plan::{Answer, Incomplete, Item, Plan, Verdict};
 use crate::redis::batches::{LOCK_WAIT, Message, Submission};
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
+use anser_evaluator::batch::{self, Evaluated, Outcome};
+use anser_evaluator::{Step, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_proto::transaction::{KeyLimits, Limit};
-use anser_workspace::batch::{self, Evaluated, Outcome};
-use anser_workspace::{Step, Workspace};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -15,10 +15,10 @@ use super::{combined, request, revision, staged};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
+use anser_evaluator::Step;
 use anser_model::Key;
 use anser_model::operation::Command;
 use anser_resp::{Compound, Frame, ScriptAction};
-use anser_workspace::Step;
 use tokio::time::Instant;
 
 /// Commits a plan whose items name only `key`.

@@ -2,11 +2,11 @@
 
 use crate::cause::Cause;
 use crate::store::StoreError;
+use anser_evaluator::Refusal;
 use anser_model::operation::Rejection;
 use anser_proto::transaction::Limit;
 use anser_resp::{ErrorClass, ErrorReply};
 use anser_script::Stop;
-use anser_workspace::Refusal;
 
 /// Why some commands have no replies. Nothing changed, except after [`StoreError::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,10 +11,10 @@ use super::plan::{Evaluation, Incomplete, Plan, Verdict};
 use crate::cause::Cause;
 use crate::redis::session::unexpected_reply;
 use crate::store::{Locks, StoreError};
+use anser_evaluator::Snapshot;
 use anser_model::Key;
 use anser_model::operation::{COLLECTION_BYTES_MAX, Command, PieceCommand, Reply};
 use anser_proto::transaction::Ending;
-use anser_workspace::Snapshot;
 use std::collections::BTreeSet;
 use tokio::time::{Instant, sleep, timeout_at};
 

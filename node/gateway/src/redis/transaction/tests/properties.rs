@@ -86,7 +86,7 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
     let real = Setup::real(is_linearizable);
     let value_bytes = VALUE_UNITS_MAX * scale;
     let is_large = scale == LARGE_SCALE;
-    let workspace = anser_workspace::Limits {
+    let workspace = anser_evaluator::Limits {
         reply_bytes_max: random.usize(400..3000) + 24 * value_bytes * usize::from(is_large),
         written_bytes_max: random.usize(200..2000) + 8 * value_bytes * usize::from(is_large),
         key_writes_max: random.usize(1..5),
