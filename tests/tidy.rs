@@ -15,7 +15,7 @@ use std::process::Command;
 use tidy::imports;
 
 /// Each workspace crate, and the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
@@ -87,7 +87,9 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "anser-node",
         ],
     ),
-    ("anser", &["anser-cli", "anser-node"]),
+    // The simulator is optional, for the tests of the feature `all-tests`.
+    ("anser", &["anser-cli", "anser-node", "anser-sim"]),
+    ("anser-features", &["anser-client", "anser-storage"]),
     ("anser-testkit", &["anser-client", "anser-node"]),
     ("anser-benches", &["anser-cli", "anser-client", "anser-node", "anser-testkit"]),
 ];
@@ -116,6 +118,7 @@ const RESERVED: [(&str, &[&str]); 11] = [
             "anser-issuer",
             "anser-node",
             "anser-cli",
+            "anser-features",
             "anser-testkit",
             "anser-benches",
         ],
@@ -227,6 +230,24 @@ fn only_the_product_sets_default_run() {
     let packages = metadata["packages"].as_array().expect("packages");
     let defaults: Vec<&str> = packages.iter().filter_map(|package| package["default_run"].as_str()).collect();
     assert_eq!(defaults, ["anser"]);
+}
+
+/// Most libraries set `doctest = false`, since rustdoc takes seconds to find that they have no examples.
+#[test]
+fn libraries_with_examples_run_their_doctests() {
+    let metadata = metadata();
+    let sources = sources();
+    let packages = metadata["packages"].as_array().expect("packages");
+    let targets = packages.iter().flat_map(|package| package["targets"].as_array().expect("targets"));
+    for library in targets.filter(|target| target["kind"][0] == "lib" && target["doctest"] == false) {
+        let src = Path::new(library["src_path"].as_str().expect("a path")).parent().expect("a directory");
+        for path in sources.iter().filter(|path| path.starts_with(src)) {
+            let text = fs::read_to_string(path).expect("a source file");
+            let fences = text.lines().filter(|line| line.contains("/// ```") || line.contains("//! ```"));
+            let has_example = fences.step_by(2).any(|opening| !opening.ends_with("```text"));
+            assert!(!has_example, "{} has an example; remove its crate's `doctest = false`", relative(path));
+        }
+    }
 }
 
 #[test]

@@ -31,8 +31,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --component clippy && rustup default 1.95
-      - run: cargo clippy --all-targets --locked -- -D warnings
-      - run: ulimit -n 10240 && cargo test --locked --no-fail-fast
+      - run: cargo clippy --workspace --exclude anser-benches --all-targets --features all-tests --locked -- -D warnings
+      - run: ulimit -n 10240 && cargo test-all --locked --no-fail-fast
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

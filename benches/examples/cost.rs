@@ -1,11 +1,9 @@
 //! Measures the host's overhead. Runs simplified puts through a coordinator and three replicas, once hosted
 //! on one arbiter and once by calling the machines directly. Prints the CPU time per put and per message.
 //!
-//! Run with `cargo run --release -p anser-host --example cost`.
+//! Run with `cargo run --release -p anser-benches --example cost`.
 
-#![allow(clippy::expect_used, clippy::indexing_slicing, missing_docs)]
-
-use actix_rt::{Arbiter, System};
+use anser_host::runtime::{Arbiter, System};
 use anser_host::{EffectSink, Factory, Handle, HostConfig, spawn};
 use anser_machine::{Count, DiskRequest, Event, Fact, Machine, Now, Outbox};
 use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, RingVersion};

@@ -1,5 +1,5 @@
 //! End-to-end tests of real clusters on this machine: processes, sockets, disks, the command line and the
-//! SDK.
+//! SDK. `cargo test-all --test cluster NAME` runs some of them. `tests/smoke` has those of `cargo test`.
 //!
 //! Each module tests one guarantee, with the clusters and workloads of `anser_testkit`. Every wait is for a
 //! condition with a deadline. Anything that the simulator can check in virtual time is tested there instead.
@@ -13,7 +13,6 @@ mod api;
 mod backup;
 mod certificate_expiry;
 mod certificates;
-mod command_line;
 mod conditional_writes;
 mod config_drift;
 mod console;
@@ -34,10 +33,8 @@ mod failure_detection;
 #[cfg(feature = "faults")]
 mod faults;
 mod first_use;
-mod graceful_shutdown;
 mod groups;
 mod healing;
-mod hinted_handoff;
 mod host_names;
 mod http_endpoints;
 mod http_hosts;
@@ -70,7 +67,6 @@ mod scrub;
 mod sdk;
 #[cfg(target_os = "linux")]
 mod service_unit;
-mod siblings;
 mod slow_requests;
 mod soak;
 mod stale_metrics;

@@ -1,6 +1,6 @@
 //! Soak test for leaks: each node's file descriptors, threads and memory stay flat over many requests.
 //!
-//! `ANSER_SOAK_REQUESTS=1000000 cargo test --test cluster -- --ignored soak` runs a million requests.
+//! `ANSER_SOAK_REQUESTS=1000000 cargo test-all --test cluster -- --ignored soak` runs a million requests.
 
 use anser_client::{Client, GetOptions, PutOptions};
 use anser_testkit::ledger::{keyspace, name, scatter};

@@ -15,7 +15,6 @@ SOURCE = ROOT / "target/mutations/source"
 BUILD_ENVIRONMENT = {
     "CARGO_TARGET_DIR": str(ROOT / "target/mutations/build"),
     "CARGO_INCREMENTAL": "1",
-    "CARGO_PROFILE_DEV_DEBUG": "0",
     "CARGO_PROFILE_RELEASE_OPT_LEVEL": "1",
     # Mutations leave unreachable code and redundant parentheses.
     "RUSTFLAGS": "--cap-lints allow",

@@ -2,7 +2,7 @@
 """Runs unmodified Redis clients against a keyspace of each mode.
 
 The Python clients are in requirements.txt. `redis-cli`, `redis-benchmark` and `ruby` come from Debian's
-packages redis-tools and ruby-redis. The Rust client is tested by `cargo test --test cluster redis`.
+packages redis-tools and ruby-redis. The Rust client is tested by `cargo test-all --test cluster redis`.
 """
 
 import subprocess

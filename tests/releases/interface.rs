@@ -3,7 +3,7 @@
 //!
 //! A release's `interface.txt` has one line per item, generated from its binary. This test generates the same
 //! list from the current build, and checks that it covers every released line. `ANSER_RELEASE=0.2.0 cargo
-//! test --test releases interface` writes the list for a new release.
+//! test-all --test releases interface` writes the list for a new release.
 
 mod api;
 mod chart;

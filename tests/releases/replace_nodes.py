@@ -82,7 +82,7 @@ def wait_for(what: str, within_s: float, condition: Callable[[], bool]) -> None:
 def build_today() -> Path:
     """Builds this checkout."""
     print("building today's anser", flush=True)
-    run("cargo", "build", "--release", "--locked", "--bin", "anser", cwd=ROOT)
+    run("cargo", "build", "--release", "--locked", "-p", "anser", cwd=ROOT)
     return ROOT / "target/release/anser"
 
 

@@ -9,7 +9,7 @@ prepare_archive transactions.tar.gz
 
 cd "$releases"
 ANSER_SAVE_BINARY=$anser ANSER_SAVE_TO=$work/cluster \
-    cargo test --test releases -- --ignored --exact transactions::save::unfinished_transactions
+    cargo test-all --test releases -- --ignored --exact transactions::save::unfinished_transactions
 
 for node in "$work"/cluster/n?; do
     "$anser" store check "$node/data"

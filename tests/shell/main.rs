@@ -9,7 +9,6 @@
 //! disk requests with their generation, and messages. It ignores batching and the order across kinds, which
 //! the host does not preserve. Effects determine all later events, so the runs diverge permanently at the
 //! first difference.
-#![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "tests")]
 
 mod bare;
 mod clients;

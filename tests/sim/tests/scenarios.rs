@@ -1,5 +1,6 @@
 //! Runs the scripts in `tests/scenarios`, which contain commands and the exact output of the production
-//! machines. `UPDATE=1 cargo test --test scenarios` rewrites the expected output.
+//! machines. `UPDATE=1 cargo test-all --test scenarios` rewrites the expected output.
+#![allow(clippy::expect_used)] // Clippy allows it only inside test functions.
 
 use anser_sim::scenario::{CommandRun, rewritten, run_script};
 use std::fs;
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 const SCENARIOS_MIN: usize = 10;
 
 fn scenarios() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let entries = fs::read_dir(directory).expect("tests/scenarios").flatten();
     let mut scenarios: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     scenarios.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
@@ -57,7 +58,7 @@ fn scenarios_match_their_expected_output() {
     let differences: Vec<String> = scenarios.iter().filter_map(|path| check(path, update)).collect();
     assert!(
         differences.is_empty(),
-        "{}\nIf the new output is correct, run `UPDATE=1 cargo test --test scenarios` and review the diff.",
+        "{}\nIf the new output is correct, run `UPDATE=1 cargo test-all --test scenarios` and review the diff.",
         differences.join("\n")
     );
     assert!(scenarios.len() >= SCENARIOS_MIN, "only {} scenarios", scenarios.len());
