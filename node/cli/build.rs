@@ -1,4 +1,4 @@
-//! Embeds the Git commit in the binary, for `anser --version`.
+//! Embeds the Git commit and the optimization level in the binary, for `src/version.rs`.
 
 use std::process::Command;
 
@@ -16,4 +16,5 @@ fn main() {
         Some(text.trim().to_owned()).filter(|text| !text.is_empty())
     });
     println!("cargo::rustc-env=ANSER_COMMIT={}", commit.unwrap_or_else(|| "unknown".to_owned()));
+    println!("cargo::rustc-env=ANSER_OPT_LEVEL={}", std::env::var("OPT_LEVEL").unwrap_or_default());
 }

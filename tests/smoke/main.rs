@@ -6,3 +6,4 @@ mod command_line;
 mod graceful_shutdown;
 mod hinted_handoff;
 mod siblings;
+mod unoptimized;

@@ -21,7 +21,7 @@ pub use layout::Layout;
 pub use ports::free_base_port;
 
 use crate::cluster::{failover_advice, init};
-use crate::{output, parse};
+use crate::{output, parse, version};
 use anser_client::{Client, HostProfile};
 use anser_model::KeyspaceName;
 use anser_node::http;
@@ -349,6 +349,7 @@ pub async fn run(args: DevArgs) -> Result<()> {
         disk_space::warn_if_low(process).await;
     }
     advise_on_failover(&cluster.layout).await;
+    version::note_if_unoptimized();
     output::line("ready")?;
     let mut poll = tokio::time::interval(POLL_INTERVAL);
     loop {

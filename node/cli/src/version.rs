@@ -1,5 +1,6 @@
-//! The text of `anser --version`.
+//! Describes this build: the text of `anser --version`, and whether it is optimized.
 
+use crate::output;
 use anser_node::disk::FORMAT;
 use anser_proto::Version;
 use std::sync::LazyLock;
@@ -15,4 +16,15 @@ pub fn long() -> &'static str {
         format!("{SHORT}\ncommit {COMMIT}\nprotocol {}\ndata format {FORMAT}", Version::NEWEST)
     });
     LONG.as_str()
+}
+
+/// Prints a note if the speed of this build would mislead.
+pub fn note_if_unoptimized() {
+    // Not `debug_assertions`, since the dev profile turns them off.
+    if matches!(env!("ANSER_OPT_LEVEL"), "0") {
+        output::note(
+            "note: this build is unoptimized; to measure performance, run `cargo build --release` and use \
+             target/release/anser",
+        );
+    }
 }

@@ -10,7 +10,7 @@ mod workload;
 pub mod zipfian;
 
 use crate::failure::{Failure, FailureKind};
-use crate::{ClientArgs, output, parse};
+use crate::{ClientArgs, output, parse, version};
 use anser_client::{KeyspaceName, Level};
 use run::Bench;
 use std::time::Duration;
@@ -91,6 +91,7 @@ impl BenchArgs {
         let client = self.client.connect().await.map_err(at)?;
         super::preflight::require_keyspace(&client, &self.keyspace).await.map_err(at)?;
         let bench = Bench::new(client, &self).map_err(at)?;
+        version::note_if_unoptimized();
         if self.load {
             bench.preload().await.map_err(at)?;
         }
