@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::parse;
 use anser_client::{Client, ClientBuilder, HostProfile, ProfileError};
+use futures_util::future::LocalBoxFuture;
 use std::path::PathBuf;
 
 /// Options common to all client commands.
@@ -24,7 +25,7 @@ impl ClientArgs {
 
     /// Connects to the profile's cluster. The caller must close the client.
     pub async fn connect(&self) -> Result<Client, Failure> {
-        Ok(ClientBuilder::from(HostProfile::from_file(self.profile_path()?)?).connect().await?)
+        Ok(connect_to(HostProfile::from_file(self.profile_path()?)?).await?)
     }
 
     /// Connects, runs `action`, and closes the client whether or not it succeeded.
@@ -53,9 +54,14 @@ impl ClientArgs {
         action: impl AsyncFnOnce(&Client, &HostProfile) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let profile = self.operator_profile()?;
-        let client = ClientBuilder::from(profile.clone()).connect().await?;
+        let client = connect_to(profile.clone()).await?;
         let result = action(&client, &profile).await;
         client.close().await;
         result
     }
+}
+
+/// Boxed, so that this large future is not part of every command's future.
+fn connect_to(profile: HostProfile) -> LocalBoxFuture<'static, anser_client::Result<Client>> {
+    Box::pin(ClientBuilder::from(profile).connect())
 }

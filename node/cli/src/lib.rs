@@ -40,6 +40,7 @@ pub use data::bench::zipfian;
 pub use data::load::fuzzing::read_csv_values;
 use data::{bench, keys, load, scan, types};
 use failure::{Failure, exit_code};
+use futures_util::future::LocalBoxFuture;
 use std::process::ExitCode;
 
 /// The top-level commands.
@@ -192,6 +193,11 @@ impl Cli {
 
 /// Runs a command on a single-threaded runtime, which is the cheapest for a client that mostly waits.
 fn on_one_thread(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    block_on(Box::pin(command))
+}
+
+/// Not generic, so that the runtime's scheduler is compiled once instead of for every command.
+fn block_on(command: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime
         .map_err(|error| Failure::bug(format!("cannot start the async runtime: {error}")))?

@@ -21,9 +21,13 @@ use anser_client::{Client, Error, Key, KeyspaceHandle, Level};
 use answer::Answer;
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use futures_util::future::{FutureExt, LocalBoxFuture};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
+
+/// The request of a typed command.
+type BoxedCall<'a> = Box<dyn FnOnce(KeyspaceHandle, Key) -> LocalBoxFuture<'a, Result<Answer, Error>> + 'a>;
 
 /// The key and the options of every typed command.
 #[derive(Debug, clap::Args)]
@@ -62,10 +66,18 @@ impl KeyArgs {
         name: &str,
         call: impl AsyncFnOnce(KeyspaceHandle, &Key) -> Result<Answer, Error>,
     ) -> Result<(), Failure> {
+        let boxed: BoxedCall<'_> = Box::new(move |keyspace: KeyspaceHandle, key: Key| {
+            async move { call(keyspace, &key).await }.boxed_local()
+        });
+        self.run_boxed(name, boxed).await
+    }
+
+    /// Not generic, so that it is compiled once instead of for every typed command.
+    async fn run_boxed(&self, name: &str, call: BoxedCall<'_>) -> Result<(), Failure> {
         let key = KeyArg::parse(&self.key).map_err(|failure| failure.at(name))?;
         let run = async |client: &Client| {
             let keyspace = client.keyspace(key.keyspace.clone()).with_level(self.consistency.or(self.w));
-            with_advice(call(keyspace.with_timeout(self.timeout), &key.key).await, client, &key).await
+            with_advice(call(keyspace.with_timeout(self.timeout), key.key.clone()).await, client, &key).await
         };
         let printed = self.client.run(run).await.and_then(|answer| answer.print(self.client.json));
         printed.map_err(|failure| failure.at(format_args!("{name} {key}")))

@@ -42,7 +42,7 @@ impl Shared {
     pub async fn execute(
         &self,
         delivery: Delivery<'_>,
-        mut request: impl FnMut(RequestId, Hlc, bool) -> ClientRequest,
+        mut request: impl FnMut(RequestId, Hlc, bool) -> ClientRequest + Send + Sync,
     ) -> Result<Outcome, OpError> {
         self.used.store(true, Ordering::Relaxed);
         let _in_flight = self.rotation.track();
@@ -85,10 +85,12 @@ impl<'a> Sending<'a> {
     }
 
     /// Performs steps until the request ends. Returns `None` if it needs new candidates instead.
+    ///
+    /// Not generic, since this large future would be compiled again for every kind of request.
     async fn run_pass(
         &mut self,
         candidates: &Candidates,
-        request: &mut impl FnMut(RequestId, Hlc, bool) -> ClientRequest,
+        request: &mut (dyn FnMut(RequestId, Hlc, bool) -> ClientRequest + Send + Sync),
     ) -> Result<Option<Outcome>, OpError> {
         let Delivery { subject, bytes, .. } = self.delivery;
         let mut overdue = Overdue::default();
