@@ -1,5 +1,9 @@
 //! Write and space amplification at several write rates, on the real engine and compactor in virtual time.
 //! Fails if compaction writes more than five bytes per byte of user data.
+//!
+//! `cargo measure amplification` takes about 20 CPU minutes. One shard, sized for a memory target of 128 MiB,
+//! loads the data and overwrites it twice with uniformly random keys. Its capacity is taken as 8 MB/s. A
+//! burst writes 2 % of the keys at that rate, and is followed by 20 idle minutes.
 
 use anser_benches::mode::Mode;
 use anser_compactor::workload::{AMPLIFICATION_MAX, Amplification, Workload};

@@ -1,7 +1,17 @@
 //! Measures `anser scan`, `backup` and `restore` on three local node processes, as ratios within one run.
 //!
-//! Run with `cargo measure backup`. Targets are printed next to the results but not enforced.
-//! `benches/methods.md` describes the method.
+//! Run with `cargo measure backup`, which needs about 10 GB of disk space. `BENCH_KEYS` sets the larger of
+//! its two sizes, by default 5,000,000 keys, and the smaller is a tenth of it. If `BENCH_SNAPSHOTS_ONLY` is
+//! set, it measures only snapshots. Targets are printed next to the results but not enforced.
+//!
+//! Values have 200 bytes, and are barely compressible. A command is timed from its start to its exit, after
+//! the nodes have become idle. A scan writes to `/dev/null`, and a backup to a synced file. Restore and
+//! `load` write the same keys into empty keyspaces. Beside a backup, a get starts every millisecond, and is
+//! timed from then.
+//!
+//! Snapshots are compared with `--no-snapshot` on a linearizable keyspace of the smaller size, as medians of
+//! five alternating turns. Their pause is the slowest of one client's consecutive puts, beside backups of a
+//! keyspace with one key.
 
 mod commands;
 mod gets;

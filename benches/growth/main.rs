@@ -1,7 +1,33 @@
 //! Finds costs that grow with the data: runs the same phases on nodes that store different amounts, and
-//! prints a column for each. Run it with `cargo measure growth`; `benches/methods.md` has the method.
+//! prints a column for each.
+//!
+//! Run with `cargo measure growth`. The default sizes need about 30 GB of disk space. A node's memory limit
+//! is 512 MiB, unless `ANSER_LIMITS_MEMORY` is set.
+//!
+//! # Phases
 //!
 //! Loads run on one cluster at a time. All clusters share the phases that mostly wait.
+//!
+//! 1. Load incompressible values, then read and check up to 100,000 random keys. `GROWTH_SIZES` lists the
+//!    keys and value bytes of each size; the default is
+//!    `1000000x100,10000000x100,100000x10000,1000000x10000`.
+//! 2. Overwrite random keys at full speed, which gives the capacity. Their number is
+//!    `GROWTH_OVERWRITE_PERCENT` of the key count, by default 10 %.
+//! 3. Overwrite at a tenth of the capacity, then stay idle, each for `GROWTH_SECONDS`, by default 60.
+//! 4. Delete `GROWTH_DELETES` keys, by default 10,000, and wait about seven minutes for tombstone GC. The
+//!    value 0 skips this phase.
+//! 5. Wait for `GROWTH_REST_SECONDS`, by default 0, then measure memory and disk use.
+//! 6. Restart twice, with a warm page cache.
+//!
+//! # Figures
+//!
+//! - A load's costs include the flushes and compactions that follow it. Those of tombstone GC include the
+//!   idle costs of its wait.
+//! - Written bytes are those of all `write` calls, so they include sled's rewrites. During tombstone GC they
+//!   also include a page of metrics every 10 s.
+//! - A node's first scrub and its idle compaction can fall into any phase. The compacted bytes show them.
+//! - One node maintains its Merkle trees, but has no peer to compare them with. `GROWTH_NODES=3` includes
+//!   anti-entropy, and measures the first node.
 
 mod settings;
 mod subject;

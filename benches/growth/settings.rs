@@ -13,7 +13,7 @@ pub struct Size {
     pub value_bytes: usize,
 }
 
-/// The sizes and phases of a run; see `benches/methods.md`.
+/// The sizes and phases of a run; see `main.rs`.
 pub struct Settings {
     pub sizes: Vec<Size>,
     /// The arguments of `anser dev`.

@@ -3,6 +3,8 @@
 //! Run with `cargo measure loopback`. The main figure is the user and system CPU time of all three
 //! servers per operation, because elapsed time says little about servers that share a machine with the
 //! client. Targets are printed next to the results but not enforced.
+//!
+//! `BENCH_OUTSTANDING` sets the number of requests in flight, by default 64.
 
 mod anser;
 

@@ -1,7 +1,36 @@
 //! Compares an available keyspace with Redis, Dynomite and Kvrocks: all stores hold the same data, and take
-//! turns at each row. Tables go to stdout, and progress to stderr.
+//! turns at each row. Markdown tables go to stdout, and progress to stderr.
 //!
-//! An error or a wrong value in a turn fails the run, but only after the tables are complete.
+//! Run with `cargo measure peers -- available`, or select rows by any part of their names:
+//! `cargo measure peers -- lone large/put`. `available/rows.rs` defines the rows. On two cores, allow two
+//! hours for four builds of Anser, most of it to load the data. The YCSB rows need 10 GB of memory for Redis
+//! and Dynomite, and 8 GB of disk space per cluster.
+//!
+//! `BENCH_STORES` chooses the stores; the default is `anser,redis,dynomite,kvrocks`. `BENCH_KEYS` limits the
+//! loaded keys. `BENCH_SECONDS` sets the duration of a turn in every row.
+//!
+//! # Method
+//!
+//! - Clients share no connection or socket, like separate processes. They all run on one thread, which can
+//!   limit Redis's get throughput.
+//! - Client strategies. Redis's client pipelines all waiting puts with one `WAIT`, and its gets on a second
+//!   connection. Dynomite's sends each key to a fixed node, and runs both with one pipelined connection per
+//!   node and with a connection for each request in flight. For 1 MB values, Redis's client also runs with
+//!   both strategies.
+//! - An outside client. In the rows of 100-byte values, `redis-benchmark` also drives every store, through
+//!   one node per turn. It does not check values, and does not make Redis wait for a replica. Ratios refer to
+//!   each peer's best client, and their range is that of the turns.
+//! - Turns. After a warm-up, the stores take five turns each. Throughput and p99 are medians. CPU time and
+//!   disk reads are per operation over all turns, so that a compaction in one turn counts. Memory is the
+//!   highest sum of the servers' peak resident sizes, without the processes that Redis forks.
+//! - Background work. A turn's CPU time lasts until its servers are idle, but its throughput ends with the
+//!   last reply. Anser gets a few empty values between its turns, so that it does not start its idle
+//!   compaction.
+//! - Memory. With the default limit, gets of 100-byte values read no SSTable, and their puts seldom flush.
+//!   The limit does not cover the page cache, so `ycsb/a` and `ycsb/b` may not read the disk. Redis and
+//!   Dynomite hold all data in memory.
+//! - Verification. Values are incompressible, and differ for each key and write. An error, or a wrong or
+//!   stale value, fails the run, but only after the tables are complete.
 
 pub mod compaction;
 mod report;

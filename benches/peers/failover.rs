@@ -2,6 +2,10 @@
 //!
 //! Each writer repeats its put until it is acknowledged, so the gap is the duration of the slowest put. That
 //! is stricter than the time without any acknowledgement: a store cannot hide stalled keys behind others.
+//!
+//! There are 64 writers, which overwrite 1,000 keys. The server is killed after 1 s, in a new cluster each
+//! time. etcd's client then turns to another member and repeats a put after 100 ms, so that it measures the
+//! election and not etcd's request timeout.
 
 use crate::etcd::Etcd;
 use crate::linearizable::Linearizable;

@@ -2,6 +2,8 @@
 //! the cost of an update grows with the size of its collection.
 //!
 //! `redis-benchmark` connects to one node, so each round uses the next one.
+//!
+//! Run with `cargo measure peers -- gateway`; `strings` or `collections` selects one half.
 
 use crate::cluster::Cluster;
 use crate::redis_benchmark::{Figures, RedisBenchmark};

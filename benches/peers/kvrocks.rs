@@ -1,7 +1,23 @@
 //! Runs Apache Kvrocks with a primary and two replicas, each of which syncs its write-ahead log.
 //!
-//! Its clients are those of [Redis](crate::redis), except that `WAIT` follows the replies to the `SET`s: in a
-//! pipeline, its reply can overtake theirs.
+//! Kvrocks (<https://kvrocks.apache.org>) serves the Redis protocol from RocksDB, so its data need not fit in
+//! memory. The benchmark is written for conda-forge's 2.14.0:
+//!
+//! ```sh
+//! micromamba create -y -p ~/kvrocks -c conda-forge kvrocks
+//! BENCH_KVROCKS=~/kvrocks/bin/kvrocks BENCH_STORES=anser,kvrocks cargo measure peers -- disk/
+//! ```
+//!
+//! - Guarantees. A put is acknowledged once the primary has synced it and `WAIT 1 0` confirms one replica. A
+//!   get reads only the primary, and can return a write that no replica has yet. Nothing replaces a failed
+//!   primary, and connections are unencrypted.
+//! - Memory. Kvrocks has no overall limit. Its block cache gets half of Anser's, and each of its up to four
+//!   memtables an eighth, at most 256 MiB. Blob files are enabled, for values from 4 KiB.
+//! - Rows. Use it for the `disk/` rows. In the load of 100-byte values it can stop answering, which ends the
+//!   run.
+//! - Clients. They are those of [Redis](crate::redis), except that `WAIT` follows the replies to the `SET`s:
+//!   in a pipeline, its reply can overtake theirs. Kvrocks runs both with one pipelined connection and with a
+//!   connection for each request in flight.
 
 use crate::program;
 use crate::redis::{Redis, Wait};

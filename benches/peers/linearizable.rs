@@ -1,4 +1,9 @@
 //! Puts and gets in a linearizable keyspace, through one SDK client with its default routing and retries.
+//!
+//! `cargo measure peers -- linearizable` compares them with etcd; `throughput` or `failover` selects one
+//! half. Both stores have three servers with default settings, sync a write on two of them, and serve
+//! linearizable reads. etcd's client uses gRPC over one unencrypted connection to the leader. A transaction
+//! is one `Txn` without conditions in etcd.
 
 use anser_benches::load::{key, value};
 use anser_benches::servers::Servers;

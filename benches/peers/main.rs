@@ -1,12 +1,11 @@
 //! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
 //! available keyspace with Redis, Dynomite and Kvrocks, and a linearizable keyspace with etcd.
 //!
-//! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its
-//! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `compaction`,
-//! `overload`, `idle` or `stutter`. Each store has three servers that sync their logs before replying, and
-//! acknowledges a put once two servers have it. Compare only ratios within one run; targets are printed but
-//! not enforced.
-//! `benches/methods.md` lists the differences between the stores.
+//! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its rows,
+//! `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `compaction`, `overload`,
+//! `idle` or `stutter`. Each part's module describes its method. Each store has three servers that sync their
+//! logs before replying, and acknowledges a put once two servers have it. Compare only ratios within one run;
+//! targets are printed but not enforced.
 
 mod available;
 mod cluster;

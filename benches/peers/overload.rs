@@ -1,9 +1,40 @@
 //! Offers Anser twice its capacity on thousands of connections, and measures its goodput, memory and
 //! recovery. Each turn measures the capacity again, since it changes as compaction sets in.
 //!
-//! The nodes and the generator run on separate CPUs. Otherwise the generator would take the nodes' CPU time
-//! as its rate grows, and requests would wait in the generator instead of the nodes. A lost write or a node
-//! that exits fails the run; a missed target does not.
+//! `cargo measure peers -- overload` takes about two minutes per scenario; `overload/get` or `put/quorum`
+//! selects some. It opens 2,000 connections: 667 SDK clients, each with its own socket, connect to all three
+//! nodes. `BENCH_CONNECTIONS` sets another number for every scenario. A node's memory limit is 512 MiB,
+//! unless `ANSER_LIMITS_MEMORY` is set.
+//!
+//! The nodes run on half of the CPUs, and the generator on another. Otherwise the generator would take the
+//! nodes' CPU time as its rate grows, and requests would wait in the generator instead of the nodes.
+//!
+//! `overload/scenario.rs` defines the scenarios. `put/gateway` sends `SET`s on a pool of connections, and a
+//! command that finds no idle connection counts as `Overloaded`. In the scenarios of gets, busy threads
+//! compete with the nodes in all phases.
+//!
+//! # Phases
+//!
+//! After a warm-up, each of five turns has these phases:
+//!
+//! 1. A closed loop with 128 requests in flight (16 large ones), on random clients, for 2 s.
+//! 2. A closed loop with four times as many, for 2 s.
+//! 3. The overload: an open loop at twice the capacity, for 6 s. Requests start on schedule, however many are
+//!    in flight.
+//! 4. The recovery: an open loop at half of the capacity, for 5 s.
+//!
+//! # Figures
+//!
+//! - The capacity of a turn is the highest goodput of its closed loops, of its overload and of the previous
+//!   overload. No percentage therefore exceeds 100. A closed loop may end before the flushes that it causes,
+//!   so the capacity for puts is rather too high.
+//! - Goodput counts acknowledged requests. Latency counts from the scheduled start.
+//! - A request that the generator cannot start within 250 ms is omitted and reported. If there are many, the
+//!   run has measured the generator.
+//! - Outcomes are those after the SDK's retries: acknowledged, unknown, or a kind of failure.
+//! - The cluster has recovered at the start of the first 2 s in which every request succeeds within 250 ms.
+//! - Every key is read afterwards. A missing acknowledged put, a failed put that took effect, or a node that
+//!   exits fails the run. A missed target does not fail it.
 
 mod generator;
 pub mod idle;

@@ -1,5 +1,5 @@
 //! The latency of Redis commands through two healthy nodes while the third stutters, relative to a healthy
-//! cluster.
+//! cluster. That node is stopped for 200 ms of every 250.
 //!
 //! Commands start at a fixed rate, since a closed loop would send few of them during the pauses.
 

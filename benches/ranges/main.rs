@@ -1,7 +1,10 @@
 //! Measures range queries, watches and the HTTP API on three local node processes, as ratios within one run.
 //!
 //! Run with `cargo measure ranges`; `latest`, `fill`, `watch`, `changes`, `http` or `batch` selects one part.
-//! Targets are printed next to the results but not enforced. `benches/README.md` describes the method.
+//! Targets are printed next to the results but not enforced.
+//!
+//! Two operations whose throughput is compared take five alternating turns, and the median turn of each
+//! counts. Each part's module describes its operations.
 
 mod batches;
 mod bench;

@@ -1,4 +1,4 @@
-//! The parts that several benchmarks share. `benches/methods.md` describes the methods.
+//! The parts that several benchmarks share. `benches/methods.md` lists the benchmarks.
 
 pub mod commit_log;
 pub mod cpu;

@@ -2,6 +2,36 @@
 //!
 //! Run with `cargo measure wan`, or one scenario with `cargo measure wan -- catch_up`. It needs
 //! root, `unshare`, `ip` and `/dev/net/tun`, and is skipped without them. No packet leaves its namespaces.
+//!
+//! Each data centre has its own network namespace. The benchmark carries the IP packets between the
+//! namespaces itself, with a round trip of 80 ms and 20 Mbit/s in each direction. The link has an MTU of
+//! 1,400 bytes, and a drop-tail queue of 100 ms, or 64 kB if that is more. Each scenario gets a new cluster
+//! with 256 partitions, three replicas per data centre and 256 MiB per node. Clients write incompressible
+//! values at `local_quorum`, with the default timeout.
+//!
+//! # Scenarios
+//!
+//! - `writes_1kb`, `writes_64kb`: dc1 writes 2 Mbit/s for 20 s. The figure is WAN bytes per user byte.
+//! - `catch_up`: the link is cut, dc1 writes 20,000 values of 1 kB, and the link returns 15 s later. The
+//!   figures are the bytes, and the seconds until dc2 has every key.
+//! - `join`: dc1 holds 20,000 values of 1 kB, and the nodes of dc2 join in one change. The figures are the
+//!   bytes, and the seconds until rebalancing has finished.
+//! - `overload_20mbit`, `overload_2mbit`: dc1 writes at twice the link's bandwidth for 20 s. The figures are
+//!   the seconds until `quorum` serves, and the peak memory.
+//! - `outage`: both sites create, read, overwrite and delete keys, and write siblings. The link is cut for
+//!   60 s. Once it is back, dc2 is killed with SIGKILL, and restarted 15 s after dc1 has noticed. The figure
+//!   is the seconds from the end of the load to the last repair.
+//!
+//! Every scenario ends by checking every replica against the acknowledged writes (`ledger.rs`).
+//!
+//! # Figures
+//!
+//! - WAN bytes are whole IP packets in both directions, gossip included, until the link is idle again. User
+//!   bytes are keys and values.
+//! - dc2 has every key once each of its nodes has logged as many records as there are keys. No read is
+//!   involved, since reads repair.
+//! - `quorum` serves at the end of the first of five consecutive rounds in which a put and a get both
+//!   succeed.
 
 mod cluster;
 mod ledger;

@@ -1,7 +1,11 @@
 //! Compares YCSB B while a bulk load is being compacted with YCSB B afterwards.
 //!
-//! Each turn loads a new cluster. Its time is divided into windows, and the CPU time of the compaction
-//! threads tells in which of them a compaction ran.
+//! Each turn of `cargo measure peers -- compaction` loads 200,000 values of 1 kB into a new cluster with a
+//! memory limit of 128 MiB. `BENCH_KEYS` limits the loaded keys. YCSB B then runs for 15 s with 64 requests
+//! in flight, and again for 4 s once compaction has ended.
+//!
+//! The time is divided into windows of 250 ms, and the CPU time of the compaction threads tells in which of
+//! them a compaction ran. The first figures count only those windows, and the second only the others.
 
 use super::rows::{MEMORY_BYTES_MIN, Mix, Request, YCSB_VALUE_BYTES};
 use super::settings::{Settings, Variant};

@@ -1,4 +1,11 @@
 //! The workloads of the comparison of available stores, and the data that they run on.
+//!
+//! A row has one client, except that `many_clients` has one for each request in flight. The data of the
+//! `ycsb` rows is ten times Anser's memory limit, and that of the `disk` rows five times. The `mixed` rows
+//! run YCSB A.
+//!
+//! `disk/tenth` sends its overwrites at a tenth of the rate that the store reached in 3 s. Compare its CPU
+//! time and its latency, which counts from the scheduled start.
 
 use crate::ledger::mix;
 use anser_cli::zipfian::{Zipfian, scramble};

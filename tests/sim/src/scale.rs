@@ -1,8 +1,27 @@
 //! `cargo scale`: measures the real membership machine and placement in clusters of up to thousands of
-//! members, and compares the results with their targets. `benches/methods.md` describes the method.
+//! members. It prints each figure with its target, and fails if one is missed.
 //!
-//! Every figure except CPU time is a pure function of the options. Deliberately absent: storage and client
-//! requests, which the main simulator covers at small sizes.
+//! A run takes about nine minutes of CPU time and 4 GB of memory. One target is missed: at 1,000 members and
+//! 10 % loss, gossip exceeds 10 kB/s per node. `cargo scale --members 10,100` meets every target.
+//!
+//! The cluster has the default settings, and one data centre with three zones. Every figure except CPU time
+//! is a pure function of the options.
+//!
+//! - Network. A round trip takes 0.5 to 1.5 ms, each node sends at 1 Gbit/s, and saving a file takes 1 to
+//!   10 ms. Loss is independent for each packet.
+//! - Failure detection is measured at 10 % loss. Random members crash without notice, 1 % of the cluster at a
+//!   time. The zone crashes once, without loss.
+//! - False deaths are too rare to observe. Every death follows a suspicion, so their bound is the product of
+//!   two 97.5 % Poisson bounds: the rate of false suspicions over all sizes, and the share of provoked
+//!   suspicions that end in a death.
+//! - Traffic is the mean that a node sends, with QUIC, UDP and IPv4 headers and acknowledgements. Keep-alives
+//!   are calculated for two connections to every member, which a test checks against real connections.
+//! - Anti-entropy runs one real syncer per member, with equal replicas and one keyspace.
+//! - Joins vary the zones, weights and partition count. Their traffic excludes the transferred data.
+//!
+//! Deliberately absent: storage and client requests, which the main simulator covers at small sizes. Also
+//! absent are TLS handshakes, the CPU time and memory of QUIC, congestion control, bursts of loss, pauses of
+//! a process, attempts to dial dead members, and the work of the other actors after a ring change.
 
 mod cluster;
 mod failures;

@@ -1,4 +1,4 @@
-//! The entry point of `cargo scale`. See `benches/methods.md`.
+//! The entry point of `cargo scale`. `../scale.rs` describes the method.
 
 use clap::Parser;
 use std::process::ExitCode;
