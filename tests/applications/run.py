@@ -4,6 +4,9 @@
 Each `app_NAME.py` runs in its own process and directory. Producers and workers use different nodes. Each job
 queue runs the workload of queues.py. The Python packages are in requirements.txt; Debian has ruby-sidekiq and
 prometheus-redis-exporter.
+
+To add an application, write an `app_NAME.py` with a `check` function, and pin its version in
+requirements.txt. `--scale 0.02` shrinks the workload for a debug build.
 """
 
 import contextlib

@@ -3,6 +3,25 @@
 The whole cluster runs in one container without a network; isolation.py describes its confinement. Needs root,
 Docker with cgroup v1, the git history, Debian's packages in packages.txt and conda-forge's in tools.txt.
 Each scenario starts in an empty namespace, and takes a few minutes. A failure does not stop the others.
+
+It checks installation, probes, scaling, upgrades, rollbacks, certificates, backups and operators' mistakes,
+with Helm 4.2 and Kubernetes 1.34. `.ci/nightly kubernetes` installs the tools. The GitHub workflow omits the
+test, since it needs root and cgroup v1. `--shell` keeps a cluster up, for `python3 scenarios.py NAME`.
+
+The container has a control plane and three kubelets, each with its own containerd. It is not privileged, has
+no runtime socket, and sees read-only kernel settings and only its own cgroups. It refuses to start otherwise.
+
+The test supplies the cluster's DNS, which caches for 30 s. There is no kube-proxy: the test's clients choose
+from a delayed list of the Service's endpoints, on new and on pooled connections, and never repeat a request.
+OpenSSL stands in for cert-manager.
+
+These have not run:
+
+- a Service's virtual IP, CSI volumes, drains and image pulls;
+- Helm 3, Argo CD, Flux and other Kubernetes versions;
+- the CronJobs' schedules, `redis.tlsSecret` and `--rollback-on-failure`;
+- the image of an earlier release, and a rollback to an earlier chart;
+- an update while an unrelated pod is down.
 """
 
 import signal

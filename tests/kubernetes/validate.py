@@ -2,7 +2,7 @@
 
 Lints it, and submits it to a real API server with strict field validation, under the restricted Pod Security
 Standard. Then checks which pods get which keys, and that bad values are refused. The definitions of
-ServiceMonitor and PrometheusRule are placeholders that accept any field.
+ServiceMonitor and PrometheusRule are placeholders that accept any field, so those two are only rendered.
 """
 
 import json

@@ -7,6 +7,8 @@ A page's `console` blocks run in one shell. Each command must print the lines be
 - a command with the comment `# repeat until …` is repeated until its output matches.
 
 A Python or JavaScript block with `prints:` comments is linted, type-checked and run.
+
+It needs the requirements.txt of tests/redis and tests/http, curl, jq, redis-cli and Deno.
 """
 
 import os

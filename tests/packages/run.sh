@@ -1,8 +1,19 @@
 #!/usr/bin/env bash
-# Packages a binary, and tests the tarball, the Debian package and the image: tests/packages/run.sh BINARY
-#
-# It needs root or sudo, Docker with Compose, and the Debian packages in tools.txt. DEBIAN_SUITE chooses the release
-# to install in. The default is bookworm, or trixie if this machine has a newer C library than bookworm.
+if [[ ${1:-} = --help || ${1:-} = -h ]]; then
+    cat <<'EOF'
+usage: tests/packages/run.sh BINARY
+
+Packages a binary, and tests the tarball, the Debian package and the image. It follows the deployment guide, and
+checks upgrade and removal, in a clean Debian with systemd. It also runs lintian and the Compose file.
+
+It needs root or sudo, Docker with Compose, and the Debian packages in tools.txt. DEBIAN_SUITE chooses the release
+to install in. The default is bookworm (Debian 12), or trixie if this machine has a newer C library than bookworm.
+
+These have not run: ARM64, the Dockerfile's compile stage, and the official images of Prometheus and Grafana.
+EOF
+    exit 0
+fi
+
 here=$(realpath "$(dirname "$0")")
 # shellcheck source=tests/packages/checks.sh
 source "$here/checks.sh"

@@ -1,8 +1,16 @@
 #!/usr/bin/env bash
-# Packages the SDK's crates, and builds and runs a program outside the checkout from them: tests/packages/sdk.sh BINARY
-#
-# The program also uses rustls's default provider, once with each provider. Nothing is published. The cluster listens
-# on 127.0.0.1, at PORT (17700) and the port after it.
+if [[ ${1:-} = --help || ${1:-} = -h ]]; then
+    cat <<'EOF'
+usage: tests/packages/sdk.sh BINARY
+
+Packages the SDK's crates, and builds and runs a program outside the checkout from them.
+
+The program also uses rustls's default provider, once with each provider. Nothing is published. The cluster listens
+on 127.0.0.1, at PORT (17700) and the port after it.
+EOF
+    exit 0
+fi
+
 here=$(realpath "$(dirname "$0")")
 # shellcheck source=tests/packages/checks.sh
 source "$here/checks.sh"

@@ -14,12 +14,13 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-import django.conf
-import limits
-import redis
-from django.core.cache import CacheHandler
-
 import servers
+
+with servers.requirements(__doc__):
+    import django.conf
+    import limits
+    import redis
+    from django.core.cache import CacheHandler
 
 RUBY = """
 r = Redis.new(url: ARGV[0])

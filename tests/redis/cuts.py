@@ -3,7 +3,8 @@
 
 The single cut must show in `cluster status`, the console and the metrics, and go away again. The isolated
 node's clients that use Sentinel must move to another node, and its other clients must stay connected. The
-script runs in a network namespace of its own, and needs `unshare`, `ip` and `iptables`.
+script runs in a network namespace of its own, and needs `unshare`, `ip`, `iptables`, Debian's ruby-redis and
+the packages in requirements.txt.
 """
 
 import json
@@ -14,10 +15,11 @@ import urllib.request
 from collections.abc import Callable
 from typing import Any
 
-import redis
-
 import servers
 from resp import Connection
+
+with servers.requirements(__doc__):
+    import redis
 
 DATABASE = servers.DATABASES["linearizable"]
 MOVES_WITHIN_S = 15

@@ -11,6 +11,8 @@ The mode `paged` uses a linearizable keyspace, and keeps its collections large e
 
 The other modes also run the cases of `boundaries.py`, which cross the gateway's limits. All modes compare the
 types of scripts' results.
+
+It needs Redis 7.2, such as conda-forge's `redis-server=7.2`.
 """
 
 import math
@@ -248,7 +250,7 @@ def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every:
 def main() -> int:
     parser = servers.arguments(__doc__)
     parser.add_argument("--redis", default="redis-server", help="the binary of Redis 7.2")
-    parser.add_argument("--commands", type=int, default=100_000, help="per mode")
+    parser.add_argument("--commands", type=int, default=100_000, help="per mode; default: 100,000")
     parser.add_argument("--kill-every", type=int, default=4_000, metavar="COMMANDS")
     parser.add_argument("--mode", choices=list(MODES), help="default: all")
     parser.add_argument("--seed", type=int, default=1)

@@ -3,6 +3,8 @@
 Each server is checked with unusual keys, TLS, a user who may only read, --mirror, lost connections, replicas
 and a Redis Cluster. The first one also shows what large collections cost. It then gets --keys mixed keys,
 whose copy is interrupted, repeated and verified within the limit on memory.
+
+It needs `openssl`, and servers that were built with TLS. The large copy has a million keys by default.
 """
 
 import json

@@ -32,6 +32,19 @@ def arguments(description: str | None) -> argparse.ArgumentParser:
     return parser
 
 
+@contextmanager
+def requirements(description: str | None) -> Iterator[None]:
+    """Surrounds the imports of a script's packages, so that `--help` works before they are installed."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        remedy = f"{error}: run `pip install -r tests/redis/requirements.txt`"
+        if "--help" in sys.argv or "-h" in sys.argv:
+            print(description, remedy, sep="\n")
+            sys.exit(0)
+        sys.exit(remedy)
+
+
 def enter_network_namespace() -> None:
     """Runs this script again in a new network namespace, unless it is already in one of its own."""
     if INSIDE_NAMESPACE not in os.environ:
