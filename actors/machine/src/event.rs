@@ -39,6 +39,17 @@ pub enum Event {
 ///
 /// A fact replaces the previous one of its kind, so a restarted machine needs only the latest of each.
 /// [`Fact::PeerSeen`] and [`Fact::LossAccepted`] are one-off events instead.
+///
+/// A restarted machine also receives the facts that it has published itself. The publishers are:
+///
+/// - Membership: `RingAdopted`, `PeersChanged`, `StutteringChanged`, `HealingHeld`, `RemovalsHeld`,
+///   `JoinAnswered`, `LossAccepted`, `DirectoryChecked`, `ClusterProtocol` and `ClocksCompared`.
+/// - The replica actors: every fact that names a shard.
+/// - The syncer: `TombstoneGcPaused`, `HintsRuledOut`, `ConditionsChanged`, `RisksChanged` and `CutsChanged`.
+/// - The coordinators: `LostPageRead`.
+/// - The compactor: `ScrubChanged`.
+/// - The hint store: `HandedOff`.
+/// - The node's runtime: the remaining facts, about its connections, certificates and disk space.
 #[derive(Clone, Debug)]
 pub enum Fact {
     /// The node has adopted a ring record and stored it durably.
