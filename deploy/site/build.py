@@ -21,8 +21,8 @@ SITE = ROOT / "target/site"
 TOOLS = ROOT / "target/site-tools"
 HOME = Path("README.md")
 CONTENTS = Path("node/docs/README.md")
-# The READMEs of the SDK's packages, which are not part of the manual.
-PACKAGE_PAGES = "wire/*/README.md"
+# The READMEs of the SDK's packages and of source directories, which are not part of the manual.
+OTHER_PAGES = ("wire/*/README.md", "node/README.md", "tests/README.md", "wire/README.md")
 IMAGES = {".png", ".svg"}
 
 # Code matches first, so that nothing in it is taken for a link.
@@ -35,8 +35,8 @@ CODE_OR_LINK = re.compile(
 CONTENTS_ITEM = re.compile(r"- \[(?P<title>[^]]+)\]\((?P<path>[^)#]+)\)")
 
 
-def tracked(pattern: str | Path) -> list[Path]:
-    listing = subprocess.check_output(["git", "ls-files", "-z", "--", pattern], cwd=ROOT, text=True)
+def tracked(*patterns: str | Path) -> list[Path]:
+    listing = subprocess.check_output(["git", "ls-files", "-z", "--", *patterns], cwd=ROOT, text=True)
     return [Path(name) for name in listing.split("\0") if name]
 
 
@@ -142,7 +142,7 @@ def assemble(directory: Path) -> list[str]:
             book.add_target(target)
     book.add_source_index()
     book.write(Path("SUMMARY.md"), "\n".join(book.navigation).encode())
-    unlisted = set(tracked("*.md")) - set(tracked(PACKAGE_PAGES)) - pages
+    unlisted = set(tracked("*.md")) - set(tracked(*OTHER_PAGES)) - pages
     return book.errors + [f"{page}: add this page to {CONTENTS}" for page in sorted(unlisted)]
 
 
