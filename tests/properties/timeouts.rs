@@ -205,7 +205,7 @@ fn config(random_seed: u64) -> anser_membership::Config {
         replace_after_ms: None,
         remove_after: anser_membership::RemoveAfter::Off,
         protocol: Version::NEWEST,
-        cluster_version: Version::THREE,
+        cluster_version: Version::OLDEST,
     }
 }
 
@@ -230,7 +230,7 @@ fn membership(seed: u64) -> u32 {
                     }
                     Some(DiskRequest::Save { slot, .. }) => Feedback::Saved { slot },
                     Some(DiskRequest::UpgradeFormat(version)) => {
-                        Feedback::FormatUpgraded(pair.pick(&[Version::THREE, version]))
+                        Feedback::FormatUpgraded(pair.pick(&[Version::OLDEST, version]))
                     }
                     _ => continue,
                 };
@@ -247,7 +247,7 @@ fn membership(seed: u64) -> u32 {
                     Gossip::PushPull { rumours },
                     Gossip::PullRing { have: RingVersion(0) },
                     Gossip::QueryClock,
-                    Gossip::QueryClockReply { wall_ms: 5, cluster: Version::FOUR },
+                    Gossip::QueryClockReply { wall_ms: 5, cluster: Version::NEWEST },
                 ]);
                 pair.message(from, address(1, Role::Membership, 0), op, Body::Gossip(gossip));
             }

@@ -1,17 +1,21 @@
-//! Data directories of 0.1.0 and 0.2.0 stay unchanged until every member has been seen at a later release.
+//! Data directories of formats 6 to 10 stay unchanged until every member has been seen at 0.5.0 or later.
 
-use crate::data::restore_saved;
+use crate::data::{read_back, restore_saved};
 use anser_testkit::standalone::StandaloneNode;
-use anser_testkit::{READY_WITHIN, Setup, TestNode, binary, wait_for};
+use anser_testkit::{READY_WITHIN, Setup, TestNode, binary, block_on, run, wait_for};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn start(node: &TestNode) -> StandaloneNode {
+fn node_command(node: &TestNode) -> Command {
     let mut command = Command::new(binary());
     command.args(["node", "--config"]).arg(node.directory.join("node.toml"));
-    StandaloneNode::launch(command, node.http, node.directory.join("log"))
+    command
+}
+
+fn start(node: &TestNode) -> StandaloneNode {
+    StandaloneNode::launch(node_command(node), node.http, node.directory.join("log"))
 }
 
 /// The checksum of every file under `directory`.
@@ -30,7 +34,9 @@ fn checksums(directory: &Path) -> BTreeMap<PathBuf, u32> {
 
 #[test]
 fn directory_is_unchanged_until_the_last_member_is_seen() {
-    for (release, last_has_lost_its_data) in [("0.1.0", true), ("0.2.0", false)] {
+    for (release, last_has_lost_its_data) in
+        [("0.1.0", true), ("0.2.0", false), ("0.3.0", false), ("0.4.0", true)]
+    {
         let cluster = restore_saved(&crate::directory().join(release).join("data.tar.gz"), Setup::default());
         let [first, second, last] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
         let data = first.directory.join("data");
@@ -50,5 +56,36 @@ fn directory_is_unchanged_until_the_last_member_is_seen() {
         let _others = [start(first), start(last)];
         cluster.wait_healthy();
         wait_for("the directory has the newest format", READY_WITHIN, || first.has_newest_format());
+        block_on(read_back(&cluster));
     }
+}
+
+/// The other nodes have crashed just before their conversion, and one of them stays down.
+#[test]
+fn converted_member_vouches_for_a_member_that_is_down() {
+    let cluster = restore_saved(&crate::directory().join("0.4.0/data.tar.gz"), Setup::default());
+    let [first, second, last] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
+    let identity = first.directory.join("data/identity");
+    let text = fs::read_to_string(&identity).unwrap().replace("format 10", "format 11");
+    let (fields, _) = text.split_once("crc32c ").unwrap();
+    fs::write(identity, format!("{fields}crc32c {:08x}\n", crc32c::crc32c(fields.as_bytes()))).unwrap();
+
+    let _running = [start(first), start(second)];
+    wait_for("the second node has converted its directory", READY_WITHIN, || {
+        fs::read_to_string(second.directory.join("data/identity")).unwrap().contains("\nformat 11\n")
+    });
+    let _last = start(last);
+    cluster.wait_healthy();
+    block_on(read_back(&cluster));
+}
+
+#[test]
+fn node_without_space_for_the_migration_exits_before_the_roll_call() {
+    let cluster = restore_saved(&crate::directory().join("0.4.0/data.tar.gz"), Setup::default());
+    let data = cluster.nodes[0].directory.join("data");
+    let before = checksums(&data);
+    let mut command = node_command(&cluster.nodes[0]);
+    command.env("ANSER_LIMITS_DISK_RESERVE", "1000000GiB");
+    run(command, b"").exits(2).reports(&["migrat"]);
+    assert_eq!(checksums(&data), before);
 }

@@ -67,8 +67,7 @@ fn data_written_by_releases_is_readable() {
             assert_eq!(listed["names"][0]["name"], "leaked");
             assert_eq!(listed["names"], serde_json::from_str::<serde_json::Value>(&saved).unwrap()["names"]);
         }
-        let context = fs::read_to_string(cluster.dir.join("cart.context")).unwrap();
-        block_on(read_back(&cluster, context.trim()));
+        block_on(read_back(&cluster));
         cluster.stop();
         check_directories(&cluster);
     }
@@ -121,7 +120,9 @@ fn written() -> BTreeMap<String, Vec<Vec<u8>>> {
     rows.chain(others).collect()
 }
 
-async fn read_back(cluster: &TestCluster, context: &str) {
+/// Checks all keys of a cluster from a `data.tar.gz`, and resolves its siblings with the saved context.
+pub async fn read_back(cluster: &TestCluster) {
+    let context = fs::read_to_string(cluster.dir.join("cart.context")).unwrap();
     let client = cluster.client().await;
     // Read at the default level, then from all replicas, one of which missed the newest writes.
     for level in [None, Some(Level::All)] {
@@ -133,7 +134,7 @@ async fn read_back(cluster: &TestCluster, context: &str) {
         }
     }
     let options = PutOptions {
-        context: ContextArg::Token(context.to_owned()),
+        context: ContextArg::Token(context.trim().to_owned()),
         timeout: ANSWERED_WITHIN,
         ..PutOptions::default()
     };

@@ -151,8 +151,5 @@ impl Channels {
 /// Whether the other members exchange messages with this node.
 fn is_served(view: &View) -> bool {
     view.is_member(&view.config.me)
-        && view
-            .ring
-            .as_ref()
-            .is_some_and(|ring| channel::check_cluster(view.version(), ring.record()).is_ok())
+        && view.ring.as_ref().is_some_and(|ring| channel::check_cluster(ring.record()).is_ok())
 }

@@ -1,7 +1,6 @@
 //! The limits, the metric label and the reply of a request of commands, in both modes.
 
 use crate::failure::too_large;
-use crate::view::View;
 use alloc::vec::Vec;
 use anser_machine::Op;
 use anser_model::RingVersion;
@@ -10,12 +9,10 @@ use anser_model::operation::{
     SortedSetCommand, StringCommand, count_commands,
 };
 use anser_model::state::register::Request;
-use anser_proto::Capability;
 use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteReply;
-use anser_proto::transaction::needs_guesses;
 
 /// Most bytes of values in the replies to one request, which must fit a frame.
 const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
@@ -58,20 +55,6 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
         return Err(too_large(value_bytes_max));
     }
     Ok(())
-}
-
-/// Whether every member can decode the commands.
-pub(crate) fn are_supported(commands: &[Command], view: &View) -> bool {
-    if !view.supports(Capability::Guesses) && needs_guesses(commands) {
-        return false;
-    }
-    commands.iter().all(|command| match command {
-        Command::Transaction(_) => view.supports(Capability::Transactions),
-        Command::Piece(_) => view.supports(Capability::Pages),
-        Command::String(StringCommand::BitFields(_)) => view.supports(Capability::BitFields),
-        Command::Key(KeyCommand::AllOrNothing { .. }) => view.supports(Capability::AllOrNothing),
-        _ => true,
-    })
 }
 
 /// Replaces reads in pieces with whole reads, for a key that cannot be paged.

@@ -13,7 +13,7 @@ mod relayed;
 mod snapshots;
 
 use crate::channels::Channels;
-use crate::commands::{are_supported, kind, read_whole};
+use crate::commands::{kind, read_whole};
 use crate::config::Config;
 use crate::get::Get;
 use crate::operation::{Cx, Input, Operation, Progress};
@@ -44,7 +44,7 @@ use anser_proto::pin::PinReply;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::update::EarlyRead;
-use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 
 /// Runs puts, gets, deletes, updates and scans against a quorum of replicas.
 #[derive(Debug)]
@@ -82,7 +82,6 @@ impl Machine for Coordinator {
         self.view.advance_clock(now.wall_ms);
         match event {
             Event::Message(envelope) => self.on_message(now, envelope, out),
-            Event::Fact(Fact::ClusterProtocol(version)) => self.view.learn_version(version),
             Event::Fact(Fact::RingAdopted(record)) => self.on_ring(now, record, out),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
             Event::Fact(Fact::StutteringChanged(nodes)) => self.view.stuttering = nodes,
@@ -392,17 +391,11 @@ impl Coordinator {
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         let from = requester.address;
-        if !keyspace_info.is_linearizable || !self.view.supports(Capability::Pages) {
-            read_whole(&mut request.request.commands);
-        }
-        // Another node passes commands on only if it knows that every member supports them.
-        if requester.is_client() && !are_supported(&request.request.commands, &self.view) {
-            return self.answer(requester, Outcome::Failed(Failure::NotReady), now, out);
-        }
         if keyspace_info.is_linearizable {
             let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role);
             return self.start_call(requester, answer_by, validated, now, out);
         }
+        read_whole(&mut request.request.commands);
         if request.request.commands.iter().any(Command::needs_register) {
             return self.answer(requester, Outcome::Failed(Failure::NotLinearizable), now, out);
         }

@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use anser_machine::{Count, Op, Outbox, Timeline, WriteTimes};
 use anser_model::KeyspaceId;
 use anser_proto::client::{ClientReply, Failure, Outcome};
-use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 
 /// The sender of a request, and the labels for its metrics.
 #[derive(Clone, Copy, Debug)]
@@ -85,13 +85,7 @@ impl Requester {
     }
 
     /// Sends the reply without counting the request.
-    pub fn reply(self, mut outcome: Outcome, view: &View, out: &mut Outbox) {
-        // The reply may pass through another member.
-        if let Outcome::Failed(failure) = &mut outcome
-            && !view.supports(Capability::Objections)
-        {
-            failure.replace_objection_with_text();
-        }
+    pub fn reply(self, outcome: Outcome, view: &View, out: &mut Outbox) {
         let reply = ClientReply { clock: view.clock(), outcome };
         self.send(
             if self.is_client() { Body::ClientReply(reply) } else { Body::ForwardPutReply(reply) },

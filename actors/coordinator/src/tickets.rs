@@ -30,7 +30,7 @@ use anser_proto::watch::{
     Arm, Follow, FollowRequest, Following, POLL_INTERVAL_MS, SELECTION_BYTES_MAX, Selection, TICKET_LIFE_MS,
     TICKETS_MAX, Ticket, WaitRequest,
 };
-use anser_proto::{Body, Capability, Refusal, Tick};
+use anser_proto::{Body, Refusal, Tick};
 use excerpts::Excerpts;
 
 /// How long a new ticket awaits the replicas' acknowledgements, beyond a round trip.
@@ -88,12 +88,10 @@ impl Tickets {
         self.timers.next()
     }
 
-    /// Like [`Tickets::on_wait`]. The new ticket names the changes if it is for a range, and every member
-    /// keeps journals.
+    /// Like [`Tickets::on_wait`]. The new ticket names the changes if it is for a range.
     pub fn on_follow(&mut self, client: Requester, request: FollowRequest, cx: &mut Cx<'_>) {
         let FollowRequest { wait, following } = request;
-        let can_follow =
-            matches!(wait.selection, Selection::Range(_)) && cx.view.supports(Capability::Journals);
+        let can_follow = matches!(wait.selection, Selection::Range(_));
         self.on_wait(client, wait, can_follow.then_some(following), cx);
     }
 
@@ -135,9 +133,6 @@ impl Tickets {
             Ok(route) => route,
             Err(failure) => return client.reply(Outcome::Failed(failure), cx.view, cx.out),
         };
-        if !cx.view.supports(Capability::Watch) {
-            return client.reply(Outcome::Ticket(None), cx.view, cx.out);
-        }
         let replicas = readable_replicas(cx.view, &plan);
         // Their journals would show no change, although the client's other nodes may read some.
         if following.is_some() && !plan.need.as_ref().is_ok_and(|need| need.met_by(&replicas)) {

@@ -15,7 +15,7 @@ use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeI
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
-use anser_proto::{Address, Body, Capability, Envelope, OpId, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
 /// The low bits of a request's sequence number, which hold its attempt.
 const ATTEMPT_BITS: u32 = 8;
@@ -49,8 +49,6 @@ pub(crate) struct View {
     wall_ms: u64,
     /// The latest time for which a proposer has asked a client, because a key's horizon was that far ahead.
     requested_ms: u64,
-    /// The cluster protocol version.
-    version: Version,
     last_op: OpNumber,
 }
 
@@ -72,7 +70,6 @@ impl View {
             clock: Hlc::default(),
             wall_ms: 0,
             requested_ms: 0,
-            version: Version::OLDEST,
             last_op: 0,
             config,
         }
@@ -203,20 +200,6 @@ impl View {
     /// The latest acceptable timestamp.
     fn latest_ms(&self) -> u64 {
         self.wall_ms.saturating_add(self.config.max_drift_ms)
-    }
-
-    pub fn learn_version(&mut self, version: Version) {
-        self.version = self.version.max(version);
-    }
-
-    /// The cluster protocol version.
-    pub fn version(&self) -> Version {
-        self.version
-    }
-
-    /// Whether every member supports the capability.
-    pub fn supports(&self, capability: Capability) -> bool {
-        self.version.supports(capability)
     }
 
     /// Sends a request to a node's replica actor.

@@ -68,6 +68,9 @@ pub enum Fact {
     /// The cluster's answer to this node's requests to join; `None` once the answers have ceased. It is
     /// obsolete when the node has a ring record.
     JoinAnswered(Option<JoinStatus>),
+    /// This node has no ring record, and stays out of a cluster that may have a member before
+    /// [`Version::OLDEST`]. A one-off event, which every further sign of such a member repeats.
+    EntryHeld,
     /// A shard started or stopped serving requests.
     ShardChanged {
         /// The shard.

@@ -31,6 +31,7 @@ enum Topic {
     Removals,
     HandedOff,
     Join,
+    HeldEntry,
     DiskSpace,
     Directory,
     Serving(u32),
@@ -65,6 +66,7 @@ impl Topic {
             Fact::RemovalsHeld(_) => Topic::Removals,
             Fact::HandedOff(_) => Topic::HandedOff,
             Fact::JoinAnswered(_) => Topic::Join,
+            Fact::EntryHeld => Topic::HeldEntry,
             Fact::DiskSpaceChanged(_) => Topic::DiskSpace,
             Fact::DirectoryChecked(_) => Topic::Directory,
             Fact::ShardChanged { shard, .. } => Topic::Serving(shard),
@@ -106,7 +108,8 @@ impl Facts {
 
     /// Removes the facts that are delivered only once.
     pub fn forget_events(&mut self) {
-        self.0.retain(|topic, _| !matches!(topic, Topic::AcceptedLoss | Topic::Address(_)));
+        self.0
+            .retain(|topic, _| !matches!(topic, Topic::HeldEntry | Topic::AcceptedLoss | Topic::Address(_)));
     }
 
     /// Whether no fact is stored.

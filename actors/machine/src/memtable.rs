@@ -80,17 +80,13 @@ impl Default for Separation {
     }
 }
 
-/// The optional indexes in an SSTable's metadata. Each variant includes the earlier ones.
+/// The density of an SSTable's block index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TableIndexes {
-    /// None, as releases of protocol 1 require.
+    /// The blocks have their usual size.
     #[default]
-    Nothing,
-    /// The blocks with candidates for tombstone GC.
-    Tombstones,
-    /// The blocks whose bytes expiry will free. Requires data format 11.
-    Expiry,
-    /// The same, with a sparser block index: the blocks are four times as large.
+    Dense,
+    /// The blocks are four times as large.
     Sparse,
 }
 
@@ -105,8 +101,8 @@ pub struct FrozenMemtable {
     pub indexes: TableIndexes,
     /// Keyspaces whose blocks are not compressed.
     pub plain: UncompressedKeyspaces,
-    /// `None` if all states stay in the SSTables, as data formats before 10 require.
-    pub separation: Option<Separation>,
+    /// Selects the states that go to a value table.
+    pub separation: Separation,
 }
 
 /// Keyspaces whose blocks are stored uncompressed; see

@@ -12,9 +12,9 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::Fact;
 use anser_model::NodeId;
+use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
 use anser_proto::join::{JoinRequest, JoinStatus};
-use anser_proto::{Capability, Tick};
 
 /// The peers that are asked at a time besides the driver, which may have died.
 const PEERS_PER_ROUND: usize = 3;
@@ -32,11 +32,9 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    /// Keeps the timer set while this node has no record, and a peer that can decode its request.
+    /// Keeps the timer set while this node has no record, and has a peer to ask.
     pub fn schedule(&mut self, cx: &Context, versions: &ProtocolVersions) {
-        let may_ask = cx.record().is_none()
-            && !cx.local.disk_failed
-            && versions.peers_with(Capability::AutoJoin).next().is_some();
+        let may_ask = cx.record().is_none() && !cx.local.disk_failed && versions.peers().next().is_some();
         let first_at = cx.now.plus_ms(cx.local.config.probing.join_interval_ms());
         self.ask_at = may_ask.then(|| self.ask_at.unwrap_or(first_at));
     }
@@ -54,7 +52,7 @@ impl Application {
             self.publish(cx, None);
         }
         if self.round.is_empty() {
-            self.round = versions.peers_with(Capability::AutoJoin).collect();
+            self.round = versions.peers().collect();
         }
         let next = self.round.split_off(self.round.len().saturating_sub(PEERS_PER_ROUND));
         let config = &cx.local.config;

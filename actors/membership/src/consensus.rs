@@ -26,7 +26,6 @@ mod store;
 pub(crate) use proposer::Proposer;
 
 use crate::context::{Context, Sender, Timer, earliest};
-use crate::protocol_version::ProtocolVersions;
 use crate::slots::BadSlot;
 use crate::stale_directory::PeerDirectories;
 use crate::swim::PeerTable;
@@ -79,17 +78,9 @@ impl Consensus {
         &'a mut self,
         peers: &'a PeerTable,
         directories: &'a PeerDirectories,
-        versions: &'a ProtocolVersions,
         topology: &'a mut Topology,
     ) -> Proposer<'a> {
-        Proposer {
-            state: &mut self.proposals,
-            store: &mut self.store,
-            peers,
-            directories,
-            versions,
-            topology,
-        }
+        Proposer { state: &mut self.proposals, store: &mut self.store, peers, directories, topology }
     }
 
     /// Performs the action that waited for the oldest write of the ring slot.

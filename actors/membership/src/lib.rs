@@ -7,7 +7,7 @@
 //! ```text
 //! membership                 routes events and passes results between the components
 //!  |- consensus              Paxos; stores and distributes the ring record
-//!  |    '-> topology, stale_directory, protocol_version, swim
+//!  |    '-> topology, stale_directory, swim
 //!  |- topology               rebalancing; admission, replacement and removal of members -> swim
 //!  |- application            asks to join a cluster                         -> protocol_version
 //!  |- stale_directory        detects a data directory restored from an old copy         -> swim

@@ -6,6 +6,7 @@
 //! Invariant: nothing is gossiped before this node's incarnation is durable.
 
 mod gossip;
+mod initialization;
 mod requests;
 mod throttle;
 
@@ -25,9 +26,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName};
 use anser_model::{DirectoryId, NodeId};
-use anser_proto::{Body, Capability, Envelope, Refusal, Tick};
+use anser_proto::{Body, Envelope, Refusal, Tick};
 use bytes::Bytes;
 use core::net::SocketAddr;
+use initialization::HeldInit;
 use throttle::{Need, Throttle};
 
 const SLOTS: [SlotName; 3] = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers];
@@ -57,6 +59,7 @@ struct Components {
     throttle: Throttle,
     /// The members' addresses from cluster initialization, held until the genesis record is adopted.
     genesis_addresses: Vec<(NodeId, SocketAddr)>,
+    held_init: Option<HeldInit>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -88,6 +91,7 @@ impl Membership {
             stutter: Stutter::default(),
             throttle: Throttle::default(),
             genesis_addresses: Vec::new(),
+            held_init: None,
         };
         Membership { local: LocalNode::new(config), components }
     }
@@ -143,7 +147,7 @@ impl Components {
     }
 
     fn proposer(&mut self) -> Proposer<'_> {
-        self.consensus.proposer(self.swim.peers(), &self.peer_directories, &self.versions, &mut self.topology)
+        self.consensus.proposer(self.swim.peers(), &self.peer_directories, &mut self.topology)
     }
 
     fn on_message(&mut self, cx: &mut Context, envelope: Envelope) {
@@ -194,6 +198,7 @@ impl Components {
             Fact::RingAdopted(_)
             | Fact::DirectoryChecked(_)
             | Fact::JoinAnswered(_)
+            | Fact::EntryHeld
             | Fact::PeersChanged(_)
             | Fact::ShardChanged { .. }
             | Fact::RootsChanged { .. }
@@ -336,6 +341,7 @@ impl Components {
             self.application.next_timer(),
             self.stutter.next_timer(),
             self.throttle.next_timer(),
+            self.held_init.as_ref().map(HeldInit::timer),
         ];
         timers.into_iter().flatten().min_by_key(|(at, _)| *at).filter(|_| self.is_active())
     }
@@ -356,9 +362,7 @@ impl Components {
     /// The timers of `topology`, and the deadlines of checks and confirmations, need only
     /// [`Self::reconcile`].
     fn on_timeout(&mut self, cx: &mut Context) {
-        if self.versions.cluster().supports(Capability::StutterReports)
-            && let Some((due, _)) = self.swim.next_timer()
-        {
+        if let Some((due, _)) = self.swim.next_timer() {
             self.stutter.measure_if_late(due, cx.now);
         }
         self.stutter.on_timeout(cx, self.swim.peers());
@@ -396,6 +400,7 @@ impl Components {
         {
             cx.save(SlotName::Incarnation, slots::encode(&incarnation));
         }
+        self.review_held_init(cx);
         let may_review = self.throttle.admit(cx.now, self.swim.peers().len(), self.need_to_review(cx));
         self.own_directory.update(cx, self.swim.peers(), may_review);
         if may_review {

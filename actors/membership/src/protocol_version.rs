@@ -4,7 +4,8 @@
 //! learn the dead member's version. The same poll samples the peer's clock (`clock_skew`).
 //!
 //! Invariants: the version never decreases. It is durable before it is published, so an older build never
-//! opens a data directory that may contain newer formats.
+//! opens a data directory that may contain newer formats. A node takes its first record only once every
+//! member is known to speak [`Version::OLDEST`], since it uses and reports that version from then on.
 //!
 //! Deliberately absent: the new formats themselves. Each actor enables its own on `Fact::ClusterProtocol`.
 
@@ -14,7 +15,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Fact};
 use anser_model::NodeId;
-use anser_proto::{Capability, Tick, Version};
+use anser_model::ring::Record;
+use anser_proto::{Tick, Version};
 
 /// The interval between polls, which visit the peers in turn.
 const POLL_INTERVAL_MS: u64 = 1000;
@@ -64,16 +66,27 @@ impl ProtocolVersions {
         if cx.record().is_some() { self.cluster } else { Version::ONE }
     }
 
-    /// Whether the peer's cluster may still have members before [`Version::OLDEST`]. Only release 0.3.0 works
-    /// with those. This node must not enter such a cluster, since they could not read what it writes.
+    /// Whether the peer's cluster may still have members before [`Version::OLDEST`]. Only a peer of exactly
+    /// that version works with those. They could not read what this node writes.
     pub fn may_have_retired_members(&self, peer: &NodeId) -> bool {
-        self.peers.get(peer) == Some(&Version::THREE)
+        self.peers.get(peer) == Some(&Version::OLDEST)
             && self.reported.get(peer).is_none_or(|cluster| *cluster < Version::OLDEST)
     }
 
-    /// The peers whose last handshake allows this capability.
-    pub fn peers_with(&self, capability: Capability) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(move |(_, version)| version.supports(capability)).map(|(node, _)| *node)
+    /// The members of a genesis record that are not known to speak [`Version::OLDEST`].
+    pub fn unseen_members(&self, cx: &Context, genesis: &Record) -> Vec<NodeId> {
+        // `anser init` marks the cluster's ID only if it has found every member at protocol 5 or later.
+        if genesis.cluster.has_removal_by_default() || cx.record().is_some() {
+            return Vec::new();
+        }
+        // The network refuses older nodes, so a handshake is the proof.
+        let members = genesis.roster.iter().map(|entry| entry.member.node);
+        members.filter(|node| *node != cx.me() && !self.peers.contains_key(node)).collect()
+    }
+
+    /// The peers that have completed a handshake.
+    pub fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.keys().copied()
     }
 
     /// Restores a version that an earlier generation of this actor has published.
@@ -84,7 +97,10 @@ impl ProtocolVersions {
     /// The members that may keep the cluster below `needed`, or below this node's version if that is older.
     pub fn outdated_members(&self, cx: &Context, needed: Version) -> Vec<NodeId> {
         let needed = needed.min(cx.local.config.protocol);
-        let Some(record) = cx.record().filter(|_| self.cluster < needed) else { return Vec::new() };
+        if self.cluster >= needed {
+            return Vec::new();
+        }
+        let Some(record) = cx.record() else { return Vec::new() };
         let others = record.roster.iter().map(|entry| entry.member.node).filter(|node| *node != cx.me());
         others.filter(|node| self.peers.get(node).is_none_or(|version| *version < needed)).collect()
     }
@@ -105,7 +121,7 @@ impl ProtocolVersions {
         true
     }
 
-    /// Records the cluster version that a peer has reported.
+    /// Records a peer's report of the cluster version. A wiped node of 0.5.0 briefly reports protocol 3.
     pub fn on_report(&mut self, cx: &Context, node: NodeId, cluster: Version) {
         if cx.lists(&node).unwrap_or_else(|| self.peers.contains_key(&node)) {
             let reported = self.reported.entry(node).or_insert(cluster);

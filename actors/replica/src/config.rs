@@ -55,9 +55,9 @@ pub struct Limits {
     pub rebalance_bytes_per_second: NonZeroU64,
     /// Limits of the memtables and the block cache.
     pub engine: anser_storage::Limits,
-    /// Which states go to value tables, once every member supports those.
+    /// Which states go to value tables.
     pub separation: Separation,
-    /// When collections are paged, once every member supports that.
+    /// When collections are paged.
     pub paging: PageSizes,
 }
 

@@ -6,29 +6,28 @@
 //!
 //! Deliberately absent: rebuilding lost replicas, which is a transfer.
 
+mod discarded;
 mod holes;
 mod suspects;
-mod wipes;
 
 use crate::shard::{Notice, Phase, ReplicaStatus, Shard};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{
-    Damage, DamagedTable, DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, SlotName,
-    StoredTable, TableId,
+    Damage, DamagedTable, DirectoryTrust, DiskRequest, LogRecord, Lsn, Now, Outbox, SlotName, StoredTable,
+    TableId,
 };
 use anser_model::KeyState;
 use anser_proto::Refusal;
 use anser_storage::{Extent, StoreKey};
 use bytes::Bytes;
-pub(crate) use holes::{on_corrupt_part, on_repaired, on_tables_removed};
+use discarded::DiscardedTables;
+pub(crate) use holes::{on_corruption, on_repaired, on_tables_removed};
 use suspects::Suspects;
-use wipes::Wipes;
 
 /// The recovery state of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
-    pub wipes: Wipes,
     pub suspects: Suspects,
     /// Whether the node has confirmed that the data directory is not stale.
     is_directory_trusted: bool,
@@ -37,6 +36,7 @@ pub(crate) struct Recovery {
     corrupt: Vec<DamagedTable>,
     /// The SSTables whose index was unreadable at startup, until the ring tells what that costs.
     unreadable: Vec<DamagedTable>,
+    discarded: DiscardedTables,
 }
 
 /// Starts recovery, unless it has started already.
@@ -80,13 +80,14 @@ impl Recovery {
     pub fn on_tables(
         &mut self,
         shard: &mut Shard,
-        tables: Vec<StoredTable>,
-        corrupt: Vec<DamagedTable>,
+        mut tables: Vec<StoredTable>,
+        mut corrupt: Vec<DamagedTable>,
         out: &mut Outbox,
     ) {
         if shard.phase != Phase::LoadingTables {
             return;
         }
+        self.discarded.set_aside(shard, &mut tables, &mut corrupt);
         self.loaded.extend(tables.iter().map(|table| table.id).chain(corrupt.iter().map(|table| table.id)));
         self.corrupt.extend(corrupt);
         if shard.engine.recovered_tables(tables).is_err() {
@@ -94,21 +95,18 @@ impl Recovery {
         }
     }
 
-    /// All SSTables are loaded: discards the groups that were discarded before the restart, and restores the
-    /// holes.
+    /// All SSTables are loaded: restores the holes.
     fn finish_tables(&mut self, shard: &mut Shard, out: &mut Outbox) {
         let loaded = core::mem::take(&mut self.loaded);
-        let mut corrupt = core::mem::take(&mut self.corrupt);
         shard.status.holes.forget_tables(|id| !loaded.contains(&id));
         shard.phase = Phase::ReplayingLog;
-        self.wipes.resume(shard, &Vec::from_iter(corrupt.iter().map(|table| table.group)));
-        corrupt.retain(|table| !shard.status.is_discarded(table.group));
-        self.unreadable = corrupt;
+        self.unreadable = core::mem::take(&mut self.corrupt);
         if !shard.status.holes.is_empty() {
             holes::apply_damage(shard, out);
         }
         self.record_unreadable(shard, out);
         shard.reports.storage(&shard.engine, out);
+        shard.notify(Notice::StatusChanged);
     }
 
     /// Records the loss of the SSTables whose index is unreadable, once the ring is known.
@@ -117,14 +115,7 @@ impl Recovery {
             return;
         }
         for table in core::mem::take(&mut self.unreadable) {
-            let group = table.group;
-            let is_recorded = if shard.can_keep_holes {
-                holes::open(shard, alloc::vec![Extent { table, keys: None }], out)
-            } else {
-                wipes::discard_group(shard, group, out);
-                shard.status.is_discarded(group)
-            };
-            if !is_recorded {
+            if !holes::open(shard, alloc::vec![Extent { table, keys: None }], out) {
                 // Without the SSTable, reads would return the versions that it superseded.
                 return shard.stop(Refusal::DiskFailed, out);
             }
@@ -162,7 +153,7 @@ impl Recovery {
         }
         shard.reports.storage(&shard.engine, out);
         shard.reports.log_length(now, shard.log.synced_records(), out);
-        self.serve_if_trusted(shard, out);
+        self.serve_if_ready(shard, out);
     }
 
     /// The node has compared the data directory with its peers' records of it. The verdict may be revised.
@@ -170,7 +161,7 @@ impl Recovery {
         match trust {
             DirectoryTrust::Current => {
                 self.is_directory_trusted = true;
-                self.serve_if_trusted(shard, out);
+                self.serve_if_ready(shard, out);
             }
             DirectoryTrust::Stale { .. } | DirectoryTrust::Removed => {
                 // A later start may trust the directory, if the members that know better are down.
@@ -181,13 +172,18 @@ impl Recovery {
         }
     }
 
-    fn serve_if_trusted(&self, shard: &mut Shard, out: &mut Outbox) {
-        if shard.phase == Phase::Recovered && self.is_directory_trusted && self.unreadable.is_empty() {
-            shard.phase = Phase::Serving;
-            shard.flush_if_due(out);
-            shard.notify(Notice::Reassigned);
-            shard.notify(Notice::StatusChanged);
+    /// Starts to serve, unless recovery still waits for something.
+    pub fn serve_if_ready(&mut self, shard: &mut Shard, out: &mut Outbox) {
+        if shard.phase != Phase::Recovered || !self.is_directory_trusted || !self.unreadable.is_empty() {
+            return;
         }
+        if shard.status.has_unfinished_wipe() {
+            return self.discarded.wipe(shard, out);
+        }
+        shard.phase = Phase::Serving;
+        shard.flush_if_due(out);
+        shard.notify(Notice::Reassigned);
+        shard.notify(Notice::StatusChanged);
     }
 
     /// The shard has adopted a newer ring record.
@@ -196,7 +192,7 @@ impl Recovery {
         detect_lost_directory(shard);
         shard.status.save_if_due(out);
         self.record_unreadable(shard, out);
-        self.serve_if_trusted(shard, out);
+        self.serve_if_ready(shard, out);
     }
 
     /// Handles a block that is corrupt or could not be read. Returns whether lookups now avoid it.
@@ -210,32 +206,9 @@ impl Recovery {
         out: &mut Outbox,
     ) -> bool {
         match shard.engine.group_of_table(damage.sstable) {
-            Some(group) if is_corrupt => self.on_corrupt(shard, now, group, alloc::vec![damage], out),
-            Some(group) => self.suspects.add(shard, now, group, damage, out),
+            Some(_) if is_corrupt => on_corruption(shard, &[damage], out),
+            Some(_) => self.suspects.add(shard, now, damage, out),
             None => true,
         }
-    }
-
-    /// Handles corrupt parts of a group. Returns whether lookups now avoid them.
-    pub fn on_corrupt(
-        &mut self,
-        shard: &mut Shard,
-        now: Now,
-        group: Group,
-        damage: Vec<Damage>,
-        out: &mut Outbox,
-    ) -> bool {
-        match damage.first() {
-            // Without holes, the entire group is at stake, and its peers may have bad blocks of their own.
-            Some(first) if !shard.can_keep_holes && first.block().is_some() => {
-                self.suspects.add(shard, now, group, first.clone(), out)
-            }
-            Some(_) | None => holes::on_corruption(shard, group, &damage, out),
-        }
-    }
-
-    pub fn on_group_lost(&mut self, group: Group) {
-        self.suspects.remove(group);
-        self.wipes.on_group_lost(group);
     }
 }

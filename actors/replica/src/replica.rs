@@ -10,14 +10,13 @@ use crate::tombstone_gc::{self, TombstoneGc};
 use crate::transfer::{RootsReport, Transfers};
 use alloc::vec::Vec;
 use anser_machine::{
-    DamagedTable, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, PinEnd, SlotName, SpaceLevel, Ticket,
+    DamagedTable, Event, Fact, Feedback, Machine, Now, Outbox, PinEnd, SlotName, SpaceLevel, Ticket,
 };
 use anser_model::merkle::{Tree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::pin::PinToken;
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};
-use anser_storage::StoreKey;
 use bytes::Bytes;
 use core::ops::Range;
 
@@ -92,11 +91,6 @@ impl Replica {
     /// The instance ID in the dots that the shard currently mints.
     pub fn instance_id(&self) -> InstanceId {
         self.shard.minter.author.life
-    }
-
-    /// A key's state and log position, if it is in a memtable and would survive the loss of its SSTables.
-    pub fn remembered(&self, key: &StoreKey) -> Option<(Bytes, Lsn)> {
-        self.shard.engine.remembered(key)
     }
 
     /// The holes that serve no reads, as ranges of encoded store keys.
@@ -192,15 +186,12 @@ impl Replica {
             }
             Feedback::RecoveredTables { tables, corrupt } => recovery.on_tables(shard, tables, corrupt, out),
             Feedback::RecoveredLog { records, next } => recovery.on_log(shard, now, &records, next, out),
-            Feedback::GroupCorrupt { group, damage } => {
-                _ = recovery.on_corrupt(shard, now, group, damage, out)
-            }
-            Feedback::GroupUnreadable { group, damage } => {
-                _ = recovery.suspects.add(shard, now, group, damage, out)
-            }
-            Feedback::Wiped { group } => recovery.wipes.on_wiped(shard, group, out),
+            Feedback::GroupCorrupt { damage, .. } => _ = recovery::on_corruption(shard, &damage, out),
+            Feedback::GroupUnreadable { damage, .. } => _ = recovery.suspects.add(shard, now, damage, out),
+            Feedback::Wiped { group } => shard.status.on_wiped(group, out),
             Feedback::Saved { slot: SlotName::ReplicaStatus } => {
                 shard.on_status_saved(out);
+                recovery.serve_if_ready(shard, out);
                 gc.acknowledge_fence(shard, &requests.hints, out);
             }
             Feedback::TreesDropped { trees } => {
@@ -251,11 +242,10 @@ impl Replica {
                 shard.disk_space.set(now, room);
                 shard.check_space_for_pins(out);
             }
-            Fact::ClocksCompared(clocks) => shard.expiry_clock.confirmed_base_ms = clocks.confirmed_base_ms,
+            Fact::ClocksCompared(clocks) => shard.confirmed_base_ms = clocks.confirmed_base_ms,
             Fact::TombstoneGcPaused(pause) => gc.on_pause_changed(now, pause.is_some()),
             Fact::HintsRuledOut(dcs) => gc.walk.on_hints_ruled_out(dcs),
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
-            Fact::ClusterProtocol(version) => shard.set_cluster_version(version),
             Fact::LossAccepted(accepted) => transfers.on_loss_accepted(shard, now, &accepted),
             Fact::BacklogArriving(is_arriving) => transfers.on_backlog_arriving(now, is_arriving),
             Fact::PeersChanged(peers) => transfers.on_peers(shard, now, &peers, out),
@@ -263,6 +253,7 @@ impl Replica {
             | Fact::DiskSpaceChanged(_)
             | Fact::PeerSeen { .. }
             | Fact::StutteringChanged(_)
+            | Fact::ClusterProtocol(_)
             | Fact::PeerProtocol { .. }
             | Fact::ShardChanged { .. }
             | Fact::ReplicasChanged { .. }
@@ -273,6 +264,7 @@ impl Replica {
             | Fact::RemovalsHeld(_)
             | Fact::HandedOff(_)
             | Fact::JoinAnswered(_)
+            | Fact::EntryHeld
             | Fact::ConditionsChanged(_)
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)
@@ -292,17 +284,11 @@ impl Replica {
                 Notice::KeyRepaired(op) => transfers.on_key_repaired(op),
                 Notice::PeersVerified(keys) => recovery.suspects.on_verified(shard, now, &keys, out),
                 Notice::TreesRebuilt => roots.invalidate(),
-                Notice::GroupLost(group) => {
-                    recovery.on_group_lost(group);
-                    transfers.on_group_lost(group);
-                    roots.invalidate();
-                }
                 Notice::Reassigned => {
                     requests.hints.refresh(shard);
                     shard.drop_deleted_keyspaces(out);
                 }
                 Notice::StatusChanged => {
-                    recovery.wipes.start(shard, out);
                     transfers.plan(shard, now, recovery.suspects.unverified());
                     // The summary comes first: a shard must not appear ready before its losses are known.
                     if transfers.summary(shard).is_some_and(|summary| shard.reports.status(summary, out)) {

@@ -29,7 +29,7 @@ mod scans;
 mod throttle;
 mod update;
 
-use crate::recovery::on_corrupt_part;
+use crate::recovery::on_corruption;
 use crate::requester::Requester;
 use crate::shard::{Notice, Shard, StoredState};
 use alloc::vec::Vec;
@@ -91,7 +91,7 @@ impl LookupStep {
                 return LookupStep::Found(StoredState::flushed(Stored::Head(head)), Some(search));
             }
             Lookup::Corrupt(damage) => {
-                return LookupStep::Corrupt { is_recorded: on_corrupt_part(shard, damage, out) };
+                return LookupStep::Corrupt { is_recorded: on_corruption(shard, &[damage], out) };
             }
         };
         LookupStep::Found(stored, None)
@@ -343,7 +343,9 @@ impl Requests {
             Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.ring_version, out),
             Err(OperationError::CorruptState) => {
                 match stored.lsn {
-                    None => _ = shard.engine.damage_at(key).map(|damage| on_corrupt_part(shard, damage, out)),
+                    None => {
+                        _ = shard.engine.damage_at(key).map(|damage| on_corruption(shard, &[damage], out))
+                    }
                     Some(_) => shard.stop(Refusal::DiskFailed, out),
                 }
                 shard.refuse(requester, Refusal::DiskFailed, out);

@@ -31,20 +31,18 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    DiskRequest, FrozenMemtable, Group, Lsn, Now, Outbox, PinEnd, StoredTable, Superseded, TableId,
-    TableIndexes,
+    DiskRequest, FrozenMemtable, Lsn, Now, Outbox, PinEnd, StoredTable, Superseded, TableId,
 };
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::{KeySpan, ReplicaRequest};
-use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use anser_storage::{Engine, StoreKey, Stored, record};
 use assignment::Assignment;
 use bytes::Bytes;
 use disk_space::{DiskSpace, Footprint};
 use early_flush::EarlyFlush;
-use expiry::ExpiryClock;
 use fence::Fence;
 use log_tail::LogTail;
 use pending::Budget;
@@ -78,8 +76,6 @@ pub(crate) enum Notice {
     PeersVerified(KeySpan),
     /// Merkle trees have changed without a write.
     TreesRebuilt,
-    /// The SSTables of a partition group were discarded.
-    GroupLost(Group),
     /// The shard adopted a ring record or started to serve, so stored data may no longer be its own.
     Reassigned,
     /// The status summary, or the set of transfers that are needed, may have changed.
@@ -142,13 +138,10 @@ pub(crate) struct Shard {
     pub log: LogTail,
     pub disk_space: DiskSpace,
     pub tombstones: TombstoneIndex,
-    pub expiry_clock: ExpiryClock,
+    /// See [`anser_machine::ClockOffsets::confirmed_base_ms`].
+    pub confirmed_base_ms: Option<i64>,
     pub waiters: Waiters,
     pub pins: Pins,
-    /// Whether every member supports paged collections.
-    pub can_page: bool,
-    /// Whether every member supports holes.
-    pub can_keep_holes: bool,
     pub minter: Minter,
     pub ids: Ids,
     pub reports: Reports,
@@ -161,19 +154,19 @@ pub(crate) struct Shard {
 impl Shard {
     pub fn new(config: ReplicaConfig) -> Shard {
         let author = DotAuthor { node: config.member.node, life: config.instance_id };
+        let mut engine = Engine::new(config.limits.engine);
+        engine.separate_values(config.limits.separation);
         Shard {
             phase: Phase::New,
             assignment: None,
             status: ReplicaStatus::intact(),
-            engine: Engine::new(config.limits.engine),
+            engine,
             log: LogTail::new(Budget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: DiskSpace::ENOUGH,
             tombstones: TombstoneIndex::default(),
-            expiry_clock: ExpiryClock::default(),
+            confirmed_base_ms: None,
             waiters: Waiters::default(),
             pins: Pins::default(),
-            can_page: false,
-            can_keep_holes: false,
             minter: Minter { author, counter: 0 },
             ids: Ids::new(config.generation),
             reports: Reports::new(config.shard),
@@ -300,18 +293,6 @@ impl Shard {
         self.notify(Notice::Reassigned);
     }
 
-    /// Enables the stored formats of the cluster protocol version. Every version has tombstone indexes.
-    pub fn set_cluster_version(&mut self, version: Version) {
-        let has_stubs = version.supports(Capability::Stubs);
-        self.engine.enable_indexes(if has_stubs { TableIndexes::Expiry } else { TableIndexes::Tombstones });
-        self.expiry_clock.has_stubs |= has_stubs;
-        self.can_page |= version.supports(Capability::Pages);
-        self.can_keep_holes |= version.supports(Capability::Holes);
-        if version.supports(Capability::ValueTables) {
-            self.engine.separate_values(self.config.limits.separation);
-        }
-    }
-
     /// Adopts a member's GC generation if it is newer. Not during recovery, which would overwrite it.
     pub fn follow_gc_generation(&mut self, from: &NodeId, gc_generation: GcGeneration, out: &mut Outbox) {
         if self.status.fence().is_some_and(|fence| gc_generation > fence.gc_generation)
@@ -379,9 +360,8 @@ impl Shard {
         freeze: impl FnOnce(&mut Engine) -> Option<(Arc<FrozenMemtable>, Lsn)>,
         out: &mut Outbox,
     ) {
-        // A wipe could delete the new SSTables. For log replay, see `Engine::recovered_log`.
-        if !self.status.is_wiping()
-            && !self.status.is_saving_writers()
+        // Nothing is flushed during log replay: see `Engine::recovered_log`.
+        if !self.status.is_saving_writers()
             && !self.status.is_recording_holes()
             && self.is_serving()
             && let Some((frozen, through)) = freeze(&mut self.engine)
@@ -402,11 +382,10 @@ impl Shard {
     }
 
     /// A frozen memtable was written to SSTables.
-    pub fn on_flushed(&mut self, mut tables: Vec<StoredTable>, through: Lsn, out: &mut Outbox) {
+    pub fn on_flushed(&mut self, tables: Vec<StoredTable>, through: Lsn, out: &mut Outbox) {
         if !self.has_tables() {
             return;
         }
-        tables.retain(|table| !self.status.is_discarded(table.group));
         if self.engine.flushed(tables, through).is_err() {
             return self.stop(Refusal::DiskFailed, out);
         }
@@ -419,11 +398,10 @@ impl Shard {
     }
 
     /// Compaction replaced some SSTables.
-    pub fn on_compacted(&mut self, removed: &[TableId], mut added: Vec<StoredTable>, out: &mut Outbox) {
+    pub fn on_compacted(&mut self, removed: &[TableId], added: Vec<StoredTable>, out: &mut Outbox) {
         if !self.has_tables() {
             return;
         }
-        added.retain(|table| !self.status.is_discarded(table.group));
         if self.engine.replaced(removed, added).is_err() {
             return self.stop(Refusal::DiskFailed, out);
         }

@@ -3,6 +3,7 @@
 mod answers;
 mod corruption;
 mod crash;
+mod discarded;
 mod disk;
 mod disk_space;
 mod dropped_keyspaces;

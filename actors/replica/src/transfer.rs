@@ -28,7 +28,7 @@ use crate::request::Requests;
 use crate::requester::{Requester, Response};
 use crate::shard::{Notice, Shard};
 use alloc::vec::Vec;
-use anser_machine::{AcceptedLoss, Group, Now, Outbox, Peers, ReplicaSummary};
+use anser_machine::{AcceptedLoss, Now, Outbox, Peers, ReplicaSummary};
 use anser_model::NodeId;
 use anser_model::merkle::TreeId;
 use anser_proto::replicate::{KeySpan, ReplicaReply};
@@ -137,10 +137,6 @@ impl Transfers {
     /// Updates the jobs to match the ring and the replica status, and cancels the sessions of obsolete ones.
     pub fn plan<'a>(&mut self, shard: &Shard, now: Now, unverified: impl Iterator<Item = &'a KeySpan>) {
         self.jobs.plan(shard, now.tick, unverified);
-        self.cancel_orphans();
-    }
-
-    fn cancel_orphans(&mut self) {
         self.sessions.retain(|(owner, _)| !matches!(owner, Owner::Job(id) if !self.jobs.is_running(id)));
     }
 
@@ -298,12 +294,6 @@ impl Transfers {
             shard.status.accept_loss(&accepted.gone, ring);
             shard.notify(Notice::StatusChanged);
         }
-    }
-
-    /// A group's data is gone, including everything that its rebuilds have fetched so far.
-    pub fn on_group_lost(&mut self, group: Group) {
-        self.jobs.on_group_lost(group);
-        self.cancel_orphans();
     }
 
     /// The status of the shard's replicas and jobs. `None` until both the ring and the status are known.

@@ -21,7 +21,7 @@ use crate::cache::Cache;
 use crate::memtable::Memtable;
 use crate::merkle_deltas::fingerprint_of;
 use crate::record::{self, BadRecord};
-use crate::store_key::{StoreKey, group_of_key};
+use crate::store_key::StoreKey;
 use crate::table::BadTable;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -89,8 +89,6 @@ struct PendingFlush {
     bytes: usize,
     stubs: u64,
     through: Lsn,
-    /// Groups wiped since the freeze. Their entries are obsolete, as their SSTables will be.
-    wiped: Vec<Group>,
     /// Trees dropped since the freeze.
     dropped: Vec<DropSet>,
     /// Whether it has entries from before the last change of the damaged SSTables.
@@ -102,8 +100,7 @@ type DropSet = Arc<BTreeSet<TreeId>>;
 
 impl PendingFlush {
     fn get(&self, key: &StoreKey) -> Option<&MemtableEntry> {
-        let is_wiped = group_of_key(key.as_bytes()).is_some_and(|group| self.wiped.contains(&group));
-        if is_wiped || is_dropped(&self.dropped, key.as_bytes()) {
+        if is_dropped(&self.dropped, key.as_bytes()) {
             return None;
         }
         self.frozen.entries.get(key.memtable_key())
@@ -124,10 +121,8 @@ pub struct Engine {
     active_predates_damage: bool,
     /// Drops in flight. SSTables that arrive before a drop's reply predate the drop.
     dropping: VecDeque<DropSet>,
-    /// The optional indexes of new SSTables.
-    indexes: TableIndexes,
     plain: UncompressedKeyspaces,
-    separation: Option<Separation>,
+    separation: Separation,
     /// Incremented when `tables` changes, which invalidates the position of a suspended lookup.
     generation: u64,
     /// The total size of the keys and states ever inserted.
@@ -147,9 +142,8 @@ impl Engine {
             damaged: Vec::new(),
             active_predates_damage: false,
             dropping: VecDeque::new(),
-            indexes: TableIndexes::Nothing,
             plain: UncompressedKeyspaces::default(),
-            separation: None,
+            separation: Separation::default(),
             generation: 0,
             inserted_bytes: 0,
             cache: Cache::new(limits.cache_bytes),
@@ -204,14 +198,9 @@ impl Engine {
         self.is_due() && self.flushing.len() >= self.limits.frozen_max
     }
 
-    /// Gives new SSTables at least these indexes.
-    pub fn enable_indexes(&mut self, indexes: TableIndexes) {
-        self.indexes = self.indexes.max(indexes);
-    }
-
-    /// Has flushes write large states to value tables. Requires data format 10.
+    /// Sets the sizes from which flushes write states to value tables.
     pub fn separate_values(&mut self, separation: Separation) {
-        self.separation = Some(separation);
+        self.separation = separation;
     }
 
     /// Sets the keyspaces that new SSTables store uncompressed.
@@ -270,7 +259,6 @@ impl Engine {
             bytes,
             stubs,
             through,
-            wiped: Vec::new(),
             dropped: Vec::new(),
             predates_damage: core::mem::take(&mut self.active_predates_damage),
         });
@@ -280,7 +268,7 @@ impl Engine {
     /// The indexes of the next flush. A compaction that includes a sparse SSTable writes sparse ones too.
     fn next_indexes(&self) -> TableIndexes {
         let are_large = self.index_bytes() > self.limits.cache_bytes / DENSE_INDEXES_SHARE;
-        if are_large && self.indexes >= TableIndexes::Expiry { TableIndexes::Sparse } else { self.indexes }
+        if are_large { TableIndexes::Sparse } else { TableIndexes::Dense }
     }
 
     /// Replaces a frozen memtable with its SSTables.
@@ -311,15 +299,6 @@ impl Engine {
         let metadata_bytes = self.tree_bytes() + self.index_bytes() + self.tables.row_map_bytes();
         self.cache.resize(self.limits.cache_bytes_given(metadata_bytes));
         Ok(())
-    }
-
-    /// Discards a group's SSTables and its entries in frozen memtables. The active memtable is kept, since
-    /// each of its entries is a complete state.
-    pub fn drop_group(&mut self, group: Group) {
-        self.generation += 1;
-        self.flushing.iter_mut().for_each(|flushing| flushing.wiped.push(group));
-        self.tables.drop_group(group);
-        self.reset_group_trees(group);
     }
 
     /// The partition group of an SSTable, if the SSTable exists.

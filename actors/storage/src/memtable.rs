@@ -69,15 +69,6 @@ impl Memtable {
         }
     }
 
-    /// Records that no older state exists for the keys from `from` onwards that are `within`, after a wipe.
-    pub fn clear_replaced(&mut self, from: MemtableKey, within: impl Fn(&[u8]) -> bool) {
-        self.entries.change(
-            &from,
-            |key| within(key.as_bytes()),
-            |stored| stored.replaces = Superseded::NOTHING,
-        );
-    }
-
     /// Removes all keys of the given trees.
     pub fn drop_trees(&mut self, trees: &BTreeSet<TreeId>) {
         self.drops += 1;
@@ -165,7 +156,7 @@ impl Memtable {
         depths: Depths,
         indexes: TableIndexes,
         plain: UncompressedKeyspaces,
-        separation: Option<Separation>,
+        separation: Separation,
     ) -> Arc<FrozenMemtable> {
         self.reset_counters();
         Arc::new(FrozenMemtable {

@@ -12,7 +12,7 @@ use anser_client::{Client, HostProfile, KeyspaceName, RingError};
 use anser_quic::{Credentials, Kind};
 use serde_json::{Value, json};
 
-/// Advice on blocking a certificate that works without a majority of voters or a finished upgrade.
+/// Advice on blocking a certificate that works without a majority of voters.
 const ROTATE_CA: &str =
     "to block a certificate now, rotate the CA (\"CA rotation\" in deploy/docs/security.md)";
 
@@ -140,9 +140,6 @@ async fn explain_refusal<T>(client: &Client, result: Result<T, RingError>) -> Re
             FailureKind::Unknown,
             "unknown: the voters did not decide in time; run the command again",
         )),
-        Err(RingError::OldMembers(_)) => explain(client, result)
-            .await
-            .map_err(|failure| failure.at("the upgrade to 0.3.0 is not finished")),
         _ => explain(client, result).await,
     }
 }

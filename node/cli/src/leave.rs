@@ -12,7 +12,7 @@ use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeError, ChangeId, MemberChange, MemberChanges, NodeName};
 use anser_node::config::Config;
 use anser_proto::admin::{AdminReply, AdminRequest, Departure, NotChanged};
-use anser_proto::{Body, Capability, Refusal, Role};
+use anser_proto::{Body, Refusal, Role};
 use anser_quic::{ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -221,17 +221,19 @@ impl LocalNode {
     async fn connect(&self) -> Result<ClientConnection, Failure> {
         let address = self.address;
         match self.endpoint.connect(address, REQUEST_TIMEOUT).await {
-            Ok(connection) if connection.version().supports(Capability::AutoJoin) => Ok(connection),
-            Ok(_) | Err(ConnectError::RefusedByPeer { why: Rejection::BadHello, .. }) => {
+            Ok(connection) => Ok(connection),
+            Err(ConnectError::RefusedByPeer { why: Rejection::BadHello, .. }) => {
                 let line = format!(
-                    "the node at {address} has another key, or runs an older release; give its own --config, or \
+                    "the node at {address} has another key; give its own --config, or \
                      use `anser cluster remove`"
                 );
                 Err(Failure::new(FailureKind::NotAllowed, line))
             }
-            Err(error @ (ConnectError::RefusedByPeer { .. } | ConnectError::RefusedByUs { .. })) => {
-                Err(Failure::new(FailureKind::NotAllowed, error))
-            }
+            Err(
+                error @ (ConnectError::RefusedByPeer { .. }
+                | ConnectError::RefusedByUs { .. }
+                | ConnectError::RetiredRelease { .. }),
+            ) => Err(Failure::new(FailureKind::NotAllowed, error)),
             Err(error) => Err(self.unreachable(error)),
         }
     }

@@ -18,7 +18,6 @@ pub use quarantine::{quarantine, quarantined_directories};
 use super::config::DiskConfig;
 use super::durable::sync_dir;
 use super::sled_trees::LOG;
-use super::table_database::TABLES;
 use super::table_store::TableStore;
 use super::witness;
 use anser_model::DirectoryId;
@@ -132,7 +131,7 @@ impl Directory {
     /// Commits the creation by renaming the identity file. The store must be complete and synced.
     pub fn finish_creation(&self) -> Result<(), StoreError> {
         let finish = || {
-            [LOG, TABLES].iter().try_for_each(|database| sync_dir(&self.store.join(database)))?;
+            sync_dir(&self.store.join(LOG))?;
             sync_dir(&self.store)?;
             sync_dir(&self.dir)?;
             fs::rename(self.dir.join(IDENTITY_NEW), self.dir.join(IDENTITY))?;

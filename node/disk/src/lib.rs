@@ -12,7 +12,7 @@
 //! Each layer of modules uses only the layers below it:
 //!
 //! - `handle` accepts requests, `threads` execute them, and `inspect` checks a closed directory.
-//!   `retired` reads and converts a directory of formats 6 to 8.
+//!   `retired` reads and converts a directory of formats 6 to 10.
 //! - `store` is the state shared by the threads.
 //! - `port` holds the job queues and the reply sink; `directory` and `witness` manage the files next to the
 //!   store; `background` yields the CPU.

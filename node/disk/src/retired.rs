@@ -1,10 +1,12 @@
-//! A data directory of formats 6 to 8, whose cluster may still have members of release 0.1.0 or 0.2.0.
+//! A data directory of formats 6 to 10, whose cluster may still have members of a release before 0.5.0.
+//! A node of 0.5.0 also has such a directory until it has learnt that no member is older.
 //!
 //! Invariant: none of its files changes before [`RetiredDirectory::convert`]. sled rewrites a database when
 //! it opens it, so the slots are read from a temporary copy of the log database.
 
 use super::config::DiskConfig;
 use super::directory::{self, Directory, IDENTITY, Identity, OpenError};
+use super::migration_space;
 use super::probes::Probes;
 use super::sled_trees::errors::guarded;
 use super::sled_trees::{LOG, SledConfig, SledTrees};
@@ -13,8 +15,9 @@ use anser_model::{Member, NodeId};
 use anser_proto::Version;
 use anser_storage::store::cell::DurableCell;
 use bytes::Bytes;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::{fs, io};
 
 const LOG_TARGET: &str = "anser_node::disk::retired";
 
@@ -29,7 +32,17 @@ impl RetiredDirectory {
     /// Locks `dir` if it has a retired format. Any other directory, including a missing one or one with a
     /// corrupt identity, is left to [`Disk::open`](super::Disk::open).
     pub fn find(dir: &Path, node: NodeId) -> Result<Option<RetiredDirectory>, OpenError> {
-        let Ok(text) = fs::read_to_string(dir.join(IDENTITY)) else { return Ok(None) };
+        use ErrorKind::{InvalidData, NotADirectory, NotFound, PermissionDenied};
+        let text = match fs::read_to_string(dir.join(IDENTITY)) {
+            Ok(text) => text,
+            Err(error)
+                if matches!(error.kind(), InvalidData | NotADirectory | NotFound | PermissionDenied) =>
+            {
+                return Ok(None);
+            }
+            // A second read might succeed, and the node would then serve from a retired format.
+            Err(error) => return Err(OpenError::io(dir, &error)),
+        };
         match Identity::parse(dir, &text) {
             Ok(identity) if identity.required_version < Version::OLDEST => {
                 let directory = directory::open(dir, &DiskConfig::new(node, identity.shards))?;
@@ -42,6 +55,18 @@ impl RetiredDirectory {
     /// The IDs of the node and the directory.
     pub fn member(&self) -> Member {
         Member { node: self.0.identity.node, folder: self.0.identity.directory }
+    }
+
+    /// The number of shards.
+    pub fn shards(&self) -> u32 {
+        self.0.identity.shards
+    }
+
+    /// Fails unless the disk has space for the migration to volumes, beyond `reserve_bytes`.
+    pub fn check_space(&self, reserve_bytes: u64) -> Result<(), OpenError> {
+        let Directory { dir, identity, .. } = &self.0;
+        let config = DiskConfig { reserve_bytes, ..DiskConfig::new(identity.node, identity.shards) };
+        migration_space::check_space(dir, &config)
     }
 
     /// Reads the ring slot and the peers slot.
@@ -80,7 +105,7 @@ impl RetiredDirectory {
         Ok(())
     }
 
-    /// Irreversibly raises the directory to format 9, which may contain everything that the retired ones do.
+    /// Irreversibly raises the directory to format 11, which may contain all that the retired ones do.
     pub fn convert(self) -> Result<(), OpenError> {
         let Directory { dir, identity, .. } = &self.0;
         let converted = Identity { required_version: Version::OLDEST, ..*identity };

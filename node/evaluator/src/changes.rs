@@ -20,8 +20,7 @@ pub(crate) const DELETE: Command = Command::Key(KeyCommand::Delete);
 /// The result of an evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changes {
-    /// The commands that remain to be applied. Those of a copied key fit one request, unless its value is too
-    /// large for that.
+    /// The commands to apply. Those of one key fit one request, unless its value is too large for that.
     pub writes: Vec<(Key, Command)>,
     /// Whether a step has written. If not, `writes` only delete keys that the evaluation saw as expired.
     pub has_written: bool,

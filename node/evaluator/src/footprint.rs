@@ -6,7 +6,7 @@
 use crate::halt::{Halt, Refusal};
 use anser_model::Key;
 use anser_model::pages::PageRef;
-use anser_proto::transaction::KeyLimits;
+use anser_proto::transaction::check_keys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -35,7 +35,7 @@ impl Footprint {
         let mut usage = self.usage();
         if !usage.keys.contains(key) {
             let key_bytes = usage.key_bytes + key.as_bytes().len();
-            KeyLimits::NEWEST.check(usage.keys.len() + 1, key_bytes).map_err(Refusal::Keys)?;
+            check_keys(usage.keys.len() + 1, key_bytes).map_err(Refusal::Keys)?;
             usage.key_bytes = key_bytes;
             usage.keys.insert(key.clone());
         }
@@ -51,9 +51,11 @@ impl Footprint {
     /// Counts a step whose reply may decide the later steps.
     pub(crate) fn count_call(&self) -> Result<(), Halt> {
         let mut usage = self.usage();
-        let Some(key) = usage.faults.keys().next().cloned() else { return Ok(()) };
+        if usage.faults.is_empty() {
+            return Ok(());
+        }
         usage.calls_after_fault += 1;
-        if usage.calls_after_fault > CALLS_AFTER_FAULT_MAX { Err(Halt::Missing(key)) } else { Ok(()) }
+        if usage.calls_after_fault > CALLS_AFTER_FAULT_MAX { Err(Halt::Missing) } else { Ok(()) }
     }
 
     /// A used key that is not among `known`.

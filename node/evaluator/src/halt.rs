@@ -1,7 +1,6 @@
 //! The reasons why an evaluation ends without changes.
 
-use anser_model::Key;
-use anser_model::operation::{Command, Rejection};
+use anser_model::operation::Rejection;
 use anser_proto::transaction::Limit;
 use anser_resp::ErrorReply;
 
@@ -13,10 +12,8 @@ pub const WRITTEN_BYTES_MAX: usize = 64 << 20;
 /// Why an evaluation has no changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It needs a key that its snapshot lacks, or pages of that key.
-    Missing(Key),
-    /// It needs the replies of these commands on large collections.
-    Unstaged(Vec<(Key, Command)>),
+    /// It needs a key or a page that its snapshot lacks.
+    Missing,
     /// It cannot succeed on these values.
     Refused(Refusal),
 }
@@ -39,9 +36,6 @@ pub enum Refusal {
     /// The keys exceed a limit of transactions.
     #[error("{0}; split it")]
     Keys(Limit),
-    /// A repeated evaluation has issued other commands than before.
-    #[error("a script on a large collection runs several times, and must issue the same commands each time")]
-    Diverged,
 }
 
 impl From<Refusal> for Halt {

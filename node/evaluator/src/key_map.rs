@@ -30,11 +30,6 @@ impl<V: Clone + Default> KeyMap<V> {
         Arc::make_mut(self.buckets.entry(bucket_of(&key)).or_default()).entry(key).or_default()
     }
 
-    /// The entries, in an order that is arbitrary but the same in every run.
-    pub fn iter(&self) -> impl Iterator<Item = (&Key, &V)> {
-        self.buckets.values().flat_map(|bucket| bucket.iter())
-    }
-
     pub fn clear(&mut self) {
         self.buckets.clear();
     }
@@ -60,6 +55,6 @@ mod tests {
         *clone.get_mut(&key(7)).unwrap() = Arc::new(1);
         assert!(Arc::strong_count(&shared) < 4096 + 128);
         assert_eq!(original.get(&key(7)), Some(&shared));
-        assert_eq!(clone.iter().map(|(_, value)| **value).sum::<u8>(), 1);
+        assert_eq!((0..4096).map(|number| **clone.get(&key(number)).unwrap()).sum::<u8>(), 1);
     }
 }

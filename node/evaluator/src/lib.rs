@@ -3,7 +3,7 @@
 //! 1. The caller loads keys into a [`Snapshot`].
 //! 2. A [`Workspace`] runs each [`Step`] on it. A script runs in a [fork](Workspace::fork).
 //! 3. The evaluation ends with its [`Changes`], which the caller commits if the keys are unchanged or locked.
-//!    Or it [halts](Halt), and the caller extends the snapshot and starts again, or gives up.
+//!    Or it [halts](Halt) at a limit or at data that its snapshot lacks.
 //!
 //! In a linearizable keyspace, a [`batch`] does all this for the calls that wait for one key together.
 //!
@@ -17,7 +17,6 @@ mod changes;
 mod footprint;
 mod halt;
 mod key_map;
-mod replay;
 mod snapshot;
 mod step;
 #[cfg(test)]

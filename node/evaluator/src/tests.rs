@@ -3,7 +3,7 @@
 use crate::{Changes, Halt, Limits, Refusal, Snapshot, Step, Workspace};
 use anser_model::Key;
 use anser_model::operation::{
-    Command, Entry, Environment, Expiry, KeyCommand, Rejection, Reply, Revision, SetCommand, Value,
+    Command, Entry, Environment, Expiry, KeyCommand, Rejection, Revision, SetCommand, Value,
 };
 use anser_resp::Frame;
 use bytes::Bytes;
@@ -36,19 +36,13 @@ fn string(text: &'static str, expires_at_ms: Option<u64>) -> Option<Entry> {
     Some(Entry { value: Value::Bytes(text.into()), revision: Revision(1), expires_at_ms })
 }
 
-/// The string `text`, the absent keys `a` and `b`, and the large collection `large`.
+/// The string `text`, and the absent keys `a` and `b`.
 fn snapshot() -> Snapshot {
     let mut snapshot = Snapshot::default();
     snapshot.add_copy(key("text"), string("0123456789", None));
     snapshot.add_copy(key("a"), None);
     snapshot.add_copy(key("b"), None);
-    snapshot.add_large(key("large"));
     snapshot
-}
-
-fn record(snapshot: &mut Snapshot, line: &str, reply: Reply) {
-    let (key, command) = command(line);
-    snapshot.record(key, command, reply);
 }
 
 fn evaluate_within(
@@ -58,7 +52,7 @@ fn evaluate_within(
 ) -> Result<(Vec<Frame>, Changes), Halt> {
     let mut workspace = Workspace::new(snapshot, ENVIRONMENT, limits);
     let frames = lines.iter().map(|line| workspace.run(&step(line))).collect::<Result<_, _>>()?;
-    Ok((frames, workspace.finish()?))
+    Ok((frames, workspace.finish()))
 }
 
 fn evaluate(snapshot: &Snapshot, lines: &[&str]) -> Result<(Vec<Frame>, Changes), Halt> {
@@ -83,21 +77,17 @@ fn steps_see_earlier_writes_and_only_changes_are_recorded() {
 }
 
 #[test]
-fn limit_of_a_copy_or_of_a_replica_refuses_the_evaluation() {
+fn limit_of_a_copy_refuses_the_evaluation() {
     let too_long = Refusal::Rejected(Rejection::ValueTooLarge { limit: 1000 });
     assert_eq!(evaluate(&snapshot(), &["INCR a", "SETRANGE text 1000 x"]), Err(too_long.into()));
-    let mut staged = snapshot();
-    record(&mut staged, "LRANGE large 0 -1", Reply::Rejected(Rejection::TooManyElements));
-    let too_many = Refusal::Rejected(Rejection::TooManyElements);
-    assert_eq!(evaluate(&staged, &["LRANGE large 0 -1", "DEL text"]), Err(too_many.into()));
 }
 
 #[test]
 fn limit_of_a_set_operation_refuses_the_evaluation() {
-    let mut staged = snapshot();
-    record(&mut staged, "SMEMBERS large", Reply::Items(vec![Bytes::new(); 300_000]));
-    for line in ["SUNION large a", "SUNIONSTORE b large a"] {
-        let halt = evaluate(&staged, &[line]).unwrap_err();
+    let fill = format!("SADD a{}", String::from_iter((0..10_000).map(|member| format!(" {member}"))));
+    for operation in ["SUNION", "SUNIONSTORE b"] {
+        let line = format!("{operation}{}", " a".repeat(30));
+        let halt = evaluate(&snapshot(), &[&fill, &line]).unwrap_err();
         assert!(matches!(halt, Halt::Refused(Refusal::Request(_))), "{line}: {halt:?}");
     }
 }
@@ -117,33 +107,11 @@ fn replies_and_writes_are_bounded() {
 
 #[test]
 fn key_outside_the_snapshot_halts_the_evaluation() {
-    assert_eq!(evaluate(&snapshot(), &["INCR a", "MGET a other"]), Err(Halt::Missing(key("other"))));
+    assert_eq!(evaluate(&snapshot(), &["INCR a", "MGET a other"]), Err(Halt::Missing));
 }
 
 #[test]
-fn commands_on_a_large_collection_share_a_round_until_a_reply_decides() {
-    let unstaged = |lines: &[&str]| Err(Halt::Unstaged(lines.iter().map(|line| command(line)).collect()));
-    let lines = ["RPUSH large x", "INCR a", "LLEN large", "LMOVE large b LEFT LEFT"];
-    assert_eq!(evaluate(&snapshot(), &lines[..3]), unstaged(&[lines[0], lines[2]]));
-    assert_eq!(evaluate(&snapshot(), &lines), unstaged(&[lines[0], lines[2]]));
-    assert_eq!(evaluate(&snapshot(), &lines[3..]), unstaged(&["LINDEX large 0"]));
-    assert_eq!(evaluate(&snapshot(), &["BLPOP large a 0"]), unstaged(&["LPOP large"]));
-    let mut workspace = Workspace::new(&snapshot(), ENVIRONMENT, Limits::default());
-    assert_eq!(workspace.call(&step("LLEN large")), Err(Halt::Unstaged(vec![command("LLEN large")])));
-}
-
-#[test]
-fn repeated_evaluation_must_issue_exactly_the_staged_commands() {
-    let mut staged = snapshot();
-    record(&mut staged, "RPUSH large x", Reply::Integer(9));
-    let changes = Changes { writes: Vec::new(), has_written: true };
-    assert_eq!(evaluate(&staged, &["RPUSH large x"]), Ok((vec![Frame::Integer(9)], changes)));
-    assert_eq!(evaluate(&staged, &["RPUSH large y"]), Err(Refusal::Diverged.into()));
-    assert_eq!(evaluate(&staged, &["GET a"]), Err(Refusal::Diverged.into()));
-}
-
-#[test]
-fn many_writes_become_one_unless_their_key_is_large() {
+fn many_writes_become_one() {
     let overwrite = |text: &'static str| {
         let write = KeyCommand::Write { value: Value::Bytes(text.into()), expiry: Expiry::Never };
         vec![(key("a"), Command::Key(write))]
@@ -152,10 +120,6 @@ fn many_writes_become_one_unless_their_key_is_large() {
     assert_eq!(writes(&["INCR a"; 256]), overwrite("256"));
     let long = format!("SET a {}", "x".repeat(1000));
     assert_eq!(writes(&[&long, "SET a short"]), overwrite("short"));
-
-    let mut copied = snapshot();
-    copied.add_copy(key("large"), None);
-    assert_eq!(evaluate(&copied, &["RPUSH large x"; 300]).unwrap().1.writes.len(), 300);
 }
 
 #[test]
@@ -188,13 +152,13 @@ fn fork_counts_only_once_it_is_joined() {
     let mut workspace = Workspace::new(&snapshot(), ENVIRONMENT, limits);
     let increment = step("INCR a");
     workspace.run(&increment).unwrap();
-    let mut dropped = workspace.fork().unwrap();
-    let mut joined = workspace.fork().unwrap();
+    let mut dropped = workspace.fork();
+    let mut joined = workspace.fork();
     assert_ne!(dropped.seed(), joined.seed());
     assert_eq!(dropped.call(&increment), Ok(Frame::Integer(2)));
     assert_eq!(joined.call(&increment), Ok(Frame::Integer(2)));
     workspace.join(joined);
     assert_eq!(workspace.run(&step("GET a")), Ok(Frame::bulk("2")));
     assert_eq!(workspace.clone().run(&increment), Err(Refusal::Writes.into()));
-    assert_eq!(workspace.finish().unwrap().writes, vec![command("INCR a"); 2]);
+    assert_eq!(workspace.finish().writes, vec![command("INCR a"); 2]);
 }

@@ -1,14 +1,14 @@
 //! Runs steps on a snapshot, and collects their writes.
 //!
-//! Invariant: no step sees the rejection of a limit, whether a copy or a replica produced it.
+//! Invariant: no step sees the rejection of a limit.
 
 use crate::changes::{Changes, DELETE, Effect, overwrite, postpone_expiry, replayable};
 use crate::footprint::Footprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
-use crate::snapshot::{Snapshot, Source};
+use crate::snapshot::Snapshot;
 use crate::step::Step;
 use anser_model::Key;
-use anser_model::operation::{COMMANDS_MAX, Command, Content, Environment, Reply, is_absent_delete};
+use anser_model::operation::{COMMANDS_MAX, Command, Environment, Reply, is_absent_delete};
 use anser_resp::{Frame, Pop};
 use std::collections::BTreeMap;
 use std::mem;
@@ -47,8 +47,6 @@ pub struct Workspace {
     /// The used keys that were loaded with an expired value.
     expired: Vec<Key>,
     writes: BTreeMap<Key, Vec<Command>>,
-    /// The commands on large collections whose replies are still unknown.
-    deferred: Vec<(Key, Command)>,
     reply_bytes: usize,
     written_bytes: usize,
 }
@@ -63,7 +61,6 @@ impl Workspace {
             footprint: Footprint::default(),
             expired: Vec::new(),
             writes: BTreeMap::new(),
-            deferred: Vec::new(),
             reply_bytes: 0,
             written_bytes: 0,
         }
@@ -82,13 +79,10 @@ impl Workspace {
     /// Runs a step whose reply may decide the later steps.
     pub fn call(&mut self, step: &Step) -> Result<Frame, Halt> {
         self.footprint.count_call()?;
-        let frame = self.run(step)?;
-        self.require_replies()?;
-        Ok(frame)
+        self.run(step)
     }
 
-    /// Runs a step whose reply decides nothing. Commands on large collections are deferred, so that they
-    /// share a round. The reply is then a placeholder, and the evaluation halts before it finishes.
+    /// Runs a step whose reply decides nothing.
     pub fn run(&mut self, step: &Step) -> Result<Frame, Halt> {
         let frame = match step {
             Step::Key { key, command, render } => render.frame(self.execute(key, command.clone())?),
@@ -102,16 +96,11 @@ impl Workspace {
             }
             Step::Pop(pop) => self.pop(pop)?,
             Step::Compound(compound) => {
-                self.require_replies()?;
                 let mut read_bytes = 0;
-                compound.run(|key, command| {
-                    let reply = self.execute_part(key, command, &mut read_bytes)?;
-                    self.require_replies().map(|()| reply)
-                })?
+                compound.run(|key, command| self.execute_part(key, command, &mut read_bytes))?
             }
         };
         match frame {
-            _ if !self.deferred.is_empty() => Ok(Frame::Null),
             Frame::Error(error) if error.class.is_refusal() => Err(Refusal::Request(error).into()),
             frame => Ok(frame),
         }
@@ -121,39 +110,26 @@ impl Workspace {
     pub fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Halt> {
         self.advance_seed();
         self.prepare(key)?;
-        let source = self.state.sources.get_mut(key).ok_or_else(|| Halt::Missing(key.clone()))?;
-        let recorded = match &mut source.replay {
-            Some(replay) => replay.repeat(&command)?,
-            None => None,
-        };
-        let reply = match (recorded, &mut source.copy) {
-            (Some(reply), _) => reply,
-            (None, None) => {
-                self.deferred.push((key.clone(), command));
-                Reply::Skipped
-            }
+        let source = self.state.sources.get_mut(key).ok_or(Halt::Missing)?;
+        let reply = if command.is_read() {
+            let (reply, faults) = source.copy.read(&command, &source.pages, &self.environment);
+            self.footprint.add_faults(key, faults);
+            reply
+        } else {
             // Only a write needs its own copy of the value.
-            (None, Some(copy)) if command.is_read() => {
-                let (reply, faults) = copy.read(&command, &source.pages, &self.environment);
-                self.footprint.add_faults(key, faults);
-                reply
+            let content = Arc::make_mut(&mut source.copy);
+            let needs_tombstone = is_absent_delete(&command, content.entry.as_ref(), &self.environment);
+            let old_expiry_ms = content.entry.as_ref().and_then(|entry| entry.expires_at_ms);
+            let (reply, faults, has_changed) = content.execute(&command, &source.pages, &self.environment);
+            self.footprint.add_faults(key, faults);
+            let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&DELETE);
+            if has_changed {
+                let effect = Effect { reply: &reply, old_expiry_ms, entry: content.entry.as_ref() };
+                replayable(command, &effect).try_for_each(|write| self.add_write(key, write))?;
+            } else if needs_tombstone && !is_repeated {
+                self.add_write(key, DELETE)?;
             }
-            (None, Some(copy)) => {
-                let content = Arc::make_mut(copy);
-                let needs_tombstone = is_absent_delete(&command, content.entry.as_ref(), &self.environment);
-                let old_expiry_ms = content.entry.as_ref().and_then(|entry| entry.expires_at_ms);
-                let (reply, faults, has_changed) =
-                    content.execute(&command, &source.pages, &self.environment);
-                self.footprint.add_faults(key, faults);
-                let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&DELETE);
-                if has_changed {
-                    let effect = Effect { reply: &reply, old_expiry_ms, entry: content.entry.as_ref() };
-                    replayable(command, &effect).try_for_each(|write| self.add_write(key, write))?;
-                } else if needs_tombstone && !is_repeated {
-                    self.add_write(key, DELETE)?;
-                }
-                reply
-            }
+            reply
         };
         match reply {
             Reply::Rejected(rejection) if rejection.is_limit() => Err(Refusal::Rejected(rejection).into()),
@@ -184,33 +160,23 @@ impl Workspace {
 
     /// A workspace that continues this one. Its steps have no effect here, unless it is
     /// [joined](Workspace::join) before any further step.
-    pub fn fork(&mut self) -> Result<Workspace, Halt> {
-        self.require_replies()?;
-        Ok(self.continuation())
-    }
-
-    /// A fork for another call, which has its own limits. Also returns the footprint of that call.
-    pub(crate) fn fork_call(&mut self) -> (Workspace, Footprint) {
-        let footprint = Footprint::default();
-        let fork = Workspace {
-            footprint: footprint.clone(),
-            reply_bytes: 0,
-            written_bytes: 0,
-            ..self.continuation()
-        };
-        (fork, footprint)
-    }
-
-    fn continuation(&mut self) -> Workspace {
+    pub fn fork(&mut self) -> Workspace {
         self.advance_seed();
         Workspace {
             state: self.state.clone(),
             footprint: self.footprint.clone(),
             expired: Vec::new(),
             writes: BTreeMap::new(),
-            deferred: Vec::new(),
             ..*self
         }
+    }
+
+    /// A fork for another call, which has its own limits. Also returns the footprint of that call.
+    pub(crate) fn fork_call(&mut self) -> (Workspace, Footprint) {
+        let footprint = Footprint::default();
+        let fork =
+            Workspace { footprint: footprint.clone(), reply_bytes: 0, written_bytes: 0, ..self.fork() };
+        (fork, footprint)
     }
 
     /// The memory of the writes of this call.
@@ -226,21 +192,13 @@ impl Workspace {
         self.expired.extend(fork.expired);
         self.state = fork.state;
         self.environment = fork.environment;
-        self.deferred = fork.deferred;
         self.reply_bytes = fork.reply_bytes;
         self.written_bytes = fork.written_bytes;
     }
 
     /// Ends the evaluation.
-    pub fn finish(mut self) -> Result<Changes, Halt> {
-        self.require_replies()?;
-        let mut has_written = !self.writes.is_empty();
-        for replay in self.state.sources.iter().filter_map(|(_, source)| source.replay.as_ref()) {
-            if !replay.is_complete() {
-                return Err(Refusal::Diverged.into());
-            }
-            has_written |= replay.has_writes();
-        }
+    pub fn finish(mut self) -> Changes {
+        let has_written = self.has_written();
         // A replica may still have the value: its clock may be behind, and a locked value does not age.
         for key in mem::take(&mut self.expired) {
             self.writes.entry(key).or_default().insert(0, DELETE);
@@ -250,7 +208,7 @@ impl Workspace {
             postpone_expiry(&mut commands, self.state.entry(&key));
             writes.extend(self.condense(&key, commands).into_iter().map(|command| (key.clone(), command)));
         }
-        Ok(Changes { writes, has_written })
+        Changes { writes, has_written }
     }
 
     /// Replaces writes that exceed one request with a write of their result. Not for a large collection,
@@ -258,12 +216,9 @@ impl Workspace {
     fn condense(&self, key: &Key, writes: Vec<Command>) -> Vec<Command> {
         let bytes: usize = writes.iter().map(Command::payload_bytes).sum();
         let fits = writes.len() <= self.limits.key_writes_max && bytes <= self.environment.value_bytes_max;
-        match self.state.sources.get(key) {
-            Some(Source { replay: None, copy: Some(copy), .. }) if !fits && !is_paged(copy) => {
-                vec![overwrite(copy.entry.as_ref())]
-            }
-            _ => writes,
-        }
+        let entry = self.state.entry(key);
+        let is_paged = entry.is_some_and(|entry| entry.value.is_paged());
+        if fits || is_paged { writes } else { vec![overwrite(entry)] }
     }
 
     /// Records the use of a key. It becomes absent if it has expired, or if an open snapshot lacks it.
@@ -283,10 +238,8 @@ impl Workspace {
     }
 
     fn pop(&mut self, pop: &Pop) -> Result<Frame, Halt> {
-        self.require_replies()?;
         for key in &pop.keys {
             let reply = self.execute(key, pop.command.clone())?;
-            self.require_replies()?;
             if let Some(frame) = pop.frame(key, reply) {
                 return Ok(frame);
             }
@@ -306,10 +259,6 @@ impl Workspace {
         if bytes > self.limits.reply_bytes_max { Err(Refusal::Replies.into()) } else { Ok(()) }
     }
 
-    fn require_replies(&mut self) -> Result<(), Halt> {
-        if self.deferred.is_empty() { Ok(()) } else { Err(Halt::Unstaged(mem::take(&mut self.deferred))) }
-    }
-
     /// Each command and script needs its own list positions and random choices.
     fn advance_seed(&mut self) {
         self.environment.writer = self.environment.writer.wrapping_add(1);
@@ -323,8 +272,4 @@ impl Workspace {
         self.writes.entry(key.clone()).or_default().push(write);
         Ok(())
     }
-}
-
-fn is_paged(content: &Content) -> bool {
-    content.entry.as_ref().is_some_and(|entry| entry.value.is_paged())
 }

@@ -15,7 +15,7 @@ pub enum Cause {
     UnknownKeyspace,
     /// The index of `SELECT` would be out of range in Redis too.
     NoSuchDatabase,
-    /// Anser lacks the feature, or lacks it until an upgrade is finished.
+    /// Anser lacks the feature.
     Unsupported,
     /// The request needs a linearizable keyspace.
     NotLinearizable,

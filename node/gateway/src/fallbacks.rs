@@ -18,13 +18,10 @@ pub(crate) enum Fallback {
     Size,
     /// The values of its keys exceed the read limit of transactions.
     ReadLimit,
-    /// The cluster protocol version has no transactions.
-    Upgrade,
 }
 
 impl Fallback {
-    const ALL: [Fallback; 5] =
-        [Fallback::ReadGrant, Fallback::Commands, Fallback::Size, Fallback::ReadLimit, Fallback::Upgrade];
+    const ALL: [Fallback; 4] = [Fallback::ReadGrant, Fallback::Commands, Fallback::Size, Fallback::ReadLimit];
 
     /// The value of the metric's label.
     fn name(self) -> &'static str {
@@ -33,7 +30,6 @@ impl Fallback {
             Fallback::Commands => "commands",
             Fallback::Size => "size",
             Fallback::ReadLimit => "read_limit",
-            Fallback::Upgrade => "upgrade",
         }
     }
 
@@ -43,7 +39,6 @@ impl Fallback {
             Fallback::Commands => "send commands on all keys, such as DBSIZE, outside the block",
             Fallback::Size => "split the block, so that it has fewer keys and writes less",
             Fallback::ReadLimit => "split the block, so that the values of its keys are smaller in all",
-            Fallback::Upgrade => "finish the upgrade; see `anser cluster status`",
         }
     }
 }

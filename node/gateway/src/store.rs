@@ -48,7 +48,7 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::admin::AdminRequest;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Capability, Role, Tick, Version};
+use anser_proto::{Body, Role, Tick};
 use anser_quic::LogLimiter;
 use bulk_writes::BulkWrites;
 pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
@@ -142,21 +142,6 @@ impl Store {
     /// The gateway's settings.
     pub fn config(&self) -> &Config {
         &self.0.config
-    }
-
-    /// Whether the large collections of a keyspace are paged.
-    pub(crate) fn can_page(&self, keyspace: &Keyspace) -> bool {
-        keyspace.is_linearizable && self.0.exchange.node.cluster_version().supports(Capability::Pages)
-    }
-
-    /// Whether replicas can undo a request that meets a limit.
-    pub(crate) fn can_undo(&self) -> bool {
-        self.0.exchange.node.cluster_version().supports(Capability::AllOrNothing)
-    }
-
-    /// The newest protocol version that every member supports.
-    pub(crate) fn cluster_version(&self) -> Version {
-        self.0.exchange.node.cluster_version()
     }
 
     /// A token that is cancelled when the node's next decommission begins.
@@ -330,7 +315,7 @@ impl Store {
         start_by: Instant,
     ) -> Result<Executed, StoreError> {
         let Delivery { keyspace, bytes, .. } = delivery;
-        let is_scattered = commands.iter().any(is_scattered) && self.can_page(keyspace);
+        let is_scattered = commands.iter().any(is_scattered) && keyspace.is_linearizable;
         if is_scattered && self.is_being_filled(keyspace, &key) {
             delivery.timeout = Some(BULK_TIMEOUT);
         }

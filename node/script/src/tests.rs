@@ -102,7 +102,7 @@ impl Client {
             entry.map(|entry| (entry.value.render(), entry.expires_at_ms))
         };
         let expected = read(&mut workspace);
-        let writes: Vec<_> = workspace.finish().unwrap().writes.into_iter().map(|(_, write)| write).collect();
+        let writes: Vec<_> = workspace.finish().writes.into_iter().map(|(_, write)| write).collect();
         for write in &writes {
             self.environment.writer += 1;
             execute(write, &mut self.entry, &self.environment);

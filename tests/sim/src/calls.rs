@@ -33,7 +33,7 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
     let mut rng = SimRng::new(cluster.callers.rng.u64(), "turn");
     cluster.schedule.after(rng.wait(TURN_US), Job::Calls(n));
     let node = &cluster.nodes[n];
-    if !node.up || node.paused || node.is_old() {
+    if !node.up || node.paused {
         return;
     }
     let hot = (cluster.now() / FOCUS_US) as usize % LEDGERS;

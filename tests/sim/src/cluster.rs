@@ -36,8 +36,6 @@ const REPLACE_AFTER_MS: u64 = 3_000;
 /// the older version.
 const UPGRADES: u64 = 600_000;
 const OLD_NODES: u64 = 600_000;
-/// The older protocol versions that this build works with. The old nodes of a run all have the same one.
-const OLD_VERSIONS: [Version; 3] = [Version::THREE, Version::FOUR, Version::FIVE];
 /// The number of clients that only read, in a profile with groups.
 const GROUP_READERS: usize = 6;
 /// The number of clients that take snapshots, in a profile that has them. Their holds sometimes overlap.
@@ -73,14 +71,14 @@ pub(crate) struct Cluster {
     pub loses_all_notices: bool,
 }
 
-/// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
-/// older builds cannot be told to join.
+/// Sometimes puts initial members on the previous protocol version. Spare nodes always run the newest, since
+/// they may join after the upgrade.
 fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
     if rng.chance(UPGRADES) {
-        let old: Vec<&mut Node> = nodes.iter_mut().filter(|_| rng.chance(OLD_NODES)).collect();
-        let version = OLD_VERSIONS[rng.index(OLD_VERSIONS.len())];
-        for node in old {
-            node.protocol = version;
+        for node in nodes {
+            if rng.chance(OLD_NODES) {
+                node.protocol = Version::OLDEST;
+            }
         }
     }
 }

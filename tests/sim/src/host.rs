@@ -2,13 +2,13 @@
 
 pub(crate) mod startup;
 
-use crate::actor::{Actor, MEMBERSHIP, Mail, SHARDS, is_coordinator};
+use crate::actor::{Actor, MEMBERSHIP, Mail, is_coordinator};
 use crate::cluster::{Cluster, SYNC_US};
 use crate::disk::{FIRST_SHARD, Outcome, shard_of};
 use crate::faults::{Faults, attrition};
 use crate::job::{Job, Undo};
 use crate::kernel::{MS, Timer, true_wall_ms};
-use crate::observers::{Observers, facts, queues, storage};
+use crate::observers::{Observers, facts, losses, queues, storage};
 use crate::recorder::{Injected, Invariant, Situation, TraceEvent};
 use crate::transport;
 use crate::twin::Twin;
@@ -25,7 +25,7 @@ const BACKOFF_US: u64 = 50 * MS;
 const BACKOFF_US_MAX: u64 = 2000 * MS;
 /// The number of early timeout calls that a twin gets between two steps.
 const EARLY_CALLS: usize = 4;
-/// Probability, per million, that a process crashes shortly after losing a partition.
+/// Probability, per million, that a process crashes shortly after opening a hole.
 const CRASH_AT_LOSS: u64 = 60_000;
 
 /// Runs the actors of all nodes, and shows their effects to the observers.
@@ -124,7 +124,6 @@ impl Host {
         if let Some(shard) = actor.checked_sub(FIRST_SHARD).and_then(|shard| u32::try_from(shard).ok()) {
             cluster.nodes[n].summaries.remove(&shard);
             self.observers.holes.observe_serving(&mut cluster.view(), n, shard, false);
-            cluster.oracle.reset_log(n, |partition| u32::from(partition.0) % SHARDS == shard);
         }
         let host = &mut cluster.nodes[n].hosts[actor];
         host.actor = Some(built);
@@ -300,15 +299,10 @@ impl Host {
             }
             Fact::ReplicasChanged { shard, copies } => {
                 let before = node.summaries.insert(*shard, Arc::clone(copies));
-                let newly_lost = self.observers.losses.follow_summary(
-                    &mut cluster.view(),
-                    n,
-                    *shard,
-                    before.as_deref(),
-                    copies,
-                );
-                let has_new_hole = before.as_ref().is_some_and(|before| copies.holes > before.holes);
-                (0..newly_lost + usize::from(has_new_hole)).for_each(|_| crash_soon(cluster, n));
+                losses::follow_summary(&mut cluster.view(), n, *shard, copies);
+                if before.as_ref().is_some_and(|before| copies.holes > before.holes) {
+                    crash_soon(cluster, n);
+                }
                 let has_begun = |before: &ReplicaSummary| {
                     copies.holes > before.holes || copies.arrivals.len() > before.arrivals.len()
                 };

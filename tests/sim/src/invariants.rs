@@ -85,7 +85,6 @@ pub(crate) mod sessions_are_monotonic;
 pub(crate) mod siblings_are_concurrent;
 pub(crate) mod slow_is_not_down;
 pub(crate) mod snapshots_are_consistent;
-pub(crate) mod sole_replicas_are_kept;
 pub(crate) mod stale_directories_are_detected;
 pub(crate) mod stamps_are_durable;
 pub(crate) mod strict_reads_are_monotonic;

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// Bound on a mailbox: there are few clients and peers, and each waits for its replies.
 pub(crate) const MAILBOX_MAX: usize = 1024;
-/// Bound on a shard's disk requests for its rebuild state and for wiping SSTables.
+/// Bound on a shard's disk requests for its rebuild state.
 const REBUILD_REQUESTS: usize = 8;
 /// Bound on the disk requests of two generations of the membership actor.
 const SLOT_REQUESTS: usize = 12;
@@ -131,8 +131,6 @@ pub(crate) struct Node {
     pub ring_version: RingVersion,
     /// The newest protocol version that its build supports.
     pub protocol: Version,
-    /// The cluster protocol version in its directory when the process started.
-    pub protocol_at_start: Version,
     /// For each peer, the boot whose handshake this node has received.
     pub handshakes: BTreeMap<usize, u32>,
     born: u64,
@@ -172,7 +170,6 @@ impl Node {
             is_stale: false,
             ring_version: RingVersion(0),
             protocol: Version::NEWEST,
-            protocol_at_start: Version::OLDEST,
             handshakes: BTreeMap::new(),
             born: 0,
             drift_ppm,
@@ -194,7 +191,6 @@ impl Node {
         self.boot += 1;
         self.up = true;
         self.born = at;
-        self.protocol_at_start = self.disk.min_version();
         self.view = None;
         self.enforced = None;
         self.serving.clear();

@@ -8,7 +8,7 @@ mod cuts;
 pub(crate) mod facts;
 mod gossip;
 mod holes;
-mod losses;
+pub(crate) mod losses;
 pub(crate) mod merkle;
 mod mints;
 mod pins;
@@ -36,7 +36,6 @@ use collections::PagedKeys;
 use consensus::Consensus;
 use gossip::Announcements;
 use holes::Holes;
-use losses::Losses;
 use mints::Mints;
 use pins::Pins;
 use queues::Queues;
@@ -61,7 +60,6 @@ pub(crate) struct Observers {
     consensus: Consensus,
     gossip: Announcements,
     pub holes: Holes,
-    pub losses: Losses,
     pub mints: Mints,
     paged_keys: PagedKeys,
     pub pins: Pins,
@@ -75,7 +73,6 @@ impl Observers {
     /// Observes the start of a process.
     pub fn observe_start(&mut self, n: usize) {
         self.mints.forget(n);
-        self.losses.forget_saves(n);
         self.holes.forget(n);
     }
 

@@ -37,12 +37,11 @@ use bytes::Bytes;
 pub(crate) use gaps::{Cause, Gap};
 pub(crate) use guarantees::{Guarantee, min_required};
 pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
-pub(crate) use losses::Loss;
 pub(crate) use registers::{
     Lineage, Phase, ProposalHistory, Registers, RequestHistory, Round, RunHistory, Subject,
 };
 pub(crate) use ring_history::{Removal, RingHistory};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -103,7 +102,7 @@ pub(crate) struct Oracle {
     /// The condition of each node's data directory.
     pub directories: Vec<DirectoryState>,
     /// Each node's partitions that have lost their data, and are not rebuilt yet.
-    pub lost: Vec<BTreeMap<PartitionId, Loss>>,
+    pub lost: Vec<BTreeSet<PartitionId>>,
     pub holes: Vec<holes::NodeHoles>,
     pub attrition: gaps::Attrition,
 }
@@ -178,7 +177,7 @@ impl Oracle {
             rings: RingHistory::default(),
             stores: (0..nodes).map(|_| NodeStore::new(slots.len())).collect(),
             directories: vec![DirectoryState::Intact; nodes],
-            lost: vec![BTreeMap::new(); nodes],
+            lost: vec![BTreeSet::new(); nodes],
             holes: (0..nodes).map(|_| holes::NodeHoles::default()).collect(),
             attrition: gaps::Attrition::default(),
             slots,
@@ -273,7 +272,7 @@ impl Oracle {
         !self.slots.iter().any(is_short)
             && !self.may_have_sole_replicas
             && self.directories.iter().all(|directory| *directory == DirectoryState::Intact)
-            && self.lost.iter().all(BTreeMap::is_empty)
+            && self.lost.iter().all(BTreeSet::is_empty)
             && self.holes.iter().all(holes::NodeHoles::is_empty)
             && !self.lacks_removed_replicas()
     }
@@ -284,16 +283,6 @@ impl Oracle {
             .map(PartitionId)
             .filter(|partition| self.holds(node, *partition))
             .collect()
-    }
-
-    /// Whether a node is the only replica of a partition in some keyspace.
-    pub fn is_alone(&self, node: usize, partition: PartitionId) -> bool {
-        let id = self.ids[node];
-        let placement = &self.newest.placement;
-        self.keyspaces_under_test(&self.newest).any(|keyspace| {
-            let mut replicas = placement.replicas(&keyspace.replicas, partition);
-            replicas.next().is_some_and(|member| member.node == id) && replicas.next().is_none()
-        })
     }
 
     /// Whether a ring version exists, and so may appear in a receipt.

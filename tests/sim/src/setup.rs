@@ -67,7 +67,7 @@ pub fn genesis(rng: &mut SimRng, roster: &[RosterEntry], partitions: u16) -> Arc
     let mut mac_key = [0; 32];
     mac_key[..16].copy_from_slice(&rng.u128().to_le_bytes());
     let founding = ClusterSpec {
-        cluster: ClusterId(rng.u128().to_le_bytes()),
+        cluster: ClusterId(rng.u128().to_le_bytes()).with_removal_by_default(),
         cluster_name: "sim".to_owned(),
         roster: roster.to_vec(),
         partitions,

@@ -17,14 +17,13 @@
 use crate::client::Client;
 use crate::error::RingError;
 use crate::operations::changes;
-use crate::operations::versions::confirmed_old_members;
 use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::ring::{AccessAction, AccessChange, Change, NodeName};
 pub use anser_model::ring::{AccessError, AccessList, CertificateName, Permission, Rights};
 use anser_model::{KeyspaceName, NodeId, RingVersion};
 use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest};
-use anser_proto::{Body, Capability, Refusal, Role};
+use anser_proto::{Body, Refusal, Role};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,8 +67,7 @@ impl Client {
     ///
     /// # Errors
     /// The caller's own name and the names of members are refused. Like the other access changes, it needs a
-    /// majority of the voters and 0.3.0 or later on every member. After any error except
-    /// [`RingError::Unknown`], access is unchanged.
+    /// majority of the voters. After any error except [`RingError::Unknown`], access is unchanged.
     pub async fn revoke(&self, name: &CertificateName) -> Result<AccessChanged, RingError> {
         change(&self.shared, name, AccessAction::Revoke).await
     }
@@ -101,9 +99,8 @@ impl Client {
     /// keyspaces are left out.
     ///
     /// # Errors
-    /// The requirements are those of [`Client::revoke`], with 0.4.0 or later on every member. Each name
-    /// changes atomically, in the given order, so earlier names may have changed after **any** error. The
-    /// call can be repeated.
+    /// The requirements are those of [`Client::revoke`]. Each name changes atomically, in the given order, so
+    /// earlier names may have changed after **any** error. The call can be repeated.
     pub async fn restore_access(&self, saved: &[(CertificateName, Rights)]) -> Result<Access, RingError> {
         let mut step = RingVersion(0);
         for (name, rights) in saved {
@@ -112,13 +109,10 @@ impl Client {
         access_at(&self.shared, step).await
     }
 
-    /// The members that are not known to support [`Client::restore_access`]. It takes a few seconds to
-    /// confirm a list that is not empty.
-    ///
-    /// # Errors
-    /// [`RingError::Unreachable`] or [`RingError::NotAllowed`].
+    /// The members that do not support [`Client::restore_access`]. The list is always empty, since this
+    /// client needs release 0.5.0 or later on every member.
     pub async fn members_without_access_backup(&self) -> Result<Vec<NodeId>, RingError> {
-        confirmed_old_members(&self.shared, Capability::AccessBackup.since()).await
+        Ok(Vec::new())
     }
 }
 

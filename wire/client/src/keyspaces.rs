@@ -112,8 +112,7 @@ impl Client {
     /// [range](crate::KeyspaceHandle::range). Needs an operator's certificate.
     ///
     /// # Errors
-    /// The same as for [`Client::create_keyspace`], and [`RingError::OldMembers`] while any member runs a
-    /// release before 0.4.0.
+    /// The same as for [`Client::create_keyspace`].
     pub async fn create_grouped_keyspace(
         &self,
         name: &KeyspaceName,
@@ -170,8 +169,8 @@ impl Client {
     ///
     /// # Errors
     /// [`RingError::Refused`] if members or keyspaces have changed since `planned` was read, if a data centre
-    /// would lose replicas without `fewer_replicas`, or if the change is invalid. [`RingError::OldMembers`]
-    /// while any member runs a release before 0.3.0. See [`RingError`] for the errors of every ring change.
+    /// would lose replicas without `fewer_replicas`, or if the change is invalid. See [`RingError`] for the
+    /// errors of every ring change.
     pub async fn alter_replication(
         &self,
         planned: &Ring,
@@ -183,7 +182,7 @@ impl Client {
         let since = Some(planned.since());
         let current = planned.record.keyspace(&name).map(|keyspace| keyspace.replicas.setting());
         let change = match properties.replicas == current {
-            // Members of every release support this.
+            // No replica moves, so the change does not depend on the planned ring.
             true => Change::AlterKeyspace { name, properties },
             false => {
                 Change::Replication(Box::new(ReplicationChange { name, properties, since, fewer_replicas }))

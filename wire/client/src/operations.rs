@@ -12,4 +12,3 @@ mod send;
 pub(crate) mod trace;
 mod transaction;
 mod typed;
-pub(crate) mod versions;

@@ -43,8 +43,7 @@ impl KeyspaceHandle {
     /// The keyspace's `blind` and `ttl` properties do not apply; the [handle's TTL](Self::with_ttl) applies
     /// to versions without an expiry time. A last-write-wins keyspace keeps only the last version. The key is
     /// read first, at the handle's level or else at quorum, so that clock skew cannot preserve an old
-    /// version. Every member must run release 0.3.0 or later. In a linearizable keyspace, use
-    /// [`restore`](Self::restore).
+    /// version. In a linearizable keyspace, use [`restore`](Self::restore).
     ///
     /// ```no_run
     /// use anser_client::StoredValue;

@@ -73,7 +73,7 @@ pub struct Scan<C: Codec = Raw> {
 }
 
 impl<C: Codec> KeyspaceHandle<C> {
-    /// Lists the keyspace's keys and values. Needs a read grant, and release 0.3.0 or later on every member.
+    /// Lists the keyspace's keys and values. Needs a read grant.
     ///
     /// ```no_run
     /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {

@@ -6,7 +6,6 @@
 pub(crate) mod attempt;
 pub(crate) mod bootstrap;
 pub(crate) mod clock;
-pub(crate) mod cluster_version;
 pub(crate) mod modes;
 pub(crate) mod monitor;
 pub(crate) mod peer;

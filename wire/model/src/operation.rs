@@ -180,7 +180,7 @@ pub enum Command {
     SortedSet(SortedSetCommand),
     /// A command on a list.
     List(ListCommand),
-    /// A step of a transaction, in a linearizable keyspace. Every member must support transactions.
+    /// A step of a transaction, in a linearizable keyspace.
     Transaction(Box<TransactionCommand>),
     /// A read of a collection in pieces.
     Piece(PieceCommand),
@@ -374,8 +374,7 @@ pub enum Rejection {
     /// The reply would exceed [`REPLY_BYTES_MAX`], or earlier ones exceed [`REQUEST_REPLY_BYTES_MAX`].
     #[error("the reply would be too large; request fewer elements")]
     ReplyTooLarge,
-    /// The command, or its request or transaction, exceeds [`COMMAND_BYTES_MAX`] or its
-    /// [budget](crate::pages::Budget).
+    /// The command, or its request or transaction, exceeds [`COMMAND_BYTES_MAX`] or [`READ_BYTES_MAX`].
     #[error(
         "at most {} MiB of a collection can be added or copied at once, and at most {} MiB read or removed; \
          use smaller ranges or batches, a scan of its elements, or `anser export`",

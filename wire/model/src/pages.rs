@@ -7,7 +7,6 @@
 //! Not deltas in the commit log, since every stored or sent state must be complete. Not a key per element,
 //! since a rank would take linear time. Deliberately absent: I/O. Every function reports the pages it lacks.
 
-mod budget;
 mod builder;
 mod flush;
 mod layer;
@@ -18,7 +17,6 @@ mod rows;
 mod run;
 mod sweep;
 
-pub use budget::Budget;
 pub use flush::{Flush, FlushStep, Frozen};
 pub use layer::Layer;
 pub(crate) use layer::RowChange;

@@ -2,13 +2,10 @@
 //! recovery.
 
 use crate::sync::TreeName;
-use crate::{Capability, Version};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use anser_model::ring::{
-    AccessAction, AccessList, Change, ChangeError, ChangeId, DcName, NodeName, Weight, ZoneName,
-};
+use anser_model::ring::{AccessList, Change, ChangeError, ChangeId, DcName, NodeName, Weight, ZoneName};
 use anser_model::{Member, NodeId, PartitionId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -53,30 +50,8 @@ pub enum AdminRequest {
     },
     /// Asks for the access list that the node enforces.
     DescribeAccess,
-    /// Asks how far the node is from having left its cluster. Reply: [`AdminReply::Departure`]. Needs
-    /// [`Capability::AutoJoin`].
+    /// Asks how far the node is from having left its cluster. Reply: [`AdminReply::Departure`].
     DescribeDeparture,
-}
-
-/// The protocol version that every member must run before a change is made.
-pub fn required_version(change: &Change) -> Version {
-    match change {
-        Change::Access(change) => match change.action {
-            AccessAction::Revoke | AccessAction::Grant(..) | AccessAction::Reset => Version::OLDEST,
-            AccessAction::Restore(_) => Capability::AccessBackup.since(),
-        },
-        Change::CreateGrouped { .. } => Capability::Groups.since(),
-        Change::JoinPolicy(_) => Capability::AutoJoin.since(),
-        Change::CreateKeyspace { .. }
-        | Change::AlterKeyspace { .. }
-        | Change::DropKeyspace { .. }
-        | Change::RestoreVotes { .. }
-        | Change::Rejoin { .. }
-        | Change::Members(_)
-        | Change::ForceRemove { .. }
-        | Change::Replication(_)
-        | Change::CreateLinearizable { .. } => Version::OLDEST,
-    }
 }
 
 /// A node's reply to an [`AdminRequest`].

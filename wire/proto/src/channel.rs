@@ -3,7 +3,6 @@
 //!
 //! Deliberately absent: subscriptions, which never leave their gateway, and storage.
 
-use crate::version::{Capability, Version};
 use alloc::vec::Vec;
 use anser_model::KeyspaceId;
 use anser_model::ring::Record;
@@ -105,24 +104,15 @@ impl ChannelReply {
     }
 }
 
-/// Why a cluster has no pub/sub.
+/// The cluster exceeds [`MEMBERS_MAX`], and so has no pub/sub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unsupported {
-    /// A member cannot decode the messages.
-    #[error("pub/sub is not supported until every member runs release 0.4.0; see `anser cluster status`")]
-    OldMember,
-    /// The cluster exceeds [`MEMBERS_MAX`].
-    #[error("pub/sub is not supported with more than {MEMBERS_MAX} members; use a separate cluster for it")]
-    TooManyMembers,
-}
+#[error("pub/sub is not supported with more than {MEMBERS_MAX} members; use a separate cluster for it")]
+pub struct TooManyMembers;
 
-/// Checks that a cluster with this protocol version and ring record has pub/sub.
-pub fn check_cluster(version: Version, record: &Record) -> Result<(), Unsupported> {
-    if !version.supports(Capability::Channels) {
-        return Err(Unsupported::OldMember);
-    }
+/// Checks that a cluster with this ring record has pub/sub.
+pub fn check_cluster(record: &Record) -> Result<(), TooManyMembers> {
     if record.roster.len() > MEMBERS_MAX {
-        return Err(Unsupported::TooManyMembers);
+        return Err(TooManyMembers);
     }
     Ok(())
 }

@@ -61,30 +61,25 @@ pub enum ClientRequest {
     Execute(Box<ExecuteRequest>),
     /// Asks for the linearizable keyspaces. Sent to membership.
     DescribeModes,
-    /// Like [`ClientRequest::DescribeDifferences`], but members before this version count as old. Needs
-    /// [`crate::Capability::VersionDifferences`].
+    /// Like [`ClientRequest::DescribeDifferences`], but members before this version count as old.
     DescribeDifferencesFrom(Version),
-    /// Asks for the grouped keyspaces. Sent to membership. This and the next two need
-    /// [`crate::Capability::Groups`].
+    /// Asks for the grouped keyspaces. Sent to membership.
     DescribeGroups,
     /// Reads a page of a range within one group. Sent to a coordinator.
     ScanRange(Box<RangeRequest>),
     /// Reads a page of the keys of a grouped keyspace. Sent to a coordinator.
     ScanGroups(Box<GroupScanRequest>),
-    /// Waits for a change. Sent to a coordinator. Needs [`crate::Capability::Watch`].
+    /// Waits for a change. Sent to a coordinator.
     Wait(Box<WaitRequest>),
-    /// Asks for the risks to the cluster's data. Sent to the syncer. Needs
-    /// [`crate::Capability::RiskReports`].
+    /// Asks for the risks to the cluster's data. Sent to the syncer.
     DescribeRisks,
-    /// Asks for the partial cuts between members. Sent to the syncer. Needs
-    /// [`crate::Capability::CutReports`].
+    /// Asks for the partial cuts between members. Sent to the syncer.
     DescribeCuts,
-    /// Takes, reads or ends a snapshot. Sent to a coordinator. Needs [`crate::Capability::Snapshots`].
+    /// Takes, reads or ends a snapshot. Sent to a coordinator.
     Snapshot(Box<SnapshotRequest>),
-    /// Asks for the join policies. Sent to membership. Needs [`crate::Capability::AutoJoin`].
+    /// Asks for the join policies. Sent to membership.
     DescribeJoinPolicies,
-    /// Waits for a change in a range, and names the changed keys. Sent to a coordinator. Needs
-    /// [`crate::Capability::Journals`].
+    /// Waits for a change in a range, and names the changed keys. Sent to a coordinator.
     Follow(Box<FollowRequest>),
     /// Asks for the coming automatic removals. Sent to membership. Needs
     /// [`crate::Capability::Confirmations`].

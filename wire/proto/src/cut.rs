@@ -1,6 +1,4 @@
 //! The reports of partial cuts: a member cannot connect to another one, which gossip reports as alive.
-//!
-//! All of them need [`CutReports`](crate::Capability::CutReports).
 
 use alloc::vec::Vec;
 use anser_model::NodeId;

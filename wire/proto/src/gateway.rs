@@ -1,8 +1,7 @@
 //! The requests between the Redis gateways of different members, for Sentinel's discovery and for `PUBSUB`.
 //!
-//! All of them need [`GatewayRequests`](crate::Capability::GatewayRequests). A member that serves no Redis
-//! clients refuses them. Not reports that every member keeps, since subscriptions change far more often than
-//! a client asks for them.
+//! A member that serves no Redis clients refuses them. Not reports that every member keeps, since
+//! subscriptions change far more often than a client asks for them.
 
 use crate::address::{Address, Role};
 use alloc::string::String;

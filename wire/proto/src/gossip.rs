@@ -139,13 +139,12 @@ pub enum Gossip {
         /// Turns the encoding of the earlier record into that of the sender's.
         delta: RecordDelta,
     },
-    /// Reports that the sender is paused most of the time. Needs
-    /// [`StutterReports`](crate::Capability::StutterReports).
+    /// Reports that the sender is paused most of the time.
     Stuttering {
         /// How long the report holds, unless it is renewed.
         ttl_ms: u64,
     },
-    /// Asks to become a member. Needs [`AutoJoin`](crate::Capability::AutoJoin).
+    /// Asks to become a member.
     Join(Box<JoinRequest>),
     /// The reply to `Join`.
     JoinReply(JoinReply),

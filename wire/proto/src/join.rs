@@ -1,8 +1,7 @@
 //! The messages with which a node asks to join a cluster, under the cluster's join policy.
 //!
-//! They travel as [`Gossip`](crate::gossip::Gossip), which is all that a non-member may send, and need
-//! [`AutoJoin`](crate::Capability::AutoJoin). Invariant: the name in a request is the one in the sender's
-//! certificate; [`access`](crate::access) denies any other.
+//! They travel as [`Gossip`](crate::gossip::Gossip), which is all that a non-member may send. Invariant: the
+//! name in a request is the one in the sender's certificate; [`access`](crate::access) denies any other.
 
 use anser_model::ring::{DcName, JoinRefusal, NodeName, Weight, ZoneName};
 use anser_model::{DirectoryId, NodeId};

@@ -1,7 +1,8 @@
 //! The refusal of a put whose context names another revision than its linearizable key has.
 //!
 //! Before protocol 4 it travels as the text of [`Failure::BadContext`](crate::client::Failure::BadContext).
-//! Release 0.3.0 writes and parses that text, so it must not change.
+//! Clients of release 0.3.0 parse that text, so it must not change. A node of release 0.5.0 that starts with
+//! an empty directory sends it until it has learned the cluster's protocol version.
 
 use anser_model::operation::Revision;
 use core::fmt;

@@ -1,7 +1,8 @@
 //! The reasons why a coordinator declines a request that has no fault in its context.
 //!
 //! Before protocol 5 they travel as the text of [`Failure::BadContext`](crate::client::Failure::BadContext).
-//! Nodes of release 0.4.0 report a lost page only by that text, so it must not change.
+//! A node of release 0.5.0 that starts with an empty directory sends that text until it has learned the
+//! cluster's protocol version. A lost page is then recognized by its text, which must not change.
 
 use anser_model::KeyspaceName;
 use anser_model::group::BadRange;

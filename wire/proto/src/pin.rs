@@ -2,7 +2,7 @@
 //! some keyspaces and *pin* its data, resumes the shards, and then reads the pins.
 //!
 //! Every request goes to the shard of its partition. A pin covers all partitions of its shard. Nothing is
-//! persisted, so a restart ends a shard's pins. All requests need [`crate::Capability::Snapshots`].
+//! persisted, so a restart ends a shard's pins.
 
 use crate::range::ListRange;
 use alloc::boxed::Box;

@@ -1,8 +1,7 @@
 //! The form of a put that replaces a key's whole value, whatever the keyspace's `blind` and `ttl` are.
 //!
 //! It is an ordinary [`PutRequest`](crate::client::PutRequest) with reserved field values, and not a new
-//! variant of [`ContextArg`], since the SDK has released that type as exhaustive. An older node refuses the
-//! context as malformed, without effect.
+//! variant of [`ContextArg`], since the SDK has released that type as exhaustive.
 
 use crate::client::ContextArg;
 use alloc::format;
@@ -23,8 +22,7 @@ pub fn context(read: Option<&str>) -> ContextArg {
 }
 
 /// The context of a replacing put that stands for a `Set` command. Its first attempt is refused, without
-/// effect, if the minter has executed a later command on the key. Needs
-/// [`Capability::OrderedSets`](crate::Capability::OrderedSets).
+/// effect, if the minter has executed a later command on the key.
 pub fn ordered_context() -> ContextArg {
     context(Some(ORDERED))
 }

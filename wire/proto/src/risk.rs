@@ -1,8 +1,7 @@
 //! The reports of the risks to a member's data: corruption, scrubbing, lost pages, a paused tombstone GC, its
 //! disk space and its certificates.
 //!
-//! The reports need [`RiskReports`](crate::Capability::RiskReports). Their times are Unix times in
-//! milliseconds, so a report stays true while it is stored and passed on.
+//! All times are Unix times in milliseconds, so a report stays true while it is stored and passed on.
 
 use alloc::vec::Vec;
 use anser_model::ring::{DiskUsage, HeldHealing, HeldRemoval, NodeName};

@@ -3,8 +3,8 @@
 //!
 //! A client has a coordinator take the cut, and then reads the replicas' [pins](crate::pin) through any
 //! coordinators, which keep no state between requests. It resolves the transactions that were unfinished at
-//! the cut. All requests need [`crate::Capability::Snapshots`] on every member. They also need a read grant
-//! on each keyspace that they name; to renew or release a pin, its token suffices.
+//! the cut. A request needs a read grant on each keyspace that it names; to renew or release a pin, its token
+//! suffices.
 
 mod content;
 mod quorum;
@@ -91,7 +91,7 @@ pub enum SnapshotReply {
 /// The reason why no cut was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoCut {
-    /// A member runs a release without snapshots.
+    /// The coordinator runs release 0.5.0, and does not know that every member has snapshots.
     OlderMember,
     /// Some partition had no quorum of intact replicas that held and confirmed in time.
     NoQuorum,

@@ -159,11 +159,10 @@ pub enum SyncReply {
         /// The number of local keys that were compared.
         keys: u64,
     },
-    /// The risks to the sender's data. Goes to every member's syncer, and needs
-    /// [`RiskReports`](crate::Capability::RiskReports).
+    /// The risks to the sender's data. Goes to every member's syncer.
     Risks(Box<RiskReport>),
     /// The live members to which the sender cannot connect, repeated while there are any and sent once more
-    /// afterwards. Goes to every member's syncer, and needs [`CutReports`](crate::Capability::CutReports).
+    /// afterwards. Goes to every member's syncer.
     Cut(CutReport),
 }
 

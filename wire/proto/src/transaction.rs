@@ -19,11 +19,10 @@ mod step;
 mod tests;
 
 pub use step::{
-    COMMAND_BYTES_MAX, Ending, KeyLimits, Limit, Part, PartError, REPLY_BYTES_MAX, Replacement, Step,
-    needs_guesses,
+    COMMAND_BYTES_MAX, Ending, KEY_BYTES_MAX, KEYS_MAX, Limit, Part, PartError, REPLY_BYTES_MAX, Replacement,
+    Step, check_keys,
 };
 
-use crate::{Capability, Version};
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -52,7 +51,6 @@ pub struct Driver<E> {
     origin: RequestId,
     age: Age,
     request_bytes_max: usize,
-    version: Version,
     restarts: u32,
     /// The greatest number of keys that a run has had, or is expected to have.
     keys: usize,
@@ -79,13 +77,12 @@ type Results<E> = Vec<Result<Vec<Reply>, PartError<E>>>;
 
 impl<E: Clone> Driver<E> {
     /// Begins a transaction. No other one may have the same `origin`. The commands of a key are split into
-    /// requests of at most `request_bytes_max`. Every member must support `version`.
-    pub fn new(origin: RequestId, began: Hlc, request_bytes_max: usize, version: Version) -> Driver<E> {
+    /// requests of at most `request_bytes_max`.
+    pub fn new(origin: RequestId, began: Hlc, request_bytes_max: usize) -> Driver<E> {
         Driver {
             origin,
             age: Age { began, tiebreak: origin.hash64() },
             request_bytes_max,
-            version,
             restarts: 0,
             keys: 1,
             run: Run::default(),
@@ -130,8 +127,7 @@ impl<E: Clone> Driver<E> {
     pub fn commit(&mut self, mut writes: Vec<(Key, Command)>) {
         let is_primary = |key: &Key| self.run.primary.as_ref() == Some(key);
         let of_primary = || writes.iter().filter(|(key, _)| is_primary(key)).map(|(_, write)| write);
-        let can_carry = self.version.supports(Capability::Guesses)
-            && batch::fitting(of_primary(), self.request_bytes_max) == of_primary().count();
+        let can_carry = batch::fitting(of_primary(), self.request_bytes_max) == of_primary().count();
         let carried: Vec<Command> =
             writes.extract_if(.., |(key, _)| can_carry && is_primary(key)).map(|(_, write)| write).collect();
         carried.iter().for_each(|write| self.run.count(write));
@@ -253,7 +249,7 @@ impl<E: Clone> Driver<E> {
 
     /// Checks the limits of the run with some distinct keys.
     fn admit<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) -> Result<(), Limit> {
-        let count = self.run.check(keys, KeyLimits::at(self.version))?;
+        let count = self.run.check(keys)?;
         self.expect_keys(count);
         Ok(())
     }

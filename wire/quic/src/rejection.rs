@@ -216,13 +216,15 @@ impl ConnectError {
     }
 }
 
-/// The releases to install on a node whose protocol version precedes [`Version::OLDEST`].
+/// The next release to install on a node whose protocol version precedes [`Version::OLDEST`].
 pub fn upgrade_advice(version: Version) -> &'static str {
     match version {
-        Version::ONE => {
-            "release 0.1.0 cannot work with 0.5.0; first install 0.2.0 on every member, then 0.3.0"
+        Version::ONE => "0.6.0 needs nodes of 0.5.0 or later, not 0.1.0; first install 0.2.0 on every member",
+        Version::TWO => "0.6.0 needs nodes of 0.5.0 or later, not 0.2.0; first install 0.3.0 on every member",
+        Version::THREE => {
+            "0.6.0 needs nodes of 0.5.0 or later, not 0.3.0; first install 0.4.0 on every member"
         }
-        _ => "release 0.2.0 cannot work with 0.5.0; first install 0.3.0 on every member",
+        _ => "0.6.0 needs nodes of 0.5.0 or later, not 0.4.0; first install 0.5.0 on every member",
     }
 }
 

@@ -20,7 +20,7 @@ pub enum ErrorClass {
     UnknownProbe,
     /// Anser lacks an optional feature that libraries and exporters ask for.
     Probe,
-    /// Anser lacks the command or the library, or until an upgrade is finished.
+    /// Anser lacks the command or the library.
     Unsupported,
     /// The selected database has no keyspace.
     NoKeyspace,

@@ -16,7 +16,7 @@ use anser_machine::{ChannelCount, Count};
 use anser_model::{NodeId, backoff};
 use anser_proto::channel::{Broadcast, ChannelRequest, Message, Position};
 use anser_proto::indirect::Content;
-use anser_proto::{Body, Capability, Tick};
+use anser_proto::{Body, Tick};
 
 /// The range of the wait for an acknowledgement. The first exceeds a round trip between continents.
 const RESEND_US_FIRST: u64 = 400_000;
@@ -129,7 +129,7 @@ impl Backlog {
     /// The member through which a receiver gets its next batch, if any. Members that answer directly take
     /// turns, starting with those in a third data centre, since a link between two fails for all their nodes.
     fn choose_relay(&self, node: &NodeId, receiver: &Receiver, view: &View) -> Option<NodeId> {
-        if view.is_dead(node) || !view.supports(Capability::Detours) {
+        if view.is_dead(node) {
             return None;
         }
         let Some(turn) = receiver.tries.checked_sub(DIRECT_TRIES) else { return receiver.relay };

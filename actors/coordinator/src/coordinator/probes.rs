@@ -9,7 +9,7 @@ use anser_proto::client::{Failure, Outcome};
 
 impl Coordinator {
     /// Shows that this coordinator is running. A probe takes no capacity, and is not counted as a request.
-    /// Another coordinator also learns whether the executor is slow. Before 0.4.0 it ignores the outcome.
+    /// Another coordinator also learns whether the executor is slow.
     pub(super) fn answer_probe(&self, requester: Requester, out: &mut Outbox) {
         if !requester.is_client() && self.updates.is_slow(&self.view.config.me, requester.since) {
             return requester.reply(Outcome::Failed(Failure::Overloaded), &self.view, out);

@@ -8,16 +8,15 @@ use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::scan::PageRequest;
 use crate::snapshot::pages::PinnedPages;
+use crate::snapshot::pass_on;
 use crate::snapshot::take::Take;
-use crate::snapshot::{outcome, pass_on};
 use crate::validate::{validate_cut, validate_pinned_pages};
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_model::{KeyspaceId, KeyspaceName};
-use anser_proto::Capability;
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::pin::PinAction;
-use anser_proto::snapshot::{NoCut, ReadPages, SnapshotReply, SnapshotRequest};
+use anser_proto::snapshot::{ReadPages, SnapshotRequest};
 
 impl Coordinator {
     pub(super) fn snapshot(
@@ -28,16 +27,10 @@ impl Coordinator {
         out: &mut Outbox,
     ) {
         let mut requester = Requester { kind: Op::Scan, ..requester };
-        let is_supported = self.view.supports(Capability::Snapshots);
         let mut cx = Cx { view: &mut self.view, now, out };
         // `Ok(None)` if an operation has begun, and will answer.
         let answer = match request {
             _ if cx.view.ring.is_none() => Err(Failure::NotReady),
-            SnapshotRequest::Take(_) if !is_supported => {
-                Ok(Some(outcome(SnapshotReply::NotTaken(NoCut::OlderMember))))
-            }
-            // The coordinator of the cut has learned the cluster's protocol version before this one.
-            _ if !is_supported => Err(Failure::NotReady),
             SnapshotRequest::Renew(pins) => pass_on(pins, PinAction::Renew, &mut cx).map(Some),
             SnapshotRequest::Release(pins) => pass_on(pins, PinAction::Release, &mut cx).map(Some),
             SnapshotRequest::Take(keyspaces) => self.take_cut(requester, &keyspaces, now, out).map(|()| None),

@@ -10,8 +10,8 @@ use crate::operation::Cx;
 use crate::tracker::ROUND_TRIP_US_MAX;
 use alloc::collections::BTreeMap;
 use anser_model::NodeId;
+use anser_proto::Tick;
 use anser_proto::indirect::Content;
-use anser_proto::{Capability, Tick};
 
 /// Shortest interval between the searches for one proposer.
 const SEARCH_INTERVAL_MS: u64 = 500;
@@ -40,9 +40,6 @@ impl Detours {
     /// Probes a proposer through the key's other replicas, unless that is too early. Returns whether it did.
     pub fn search(&mut self, proposer: NodeId, target: &Target, cx: &mut Cx<'_>) -> bool {
         let now = cx.now.tick;
-        if !cx.view.supports(Capability::Detours) {
-            return false;
-        }
         let search = self.0.entry(proposer).or_default();
         if now < search.next_at {
             return false;

@@ -20,7 +20,7 @@ use alloc::boxed::Box;
 use anser_model::pages::is_page_key;
 use anser_model::{NodeId, proposer_rank};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Capability, Tick};
+use anser_proto::{Body, Tick};
 
 /// A proposer is probed after it has been silent for this long.
 pub(super) const SILENCE_US_MAX: u64 = 10_000;
@@ -79,7 +79,7 @@ impl Preference {
         may_detour: bool,
         is_eligible: impl Fn(&Route) -> bool,
     ) -> Option<Route> {
-        let rank = ranking(target, view);
+        let rank = ranking(target);
         let is_avoided = |node: &NodeId| match *node == view.config.me {
             true => self.steps_aside(target, view, now),
             false => self.tracker.is_avoided(node, now) || self.detours.via(node).is_some(),
@@ -101,7 +101,7 @@ impl Preference {
     /// proposer even if all its replicas have found their disks slow.
     pub fn steps_aside(&self, target: &Target, view: &View, now: Tick) -> bool {
         let has_successor = || {
-            let rank = ranking(target, view);
+            let rank = ranking(target);
             let own_rank = rank(&view.config.me);
             target.plan.current_replicas().any(|node| rank(node) > own_rank && !view.is_dead(node))
         };
@@ -186,10 +186,9 @@ impl Preference {
 }
 
 /// The sort key of the key's proposers: the lowest is asked first.
-fn ranking(target: &Target, view: &View) -> impl Fn(&NodeId) -> (bool, (u64, NodeId)) {
-    let prefers_majority = view.supports(Capability::MajorityProposers);
+fn ranking(target: &Target) -> impl Fn(&NodeId) -> (bool, (u64, NodeId)) {
     let rank = proposer_rank(&target.key);
-    move |node| (prefers_majority && target.plan.minority.contains(node), rank(node))
+    move |node| (target.plan.minority.contains(node), rank(node))
 }
 
 /// Probes the node's coordinator for the key. Returns the probe's number, unless the keyspace was dropped.

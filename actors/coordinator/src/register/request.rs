@@ -18,7 +18,7 @@ use anser_proto::client::{ContextArg, Failure, PutRequest};
 use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
-use anser_proto::transaction::KeyLimits;
+use anser_proto::transaction::check_keys;
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,8 +91,10 @@ fn check_transaction(request: &Request) -> Result<(), Failure> {
     let rest = request.commands.get(1..).unwrap_or_default();
     let is_valid_step = match request.transaction() {
         Some(TransactionCommand::Release { .. } | TransactionCommand::Forget { .. }) => rest.is_empty(),
-        Some(step) => KeyLimits::NEWEST.allow(step),
-        None => true,
+        Some(step @ TransactionCommand::Commit { secondaries, .. }) => {
+            check_keys(secondaries.len() + 1, step.payload_bytes()).is_ok()
+        }
+        _ => true,
     };
     let is_valid = is_valid_step && !rest.iter().any(|command| matches!(command, Command::Transaction(_)));
     if is_valid { Ok(()) } else { Err(Objection::InvalidStep.into()) }

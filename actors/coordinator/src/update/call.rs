@@ -24,7 +24,7 @@ use anser_model::state::register::Request;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteReply;
 use anser_proto::update::ForwardUpdate;
-use anser_proto::{Body, Capability, Refusal, Tick};
+use anser_proto::{Body, Refusal, Tick};
 
 type Next = dispatcher::Next<ExecuteReply>;
 
@@ -269,8 +269,7 @@ impl Call {
 
     /// Starts a blind set. Without an executor it is still written, but in no order with other commands.
     fn start_set(&mut self, executor: Option<NodeId>, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
-        let is_supported = cx.view.supports(Capability::OrderedSets);
-        let executor = executor.filter(|node| is_supported && self.update.write.is_current_replica(node));
+        let executor = executor.filter(|node| self.update.write.is_current_replica(node));
         let (set, progress) = BlindSet::start(&mut self.update, executor, self.answer_by, presence, cx);
         self.op = set.op;
         self.handed_at = cx.now.tick;

@@ -12,9 +12,9 @@ use crate::table::NEVER;
 use crate::timers::OpNumber;
 use alloc::boxed::Box;
 use anser_model::{KeyState, NodeId};
+use anser_proto::Tick;
 use anser_proto::client::GetReceipt;
 use anser_proto::update::EarlyRead;
-use anser_proto::{Capability, Tick};
 
 /// A larger state is not forwarded. The executor's own read exchanges only digests.
 const STATE_BYTES_MAX: usize = 64 << 10;
@@ -47,7 +47,7 @@ impl Overlap {
             return Overlap::Nothing;
         };
         let crosses_wan = update.read.need.as_ref().is_ok_and(|need| !need.met_by(remote_dc));
-        if !crosses_wan || !cx.view.supports(Capability::EarlyReads) {
+        if !crosses_wan {
             return Overlap::Nothing;
         }
         let began = cx.now.tick;

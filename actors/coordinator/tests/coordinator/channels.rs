@@ -1,16 +1,10 @@
 //! Single-step tests of the rules of pub/sub that the simulator does not reach.
 
 use crate::rig::*;
-use anser_machine::{Event, Fact};
 use anser_model::KeyspaceId;
 use anser_proto::channel::{Broadcast, ChannelReply, ChannelRequest, Message, Position};
 use anser_proto::indirect::{Content, Indirect};
-use anser_proto::{Body, Envelope, OpId, Refusal, Version};
-
-fn upgraded(mut rig: Rig) -> Rig {
-    rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FOUR)));
-    rig
-}
+use anser_proto::{Body, Envelope, OpId, Refusal};
 
 fn publish(rig: &mut Rig, sizes: &[usize]) -> Vec<Envelope> {
     let message = |size: &usize| Message {
@@ -35,7 +29,7 @@ fn acknowledge(rig: &mut Rig, next: Position) -> Vec<Envelope> {
 
 #[test]
 fn member_has_one_bounded_batch_in_flight() {
-    let mut rig = upgraded(Rig::new());
+    let mut rig = Rig::new();
     let Broadcast { first, messages, .. } = batch(&publish(&mut rig, &[100_000, 100_000, 1 << 20]));
     assert_eq!(messages.len(), 2);
     assert_eq!(publish(&mut rig, &[1]).len(), 1, "only the reply");
@@ -47,7 +41,7 @@ fn member_has_one_bounded_batch_in_flight() {
 
 #[test]
 fn backlog_keeps_a_message_for_thirty_seconds() {
-    let mut rig = upgraded(Rig::new());
+    let mut rig = Rig::new();
     let sent = batch(&publish(&mut rig, &[1]));
     assert_eq!(batch(&rig.pass(29_000_000)), sent);
     let gap =
@@ -56,19 +50,15 @@ fn backlog_keeps_a_message_for_thirty_seconds() {
 }
 
 #[test]
-fn old_and_large_clusters_have_no_channels() {
-    for mut rig in [Rig::new(), upgraded(Rig::serving(record(65), 1))] {
-        assert!(matches!(
-            publish(&mut rig, &[1])[..],
-            [Envelope { body: Body::Refused(Refusal::NotServing), .. }]
-        ));
-    }
-    assert_eq!(publish(&mut upgraded(Rig::serving(record(64), 1)), &[1]).len(), 64);
+fn large_clusters_have_no_channels() {
+    let sent = publish(&mut Rig::serving(record(65), 1), &[1]);
+    assert!(matches!(sent[..], [Envelope { body: Body::Refused(Refusal::NotServing), .. }]));
+    assert_eq!(publish(&mut Rig::serving(record(64), 1), &[1]).len(), 64);
 }
 
 #[test]
 fn forgetting_the_senders_replaces_the_inbox() {
-    let mut rig = upgraded(Rig::new());
+    let mut rig = Rig::new();
     let opened = rig.ask(session(), Body::Channel(ChannelRequest::Collect(None)));
     let Body::ChannelReply(ChannelReply::Opened(position)) = opened[0].body else { panic!("{opened:?}") };
     assert_eq!(rig.ask(session(), Body::Channel(ChannelRequest::Collect(Some(position)))), []);
@@ -81,12 +71,6 @@ fn forgetting_the_senders_replaces_the_inbox() {
         let sent = rig.ask(coordinator_of(2), Body::Channel(ChannelRequest::Broadcast(batch)));
         assert_eq!(matches!(sent[0].body, Body::ChannelReply(ChannelReply::Opened(_))), incarnation == 1024);
     }
-}
-
-fn newest() -> Rig {
-    let mut rig = Rig::new();
-    rig.handle(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
-    rig
 }
 
 fn indirect(origin: u8, destination: u8, content: Content) -> Body {
@@ -114,7 +98,7 @@ fn publish_during_cut(rig: &mut Rig) -> Broadcast {
 
 #[test]
 fn silent_member_gets_its_batches_through_another_until_it_answers_directly() {
-    let mut rig = newest();
+    let mut rig = Rig::new();
     let sent = publish_during_cut(&mut rig);
     let at = |number| Position { number, ..sent.first };
     assert_eq!(relayed(&rig.pass(1_200_000)), None, "two direct sends");
@@ -132,15 +116,8 @@ fn silent_member_gets_its_batches_through_another_until_it_answers_directly() {
 }
 
 #[test]
-fn batches_are_not_relayed_before_the_upgrade() {
-    let mut rig = upgraded(Rig::new());
-    publish_during_cut(&mut rig);
-    assert_eq!(relayed(&rig.pass(10_000_000)), None);
-}
-
-#[test]
 fn relayed_batch_counts_under_the_name_of_its_origin() {
-    let mut rig = newest();
+    let mut rig = Rig::new();
     let message = Message { keyspace: KeyspaceId(1), channel: "c".into(), payload: "p".into() };
     let first = Position { incarnation: 7, number: 0 };
     let sent = Broadcast { first, follows_gap: false, messages: vec![message.clone()] };
@@ -154,7 +131,7 @@ fn relayed_batch_counts_under_the_name_of_its_origin() {
 
 #[test]
 fn relay_makes_one_hop_between_members() {
-    let mut rig = newest();
+    let mut rig = Rig::new();
     for (from, origin, destination, hops) in [(2, 2, 3, 1), (3, 2, 3, 0), (2, 2, 9, 0), (2, 9, 1, 0)] {
         let sent = rig.ask(coordinator_of(from), indirect(origin, destination, Content::Probe));
         assert_eq!(brief(&sent), vec![(3, "indirect"); hops]);

@@ -1,7 +1,6 @@
 //! Single-step tests of the tickets that bring the changes from the replicas' journals.
 
 use crate::rig::*;
-use anser_machine::{Event, Fact};
 use anser_model::KeyspaceId;
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -10,14 +9,12 @@ use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::watch::{
     ChangesReply, Following, JournalExcerpt, JournalPosition, Selection, Ticket, WaitRequest,
 };
-use anser_proto::{Body, Envelope, Refusal, Version};
+use anser_proto::{Body, Envelope, Refusal};
 
-fn grouped(version: Version) -> Rig {
+fn grouped() -> Rig {
     let mut record = record(3);
     record.grouped.insert(KeyspaceId(1));
-    let mut rig = Rig::serving(record, 100);
-    rig.handle(Event::Fact(Fact::ClusterProtocol(version)));
-    rig
+    Rig::serving(record, 100)
 }
 
 fn position(number: u64) -> JournalPosition {
@@ -58,7 +55,7 @@ fn asked_since(mut sent: Vec<Envelope>) -> Vec<Option<JournalPosition>> {
 
 #[test]
 fn ticket_brings_the_keys_of_all_journals_and_arms_again_from_the_new_positions() {
-    let mut rig = grouped(Version::FIVE);
+    let mut rig = grouped();
     let asked = follow(&mut rig, None, Following::default());
     assert_eq!(rig.answer(&asked[0], excerpt(1, Some(&["{g}a", "{g}b"]))), []);
     assert_eq!(rig.answer(&asked[0], excerpt(9, Some(&["{g}z"]))), [], "a duplicated request");
@@ -75,7 +72,7 @@ fn ticket_brings_the_keys_of_all_journals_and_arms_again_from_the_new_positions(
 
 #[test]
 fn gap_in_one_journal_makes_the_changes_unknown() {
-    let mut rig = grouped(Version::FIVE);
+    let mut rig = grouped();
     let asked = follow(&mut rig, None, Following::default());
     rig.answer(&asked[0], excerpt(1, Some(&["{g}a"])));
     rig.answer(&asked[1], excerpt(1, None));
@@ -84,7 +81,7 @@ fn gap_in_one_journal_makes_the_changes_unknown() {
 
 #[test]
 fn notice_waits_for_the_other_journals_and_then_fires_the_ticket() {
-    let mut rig = grouped(Version::FIVE);
+    let mut rig = grouped();
     let asked = follow(&mut rig, None, Following::default());
     rig.answer(&asked[0], excerpt(1, Some(&[])));
     assert_eq!(rig.answer(&asked[0], Body::Replicated(ReplicaReply::Changed)), []);
@@ -96,7 +93,7 @@ fn notice_waits_for_the_other_journals_and_then_fires_the_ticket() {
 #[test]
 fn silent_replica_has_no_position_and_a_stopped_one_is_omitted() {
     for (is_patient, waits_us) in [(false, 0), (true, 700_000)] {
-        let mut rig = grouped(Version::FIVE);
+        let mut rig = grouped();
         let asked = follow(&mut rig, None, Following { positions: Vec::new(), is_patient });
         rig.answer(&asked[0], excerpt(1, Some(&[])));
         rig.refuse(&asked[1], Refusal::NotServing);
@@ -108,7 +105,7 @@ fn silent_replica_has_no_position_and_a_stopped_one_is_omitted() {
 
 #[test]
 fn replica_that_returns_fires_the_ticket() {
-    let mut rig = grouped(Version::FIVE);
+    let mut rig = grouped();
     rig.peers(&[(3, PeerState::Dead)]);
     let asked = follow(&mut rig, None, Following::default());
     rig.answer(&asked[0], excerpt(1, None));
@@ -119,18 +116,8 @@ fn replica_that_returns_fires_the_ticket() {
 
 #[test]
 fn node_without_a_quorum_follows_no_journals() {
-    let mut rig = grouped(Version::FIVE);
+    let mut rig = grouped();
     rig.peers(&[(2, PeerState::Dead), (3, PeerState::Dead)]);
     let refusal = outcome(&follow(&mut rig, None, Following::default()));
     assert_eq!(refusal, Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 }));
-}
-
-#[test]
-fn cluster_with_older_members_arms_a_plain_ticket() {
-    let mut rig = grouped(Version::FOUR);
-    let asked = follow(&mut rig, None, Following::default());
-    assert!(asked.iter().all(|sent| matches!(sent.body, Body::Replicate(ReplicaRequest::Arm(_)))));
-    let sent: Vec<_> =
-        asked.iter().flat_map(|arm| rig.answer(arm, Body::Replicated(ReplicaReply::Armed))).collect();
-    assert!(matches!(outcome(&sent), Outcome::Ticket(Some(_))));
 }

@@ -11,16 +11,17 @@ mod transactions;
 mod typed;
 
 use crate::rig::*;
-use anser_machine::{Count, Event, Fact, Machine, RegisterCount};
+use anser_machine::{Count, Machine, RegisterCount};
 use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_model::ring::{Keyspace, QuorumKind, Record};
 use anser_model::state::register::{Ballot, Proposer, Register, Request, Step};
 use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, RequestId, RingVersion, proposer_rank};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
+use anser_proto::objection::Objection;
 use anser_proto::register::{ExecuteRequest, RegisterAction, RegisterReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, Refusal, Role, Version};
+use anser_proto::{Address, Body, Envelope, Refusal, Role};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -82,12 +83,6 @@ impl Bank {
             log: Vec::new(),
             requests: 0,
         }
-    }
-
-    /// The same key in a cluster whose members all run the newest protocol.
-    fn upgraded(mut self) -> Bank {
-        self.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
-        self
     }
 
     /// A first attempt with a new request ID.
@@ -172,7 +167,7 @@ impl Bank {
 
     /// Advances time, and drops the probes, as a node does that is down.
     fn pass_unanswered(&mut self, us: u64) -> Vec<Envelope> {
-        let mut sent = self.rig.pass(us);
+        let mut sent = without_searches(self.rig.pass(us));
         sent.retain(|message| !is_probe(message));
         sent
     }
@@ -311,6 +306,12 @@ fn write(value: impl Into<Bytes>, expiry: Expiry) -> Command {
 
 fn is_probe(message: &Envelope) -> bool {
     matches!(&message.body, Body::ForwardExecute(execute) if execute.is_probe())
+}
+
+/// Drops the indirect probes, which search for a detour to a silent proposer.
+fn without_searches(mut sent: Vec<Envelope>) -> Vec<Envelope> {
+    sent.retain(|message| !matches!(message.body, Body::Indirect(_)));
+    sent
 }
 
 /// The destination and kind of a message.

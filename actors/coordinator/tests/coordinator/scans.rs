@@ -12,6 +12,7 @@ use anser_model::{
 };
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
+use anser_proto::objection::Objection;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::scan::{
     KeyContent, KeyFingerprint, KeyListing, KeySelection, ListKeys, ListedKey, ScanReply, ScanRequest,
@@ -249,7 +250,7 @@ fn all_reachable_replicas_are_read_and_the_others_reported() {
 #[test]
 fn invalid_pages_reach_no_replica() {
     let with = |keys| ScanRequest { keys, ..request() };
-    let outside = || Failure::BadContext("the scan's range is outside the ring".into());
+    let outside = || Failure::Declined(Objection::OutsideRing);
     let cases = [
         // The name, for which the client has a grant, belongs to another keyspace than the ID.
         (with(KeySelection { keyspace: KeyspaceId(2), ..request().keys }), Failure::UnknownKeyspace),

@@ -3,7 +3,6 @@
 mod reading;
 
 use crate::rig::*;
-use anser_machine::{Event, Fact};
 use anser_model::ring::{DcName, Move, Record};
 use anser_model::{KeyspaceId, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -12,7 +11,7 @@ use anser_proto::objection::Objection;
 use anser_proto::pin::{Held, PinAction, PinObstacle, PinReply, PinToken};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::snapshot::{Cut, NoCut, Pin, SnapshotReply, SnapshotRequest};
-use anser_proto::{Body, Envelope, Version};
+use anser_proto::{Body, Envelope};
 
 const BANK: KeyspaceId = KeyspaceId(2);
 const JOBS: KeyspaceId = KeyspaceId(3);
@@ -23,9 +22,7 @@ const INVALID: Outcome = Outcome::Failed(Failure::Declined(Objection::InvalidSna
 /// A coordinator of a ring in which `strict` and `careful` are linearizable.
 fn rig_of(mut record: Record) -> Rig {
     record.linearizable.extend([BANK, JOBS]);
-    let mut rig = Rig::serving(record, 1 << 20);
-    rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FIVE)));
-    rig
+    Rig::serving(record, 1 << 20)
 }
 
 fn ask(rig: &mut Rig, request: SnapshotRequest) -> Vec<Envelope> {
@@ -259,15 +256,6 @@ fn a_move_needs_pins_of_both_replica_sets() {
     let resumes = hold_with(&mut rig, &holds, without(vec![current[1]]));
     let quorum = confirm(&mut rig, &resumes).quorum(BANK, PartitionId(0)).unwrap();
     assert_eq!(quorum.sets.iter().map(|set| (set.replicas, set.pins.len())).collect::<Vec<_>>(), [(3, 2); 2]);
-}
-
-#[test]
-fn a_mixed_cluster_takes_no_cut() {
-    let mut rig = Rig::new();
-    let sent = take(&mut rig);
-    assert_eq!((sent.len(), reply(&sent)), (1, SnapshotReply::NotTaken(NoCut::OlderMember)));
-    let sent = ask(&mut rig, SnapshotRequest::Release(vec![pin(2)]));
-    assert_eq!((sent.len(), outcome(&sent)), (1, Outcome::Failed(Failure::NotReady)));
 }
 
 #[test]

@@ -10,7 +10,7 @@ mod setting;
 mod slow;
 
 use crate::rig::*;
-use anser_machine::{Count, Event, Fact, UpdateCount};
+use anser_machine::{Count, UpdateCount};
 use anser_model::operation::{Command, Expiry, Presence, Reply, SetCommand, StringCommand};
 use anser_model::ring::Record;
 use anser_model::state::Executor;
@@ -21,7 +21,7 @@ use anser_proto::gossip::PeerState;
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::update::{Applied, ApplyCommands, Batch, executor_rank};
-use anser_proto::{Address, Body, Envelope, Refusal, Role, Version};
+use anser_proto::{Address, Body, Envelope, Refusal, Role};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -70,12 +70,6 @@ impl Store {
         let states = BTreeMap::new();
         let gc_generation = GcGeneration(0);
         Store { rig, keyspace, key, states, gc_generation, log: Vec::new(), counter: 0 }
-    }
-
-    /// The same store in a cluster whose members all run the newest protocol.
-    fn upgraded(mut self) -> Store {
-        self.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
-        self
     }
 
     fn request(&mut self, commands: Vec<Command>) -> ExecuteRequest {

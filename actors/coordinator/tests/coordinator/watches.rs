@@ -2,22 +2,17 @@
 
 use crate::rig::*;
 use anser_coordinator::{Config, Coordinator};
-use anser_machine::{Count, Event, Fact, TicketEnd};
+use anser_machine::{Count, Event, TicketEnd};
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::{Key, Level, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::watch::{Selection, TICKETS_MAX, Ticket, WaitRequest};
-use anser_proto::{Body, Envelope, OpId, Refusal, Version};
+use anser_proto::{Body, Envelope, OpId, Refusal};
 
 const ARMED: Body = Body::Replicated(ReplicaReply::Armed);
 const CHANGED: Body = Body::Replicated(ReplicaReply::Changed);
-
-fn upgraded(mut rig: Rig) -> Rig {
-    rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FOUR)));
-    rig
-}
 
 fn request(ticket: Option<Ticket>) -> WaitRequest {
     WaitRequest {
@@ -63,7 +58,7 @@ fn acknowledge(rig: &mut Rig, arms: &[Envelope]) -> Option<Ticket> {
 
 /// A coordinator with a new ticket, and its unanswered requests to the replicas.
 fn arming() -> (Rig, Vec<Envelope>) {
-    let mut rig = upgraded(Rig::new());
+    let mut rig = Rig::new();
     let arms = wait(&mut rig, request(None));
     (rig, arms)
 }
@@ -79,7 +74,7 @@ fn parked() -> (Rig, Vec<Envelope>) {
 #[test]
 fn ticket_arms_and_awaits_every_replica_that_a_read_could_ask() {
     for (level, replicas) in [(Level::Count(1), 6), (Level::Quorum, 6), (Level::LocalQuorum, 3)] {
-        let mut rig = upgraded(Rig::two_data_centres());
+        let mut rig = Rig::two_data_centres();
         let arms = wait(&mut rig, WaitRequest { level: Some(level), ..request(None) });
         assert_eq!(armed_nodes(&arms), (1..=replicas).collect::<Vec<_>>(), "{level}");
         assert!(acknowledge(&mut rig, &arms).is_some());
@@ -172,7 +167,7 @@ fn late_or_busy_replica_shortens_the_ticket_to_a_second() {
 
 #[test]
 fn waits_take_no_capacity_from_other_requests() {
-    let mut rig = upgraded(Rig::with_capacity(1));
+    let mut rig = Rig::with_capacity(1);
     for _ in 0..100 {
         let arms = wait(&mut rig, request(None));
         let ticket = acknowledge(&mut rig, &arms);
@@ -189,7 +184,6 @@ fn tickets_are_bounded_in_number_and_size() {
     rig.machine = Coordinator::new(config);
     rig.adopt(record(3));
     rig.peers(&[(2, PeerState::Alive), (3, PeerState::Alive)]);
-    let mut rig = upgraded(rig);
     for (key_bytes, admitted) in [(1, 16), (512, 8)] {
         let selection = Selection::Key(Key::new(vec![b'k'; key_bytes]).unwrap());
         let request = WaitRequest { selection, ..request(None) };
@@ -202,15 +196,8 @@ fn tickets_are_bounded_in_number_and_size() {
 }
 
 #[test]
-fn client_polls_until_every_member_supports_watches() {
-    let sent = wait(&mut Rig::new(), request(None));
-    assert_eq!(sent.len(), 1);
-    assert_eq!(ticket_in(&sent), None);
-}
-
-#[test]
 fn watch_of_a_range_needs_a_grouped_keyspace() {
     let selection = Selection::Range(GroupRange::whole(KeyGroup::named(b"g").unwrap()));
-    let sent = wait(&mut upgraded(Rig::new()), WaitRequest { selection, ..request(None) });
+    let sent = wait(&mut Rig::new(), WaitRequest { selection, ..request(None) });
     assert_eq!(outcome(&sent), Outcome::Failed(Failure::NotGrouped));
 }

@@ -122,13 +122,6 @@ impl Bucket {
             Bucket::Tree(tree) => BucketIter::Tree(tree.range(..key)),
         }
     }
-
-    pub fn iter_mut(&mut self) -> Box<dyn Iterator<Item = (&MemtableKey, &mut MemtableEntry)> + '_> {
-        match self {
-            Bucket::Slice(pairs) => Box::new(pairs.iter_mut().map(|(key, entry)| (&*key, entry))),
-            Bucket::Tree(tree) => Box::new(tree.iter_mut()),
-        }
-    }
 }
 
 impl Default for BucketIter<'_> {

@@ -140,25 +140,6 @@ impl MemtableMap {
         MemtableIter { bucket, prefixes: None, buckets: &self.buckets }
     }
 
-    /// Applies `change` to the entries from `from` onwards, stopping at the first key that is not `within`.
-    pub fn change(
-        &mut self,
-        from: &MemtableKey,
-        within: impl Fn(&MemtableKey) -> bool,
-        change: impl Fn(&mut MemtableEntry),
-    ) {
-        for prefix in self.prefixes.range(from.prefix()) {
-            let bucket =
-                self.buckets.table_of(*prefix).get_mut(prefix).into_iter().flat_map(Bucket::iter_mut);
-            for (key, entry) in bucket.filter(|(key, _)| *key >= from) {
-                if !within(key) {
-                    return;
-                }
-                change(entry);
-            }
-        }
-    }
-
     /// Removes all entries in the given key ranges, and calls `gone` for each.
     pub fn remove(
         &mut self,
@@ -277,9 +258,6 @@ mod tests {
             assert!(entries.range(&other).eq(map.range(&other..)));
             let below = map.range(..&other).rev().filter(|(key, _)| key.prefix() == other.prefix());
             assert!(entries.descend(&other).eq(below));
-            let end = any_key(&mut random);
-            entries.change(&other, |key| *key != end, |entry| entry.lsn = lsn);
-            map.range_mut(other..).take_while(|(key, _)| **key != end).for_each(|(_, entry)| entry.lsn = lsn);
             assert!(entries.clone().into_all().eq(map.clone()));
         }
     }

@@ -20,8 +20,8 @@ impl Consensus {
         self.store.slot().genesis.clone().or_else(|| Some(self.store.latest()?.encode_as_genesis()))
     }
 
-    /// Validates a genesis record and queues the operator for a reply. Otherwise refuses, and returns `None`.
-    pub fn admit_genesis(&mut self, cx: &mut Context, from: Sender, bytes: &[u8]) -> Option<Record> {
+    /// Validates a genesis record. Refuses the operator, and returns `None`, if it cannot be saved.
+    pub fn admit_genesis(&self, cx: &mut Context, from: Sender, bytes: &[u8]) -> Option<Record> {
         let me = cx.local.config.member;
         let cluster_name = &cx.local.config.cluster_name;
         let is_valid = |record: &Record| check_record(None, record, &me.node, cluster_name) == Verdict::Adopt;
@@ -37,17 +37,15 @@ impl Consensus {
             }
             _ if cx.local.disk_failed => Body::Refused(Refusal::DiskFailed),
             _ if self.initializers.len() >= INITIALIZERS_MAX => Body::Refused(Refusal::Busy),
-            (Some(record), _) => {
-                self.initializers.push(from);
-                return Some(record);
-            }
+            (Some(record), _) => return Some(record),
         };
         cx.respond(from, refusal);
         None
     }
 
-    /// Saves an admitted genesis record, unless the request is a repetition.
-    pub fn save_genesis(&mut self, cx: &mut Context, bytes: Bytes, record: Record) {
+    /// Saves an admitted genesis record, unless the request is a repetition. Queues the operator for a reply.
+    pub fn save_genesis(&mut self, cx: &mut Context, operator: Sender, bytes: Bytes, record: Record) {
+        self.initializers.push(operator);
         if self.store.latest().is_none() {
             self.store.save_record(cx, bytes, record, None);
         }

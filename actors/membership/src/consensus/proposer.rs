@@ -10,7 +10,6 @@ use super::phase_timeout::PhaseTimeout;
 use super::propagation::reply_deadline;
 use super::store::RingStore;
 use crate::context::{Context, Sender};
-use crate::protocol_version::ProtocolVersions;
 use crate::stale_directory::PeerDirectories;
 use crate::swim::PeerTable;
 use crate::topology::{Topology, first_live_voter};
@@ -21,9 +20,9 @@ use alloc::vec::Vec;
 use anser_machine::{Count, MemberRefusal};
 use anser_model::NodeId;
 use anser_model::ring::{Change, ChangeError, ChangeId, Electorate, Record};
-use anser_proto::admin::{AdminReply, NotChanged, required_version};
+use anser_proto::admin::{AdminReply, NotChanged};
 use anser_proto::gossip::{Ballot, Gossip};
-use anser_proto::{Capability, Refusal, Tick};
+use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 
 const QUEUED_CHANGES_MAX: usize = 64;
@@ -112,7 +111,6 @@ pub(crate) struct Proposer<'a> {
     pub(super) store: &'a mut RingStore,
     pub(super) peers: &'a PeerTable,
     pub(super) directories: &'a PeerDirectories,
-    pub(super) versions: &'a ProtocolVersions,
     pub(super) topology: &'a mut Topology,
 }
 
@@ -127,10 +125,6 @@ impl Proposer<'_> {
             cx.refuse(operator, Refusal::DiskFailed);
         } else if cx.record().is_none() {
             cx.refuse(operator, Refusal::NotServing);
-        } else if self.versions.cluster() < required_version(&change) {
-            let reason =
-                NotChanged::OldMembers(self.versions.outdated_members(cx, required_version(&change)));
-            cx.respond_admin(operator, AdminReply::NotChanged(reason));
         } else {
             self.enqueue(cx, ChangeRequest { operator: Some(operator), id, change, is_proposed: false });
         }
@@ -314,9 +308,7 @@ impl Proposer<'_> {
             }
         };
         let mut record = self.topology.complete(cx, self.peers, base, record);
-        if self.versions.cluster().supports(Capability::ReplacementTimes) {
-            record.set_replacement_times(cx.corrected_wall_ms);
-        }
+        record.set_replacement_times(cx.corrected_wall_ms);
         record.elect_voters(&base.voters, |member| self.eligibility(cx).vote_status(member, &attempt.votes));
         Some(record)
     }

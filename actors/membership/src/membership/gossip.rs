@@ -2,10 +2,11 @@
 
 use super::Components;
 use crate::context::{Context, Sender};
+use anser_machine::Fact;
 use anser_model::{Member, RingVersion};
-use anser_proto::Role;
 use anser_proto::gossip::{DirectoryMark, Gossip, RememberedMark};
 use anser_proto::join::JoinReply;
+use anser_proto::{Role, Version};
 
 impl Components {
     pub(super) fn on_gossip(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
@@ -98,6 +99,10 @@ impl Components {
             Gossip::JoinReply(JoinReply::Redirect { .. } | JoinReply::Status(_)) => {}
             Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.report(cx)),
             Gossip::QueryClockReply { wall_ms, cluster } => {
+                let is_in_older_cluster = from.ring_version > RingVersion(0) && cluster < Version::OLDEST;
+                if is_in_older_cluster && cx.record().is_none() {
+                    cx.out.publish(Fact::EntryHeld);
+                }
                 self.versions.on_report(cx, node, cluster);
                 self.clock_skew.on_reply(cx, from, wall_ms);
             }

@@ -3,6 +3,7 @@
 //!
 //! Deliberately absent: authorization, which the session has checked.
 
+use super::initialization::InitRequest;
 use super::{Components, Startup};
 use crate::config::Config;
 use crate::context::{Context, Sender};
@@ -24,8 +25,6 @@ use anser_proto::client::{
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::TreeName;
 use anser_proto::{Body, Refusal, Version};
-use bytes::Bytes;
-use core::net::SocketAddr;
 
 impl Components {
     pub(super) fn on_admin_request(&mut self, cx: &mut Context, from: Sender, request: AdminRequest) {
@@ -39,7 +38,7 @@ impl Components {
         }
         let reply = match request {
             AdminRequest::InitCluster { record, addresses } => {
-                return self.initialize(cx, from, record, addresses);
+                return self.initialize(cx, InitRequest { operator: from, bytes: record, addresses });
             }
             AdminRequest::ChangeRing { id, change } => {
                 return self.proposer().request_change(cx, from, id, change);
@@ -114,6 +113,7 @@ impl Components {
             (ClientRequest::DescribeRemovals, Some(record)) => {
                 Outcome::Removals(self.topology.coming_removals(cx, self.swim.peers(), &record))
             }
+            // Clients up to 0.3.0 mean their own release, which every member has reached.
             (ClientRequest::DescribeDifferences, Some(_)) => {
                 Outcome::Differences(self.describe_differences(cx, Version::THREE))
             }
@@ -123,26 +123,6 @@ impl Components {
         };
         let clock = Hlc::from_ms(self.clock_skew.current().correction.apply(cx.system_now()).wall_ms);
         cx.respond(from, Body::ClientReply(ClientReply { clock, outcome }));
-    }
-
-    /// Saves a genesis record and its members' addresses. The operator gets a reply once both are durable.
-    fn initialize(
-        &mut self,
-        cx: &mut Context,
-        from: Sender,
-        bytes: Bytes,
-        mut addresses: Vec<(NodeId, SocketAddr)>,
-    ) {
-        let Some(record) = self.consensus.admit_genesis(cx, from, &bytes) else { return };
-        addresses.retain(|(node, _)| *node != cx.me() && record.entry(node).is_some());
-        addresses.sort_unstable();
-        addresses.dedup_by_key(|(node, _)| *node);
-        self.peer_store.save(cx, &mut self.swim, &mut self.peer_directories, &addresses);
-        match cx.record() {
-            Some(_) => self.swim.learn_addresses(cx, &addresses),
-            None => self.genesis_addresses = addresses,
-        }
-        self.consensus.save_genesis(cx, bytes, record);
     }
 
     fn describe_node(&self, cx: &Context) -> NodeDescription {

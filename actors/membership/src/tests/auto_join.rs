@@ -9,7 +9,7 @@ use anser_model::ring::{
     Change, ChangeError, ChangeId, JoinPolicy, JoinPolicyChange, JoinRefusal, MemberChange, MemberChanges,
     MemberState, NamePattern, Record,
 };
-use anser_proto::admin::{AdminReply, AdminRequest, Departure, NotChanged};
+use anser_proto::admin::{AdminReply, AdminRequest, Departure};
 use anser_proto::gossip::Gossip;
 use anser_proto::join::{JoinReply, JoinRequest, JoinStatus};
 use anser_proto::{Body, Tick, Version};
@@ -199,23 +199,6 @@ fn operators_join_replaces_only_a_member_that_has_been_dead_for_a_minute() {
         cluster.request_change(0, 100, change_of(3, MemberChange::Join { member, dc, zone, weight }));
         cluster.run_ms(500);
         assert_eq!(cluster.admission_of(3).entry(&cluster.ids[2]).unwrap().state, expected);
-    }
-}
-
-#[test]
-fn policy_waits_until_every_member_supports_it() {
-    let mut cluster = Cluster::initialized(3, 1);
-    cluster.request_change(0, 100, policy("n*", 6));
-    assert!(matches!(cluster.answer(100), Some(AdminReply::NotChanged(NotChanged::OldMembers(_)))));
-}
-
-#[test]
-fn peer_of_an_older_release_is_not_asked() {
-    for (version, is_asked) in [(Version::FOUR, false), (Version::FIVE, true)] {
-        let mut node = SingleNode::active(0);
-        node.event(Event::Fact(Fact::PeerProtocol { node: member(1).node, version }));
-        let sent = sent_gossip(&node.run_ms(3000));
-        assert_eq!(sent.iter().any(|(.., gossip)| *gossip == request(0)), is_asked);
     }
 }
 

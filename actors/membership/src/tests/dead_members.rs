@@ -93,14 +93,11 @@ fn healed(genesis: &Record, age_ms: Option<u64>) -> Record {
 }
 
 #[test]
-fn time_of_replacement_is_recorded_only_once_every_member_can_read_it() {
-    for (version, has_time) in [(Version::FOUR, false), (Version::FIVE, true)] {
-        let mut driver = Driver::new(genesis(5), RemoveAfter::Off, version);
-        let record = driver.proposal_within(30).unwrap();
-        assert_eq!(record.replaced_members().collect::<Vec<_>>(), [dead()]);
-        let expected = has_time.then_some(driver.node.now().wall_ms);
-        assert_eq!(record.replaced_at_ms.get(&dead()).copied(), expected, "protocol {version}");
-    }
+fn time_of_replacement_is_recorded() {
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FIVE);
+    let record = driver.proposal_within(30).unwrap();
+    assert_eq!(record.replaced_members().collect::<Vec<_>>(), [dead()]);
+    assert_eq!(record.replaced_at_ms.get(&dead()).copied(), Some(driver.node.now().wall_ms));
 }
 
 #[test]
@@ -192,7 +189,7 @@ fn replacement_in_skipped_records_restarts_the_delay() {
 
 #[test]
 fn member_without_a_recorded_time_is_removed_by_the_monotonic_clock() {
-    let mut driver = Driver::new(healed(&genesis(5), None), RemoveAfter::Ms(40_000), Version::FOUR);
+    let mut driver = Driver::new(healed(&genesis(5), None), RemoveAfter::Ms(40_000), Version::FIVE);
     assert!(!driver.removes_within(39));
     assert!(driver.removes_within(15));
 }
@@ -237,7 +234,7 @@ fn only_new_clusters_remove_members_by_default() {
 
 #[test]
 fn full_disk_of_a_survivor_holds_the_replacement_back_until_it_has_space() {
-    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FOUR);
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FIVE);
     let full = Arc::new(Condition { is_disk_full: true, ..Condition::default() });
     driver.node.event(Event::Fact(Fact::ConditionsChanged(Arc::new([(member(2).node, full)].into()))));
     assert_eq!(driver.proposal_within(30), None);

@@ -90,7 +90,7 @@ pub fn config(n: usize, seed: u64) -> Config {
 }
 
 pub fn genesis(n: usize) -> Record {
-    genesis_of(ClusterId([1; 16]), "tests", n)
+    genesis_of(ClusterId([1; 16]).with_removal_by_default(), "tests", n)
 }
 
 pub fn genesis_of(cluster: ClusterId, name: &str, n: usize) -> Record {

@@ -3,12 +3,12 @@
 use super::harness::{Cluster, genesis, member};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use super::steps::RING;
-use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, SlotName};
+use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback};
 use anser_model::ring::MemberState;
 use anser_proto::Version;
 use anser_proto::gossip::{Gossip, PeerState};
 
-fn handshake(alone: &mut SingleNode, n: usize, version: Version) -> Vec<Effect> {
+pub(super) fn handshake(alone: &mut SingleNode, n: usize, version: Version) -> Vec<Effect> {
     alone.event(Event::Fact(Fact::PeerProtocol { node: member(n).node, version }))
 }
 
@@ -31,31 +31,31 @@ fn published_version(effects: &[Effect]) -> Option<Version> {
 #[test]
 fn version_is_published_once_all_members_support_it_and_it_is_durable() {
     let mut alone = SingleNode::active(3);
-    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::FOUR)), None);
-    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::THREE)), None);
+    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::SIX)), None);
+    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::FIVE)), None);
     // The version of a non-member does not count.
-    assert_eq!(saved_version(&handshake(&mut alone, 7, Version::FOUR)), None);
-    let effects = handshake(&mut alone, 2, Version::FOUR);
-    assert_eq!((saved_version(&effects), published_version(&effects)), (Some(Version::FOUR), None));
-    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::FOUR)), None, "it is saved once");
-    assert_eq!(published_version(&alone.own(Feedback::FormatUpgraded(Version::FOUR))), Some(Version::FOUR));
+    assert_eq!(saved_version(&handshake(&mut alone, 7, Version::SIX)), None);
+    let effects = handshake(&mut alone, 2, Version::SIX);
+    assert_eq!((saved_version(&effects), published_version(&effects)), (Some(Version::SIX), None));
+    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::SIX)), None, "it is saved once");
+    assert_eq!(published_version(&alone.own(Feedback::FormatUpgraded(Version::SIX))), Some(Version::SIX));
     // A later downgrade of a member changes nothing.
-    let effects = handshake(&mut alone, 1, Version::THREE);
+    let effects = handshake(&mut alone, 1, Version::FIVE);
     assert_eq!((saved_version(&effects), published_version(&effects)), (None, None));
 }
 
 #[test]
 fn downgraded_member_counts_as_outdated() {
     let mut alone = SingleNode::active(3);
-    handshake(&mut alone, 1, Version::FOUR);
-    handshake(&mut alone, 1, Version::THREE);
-    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::FOUR)), None);
+    handshake(&mut alone, 1, Version::SIX);
+    handshake(&mut alone, 1, Version::FIVE);
+    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::SIX)), None);
 }
 
 #[test]
 fn failed_save_is_retried_after_a_minute() {
     let mut alone = SingleNode::active(1);
-    alone.own(Feedback::FormatUpgraded(Version::THREE));
+    alone.own(Feedback::FormatUpgraded(Version::FIVE));
     assert_eq!(saved_version(&alone.run_ms(59_000)), None);
     assert_eq!(saved_version(&alone.run_ms(2_000)), Some(Version::NEWEST));
     assert_eq!(
@@ -67,23 +67,23 @@ fn failed_save_is_retried_after_a_minute() {
 #[test]
 fn members_report_the_cluster_version_to_each_other() {
     let mut alone = SingleNode::active(3);
-    let effects = handshake(&mut alone, 1, Version::FOUR);
+    let effects = handshake(&mut alone, 1, Version::SIX);
     assert!(
         sent_gossip(&effects)
             .iter()
             .any(|(to, _, gossip)| *to == member(1).node && *gossip == Gossip::QueryClock)
     );
     let compared = |cluster| Gossip::QueryClockReply { wall_ms: 5, cluster };
-    assert_eq!(saved_version(&alone.receive(1, compared(Version::THREE))), None);
+    assert_eq!(saved_version(&alone.receive(1, compared(Version::FIVE))), None);
     assert_eq!(
-        saved_version(&alone.receive(1, compared(Version::FOUR))),
-        Some(Version::FOUR),
+        saved_version(&alone.receive(1, compared(Version::SIX))),
+        Some(Version::SIX),
         "node 2 may be dead"
     );
-    alone.own(Feedback::FormatUpgraded(Version::FOUR));
+    alone.own(Feedback::FormatUpgraded(Version::SIX));
     let answer = sent_gossip(&alone.receive(1, Gossip::QueryClock));
     assert!(
-        matches!(answer[..], [(_, _, Gossip::QueryClockReply { cluster: Version::FOUR, .. })]),
+        matches!(answer[..], [(_, _, Gossip::QueryClockReply { cluster: Version::SIX, .. })]),
         "{answer:?}"
     );
 }
@@ -93,37 +93,22 @@ fn report_received_before_the_first_record_counts_if_from_a_member() {
     let mut alone = SingleNode::active(0);
     for n in [1, 2, 7] {
         alone.receive(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
-        handshake(&mut alone, n, if n == 7 { Version::FOUR } else { Version::THREE });
+        handshake(&mut alone, n, if n == 7 { Version::SIX } else { Version::FIVE });
     }
     let push = || Gossip::PushRing { records: vec![genesis(3).encode()] };
     let compared = |cluster| Gossip::QueryClockReply { wall_ms: 5, cluster };
-    alone.receive(7, compared(Version::FOUR));
-    alone.receive(1, compared(Version::THREE));
-    alone.receive(2, compared(Version::THREE));
+    alone.receive(7, compared(Version::SIX));
+    alone.receive(1, compared(Version::FIVE));
+    alone.receive(2, compared(Version::FIVE));
     alone.receive(1, push());
     alone.receive(2, push());
     assert_eq!(saved_version(&alone.own(RING)), None, "node 7 is not a member");
     let mut alone = SingleNode::active(0);
-    handshake(&mut alone, 1, Version::FOUR);
-    assert_eq!(saved_version(&alone.receive(1, compared(Version::FOUR))), None);
+    handshake(&mut alone, 1, Version::SIX);
+    assert_eq!(saved_version(&alone.receive(1, compared(Version::SIX))), None);
     alone.receive(1, push());
     alone.receive(2, push());
-    assert_eq!(saved_version(&alone.own(RING)), Some(Version::FOUR), "node 2 may be dead");
-}
-
-#[test]
-fn empty_node_neither_enters_nor_upgrades_a_cluster_below_protocol_3() {
-    let mut alone = SingleNode::active(0);
-    handshake(&mut alone, 1, Version::THREE);
-    let answer = sent_gossip(&alone.receive(1, Gossip::QueryClock));
-    assert!(matches!(answer[0], (_, _, Gossip::QueryClockReply { cluster: Version::ONE, .. })), "{answer:?}");
-    let saves_ring =
-        |effect: &Effect| matches!(effect, Effect::Disk(DiskRequest::Save { slot: SlotName::Ring, .. }));
-    for (cluster, enters) in [(Version::TWO, false), (Version::THREE, true)] {
-        alone.receive(1, Gossip::QueryClockReply { wall_ms: 5, cluster });
-        let effects = alone.receive(1, Gossip::PushRing { records: vec![genesis(2).encode()] });
-        assert_eq!(effects.iter().any(saves_ring), enters, "cluster protocol {cluster}");
-    }
+    assert_eq!(saved_version(&alone.own(RING)), Some(Version::SIX), "node 2 may be dead");
 }
 
 #[test]

@@ -260,9 +260,9 @@ fn operator_cannot_request_a_rejoin() {
 #[test]
 fn member_is_old_only_for_the_versions_that_it_lacks() {
     for (last_seen, request, is_old) in [
-        (Version::THREE, ClientRequest::DescribeDifferences, false),
-        (Version::THREE, ClientRequest::DescribeDifferencesFrom(Version::FOUR), true),
-        (Version::FOUR, ClientRequest::DescribeDifferencesFrom(Version::FOUR), false),
+        (Version::FIVE, ClientRequest::DescribeDifferences, false),
+        (Version::FIVE, ClientRequest::DescribeDifferencesFrom(Version::SIX), true),
+        (Version::SIX, ClientRequest::DescribeDifferencesFrom(Version::SIX), false),
     ] {
         let mut cluster = cluster_with_a_member_at(last_seen);
         cluster.ask(cluster.ids[0], Body::Client(request.clone()));
@@ -275,18 +275,13 @@ fn member_is_old_only_for_the_versions_that_it_lacks() {
 }
 
 #[test]
-fn access_is_restored_only_once_no_member_runs_protocol_3() {
+fn access_is_restored_during_an_upgrade() {
     let [operator, name] = ["alice", "web"].map(|name| CertificateName::new(name).unwrap());
     let change = AccessChange { operator, name, action: AccessAction::Restore(Rights::Revoked) };
-    let answer = |last_seen| {
-        let mut cluster = cluster_with_a_member_at(last_seen);
-        cluster.request_change(0, 7, Change::Access(Box::new(change.clone())));
-        cluster.run_ms(1000);
-        cluster.answer(7).cloned()
-    };
-    let old = NotChanged::OldMembers(vec![member(2).node]);
-    assert_eq!(answer(Version::THREE), Some(AdminReply::NotChanged(old)));
-    assert_eq!(answer(Version::FOUR), changed(2));
+    let mut cluster = cluster_with_a_member_at(Version::FIVE);
+    cluster.request_change(0, 7, Change::Access(Box::new(change)));
+    cluster.run_ms(1000);
+    assert_eq!(cluster.answer(7).cloned(), changed(2));
 }
 
 #[test]

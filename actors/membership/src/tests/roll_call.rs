@@ -23,12 +23,13 @@ fn member_counts_only_while_it_is_connected() {
 }
 
 #[test]
-fn only_a_member_at_cluster_protocol_3_vouches_for_those_that_are_down() {
+fn only_a_member_at_cluster_protocol_5_vouches_for_those_that_are_down() {
     let mut call = roll_call(3, false);
-    call.on_report(member(1).node, Version::TWO);
-    call.on_report(member(7).node, Version::FOUR);
-    assert_eq!(call.missing().len(), 2);
     call.on_report(member(1).node, Version::THREE);
+    call.on_report(member(1).node, Version::FOUR);
+    call.on_report(member(7).node, Version::SIX);
+    assert_eq!(call.missing().len(), 2);
+    call.on_report(member(1).node, Version::FIVE);
     assert!(call.missing().is_empty());
 }
 

@@ -16,7 +16,7 @@ use anser_proto::gossip::{DirectoryCheck, DirectoryMark, Gossip, PeerState, Reme
 use anser_proto::{Body, Envelope, OpId, Refusal, Tick};
 use bytes::Bytes;
 
-fn replies(effects: &[Effect]) -> Vec<Body> {
+pub(super) fn replies(effects: &[Effect]) -> Vec<Body> {
     let reply = |effect: &Effect| match effect {
         Effect::Send(envelope) if envelope.to == session(member(0).node) => {
             assert_eq!((envelope.op, envelope.deadline), (OpId { generation: 5, seq: 78 }, Tick(9)));
@@ -49,7 +49,7 @@ fn adopted(effects: &[Effect]) -> bool {
 
 const INCARNATION: Feedback = Feedback::Saved { slot: SlotName::Incarnation };
 pub(super) const RING: Feedback = Feedback::Saved { slot: SlotName::Ring };
-const PEERS: Feedback = Feedback::Saved { slot: SlotName::Peers };
+pub(super) const PEERS: Feedback = Feedback::Saved { slot: SlotName::Peers };
 
 #[test]
 fn startup_loads_the_slots_and_is_silent_until_the_incarnation_is_durable() {
@@ -262,7 +262,7 @@ fn only_newer_records_of_the_own_cluster_are_adopted() {
     let leap = Record { ring_version: RingVersion(3), ..next.clone() };
     let fork = Record { prev: [9; 32], ..next.clone() };
     let other = genesis_of(ClusterId([2; 16]), "tests", 3);
-    let named_otherwise = genesis_of(ClusterId([1; 16]), "others", 3);
+    let named_otherwise = genesis_of(own.cluster, "others", 3);
     let other_directory = Member { folder: DirectoryId([8; 16]), ..me };
     let table = [
         (None, &own, me, Verdict::Adopt),
@@ -282,7 +282,7 @@ fn only_newer_records_of_the_own_cluster_are_adopted() {
     }
 }
 
-fn init_request(record: &Record) -> Body {
+pub(super) fn init_request(record: &Record) -> Body {
     let addresses = (0..3).map(|n| (member(n).node, address(n))).collect();
     Body::Admin(AdminRequest::InitCluster { record: record.encode(), addresses })
 }

@@ -75,13 +75,6 @@ fn two_long_pauses_are_no_stutter() {
 }
 
 #[test]
-fn nothing_is_reported_before_every_member_is_upgraded() {
-    let mut cluster = Cluster::initialized(3, 1);
-    (0..40).for_each(|_| cycle(&mut cluster, 200, 50));
-    assert_eq!(informed(&cluster), 0);
-}
-
-#[test]
 fn restarted_actor_withdraws_the_fact_of_its_predecessor() {
     let mut cluster = stuttering(1);
     cluster.restart(0);

@@ -34,7 +34,7 @@ pub(super) struct Downtime {
     replacements: Replacements,
     /// The disks of the members that report theirs.
     disks: BTreeMap<NodeId, DiskUsage>,
-    /// The members that refuse writes, which older releases report too.
+    /// The members that refuse writes.
     full_disks: BTreeSet<NodeId>,
     /// The inputs of the last review. `None` once a member's liveness or disk has changed.
     reviewed: Option<Inputs>,
@@ -261,7 +261,7 @@ impl Downtime {
     }
 
     /// The end of `remove_after`. The record's time of replacement carries it over restarts. The monotonic
-    /// clock also suffices alone, since a dead member of an older release keeps the record from having times.
+    /// clock also suffices alone, since a record that was decided before protocol 5 has no times.
     fn expires_at(&self, cx: &Context, record: &Record, node: &NodeId) -> Option<Tick> {
         let remove_after_ms = cx.local.config.remove_after.resolve_ms(record.cluster)?;
         let seen_at = self.replaced_since.get(node)?;

@@ -7,12 +7,11 @@
 //! Invariant: no hole opens in a sole replica, since nothing could fill it. The requests that hit the
 //! corruption are refused instead.
 
-use super::wipes;
 use crate::shard::{Notice, Shard};
 use crate::span;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{Damage, DamagedTable, Group, Outbox, Repair, StoredTable, TableId};
+use anser_machine::{Damage, DamagedTable, Outbox, Repair, StoredTable, TableId};
 use anser_proto::Refusal;
 use anser_proto::replicate::KeySpan;
 use anser_storage::{Extent, partitions_of};
@@ -20,27 +19,11 @@ use anser_storage::{Extent, partitions_of};
 /// An SSTable with more bad blocks counts as lost entirely, which bounds the status slot.
 const BAD_BLOCKS_MAX: usize = 256;
 
-/// Responds to corrupt parts of a group's SSTables. Returns whether lookups now avoid all of them.
-pub(super) fn on_corruption(shard: &mut Shard, group: Group, damage: &[Damage], out: &mut Outbox) -> bool {
-    // The cluster's protocol version is known only with the ring. The damage is then found again.
-    if shard.assignment.is_none() {
-        return false;
-    }
-    if !shard.can_keep_holes {
-        wipes::discard_group(shard, group, out);
-        return damage.iter().all(|damage| shard.engine.group_of_table(damage.sstable).is_none());
-    }
+/// Responds to corrupt parts of SSTables. Returns whether lookups now avoid all of them.
+#[must_use]
+pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outbox) -> bool {
     let extents = damage.iter().filter_map(|damage| shard.engine.extent_of(damage)).collect();
     open(shard, extents, out)
-}
-
-/// Like [`on_corruption`], for a part that a read has hit.
-#[must_use]
-pub(crate) fn on_corrupt_part(shard: &mut Shard, damage: Damage, out: &mut Outbox) -> bool {
-    shard
-        .engine
-        .group_of_table(damage.sstable)
-        .is_none_or(|group| on_corruption(shard, group, &[damage], out))
 }
 
 /// The holes that some damage would open, or `None` if it must not open any.

@@ -139,7 +139,7 @@ pub(super) fn check_intact(
 }
 
 /// The refusal of a replica that is not intact. Rebuilds of linearizable keyspaces must tell a lost source
-/// from one that is starting or stopping. `Lost` is not sent elsewhere, since older peers cannot decode it.
+/// from one that is starting or stopping. `Lost` is not sent elsewhere, since it restarts a rebuild's reads.
 fn refusal_of_lost(shard: &Shard, ring: &Assignment, partition: PartitionId) -> Refusal {
     let is_lost = !shard.status.serves(partition) && ring.holds_registers(partition);
     if is_lost { Refusal::Lost } else { Refusal::NotServing }

@@ -15,7 +15,7 @@ use crate::requester::Requester;
 use crate::shard::{Shard, StoredState};
 use anser_machine::{LargeCollection, Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::operation::{COLLECTION_BYTES_MAX, Command, Entry, Kind, PAGED_BYTES_MAX};
+use anser_model::operation::{Command, Entry, Kind, PAGED_BYTES_MAX};
 use anser_model::pages::{Pages, is_page_key};
 use anser_model::state::register::{Ballot, Paging, Proposal, ProposalId, Proposer, Register, Request, Step};
 use anser_model::{Hlc, KeyState};
@@ -88,7 +88,7 @@ impl RegisterStep<'_> {
         if let Some(learned) = learned {
             register.merge(&decode_sent(learned)?);
         }
-        let paging = Paging { sizes: self.shard.can_page.then_some(self.shard.config.limits.paging), pages };
+        let paging = Paging { sizes: Some(self.shard.config.limits.paging), pages };
         let step = register.propose_paged(&self.proposer(now, &register), prepared, requests, paging);
         let id = register.accepted_id();
         let gc_generation = self.shard.gc_generation();
@@ -119,11 +119,13 @@ impl RegisterStep<'_> {
 
     fn warn_if_large(&mut self, register: &Register) {
         let Some(entry) = register.entry().filter(|entry| entry.value.kind() != Kind::String) else { return };
-        let limit = if self.shard.can_page { PAGED_BYTES_MAX } else { COLLECTION_BYTES_MAX };
         let keyspace = self.operation.tree().keyspace;
-        if let Some(warning) =
-            LargeCollection::warning(keyspace, &self.operation.key, entry.value.payload_bytes(), limit)
-        {
+        if let Some(warning) = LargeCollection::warning(
+            keyspace,
+            &self.operation.key,
+            entry.value.payload_bytes(),
+            PAGED_BYTES_MAX,
+        ) {
             self.out.count(warning);
         }
     }

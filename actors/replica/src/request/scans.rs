@@ -9,7 +9,7 @@
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
 use super::pins::Unreadable;
 use super::throttle::Throttle;
-use crate::recovery::on_corrupt_part;
+use crate::recovery::on_corruption;
 use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::span;
@@ -223,7 +223,7 @@ impl Scans {
                 }
                 ScanStep::Corrupt(damage) => {
                     // The page fails whether or not the loss can be recorded.
-                    let _ = on_corrupt_part(shard, damage, out);
+                    let _ = on_corruption(shard, &[damage], out);
                     return fail(shard, &request, Refusal::NotServing, out);
                 }
             }

@@ -28,8 +28,6 @@ pub(crate) struct Assignment {
     me: NodeId,
     /// The partitions of which this shard is a replica in any keyspace.
     held: PartitionSet,
-    /// The held partitions that have no other replica in some keyspace.
-    sole: PartitionSet,
     /// The held partitions that have another replica in some keyspace.
     replicated: PartitionSet,
     incoming: Vec<IncomingMove>,
@@ -126,13 +124,12 @@ impl Assignment {
         let me = config.member.node;
         let none = || PartitionSet::none(&record);
         let mut held = none();
-        let mut sole = none();
         let mut replicated = none();
         let mut keyspaces = BTreeMap::new();
         for Keyspace { id, replicas, since, durability, quorum, .. } in &record.keyspaces {
             let mut writable = none();
             let mut current = none();
-            let mut sole_here = none();
+            let mut sole = none();
             for partition in (0..record.partitions).map(PartitionId).filter(|at| config.owns(*at)) {
                 // The first set is the current one. A move adds the future one.
                 let mut sets = record.replica_sets(replicas, partition);
@@ -143,7 +140,6 @@ impl Assignment {
                     current.insert(partition);
                 }
                 if nth == 0 && record.placement.replicas(replicas, partition).nth(1).is_none() {
-                    sole_here.insert(partition);
                     sole.insert(partition);
                 } else {
                     replicated.insert(partition);
@@ -153,7 +149,6 @@ impl Assignment {
             let since = *since;
             let durability = *durability;
             let is_sloppy = *quorum == QuorumKind::Sloppy;
-            let sole = sole_here;
             keyspaces.insert(
                 *id,
                 KeyspaceAssignment { replicas, since, durability, is_sloppy, writable, current, sole },
@@ -162,7 +157,7 @@ impl Assignment {
         let nodes = record.roster.iter().map(|entry| entry.member.node).collect();
         let incoming = IncomingMove::all(&record, config);
         let is_staying = record.entry(&me).is_some_and(|entry| entry.state != MemberState::Leaving);
-        Assignment { record, nodes, keyspaces, me, held, sole, replicated, incoming, is_staying }
+        Assignment { record, nodes, keyspaces, me, held, replicated, incoming, is_staying }
     }
 
     pub fn incoming(&self) -> &[IncomingMove] {
@@ -208,11 +203,6 @@ impl Assignment {
     /// Whether this shard is a replica of the partition in every keyspace.
     pub fn holds_every_keyspace(&self, partition: PartitionId) -> bool {
         self.keyspaces.values().all(|entry| entry.writable.contains(partition))
-    }
-
-    /// Whether this shard is the only replica of the partition in some keyspace.
-    pub fn has_sole_replica(&self, partition: PartitionId) -> bool {
-        self.sole.contains(partition)
     }
 
     /// Whether this shard is the only replica in every keyspace that it holds, so that a rebuild has no

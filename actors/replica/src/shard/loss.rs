@@ -1,4 +1,4 @@
-//! The consequences of losing stored data, be it a hole or a partition group.
+//! The consequences of losing stored data to a hole.
 
 use super::Shard;
 use anser_machine::{Outbox, PinEnd};

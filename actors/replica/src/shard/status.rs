@@ -1,11 +1,9 @@
-//! The durable status of a shard's replicas: which are lost, their [holes], which groups must be wiped, the
-//! GC fence and the [writer IDs](writers).
+//! The durable status of a shard's replicas: which are lost, their [holes], the GC fence and the
+//! [writer IDs](writers).
 //!
 //! The status is stored in one slot. Its saves share a queue with the log appends.
 //!
-//! Invariant: a partition is durably marked as lost before any of its SSTables is wiped, and before any state
-//! merged without them is in the log. A rebuilt partition serves again only once that mark is durably
-//! cleared.
+//! Invariant: a lost partition serves again only once the slot durably says that it is rebuilt.
 
 mod holes;
 mod slot;
@@ -30,20 +28,6 @@ use slot::{Slot, SlotV1, SlotV2};
 use sole_replicas::LostSoleReplicas;
 use writers::Writers;
 
-/// The progress of wiping a discarded group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WipeState {
-    /// The save with this number is recording that the group is discarded.
-    Marking(u64),
-    /// That record is durable, so the wipe may start.
-    Marked,
-    /// The disk is deleting the SSTables.
-    Wiping,
-    /// The save with this number is recording the end of the wipe. Until then, a crash would wipe new
-    /// SSTables.
-    Clearing(u64),
-}
-
 /// Tracks which replicas of a shard are intact.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaStatus {
@@ -66,14 +50,15 @@ pub(crate) struct ReplicaStatus {
     lost_sole: LostSoleReplicas,
     /// Whether `lost_sole` has unsaved trees that a restart could not derive from the ring.
     has_unsaved_loss: bool,
-    wiping: BTreeMap<Group, WipeState>,
+    /// The groups that an older release has discarded, and whose SSTables are not wiped yet.
+    discarded: BTreeSet<Group>,
+    /// The number of the save that records the last wipe.
+    wipe_save: u64,
     pub holes: Holes,
     /// They share the slot, so that one save records a loss and discards the affected IDs.
     pub writers: Writers,
     /// The number of the last save that changed the writer IDs.
     writers_save: u64,
-    /// How often each group was lost since the actor started. An unfinished wipe from before counts once.
-    losses: BTreeMap<Group, u32>,
     /// Saves complete in order.
     saves_started: u64,
     saves_done: u64,
@@ -91,16 +76,13 @@ impl ReplicaStatus {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
         let Slot { replicas: slot, writers, holes } = Slot::decode(slot)?;
         let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
-        let losses = wiping.iter().map(|group| (*group, 1)).collect();
-        let wiping = wiping.into_iter().map(|group| (group, WipeState::Marked)).collect();
         let lost_sole = LostSoleReplicas::restored(lost_sole);
         Some(ReplicaStatus {
             fence,
             ring_directory,
             lost,
             lost_sole,
-            wiping,
-            losses,
+            discarded: wiping,
             writers: Writers::restored(writers),
             holes: Holes::restored(holes),
             ..ReplicaStatus::intact()
@@ -229,13 +211,6 @@ impl ReplicaStatus {
         self.lost.iter().copied().filter(|partition| !self.rebuilt.contains_key(partition))
     }
 
-    /// Discards a group and marks its partitions as lost. The caller must save the change immediately.
-    pub fn lose_group(&mut self, group: Group, partitions: impl Iterator<Item = PartitionId>) {
-        partitions.for_each(|partition| self.lose(partition));
-        self.wiping.insert(group, WipeState::Marking(self.saves_started.saturating_add(1)));
-        *self.losses.entry(group).or_default() += 1;
-    }
-
     /// Records damage, and opens its holes. The caller must save the change immediately.
     pub fn open_holes(&mut self, damage: DamagedTable, spans: Vec<KeySpan>) {
         spans.iter().for_each(|keys| self.writers.discard(keys.partition));
@@ -247,9 +222,9 @@ impl ReplicaStatus {
         self.holes.is_recording(self.saves_done)
     }
 
-    /// Whether a memtable that must not grow waits for a wipe, or for the record of a hole.
+    /// Whether a memtable that must not grow waits for the record of a hole.
     pub fn holds_back_flush(&self, engine: &Engine) -> bool {
-        (self.is_wiping() && engine.is_due()) || (self.is_recording_holes() && engine.is_active_full())
+        self.is_recording_holes() && engine.is_active_full()
     }
 
     /// Whether the shard has lost none of the data that a move brings or keeps.
@@ -264,48 +239,20 @@ impl ReplicaStatus {
         self.writers.discard(partition);
     }
 
-    /// How often a group was lost.
-    pub fn losses(&self, group: Group) -> u32 {
-        self.losses.get(&group).copied().unwrap_or(0)
+    pub fn discarded_groups(&self) -> &BTreeSet<Group> {
+        &self.discarded
     }
 
-    /// Whether a group's SSTables must be ignored, including those that flushes or compactions still deliver.
-    pub fn is_discarded(&self, group: Group) -> bool {
-        match self.wiping.get(&group) {
-            Some(WipeState::Marking(_) | WipeState::Marked | WipeState::Wiping) => true,
-            Some(WipeState::Clearing(_)) | None => false,
-        }
+    /// Whether the durable slot may still list a discarded group.
+    pub fn has_unfinished_wipe(&self) -> bool {
+        !self.discarded.is_empty() || self.saves_done < self.wipe_save
     }
 
-    pub fn discarded_groups(&self) -> Vec<Group> {
-        self.wiping.keys().copied().filter(|group| self.is_discarded(*group)).collect()
-    }
-
-    /// Whether any wipe is unfinished. No memtable is flushed meanwhile.
-    pub fn is_wiping(&self) -> bool {
-        !self.wiping.is_empty()
-    }
-
-    pub fn is_wiping_group(&self, group: Group) -> bool {
-        self.wiping.contains_key(&group)
-    }
-
-    /// Returns the groups whose wipe may start now, each only once.
-    pub fn begin_wipes(&mut self) -> Vec<Group> {
-        let mut groups = Vec::new();
-        for (group, wipe) in &mut self.wiping {
-            if *wipe == WipeState::Marked {
-                *wipe = WipeState::Wiping;
-                groups.push(*group);
-            }
-        }
-        groups
-    }
-
-    /// A group's SSTables have been deleted. The caller must save the change.
-    pub fn wiped(&mut self, group: Group) {
-        if let Some(wipe) = self.wiping.get_mut(&group).filter(|wipe| **wipe == WipeState::Wiping) {
-            *wipe = WipeState::Clearing(self.saves_started.saturating_add(1));
+    /// The SSTables of a discarded group have been deleted.
+    pub fn on_wiped(&mut self, group: Group, out: &mut Outbox) {
+        if self.discarded.remove(&group) {
+            self.save(out);
+            self.wipe_save = self.saves_started;
         }
     }
 
@@ -360,7 +307,7 @@ impl ReplicaStatus {
         let content = SlotV1 {
             ring_directory: self.ring_directory,
             lost: self.needing_rebuild().collect(),
-            wiping: self.discarded_groups().into_iter().collect(),
+            wiping: self.discarded.clone(),
         };
         let lost_sole = self.lost_sole.begin_save(saves_started);
         if self.writers.has_unsaved_change() {
@@ -384,23 +331,13 @@ impl ReplicaStatus {
         let rebuilt = &self.rebuilt;
         self.lost.retain(|partition| !rebuilt.get(partition).is_some_and(|save| durable(*save)));
         self.rebuilt.retain(|_, save| !durable(*save));
-        for wipe in self.wiping.values_mut() {
-            if let WipeState::Marking(save) = *wipe
-                && durable(save)
-            {
-                *wipe = WipeState::Marked;
-            }
-        }
-        self.wiping.retain(|_, wipe| !matches!(*wipe, WipeState::Clearing(save) if durable(save)));
         self.lost.len() < before
     }
 
     /// Summarises the status of the assigned replicas. Of the moves, it lists only those that have lost data.
     pub fn summary(&self, ring: &Assignment) -> ReplicaSummary {
-        let losses = self.losses.clone();
         let is_unfenced = self.fence.is_none();
         let mut summary = ReplicaSummary {
-            losses,
             is_unfenced,
             holes: u32::try_from(self.holes.len()).unwrap_or(u32::MAX),
             hole_partitions: self.holes.unfilled().map(|keys| keys.partition).collect(),

@@ -1,7 +1,6 @@
-//! Until every member supports holes, a corrupt SSTable costs its partition group, unless that contains a
-//! sole replica.
+//! A corrupt SSTable opens holes, except in a sole replica. The tests in `holes` follow them to their repair.
 
-use super::rebuild::{answer_with_empty_pages, rebuild_from_empty_peers};
+use super::rebuild::rebuild_from_empty_peers;
 use super::*;
 use anser_machine::TableId;
 
@@ -15,25 +14,14 @@ pub fn with_a_table() -> Bench {
     bench
 }
 
-/// Has the peers of group 0 read in full, so that the next bad block discards the group.
-pub fn verify_peers(bench: &mut Bench) {
-    bench.own(group_unreadable());
-    answer_with_empty_pages(bench, |_| false);
-}
-
-#[test]
-fn a_group_is_not_wiped_while_a_peer_cannot_read_its_own_copy() {
-    let mut bench = with_a_table();
-    bench.disk.bad_blocks = true;
-    let (read, _) = bench.read("k", ReadMode::Full);
-    assert_eq!(bench.serve_disk(), [(read, refused(Refusal::DiskFailed))]);
-    let damaged = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == 3).remove(0);
-    bench.answer(&damaged, refused(Refusal::DiskFailed));
-    bench.run_until_idle();
-    assert_eq!((bench.summary.joining.len(), bench.disk.tables()), (0, 1));
-    bench.pass_ms(100);
-    answer_with_empty_pages(&mut bench, |_| false);
-    assert_eq!((bench.summary.losses.get(&0), bench.disk.tables()), (Some(&1), 0), "the peer has recovered");
+impl Bench {
+    /// Syncs the log, and writes the memtable to an SSTable.
+    pub fn flush(&mut self) {
+        self.sync();
+        let (frozen, through) = self.replica.shard.engine.freeze_early().unwrap();
+        self.disk.ask(DiskRequest::Flush { frozen, through });
+        self.serve_disk();
+    }
 }
 
 #[test]
@@ -43,24 +31,23 @@ fn on_a_read_only_disk_a_corrupt_block_fails_only_its_lookup() {
     bench.disk.bad_blocks = true;
     let (read, _) = bench.read("k", ReadMode::Full);
     assert_eq!(bench.serve_disk(), [(read, refused(Refusal::DiskFailed))]);
-    assert!(bench.summary.joining.is_empty());
+    assert!(bench.summary.hole_partitions.is_empty());
     bench.disk.bad_blocks = false;
     bench.read("k", ReadMode::Full);
     assert!(matches!(bench.serve_disk()[0].1, Body::Replicated(ReplicaReply::State { .. })));
 }
 
 #[test]
-fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
+fn corrupt_sstable_opens_a_hole_and_changes_instance_id() {
     let mut bench = with_a_table();
-    verify_peers(&mut bench);
     let instance = bench.replica.instance_id();
     bench.disk.bad_blocks = true;
     let (read, _) = bench.read("k", ReadMode::Full);
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     assert_eq!(bench.own(Feedback::FetchFailed { ticket }), [(read, refused(Refusal::NotServing))]);
-    assert_eq!((bench.summary.joining.len(), bench.summary.losses.get(&0)), (8, Some(&1)));
+    assert!(bench.summary.hole_partitions.contains(&bench.place(&key("k")).partition));
     assert_eq!(bench.replica.instance_id(), instance.next());
-    // The loss is saved before the wipe, and before later writes are logged.
+    // The loss is saved before later writes are logged.
     assert!(matches!(
         bench.disk.asked.make_contiguous(),
         [DiskRequest::Save { slot: SlotName::ReplicaStatus, .. }]
@@ -68,17 +55,11 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     let (store, answers) = bench.store("k", &foreign(2, "stored"));
     assert_eq!(answers, []);
     assert_eq!(bench.sync(), [(store, DURABLE)]);
-    bench.serve_one();
-    assert!(
-        matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Wipe { group: 0 }]),
-        "no flush precedes the wipe"
-    );
-    assert_eq!(bench.disk.tables(), 1);
     bench.serve_disk();
-    assert_eq!(bench.disk.tables(), 1, "later writes are in a new SSTable");
+    assert_eq!(bench.disk.tables(), 2, "later writes are in a new SSTable");
     bench.disk.bad_blocks = false;
     rebuild_from_empty_peers(&mut bench);
-    assert!(bench.summary.joining.is_empty());
+    assert!(bench.summary.hole_partitions.is_empty());
     let (_, mut answers) = bench.read("k", ReadMode::Full);
     answers.extend(bench.serve_disk());
     let state = read_state(&answers);
@@ -90,9 +71,8 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
 }
 
 #[test]
-fn a_loss_is_published_before_a_write_that_continues_without_the_group() {
+fn a_loss_is_published_before_a_write_that_continues_without_the_block() {
     let mut bench = with_a_table();
-    verify_peers(&mut bench);
     bench.store("k", &foreign(2, "stored"));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     let mut out = Outbox::new();
@@ -107,29 +87,13 @@ fn a_loss_is_published_before_a_write_that_continues_without_the_group() {
 }
 
 #[test]
-fn a_wipe_proceeds_although_a_one_replica_keyspace_is_created_meanwhile() {
-    let mut bench = with_a_table();
-    verify_peers(&mut bench);
-    bench.disk.bad_blocks = true;
-    bench.read("k", ReadMode::Full);
-    let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
-    bench.own(Feedback::FetchFailed { ticket });
-    // The new keyspace has sole replicas on this node.
-    bench.change_ring(Record { ring_version: RingVersion(2), ..sole_replicas::ring_with(&[KeyspaceId(2)]) });
-    bench.serve_disk();
-    assert_eq!(bench.disk.tables(), 0);
-    let (store, _) = bench.store("k", &foreign(2, "stored"));
-    assert_eq!(bench.sync(), [(store, DURABLE)], "the shard keeps serving");
-}
-
-#[test]
 fn sstables_found_corrupt_at_startup_stay_lost_across_crashes() {
     let mut bench = with_a_table();
     bench.disk.unreadable = true;
     let mut disk = bench.disk;
     for _ in 0..4 {
         let mut bench = Bench::warm(config(2), disk);
-        assert_eq!(bench.summary.joining.len(), 8);
+        assert_eq!(bench.summary.hole_partitions.len(), 8);
         if let Some(feedback) = bench.disk.serve_one() {
             bench.own(feedback);
         }
@@ -139,9 +103,9 @@ fn sstables_found_corrupt_at_startup_stay_lost_across_crashes() {
     disk.unreadable = false;
     let mut bench = Bench::warm(config(3), disk);
     bench.serve_disk();
-    assert_eq!((bench.summary.joining.len(), bench.disk.tables()), (8, 0));
+    assert_eq!((bench.summary.hole_partitions.len(), bench.disk.tables()), (8, 1));
     rebuild_from_empty_peers(&mut bench);
-    assert!(bench.summary.joining.is_empty());
+    assert!(bench.summary.hole_partitions.is_empty());
 }
 
 #[test]
@@ -208,32 +172,9 @@ fn corruption_found_by_compaction_loses_the_group_once() {
     let mut bench = with_a_table();
     bench.own(group_corrupt());
     bench.own(group_corrupt());
-    assert_eq!(bench.summary.losses.get(&0), Some(&1));
-    // The result of a compaction that was in progress is ignored.
+    assert_eq!(bench.summary.holes_found, 8);
+    // A compaction that was in progress replaces the SSTable, but fills no hole.
     bench.own(Feedback::TablesReplaced { removed: vec![TableId(1)], added: vec![] });
     bench.serve_disk();
-    assert_eq!(bench.disk.tables(), 0);
-}
-
-#[test]
-fn repeated_losses_delay_the_rebuild_exponentially() {
-    let mut bench = with_a_table();
-    let lose = |bench: &mut Bench, pauses_ms: u64| {
-        bench.own(group_corrupt());
-        bench.serve_disk();
-        if pauses_ms > 0 {
-            bench.pass_ms(pauses_ms - 1);
-            assert!(bench.asked().is_empty(), "before {pauses_ms} ms");
-        }
-        bench.pass_ms(1);
-        assert!(!bench.asked().is_empty(), "after {pauses_ms} ms");
-    };
-    for pauses_ms in [0, 100, 200, 400] {
-        lose(&mut bench, pauses_ms);
-    }
-    for _ in 4..=70 {
-        bench.own(group_corrupt());
-        bench.serve_disk();
-    }
-    lose(&mut bench, 20_000);
+    assert_eq!(bench.summary.hole_partitions.len(), 8);
 }

@@ -187,7 +187,7 @@ impl FakeDisk {
             // Only an incomplete pin is queued.
             DiskRequest::PinTables { ticket, .. } => Feedback::TableGone { ticket },
             DiskRequest::Wipe { group } => {
-                self.tables.retain(|data_bytes| data_bytes.listed.group != group);
+                self.store.as_deref().unwrap().borrow_mut().manifest.wipe(0, group);
                 Feedback::Wiped { group }
             }
             DiskRequest::Fetch { ticket, table, block, count, .. } => {

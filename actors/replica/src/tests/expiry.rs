@@ -2,7 +2,6 @@
 
 use super::*;
 use anser_machine::{ClockOffsets, GcPause, GcPauseCause};
-use anser_proto::Version;
 
 /// The time from which [`expired`] may be shrunk: six minutes after its expiry.
 pub const DUE_MS: u64 = WALL_MS + 360_000;
@@ -22,9 +21,8 @@ pub fn stub() -> KeyState {
 }
 
 impl Bench {
-    /// Enables stubs, and sets both the local clock and the confirmed time.
+    /// Sets both the local clock and the confirmed time.
     pub fn confirm_time(&mut self, wall_ms: u64) {
-        self.step(Event::Fact(Fact::ClusterProtocol(Version::FIVE)));
         self.now.wall_ms = wall_ms;
         self.compare_clocks(Some(wall_ms));
     }
@@ -74,26 +72,20 @@ impl Bench {
 }
 
 #[test]
-fn merge_shrinks_only_by_the_confirmed_time_and_once_all_members_support_stubs() {
-    for (version, wall_ms, confirmed_ms, is_shrunk) in [
-        (Version::FIVE, DUE_MS, Some(DUE_MS), true),
-        (Version::FOUR, DUE_MS, Some(DUE_MS), false),
-        (Version::FIVE, 2 * DUE_MS, None, false),
-        (Version::FIVE, 2 * DUE_MS, Some(DUE_MS - 1), false),
-        (Version::FIVE, DUE_MS - 1, Some(2 * DUE_MS), false),
+fn merge_shrinks_only_by_the_confirmed_time() {
+    for (wall_ms, confirmed_ms, is_shrunk) in [
+        (DUE_MS, Some(DUE_MS), true),
+        (2 * DUE_MS, None, false),
+        (2 * DUE_MS, Some(DUE_MS - 1), false),
+        (DUE_MS - 1, Some(2 * DUE_MS), false),
     ] {
         let mut bench = Bench::new();
         bench.keep("known", &expired("v"));
-        bench.step(Event::Fact(Fact::ClusterProtocol(version)));
         bench.now.wall_ms = wall_ms;
         bench.compare_clocks(confirmed_ms);
         for name in ["known", "new"] {
             bench.keep(name, &expired("v"));
-            assert_eq!(
-                bench.stored(name).has_stubs(),
-                is_shrunk,
-                "{name}: {version}, {wall_ms}, {confirmed_ms:?}"
-            );
+            assert_eq!(bench.stored(name).has_stubs(), is_shrunk, "{name}: {wall_ms}, {confirmed_ms:?}");
         }
     }
 }

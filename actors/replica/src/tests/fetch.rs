@@ -92,11 +92,13 @@ fn a_queued_operation_is_admitted_again_after_a_ring_change() {
 }
 
 #[test]
-fn a_corrupt_block_loses_its_group() {
+fn a_corrupt_block_fails_its_read_and_the_unsynced_writes_of_its_partition() {
     let mut bench = in_a_table();
-    corruption::verify_peers(&mut bench);
     let (read, _) = bench.read("k", ReadMode::Full);
-    let (other, _) = bench.mint("j", write(2, "b", Supersedes::Present));
+    let partition_of = |name: &str| bench.place(&key(name)).partition;
+    let mut names = (0..1000).map(|number| format!("j{number}"));
+    let neighbour = names.find(|name| partition_of(name) == partition_of("k")).unwrap();
+    let (other, _) = bench.mint(&neighbour, write(2, "b", Supersedes::Present));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     let stray = anser_machine::Ticket(ticket.0 + 1);
     assert_eq!(bench.own(Feedback::FetchFailed { ticket: stray }), [], "an unknown ticket");

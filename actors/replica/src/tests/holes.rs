@@ -11,7 +11,6 @@ use crate::span;
 use anser_machine::{CompactionInputs, Damage, Separation, TableId};
 use anser_model::PartitionId;
 use anser_model::merkle::{Fingerprint, HashSum, Tree};
-use anser_proto::Version;
 use anser_proto::replicate::KeySpan;
 use anser_storage::StoreKey;
 use anser_storage::conformance::shard::noise;
@@ -63,12 +62,7 @@ impl Node {
     fn start(mut config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {
         config.limits.engine.cache_bytes = 0;
         config.limits.separation = Separation { table_bytes_min: 0, ..Separation::default() };
-        let mut bench = Bench::cold(config, disk);
-        bench.step(Event::Fact(Fact::ClusterProtocol(Version::FIVE)));
-        bench.change_ring(ring);
-        bench.timeout();
-        bench.recover();
-        bench
+        Bench::with_ring(config, disk, ring)
     }
 
     /// A shard with [`KEYS`] keys in one SSTable. Its peers have the same.

@@ -160,7 +160,7 @@ fn a_replica_that_loses_its_data_during_a_page_refuses_it() {
     let request = all_of(&bench, "k");
     assert_eq!(ask(&mut bench, &request), []);
     bench.own(group_corrupt());
-    let answers = [bench.serve_disk(), ask(&mut bench, &request)].concat();
+    let answers = [bench.serve_disk(), ask(&mut bench, &request), bench.serve_disk()].concat();
     let bodies: Vec<Body> = answers.into_iter().map(|(_, body)| body).collect();
     assert_eq!(bodies, [refused(Refusal::NotServing), refused(Refusal::NotServing)]);
 }

@@ -35,6 +35,14 @@ fn empty() -> Bench {
     Bench::with_ring(config(1), FakeDisk::default(), linearizable(ring()))
 }
 
+/// An intact replica of three, with an SSTable that lacks key "k".
+fn with_an_sstable() -> Bench {
+    let mut bench = empty();
+    bench.store("other", &proposal(ballot(1), put(9, "flushed")).into());
+    bench.flush();
+    bench
+}
+
 /// A ballot of another proposer, `ms` after the shard's clock.
 fn ballot(ms: u64) -> Ballot {
     Ballot { time: Hlc::from_ms(WALL_MS + ms), owner: 2 }
@@ -200,10 +208,6 @@ impl Bench {
     fn restarted(mut self, instance_id: u64) -> Bench {
         self.disk.crash();
         Bench::with_ring(config(instance_id), self.disk, (*self.ring).clone())
-    }
-
-    fn lose_group(&mut self) -> Vec<Body> {
-        bodies(self.own(group_corrupt()))
     }
 }
 

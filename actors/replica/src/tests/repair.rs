@@ -169,7 +169,7 @@ fn roots_are_not_reported_without_a_ring() {
     let mut bench = Bench::cold(config(1), FakeDisk::default());
     bench.timeout();
     bench.recover();
-    assert_eq!(bench.replica.next_timeout(), None);
+    assert_eq!(bench.timer("roots"), None);
 }
 
 #[test]

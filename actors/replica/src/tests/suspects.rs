@@ -3,6 +3,9 @@
 use super::corruption::with_a_table;
 use super::rebuild::{answer_with_empty_pages, page};
 use super::*;
+use anser_machine::{Damage, DamagedPart, TableId};
+
+const FIRST_BLOCK: Damage = Damage { sstable: TableId(1), part: DamagedPart::Block(0) };
 
 /// A shard in which a lookup has hit an unreadable block.
 fn refused_once() -> Bench {
@@ -11,7 +14,7 @@ fn refused_once() -> Bench {
     let (read, _) = bench.read("k", ReadMode::Full);
     let answers: Vec<Answer> = bench.serve_disk();
     assert_eq!(answers, [(read, refused(Refusal::DiskFailed))]);
-    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1, "nothing is discarded");
+    assert_eq!(bench.summary.holes, 0, "nothing is given up");
     bench
 }
 
@@ -35,37 +38,39 @@ fn reads_its_table(bench: &mut Bench) {
 fn a_block_that_becomes_readable_again_causes_no_loss() {
     let mut bench = refused_once();
     let instance = bench.replica.instance_id();
-    let asked = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == 0);
+    let slot = u32::from(bench.place(&key("k")).partition.0);
+    let asked = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == slot);
     bench.disk.refuses_blocks = false;
     reads_its_table(&mut bench);
     // Verification merges nothing, and ends with a retry of the block.
     bench.answer(&asked[0], page(vec![bench.entry("other", &foreign(2, "shown"))], false));
     bench.run_until_idle();
     assert_eq!(answer_with_empty_pages(&mut bench, |_| false), []);
-    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1);
+    assert_eq!(bench.summary.holes, 0);
     assert_eq!(bench.replica.instance_id(), instance);
     reads_its_table(&mut bench);
     // The next error starts a new verification.
-    bench.own(group_unreadable());
-    assert!(bench.summary.joining.is_empty());
+    bench.own(Feedback::GroupUnreadable { group: 0, damage: FIRST_BLOCK });
+    assert_eq!(bench.summary.holes, 0);
 }
 
 #[test]
-fn a_permanently_unreadable_group_is_discarded_once_its_peers_are_verified() {
+fn a_permanently_unreadable_block_opens_a_hole_once_its_peers_are_verified() {
     let mut bench = refused_once();
-    let silent = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == 0);
+    let slot = u32::from(bench.place(&key("k")).partition.0);
+    let silent = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == slot);
     for _ in 0..3 {
         read(&mut bench);
-        bench.own(group_unreadable());
+        bench.own(Feedback::GroupUnreadable { group: 0, damage: FIRST_BLOCK });
     }
-    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1, "one partition is unverified");
+    assert_eq!(bench.summary.holes, 0, "the peers are unverified");
     bench.answer(&silent[0], page(vec![], false));
     let second = bench.asked().remove(0);
     bench.answer(&second, page(vec![], false));
     bench.run_until_idle();
-    assert_eq!((bench.summary.joining.len(), bench.disk.tables()), (8, 0));
+    assert!(!bench.summary.hole_partitions.is_empty());
     answer_with_empty_pages(&mut bench, |_| false);
-    assert!(bench.summary.joining.is_empty(), "the group is rebuilt");
+    assert!(bench.summary.hole_partitions.is_empty(), "the hole is filled");
 }
 
 #[test]
@@ -78,14 +83,15 @@ fn replicas_on_a_shared_failing_disk_keep_their_data() {
         bench.pass_ms(10_000);
         read(&mut bench);
     }
-    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1);
+    assert_eq!(bench.summary.holes, 0);
     bench.disk.refuses_blocks = false;
     reads_its_table(&mut bench);
 }
 
 #[test]
 fn a_ring_change_cancels_running_and_queued_verifications() {
-    let mut bench = refused_once();
+    let mut bench = with_a_table();
+    bench.own(group_unreadable());
     let running = bench.asked();
     assert_eq!(running.len(), 4, "the other four partitions are queued");
     Arc::make_mut(&mut bench.ring).ring_version = RingVersion(2);

@@ -4,13 +4,15 @@
 use super::*;
 use anser_machine::{LogRecord, Separation};
 use anser_model::merkle::short;
-use anser_proto::Version;
 use anser_proto::scan::WantedStates;
 use anser_proto::sync::KeyRange;
 use anser_storage::conformance::table_store::TableStore;
 use anser_storage::store::{TreeName, TreeStore as _, recovery, value_tables_of};
 use anser_storage::{StoreKey, fingerprint_of};
 use proptest::prelude::*;
+
+const INLINE: Separation = Separation { inline_bytes_max: 1 << 20, table_bytes_min: 1 };
+const SEPARATED: Separation = Separation { inline_bytes_max: 4 << 10, table_bytes_min: 0 };
 
 fn large(seq: u64) -> String {
     format!("{seq:05}").repeat(1000)
@@ -34,16 +36,11 @@ struct Fixture {
 
 impl Fixture {
     /// A shard that has flushed key "k" with a large value.
-    fn new(version: Version, ring: Record) -> Fixture {
+    fn new(separation: Separation, ring: Record) -> Fixture {
         let mut config = config(1);
         config.limits.engine.cache_bytes = 0;
-        config.limits.separation = Separation { table_bytes_min: 0, ..Separation::default() };
-        let mut bench = Bench::cold(config, FakeDisk::default());
-        bench.ring = Arc::new(ring);
-        bench.adopt_ring();
-        bench.timeout();
-        bench.recover();
-        bench.step(Event::Fact(Fact::ClusterProtocol(version)));
+        config.limits.separation = separation;
+        let mut bench = Bench::with_ring(config, FakeDisk::default(), ring);
         let (_, first) = bench.minted("k", write(1, &large(1), Supersedes::Nothing));
         let mut fixture = Fixture { bench, store: TableStore::default(), value_reads: 0, first };
         fixture.settle(Vec::new());
@@ -144,17 +141,20 @@ const PAGES: [Request; 6] = [
 ];
 
 #[test]
-fn values_stay_inline_until_every_member_supports_value_tables() {
-    for (version, value_tables) in [(Version::THREE, 0), (Version::FOUR, 1)] {
-        assert_eq!(value_tables_of(&Fixture::new(version, ring()).store.manifest.tables).len(), value_tables);
+fn values_stay_inline_up_to_the_configured_size() {
+    for (separation, value_tables) in [(INLINE, 0), (SEPARATED, 1)] {
+        assert_eq!(
+            value_tables_of(&Fixture::new(separation, ring()).store.manifest.tables).len(),
+            value_tables
+        );
     }
 }
 
 #[test]
 fn head_and_complete_state_give_identical_records_and_replies() {
     for (name, needs_values, send) in OPERATIONS.into_iter().chain(PAGES) {
-        let [(inline, _), (separated, value_reads)] = [Version::THREE, Version::FOUR].map(|version| {
-            let mut shard = Fixture::new(version, ring());
+        let [(inline, _), (separated, value_reads)] = [INLINE, SEPARATED].map(|separation| {
+            let mut shard = Fixture::new(separation, ring());
             let answers = send(&mut shard, 2);
             (shard.settle(answers), shard.value_reads)
         });
@@ -165,20 +165,21 @@ fn head_and_complete_state_give_identical_records_and_replies() {
 }
 
 #[test]
-fn missing_value_discards_the_group_of_its_key() {
-    for (name, _, send) in [OPERATIONS[0], PAGES[0]] {
-        let mut shard = Fixture::new(Version::FOUR, ring());
-        corruption::verify_peers(&mut shard.bench);
+fn missing_value_opens_the_hole_of_its_key() {
+    let partial_page = Body::Replicated(ReplicaReply::PartialPage { entries: Vec::new(), more: None });
+    for ((name, _, send), reply) in [(OPERATIONS[0], refused(Refusal::NotServing)), (PAGES[0], partial_page)]
+    {
+        let mut shard = Fixture::new(SEPARATED, ring());
         shard.lose_value_tables();
         let answers = send(&mut shard, 2);
-        assert_eq!(shard.settle(answers).answers[0].1, refused(Refusal::NotServing), "{name}");
-        assert!(shard.bench.replica.shard.status.is_discarded(0), "{name}");
+        assert_eq!(shard.settle(answers).answers[0].1, reply, "{name}");
+        assert_eq!(shard.bench.summary.holes, 1, "{name}");
     }
 }
 
 #[test]
 fn sole_replica_keeps_its_group_and_can_overwrite_a_missing_value() {
-    let mut shard = Fixture::new(Version::FOUR, ring_of(1));
+    let mut shard = Fixture::new(SEPARATED, ring_of(1));
     shard.lose_value_tables();
     let read = |shard: &mut Fixture| {
         let place = shard.bench.place(&key("k"));
@@ -187,7 +188,7 @@ fn sole_replica_keeps_its_group_and_can_overwrite_a_missing_value() {
         shard.settle(answers).answers.remove(0).1
     };
     assert_eq!(read(&mut shard), refused(Refusal::DiskFailed));
-    assert!(!shard.bench.replica.shard.status.is_discarded(0));
+    assert_eq!(shard.bench.summary.holes, 0);
     let answers = shard.mint(2, Supersedes::Older);
     let state = minted_state(&shard.settle(answers).answers);
     assert_eq!(read(&mut shard), state_reply(&KeyState::decode(&state).unwrap()));
@@ -201,7 +202,7 @@ proptest! {
     fn queued_operations_have_identical_effects_on_heads(
         batches in prop::collection::vec(prop::collection::vec((0..OPERATIONS.len(), 2..30_u64), 1..5), 1..6),
     ) {
-        let mut shards = [Version::THREE, Version::FOUR].map(|version| Fixture::new(version, ring()));
+        let mut shards = [INLINE, SEPARATED].map(|separation| Fixture::new(separation, ring()));
         for batch in batches {
             let [inline, separated] = shards.each_mut().map(|shard| {
                 let answers = batch.iter().flat_map(|(index, seq)| OPERATIONS[*index].2(shard, *seq)).collect();
@@ -216,7 +217,7 @@ proptest! {
 fn shrinking_needs_only_the_head_even_when_space_is_low() {
     let value = expiry::expired(&large(1));
     for (sent, level) in [(expiry::stub(), SpaceLevel::Low), (value.clone(), SpaceLevel::Enough)] {
-        let mut fixture = Fixture::new(Version::FIVE, ring());
+        let mut fixture = Fixture::new(SEPARATED, ring());
         fixture.bench.store("expired", &value);
         fixture.settle(Vec::new());
         fixture.bench.confirm_time(expiry::DUE_MS);

@@ -23,7 +23,7 @@ impl ExpiryGauges {
         let is_stale = self.is_expiring
             || self.generation != shard.engine.generation()
             || self.memtable_stubs != shard.engine.memtable_stubs();
-        (is_stale && shard.expiry_clock.has_stubs).then_some(self.next_at)
+        is_stale.then_some(self.next_at)
     }
 
     pub fn report_if_due(&mut self, shard: &Shard, now: Now, out: &mut Outbox) {

@@ -13,7 +13,7 @@ use anser_proto::{OpId, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
-/// A run starts no more keys after replicating this many bytes. Before stubs, expired values may be large.
+/// A run starts no more keys after replicating this many bytes. An expired value may not be a stub yet.
 const RUN_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of keys in flight.
 const ACTIVE_MAX: usize = 64;

@@ -108,7 +108,7 @@ impl ExpiryWalk {
 
     pub(super) fn wakes_at(&self, shard: &Shard) -> Option<Tick> {
         let is_needed = self.is_gc_paused || shard.disk_space.is_low();
-        (is_needed && shard.expiry_clock.is_running() && shard.assignment.is_some())
+        (is_needed && shard.confirmed_base_ms.is_some() && shard.assignment.is_some())
             .then_some(self.next_step_at)
     }
 

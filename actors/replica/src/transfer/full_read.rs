@@ -29,7 +29,6 @@ impl FullRead {
         }
         let partition = self.keys.partition;
         let gc_generation = shard.gc_generation();
-        // Smaller spans arise only from holes, so every member can decode their request.
         if self.keys == span::of_partition(partition) {
             return Some(ReplicaRequest::ReadPage { partition, gc_generation, after: self.cursor.clone() });
         }

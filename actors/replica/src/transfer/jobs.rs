@@ -15,18 +15,13 @@ use crate::shard::assignment::{Assignment, IncomingMove};
 use crate::shard::{HoleId, Notice, Shard};
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{Group, IncomingTransfers, Peers};
+use anser_machine::{IncomingTransfers, Peers};
 use anser_model::ring::{MoveProgress, Replicas};
-use anser_model::{NodeId, PartitionId, backoff};
+use anser_model::{NodeId, PartitionId};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeySpan, PageKey};
 use anser_proto::{Refusal, Tick};
-use anser_storage::group_of;
 
-/// Backoff before the rebuild of a group that was lost more than once. On a bad disk, the group would
-/// otherwise be fetched and lost again without pause.
-const REPEATED_LOSS_MS: u64 = 100;
-const REPEATED_LOSS_MS_MAX: u64 = 20_000;
 /// Interval between checks for stalled rebuilds.
 const STALL_CHECK_MS: u64 = 1_000;
 
@@ -130,20 +125,14 @@ impl Jobs {
             .chain(unverified.cloned().map(JobId::Verify));
         for id in wanted {
             let partition = id.keys().partition;
-            let group = group_of(partition);
             let epoch = ring.partition_epoch(partition);
-            if !may_run_jobs(shard) || shard.status.is_wiping_group(group) || self.jobs.contains_key(&id) {
+            if !may_run_jobs(shard) || self.jobs.contains_key(&id) {
                 continue;
             }
             let job = match old.remove(&id) {
                 Some(job) if job.epoch == epoch => job,
                 Some(job) => job.restarted(epoch, now),
-                None => {
-                    let retries = shard.status.losses(group).checked_sub(2);
-                    let delay_ms =
-                        retries.map_or(0, |retries| backoff(REPEATED_LOSS_MS, REPEATED_LOSS_MS_MAX, retries));
-                    Job::new(epoch, now, now.plus_ms(delay_ms))
-                }
+                None => Job::new(epoch, now, now),
             };
             self.jobs.insert(id, job);
         }
@@ -295,10 +284,6 @@ impl Jobs {
                 }
             }
         }
-    }
-
-    pub fn on_group_lost(&mut self, group: Group) {
-        self.jobs.retain(|id, _| id.rebuilt_partition().is_none_or(|at| group_of(at) != group));
     }
 
     pub fn stall_check_at(&self) -> Option<Tick> {

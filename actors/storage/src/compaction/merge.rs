@@ -49,7 +49,7 @@ pub struct Compaction {
     clear_through: u64,
     /// Whether the group has no older SSTables, so that keys purged by tombstone GC can be omitted.
     is_oldest: bool,
-    /// The outputs' optional indexes. If an input has one, older releases are already locked out.
+    /// The outputs are sparse if any input is.
     indexes: TableIndexes,
     plain: UncompressedKeyspaces,
     inputs: MergeIterator,

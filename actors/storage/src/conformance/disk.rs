@@ -22,16 +22,6 @@ pub fn check<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
     format_upgrade_is_permanent(fresh());
     value_table_lasts_until_its_last_reference(fresh());
     pinned_tables_outlast_their_listing(fresh());
-    for version in [Version::THREE, Version::FOUR] {
-        check_format(|| {
-            let mut disk = fresh();
-            assert_eq!(upgrade_format(&mut disk, version), version);
-            disk
-        });
-    }
-}
-
-fn check_format<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
     slots_survive_restarts(fresh());
     each_shard_recovers_its_log(fresh());
     recovery_follows_earlier_appends(fresh());
@@ -122,11 +112,11 @@ fn slots_survive_restarts<P: DiskUnderTest>(mut disk: P) {
 }
 
 fn format_upgrade_is_permanent<P: DiskUnderTest>(mut disk: P) {
-    assert_eq!(upgrade_format(&mut disk, Version::THREE), Version::THREE);
-    assert_eq!(upgrade_format(&mut disk, Version::FOUR), Version::FOUR);
+    assert_eq!(upgrade_format(&mut disk, Version::OLDEST), Version::OLDEST);
+    assert_eq!(upgrade_format(&mut disk, Version::NEWEST), Version::NEWEST);
     for restart in [P::killed, P::reopened] {
         disk = restart(disk);
-        assert_eq!(upgrade_format(&mut disk, Version::THREE), Version::FOUR, "an upgrade is irreversible");
+        assert_eq!(upgrade_format(&mut disk, Version::OLDEST), Version::NEWEST, "an upgrade is irreversible");
     }
 }
 
@@ -227,8 +217,7 @@ fn drop_is_durable_and_reclaims_space<P: DiskUnderTest>(disk: P) {
     }
 }
 
-fn value_table_lasts_until_its_last_reference<P: DiskUnderTest>(mut disk: P) {
-    upgrade_format(&mut disk, Version::NEWEST);
+fn value_table_lasts_until_its_last_reference<P: DiskUnderTest>(disk: P) {
     let mut shard = Shard::over(disk, LIMITS).unwrap();
     shard.separate_values(Separation { inline_bytes_max: 500, table_bytes_min: 0 });
     let mut shard = filled(shard);
@@ -248,8 +237,7 @@ fn value_table_lasts_until_its_last_reference<P: DiskUnderTest>(mut disk: P) {
     }
 }
 
-fn pinned_tables_outlast_their_listing<P: DiskUnderTest>(mut disk: P) {
-    upgrade_format(&mut disk, Version::NEWEST);
+fn pinned_tables_outlast_their_listing<P: DiskUnderTest>(disk: P) {
     let mut disk = with_tables(disk).disk;
     let (stored, ..) = recover(&mut disk, SHARD);
     let first_of = |group| stored.iter().find(|table| table.group == group).unwrap().id;

@@ -41,7 +41,7 @@ enum Step {
     },
     Get(u32),
     Reopen,
-    /// Upgrade the data directory to protocol 4.
+    /// Upgrade the data directory to the newest format.
     UpgradeFormat,
     /// Kill the process, with requests in flight.
     Kill,
@@ -151,7 +151,7 @@ impl<P: DiskUnderTest> Model<P> {
                 self.restart(P::reopened);
             }
             Step::UpgradeFormat => {
-                upgrade_format(&mut self.shard().disk, Version::FOUR);
+                upgrade_format(&mut self.shard().disk, Version::NEWEST);
             }
             Step::Kill => {
                 self.shard().begin_relocation();
@@ -205,7 +205,7 @@ impl<P: DiskUnderTest> Model<P> {
         assert!((self.durable..=self.written.len()).contains(&last), "{last} of {}..", self.durable);
         self.written.truncate(last);
         self.durable = last;
-        // Otherwise large states stay inline, as in older data formats.
+        // Otherwise large states stay inline, since they total too little.
         if !last.is_multiple_of(4) {
             shard.separate_values(SEPARATION);
         }

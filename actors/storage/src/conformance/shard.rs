@@ -246,7 +246,7 @@ impl<P: DiskUnderTest> Shard<P> {
         }
     }
 
-    /// Has flushes write large states to value tables.
+    /// Sets the sizes from which flushes write states to value tables.
     pub fn separate_values(&mut self, separation: Separation) {
         self.engine.separate_values(separation);
     }

@@ -10,7 +10,7 @@
 use super::tables::Tables;
 use super::{Engine, PendingFlush};
 use crate::merkle_deltas::{count, keys_at, prefix_of, tree_of};
-use crate::store_key::{StoreKey, group_of, group_of_key, partitions_of};
+use crate::store_key::{StoreKey, group_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{Depths, Group, MemtableEntry, MemtableKey, MemtableMap, Superseded};
@@ -162,10 +162,8 @@ impl Engine {
         let mut tree = Tree::new(depth);
         self.tables.add_to(id, &mut tree);
         let prefix = prefix_of(id);
-        let group = group_of(id.partition);
         let is_dropped = |flushing: &PendingFlush| flushing.dropped.iter().any(|trees| trees.contains(&id));
-        let frozen =
-            self.flushing.iter().filter(|flushing| !flushing.wiped.contains(&group) && !is_dropped(flushing));
+        let frozen = self.flushing.iter().filter(|flushing| !is_dropped(flushing));
         let memtables = frozen.map(|flushing| &flushing.frozen.entries).chain([self.active.entries()]);
         for (key, stored) in memtables.flat_map(|entries| with_prefix(entries, &prefix)) {
             if let Some((_, within)) = tree_of(key) {
@@ -177,27 +175,11 @@ impl Engine {
         }
     }
 
-    /// Recomputes a wiped group's trees from the active memtable alone.
-    pub(super) fn reset_group_trees(&mut self, group: Group) {
-        let first = MemtableKey::from(Bytes::copy_from_slice(&first_of(group)));
-        self.active.clear_replaced(first, |key| group_of_key(key) == Some(group));
-        for id in self.trees.of(group) {
-            self.trees.trees.insert(id, GrowingTree::new(0));
-            self.rebuild(id, 0);
-            self.deepen(id);
-        }
-    }
-
     /// The newest memtable entry of a key.
     pub(super) fn stored(&self, key: &StoreKey) -> Option<&MemtableEntry> {
         let frozen = || self.flushing.iter().rev().find_map(|flushing: &PendingFlush| flushing.get(key));
         self.active.get(key).or_else(frozen)
     }
-}
-
-/// The key prefix of a group's first partition.
-fn first_of(group: Group) -> [u8; 2] {
-    partitions_of(group).next().map_or([0; 2], |partition| partition.0.to_be_bytes())
 }
 
 impl Tables {

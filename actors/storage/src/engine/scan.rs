@@ -15,10 +15,10 @@
 mod merge;
 mod source;
 
+use super::Engine;
 use super::block_range::{BlockId, BlockRange, FetchedBlocks, Missing, RANGE_BLOCKS_MAX, ranges};
-use super::{Engine, PendingFlush};
 use crate::cache::Cache;
-use crate::store_key::{StoreKey, group_of_key};
+use crate::store_key::StoreKey;
 use crate::table::Stored;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -308,9 +308,7 @@ impl Engine {
         }
         let range = iterate(self.active.entries(), &start);
         sources.push(Source::Memory(MemtableCursor { range, dropped: &[] }.peekable()));
-        let group = group_of_key(&scan.from);
-        let is_live = |flushing: &&PendingFlush| group.is_none_or(|group| !flushing.wiped.contains(&group));
-        for flushing in self.flushing.iter().rev().filter(is_live) {
+        for flushing in self.flushing.iter().rev() {
             let range = iterate(&flushing.frozen.entries, &start);
             sources.push(Source::Memory(MemtableCursor { range, dropped: &flushing.dropped }.peekable()));
         }

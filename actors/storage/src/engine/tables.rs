@@ -207,11 +207,6 @@ impl Tables {
             .next()
     }
 
-    /// Removes all SSTables of a group.
-    pub fn drop_group(&mut self, group: Group) {
-        self.groups.remove(&group);
-    }
-
     /// The SSTable with this ID.
     pub fn get(&self, table: TableId) -> Option<&OpenTable> {
         self.groups.values().flatten().find(|open| open.table.id() == table)

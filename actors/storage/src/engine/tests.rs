@@ -444,37 +444,6 @@ fn overwrites_do_not_pin_the_log_forever() {
 }
 
 #[test]
-fn wiped_group_keeps_the_active_memtable() {
-    let limits = Limits { memtable_bytes: 400, frozen_max: 2, cache_bytes: 0 };
-    let mut engine = Engine::new(limits);
-    let mut store = Store::default();
-    for number in 0..6 {
-        put(&mut engine, number, state(number, 100), u64::from(number) + 1);
-    }
-    let (frozen, through) = engine.freeze().unwrap();
-    let tables = store.flush(&frozen, through);
-    engine.flushed(tables.clone(), through).unwrap();
-    put(&mut engine, 3, state(9, 10), 7);
-    assert_eq!(tables.len(), 3);
-    assert_eq!(
-        tables.iter().map(|table| engine.group_of_table(table.id)).collect::<Vec<_>>(),
-        [Some(0), Some(1), Some(2)]
-    );
-    // Keys 0, 3 and 6 belong to group 0. Key 6 is in a memtable that is being flushed.
-    put(&mut engine, 6, state(6, 600), 8);
-    let (_, through) = engine.freeze().unwrap();
-    put(&mut engine, 3, state(9, 20), 9);
-    engine.drop_group(0);
-    assert_eq!(engine.group_of_table(tables[0].id), None);
-    let mut known = |number| get(&mut engine, &store, &key(number), &mut |_| ());
-    assert_eq!((known(0), known(3), known(6)), (None, Some(state(9, 20)), None));
-    assert_eq!((known(1), known(5)), (Some(state(1, 100)), Some(state(5, 100))));
-    engine.flushed(vec![], through).unwrap();
-    assert_eq!(engine.remembered(&key(3)), Some((state(9, 20), Lsn(9))));
-    assert_eq!(engine.remembered(&key(6)), None);
-}
-
-#[test]
 fn memtable_hit_includes_its_lsn() {
     let mut engine = Engine::new(Limits::default());
     put(&mut engine, 1, state(1, 5), 7);

@@ -152,7 +152,7 @@ fn separate<'a>(
     frozen: &'a FrozenMemtable,
 ) -> Result<Separated<'a>, StoreError> {
     let mut separated = Separated::default();
-    let Some(separation) = frozen.separation else { return Ok(separated) };
+    let separation = frozen.separation;
     let mut large = Vec::new();
     for (key, MemtableEntry { state, .. }) in frozen.entries.iter() {
         if let Some(metadata) = Head::metadata_of(state, separation.inline_bytes_max) {
@@ -181,8 +181,6 @@ pub fn write_frozen(
     frozen: &FrozenMemtable,
 ) -> Result<Vec<(TableEntry, Bytes)>, StoreError> {
     let Separated { mut heads, sizes } = separate(trees, next_id, frozen)?;
-    let indexes =
-        if heads.is_empty() { frozen.indexes } else { frozen.indexes.max(TableIndexes::Tombstones) };
     let mut tables = Vec::new();
     let mut writing: Option<GroupFlush> = None;
     for (key, stored) in frozen.entries.iter() {
@@ -194,7 +192,7 @@ pub fn write_frozen(
         let into = writing.get_or_insert_with(|| {
             let id = next_id();
             // Its ID serves as its age, which makes it newer than all earlier SSTables.
-            let table = TableInstaller::new(id, shard, group, id.0, indexes, &frozen.plain);
+            let table = TableInstaller::new(id, shard, group, id.0, frozen.indexes, &frozen.plain);
             GroupFlush { table, obsoletes: 0, deltas: MerkleDeltas::default() }
         });
         let entry =
@@ -241,7 +239,7 @@ mod tests {
     fn a_key_that_is_out_of_order_is_refused() {
         let store = TableStore::default();
         let mut table =
-            TableInstaller::new(TableId(1), 0, 0, 1, TableIndexes::Expiry, &UncompressedKeyspaces::default());
+            TableInstaller::new(TableId(1), 0, 0, 1, TableIndexes::Dense, &UncompressedKeyspaces::default());
         let mut push = |number| table.push(&store.trees, key(number).as_bytes(), &Stored::State(state(1, 5)));
         assert_eq!(push(1), Ok(()));
         assert_eq!([push(0), push(1)], [0, 1].map(|_| Err(out_of_order(TableId(1)))));
@@ -251,7 +249,7 @@ mod tests {
     #[test]
     fn a_compaction_that_yields_keys_out_of_order_keeps_its_input() {
         let mut store = TableStore::default();
-        let mut writer = Writer::new(TableId(0), TableIndexes::Expiry, UncompressedKeyspaces::default());
+        let mut writer = Writer::new(TableId(0), TableIndexes::Dense, UncompressedKeyspaces::default());
         [0, 2, 1, 3].into_iter().for_each(|number| writer.push(key(number).as_bytes(), &state(1, 5)));
         let Finished { chunks, meta_at, .. } = writer.finish(&MerkleDeltas::default());
         let mut rows = RowWriter::new(TableId(0));

@@ -147,7 +147,7 @@ impl MergeIterator {
         self.inputs.iter().take(self.last_index()).filter_map(Input::entry).any(|(next, _)| next == key)
     }
 
-    /// The optional indexes that any input has.
+    /// The density of the sparsest input.
     pub fn indexes(&self) -> TableIndexes {
         self.inputs.iter().map(|input| input.table.indexes()).max().unwrap_or_default()
     }

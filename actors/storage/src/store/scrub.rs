@@ -118,7 +118,7 @@ mod tests {
             let entry = MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces: Superseded::NOTHING };
             (key.memtable_key().clone(), entry)
         };
-        let separation = Some(Separation { inline_bytes_max: 4_000, table_bytes_min: 0 });
+        let separation = Separation { inline_bytes_max: 4_000, table_bytes_min: 0 };
         let mut store = TableStore::default();
         store.flush(&FrozenMemtable { separation, ..(0..80).map(entry).collect() }, Lsn(1));
         assert!(TableScrub::begin(&store.manifest, TableId(2)).is_none());

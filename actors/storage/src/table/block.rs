@@ -103,7 +103,7 @@ impl BlockWriter {
 
 /// The maximum uncompressed size of a block with several entries, in an SSTable with these indexes.
 pub(crate) fn bytes_max_for(indexes: TableIndexes) -> usize {
-    if indexes >= TableIndexes::Sparse { SPARSE_BLOCK_BYTES } else { BLOCK_BYTES }
+    if indexes == TableIndexes::Sparse { SPARSE_BLOCK_BYTES } else { BLOCK_BYTES }
 }
 
 /// The length of the common prefix of two keys.

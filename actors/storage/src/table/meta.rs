@@ -12,6 +12,9 @@
 //!    a key that is at most the block's first key, and greater than all keys of earlier blocks.
 //! 7. CRC-32C of all preceding bytes.
 
+#[cfg(test)]
+mod old_versions;
+
 use super::block::{self, BadBlock, shared_prefix};
 use super::bloom::{self, Bloom};
 use super::expiry_index::{Expired, ExpiryIndex};
@@ -26,12 +29,11 @@ use anser_model::encoding::{ByteReader, put_length, put_length_prefixed, put_var
 use bytes::Bytes;
 use core::ops::Range;
 
-const VERSION: u8 = 3;
-/// The version of an SSTable with heads, from data format 10.
-const VERSION_WITH_HEADS: u8 = 4;
-/// The version with an expiry index, with or without heads, from data format 11.
+/// The version that is written: with an expiry index, and with or without heads.
 const VERSION_WITH_EXPIRY_INDEX: u8 = 5;
-/// The version without a tombstone index, written while releases of protocol 1 may open the data directory.
+/// The versions of data formats before 11, which are only read.
+const VERSION_WITH_HEADS: u8 = 4;
+const VERSION_WITH_TOMBSTONE_INDEX: u8 = 3;
 const VERSION_NO_TOMBSTONE_INDEX: u8 = 2;
 /// The flags of version 5.
 const HAS_HEADS: u8 = 1;
@@ -130,7 +132,7 @@ impl Table {
         let mut reader = ByteReader::new(body);
         let version = reader.byte();
         let indexes_tombstones = match version {
-            Some(VERSION | VERSION_WITH_HEADS | VERSION_WITH_EXPIRY_INDEX) => true,
+            Some(VERSION_WITH_TOMBSTONE_INDEX | VERSION_WITH_HEADS | VERSION_WITH_EXPIRY_INDEX) => true,
             Some(VERSION_NO_TOMBSTONE_INDEX) => false,
             Some(version) => return Err(BadTable::UnknownVersion(version)),
             None => return Err(BadTable::Malformed),
@@ -185,14 +187,9 @@ impl Table {
         core::mem::take(&mut self.deltas)
     }
 
-    /// The SSTable's optional indexes.
+    /// The density of the block index.
     pub fn indexes(&self) -> TableIndexes {
-        match (&self.tombstones, &self.expiry) {
-            (_, Some(_)) if self.is_sparse => TableIndexes::Sparse,
-            (_, Some(_)) => TableIndexes::Expiry,
-            (Some(_), None) => TableIndexes::Tombstones,
-            (None, None) => TableIndexes::Nothing,
-        }
+        if self.is_sparse { TableIndexes::Sparse } else { TableIndexes::Dense }
     }
 
     /// The SSTable's ID.
@@ -384,20 +381,14 @@ pub(super) struct MetaWriter {
     blocks: usize,
     block: u32,
     last: Vec<u8>,
-    tombstones: Option<TombstoneIndex>,
-    expiry: Option<ExpiryIndex>,
+    tombstones: TombstoneIndex,
+    expiry: ExpiryIndex,
     is_sparse: bool,
 }
 
 impl MetaWriter {
-    /// Creates a writer of these optional indexes.
     pub fn new(indexes: TableIndexes) -> MetaWriter {
-        MetaWriter {
-            tombstones: (indexes >= TableIndexes::Tombstones).then(TombstoneIndex::default),
-            expiry: (indexes >= TableIndexes::Expiry).then(ExpiryIndex::default),
-            is_sparse: indexes >= TableIndexes::Sparse,
-            ..MetaWriter::default()
-        }
+        MetaWriter { is_sparse: indexes == TableIndexes::Sparse, ..MetaWriter::default() }
     }
 
     /// The key of the last entry; empty before the first.
@@ -417,18 +408,12 @@ impl MetaWriter {
 
     /// Adds an entry of the current block. The values of `state` may be empty; `state_bytes` includes them.
     pub fn push(&mut self, key: &[u8], state: &[u8], state_bytes: usize) {
-        if let Some(tombstones) = &mut self.tombstones
-            && let Some(from_ms) = KeyState::encoded_dead_from_ms(state)
-        {
+        if let Some(from_ms) = KeyState::encoded_dead_from_ms(state) {
             let position = u32::try_from(self.blocks.saturating_sub(1)).unwrap_or(u32::MAX);
-            tombstones.add(position, from_ms);
-            if let Some(expiry) = &mut self.expiry {
-                expiry.add(position, state, state_bytes);
-            }
+            self.tombstones.add(position, from_ms);
+            self.expiry.add(position, state, state_bytes);
         }
-        if let Some(expiry) = &mut self.expiry {
-            expiry.count_stubs(state);
-        }
+        self.expiry.count_stubs(state);
         self.hashes.push(bloom::hash(key));
         self.last.clear();
         self.last.extend_from_slice(key);
@@ -440,23 +425,13 @@ impl MetaWriter {
         let deltas = deltas.encode();
         let known = deltas.len() + self.index.len() + bloom.bits().len() + self.last.len();
         let mut out = Vec::with_capacity(known + 32);
-        out.push(match (&self.tombstones, references.is_empty()) {
-            (Some(_), _) if self.expiry.is_some() => VERSION_WITH_EXPIRY_INDEX,
-            (None, true) => VERSION_NO_TOMBSTONE_INDEX,
-            (Some(_), true) => VERSION,
-            (Some(_), false) => VERSION_WITH_HEADS,
-            (None, false) => unreachable!("an SSTable with heads has a tombstone index"),
-        });
+        out.push(VERSION_WITH_EXPIRY_INDEX);
         put_length_prefixed(&mut out, &deltas);
-        if let Some(tombstones) = &self.tombstones {
-            tombstones.encode(&mut out);
-        }
-        if let Some(expiry) = &self.expiry {
-            expiry.encode(&mut out);
-            let heads_flag = if references.is_empty() { 0 } else { HAS_HEADS };
-            let sparse_flag = if self.is_sparse { IS_SPARSE } else { 0 };
-            out.push(heads_flag | sparse_flag);
-        }
+        self.tombstones.encode(&mut out);
+        self.expiry.encode(&mut out);
+        let heads_flag = if references.is_empty() { 0 } else { HAS_HEADS };
+        let sparse_flag = if self.is_sparse { IS_SPARSE } else { 0 };
+        out.push(heads_flag | sparse_flag);
         if !references.is_empty() {
             references.encode(&mut out);
         }

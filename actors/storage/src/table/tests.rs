@@ -69,12 +69,15 @@ fn block_and_metadata_match_golden_bytes() {
     assert_eq!(&chunk[..9], b"\x01\0\0\0\0\x01\0\0\0");
     assert_eq!(&chunk[chunk.len() - 4..], b"\xc4\x03\xa1\x92", "{}", chunk.escape_ascii());
     assert_eq!(read(&finished, 1), Ok(finished.meta.clone()));
+    let meta = Table::old_metadata(&finished.meta, 2);
     assert_eq!(
-        finished.meta.as_ref(),
+        meta.as_ref(),
         b"\x02\x01\x00\x03\x01\x03bee\x08\x93`\x04M\x93L\x10\x02\x00\x05apple\xd2\xba\x04\xbb",
         "{}",
-        finished.meta.escape_ascii()
+        meta.escape_ascii()
     );
+    let table = Table::open(TABLE, meta).unwrap();
+    assert_eq!(lookup(&finished, &table, b"apply").unwrap(), "now");
 }
 
 #[test]
@@ -106,7 +109,7 @@ fn uncompressed_keyspace_gets_separate_blocks() {
         StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), KeyPosition(7), &key).as_bytes().to_vec()
     };
     let keys: Vec<Vec<u8>> = (0..3).flat_map(|partition| [1, 2, 3].map(|one| key(partition, one))).collect();
-    let mut writer = Writer::new(TABLE, TableIndexes::Nothing, Arc::new([KeyspaceId(2)].into()));
+    let mut writer = Writer::new(TABLE, TableIndexes::Dense, Arc::new([KeyspaceId(2)].into()));
     keys.iter().for_each(|key| writer.push(key, &[b'a'; 300]));
     let finished = writer.finish(&Default::default());
     let table = Table::open(TABLE, finished.meta.clone()).unwrap();
@@ -129,15 +132,14 @@ fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
         state.encode().to_vec()
     };
     let key = |number: u32| number.to_be_bytes();
-    let mut writer = Writer::new(TABLE, TableIndexes::Tombstones, UncompressedKeyspaces::default());
+    let mut writer = Writer::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
     (0..300).for_each(|number| writer.push(&key(number), &state(number)));
-    let meta = writer.finish(&Default::default()).meta;
+    let meta = Table::old_metadata(&writer.finish(&Default::default()).meta, 3);
     // The earliest time, followed by a count of three blocks.
     assert!(meta.starts_with(b"\x03\x01\x00\x32\x03"), "{}", meta[..16].escape_ascii());
     let table = Table::open(TABLE, meta).unwrap();
-    assert_eq!(table.indexes(), TableIndexes::Tombstones);
     let entries = (0..300).map(|number| (key(number).to_vec(), state(number))).collect();
-    let unindexed = Table::open(TABLE, write(&entries).meta).unwrap();
+    let unindexed = Table::open(TABLE, Table::old_metadata(&write(&entries).meta, 2)).unwrap();
     for number in 0..300 {
         let block = table.block_of(&key(number));
         let dead = [50, 150, 250].into_iter().map(|dead| table.block_of(&key(dead)));
@@ -170,12 +172,10 @@ fn expiry_index_lists_only_blocks_with_bytes_to_free() {
         state.encode()
     };
     let key = |number: u32| number.to_be_bytes();
-    let meta_with = |indexes| {
-        let mut writer = Writer::new(TABLE, indexes, UncompressedKeyspaces::default());
-        (0..1000).for_each(|number| writer.push(&key(number), &state(number.min(299))));
-        writer.finish(&Default::default()).meta
-    };
-    let table = Table::open(TABLE, meta_with(TableIndexes::Expiry)).unwrap();
+    let mut writer = Writer::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
+    (0..1000).for_each(|number| writer.push(&key(number), &state(number.min(299))));
+    let meta = writer.finish(&Default::default()).meta;
+    let table = Table::open(TABLE, meta.clone()).unwrap();
     let block_due = |table: &Table, from, at_ms| table.block_of(table.due_from(&key(from), at_ms)?);
     assert_eq!(block_due(&table, 0, 49), None);
     assert_eq!(block_due(&table, 0, 50), table.block_of(&key(50)));
@@ -185,14 +185,14 @@ fn expiry_index_lists_only_blocks_with_bytes_to_free() {
     assert_eq!(table.expired(49), Expired { stubs: 997, bytes: 0, future_bytes: first + second + third });
     assert_eq!(table.expired(250), Expired { stubs: 997, bytes: first + second + third, future_bytes: 0 });
 
-    let older = Table::open(TABLE, meta_with(TableIndexes::Tombstones)).unwrap();
+    let older = Table::open(TABLE, Table::old_metadata(&meta, 3)).unwrap();
     assert_eq!(block_due(&older, 900, 0), older.block_of(&key(900)), "the tombstone index stands in");
 }
 
 #[test]
 fn metadata_with_an_expiry_index_matches_golden_bytes() {
     let rid = RequestId { writer: 1, seq: 1 };
-    let mut writer = Writer::new(TABLE, TableIndexes::Expiry, UncompressedKeyspaces::default());
+    let mut writer = Writer::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
     for (key, expires_ms) in [(b"a", 10), (b"b", 20), (b"c", 40)] {
         let body = Body::Value(vec![7; 5].into());
         let expires = Some(expires_ms);

@@ -38,8 +38,7 @@ pub struct Finished {
 }
 
 impl Writer {
-    /// Starts an empty SSTable, with these optional indexes. Blocks of the `plain` keyspaces are not
-    /// compressed.
+    /// Starts an empty SSTable. Blocks of the `plain` keyspaces are not compressed.
     pub fn new(table: TableId, indexes: TableIndexes, plain: UncompressedKeyspaces) -> Writer {
         Writer {
             table,
@@ -127,9 +126,9 @@ pub(crate) fn compression_of(plain: &UncompressedKeyspaces, key: &[u8]) -> Compr
     if is_plain { Compression::Off } else { Compression::Lz4 }
 }
 
-/// Encodes a small SSTable in one call, without Merkle deltas or optional indexes.
+/// Encodes a small SSTable in one call, without Merkle deltas.
 pub fn write<'a>(table: TableId, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Finished {
-    let mut writer = Writer::new(table, TableIndexes::Nothing, UncompressedKeyspaces::default());
+    let mut writer = Writer::new(table, TableIndexes::Dense, UncompressedKeyspaces::default());
     for (key, state) in entries {
         writer.push(key, state);
     }

@@ -1,7 +1,6 @@
 //! Reports the live members to which this node cannot connect, and collects the other members' reports.
 //!
-//! Invariant (I-123): no report is sent before every member can decode it. A report does not reach the
-//! members that it lists, but those notice the cut themselves.
+//! A report does not reach the members that it lists, but those notice the cut themselves.
 
 use super::reports::{Reports, interval_ms};
 use crate::context::Context;
@@ -9,14 +8,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Fact, Peers};
 use anser_model::NodeId;
+use anser_proto::Tick;
 use anser_proto::cut::{CutReport, UNREACHABLE_MEMBERS_MAX};
 use anser_proto::sync::SyncReply;
-use anser_proto::{Capability, Tick};
 
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
-    /// Whether every member can decode reports.
-    is_supported: bool,
     own: CutReport,
     /// `None` while this node reaches every live member, and has reported that.
     report_at: Option<Tick>,
@@ -27,7 +24,6 @@ impl Cuts {
     /// Follows the facts about this node.
     pub fn on_fact(&mut self, cx: &mut Context, fact: &Fact) {
         match fact {
-            Fact::ClusterProtocol(version) => self.is_supported = version.supports(Capability::CutReports),
             Fact::UnreachableChanged(nodes) => {
                 self.own.unreachable = nodes.iter().copied().take(UNREACHABLE_MEMBERS_MAX).collect();
                 self.report_at.get_or_insert(cx.now);
@@ -65,9 +61,7 @@ impl Cuts {
     pub fn on_timeout(&mut self, cx: &mut Context, peers: &Peers) {
         if self.report_at.is_some_and(|at| at <= cx.now) {
             self.report_at = (!self.own.unreachable.is_empty()).then(|| cx.now.plus_ms(interval_ms(cx)));
-            if self.is_supported {
-                cx.notify_members(peers, |_| true, &SyncReply::Cut(self.own.clone()));
-            }
+            cx.notify_members(peers, |_| true, &SyncReply::Cut(self.own.clone()));
             self.on_notice(cx, cx.local.id, self.own.clone());
         }
         if self.reports.expire(cx.now) {

@@ -2,8 +2,6 @@
 //!
 //! A healthy node has such a report too, so it is sent when it changes, and otherwise seldom. A member that
 //! returns gets it at once.
-//!
-//! Invariant (I-123): no report is sent before every member can decode it.
 
 use super::reports::{FIRST_REPORT_MS, Reports, interval_ms};
 use crate::context::Context;
@@ -13,10 +11,10 @@ use alloc::sync::Arc;
 use anser_machine::{DiskSpace, Fact, Peers, SpaceLevel, TableSummary};
 use anser_model::NodeId;
 use anser_model::ring::DiskUsage;
+use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
 use anser_proto::risk::{Corruption, GC_MEMBERS_MAX, GcPauseReport, RiskReport};
 use anser_proto::sync::SyncReply;
-use anser_proto::{Capability, Tick};
 
 /// An unchanged report is repeated after this many of the shortest intervals.
 const REPEAT_INTERVALS: u64 = 15;
@@ -26,8 +24,6 @@ const STORED_BYTES_DIVISOR: u64 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Risks {
-    /// Whether every member can decode reports.
-    is_supported: bool,
     own: RiskReport,
     space: DiskSpace,
     /// The size on disk of each shard's tables.
@@ -47,10 +43,6 @@ impl Risks {
     /// Follows the facts about this node.
     pub fn on_fact(&mut self, cx: &Context, fact: &Fact) {
         let is_changed = match fact {
-            Fact::ClusterProtocol(version) => {
-                self.is_supported = version.supports(Capability::RiskReports);
-                self.own != RiskReport::default()
-            }
             Fact::DiskSpaceChanged(space) => {
                 self.space = *space;
                 self.update_disk()
@@ -92,7 +84,7 @@ impl Risks {
 
     /// Notes the peers that have joined, restarted or been declared dead, and so may lack this node's report.
     pub fn on_peers(&mut self, cx: &Context, before: &Peers, peers: &Peers) {
-        if !self.is_supported || self.own == RiskReport::default() {
+        if self.own == RiskReport::default() {
             return;
         }
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.state != PeerState::Dead) {
@@ -158,9 +150,7 @@ impl Risks {
     }
 
     fn send(&self, cx: &mut Context, peers: &Peers, is_recipient: impl Fn(&NodeId) -> bool) {
-        if self.is_supported {
-            cx.notify_members(peers, is_recipient, &SyncReply::Risks(Box::new(self.own.clone())));
-        }
+        cx.notify_members(peers, is_recipient, &SyncReply::Risks(Box::new(self.own.clone())));
     }
 
     fn publish(&self, cx: &mut Context) {

@@ -1,7 +1,6 @@
 //! The exchange of the reports of partial cuts.
 
 use super::*;
-use anser_proto::Version;
 use anser_proto::cut::CutReport;
 
 /// A syncer with one live peer, and the members whose reports it has last published.
@@ -11,10 +10,9 @@ struct Rig {
 }
 
 impl Rig {
-    fn new(version: Version) -> Rig {
+    fn new() -> Rig {
         let syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3);
         let mut rig = Rig { syncer, published: Vec::new() };
-        rig.fact(0, Fact::ClusterProtocol(version));
         rig.fact(0, Fact::RingAdopted(ring()));
         rig.step(0, Some(peers(PeerState::Alive)));
         rig
@@ -51,7 +49,7 @@ fn unreachable(nodes: &[NodeId]) -> Fact {
 
 #[test]
 fn cut_is_repeated_while_it_lasts_and_its_end_is_reported_once() {
-    let mut rig = Rig::new(Version::FIVE);
+    let mut rig = Rig::new();
     assert_eq!(rig.fact(0, unreachable(&[OTHER])), [cut_from(OTHER)]);
     assert_eq!(rig.published, [ME]);
     assert_eq!(rig.step(1_999, None), []);
@@ -63,15 +61,8 @@ fn cut_is_repeated_while_it_lasts_and_its_end_is_reported_once() {
 }
 
 #[test]
-fn cut_stays_local_until_every_member_can_decode_it() {
-    let mut rig = Rig::new(Version::FOUR);
-    assert_eq!(rig.fact(0, unreachable(&[OTHER])), []);
-    assert_eq!(rig.published, [ME]);
-}
-
-#[test]
 fn report_of_another_member_expires() {
-    let mut rig = Rig::new(Version::FIVE);
+    let mut rig = Rig::new();
     let [from, to] = [OTHER, ME].map(syncer_of);
     let body = Body::Synced(SyncReply::Cut(cut_from(ME)));
     let notice =
@@ -85,7 +76,7 @@ fn report_of_another_member_expires() {
 
 #[test]
 fn restarted_syncer_withdraws_the_reports_that_it_published() {
-    let mut rig = Rig::new(Version::FIVE);
+    let mut rig = Rig::new();
     rig.published = vec![OTHER];
     rig.fact(0, Fact::CutsChanged(Arc::new([(OTHER, Arc::new(cut_from(ME)))].into())));
     assert_eq!(rig.published, []);

@@ -51,6 +51,7 @@ impl Node {
                 Effect::Publish(Fact::HintsRuledOut(dcs)) => {
                     self.ruled_out = dcs.iter().map(|(dc, ms)| (dc.to_string(), *ms)).collect();
                 }
+                Effect::Send(Envelope { body: Body::Synced(SyncReply::Risks(_)), .. }) => {}
                 Effect::Send(sent) if !matches!(sent.body, Body::Sync(SyncRequest::CompareRoots { .. })) => {
                     self.requests.push(sent);
                 }

@@ -3,7 +3,6 @@
 use super::*;
 use anser_machine::{DiskSpace, GcPause, ReplicaSummary, SpaceLevel};
 use anser_model::ring::DiskUsage;
-use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::risk::{Corruption, GcPauseCause, LostPage, RiskReport, RisksReply, ScrubStatus};
 
@@ -15,11 +14,10 @@ struct Rig {
 }
 
 impl Rig {
-    fn new(version: Version) -> Rig {
+    fn new() -> Rig {
         let syncer = Syncer::new(SyncerConfig { me: ME, shards: 2, gc_schedule: None }, 3);
         // As if the actor had restarted.
         let mut rig = Rig { syncer, published: [(OTHER, with_free_bytes(1))].into(), reply: None };
-        rig.fact(0, Fact::ClusterProtocol(version));
         rig.fact(0, Fact::RingAdopted(ring()));
         rig.step(0, Some(peers(PeerState::Alive)));
         assert!(rig.published.is_empty());
@@ -74,18 +72,8 @@ fn with_free_bytes(free_bytes: u64) -> RiskReport {
 }
 
 #[test]
-fn no_report_is_sent_before_every_member_can_decode_it() {
-    let mut rig = Rig::new(Version::FOUR);
-    rig.fact(0, free(500));
-    assert_eq!(rig.step(1_000, None), []);
-    assert_eq!(rig.published[&ME], with_free_bytes(500), "the node still shows its own");
-    rig.fact(5_000, Fact::ClusterProtocol(Version::FIVE));
-    assert_eq!(rig.step(6_000, None), [with_free_bytes(500)]);
-}
-
-#[test]
 fn changed_report_is_sent_soon_and_an_unchanged_one_seldom() {
-    let mut rig = Rig::new(Version::FIVE);
+    let mut rig = Rig::new();
     assert_eq!(rig.syncer.next_timeout(), None, "there is nothing to report");
     rig.fact(0, free(500));
     assert_eq!(rig.step(1_000, None), [with_free_bytes(500)]);
@@ -100,7 +88,7 @@ fn changed_report_is_sent_soon_and_an_unchanged_one_seldom() {
 
 #[test]
 fn member_that_returns_gets_the_report_at_once() {
-    let mut rig = Rig::new(Version::FIVE);
+    let mut rig = Rig::new();
     rig.step(0, Some(peers(PeerState::Dead)));
     rig.fact(0, free(500));
     assert_eq!(rig.step(1_000, None), []);
@@ -110,7 +98,7 @@ fn member_that_returns_gets_the_report_at_once() {
 
 #[test]
 fn report_has_the_facts_of_every_shard_and_actor() {
-    let mut rig = Rig::new(Version::FIVE);
+    let mut rig = Rig::new();
     for shard in 0..2 {
         let stuck_holes = [PartitionId(shard)].into();
         let copies =
@@ -133,7 +121,7 @@ fn report_has_the_facts_of_every_shard_and_actor() {
 
 #[test]
 fn report_of_a_live_member_is_described_until_it_expires() {
-    let mut rig = Rig::new(Version::FIVE);
+    let mut rig = Rig::new();
     let notice = || Body::Synced(SyncReply::Risks(Box::new(with_free_bytes(9))));
     rig.receive(0, NodeId([9; 16]), notice());
     assert!(rig.published.is_empty(), "the sender is not a member");

@@ -14,7 +14,7 @@ use anser_client::HostProfile;
 use anser_model::ring::{ClusterSpec, MemberState, NodeName, Record, RosterEntry};
 use anser_model::{ClusterId, NodeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
-use anser_proto::{Body, Capability, Refusal, Role};
+use anser_proto::{Body, Refusal, Role};
 use anser_quic::{
     BadHostPort, ClientConnection, ClientEndpoint, ConnectError, Credentials, HostPort, Identity, Kind,
     Rejection,
@@ -395,13 +395,7 @@ fn new_genesis(cluster_name: String, initial_members: &[InitialMember], partitio
     for random in [&mut id[..], &mut seed[..], &mut mac_key[..]] {
         getrandom::fill(random).context("cannot get random bytes from the operating system")?;
     }
-    let mut cluster = ClusterId(id);
-    if initial_members
-        .iter()
-        .all(|initial| initial.connection.version().supports(Capability::ReplacementTimes))
-    {
-        cluster = cluster.with_removal_by_default();
-    }
+    let cluster = ClusterId(id).with_removal_by_default();
     let founding =
         ClusterSpec { cluster, cluster_name, roster, partitions, seed: u64::from_le_bytes(seed), mac_key };
     Ok(Record::genesis(founding)?)

@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 pub(super) struct Risks {
     pub live_replicas: Vec<LiveReplicasJson>,
     pub blockers: Vec<Blocker>,
-    /// The reports of the members that are up; `None` if no node supports them.
+    /// The reports of the members that are up; `None` if no node replies.
     pub members: Option<BTreeMap<NodeId, MemberRisks>>,
-    /// `None` if no node supports their reports.
+    /// `None` if no node replies.
     pub cuts: Option<Cuts>,
     /// `None` if no node reports them.
     pub removals: Option<Vec<ComingRemoval>>,

@@ -34,9 +34,9 @@ pub struct StatusJson {
     data_centres: Option<Vec<DataCentreJson>>,
     /// The partitions by live replicas, for each replication setting; `None` if the ring is not known.
     live_replicas: Option<Vec<LiveReplicasJson>>,
-    /// The risks that the members report; `None` if no node supports the reports.
+    /// The risks that the members report; `None` if no node replies.
     risks: Option<Vec<Risk>>,
-    /// The pairs of live members without a connection; `None` if no node supports their reports.
+    /// The pairs of live members without a connection; `None` if no node replies.
     cuts: Option<Cuts>,
     /// The members that will be removed unless they return; `None` if no node reports them.
     removals: Option<Vec<ComingRemoval>>,

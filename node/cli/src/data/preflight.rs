@@ -3,8 +3,7 @@
 use super::backup_file::Definition;
 use crate::definition;
 use crate::failure::Failure;
-use crate::ring_error::explain;
-use anser_client::{Client, KeyspaceName, RingError};
+use anser_client::{Client, KeyspaceName};
 
 /// Fails if the keyspace does not exist. If keyspaces cannot be listed, the requests themselves report the
 /// cause.
@@ -26,10 +25,4 @@ pub(super) async fn definitions(client: &Client) -> Result<Vec<Definition>, Fail
 /// The failure for a keyspace that does not exist.
 pub(super) fn no_keyspace(name: &KeyspaceName) -> Failure {
     Failure::usage(format!("there is no keyspace {name}; see `anser keyspace list`"))
-}
-
-/// Fails, and names the members, if any is not known to support the writes that replace a key's whole value.
-pub(super) async fn require_current_release(client: &Client) -> Result<(), Failure> {
-    let old = explain(client, client.members_without_replace().await).await?;
-    if old.is_empty() { Ok(()) } else { explain(client, Err(RingError::OldMembers(old))).await }
 }

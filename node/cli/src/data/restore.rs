@@ -14,7 +14,6 @@ mod targets;
 use super::backup::contents::{Contents, KeyCounts};
 use super::backup_file::Definition;
 use super::bulk::{self, Model, Writer};
-use super::preflight::require_current_release;
 use super::siblings::{self, KeyModel};
 use crate::access::operator_name;
 use crate::failure::Failure;
@@ -177,7 +176,6 @@ impl RestoreArgs {
         let started = Instant::now();
         let keys = self.verify(&mut sources).await?;
         self.leave_out_dropped(&mut definitions, &sources);
-        require_current_release(client).await?;
         let siblings = self.saved_siblings(&sources);
         targets::require_linearizable(client, &definitions, &self.receiving(&sources, |keys| keys.in_pieces))
             .await?;

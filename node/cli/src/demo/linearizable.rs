@@ -1,10 +1,9 @@
 //! The demo's step on a linearizable keyspace: clients race for one seat and draw ticket numbers.
 
 use anser_client::keyspaces::Properties;
-use anser_client::{Client, ErrorKind, KeyspaceHandle, KeyspaceName, RingError};
+use anser_client::{Client, ErrorKind, KeyspaceHandle, KeyspaceName};
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 const KEYSPACE: &str = "tickets";
@@ -12,21 +11,12 @@ const KEYSPACE: &str = "tickets";
 const BOOKINGS: usize = 20;
 /// Number of concurrent increments of the counter.
 pub(super) const TICKETS: usize = 100;
-/// How long a new cluster may take to agree on its protocol version, and the pause between attempts.
-const AGREED_WITHIN: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Creates the keyspace with an operator's client. Every member must be up.
+/// Creates the keyspace with an operator's client.
 pub(super) async fn create_keyspace(operator: &Client) -> Result<()> {
     let name = KeyspaceName::new(KEYSPACE)?;
-    let started = Instant::now();
-    loop {
-        match operator.create_linearizable_keyspace(&name, Properties::default()).await {
-            Err(RingError::OldMembers(_)) if started.elapsed() < AGREED_WITHIN => {}
-            created => return created.context("cannot create a linearizable keyspace"),
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
+    let created = operator.create_linearizable_keyspace(&name, Properties::default()).await;
+    created.context("cannot create a linearizable keyspace")
 }
 
 /// Books one seat concurrently. Returns the number of bookings that succeeded.

@@ -1,6 +1,7 @@
 //! Tests of raising the data directory's format after a cluster upgrade.
 
 use super::*;
+use crate::directory::Identity;
 
 pub fn upgrade_format(node: &Node, version: Version) -> Version {
     node.handle.submit(DiskClient::Control, 1, vec![DiskRequest::UpgradeFormat(version)]);
@@ -17,11 +18,8 @@ fn raising_the_format_keeps_identity_and_data() {
     let identity = node.opened.directory;
     let required_version = node.opened.required_version;
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
-    assert_eq!(required_version, Version::THREE);
-    assert!(text().contains("\nformat 9\n"), "release 0.3.0 can open it");
-    assert_eq!(upgrade_format(&node, Version::FOUR), Version::FOUR);
-    assert!(text().contains("\nformat 10\n"), "release 0.4.0 can open it");
-    assert_eq!(upgrade_format(&node, Version::FIVE), Version::FIVE);
+    assert_eq!(required_version, Version::FIVE);
+    assert_eq!(upgrade_format(&node, Version::THREE), Version::FIVE, "the format never decreases");
     assert!(text().contains("\nformat 11\n"), "release 0.5.0 can open it");
     assert_eq!(upgrade_format(&node, Version::SIX), Version::SIX);
     assert!(text().contains("\nformat 12\n"), "older releases refuse it");
@@ -39,11 +37,35 @@ fn failed_format_upgrade_can_be_retried() {
     let node = open(&dir);
     // Block the temporary file with a directory of the same name.
     std::fs::create_dir(dir.join("identity.next")).unwrap();
-    assert_eq!(upgrade_format(&node, Version::FOUR), Version::THREE);
+    assert_eq!(upgrade_format(&node, Version::SIX), Version::FIVE);
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     std::fs::remove_dir(dir.join("identity.next")).unwrap();
-    assert_eq!(upgrade_format(&node, Version::FOUR), Version::FOUR);
+    assert_eq!(upgrade_format(&node, Version::SIX), Version::SIX);
     node.close();
+}
+
+#[test]
+fn formats_before_11_are_retired_until_they_are_converted() {
+    let (_guard, dir) = directory();
+    let node = open(&dir);
+    node.save(SlotName::Peers, Bytes::from_static(b"peers"));
+    node.close();
+    let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
+    let current = Identity::parse(&dir, &text()).unwrap();
+    let find = || RetiredDirectory::find(&dir, current.node).unwrap();
+    for required_version in [Version::ONE, Version::TWO, Version::THREE, Version::FOUR] {
+        assert!(find().is_none());
+        let old = Identity { required_version, ..current };
+        old.replace_in(&dir).unwrap();
+        // A crash has interrupted an earlier attempt.
+        std::fs::create_dir(dir.join("slots.copy")).unwrap();
+        std::fs::write(dir.join("identity.next"), "torn").unwrap();
+        let retired = find().expect("the format is retired");
+        assert_eq!(retired.membership_slots().unwrap(), [None, Some(Bytes::from_static(b"peers"))]);
+        assert_eq!(text(), old.to_text());
+        retired.convert().unwrap();
+        assert_eq!(text(), current.to_text());
+    }
 }
 
 #[test]

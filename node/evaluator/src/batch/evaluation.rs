@@ -9,7 +9,7 @@ use crate::footprint::Faults;
 use crate::workspace::Workspace;
 use anser_model::Key;
 use anser_model::operation::{Command, Environment};
-use anser_proto::transaction::{KeyLimits, Limit};
+use anser_proto::transaction::check_keys;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Only the writes of a single call may exceed this memory. More would delay the other calls, and bring them
@@ -73,7 +73,7 @@ impl<H: Host> Evaluator<'_, H> {
         loop {
             let pass = self.pass().await;
             if pass.faults.is_empty() && pass.unknown.is_empty() {
-                return pass.finish().map_err(LoadError::Failed);
+                return Ok(pass.finish());
             }
             if self.host.now() >= ends_at {
                 return Err(LoadError::Failed(Failure::Expired));
@@ -127,7 +127,7 @@ impl Pass {
         let key_bytes = self.key_bytes + keys.iter().map(|key| key.as_bytes().len()).sum::<usize>();
         let written_bytes = self.written_bytes + fork.as_ref().map_or(0, Workspace::written_bytes);
         let may_be_hindered = fork.is_none() || written_bytes > SHARED_WRITTEN_BYTES_MAX;
-        if KeyLimits::NEWEST.check(self.keys.len() + keys.len(), key_bytes).is_err()
+        if check_keys(self.keys.len() + keys.len(), key_bytes).is_err()
             || (may_be_hindered && self.workspace.has_written())
         {
             return false;
@@ -141,13 +141,12 @@ impl Pass {
         true
     }
 
-    fn finish<E>(self) -> Result<Evaluation, Failure<E>> {
-        // Only a snapshot with staged commands can halt here.
-        let changes = self.workspace.finish().map_err(|_| Failure::TooLarge(Limit::CommandBytes))?;
+    fn finish(self) -> Evaluation {
+        let changes = self.workspace.finish();
         let mut evaluation = Evaluation { keys: self.keys, writes: BTreeMap::new() };
         for (key, write) in changes.writes {
             evaluation.writes.entry(key).or_default().push(write);
         }
-        Ok(evaluation)
+        evaluation
     }
 }

@@ -8,7 +8,7 @@ use crate::footprint::Faults;
 use crate::snapshot::Snapshot;
 use anser_model::Key;
 use anser_model::operation::{Command, Image, ImageDigest, PieceCommand, Reply};
-use anser_model::pages::{Budget, PageRef, Pages, one_step};
+use anser_model::pages::{PageRef, Pages, one_step};
 use anser_proto::transaction::{Limit, Part, REPLY_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,9 +113,8 @@ impl Guesses {
     pub fn adopt(&mut self, key: &Key, image: &Image) -> bool {
         let Some(content) = image.decode() else { return false };
         let source = self.snapshot.sources.get_or_insert_default(key.clone());
-        source.copy = Some(Arc::new(content));
+        source.copy = Arc::new(content);
         source.pages.cached = image.pages.clone();
-        source.pages.budget = Budget::Large;
         self.digests.insert(key.clone(), image.digest());
         self.image_bytes += image.bytes();
         if image.is_locked {
@@ -199,10 +198,11 @@ impl Guesses {
     /// The missing pages directly below the loaded ones, unless the collection is too large to load whole.
     fn unloaded_if_moderate(&self, key: &Key) -> Vec<PageRef> {
         let Some(source) = self.snapshot.sources.get(key) else { return Vec::new() };
-        let copy = source.copy.as_deref().filter(|copy| {
-            copy.entry.as_ref().is_some_and(|entry| entry.value.payload_bytes() <= WHOLE_BYTES_MAX)
-        });
-        unloaded(copy.and_then(|copy| copy.tree()), &source.pages)
+        let Some(entry) = &source.copy.entry else { return Vec::new() };
+        if entry.value.payload_bytes() > WHOLE_BYTES_MAX {
+            return Vec::new();
+        }
+        unloaded(source.copy.tree(), &source.pages)
     }
 }
 

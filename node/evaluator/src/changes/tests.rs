@@ -98,7 +98,7 @@ fn evaluate(before: &Replicas, lines: &[&str]) -> (Option<Entry>, Vec<Command>) 
         workspace.run(&step(line)).unwrap();
     }
     let Ok(Reply::Value(evaluated)) = workspace.execute(&key("a"), Command::Get) else { panic!("{lines:?}") };
-    let mut writes = workspace.finish().unwrap().writes;
+    let mut writes = workspace.finish().writes;
     writes.retain(|(written, _)| *written == key("a"));
     (evaluated, writes.into_iter().map(|(_, write)| write).collect())
 }

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(8);
 /// A watch outlives its last client by this time, since workers block again every second or two.
 const LINGER: Duration = Duration::from_secs(5);
-/// The interval between reads while the cluster issues no tickets, as during an upgrade.
+/// The interval between reads while the watch has no ticket, as at a node's limit on tickets.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The limit on the memory of all queues and their places.
 const BYTES_MAX: usize = 128 << 20;

@@ -14,7 +14,6 @@ use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Kind};
 use anser_model::ring::Permission;
-use anser_proto::Version;
 use anser_proto::scan::KeyContent;
 use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
 use bytes::Bytes;
@@ -100,8 +99,7 @@ impl Scope {
         let start = Cursor::decode(scan.cursor);
         let mut walk = self.walk(start.offset).with_prefix(prefix).with_types(scan.type_name.is_some());
         let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);
-        // An older gateway would take the cursor of a slice for the end of the keyspace.
-        let mut first = Slices::new(start, self.store.cluster_version() >= Version::FIVE);
+        let mut first = Slices::new(start);
         let mut later = Vec::new();
         let mut later_bytes = 0;
         let mut examined = 0;

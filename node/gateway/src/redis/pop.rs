@@ -7,7 +7,7 @@ use crate::redis::blocked::OUTAGE_MAX;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
-use anser_model::operation::{Command, ListCommand, Reply};
+use anser_model::operation::{Command, ListCommand};
 use anser_model::{Key, backoff};
 use anser_resp::{Blocking, Compound, Frame, Pop};
 use std::time::Duration;
@@ -56,13 +56,7 @@ pub(crate) async fn run_compound(
         return transaction::run_compound(session, compound, session.waits.start_by(arrival)).await;
     };
     let probe = Command::List(ListCommand::Length);
-    let attempt = async |key: &Key, timing: Timing<'_>| {
-        // Workers mostly find their queue empty, and a read then saves all writes. A batch reads by itself.
-        if !session.can_combine()
-            && session.execute_one(key, probe.clone(), timing.start_by).await? == Reply::Integer(0)
-        {
-            return Ok(None);
-        }
+    let attempt = async |_: &Key, timing: Timing<'_>| {
         Ok(Some(transact(session, compound.clone(), timing).await?).filter(|frame| *frame != Frame::Null))
     };
     let moved = take(session, Sources { keys: &[source], probe: &probe, blocking }, arrival, attempt).await?;

@@ -236,11 +236,6 @@ impl Session {
         self.store().check_transaction(&self.caller()?, &self.keyspace()?)
     }
 
-    /// Whether scripts, moves and atomic blocks are combined into batches.
-    pub(crate) fn can_combine(&self) -> bool {
-        self.is_linearizable() && self.store().can_guess() && self.check_transaction().is_ok()
-    }
-
     pub(crate) fn is_linearizable(&self) -> bool {
         self.keyspace().is_ok_and(|keyspace| keyspace.is_linearizable)
     }

@@ -12,7 +12,7 @@
 //! | `auto` | the default: a transaction, or else the reason to run per key |
 //! | `call` | scripts and their cache |
 //! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
-//! | `commit` | the choice between one `request`, a `combined` call, a `revision` and `staged` commands |
+//! | `commit` | the choice between one `request`, a `combined` call and a `revision` |
 
 mod auto;
 mod block;
@@ -25,7 +25,6 @@ mod per_key;
 mod plan;
 mod request;
 mod revision;
-mod staged;
 #[cfg(test)]
 mod tests;
 
@@ -41,7 +40,7 @@ use crate::store::{StoreError, transfer_time};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_model::ring::Permission;
-use anser_proto::transaction::Limit;
+use anser_proto::transaction::{KEYS_MAX, Limit};
 use anser_resp::{
     Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction, ScriptAction, TransactionAction,
 };
@@ -96,11 +95,10 @@ async fn add_watch(session: &Session, keys: &[Key], start_by: Instant) -> Result
         Watch::Broken(why) => return refuse(Cause::InvalidRequest, format!("{why}; send UNWATCH first")),
     };
     let added: BTreeSet<&Key> = keys.iter().filter(|key| !watched.contains_key(key)).collect();
-    let keys_max = session.store().key_limits().keys_max;
     match watched.len() + added.len() {
         ..=1 => {}
-        count if count <= keys_max => session.check_transaction()?,
-        _ => return refuse(Cause::Limit, format!("{}; watch fewer", Limit::Keys(keys_max))),
+        count if count <= KEYS_MAX => session.check_transaction()?,
+        _ => return refuse(Cause::Limit, format!("{}; watch fewer", Limit::Keys(KEYS_MAX))),
     }
     let command = Command::Key(KeyCommand::Observe);
     session.check(&command)?;

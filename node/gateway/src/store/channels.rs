@@ -14,7 +14,7 @@ const TIMEOUT_MS: u64 = 2000;
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 impl Store {
-    /// Checks that the cluster has pub/sub, and that the caller may use the channels of a keyspace.
+    /// Checks that the caller may use the channels of a keyspace, and that the cluster is not too large.
     pub(crate) fn check_channels(
         &self,
         caller: &Caller,
@@ -22,8 +22,7 @@ impl Store {
         needed: Permission,
     ) -> Result<(), StoreError> {
         self.authorize(caller, &keyspace.name, needed)?;
-        let version = self.0.exchange.node.cluster_version();
-        channel::check_cluster(version, self.catalogue().record()?)
+        channel::check_cluster(self.catalogue().record()?)
             .map_err(|why| StoreError::Refused(Cause::Unsupported, why.to_string()))
     }
 

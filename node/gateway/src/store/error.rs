@@ -49,7 +49,7 @@ pub enum StoreError {
     /// The node is not serving.
     #[error("this node is not serving; nothing was changed; use another node, or see `anser health`")]
     NotReady,
-    /// The node serves, but the key's replicas do not, or the cluster protocol version lacks the command.
+    /// The node serves, but the key's replicas do not.
     #[error(
         "the key's replicas are not serving; nothing was changed; see `anser \
          cluster status`"

@@ -33,7 +33,6 @@ pub(crate) struct Fake {
     /// The time that each reply takes.
     pub delay: Cell<Duration>,
     pub is_serving: Cell<bool>,
-    pub version: Cell<Version>,
     /// Whether replies wait for [`Fake::release`].
     pub is_holding: Cell<bool>,
     held: RefCell<Vec<Envelope>>,
@@ -106,7 +105,7 @@ impl Node for Rc<Fake> {
     }
 
     fn cluster_version(&self) -> Version {
-        self.version.get()
+        Version::NEWEST
     }
 
     fn is_serving(&self) -> bool {
@@ -205,7 +204,6 @@ pub(crate) fn run_with(
             published: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),
-            version: Cell::new(Version::NEWEST),
             is_holding: Cell::new(false),
             held: RefCell::default(),
             started: Instant::now(),

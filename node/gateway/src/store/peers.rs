@@ -3,7 +3,7 @@
 use super::{Standing, Store};
 use anser_model::NodeId;
 use anser_proto::gateway::{GatewayReply, GatewayRequest, gateway_of};
-use anser_proto::{Body, Capability, Envelope, Role};
+use anser_proto::{Body, Envelope, Role};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -13,14 +13,9 @@ impl Store {
         self.0.exchange.node.standing()
     }
 
-    /// The members whose gateways can be asked. There are none until every member can decode the requests.
+    /// The members whose gateways can be asked.
     pub(crate) fn peers(&self) -> Vec<NodeId> {
-        let node = &self.0.exchange.node;
-        if node.cluster_version().supports(Capability::GatewayRequests) {
-            node.reachable_members()
-        } else {
-            Vec::new()
-        }
+        self.0.exchange.node.reachable_members()
     }
 
     /// The other members of this node's data centre, whether they are up or not.

@@ -10,10 +10,9 @@ use crate::cause::Cause;
 use anser_model::operation::{Command, Environment, Reply, Revision, TransactionCommand};
 use anser_model::ring::Permission;
 use anser_model::{Hlc, Key};
-use anser_proto::transaction::{Driver, Ending, KeyLimits, Limit, Part, PartError, Step};
-use anser_proto::{Capability, Tick};
+use anser_proto::Tick;
+use anser_proto::transaction::{Driver, Ending, Limit, Part, PartError, Step};
 use futures_util::future::join_all;
-use std::cell::Cell;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
@@ -27,7 +26,6 @@ pub(crate) struct Locks<'a> {
     caller: Caller,
     keyspace: Keyspace,
     driver: Driver<StoreError>,
-    durable: Cell<u8>,
     start_by: Instant,
     /// The time limit of each request.
     timeout: Duration,
@@ -45,14 +43,6 @@ impl Store {
     /// Checks that a caller may run transactions in a keyspace. Even a read locks its key, and so writes.
     pub(crate) fn check_transaction(&self, caller: &Caller, keyspace: &Keyspace) -> Result<(), StoreError> {
         self.authorize(caller, &keyspace.name, Permission::Write)?;
-        if keyspace.is_linearizable && !self.has_transactions() {
-            return Err(StoreError::Refused(
-                Cause::Unsupported,
-                "using several keys atomically is not supported until every member runs release 0.4.0; see \
-                 `anser cluster status`"
-                    .to_owned(),
-            ));
-        }
         if keyspace.is_linearizable {
             return Ok(());
         }
@@ -77,16 +67,7 @@ impl Store {
         let _admitted = self.admit_transaction(start_by).await?;
         let driver = self.driver(self.stamp());
         let timeout = Duration::from_millis(DEADLINE_MS);
-        Ok(Locks {
-            store: self,
-            caller,
-            keyspace,
-            driver,
-            durable: Cell::new(0),
-            start_by,
-            timeout,
-            _admitted,
-        })
+        Ok(Locks { store: self, caller, keyspace, driver, start_by, timeout, _admitted })
     }
 
     /// Waits until `start_by` for the admission of one transaction at a time.
@@ -95,21 +76,6 @@ impl Store {
         start_by: Instant,
     ) -> Result<SemaphorePermit<'_>, StoreError> {
         self.admit(ADMITTED_BYTES, start_by).await
-    }
-
-    /// Whether every member supports transactions.
-    pub(crate) fn has_transactions(&self) -> bool {
-        self.0.exchange.node.cluster_version().supports(Capability::Transactions)
-    }
-
-    /// Whether every member supports transactions that rely on guesses.
-    pub(crate) fn can_guess(&self) -> bool {
-        self.0.exchange.node.cluster_version().supports(Capability::Guesses)
-    }
-
-    /// The limits on the keys of a transaction.
-    pub(crate) fn key_limits(&self) -> KeyLimits {
-        KeyLimits::at(self.0.exchange.node.cluster_version())
     }
 
     /// The node's monotonic clock.
@@ -135,14 +101,14 @@ impl Store {
             default_ttl_ms: keyspace.and_then(|keyspace| keyspace.ttl_ms),
             writer: self.random(),
             value_bytes_max: self.0.config.value_bytes_max,
-            can_page: keyspace.is_some_and(|keyspace| self.can_page(keyspace)),
+            can_page: keyspace.is_some_and(|keyspace| keyspace.is_linearizable),
         }
     }
 
     /// The driver of a new transaction with this priority.
     pub(crate) fn driver(&self, began: Hlc) -> Driver<StoreError> {
         let (origin, _) = self.0.identities.issue(self.now_ms());
-        Driver::new(origin, began, self.0.config.value_bytes_max, self.0.exchange.node.cluster_version())
+        Driver::new(origin, began, self.0.config.value_bytes_max)
     }
 
     /// Runs one request of an admitted transaction. If it decides the transaction and is in doubt, it is
@@ -190,9 +156,9 @@ impl Locks<'_> {
         self.drive().await
     }
 
-    /// Commits the run with its last writes, or else returns how it ended.
-    pub(crate) async fn commit(&mut self, writes: Vec<(Key, Command)>) -> Result<(), Ending<StoreError>> {
-        self.driver.commit(writes);
+    /// Commits the run, or else returns how it ended.
+    pub(crate) async fn commit(&mut self) -> Result<(), Ending<StoreError>> {
+        self.driver.commit(Vec::new());
         match self.drive().await {
             Err(Ending::Committed) => Ok(()),
             Err(ending) => Err(ending),
@@ -230,11 +196,6 @@ impl Locks<'_> {
         }
     }
 
-    /// The number of replicas that confirmed the last request.
-    pub(crate) fn durable(&self) -> u8 {
-        self.durable.get()
-    }
-
     async fn drive(&mut self) -> Result<Vec<Reply>, Ending<StoreError>> {
         loop {
             let results = match self.driver.step() {
@@ -251,7 +212,6 @@ impl Locks<'_> {
         let persists_until = self.start_by + PERSISTENCE;
         let executed =
             self.store.send_part(&self.caller, &self.keyspace, part, timeout, persists_until).await?;
-        self.durable.set(executed.durable);
         Ok(executed.replies)
     }
 }

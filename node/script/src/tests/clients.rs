@@ -137,7 +137,7 @@ fn read_only_runs_cannot_write() {
 #[test]
 fn run_stops_at_a_key_without_a_copy() {
     let stop = Client::new(patient()).run("redis.call('get', 'other')", &[]).unwrap_err();
-    assert_eq!(stop, Stop::Halted(Halt::Missing(Key::new("other").unwrap())));
+    assert_eq!(stop, Stop::Halted(Halt::Missing));
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn scripts_leave_nothing_behind_in_their_interpreter() {
     let mut sandbox = Sandbox::new(&patient()).unwrap();
     let mut template = Client::new(patient()).invocation("", &[]).unwrap();
     let mut eval = |source: &str| {
-        let workspace = template.workspace.fork().unwrap();
+        let workspace = template.workspace.fork();
         let script = Script::new(source.as_bytes()).unwrap();
         let invocation = Invocation { script, workspace, ..template.clone() };
         match sandbox.run(&invocation, Budget::new(patient(), Box::new(|| true))) {
@@ -192,7 +192,7 @@ fn interrupted_runs_start_again_and_write_once() {
             scope.spawn(|| {
                 let outcome = block_on(client.scripts.run(invocation.clone())).unwrap();
                 assert_eq!(outcome.reply, Frame::Integer(1));
-                assert_eq!(outcome.workspace.finish().unwrap().writes.len(), 1);
+                assert_eq!(outcome.workspace.finish().writes.len(), 1);
             });
         }
     });

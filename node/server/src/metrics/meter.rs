@@ -428,6 +428,7 @@ impl Meter {
             | Fact::RemovalsHeld(_)
             | Fact::HandedOff(_)
             | Fact::JoinAnswered(_)
+            | Fact::EntryHeld
             | Fact::ConditionsChanged(_)
             | Fact::RisksChanged(_)
             | Fact::ScrubChanged(_)

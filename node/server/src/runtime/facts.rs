@@ -12,7 +12,10 @@ use anser_proto::risk::RiskReport;
 use anser_proto::sync::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How long a sign of an older member counts. Every seed is dialled again within this time.
+const HELD_ENTRY_TTL: Duration = Duration::from_secs(35);
 
 /// The state of the ring, the peers and the local shards.
 #[derive(Clone, Default)]
@@ -61,9 +64,16 @@ pub(crate) struct Facts {
     pub(crate) certificate_warnings: Arc<[String]>,
     /// The cluster's answer to this node's requests to join, while it has no ring record.
     pub(crate) join_status: Option<JoinStatus>,
+    /// The last sign that the cluster may have a member of a retired release.
+    pub(crate) entry_held_at: Option<Instant>,
 }
 
 impl Facts {
+    /// Whether this node has no ring record because a member may run a retired release.
+    pub(crate) fn is_entry_held(&self) -> bool {
+        self.record.is_none() && self.entry_held_at.is_some_and(|at| at.elapsed() < HELD_ENTRY_TTL)
+    }
+
     /// Whether a peer is a member that gossip does not report as dead.
     pub(crate) fn is_live_member(&self, node: &NodeId) -> bool {
         self.record.as_ref().is_some_and(|record| record.entry(node).is_some())

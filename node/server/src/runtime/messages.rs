@@ -16,6 +16,10 @@ use std::time::Instant;
 
 /// Rebuild progress is logged once per this many partitions.
 const PROGRESS_PARTITIONS: usize = 16;
+/// Why a node with an empty data directory stays out of its cluster.
+pub(crate) const HELD_ENTRY_REASON: &str = "this node enters a cluster only once every member has been \
+    seen running 0.5.0 or later; upgrade the older members, and start those that are down \
+    (see deploy/docs/upgrade.md)";
 
 /// Logs the members that have joined, are leaving, were replaced or were removed.
 pub(crate) fn log_members(before: Option<&Record>, now: &Record) {

@@ -27,7 +27,7 @@ use anser_proto::admin::AdminRequest;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
-use anser_quic::{Identity, InboundSink, LOCAL_SESSION, Source};
+use anser_quic::{Identity, InboundSink, LOCAL_SESSION, Rejection, Source};
 use authorizer::Authorizer;
 use peers::PeerTracker;
 use std::net::SocketAddr;
@@ -370,5 +370,9 @@ impl InboundSink for Switchboard {
 
     fn rejected(&self, reason: &'static str) {
         metrics::counter!("anser_wire_rejected_total", "reason" => reason).increment(1);
+        // The membership actor never hears of a node that the network has refused.
+        if reason == Rejection::OtherProtocol.words() {
+            self.peers.on_fact(&Fact::EntryHeld);
+        }
     }
 }

@@ -13,9 +13,9 @@ use anser_model::operation::{
     Command, Environment, Expiry, KeyCommand, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
 };
 use anser_model::{Hlc, KeyspaceName};
+use anser_proto::Tick;
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::transaction::{Driver, Part, PartError};
-use anser_proto::{Tick, Version};
 use std::cell::{RefCell, RefMut};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -214,7 +214,7 @@ impl Host for Gateway {
 
     fn begin(&self, began: Hlc) -> Driver<OpError> {
         let (origin, _) = self.wiring.borrow_mut().stamp();
-        Driver::new(origin, began, self.request_bytes_max, Version::NEWEST)
+        Driver::new(origin, began, self.request_bytes_max)
     }
 
     fn classify(&self, error: &OpError) -> ErrorClass {

@@ -2,7 +2,6 @@
 
 use anser_model::operation::{Command, Reply};
 use anser_model::{Hlc, RequestId};
-use anser_proto::Version;
 use anser_proto::retry::OpError;
 use anser_proto::transaction::{Driver, Part, PartError};
 use std::collections::VecDeque;
@@ -25,8 +24,8 @@ pub(crate) struct Program {
 pub(crate) struct Transaction {
     pub program: Program,
     pub driver: Driver<OpError>,
-    /// The protocol version that the client takes the cluster to have.
-    pub version: Version,
+    /// Whether the client stages the write of the primary too, as the SDK of 0.4.0 does.
+    pub stages_all_writes: bool,
     /// The number of calls of the current run: its reads, its writes and its commit.
     pub calls: usize,
     /// The staged commands of the current run, with their slots, and the replies so far.
@@ -44,11 +43,11 @@ pub(crate) struct Transaction {
 type PartResult = Result<Vec<Reply>, PartError<OpError>>;
 
 impl Transaction {
-    pub fn new(program: Program, rid: RequestId, issued: Hlc, version: Version) -> Transaction {
+    pub fn new(program: Program, rid: RequestId, issued: Hlc, stages_all_writes: bool) -> Transaction {
         Transaction {
             program,
-            driver: Driver::new(rid, issued, usize::MAX, version),
-            version,
+            driver: Driver::new(rid, issued, usize::MAX),
+            stages_all_writes,
             calls: 0,
             commands: Vec::new(),
             replies: Vec::new(),

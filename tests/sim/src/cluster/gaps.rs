@@ -16,7 +16,7 @@ impl Cluster {
                 gaps.extend(self.gaps_of_node(n, Cause::Death));
                 continue;
             }
-            let lost = self.oracle.lost[n].keys();
+            let lost = self.oracle.lost[n].iter();
             gaps.extend(lost.map(|partition| Gap::of_partition(n, *partition, Cause::Wipe)));
             for damage in self.nodes[n].disk.damage().iter().filter(|damage| !self.is_known(n, damage)) {
                 let cause = if damage.is_obsolete { Cause::ObsoleteDamage } else { Cause::Damage };

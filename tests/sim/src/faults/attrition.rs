@@ -12,7 +12,6 @@ use crate::oracle::{Cause, Gap};
 use crate::profile::Kind;
 use crate::recorder::{Injected, Situation};
 use crate::rng::SimRng;
-use anser_proto::Capability;
 
 /// The number of bits that a fault tries on each node, until one is within the severity of the run.
 const ROT_ATTEMPTS_MAX: usize = 6;
@@ -76,10 +75,7 @@ impl Attrition {
             victims.extend(others.into_iter().take(3));
         }
         for victim in victims {
-            // Before that protocol, a node discards the whole partition group.
-            if cluster.oracle.is_member(victim)
-                && cluster.nodes[victim].disk.min_version().supports(Capability::Holes)
-            {
+            if cluster.oracle.is_member(victim) {
                 (0..ROT_ATTEMPTS_MAX).any(|_| flip_bit(cluster, victim, left_us, rng));
             }
         }

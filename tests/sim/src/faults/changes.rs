@@ -16,7 +16,7 @@ use anser_model::ring::{
     MemberChange, MemberChanges, Permission, Properties, QuorumKind, Replicas, ReplicationChange, Rights,
     RosterEntry, Weight,
 };
-use anser_proto::{Capability, Version};
+use anser_proto::Version;
 
 /// How long an operator waits for the decision on an access change.
 const ACCESS_TIMEOUT_MS: u64 = 2_000;
@@ -45,9 +45,7 @@ pub(super) fn change_access(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
         5 => (MANAGED, AccessAction::Reset),
         6 => (MANAGED, AccessAction::Grant(keyspace, Permission::None)),
         7 => (MANAGED, AccessAction::Grant(keyspace, Permission::Write)),
-        8 if cluster.nodes[n].protocol.supports(Capability::AccessBackup) => {
-            (MANAGED, AccessAction::Restore(Rights::Granted([(keyspace, Permission::Write)].into())))
-        }
+        8 => (MANAGED, AccessAction::Restore(Rights::Granted([(keyspace, Permission::Write)].into()))),
         _ => (MANAGED, AccessAction::Grant(keyspace, Permission::Read)),
     };
     let names = [OPERATORS[rng.index(OPERATORS.len())], name];

@@ -58,7 +58,7 @@ pub(super) fn misroute(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
 
 /// Requests a page from a rebuilding replica, as if a second replica were rebuilding too.
 fn request_page_early(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
-    let lost: Vec<PartitionId> = cluster.oracle.lost[n].keys().copied().collect();
+    let lost: Vec<PartitionId> = cluster.oracle.lost[n].iter().copied().collect();
     if lost.is_empty() {
         return;
     }

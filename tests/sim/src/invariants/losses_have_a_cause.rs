@@ -2,9 +2,8 @@
 
 use crate::disk::{Block, Disk, position_of};
 use crate::oracle::Oracle;
-use anser_machine::{DamagedTable, Group};
+use anser_machine::DamagedTable;
 use anser_model::PartitionId;
-use anser_proto::{Capability, Version};
 use std::collections::BTreeSet;
 
 /// Checks a partition that a node reports as lost.
@@ -13,14 +12,6 @@ pub(crate) fn check_partition(oracle: &Oracle, node: usize, partition: Partition
         return Ok(());
     }
     Err(format!("node {node} gives up all of partition {}, although its directory is in place", partition.0))
-}
-
-/// Checks a partition group that a node discards, given the cluster protocol version at its start.
-pub(crate) fn check_group(node: usize, protocol: Version, group: Group) -> Result<(), String> {
-    if protocol.supports(Capability::Holes) {
-        return Err(format!("node {node} discards partition group {group}, although it can keep holes"));
-    }
-    Ok(())
 }
 
 /// Checks the blocks that a shard no longer trusts.

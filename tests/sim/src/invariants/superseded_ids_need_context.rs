@@ -2,8 +2,8 @@
 //! context covered it. A write recorded for any other reason would count as applied on replicas that never
 //! received its successor, and be lost.
 //!
-//! Exempt are keys with more writes than a token can list, and writes superseded merely for being present,
-//! the rule while some member runs an older protocol version.
+//! Exempt are keys with more writes than a token can list, and writes that a mint superseded other than by
+//! timestamp.
 
 use super::with_timestamp;
 use crate::oracle::Oracle;

@@ -43,7 +43,7 @@ pub(super) fn check_shard_trees(view: &mut View<'_>, n: usize, shard: u32) {
         // The oracle's model of hints may be incomplete.
         let mut slots = view.oracle.slots.iter();
         let is_replica = slots.any(|slot| slot.partition() == id.partition && slot.nodes.contains(&n));
-        if view.oracle.lost[n].contains_key(&id.partition) || !is_replica {
+        if view.oracle.lost[n].contains(&id.partition) || !is_replica {
             continue;
         }
         let slots = view.oracle.slots.iter().enumerate();
@@ -65,7 +65,7 @@ pub(super) fn find_undropped(view: &mut View<'_>, n: usize, shard: u32) {
         let id = view.oracle.slots[slot].tree();
         if kept(view.nodes, n, id).is_some_and(|tree| tree.root() != HashSum::default()) {
             let flushed = view.nodes[n].disk.flushed(shard);
-            view.oracle.stores[n].undo_loss(slot, flushed);
+            view.oracle.stores[n].undo_drop(slot, flushed);
         }
     }
     view.oracle.stores[n].dropped(shard);

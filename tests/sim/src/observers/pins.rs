@@ -63,11 +63,12 @@ impl Pins {
             }
             Body::ClientReply(ClientReply { outcome: Outcome::Snapshot(reply), .. }) => match &**reply {
                 SnapshotReply::Taken(cut) => observe_cut(view, cut),
-                SnapshotReply::NotTaken(why) => view.recorder.sometimes(match why {
-                    NoCut::OlderMember => Situation::CutInUpgrade,
-                    NoCut::NoQuorum => Situation::CutLackedQuorum,
-                    NoCut::Declined(..) => Situation::CutDeclined,
-                }),
+                SnapshotReply::NotTaken(NoCut::NoQuorum) => {
+                    view.recorder.sometimes(Situation::CutLackedQuorum)
+                }
+                SnapshotReply::NotTaken(NoCut::Declined(..)) => {
+                    view.recorder.sometimes(Situation::CutDeclined)
+                }
                 _ => {}
             },
             _ => {}

@@ -8,13 +8,12 @@ use crate::disk::{FIRST_SHARD, shard_of};
 use crate::invariants::{
     contexts_grow, dots_are_unique, failed_disks_stop_shards, failed_writes_are_absent, gc_keeps_live_values,
     gc_never_resurrects, hints_are_delivered, minters_know_earlier_dots, mints_supersede_their_context,
-    short_id, sole_replicas_are_kept, superseded_ids_need_context, supersession_is_acyclic,
-    synced_log_is_recovered,
+    short_id, superseded_ids_need_context, supersession_is_acyclic, synced_log_is_recovered,
 };
 use crate::kernel::true_wall_ms;
 use crate::oracle::{Appended, Mint};
 use crate::recorder::{Invariant, Situation, TraceEvent};
-use anser_machine::{CompactionInputs, DiskRequest, Feedback, Lsn, SlotName};
+use anser_machine::{CompactionInputs, DiskRequest, Feedback, Lsn};
 use anser_model::KeyState;
 use anser_model::merkle::TreeId;
 use anser_storage::record;
@@ -24,25 +23,17 @@ impl Observers {
     /// Observes a disk request.
     pub fn observe_request(&mut self, view: &mut View<'_>, n: usize, actor: usize, request: &DiskRequest) {
         view.recorder.trace(|| TraceEvent::DiskRequested { node: n, actor, request: request.clone() });
-        if let DiskRequest::Save { slot: SlotName::ReplicaStatus, .. } = request {
-            self.losses.observe_rebuild_save(view, n, actor - FIRST_SHARD, false);
-        }
         if let DiskRequest::Compaction { inputs: CompactionInputs::Relocation { .. }, .. } = request {
             view.recorder.sometimes(Situation::ValuesRelocated);
         }
         if let DiskRequest::Compaction { inputs: CompactionInputs::Partitions { others, .. }, .. } = request {
             view.recorder.sometimes_if(Situation::PartitionMerged, *others > 0);
         }
-        if let DiskRequest::Wipe { group } = request {
-            let result = sole_replicas_are_kept::check(view.oracle, n, *group);
-            view.recorder.verify(Invariant::SoleReplicasAreKept, result);
-        }
         if let DiskRequest::DropTrees { trees, .. } = request {
             observe_dropped(view, n, actor - FIRST_SHARD, trees);
+            writers::observe_drop(view.oracle, n, trees);
         }
-        let DiskRequest::Append(log_record) = request else {
-            return writers::observe_drop_request(view.oracle, n, actor, request);
-        };
+        let DiskRequest::Append(log_record) = request else { return };
         let record = record::decode(&log_record.bytes).expect("a shard appends records");
         let shard = actor - FIRST_SHARD;
         self.queues.observe_log(
@@ -130,9 +121,6 @@ impl Observers {
                 let pruned = added.iter().any(|table| table.pruned > table.age);
                 view.recorder.sometimes(if pruned { Situation::TablePruned } else { Situation::Compacted });
             }
-            Feedback::Saved { slot: SlotName::ReplicaStatus } => {
-                self.losses.observe_rebuild_save(view, n, actor - FIRST_SHARD, true)
-            }
             Feedback::FetchFailed { .. } | Feedback::GroupCorrupt { .. } | Feedback::DiskFailed => {
                 view.recorder.sometimes_if(Situation::CorruptionDetected, view.nodes[n].disk.was_corrupted());
             }
@@ -142,15 +130,13 @@ impl Observers {
             Feedback::Scrubbed { is_damaged } => {
                 view.recorder.sometimes_if(Situation::DamageScrubbed, *is_damaged)
             }
-            Feedback::Wiped { .. } => view.recorder.sometimes(Situation::GroupWiped),
             Feedback::TreesDropped { .. } => {
                 view.oracle.stores[n].dropped(shard_of(actor));
             }
             Feedback::RecoveredTables { .. }
             | Feedback::GroupRepaired { .. }
-            | Feedback::Saved {
-                slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers | SlotName::Scrub,
-            }
+            | Feedback::Wiped { .. }
+            | Feedback::Saved { .. }
             | Feedback::Loaded { .. }
             | Feedback::Compacted { .. }
             | Feedback::FormatUpgraded(_)

@@ -1,11 +1,7 @@
 //! Tracks the hints on fallback nodes, and the acknowledged writes that depend on them.
 
-use super::losses::Remaining;
-use super::{NodeStore, Oracle};
-use crate::actor::SHARDS;
-use anser_machine::Group;
+use super::Oracle;
 use anser_model::merkle::TreeId;
-use anser_storage::group_of;
 use std::collections::BTreeSet;
 
 impl Oracle {
@@ -70,20 +66,6 @@ impl Oracle {
         }
     }
 
-    /// Records the loss of the hints in a partition group's SSTables. `left` yields the states that remain.
-    pub fn lose_group_hints(&mut self, node: usize, shard: u32, group: Group, left: Remaining<'_>) {
-        for slot in 0..self.slots.len() {
-            let of_shard = self.slots[slot].shard(SHARDS) == shard as usize;
-            let is_lost = of_shard && group_of(self.slots[slot].partition()) == group;
-            if is_lost && !self.slots[slot].nodes.contains(&node) {
-                self.lose_hint(node, slot);
-                let left = left(&self.slots[slot].store_key);
-                let left = left.map(|(state, lsn)| (lsn, self.slots[slot].decode(&state)));
-                self.stores[node].lose(shard, slot, left, false);
-            }
-        }
-    }
-
     /// Records the loss of all of a node's hints with its directory. With `only_unsynced`, records a crash
     /// instead, which affects only keyspaces with durability `interval`.
     pub fn lose_all_hints(&mut self, node: usize, only_unsynced: bool) {
@@ -96,18 +78,5 @@ impl Oracle {
                 }
             }
         }
-    }
-}
-
-impl NodeStore {
-    /// Drops a key. Its earlier states stay in the history.
-    fn drop_key(&mut self, shard: u32, slot: usize) {
-        self.lose(shard, slot, None, false);
-        self.dropping.insert((shard, slot));
-    }
-
-    /// Records that a shard's drops have become durable.
-    pub fn dropped(&mut self, shard: u32) {
-        self.dropping.retain(|(of, _)| *of != shard);
     }
 }

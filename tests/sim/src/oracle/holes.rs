@@ -28,7 +28,7 @@ impl NodeHoles {
 impl Oracle {
     /// Whether a node's replica of a key is being rebuilt, or lies in a hole.
     pub fn is_missing(&self, node: usize, slot: usize) -> bool {
-        self.lost[node].contains_key(&self.slots[slot].partition()) || self.holes[node].slots.contains(&slot)
+        self.lost[node].contains(&self.slots[slot].partition()) || self.holes[node].slots.contains(&slot)
     }
 
     /// Records that the lookup of a key in a node's SSTables reaches a bad block. They cover the log through

@@ -1,59 +1,19 @@
 //! Tracks data loss on replicas, and its effect on the guarantees of acknowledged writes.
 
 use super::holes::NodeHoles;
-use super::{DirectoryState, Oracle, Stored, WriteOutcome};
-use anser_machine::Lsn;
+use super::{DirectoryState, Oracle, WriteOutcome};
 use anser_model::{KeyState, PartitionId};
-use bytes::Bytes;
-
-/// Looks up the state that remains of a store key after a loss, and its log position.
-pub(crate) type Remaining<'a> = &'a dyn Fn(&Bytes) -> Option<(Bytes, Lsn)>;
-
-/// A partition whose data a node has lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Loss {
-    /// The number of the save of the shard's rebuild state that makes the loss durable; 0 once it is durable.
-    pub saves: u64,
-}
 
 impl Oracle {
-    /// Records that a node has lost a partition, except for the states that `left` yields. `left` is `None`
-    /// before the shard has replayed its log; the states in the log then remain.
-    pub fn lose(
-        &mut self,
-        node: usize,
-        partition: PartitionId,
-        shard: u32,
-        saves: u64,
-        left: Option<Remaining<'_>>,
-    ) {
+    /// Records that a node must rebuild a partition that it did not hold when it lost its directory. It keeps
+    /// the states that it has stored since.
+    pub fn mark_lost(&mut self, node: usize, partition: PartitionId) {
         for slot in 0..self.slots.len() {
-            if self.slots[slot].partition() != partition || !self.slots[slot].nodes.contains(&node) {
-                continue;
-            }
-            let store_key = self.slots[slot].store_key.clone();
-            let left: Stored = match left {
-                Some(left) => left(&store_key).map(|(state, lsn)| (lsn, self.slots[slot].decode(&state))),
-                None => self.stores[node].in_log(slot),
-            };
-            if self.slots[slot].interval {
-                self.stores[node].lose_memory(slot);
-            }
-            let undoable = self.lost[node].get(&partition).is_some_and(|loss| loss.saves > 0);
-            self.stores[node].lose(shard, slot, left, undoable);
-            self.weaken_guarantees(node, slot);
-        }
-        self.lost[node].insert(partition, Loss { saves });
-    }
-
-    /// Records that a shard will replay its log again. The records of its partitions may be in SSTables by
-    /// now.
-    pub fn reset_log(&mut self, node: usize, of_shard: impl Fn(PartitionId) -> bool) {
-        for slot in 0..self.slots.len() {
-            if of_shard(self.slots[slot].partition()) {
-                self.stores[node].reset_log(slot);
+            if self.slots[slot].partition() == partition && self.slots[slot].nodes.contains(&node) {
+                self.weaken_guarantees(node, slot);
             }
         }
+        self.lost[node].insert(partition);
     }
 
     /// Records a crash, which loses unsynced data. With durability `interval` that may include acknowledged
@@ -94,27 +54,7 @@ impl Oracle {
             }
         }
         let held = self.held(node);
-        self.lost[node].extend(held.into_iter().map(|partition| (partition, Loss { saves: 0 })));
-    }
-
-    /// Undoes a loss that was not durable at the time of a crash. If the partition is still `joining`, an
-    /// earlier loss remains in effect.
-    pub fn undo_loss(&mut self, node: usize, partition: PartitionId, joining: bool, flushed: Lsn) {
-        if joining {
-            self.lost[node].insert(partition, Loss { saves: 0 });
-        } else {
-            self.lost[node].remove(&partition);
-        }
-        for slot in 0..self.slots.len() {
-            if self.slots[slot].partition() != partition {
-                continue;
-            }
-            // This includes the data of an incoming replica, which `lose_group_hints` has cleared.
-            self.stores[node].undo_loss(slot, flushed);
-            if self.slots[slot].nodes.contains(&node) {
-                self.renew_guarantees(node, slot);
-            }
-        }
+        self.lost[node].extend(held);
     }
 
     /// Records a completed rebuild. Returns the writes that the replica had acknowledged as part of a

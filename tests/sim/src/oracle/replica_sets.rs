@@ -19,7 +19,7 @@ impl Oracle {
         for node in 0..self.lost.len() {
             // A node need not rebuild a partition that it no longer holds.
             let mut lost = std::mem::take(&mut self.lost[node]);
-            lost.retain(|partition, _| self.holds(node, *partition));
+            lost.retain(|partition| self.holds(node, *partition));
             self.lost[node] = lost;
         }
         (0..self.slots.len()).filter(|slot| self.follow_replica_set(*slot, record)).collect()
@@ -142,7 +142,7 @@ impl Oracle {
     /// it counts only if the node is a replica in all.
     pub fn replies_as_lost(&self, node: usize, partition: PartitionId, epoch: RingVersion) -> bool {
         let holds_all = |record| self.roles_in(record, node, partition).all(|is_replica| is_replica);
-        self.lost[node].contains_key(&partition) && self.rings.at(epoch).is_none_or(holds_all)
+        self.lost[node].contains(&partition) && self.rings.at(epoch).is_none_or(holds_all)
     }
 
     /// Whether a node is outside a partition's replica sets in any keyspace, also one that is not under test.

@@ -23,14 +23,12 @@ pub(crate) struct NodeStore {
     /// States that were lost from memory. With durability `interval` they may have been acknowledged or
     /// returned.
     memory_history: Vec<Vec<Rc<KeyState>>>,
-    /// The durable state before the last loss, and the unsynced states that an SSTable may have held then.
-    before_loss: Vec<Stored>,
-    unsure_before_loss: Vec<Vec<(Lsn, Rc<KeyState>)>>,
+    /// The durable state before the last drop, and the unsynced states that an SSTable may have held then.
+    before_drop: Vec<Stored>,
+    unsure_before_drop: Vec<Vec<(Lsn, Rc<KeyState>)>>,
     /// The last synced and the last appended log position.
     through: BTreeMap<u32, Lsn>,
     appended: BTreeMap<u32, Lsn>,
-    /// The states that this process has recovered from the log.
-    in_log: Vec<Stored>,
     /// Shards and slots with a drop in progress, which a crash may undo.
     pub dropping: BTreeSet<(u32, usize)>,
     empty: Rc<KeyState>,
@@ -48,9 +46,8 @@ impl NodeStore {
             durable: vec![None; slots],
             former: vec![Vec::new(); slots],
             memory_history: vec![Vec::new(); slots],
-            before_loss: vec![None; slots],
-            unsure_before_loss: vec![Vec::new(); slots],
-            in_log: vec![None; slots],
+            before_drop: vec![None; slots],
+            unsure_before_drop: vec![Vec::new(); slots],
             ..NodeStore::default()
         }
     }
@@ -81,7 +78,6 @@ impl NodeStore {
         for (shard, pending) in std::mem::take(&mut self.pending) {
             self.unsure.entry(shard).or_default().extend(pending);
         }
-        self.in_log.fill(None);
     }
 
     /// Discards a key's state in memory, and keeps it in the history.
@@ -101,7 +97,6 @@ impl NodeStore {
 
     /// Records a recovered log record, which is therefore durable.
     pub fn recover(&mut self, lsn: Lsn, slot: usize, state: Rc<KeyState>) {
-        self.in_log[slot] = Some((lsn, state.clone()));
         self.keep(lsn, slot, state);
     }
 
@@ -147,39 +142,25 @@ impl NodeStore {
         self.durable_history(slot).chain(memory_history.map(|state| &**state))
     }
 
-    /// Records the loss of a key, except for the state `left` in the log. `again` means that an earlier loss
-    /// is not durable yet, so a crash would undo both.
-    pub fn lose(&mut self, shard: u32, slot: usize, left: Stored, again: bool) {
-        // A record appended in the same step comes after the loss.
-        let appended = self.appended.get(&shard).copied().max(self.through.get(&shard).copied());
-        let left = left.filter(|(lsn, _)| Some(*lsn) <= appended);
-        let through = self.through.get(&shard).copied();
-        self.memory[slot] = left.as_ref().map_or_else(|| self.empty.clone(), |(_, state)| state.clone());
-        let lost = std::mem::replace(
-            &mut self.durable[slot],
-            left.clone().filter(|(lsn, _)| through.is_some_and(|through| *lsn <= through)),
-        );
-        self.former[slot].extend(lost.iter().map(|(_, state)| state.clone()));
-        let dropped = &mut self.unsure_before_loss[slot];
-        if !again {
-            self.before_loss[slot] = lost;
-            dropped.clear();
+    /// Drops a key. Its earlier states stay in the history.
+    pub(super) fn drop_key(&mut self, shard: u32, slot: usize) {
+        self.dropping.insert((shard, slot));
+        self.memory[slot] = self.empty.clone();
+        let durable = self.durable[slot].take();
+        self.former[slot].extend(durable.iter().map(|(_, state)| state.clone()));
+        self.before_drop[slot] = durable;
+        let unsynced = &mut self.unsure_before_drop[slot];
+        unsynced.clear();
+        for records in [self.pending.get_mut(&shard), self.unsure.get_mut(&shard)].into_iter().flatten() {
+            let of_key = records.iter().filter(|(_, of, _)| *of == slot);
+            unsynced.extend(of_key.map(|(lsn, _, state)| (*lsn, state.clone())));
+            records.retain(|(_, of, _)| *of != slot);
         }
-        let left = left.map(|(lsn, _)| lsn);
-        let mut keeps = |(lsn, of, state): &(Lsn, usize, Rc<KeyState>), left: Option<Lsn>| {
-            let stays = *of != slot || Some(*lsn) == left;
-            if !stays {
-                dropped.push((*lsn, state.clone()));
-            }
-            stays
-        };
-        if let Some(pending) = self.pending.get_mut(&shard) {
-            pending.retain(|entry| keeps(entry, left));
-        }
-        // Records in SSTables are lost with them, and those in the log have already been recovered.
-        if let Some(unsure) = self.unsure.get_mut(&shard) {
-            unsure.retain(|entry| keeps(entry, None));
-        }
+    }
+
+    /// Records that a shard's drops have become durable.
+    pub fn dropped(&mut self, shard: u32) {
+        self.dropping.retain(|(of, _)| *of != shard);
     }
 
     /// Records the loss of a key's durable state, and returns it. Unsynced states remain.
@@ -204,21 +185,11 @@ impl NodeStore {
         self.pending.values().flatten().any(|(_, of, _)| *of == slot)
     }
 
-    /// Forgets what the log held for a key, before it is replayed again.
-    pub fn reset_log(&mut self, slot: usize) {
-        self.in_log[slot] = None;
-    }
-
-    /// The state of a key that was recovered from the log.
-    pub fn in_log(&self, slot: usize) -> Stored {
-        self.in_log[slot].clone()
-    }
-
-    /// Undoes a loss that was not durable at the time of a crash. SSTables cover the log through `flushed`.
-    pub fn undo_loss(&mut self, slot: usize, flushed: Lsn) {
-        let mut found = std::mem::take(&mut self.unsure_before_loss[slot]);
+    /// Undoes a drop that was not durable at the time of a crash. SSTables cover the log through `flushed`.
+    pub fn undo_drop(&mut self, slot: usize, flushed: Lsn) {
+        let mut found = std::mem::take(&mut self.unsure_before_drop[slot]);
         found.retain(|(lsn, _)| *lsn <= flushed);
-        for (lsn, state) in found.into_iter().chain(self.before_loss[slot].take()) {
+        for (lsn, state) in found.into_iter().chain(self.before_drop[slot].take()) {
             self.keep(lsn, slot, state);
         }
         self.reset_memory(slot);
@@ -230,14 +201,13 @@ impl NodeStore {
             self.former[slot].extend(self.durable[slot].iter().map(|(_, state)| state.clone()));
         }
         self.durable.fill(None);
-        self.before_loss.fill(None);
-        self.unsure_before_loss.iter_mut().for_each(Vec::clear);
+        self.before_drop.fill(None);
+        self.unsure_before_drop.iter_mut().for_each(Vec::clear);
         self.memory.fill(self.empty.clone());
         self.pending.clear();
         self.unsure.clear();
         self.through.clear();
         self.appended.clear();
-        self.in_log.fill(None);
         self.dropping.clear();
     }
 

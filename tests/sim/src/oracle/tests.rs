@@ -56,7 +56,7 @@ fn a_joining_node_that_lost_the_partition_replies_as_a_fallback_at_earlier_epoch
     let profile = oracle.initial.keyspaces[0].replicas.clone();
     let joined =
         advance(&mut oracle, |ring| ring.moves.push(Move { partition, profile, leaves: None, joins }));
-    oracle.lose(node, partition, 0, 0, None);
+    oracle.mark_lost(node, partition);
     assert!(oracle.replies_as_lost(node, partition, joined));
     assert!(!oracle.replies_as_lost(node, partition, before));
 }
@@ -78,13 +78,13 @@ fn write_lost_before_its_ack_arrives_is_guaranteed_only_at_a_majority() {
 }
 
 #[test]
-fn incoming_replica_is_restored_when_a_crash_undoes_its_loss() {
+fn hint_is_restored_when_a_crash_undoes_its_drop() {
     let mut oracle = initialized();
     let slot = 0;
     let node = (0..oracle.ids.len()).find(|node| !oracle.slots[slot].nodes.contains(node)).expect("a node");
     oracle.stores[node].recover(Lsn(1), slot, Rc::default());
-    oracle.stores[node].lose(0, slot, None, false);
+    oracle.stores[node].drop_key(0, slot);
     assert_eq!(oracle.stores[node].position(slot), None);
-    oracle.undo_loss(node, oracle.slots[slot].partition(), true, Lsn(1));
+    oracle.stores[node].undo_drop(slot, Lsn(1));
     assert_eq!(oracle.stores[node].position(slot), Some(Lsn(1)));
 }

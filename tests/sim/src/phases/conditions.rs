@@ -53,7 +53,7 @@ pub(super) fn not_rebuilt(cluster: &Cluster) -> String {
             "node {n} is rebuilding {:?}, has {} holes, lost {:?}",
             joining.collect::<Vec<_>>(),
             cluster.nodes[n].summaries.values().map(|summary| summary.holes).sum::<u32>(),
-            cluster.oracle.lost[n].keys()
+            cluster.oracle.lost[n]
         )
     };
     (0..cluster.nodes.len()).map(describe).collect::<Vec<_>>().join("; ")

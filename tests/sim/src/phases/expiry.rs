@@ -8,13 +8,11 @@ use crate::clients::TypedIntent;
 use crate::cluster::Cluster;
 use crate::invariants::{expired_values_are_freed, replicas_agree};
 use crate::kernel::{MS, SECOND, true_wall_ms};
-use crate::observers::facts;
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
 use anser_model::Level;
 use anser_model::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
-use anser_proto::Capability;
 
 /// One run in this many has the phase, since it takes as long as the faults.
 const RUNS_PER_PHASE: u64 = 3;
@@ -29,10 +27,9 @@ const HEALED_US: u64 = 60 * SECOND;
 
 /// Runs before the faults, with the last client and two shared keys.
 pub(super) fn expire_during_cut(world: &mut World) {
-    let Cluster { oracle, nodes, profile, seed, clients, .. } = &world.cluster;
+    let Cluster { oracle, profile, seed, clients, .. } = &world.cluster;
     let mut rng = SimRng::new(*seed, "expiry");
-    let has_stubs = facts::all_have_adopted(oracle, nodes, Capability::Stubs.since());
-    if !profile.has_gc || !has_stubs || rng.below(RUNS_PER_PHASE) > 0 {
+    if !profile.has_gc || rng.below(RUNS_PER_PHASE) > 0 {
         return;
     }
     let client = clients.len() - 1;

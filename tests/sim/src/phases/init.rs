@@ -90,7 +90,6 @@ fn create_ledgers(world: &mut World) {
 
 /// Creates two grouped keyspaces in a new cluster, and puts their keys under test.
 fn create_grouped(world: &mut World) {
-    world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
     let is_linearizable = world.cluster.profile.has_registers;
     let keyspaces = if is_linearizable {
         LINEARIZABLE_KEYSPACES

@@ -4,12 +4,10 @@ use super::HEALED_TIMEOUT_US;
 use crate::clients::TypedIntent;
 use crate::invariants::commands_have_one_order;
 use crate::kernel::MS;
-use crate::observers::facts;
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
 use anser_model::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
-use anser_proto::Capability;
 
 /// The number of races in a run.
 const RACES: usize = 12;
@@ -37,12 +35,8 @@ fn rival(rng: &mut SimRng, value: String) -> Command {
 }
 
 /// Runs the races with the last two clients. Not between data centres, where a coordinator may skip an
-/// executor until it has measured the round trip, and not while a member runs 0.3.0, which has no order.
+/// executor until it has measured the round trip.
 pub(super) fn race_commands(world: &mut World) {
-    if !facts::all_have_adopted(&world.cluster.oracle, &world.cluster.nodes, Capability::OrderedSets.since())
-    {
-        return;
-    }
     let typed = (0..world.cluster.clients.len()).rev().filter(|c| world.cluster.clients[*c].typed.is_some());
     let racers: Vec<usize> = typed.take(2).collect();
     let (&[first, second], 1) = (racers.as_slice(), world.cluster.profile.dcs) else { return };

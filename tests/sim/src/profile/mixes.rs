@@ -285,8 +285,7 @@ pub(super) const TRANSACTIONS: &[(Kind, u64)] = &[
     (Kind::FullDisk, 30_000),
     (Kind::LowDiskSpace, 12_000),
 ];
-/// Faults of paged collections. Upgrades end early, since paging waits for them. A paused or partitioned node
-/// continues a flush that another has finished.
+/// Faults of paged collections. A paused or partitioned node continues a flush that another has finished.
 pub(super) const COLLECTIONS: &[(Kind, u64)] = &[
     (Kind::RoundFailure, 1_000),
     (Kind::ChangeMembers, 5_000),
@@ -308,7 +307,7 @@ pub(super) const COLLECTIONS: &[(Kind, u64)] = &[
 ];
 /// Faults of snapshots. Replicas move most of the time.
 pub(super) const SNAPSHOTS: &[(Kind, u64)] = SNAPSHOTS_WITH_UPGRADES.split_at(1).1;
-/// The same with upgrades, during which no snapshot can be taken.
+/// The same with upgrades.
 pub(super) const SNAPSHOTS_WITH_UPGRADES: &[(Kind, u64)] = &[
     (Kind::Upgrade, 150),
     (Kind::HoldFailure, 600),
@@ -366,7 +365,7 @@ pub(super) const CHANNELS: &[(Kind, u64)] = &[
     (Kind::LostDirectory, 15_000),
     (Kind::Upgrade, 400),
 ];
-/// Faults of grouped keyspaces. There are no upgrades, since their creation needs the newest protocol.
+/// Faults of grouped keyspaces.
 pub(super) const GROUPS: &[(Kind, u64)] = &[
     (Kind::ChangeMembers, 2_500),
     (Kind::ChangeRing, 5_000),

@@ -97,7 +97,6 @@ names! {
         SupersededIdsNeedContext = "superseded_ids_need_context",
         RebuildingReplicasAreSilent = "rebuilding_replicas_are_silent",
         RebuildsKeepAckedWrites = "rebuilds_keep_acked_writes",
-        SoleReplicasAreKept = "sole_replicas_are_kept",
         LostReplicasAreRebuilt = "lost_replicas_are_rebuilt",
         LossesHaveACause = "losses_have_a_cause",
         HolesAreSilent = "holes_are_silent",

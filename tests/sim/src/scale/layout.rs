@@ -38,7 +38,7 @@ pub fn address(index: usize) -> SocketAddr {
 
 pub fn genesis(seed: u64, members: usize) -> Record {
     let spec = ClusterSpec {
-        cluster: ClusterId([1; 16]),
+        cluster: ClusterId([1; 16]).with_removal_by_default(),
         cluster_name: CLUSTER_NAME.into(),
         roster: (0..members).map(|index| entry(seed, index, ZONES, 100)).collect(),
         partitions: partitions_for(members),

@@ -257,7 +257,6 @@ impl Names {
                     | CompactionInputs::Repair(_),
                 ..
             } => "rewrites an SSTable".to_owned(),
-            DiskRequest::Wipe { group } => format!("drops the SSTables of partition group {}", group),
             DiskRequest::DropTrees { trees, .. } => format!("drops the data of {} Merkle trees", trees.len()),
             DiskRequest::PinTables { tables, .. } => format!("pins {} tables", tables.len()),
             DiskRequest::UnpinTables { .. } => "unpins its tables".into(),
@@ -267,6 +266,7 @@ impl Names {
             DiskRequest::Save { slot: SlotName::Ring | SlotName::Peers | SlotName::Scrub, .. }
             | DiskRequest::Scrub { .. }
             | DiskRequest::Load { .. }
+            | DiskRequest::Wipe { .. }
             | DiskRequest::UpgradeFormat(_) => {
                 return None;
             }
@@ -327,7 +327,6 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
         Feedback::Saved { slot: SlotName::Incarnation } => "saved the incarnation".into(),
         Feedback::Saved { slot: SlotName::ReplicaStatus } => "saved the rebuild state".into(),
         Feedback::GroupCorrupt { group, .. } => format!("found corruption in partition group {}", group),
-        Feedback::Wiped { group } => format!("dropped the SSTables of partition group {}", group),
         Feedback::TreesDropped { trees } => format!("dropped the data of {} Merkle trees", trees.len()),
         Feedback::GroupRepaired { repair, .. } => format!("repaired partition group {}", repair.group),
         Feedback::GroupUnreadable { group, .. } => format!("could not read partition group {}", group),
@@ -339,6 +338,7 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
         | Feedback::Fetched { .. }
         | Feedback::TableGone { .. }
         | Feedback::Compacted { .. }
+        | Feedback::Wiped { .. }
         | Feedback::FormatUpgraded(_)
         | Feedback::Loaded { .. }
         | Feedback::Saved { slot: SlotName::Ring | SlotName::Peers | SlotName::Scrub } => return None,
@@ -376,6 +376,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::RemovalsHeld(_)
         | Fact::HandedOff(_)
         | Fact::JoinAnswered(_)
+        | Fact::EntryHeld
         | Fact::ConditionsChanged(_)
         | Fact::RisksChanged(_)
         | Fact::ScrubChanged(_)

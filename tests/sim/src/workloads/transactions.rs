@@ -12,7 +12,6 @@ use crate::invariants::{transactions_are_atomic, transactions_finish};
 use crate::kernel::MS;
 use crate::recorder::{Invariant, Situation};
 use anser_model::state::register::Request;
-use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Kind, OpError};
@@ -49,9 +48,8 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
         let program = scripted
             .or_else(|| (may_choose && env.client.rng.chance(TRANSACTIONS)).then(|| program::random(env)))?;
         let (rid, issued) = env.stamp();
-        // While a member is old, its coordinators must refuse the steps of the newest version.
-        let version = [Version::FOUR, Version::NEWEST][env.client.rng.index(2)];
-        advance(env, Transaction::new(program, rid, issued, version));
+        let stages_all_writes = env.client.rng.index(2) == 0;
+        advance(env, Transaction::new(program, rid, issued, stages_all_writes));
     }
     // The clients that stop leave intents that only tombstone GC can find.
     let Transaction { program, calls, .. } = current(env.client);

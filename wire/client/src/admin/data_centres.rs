@@ -27,8 +27,8 @@ pub struct DataCentre {
     pub nodes: usize,
     /// The number of its members that vote on ring changes.
     pub voters: usize,
-    /// The number of its members that reported their links. The rest are down, unreachable from this client,
-    /// or older than release 0.3.0.
+    /// The number of its members that reported their links. The rest are down, or unreachable from this
+    /// client.
     pub reporting: usize,
     /// Its links to the other data centres, sorted by name. Empty if no member reported.
     pub links: Vec<WanLink>,

@@ -2,11 +2,10 @@
 
 use crate::client::Client;
 use crate::error::{ClusterError, GetError, RingError};
-use crate::operations::versions::{confirmed_old_members, differences_request};
 use crate::transport::routing::route;
 use anser_model::NodeId;
 use anser_proto::Version;
-use anser_proto::client::{DifferencesReply, Outcome};
+use anser_proto::client::{ClientRequest, DifferencesReply, Outcome};
 
 /// Protocol version and clock differences between members, as seen by one node. Both lists are empty in a
 /// healthy cluster. Returned by [`Client::differences`](crate::Client::differences).
@@ -38,8 +37,9 @@ impl Client {
     /// The same as for [`Client::cluster`].
     pub async fn differences(&self) -> Result<Option<Differences>, ClusterError> {
         for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
-            if let Some(version) = peer.version(&self.shared.endpoint).await {
-                return match self.describe(&[peer], differences_request(version, Version::NEWEST)).await? {
+            if peer.version(&self.shared.endpoint).await.is_some() {
+                let request = ClientRequest::DescribeDifferencesFrom(Version::NEWEST);
+                return match self.describe(&[peer], request).await? {
                     Outcome::Differences(reply) => Ok(Some(reply.into())),
                     other => Err(GetError::Nonsense(format!("{other:?}")).into()),
                 };
@@ -48,13 +48,9 @@ impl Client {
         Ok(None)
     }
 
-    /// The members that are not known to support [`KeyspaceHandle::replace`](crate::KeyspaceHandle::replace).
-    /// [`Differences::old`] cannot decide that, since an older node does not count its own release as old.
-    /// It takes a few seconds to confirm a list that is not empty.
-    ///
-    /// # Errors
-    /// [`RingError::Unreachable`] or [`RingError::NotAllowed`].
+    /// The members that do not support [`KeyspaceHandle::replace`](crate::KeyspaceHandle::replace). The list
+    /// is always empty, since this client needs release 0.5.0 or later on every member.
     pub async fn members_without_replace(&self) -> Result<Vec<NodeId>, RingError> {
-        confirmed_old_members(&self.shared, Version::THREE).await
+        Ok(Vec::new())
     }
 }

@@ -4,9 +4,9 @@ use crate::client::Client;
 use crate::error::RingError;
 use crate::operations::changes::{self, order};
 use anser_model::ring::{Change, DcName, JoinPolicy, JoinPolicyChange};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::Attempt;
-use anser_proto::{Capability, Role};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -22,11 +22,6 @@ impl Client {
     pub async fn join_policies(&self) -> Result<BTreeMap<DcName, JoinPolicy>, RingError> {
         let mut last = RingError::Unreachable;
         for peer in order(&self.shared) {
-            let Some(version) = peer.version(&self.shared.endpoint).await else { continue };
-            if !version.supports(Capability::AutoJoin) {
-                // A cluster has no policy until all its members support them.
-                return Ok(BTreeMap::new());
-            }
             let request = ClientRequest::DescribeJoinPolicies;
             match self.shared.send(&peer, Role::Membership, request, REQUEST_TIMEOUT).await {
                 Attempt::Done(Outcome::JoinPolicies(policies)) => return Ok(policies.into_iter().collect()),
@@ -40,8 +35,8 @@ impl Client {
     /// Changes which nodes may join by themselves. Needs an operator's certificate. Members are unaffected.
     ///
     /// # Errors
-    /// [`RingError::Refused`] for a data centre without members, and [`RingError::OldMembers`] unless all
-    /// members run release 0.5.0 or later. See [`RingError`] for the errors of every ring change.
+    /// [`RingError::Refused`] for a data centre without members. See [`RingError`] for the errors of every
+    /// ring change.
     pub async fn change_join_policy(&self, change: JoinPolicyChange) -> Result<(), RingError> {
         changes::change(&self.shared, Change::JoinPolicy(change)).await
     }

@@ -48,7 +48,7 @@ struct NodeProgress {
     has_started: bool,
     failed_polls: u32,
     full: u32,
-    /// Whether the last poll was refused as not ready, which a node does until all members support repair.
+    /// Whether the last poll was refused as not ready, which a node does until it has a ring record.
     is_unready: bool,
 }
 

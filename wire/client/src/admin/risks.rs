@@ -8,7 +8,7 @@ use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use anser_proto::cut::CutReport;
 use anser_proto::retry::Attempt;
 use anser_proto::risk::{ComingRemoval, RisksReply};
-use anser_proto::{Capability, Role};
+use anser_proto::{Capability, Role, Version};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -19,13 +19,10 @@ const ATTEMPTS_MAX: usize = 3;
 
 impl Client {
     /// The risks that the node which described `cluster` knows of, or else another live member. `None` if
-    /// none replies, as before release 0.5.0. It may change in any release.
+    /// none replies. It may change in any release.
     #[doc(hidden)]
     pub async fn risks(&self, cluster: &ClusterReply) -> Option<RisksReply> {
-        match self
-            .ask_member(cluster, Capability::RiskReports, Role::Syncer, ClientRequest::DescribeRisks)
-            .await?
-        {
+        match self.ask_member(cluster, Version::OLDEST, Role::Syncer, ClientRequest::DescribeRisks).await? {
             Outcome::Risks(risks) => Some(*risks),
             _ => None,
         }
@@ -34,10 +31,7 @@ impl Client {
     /// Like [`Client::risks`], for the members that report a partial cut. It may change in any release.
     #[doc(hidden)]
     pub async fn cuts(&self, cluster: &ClusterReply) -> Option<Vec<(NodeId, CutReport)>> {
-        match self
-            .ask_member(cluster, Capability::CutReports, Role::Syncer, ClientRequest::DescribeCuts)
-            .await?
-        {
+        match self.ask_member(cluster, Version::OLDEST, Role::Syncer, ClientRequest::DescribeCuts).await? {
             Outcome::Cuts(cuts) => Some(cuts),
             _ => None,
         }
@@ -48,7 +42,8 @@ impl Client {
     #[doc(hidden)]
     pub async fn removals(&self, cluster: &ClusterReply) -> Option<Vec<ComingRemoval>> {
         let request = ClientRequest::DescribeRemovals;
-        match self.ask_member(cluster, Capability::Confirmations, Role::Membership, request).await? {
+        let needed = Capability::Confirmations.since();
+        match self.ask_member(cluster, needed, Role::Membership, request).await? {
             Outcome::Removals(removals) => Some(removals),
             _ => None,
         }
@@ -57,7 +52,7 @@ impl Client {
     async fn ask_member(
         &self,
         cluster: &ClusterReply,
-        needed: Capability,
+        needed: Version,
         role: Role,
         request: ClientRequest,
     ) -> Option<Outcome> {
@@ -67,7 +62,7 @@ impl Client {
         peers.sort_by_key(|peer| peer.node != cluster.seen_by);
         for peer in peers.into_iter().take(ATTEMPTS_MAX) {
             let ask = async {
-                peer.version(&self.shared.endpoint).await.filter(|version| version.supports(needed))?;
+                peer.version(&self.shared.endpoint).await.filter(|version| *version >= needed)?;
                 Some(self.shared.send(peer, role, request.clone(), REPLY_TIMEOUT).await)
             };
             if let Ok(Some(Attempt::Done(outcome))) = tokio::time::timeout(REPLY_TIMEOUT, ask).await {

@@ -50,8 +50,8 @@ impl Client {
     /// durability. Needs an operator's certificate.
     ///
     /// # Errors
-    /// [`RingError::Refused`] if the name is taken or the properties are invalid. [`RingError::OldMembers`]
-    /// while any member runs a release before 0.3.0. See [`RingError`] for the errors of every ring change.
+    /// [`RingError::Refused`] if the name is taken or the properties are invalid. See [`RingError`] for the
+    /// errors of every ring change.
     pub async fn create_linearizable_keyspace(
         &self,
         name: &KeyspaceName,

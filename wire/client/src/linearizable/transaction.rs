@@ -8,7 +8,6 @@ mod run;
 use crate::codec::{Codec, Encode, IntoBytes, Raw};
 use crate::error::{Error, Result};
 use crate::handle::KeyspaceHandle;
-use crate::operations::versions::cluster_version;
 use anser_model::Key;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Expiry, Value};
@@ -20,9 +19,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
-
-/// A transaction waits for the cluster protocol version for its timeout divided by this number.
-const VERSION_PARTS: u32 = 4;
 
 /// The future of [`Transaction::get_many`].
 type Values<'a, V> = Pin<Box<dyn Future<Output = Result<Vec<Option<V>>>> + Send + 'a>>;
@@ -111,9 +107,7 @@ impl<C: Codec> KeyspaceHandle<C> {
         let name = target.name()?;
         let shared = &target.client.shared;
         let started = Instant::now();
-        let version = Box::pin(cluster_version(shared, target.options.timeout / VERSION_PARTS)).await;
-        let mut driver =
-            Driver::new(shared.request_ids(1), shared.clock.stamp().hlc, VALUE_BYTES_MAX, version);
+        let mut driver = Driver::new(shared.request_ids(1), shared.clock.stamp().hlc, VALUE_BYTES_MAX);
         loop {
             let slot = Arc::new(Mutex::new(Some(Run::new(driver))));
             let result = body(Transaction { keyspace: self.clone(), run: Arc::clone(&slot) }).await;

@@ -9,12 +9,12 @@ use crate::transport::peer::{OpKind, Peer};
 use crate::transport::shared::Shared;
 use crate::transport::throttle::Slot;
 use anser_model::{Key, KeyspaceName};
-use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::client_clock::Timestamp;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Driver, Patience};
 use anser_proto::update::needs_probe;
-use anser_proto::{Body, Capability, Role, Version};
+use anser_proto::{Body, Role};
 use anser_quic::CallError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,7 +42,7 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Sends a request that needs no check of the node's version.
+    /// Sends a request, and waits for its reply until the attempt times out.
     pub async fn plain(&self, to: Role, request: impl FnOnce() -> ClientRequest) -> Attempt {
         let Call { shared, peer, .. } = *self;
         let measure = self.candidates.measure;
@@ -78,30 +78,6 @@ impl<'a> Call<'a> {
             peer.note_latency(kind, sent.elapsed());
         }
         answer
-    }
-
-    /// Sends a request to a coordinator. Returns `None` instead if the node lacks the capability.
-    pub async fn if_supported(
-        &self,
-        capability: Capability,
-        request: impl FnOnce() -> ClientRequest,
-    ) -> Option<Attempt> {
-        match self.connect().await {
-            Ok(version) if version.supports(capability) => Some(self.plain(Role::Coordinator, request).await),
-            Ok(_) => None,
-            Err(refusal) => Some(refusal),
-        }
-    }
-
-    /// Sends the wait of a watch in the form that the node understands. A node without watches has no ticket.
-    pub async fn wait(&self, request: impl FnOnce() -> ClientRequest) -> Attempt {
-        match self.connect().await {
-            Ok(version) if version.supports(Capability::Watch) => {
-                self.plain(Role::Coordinator, || wait_for_version(request(), version)).await
-            }
-            Ok(_) => Attempt::Done(Outcome::Ticket(None)),
-            Err(refusal) => refusal,
-        }
     }
 
     /// Sends commands for an available keyspace. An update may first probe the node, since one that is sent
@@ -151,33 +127,11 @@ impl<'a> Call<'a> {
         overdue.race(Box::pin(call), || patience.left(sent.elapsed(), self.peer.silence())).await
     }
 
-    /// Like [`Call::linearizable`], for a step of a transaction. A node that could not decode it is skipped.
-    pub async fn transactional(
-        self,
-        bytes: usize,
-        overdue: &mut Overdue<'a>,
-        request: impl FnOnce() -> ClientRequest,
-    ) -> Option<Attempt> {
-        match overdue.unless_decided(self.connect()).await.flatten() {
-            Ok(version) if version.supports(Capability::Transactions) => {
-                self.linearizable(bytes, overdue, request).await
-            }
-            Ok(_) => Some(Attempt::NotReady),
-            Err(answer) => Some(answer),
-        }
-    }
-
     /// Connects to the node, and waits for its throttle.
     async fn prepare(&self) -> Result<Slot<'a>, Attempt> {
-        self.connect().await?;
-        self.peer.throttle(self.kind()).enter(self.slice, self.limit).await.ok_or(Attempt::Overloaded)
-    }
-
-    /// Connects to the node, and returns its protocol version.
-    async fn connect(&self) -> Result<Version, Attempt> {
-        let Call { shared, peer, slice, .. } = *self;
+        let Call { shared, peer, slice, limit, .. } = *self;
         match peer.version_within(&shared.endpoint, slice).await {
-            Some(version) => Ok(version),
+            Some(_) => peer.throttle(self.kind()).enter(slice, limit).await.ok_or(Attempt::Overloaded),
             None if peer.is_revoked() => Err(Attempt::Denied(Failure::NotAllowed)),
             None => Err(Attempt::NotSent),
         }
@@ -246,15 +200,5 @@ impl Drop for PendingAttempt<'_> {
             self.peer.note_overdue();
             self.shared.wake_monitor.notify_one();
         }
-    }
-}
-
-/// A node without journals gets a plain wait, after which the watch reads its whole range.
-pub(super) fn wait_for_version(request: ClientRequest, version: Version) -> ClientRequest {
-    match request {
-        ClientRequest::Follow(follow) if !version.supports(Capability::Journals) => {
-            ClientRequest::wait(follow.wait, None)
-        }
-        request => request,
     }
 }

@@ -8,11 +8,11 @@ use crate::transport::attempt;
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
 use crate::transport::shared::Shared;
+use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId};
-use anser_model::{NodeId, RingVersion};
-use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
+use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::retry::Attempt;
-use anser_proto::{Body, Refusal, Role, Version};
+use anser_proto::{Body, Refusal, Role};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,9 +21,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time that a node may need after its start to learn which members are up, and their protocol versions.
 /// A refusal that rests on either is repeated for this long before it is believed.
-pub(crate) const MEMBERS_KNOWN_WITHIN: Duration = Duration::from_secs(3);
+const MEMBERS_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 /// The pause between two passes over the nodes.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Commits a change.
 pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingError> {
@@ -32,7 +32,6 @@ pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingEr
 
 /// Commits a change, and returns a ring version that includes it.
 pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersion, RingError> {
-    let required = required_version(&change);
     let id = ChangeId(shared.random().u64(..));
     let started = Instant::now();
     let mut is_pending = false;
@@ -43,15 +42,11 @@ pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersio
             if left.is_zero() {
                 break;
             }
-            match peer.version(&shared.endpoint).await {
-                Some(version) if version >= required => {}
-                Some(_) if is_pending => continue,
-                Some(_) => return Err(RingError::OldMembers(older_than(shared, required).await)),
-                None if peer.has_refused_certificate() => {
+            if peer.version(&shared.endpoint).await.is_none() {
+                if peer.has_refused_certificate() {
                     last = RingError::NotAllowed;
-                    continue;
                 }
-                None => continue,
+                continue;
             }
             let request = AdminRequest::ChangeRing { id, change: change.clone() };
             let answer = peer.call(&shared.endpoint, Role::Membership, Body::Admin(request), left).await;
@@ -72,17 +67,6 @@ pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersio
         tokio::time::sleep(PAUSE).await;
     }
     Err(if is_pending { RingError::Unknown } else { last })
-}
-
-/// The reachable members that run a protocol version before `required`.
-pub(crate) async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId> {
-    let mut old = Vec::new();
-    for peer in &shared.view().peers {
-        if peer.version(&shared.endpoint).await.is_some_and(|version| version < required) {
-            old.push(peer.node);
-        }
-    }
-    old
 }
 
 /// The result of one attempt at a change.

@@ -29,10 +29,8 @@ pub(crate) enum Subject<'a> {
     Query(&'a KeyspaceName, &'a Key),
     /// Commands that write, in an available keyspace.
     Update(&'a KeyspaceName, &'a Key),
-    /// A put, a delete or commands in a linearizable keyspace.
+    /// A put, a delete, commands or a step of a transaction in a linearizable keyspace.
     Linearizable { keyspace: &'a KeyspaceName, key: &'a Key, is_write: bool },
-    /// A step of a transaction.
-    Transaction(&'a KeyspaceName, &'a Key),
     /// A scan page. The pages of a segment go to one coordinator, whose replicas have read ahead.
     Page { keyspace: &'a KeyspaceName, partition: PartitionId, segment: usize, is_prefetch: bool },
     /// A page of a range in this group, from any node unless one is given.
@@ -62,7 +60,7 @@ impl Subject<'_> {
             Subject::Range { is_foreground: false, .. } | Subject::Snapshot => Kind::Page,
             Subject::Put(..) => Kind::Put,
             Subject::Update(..) => Kind::Update,
-            Subject::Linearizable { .. } | Subject::Transaction(..) => Kind::Linearizable,
+            Subject::Linearizable { .. } => Kind::Linearizable,
             Subject::Page { is_prefetch: false, .. } => Kind::Page,
             Subject::Page { is_prefetch: true, .. } => Kind::Prefetch,
         }
@@ -77,10 +75,7 @@ impl Subject<'_> {
             | Subject::Ticket(..)
             | Subject::Snapshot
             | Subject::Status(_) => 0,
-            Subject::Query(..)
-            | Subject::Update(..)
-            | Subject::Linearizable { .. }
-            | Subject::Transaction(..) => 1,
+            Subject::Query(..) | Subject::Update(..) | Subject::Linearizable { .. } => 1,
             Subject::Put(..) => route::REQUEST_IDS_MAX,
         }
     }
@@ -100,9 +95,7 @@ impl Subject<'_> {
                 (Some(OpKind::Write), peers)
             }
             // Executors rank like proposers.
-            Subject::Update(keyspace, key)
-            | Subject::Transaction(keyspace, key)
-            | Subject::Linearizable { keyspace, key, is_write: true } => {
+            Subject::Update(keyspace, key) | Subject::Linearizable { keyspace, key, is_write: true } => {
                 (Some(OpKind::Write), route::proposer_order(&view, keyspace, key, run()))
             }
             Subject::Linearizable { keyspace, key, is_write: false } => {
@@ -133,9 +126,7 @@ impl Subject<'_> {
             Subject::Get(..) | Subject::Put(..) if peer.throttle(kind).is_in_force() => {
                 peer.latency(kind).max(THROTTLED_LATENCY)
             }
-            Subject::Get(..) | Subject::Put(..) | Subject::Linearizable { .. } | Subject::Transaction(..) => {
-                peer.latency(kind)
-            }
+            Subject::Get(..) | Subject::Put(..) | Subject::Linearizable { .. } => peer.latency(kind),
             _ => Duration::ZERO,
         }
     }

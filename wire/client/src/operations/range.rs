@@ -1,6 +1,5 @@
 //! Sends the page of a range, and the wait of a watch.
 
-use super::call::wait_for_version;
 use super::delivery::{Delivery, Subject};
 use crate::error::{Error, ErrorKind, Result};
 use crate::transport::peer::Peer;
@@ -71,13 +70,8 @@ impl Shared {
             return Box::pin(self.execute(Delivery { subject, bytes: 0, timeout }, attempt)).await.ok();
         };
         let peer = self.view().peer(&ticket.node)?.clone();
-        let reply = match peer.version_within(&self.endpoint, timeout).await {
-            Some(version) => {
-                let request = wait_for_version(ClientRequest::wait(request, following), version);
-                self.send(&peer, Role::Coordinator, request, timeout).await
-            }
-            None => Attempt::NotSent,
-        };
+        let request = ClientRequest::wait(request, following);
+        let reply = self.send(&peer, Role::Coordinator, request, timeout).await;
         let Attempt::Done(outcome) = reply else {
             self.wake_monitor.notify_one();
             return None;

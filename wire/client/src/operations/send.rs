@@ -11,11 +11,10 @@ use crate::transport::peer::Peer;
 use crate::transport::routing::route;
 use crate::transport::shared::Shared;
 use anser_model::{Hlc, RequestId};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::client_clock::Timestamp;
 use anser_proto::retry::{Attempt, Cause, Driver, Kind, OpError, Step};
-use anser_proto::snapshot::{NoCut, SnapshotReply};
-use anser_proto::{Capability, Role};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -100,18 +99,12 @@ impl<'a> Sending<'a> {
                     let Some(call) = self.start_call(candidates, candidate, slice, retry) else { continue };
                     let request = || request(self.rid, self.issued.hlc, retry);
                     let answer = match subject {
-                        Subject::Get(..) | Subject::Put(..) | Subject::Page { .. } => {
-                            Some(call.plain(Role::Coordinator, request).await)
-                        }
-                        Subject::Range { .. } => {
-                            let answer = Box::pin(call.if_supported(Capability::Groups, request)).await;
-                            Some(answer.unwrap_or(Attempt::Denied(Failure::NotGrouped)))
-                        }
-                        Subject::Ticket(..) => Some(Box::pin(call.wait(request)).await),
-                        Subject::Snapshot => {
-                            let answer = Box::pin(call.if_supported(Capability::Snapshots, request)).await;
-                            Some(answer.unwrap_or_else(older_member))
-                        }
+                        Subject::Get(..)
+                        | Subject::Put(..)
+                        | Subject::Page { .. }
+                        | Subject::Range { .. }
+                        | Subject::Ticket(..)
+                        | Subject::Snapshot => Some(call.plain(Role::Coordinator, request).await),
                         Subject::Status(_) => Some(call.plain(Role::Membership, request).await),
                         Subject::Query(keyspace, key) | Subject::Update(keyspace, key) => {
                             Some(call.typed(keyspace, key, &mut self.driver, request).await)
@@ -119,9 +112,6 @@ impl<'a> Sending<'a> {
                         // Boxed, so that it does not enlarge the future of every request.
                         Subject::Linearizable { .. } => {
                             Box::pin(call.linearizable(bytes, &mut overdue, request)).await
-                        }
-                        Subject::Transaction(..) => {
-                            Box::pin(call.transactional(bytes, &mut overdue, request)).await
                         }
                     };
                     trace::attempt(call.peer, answer.as_ref().unwrap_or(&Attempt::TIMED_OUT));
@@ -235,11 +225,6 @@ impl Drop for Sending<'_> {
             self.shared.refused.fetch_add(self.driver.refused(), Ordering::Relaxed);
         }
     }
-}
-
-/// The answer in place of a node that has no snapshots.
-fn older_member() -> Attempt {
-    Attempt::Done(Outcome::Snapshot(Box::new(SnapshotReply::NotTaken(NoCut::OlderMember))))
 }
 
 /// Whether no node was reached, and one of them refused the client's certificate.

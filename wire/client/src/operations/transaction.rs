@@ -50,7 +50,8 @@ impl Shared {
             }))
         };
         let bytes = commands.iter().map(Command::payload_bytes).sum();
-        let delivery = Delivery { subject: Subject::Transaction(keyspace, &key), bytes, timeout };
+        let subject = Subject::Linearizable { keyspace, key: &key, is_write: true };
+        let delivery = Delivery { subject, bytes, timeout };
         let span = Span::new("transaction", keyspace);
         let done = span.instrument(self.execute(delivery, request)).await;
         span.finish(&done, true);

@@ -3,9 +3,9 @@
 use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::Attempt;
-use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(crate) async fn with_modes(
     mut record: Record,
     timeout: Duration,
 ) -> Option<Record> {
-    if may_lack_grouped(&record) && peer.version(&shared.endpoint).await?.supports(Capability::Groups) {
+    if may_lack_grouped(&record) {
         let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeGroups, timeout).await;
         let Attempt::Done(Outcome::Groups(grouped)) = reply else { return None };
         let ids = record.keyspaces.iter().map(|keyspace| keyspace.id);

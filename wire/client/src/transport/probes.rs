@@ -56,7 +56,7 @@ impl Probe {
         let endpoint = shared.endpoint.clone();
         let target = Arc::clone(peer);
         let task = tokio::spawn(async move {
-            // The cheapest request that every release answers.
+            // The cheapest request that a node answers.
             let request = Body::Client(ClientRequest::DescribeModes);
             let _reply = target.call(&endpoint, Role::Membership, request, PROBE_TIMEOUT).await;
         });

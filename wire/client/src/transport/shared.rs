@@ -2,7 +2,6 @@
 
 use crate::transport::attempt;
 use crate::transport::clock::Clock;
-use crate::transport::cluster_version::ClusterVersion;
 use crate::transport::peer::Peer;
 use crate::transport::routing::rotation::Rotation;
 use crate::transport::routing::view::View;
@@ -27,7 +26,6 @@ pub(crate) struct Shared {
     #[cfg(feature = "blocking")]
     pub thread: std::sync::OnceLock<super::runtime::RuntimeThread>,
     pub clock: Clock,
-    pub cluster_version: ClusterVersion,
     /// Wakes the monitor task, after a failure or a newer ring version.
     pub wake_monitor: Arc<Notify>,
     /// Whether an operation has run since the last refresh of the view.
@@ -55,7 +53,6 @@ impl Shared {
             #[cfg(feature = "blocking")]
             thread: std::sync::OnceLock::new(),
             clock: Clock::default(),
-            cluster_version: ClusterVersion::default(),
             wake_monitor: Arc::default(),
             used: AtomicBool::new(false),
             outdated: AtomicBool::new(false),

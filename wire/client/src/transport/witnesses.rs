@@ -38,7 +38,7 @@ pub(crate) async fn check_clock(shared: &Shared, node: NodeId, sample: Sample) {
 async fn take_sample(shared: &Shared, peer: &Arc<Peer>) -> Option<Sample> {
     // A handshake within the round trip would make the sample less precise.
     peer.version(&shared.endpoint).await?;
-    // The cheapest request that every release answers.
+    // The cheapest request that a node answers.
     let request = Body::Client(ClientRequest::DescribeModes);
     let sent_ms = shared.clock.local_ms();
     let reply = peer.call(&shared.endpoint, Role::Membership, request, WITNESS_TIMEOUT).await;

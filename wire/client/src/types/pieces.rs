@@ -1,7 +1,6 @@
 //! Reads a collection of any size, in pieces or element by element.
 //!
-//! The first request asks for the whole collection. Only its rejection leads to the commands for pieces,
-//! which nodes before 0.4.0 cannot decode.
+//! The first request asks for the whole collection. Only its rejection leads to the commands for pieces.
 
 use super::place::Place;
 use super::stored::StoredCollection;

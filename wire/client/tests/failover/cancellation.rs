@@ -4,7 +4,7 @@ use crate::nodes::{Nodes, stored};
 use crate::{FULL_ROTATION, SHORT, VALUE, counter, until};
 use anser_client::keyspaces::DcName;
 use anser_client::{Client, KeyspaceHandle, Profile};
-use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
 use futures_util::FutureExt;
@@ -124,11 +124,9 @@ async fn dropped_scan_does_not_demote_a_node() {
     let (pages, next_page) = counter();
     let (probes, next_probe) = counter();
     let record = nodes.ring().record;
-    let differences = DifferencesReply { old: Vec::new(), clocks_ahead_ms: Vec::new(), clocks_agreed: true };
     nodes.script_others(move |request| {
         match request {
             ClientRequest::DescribeRecord => return Some(Outcome::Record(record.clone())),
-            ClientRequest::DescribeDifferences => return Some(Outcome::Differences(differences.clone())),
             ClientRequest::Scan(_) => next_page(),
             ClientRequest::DescribeModes => next_probe(),
             _ => 0,

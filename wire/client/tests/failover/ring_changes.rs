@@ -1,4 +1,4 @@
-//! Ring changes and version checks against nodes that have just started, and know little about the members.
+//! Ring changes against nodes that have just started, and know little about the members.
 
 use crate::counter;
 use crate::nodes::Nodes;
@@ -6,7 +6,6 @@ use anser_client::keyspaces::Properties;
 use anser_client::{KeyspaceName, RingError};
 use anser_model::RingVersion;
 use anser_proto::admin::{AdminReply, NotChanged};
-use anser_proto::client::{DifferencesReply, Outcome};
 
 async fn create_keyspace(nodes: &Nodes) -> Result<(), RingError> {
     let client = nodes.client("operator").await.unwrap();
@@ -32,17 +31,4 @@ async fn lasting_refusal_is_returned() {
     let old = nodes.id(2);
     nodes.script_admin(move || AdminReply::NotChanged(NotChanged::OldMembers(vec![old])));
     assert_eq!(create_keyspace(&nodes).await, Err(RingError::OldMembers(vec![old])));
-}
-
-#[tokio::test]
-async fn member_is_not_called_old_on_the_word_of_a_node_that_has_just_started() {
-    let nodes = Nodes::start(3);
-    let dead = nodes.id(2);
-    let (_counter, next_query) = counter();
-    nodes.script_others(move |_| {
-        let old = if next_query() == 0 { vec![dead] } else { Vec::new() };
-        Some(Outcome::Differences(DifferencesReply { old, clocks_ahead_ms: Vec::new(), clocks_agreed: true }))
-    });
-    let client = nodes.client("client").await.unwrap();
-    assert_eq!(client.members_without_replace().await, Ok(Vec::new()));
 }

@@ -1,17 +1,19 @@
-//! Transactions against nodes that lose replies or run an older release.
+//! Transactions against nodes that lose replies, refuse a step or run the previous release.
 
-use crate::SHORT;
 use crate::nodes::Nodes;
 use crate::updates::executed;
+use crate::{SHORT, counter};
 use anser_client::Error;
 use anser_model::operation::{Reply, TransactionCommand};
 use anser_proto::Version;
-use anser_proto::client::ClientRequest;
+use anser_proto::client::{ClientRequest, Failure, Outcome};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 /// Runs a transaction against nodes that ignore the step `lost`. Returns its error, and the steps seen.
-async fn fail(nodes: Nodes, lost: &'static str) -> (Error, Vec<&'static str>) {
+async fn fail(lost: &'static str) -> (Error, Vec<&'static str>) {
+    let nodes = Nodes::start(3);
     let seen = Arc::new(Mutex::new(BTreeSet::new()));
     let steps = Arc::clone(&seen);
     nodes.script_others(move |request| {
@@ -35,22 +37,61 @@ async fn fail(nodes: Nodes, lost: &'static str) -> (Error, Vec<&'static str>) {
     (error, Vec::from_iter(seen.lock().unwrap().clone()))
 }
 
+/// The reply of a node at which every step of a transaction succeeds.
+fn succeed(request: &ClientRequest) -> Option<Outcome> {
+    let ClientRequest::Execute(execute) = request else { return None };
+    let mut replies = vec![Reply::Done; execute.request.commands.len()];
+    if let TransactionCommand::Commit { .. } = execute.request.transaction()? {
+        replies[0] = Reply::Committed;
+    }
+    executed(replies)
+}
+
+/// Writes `count` keys in one transaction.
+async fn write_keys(nodes: &Nodes, count: usize) -> Result<(), Error> {
+    let keyspace = nodes.client("client").await.unwrap().keyspace("default").with_timeout(SHORT);
+    let running = keyspace.transaction(|tx| async move {
+        for number in 0..count {
+            tx.put(format!("k{number}"), "v").await?;
+        }
+        Ok(())
+    });
+    running.await
+}
+
 #[tokio::test]
 async fn unanswered_commit_is_unknown_and_releases_nothing() {
-    let (error, steps) = fail(Nodes::start(3), "commit").await;
+    let (error, steps) = fail("commit").await;
     assert!(error.is_unknown() && !error.is_retryable(), "{error}");
     assert_eq!(steps, ["commit", "stage"]);
 }
 
 #[tokio::test]
 async fn unanswered_stage_is_a_definite_failure() {
-    let (error, steps) = fail(Nodes::start(3), "stage").await;
+    let (error, steps) = fail("stage").await;
     assert!(error.is_retryable(), "{error}");
     assert_eq!(steps, ["release", "stage"]);
 }
 
 #[tokio::test]
-async fn older_nodes_get_no_step_of_a_transaction() {
-    let (error, steps) = fail(Nodes::start_as(3, &[Version::THREE], |_| {}), "").await;
-    assert!(error.to_string().contains("0.4.0") && steps.is_empty(), "{error} {steps:?}");
+async fn members_of_protocol_5_allow_the_largest_transactions() {
+    let nodes = Nodes::start_as(3, &[Version::FIVE], |_| {});
+    nodes.script_others(succeed);
+    write_keys(&nodes, 4096).await.unwrap();
+    let error = write_keys(&nodes, 4097).await.unwrap_err();
+    assert!(error.to_string().contains("at most 4096 keys"), "{error}");
+}
+
+/// A node of release 0.5.0 refuses every step until it has learned the cluster's protocol version.
+#[tokio::test]
+async fn step_that_a_wiped_node_refuses_is_sent_again() {
+    let nodes = Nodes::start_as(3, &[Version::FIVE], |_| {});
+    let (attempts, next_attempt) = counter();
+    nodes.script_others(move |request| {
+        let success = succeed(request)?;
+        let is_refused = next_attempt().is_multiple_of(2);
+        Some(if is_refused { Outcome::Failed(Failure::NotReady) } else { success })
+    });
+    write_keys(&nodes, 1).await.unwrap();
+    assert!(attempts.load(Ordering::Relaxed) >= 4, "the stage and the commit were each refused");
 }

@@ -24,7 +24,8 @@ pub const COLLECTION_BYTES_MAX: usize = 1 << 20;
 pub const MERGED_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX;
 /// Most bytes of elements that a command adds to a paged collection, or copies. It covers any unpaged one.
 pub const COMMAND_BYTES_MAX: usize = MERGED_BYTES_MAX;
-/// Most bytes of elements that a command reads or removes, with the [large budget](crate::pages::Budget).
+/// Most bytes of elements that a command reads or removes in a paged collection. Additions have a lower
+/// limit, since a sorted set has up to three edits per added element, and a register must fit a frame.
 pub const READ_BYTES_MAX: usize = 16 << 20;
 /// The bytes that each element counts towards [`COLLECTION_BYTES_MAX`], besides its name and content.
 pub const ELEMENT_OVERHEAD_BYTES: usize = 12;

@@ -7,7 +7,7 @@ use super::{
     COMMAND_BYTES_MAX, Command, Edits, Entry, Environment, KeyCommand, READ_BYTES_MAX, Rejection, Reply,
     Revision, StringCommand, Value, apply, apply_over,
 };
-use crate::pages::{Base, Budget, Rows};
+use crate::pages::{Base, Rows};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -74,7 +74,7 @@ fn edit_paged(paged: &mut Paged, edits: Edits, base: &Base<'_>) -> Result<(), Re
         bytes += element_bytes(&name, new.as_deref().unwrap_or_default());
         changes.push(ElementChange { old: rows.get(&element_row(paged.kind, &name)), name, new });
     }
-    if base.budget() == Budget::Large && changes.iter().all(|change| change.new.is_none()) {
+    if changes.iter().all(|change| change.new.is_none()) {
         return remove_paged(paged, changes, bytes, base);
     }
     if bytes > COMMAND_BYTES_MAX || paged.edits.bytes() > EDITS_BYTES_MAX {

@@ -1,6 +1,5 @@
 //! The pages of one collection that are in memory.
 
-use super::budget::Budget;
 use super::name::PageId;
 use super::page::Page;
 use alloc::collections::BTreeMap;
@@ -34,8 +33,6 @@ pub struct Pages {
     pub cached: PageMap,
     /// The pages that were loaded for this operation. It keeps them, so that eviction cannot starve it.
     pub pinned: PageMap,
-    /// The limit on the elements that one command reads from them, or removes.
-    pub budget: Budget,
 }
 
 impl Pages {

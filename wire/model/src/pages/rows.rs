@@ -3,7 +3,6 @@
 //! A read that lacks a page records a *fault*, and continues with an arbitrary result, so that one pass finds
 //! the missing pages of a whole batch. Invariant (I-70): the caller discards all results after a fault.
 
-use super::budget::Budget;
 use super::layer::Layer;
 use super::loaded::Pages;
 use super::name::PageRef;
@@ -38,10 +37,6 @@ impl<'a> Base<'a> {
     /// The pages that were missing. Unless there is none, every result is invalid.
     pub fn into_faults(self) -> BTreeSet<PageRef> {
         self.faults.into_inner()
-    }
-
-    pub(crate) fn budget(&self) -> Budget {
-        self.pages.budget
     }
 
     /// The root of the tree, and the frozen edits.

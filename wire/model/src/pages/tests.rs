@@ -24,7 +24,6 @@ struct Store {
     register: Register,
     proposer: Proposer,
     sizes: Option<PageSizes>,
-    budget: Budget,
     pages: BTreeMap<PageId, Page>,
     requests: u64,
     /// The number of pages that the last request loaded.
@@ -44,16 +43,7 @@ impl Store {
         let mut register = Register::default();
         register.propose(&proposer, None, &[]);
         register.propose(&proposer, Some(register.promised()), &[]);
-        let budget = Budget::Small;
-        Store {
-            register,
-            proposer,
-            sizes: sizes.into(),
-            budget,
-            pages: BTreeMap::new(),
-            requests: 0,
-            loaded: 0,
-        }
+        Store { register, proposer, sizes: sizes.into(), pages: BTreeMap::new(), requests: 0, loaded: 0 }
     }
 
     fn propose(&mut self, commands: Vec<Command>) -> Verdict {
@@ -67,7 +57,7 @@ impl Store {
     fn propose_request(&mut self, request: Request) -> Verdict {
         self.loaded = 0;
         let requests = [request];
-        let mut pages = Pages { budget: self.budget, ..Pages::default() };
+        let mut pages = Pages::default();
         loop {
             self.proposer.clock.0 += 1;
             let mut register = self.register.clone();

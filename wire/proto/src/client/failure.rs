@@ -82,7 +82,7 @@ impl From<Objection> for Failure {
 }
 
 impl Failure {
-    /// Whether the request failed because data was lost, also if a node of release 0.4.0 has reported it.
+    /// Whether the request failed because data was lost, also if the [objection](crate::objection) is text.
     pub fn is_data_loss(&self) -> bool {
         match self {
             Failure::Declined(objection) => *objection == Objection::LostPage,
@@ -91,14 +91,14 @@ impl Failure {
         }
     }
 
-    /// Replaces an objection with its text, for a receiver without [`crate::Capability::Objections`].
+    /// Replaces an objection with its text, for a client without [`crate::Capability::Objections`].
     pub fn replace_objection_with_text(&mut self) {
         if let Failure::Declined(objection) = self {
             *self = Failure::BadContext(objection.to_string());
         }
     }
 
-    /// The revision mismatch that this failure reports. It is text while any member runs release 0.3.0.
+    /// The revision mismatch that this failure reports, as a value or as [text](crate::mismatch).
     pub fn mismatch(&self) -> Option<Mismatch> {
         match self {
             Failure::RevisionMismatch(mismatch) => Some(*mismatch),

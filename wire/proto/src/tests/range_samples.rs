@@ -1,7 +1,8 @@
 //! One sample of every message of grouped keyspaces and of watches.
 
 use super::samples::{key, node};
-use crate::admin::{AdminRequest, required_version};
+use crate::Body;
+use crate::admin::AdminRequest;
 use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
 use crate::range::{
     Boundary, KeyBounds, ListRange, RangeEntry, RangeListing, RangeOptions, RangeReply, RangeRequest,
@@ -14,7 +15,6 @@ use crate::sync::{SyncReply, TreeName};
 use crate::watch::{
     Arm, ChangesReply, Follow, Following, JournalExcerpt, JournalPosition, Selection, Ticket, WaitRequest,
 };
-use crate::{Body, Version};
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::ring::{Change, ChangeId, Properties};
 use anser_model::{GcGeneration, Hlc, KeyspaceId, KeyspaceName, Level, PartitionId};
@@ -138,9 +138,4 @@ pub(super) fn journals() -> Vec<Body> {
         Body::Replicate(ReplicaRequest::Follow(Box::new(Follow { arm, since: Some(position) }))),
         Body::Replicated(ReplicaReply::Journal(Box::new(excerpt))),
     ]
-}
-
-#[test]
-fn grouped_keyspace_needs_protocol_4_on_every_member() {
-    assert_eq!(required_version(&creation()), Version::FOUR);
 }

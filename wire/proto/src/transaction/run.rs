@@ -1,6 +1,6 @@
 //! The footprint of one run of a transaction: its keys, and the size of its commands and replies.
 
-use super::step::{COMMAND_BYTES_MAX, KeyLimits, Limit};
+use super::step::{COMMAND_BYTES_MAX, Limit, check_keys};
 use alloc::collections::BTreeSet;
 use anser_model::Key;
 use anser_model::operation::Command;
@@ -48,14 +48,14 @@ impl Run {
     }
 
     /// Returns the number of keys that the run has with some further distinct ones, unless it is too large.
-    pub fn check<'a>(&self, keys: impl Iterator<Item = &'a Key>, limits: KeyLimits) -> Result<usize, Limit> {
+    pub fn check<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Result<usize, Limit> {
         let mut count = self.secondaries.len() + usize::from(self.primary.is_some());
         let mut bytes = self.key_bytes;
         for key in keys.filter(|key| !self.has(key)) {
             count += 1;
             bytes += key.as_bytes().len();
         }
-        limits.check(count, bytes)?;
+        check_keys(count, bytes)?;
         if self.command_bytes > COMMAND_BYTES_MAX { Err(Limit::CommandBytes) } else { Ok(count) }
     }
 }

@@ -1,50 +1,26 @@
 //! The actions that the transaction driver asks of its caller, and the outcomes that it reports.
 
-use crate::{Capability, Version};
 use alloc::vec::Vec;
 use anser_model::Key;
-use anser_model::operation::{Command, ImageDigest, PieceCommand, Rejection, Reply, TransactionCommand};
+use anser_model::operation::{Command, ImageDigest, Rejection, Reply, TransactionCommand};
 
 /// Most data in the commands of one run.
 pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 /// Most data in the replies of one run.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
+/// Most keys of one run.
+pub const KEYS_MAX: usize = 4096;
+/// The greatest total length of the keys of one run.
+pub const KEY_BYTES_MAX: usize = 256 << 10;
 
-/// The limits on the keys of one run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyLimits {
-    /// Their number.
-    pub keys_max: usize,
-    /// Their total length.
-    pub bytes_max: usize,
-}
-
-impl KeyLimits {
-    /// The limits once every member runs this release.
-    pub const NEWEST: KeyLimits = KeyLimits { keys_max: 4096, bytes_max: 256 << 10 };
-    /// The limits while a member may run release 0.4.0.
-    pub const OLDEST: KeyLimits = KeyLimits { keys_max: 256, bytes_max: 64 << 10 };
-
-    /// The limits at a cluster protocol version.
-    pub fn at(version: Version) -> KeyLimits {
-        if version.supports(Capability::Guesses) { KeyLimits::NEWEST } else { KeyLimits::OLDEST }
-    }
-
-    /// Whether a step names no more keys than a run may have.
-    pub fn allow(self, step: &TransactionCommand) -> bool {
-        let TransactionCommand::Commit { secondaries, .. } = step else { return true };
-        self.check(secondaries.len() + 1, step.payload_bytes()).is_ok()
-    }
-
-    /// Checks a number of keys, and their total length.
-    pub fn check(self, keys: usize, bytes: usize) -> Result<(), Limit> {
-        if keys > self.keys_max {
-            Err(Limit::Keys(self.keys_max))
-        } else if bytes > self.bytes_max {
-            Err(Limit::KeyBytes(self.bytes_max))
-        } else {
-            Ok(())
-        }
+/// Checks the number of a run's keys, and their total length.
+pub fn check_keys(count: usize, bytes: usize) -> Result<(), Limit> {
+    if count > KEYS_MAX {
+        Err(Limit::Keys(KEYS_MAX))
+    } else if bytes > KEY_BYTES_MAX {
+        Err(Limit::KeyBytes(KEY_BYTES_MAX))
+    } else {
+        Ok(())
     }
 }
 
@@ -129,17 +105,4 @@ pub enum Limit {
     /// The data in the replies.
     #[error("a transaction reads at most {} MiB", REPLY_BYTES_MAX >> 20)]
     ReplyBytes,
-}
-
-/// Whether a request needs [`Capability::Guesses`] at every member.
-pub fn needs_guesses(commands: &[Command]) -> bool {
-    commands.iter().any(|command| match command {
-        Command::Transaction(step) => match **step {
-            TransactionCommand::Replace { .. } | TransactionCommand::Apply { .. } => true,
-            TransactionCommand::Commit { .. } => commands.len() > 1 || !KeyLimits::OLDEST.allow(step),
-            _ => false,
-        },
-        Command::Piece(PieceCommand::Image) => true,
-        _ => false,
-    })
 }

@@ -6,11 +6,7 @@ use anser_model::operation::{Condition, Expiry, ImageDigest, Rejection, Value};
 const WRITE: Command = Command::Increment { by: 1 };
 
 fn driver() -> Driver<()> {
-    driver_at(Version::NEWEST)
-}
-
-fn driver_at(version: Version) -> Driver<()> {
-    Driver::new(RequestId { writer: 1, seq: 1 }, Hlc(1), 100, version)
+    Driver::new(RequestId { writer: 1, seq: 1 }, Hlc(1), 100)
 }
 
 fn on(keys: &str, command: Command) -> Vec<(Key, Command)> {
@@ -108,17 +104,15 @@ fn abandoned_run_restarts_with_its_age_a_new_id_and_a_longer_lease() {
 
 #[test]
 fn exceeded_limit_releases_the_keys() {
-    for (version, commands, limit) in [
-        (Version::FOUR, on(&keys(256, 1), WRITE), Limit::Keys(256)),
-        (Version::FOUR, on(&keys(64, 1024), WRITE), Limit::KeyBytes(64 << 10)),
-        (Version::FIVE, on(&keys(4096, 1), WRITE), Limit::Keys(4096)),
-        (Version::FIVE, on(&keys(256, 1024), WRITE), Limit::KeyBytes(256 << 10)),
-        (Version::FIVE, on("b", put(COMMAND_BYTES_MAX)), Limit::CommandBytes),
+    for (commands, limit) in [
+        (on(&keys(4096, 1), WRITE), Limit::Keys(4096)),
+        (on(&keys(256, 1024), WRITE), Limit::KeyBytes(256 << 10)),
+        (on("b", put(COMMAND_BYTES_MAX)), Limit::CommandBytes),
     ] {
-        let mut fitting = driver_at(version);
+        let mut fitting = driver();
         fitting.stage(commands.clone());
         assert!(matches!(serve(&mut fitting).1, Step::Staged(_)));
-        let mut driver = driver_at(version);
+        let mut driver = driver();
         driver.stage(on("a", put(1)));
         serve(&mut driver);
         driver.stage(commands);
@@ -139,14 +133,9 @@ fn unconfirmed_stage_may_restart_unlike_a_refused_one() {
 }
 
 #[test]
-fn commit_carries_the_writes_of_the_primary_if_they_fit_and_every_member_can_run_them() {
-    for (version, writes, sent) in [
-        (Version::FIVE, on("a", WRITE), "a"),
-        (Version::FIVE, on("a b", WRITE), "b a"),
-        (Version::FIVE, on("a a", put(60)), "a a a"),
-        (Version::FOUR, on("a b", WRITE), "ab a"),
-    ] {
-        let mut driver = driver_at(version);
+fn commit_carries_the_writes_of_the_primary_if_they_fit() {
+    for (writes, sent) in [(on("a", WRITE), "a"), (on("a b", WRITE), "b a"), (on("a a", put(60)), "a a a")] {
+        let mut driver = driver();
         driver.stage(on("a", Command::Get));
         serve(&mut driver);
         driver.commit(writes);

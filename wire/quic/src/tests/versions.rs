@@ -26,15 +26,9 @@ const ALL: &[Version] = &Version::ALL;
 #[tokio::test]
 async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
     let ca = TestCa::new("prod");
-    for (ours, theirs, expected) in [
-        (ALL, ALL, Version::NEWEST),
-        (ALL, FIFTH, Version::FIVE),
-        (FIFTH, ALL, Version::FIVE),
-        (ALL, FOURTH, Version::FOUR),
-        (FOURTH, ALL, Version::FOUR),
-        (ALL, THIRD, Version::THREE),
-        (THIRD, ALL, Version::THREE),
-    ] {
+    for (ours, theirs, expected) in
+        [(ALL, ALL, Version::NEWEST), (ALL, FIFTH, Version::FIVE), (FIFTH, ALL, Version::FIVE)]
+    {
         let node = |name, versions| {
             Node::start(Settings::patient(ca.credentials(Kind::Node, name).with_versions(versions)))
         };
@@ -58,9 +52,7 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
         (ALL, ALL, Version::NEWEST),
         (ALL, FIFTH, Version::FIVE),
         (FIFTH, ALL, Version::FIVE),
-        (ALL, FOURTH, Version::FOUR),
         (FOURTH, ALL, Version::FOUR),
-        (ALL, THIRD, Version::THREE),
         (THIRD, ALL, Version::THREE),
         (SECOND, ALL, Version::TWO),
         (FIRST, ALL, Version::ONE),
@@ -76,12 +68,21 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
 }
 
 #[tokio::test]
+async fn client_refuses_a_retired_node_and_names_the_release_that_it_needs() {
+    let ca = TestCa::new("prod");
+    let node = Node::start(Settings::new(ca.credentials(Kind::Node, "a").with_versions(FOURTH)));
+    let client = ClientEndpoint::new(ca.credentials(Kind::Client, "someone"));
+    let error = client.connect(node.address(), TIMEOUT).await.err().unwrap();
+    assert!(error.to_string().contains("needs nodes of 0.5.0 or later, not 0.4.0"), "{error}");
+}
+
+#[tokio::test]
 async fn cluster_protocol_version_excludes_older_nodes_but_not_older_clients() {
     let ca = TestCa::new("prod");
     let settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.cluster.set_protocol_version(Version::FOUR);
+    settings.cluster.set_protocol_version(Version::SIX);
     let a = Node::start(settings);
-    let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(THIRD)));
+    let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(FIFTH)));
     let words = Rejection::OtherProtocol.words();
     old.add_peer(&a);
     old.handle.send(vec![old.request(a.id, 1, 10)]);
@@ -114,7 +115,12 @@ async fn logged_close_reason(endpoint: &quinn::Endpoint, member: Member) -> Stri
 #[tokio::test]
 async fn retired_node_is_refused_and_told_what_to_install_whichever_side_dials() {
     let ca = TestCa::new("prod");
-    for (versions, advice) in [(FIRST, "first install 0.2.0"), (SECOND, "first install 0.3.0")] {
+    for (versions, advice) in [
+        (FIRST, "first install 0.2.0"),
+        (SECOND, "first install 0.3.0"),
+        (THIRD, "first install 0.4.0"),
+        (FOURTH, "first install 0.5.0"),
+    ] {
         for old_node_dials in [false, true] {
             let node = ca.node("a");
             let credentials = ca.credentials(Kind::Node, "b").with_versions(versions);

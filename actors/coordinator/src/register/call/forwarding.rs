@@ -12,7 +12,7 @@ use anser_machine::{Count, RegisterCount};
 use anser_model::NodeId;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Capability, Refusal, Tick};
+use anser_proto::{Body, Refusal, Tick};
 
 /// A call keeps its remaining time divided by this number for another proposer, unless the first is known to
 /// be slow. Not more, since a rival helps only if rounds are quick.
@@ -79,7 +79,7 @@ impl Call {
     /// Tells the coordinator that has forwarded the call that a decided proposal has found its key locked.
     pub fn report_blocked(&mut self, cx: &mut Cx<'_>) {
         let is_due = self.reported_at.plus_ms(NOTICE_INTERVAL_MS) <= cx.now.tick;
-        if is_due && self.requester.is_peer(cx.view) && cx.view.supports(Capability::PatientWaiters) {
+        if is_due && self.requester.is_peer(cx.view) {
             self.reported_at = cx.now.tick;
             self.requester.send(Body::Blocked, cx.view, cx.out);
         }

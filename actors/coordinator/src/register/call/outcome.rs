@@ -7,13 +7,12 @@ use crate::operation::Cx;
 use crate::register::request::Form;
 use crate::register::target::Target;
 use crate::view::View;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::Level;
 use anser_model::operation::{Kind, Reply, Revision};
 use anser_model::token::RevisionToken;
-use anser_proto::Capability;
 use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, ShownVersion};
 use anser_proto::mismatch::Mismatch;
 use anser_proto::objection::Objection;
@@ -75,12 +74,7 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
         (Form::Put, [Reply::Written { revision }]) => written(call, Some(*revision), view),
         (Form::Put, [Reply::Deleted { .. }]) => written(call, None, view),
         (Form::Put, [Reply::ConditionFailed { current }]) => {
-            let mismatch = Mismatch(*current);
-            // The reply may pass through another member.
-            Err(match view.supports(Capability::RevisionMismatch) {
-                true => Failure::RevisionMismatch(mismatch),
-                false => Failure::BadContext(mismatch.to_string()),
-            })
+            Err(Failure::RevisionMismatch(Mismatch(*current)))
         }
         // The recorded replies of another request, whose ID the client has used again.
         (Form::Get | Form::Put, _) => Err(call.unknown()),

@@ -10,10 +10,10 @@ use crate::timers::OpNumber;
 use crate::view::{Attempt, View};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_model::pages::{Budget, PageId, PageMap, PageRef, Pages, one_step};
+use anser_model::pages::{PageId, PageMap, PageRef, Pages, one_step};
+use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::objection::Objection;
-use anser_proto::{Capability, Tick};
 
 /// Most bytes of pages that are loaded for one read or batch.
 const LOADED_BYTES_MAX: usize = 64 << 20;
@@ -43,8 +43,7 @@ impl WorkingSet {
     /// The pages that commands can read.
     pub fn pages(&self, target: &Target, view: &View) -> Pages {
         let cached = view.page_cache.pages(target.keyspace, &target.key);
-        let budget = if view.supports(Capability::LargeBudget) { Budget::Large } else { Budget::Small };
-        Pages { cached, pinned: self.pinned.clone(), budget }
+        Pages { cached, pinned: self.pinned.clone() }
     }
 
     /// The operation number of the awaited answers.

@@ -20,7 +20,7 @@ use anser_machine::{Count, PageCount, RegisterCount};
 use anser_model::backoff;
 use anser_model::operation::{Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TransactionId};
 use anser_model::state::register::{Intent, Pending, Register, Request, Verdict};
-use anser_proto::{Capability, Tick};
+use anser_proto::Tick;
 
 /// The range of the pause after which parked calls are proposed again. Another proposer may have ended the
 /// intent.
@@ -176,8 +176,7 @@ impl Parking {
             return tasks;
         }
         let is_plain = |request: &Request| request.transaction().is_none() && request.waits_for(holder.id);
-        let is_patient = cx.view.supports(Capability::PatientWaiters) && !requests().any(is_plain);
-        let leases = if is_patient { TRANSACTION_WAIT_LEASES } else { 1 };
+        let leases = if requests().any(is_plain) { 1 } else { TRANSACTION_WAIT_LEASES };
         let left_ms = wait_left_ms(intent, leases, round_us, now.wall_ms);
         let is_expired = left_ms == 0;
         if is_expired || requests().filter_map(Request::new_claim).any(|claim| wounds(claim, holder)) {

@@ -9,8 +9,8 @@ const SEARCH_INTERVAL_US: u64 = 500_000;
 
 /// The messages that carry a request, without the direct and indirect probes.
 fn requests(mut sent: Vec<Envelope>) -> Vec<Envelope> {
-    sent.retain(|message| !is_probe(message) && !matches!(message.body, Body::Indirect(_)));
-    sent
+    sent.retain(|message| !is_probe(message));
+    without_searches(sent)
 }
 
 /// Answers the indirect probe that was sent through node 3.
@@ -24,7 +24,7 @@ fn acknowledge(bank: &mut Bank, sent: &[Envelope]) {
 
 /// Node 1 has found that it reaches the proposer, node 2, only through node 3.
 fn cut_off() -> Bank {
-    let mut bank = Bank::with_proposers(3, [2, 1, 3]).upgraded();
+    let mut bank = Bank::with_proposers(3, [2, 1, 3]);
     bank.start(INCREMENT);
     let probes = bank.rig.pass(PATIENCE_US - 1);
     acknowledge(&mut bank, &probes);
@@ -72,7 +72,7 @@ fn detour_ends_if_the_proposer_answers_no_further_search() {
 
 #[test]
 fn dead_proposer_is_replaced_after_one_silence() {
-    let mut bank = outsider().upgraded();
+    let mut bank = outsider();
     bank.start(INCREMENT);
     assert_eq!(sorted(&bank.rig.pass(PATIENCE_US - 1)), [(2, FORWARD), (3, "indirect"), (4, "indirect")]);
     assert_eq!(labels(&bank.rig.pass(1)), [(3, FORWARD)]);
@@ -80,7 +80,7 @@ fn dead_proposer_is_replaced_after_one_silence() {
 
 #[test]
 fn refusal_by_the_transport_starts_a_search() {
-    let mut bank = outsider().upgraded();
+    let mut bank = outsider();
     let forward = bank.start(INCREMENT);
     let sent = bank.rig.refuse(&forward[0], Refusal::NotSent);
     acknowledge(&mut bank, &sent);
@@ -97,7 +97,7 @@ fn silent_detour_is_followed_by_the_next_proposer() {
 #[test]
 fn receiver_of_a_detour_forwards_it_as_the_same_attempt() {
     for retry in [false, true] {
-        let mut bank = Bank::with_proposers(3, [2, 1, 3]).upgraded();
+        let mut bank = Bank::with_proposers(3, [2, 1, 3]);
         let mut request = bank.request(INCREMENT);
         request.request.retry = retry;
         let sent = bank.rig.ask(coordinator_of(3), Body::Detour(Box::new(request)));

@@ -122,7 +122,8 @@ fn start_patiently(bank: &mut Bank) -> Vec<Envelope> {
 fn answer_probes(bank: &mut Bank) -> (Vec<Envelope>, u64) {
     const STEP_US: u64 = 20_000;
     for steps in 1..=3_000 {
-        let (probes, others): (Vec<_>, Vec<_>) = bank.rig.pass(STEP_US).into_iter().partition(is_probe);
+        let sent = without_searches(bank.rig.pass(STEP_US));
+        let (probes, others): (Vec<_>, Vec<_>) = sent.into_iter().partition(is_probe);
         for probe in &probes {
             answer(bank, probe, deleted());
         }
@@ -162,7 +163,7 @@ fn either_copy_of_a_repeated_request_can_answer_it() {
 fn refusals_keep_the_attempt_first_and_the_failure_definite() {
     let mut bank = outsider();
     let sent = bank.start(INCREMENT);
-    let sent = bank.rig.refuse(&sent[0], Refusal::NotSent);
+    let sent = without_searches(bank.rig.refuse(&sent[0], Refusal::NotSent));
     assert_eq!(attempt(&sent), (3, false));
     let sent = answer(&mut bank, &sent[0], Outcome::Failed(Failure::NotReady));
     assert_eq!(attempt(&sent), (4, false));
@@ -219,7 +220,7 @@ fn notices_of_a_locked_key_postpone_the_failover_until_they_cease() {
     let mut bank = outsider();
     let forward = start_patiently(&mut bank).remove(0);
     for _ in 0..1_250 {
-        assert!(bank.rig.pass(40_000).iter().all(is_probe));
+        assert!(without_searches(bank.rig.pass(40_000)).iter().all(is_probe));
         assert!(bank.rig.answer(&forward, Body::Blocked).is_empty());
     }
     let (sent, waited) = answer_probes(&mut bank);

@@ -1,13 +1,10 @@
 //! Paged collections whose pages are missing, and the refusal of page keys and commands to clients.
 
 use super::*;
-use anser_machine::{Event, Fact};
 use anser_model::operation::{KeyCommand, PageCommand, SetCommand};
-use anser_model::pages::{Budget, PAGE_KEY_PREFIX, PageId, PageRef, PageSizes, Pages};
+use anser_model::pages::{PAGE_KEY_PREFIX, PageId, PageRef, PageSizes, Pages};
 use anser_model::state::register::Paging;
-use anser_proto::Version;
 use anser_proto::client::ClientReply;
-use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteReply;
 
 const POP: Command = Command::Set(SetCommand::Pop(1));
@@ -60,7 +57,6 @@ fn outcomes_of(sent: Vec<Envelope>) -> Vec<Outcome> {
 #[test]
 fn lost_page_fails_only_the_request_that_needs_it() {
     let mut bank = without_its_page();
-    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FIVE)));
     let load = bank.run_command(POP).remove(0);
     assert_eq!(bank.start(Command::Key(KeyCommand::Persist)), []);
     let outcomes = report_missing(&mut bank, &load);
@@ -86,25 +82,11 @@ fn missing_page_of_an_outdated_root_restarts_the_request() {
 }
 
 #[test]
-fn large_budget_waits_until_every_member_supports_it() {
-    for (version, expected) in [(Version::FOUR, Budget::Small), (Version::FIVE, Budget::Large)] {
-        let mut bank = owned();
-        bank.rig.handle(Event::Fact(Fact::ClusterProtocol(version)));
-        let sent = bank.start(POP).remove(0);
-        let Body::Replicate(ReplicaRequest::Register(request)) = &sent.body else { panic!("{sent:?}") };
-        let RegisterAction::Propose { pages, .. } = &request.action else { panic!("{request:?}") };
-        assert_eq!(pages.budget, expected);
-    }
-}
-
-#[test]
 fn clients_cannot_reach_pages() {
     let mut bank = Bank::new();
     let on_page = ExecuteRequest { key: Key::new(&PAGE_KEY_PREFIX[..]).unwrap(), ..bank.request(INCREMENT) };
     for request in [on_page, bank.request(PageCommand::Delete.into())] {
         let outcomes = outcomes_of(bank.send(request));
-        assert!(
-            matches!(&outcomes[..], [Outcome::Failed(Failure::BadContext(why))] if why.contains("reserved"))
-        );
+        assert_eq!(outcomes, [Outcome::Failed(Failure::Declined(Objection::Reserved))]);
     }
 }

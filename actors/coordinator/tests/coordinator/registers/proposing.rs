@@ -294,6 +294,6 @@ fn invalid_requests_reach_no_replica() {
     let large = write(vec![0; VALUE_BYTES_MAX / 2 + 1], Expiry::Never);
     let too_large = Failure::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 };
     assert_eq!(failure(&|it| it.request.commands = vec![large.clone(); 2]), too_large);
-    let too_many = Failure::BadContext("a request has at most 256 commands".into());
+    let too_many = Failure::Declined(Objection::TooManyCommands);
     assert_eq!(failure(&|it| it.request.commands = vec![INCREMENT; 257]), too_many);
 }

@@ -46,7 +46,7 @@ fn token_makes_a_write_conditional_on_its_revision_or_on_absence() {
     let revision = bank.registers[&1].entry().unwrap().revision;
     let dot = found.versions[0].dot;
     assert_eq!((found.context, dot.actor.node, Revision(dot.counter)), (written.clone(), node(0), revision));
-    let mismatch = |current| Err(Failure::BadContext(Mismatch(current).to_string()));
+    let mismatch = |current| Err(Failure::RevisionMismatch(Mismatch(current)));
     assert_eq!(put_with(&mut bank, "b", ContextArg::Token(absent.clone())), mismatch(Some(revision)));
     let delete = PutRequest {
         body: anser_model::Body::Tombstone,

@@ -60,7 +60,7 @@ fn calls_share_a_probe() {
     for _ in 0..3 {
         bank.start(INCREMENT);
     }
-    let sent = bank.rig.pass(PATIENCE_US - 1);
+    let sent = without_searches(bank.rig.pass(PATIENCE_US - 1));
     assert!(matches!(sent.as_slice(), [probe] if is_probe(probe)), "{sent:?}");
     assert_eq!(labels(&bank.rig.pass(1)), [(3, FORWARD); 3]);
 }
@@ -70,7 +70,7 @@ fn starved_proposer_gets_more_time_until_its_round_trip_is_old() {
     for (pause_us, is_replaced) in [(0, false), (10_000_000, true)] {
         let mut bank = outsider();
         bank.start(INCREMENT);
-        let sent = bank.rig.pass(100_000);
+        let sent = without_searches(bank.rig.pass(100_000));
         let second = sent.iter().rfind(|message| !is_probe(message)).unwrap();
         answer(&mut bank, second, deleted());
         answer(&mut bank, &sent[0], deleted());
@@ -174,14 +174,13 @@ fn with_minority(alone: u8, others: [u8; 3]) -> Bank {
 }
 
 #[test]
-fn proposers_of_the_majority_data_centre_rank_first_after_the_upgrade() {
-    assert_eq!(attempt(&with_minority(4, [2, 3, 1]).start(INCREMENT)), (4, false));
-    assert_eq!(attempt(&with_minority(4, [2, 3, 1]).upgraded().start(INCREMENT)), (2, false));
+fn proposers_of_the_majority_data_centre_rank_first() {
+    assert_eq!(attempt(&with_minority(4, [2, 3, 1]).start(INCREMENT)), (2, false));
 }
 
 #[test]
 fn proposer_outside_the_majority_data_centre_is_the_last_and_never_steps_aside() {
-    let mut bank = with_minority(1, [2, 3, 4]).upgraded();
+    let mut bank = with_minority(1, [2, 3, 4]);
     let (propose, round) = unsynced(&mut bank);
     bank.finish(round);
     assert!(bank.rig.pass(LAG_US).iter().all(|message| message.to.role == Role::Replica));

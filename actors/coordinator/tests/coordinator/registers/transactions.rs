@@ -31,7 +31,6 @@ fn locked(primary: Option<&'static str>) -> Bank {
 
 fn locked_by(stage: Command) -> Bank {
     let mut bank = owned();
-    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FOUR)));
     assert_eq!(bank.execute(stage), Reply::Done);
     bank
 }
@@ -62,17 +61,12 @@ fn pass_ms(bank: &mut Bank, ms: u64) -> Vec<Envelope> {
 }
 
 #[test]
-fn transactions_wait_for_the_upgrade_of_every_member() {
-    assert_eq!(outcome(&Bank::new().start(lock(1, None))), Outcome::Failed(Failure::NotReady));
-}
-
-#[test]
 fn misplaced_step_is_refused() {
     let mut bank = locked(None);
     for commands in [vec![INCREMENT, release(false)], vec![release(false), INCREMENT]] {
         let mut request = bank.request(INCREMENT);
         request.request.commands = commands;
-        assert!(matches!(outcome(&bank.send(request)), Outcome::Failed(Failure::BadContext(_))));
+        assert_eq!(outcome(&bank.send(request)), Outcome::Failed(Failure::Declined(Objection::InvalidStep)));
     }
 }
 
@@ -190,7 +184,7 @@ fn cleanup_tries_every_key_of_a_large_record_although_none_answers() {
 fn transaction_waits_two_leases_and_a_plain_request_one() {
     let table = [(lock(9, None), 499, 0), (lock(9, None), 500, 1), (INCREMENT, 249, 0), (INCREMENT, 250, 1)];
     for (waiting, held_ms, resolutions) in table {
-        let mut bank = locked(None).upgraded();
+        let mut bank = locked(None);
         bank.rig.wall_ms += held_ms;
         let mut sent = bank.run_command(lock(8, None));
         sent.extend(bank.run_command(waiting));
@@ -213,13 +207,12 @@ fn parked_call_is_proposed_again_only_after_four_rounds() {
 }
 
 #[test]
-fn only_a_forwarding_coordinator_of_an_upgraded_cluster_is_told_that_the_key_is_locked() {
-    for (mut bank, notices) in [(locked(None), 0), (locked(None).upgraded(), 2)] {
-        bank.run_command(INCREMENT);
-        for sender in [1, 3] {
-            let sent = bank.start_from(coordinator_of(sender), INCREMENT);
-            assert!(bank.finish(sent).is_empty());
-        }
-        assert_eq!(labels(&pass_ms(&mut bank, 200)), vec![(3, "blocked"); notices]);
+fn only_a_forwarding_coordinator_is_told_that_the_key_is_locked() {
+    let mut bank = locked(None);
+    bank.run_command(INCREMENT);
+    for sender in [1, 3] {
+        let sent = bank.start_from(coordinator_of(sender), INCREMENT);
+        assert!(bank.finish(sent).is_empty());
     }
+    assert_eq!(labels(&pass_ms(&mut bank, 200)), [(3, "blocked"); 2]);
 }

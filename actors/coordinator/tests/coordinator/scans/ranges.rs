@@ -141,7 +141,7 @@ fn move_or_tombstone_gc_between_two_listings_restarts_the_page_at_its_cursor() {
 #[test]
 fn each_kind_of_page_is_refused_in_the_other_kind_of_keyspace() {
     let refusal = outcome(&scan(&mut grouped(), request()));
-    assert!(matches!(&refusal, Outcome::Failed(Failure::BadContext(why)) if why.contains("is grouped")));
+    assert!(matches!(refusal, Outcome::Failed(Failure::Declined(Objection::Grouped(_)))));
     let range = ClientRequest::ScanRange(Box::new(query(false, 1).request().unwrap()));
     for request in [range, ClientRequest::scan_page(request(), true, Bytes::new())] {
         assert_eq!(outcome(&Rig::new().client(request)), Outcome::Failed(Failure::NotGrouped));

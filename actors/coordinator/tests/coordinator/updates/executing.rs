@@ -3,6 +3,7 @@
 use super::*;
 use anser_model::Level;
 use anser_model::operation::{COMMANDS_MAX, Comparison, KeyCommand};
+use anser_proto::objection::Objection;
 
 #[test]
 fn equal_replicas_send_digests_and_the_state_leaves_after_the_local_sync() {
@@ -252,7 +253,7 @@ fn invalid_updates_are_refused_before_any_replica_is_asked() {
     );
     for command in [INCREMENT, GET] {
         let too_many = refusal(&|it| it.request.commands = vec![command.clone(); COMMANDS_MAX + 1]);
-        assert!(matches!(too_many, Failure::BadContext(_)));
+        assert_eq!(too_many, Failure::Declined(Objection::TooManyCommands));
     }
     assert!(matches!(refusal(&|it| it.read_level = Some(Level::Count(4))), Failure::UnmeetableLevel { .. }));
 }

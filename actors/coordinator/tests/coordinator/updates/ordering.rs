@@ -9,7 +9,7 @@ const PATIENCE_US: u64 = 100_000;
 
 /// Node 3 is the executor, although a read would prefer node 2.
 fn store() -> Store {
-    Store::with_executors("default", 3, [3, 2, 1]).upgraded()
+    Store::with_executors("default", 3, [3, 2, 1])
 }
 
 fn start_set(store: &mut Store) -> Vec<Envelope> {

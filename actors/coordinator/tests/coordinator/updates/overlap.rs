@@ -33,7 +33,7 @@ fn receive(store: &mut Store, read: EarlyRead) -> Vec<Envelope> {
 #[test]
 fn update_is_forwarded_with_its_read_whichever_answer_comes_first() {
     for is_probe_first in [true, false] {
-        let mut store = three_sites().upgraded();
+        let mut store = three_sites();
         store.write_to(&[1, 2, 3], INCREMENT, 0);
         let mut reads = store.start(INCREMENT);
         let probe = reads.remove(0);
@@ -52,7 +52,7 @@ fn update_is_forwarded_with_its_read_whichever_answer_comes_first() {
 
 #[test]
 fn slow_read_delays_the_update_by_a_quarter_of_the_probe() {
-    let mut store = three_sites().upgraded();
+    let mut store = three_sites();
     let sent = store.start(INCREMENT);
     store.rig.pass(80_000);
     answer_probe(&mut store, &sent[0]);
@@ -61,13 +61,9 @@ fn slow_read_delays_the_update_by_a_quarter_of_the_probe() {
 }
 
 #[test]
-fn only_a_read_across_the_wan_overlaps_and_only_after_the_upgrade() {
-    let one_site = Store::with_executors("default", 3, [2, 1, 3]).upgraded();
-    let table = [
-        (three_sites(), Level::Quorum),
-        (three_sites().upgraded(), Level::Count(1)),
-        (one_site, Level::Quorum),
-    ];
+fn only_a_read_across_the_wan_overlaps() {
+    let one_site = Store::with_executors("default", 3, [2, 1, 3]);
+    let table = [(three_sites(), Level::Count(1)), (one_site, Level::Quorum)];
     for (mut store, level) in table {
         let request = ExecuteRequest { read_level: Some(level), ..store.request(vec![INCREMENT]) };
         assert_eq!(labels(&store.send(request)), [(2, "probe")]);

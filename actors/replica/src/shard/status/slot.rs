@@ -1,7 +1,6 @@
 //! The formats of the status slot: a format byte, followed by postcard.
 //!
-//! Invariant: a slot has the oldest format that can hold it, so that older releases can read it for as long
-//! as they may open the directory.
+//! A slot is written in the oldest format that can hold it, which is also the shortest.
 
 use super::holes::StoredHoles;
 use super::sole_replicas::StoredTrees;
@@ -15,9 +14,9 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The newest format. It is written only while there are holes, which need protocol version 5.
+/// The newest format. It is written only while there are holes.
 const FORMAT_WITH_HOLES: u8 = 4;
-/// Written only while there are writer IDs, which need protocol version 3.
+/// Written only while there are writer IDs.
 const FORMAT_WITH_WRITERS: u8 = 3;
 /// The format of protocol version 2.
 const FORMAT_FENCED: u8 = 2;

@@ -50,7 +50,8 @@ fn a_new_node_lacks_a_fence_only_until_it_has_learned_one() {
 fn the_slot_matches_its_golden_bytes_and_round_trips() {
     let mut status = ReplicaStatus::intact();
     status.bind_directory(OWN, FORMER, partitions(&[3, 300]));
-    status.lose_group(1, partitions(&[17]));
+    status.lose(PartitionId(17));
+    status.discarded.insert(1);
     let slot = status.begin_save();
     let content = [&[1][..], &[2; 16], &[3, 3, 17, 0xac, 2, 1, 1]].concat();
     assert_eq!(slot, [&[2][..], &content, &[0, 0]].concat(), "the fence is unknown");
@@ -62,9 +63,9 @@ fn the_slot_matches_its_golden_bytes_and_round_trips() {
     assert_eq!(slot, [&[2][..], &content, &[1, 0xac, 2, 5, 0]].concat());
     (0..3).for_each(|_| _ = status.saved());
     assert!(status.durable_fence().is_some());
-    let mut restored = ReplicaStatus::decode(Some(&slot)).unwrap();
-    assert_eq!((lost(&restored), restored.begin_wipes()), (vec![3, 17, 300], vec![1]));
-    assert!(restored.begin_wipes().is_empty(), "a wipe starts only once");
+    let restored = ReplicaStatus::decode(Some(&slot)).unwrap();
+    assert_eq!(lost(&restored), [3, 17, 300]);
+    assert_eq!(restored.discarded, BTreeSet::from([1]));
     assert_eq!(restored.fence(), Some(Fence { gc_generation: GcGeneration(300), floor: Hlc(5) }));
     assert!(restored.durable_fence().is_some());
     for bad in [&b""[..], b"\x03\x00\x00\x00", b"\x01\x00\x00", b"\x01\x00\x00\x00\x00"] {
@@ -104,9 +105,9 @@ fn the_save_that_records_a_loss_discards_the_writer_ids() {
         assert!(status.is_save_due());
         writers(&ReplicaStatus::decode(Some(&status.begin_save())).unwrap())
     };
-    let mut corrupt = with_writers();
-    corrupt.lose_group(0, partitions(&[2, 3]));
-    assert_eq!(saved(corrupt), [None, Some(u64::MAX)]);
+    let mut partly_lost = with_writers();
+    partly_lost.lose(PartitionId(3));
+    assert_eq!(saved(partly_lost), [None, Some(u64::MAX)]);
     let mut replaced = with_writers();
     replaced.bind_directory(OWN, FORMER, partitions(&[3]));
     assert_eq!(saved(replaced), [None, None], "hints have writer IDs too");
@@ -159,31 +160,13 @@ fn a_loss_overrides_a_rebuild_that_is_being_saved() {
     assert!(status.is_save_due());
     status.begin_save();
     assert!(!status.is_save_due());
-    status.lose_group(0, partitions(&[0]));
+    status.lose(PartitionId(0));
     let slot = status.begin_save();
     status.finish_rebuild(PartitionId(1));
     assert!(!status.saved());
-    assert_eq!((lost(&status), status.begin_wipes()), (vec![0, 1], vec![]), "the loss is not durable yet");
     status.saved();
-    assert_eq!((status.begin_wipes(), lost(&status)), (vec![0], vec![0, 1]));
+    assert_eq!(lost(&status), [0, 1]);
     assert_eq!(lost(&ReplicaStatus::decode(Some(&slot)).unwrap()), [0, 1]);
-}
-
-#[test]
-fn a_group_is_wiped_between_two_saves() {
-    let mut status = ReplicaStatus::intact();
-    status.lose_group(4, partitions(&[64]));
-    assert!(status.is_discarded(4) && status.begin_wipes().is_empty());
-    status.begin_save();
-    status.saved();
-    assert_eq!(status.begin_wipes(), [4]);
-    assert!(status.is_discarded(4) && status.is_wiping());
-    status.wiped(4);
-    assert!(!status.is_discarded(4) && status.is_wiping(), "a crash now would wipe newly flushed SSTables");
-    status.begin_save();
-    status.saved();
-    assert!(!status.is_wiping());
-    assert_eq!(lost(&status), [64]);
 }
 
 #[test]

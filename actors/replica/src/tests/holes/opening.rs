@@ -15,7 +15,7 @@ fn a_corrupt_block_costs_only_its_keys() {
     assert!((2..=5).contains(&in_block.len()));
     assert_eq!(node.sstables(), sstables, "nothing is wiped");
     let summary = node.bench.summary.clone();
-    assert_eq!((summary.serving, summary.joining.len(), summary.losses.len()), (8, 0, 0));
+    assert_eq!((summary.serving, summary.joining.len()), (8, 0));
     assert!(summary.hole_partitions.contains(&node.partition("k0")));
     node.heal();
     node.assert_healed();
@@ -34,7 +34,7 @@ fn a_corrupt_value_costs_only_its_key() {
     let mut sibling = KeyState::default();
     sibling.mint(actor(3, 5), 1, &write(999, "sibling", Supersedes::Nothing)).unwrap();
     node.put_locally(&lost, &sibling);
-    let (state, _) = node.bench.replica.remembered(&node.stored_key(&lost)).unwrap();
+    let (state, _) = node.bench.replica.shard.engine.remembered(&node.stored_key(&lost)).unwrap();
     assert_eq!(state, sibling.encode());
     node.peers.get_mut(&lost).unwrap().merge(&sibling);
     node.heal();

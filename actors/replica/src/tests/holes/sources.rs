@@ -118,7 +118,7 @@ fn a_rebuild_merges_what_a_source_has_outside_its_hole_but_waits_for_the_rest() 
     bench.answer(&second, page(Vec::new(), false));
     let retry = next_for_node_two(&mut bench, partition);
     assert_eq!((cursor(&retry), &bench.summary.joining), (None, &BTreeSet::from([partition])));
-    assert!(bench.replica.remembered(&StoreKey::of(&ring(), KEYSPACE, &key("k"))).is_some());
+    assert!(bench.replica.shard.engine.remembered(&StoreKey::of(&ring(), KEYSPACE, &key("k"))).is_some());
 
     bench.answer(&retry, partial(Vec::new(), Some(entry.place)));
     let retry = next_for_node_two(&mut bench, partition);

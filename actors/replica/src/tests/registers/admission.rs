@@ -40,7 +40,6 @@ fn a_vote_that_waited_for_a_block_is_refused_if_the_replica_is_lost_meanwhile() 
     let mut bench = Bench::with_ring(flushing_config(), FakeDisk::default(), linearizable(ring()));
     bench.vote(prepare(ballot(9)));
     bench.run_until_idle();
-    crate::tests::corruption::verify_peers(&mut bench);
     bench.disk.bad_blocks = true;
     assert_eq!(bench.call(prepare(ballot(5))), refused(Refusal::Lost));
 }

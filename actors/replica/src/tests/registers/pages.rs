@@ -1,4 +1,4 @@
-//! Paged collections: the capability, page faults, and admission while disk space is low.
+//! Paged collections: page faults, and admission while disk space is low.
 
 use super::*;
 use crate::tests::listings::{all_of, list};
@@ -14,11 +14,13 @@ fn push(seq: u64) -> Request {
 #[test]
 fn collection_is_paged_popped_and_flushed_while_disk_space_is_low() {
     let mut bench = empty();
-    assert_eq!(bench.take_over(push(1)).backing(), None);
-    bench.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::FOUR)));
+    // An older release has stored the list without pages.
+    let unpaged = proposal(ballot(1), push(1));
+    assert_eq!(unpaged.backing(), None);
+    bench.vote(accept(&unpaged));
     bench.set_space(SpaceLevel::Low);
     let pop = |seq, count| request(seq, Command::List(ListCommand::Pop { from: End::Front, count }));
-    let frozen = bench.proposed(propose(pop(2, 0), None)).0.backing().unwrap().frozen.clone().unwrap();
+    let frozen = bench.take_over(pop(2, 0)).backing().unwrap().frozen.clone().unwrap();
     let mut pages = Pages::default();
     let FlushStep::Write(built) = Flush::new(None, &frozen).advance(&pages) else { panic!("no pages") };
     let tree = built.last().map(Page::reference);

@@ -10,7 +10,6 @@ use anser_machine::{CompactionInputs, PinEnd};
 use anser_model::pages::{FlushId, PageId, PageKeys};
 use anser_model::ring::Keyspace;
 use anser_model::{KeyspaceName, PartitionId};
-use anser_proto::Version;
 use anser_proto::pin::{HOLD_US_MAX, Held, PinAction, PinObstacle, PinReply, PinRequest, PinToken};
 use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
 use anser_storage::StoreKey;
@@ -42,9 +41,7 @@ fn next_version(ring: &Record) -> Record {
 fn started(config: ReplicaConfig) -> Bench {
     let mut disk = FakeDisk::default();
     disk.store = Some(RefCell::default().into());
-    let mut bench = Bench::with_ring(config, disk, two_keyspaces());
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::FIVE)));
-    bench
+    Bench::with_ring(config, disk, two_keyspaces())
 }
 
 /// A register of about 1 kB. A higher number supersedes a lower one.

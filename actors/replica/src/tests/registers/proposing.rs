@@ -96,16 +96,16 @@ fn a_new_epoch_ends_ownership() {
 /// The rebuild may have read a peer just before that peer voted.
 #[test]
 fn a_quorum_is_not_confirmed_after_the_proposer_has_lost_its_replica() {
-    let mut bench = empty();
+    let mut bench = with_an_sstable();
     let confirm = RegisterAction::Confirm { owner: bench.take_over(put(1, "a")).promised().owner };
     assert_eq!(bench.send(confirm.clone()), [reply(RegisterReply::Confirmed)]);
     bench.send(propose(put(2, "b"), None));
     assert_eq!(
-        bench.lose_group(),
+        bodies(bench.own(group_corrupt())),
         [refused(Refusal::Crashed)],
         "the outcome of the unsynced batch is unknown"
     );
-    assert_eq!(bench.send(confirm.clone()), [refused(Refusal::Lost)]);
+    assert_eq!(bench.send(confirm.clone()), [reply(RegisterReply::OwnerChanged)]);
     bench.run_until_idle();
     answer_with_empty_pages(&mut bench, |_| false);
     assert_eq!(bench.send(confirm), [reply(RegisterReply::OwnerChanged)]);

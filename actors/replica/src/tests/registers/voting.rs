@@ -30,7 +30,7 @@ fn a_vote_whose_sync_fails_or_whose_replica_is_lost_is_never_sent() {
         (group_corrupt(), Refusal::Crashed),
     ];
     for (failure, refusal) in failures {
-        let mut bench = empty();
+        let mut bench = with_an_sstable();
         assert_eq!(bench.send_as(remote(), prepare(ballot(5))), []);
         assert_eq!(bodies(bench.own(failure)), [refused(refusal)]);
         assert_eq!(bench.sync(), []);

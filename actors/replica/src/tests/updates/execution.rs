@@ -122,6 +122,8 @@ fn an_executed_batch_is_never_refused_as_having_no_effect() {
         (Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)), Refusal::Crashed),
     ] {
         let mut bench = empty();
+        bench.store("other", &foreign(1, "v"));
+        bench.flush();
         assert_eq!(bench.submit(bench.batch("k", &[add(&["a"])])), []);
         assert_eq!(refusal(&bench.step(failure)), Some(expected));
     }

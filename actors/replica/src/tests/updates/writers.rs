@@ -57,13 +57,14 @@ fn puts_and_replicated_cells_need_no_id() {
 }
 
 #[test]
-fn corruption_discards_the_id_before_the_wipe() {
+fn corruption_discards_the_id_first() {
     let mut bench = empty();
     bench.update("k", &[add(&["a"])]);
+    bench.flush();
     bench.own(group_corrupt());
     assert_discards_first(&bench, "k");
     let answers = bench.submit(bench.batch("k", &[add(&["b"])]));
-    assert_eq!(answers[0].1, refused(Refusal::NotServing), "a lost replica executes nothing");
+    assert_eq!(answers[0].1, refused(Refusal::NotServing), "a hole executes nothing");
 }
 
 #[test]

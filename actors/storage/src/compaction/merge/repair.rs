@@ -17,7 +17,7 @@ use crate::store_key::{StoreKey, bounds_of};
 use crate::table::Stored;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DamagedPart, DamagedTable, Feedback, Repair, StoredTable, TableId, TableIndexes};
+use anser_machine::{DamagedPart, DamagedTable, Feedback, Repair, StoredTable, TableId};
 use anser_model::KeyspaceId;
 use anser_model::merkle::{Delta, HashSum, TreeId};
 use anser_model::ring::KeyPosition;
@@ -116,7 +116,6 @@ impl Compaction {
             may_lack: newest,
             replaced: replaced.map(|entry| TableId(entry.id)).into_iter().collect(),
             obsoletes: replaced.map_or(0, |entry| entry.obsoletes),
-            indexes: inputs.indexes().max(TableIndexes::Expiry),
             repairing: Some(repairing),
             ..Compaction::new(manifest, like, inputs, deltas)
         })

@@ -2,6 +2,11 @@
 
 use super::*;
 
+/// Keeps all states in the SSTables.
+const INLINE: Separation = Separation { inline_bytes_max: usize::MAX, table_bytes_min: 0 };
+/// A cache beside which the indexes are small, so that no SSTable is sparse.
+const DENSE_CACHE_BYTES: usize = 200_000;
+
 /// Runs a batch to completion, and returns its states and the number of fetches. Calls `meanwhile` with the
 /// fetch count before delivering each range.
 pub(super) fn batch(
@@ -130,6 +135,7 @@ fn page_waits_for_read_ahead_without_requesting_it_again() {
 fn scan_of_large_states_holds_few_blocks() {
     let limits = Limits { memtable_bytes: 12_000_000, frozen_max: 2, cache_bytes: 0 };
     let mut model = Model::new(limits);
+    model.engine.separate_values(INLINE);
     (0..40).for_each(|number| model.insert(number * 3, 300_000));
     model.flush();
     let mut scan = Scan::new(PartitionId(0), None, 1000, 128 << 10);
@@ -169,7 +175,7 @@ fn partly_cached_page_fetches_only_the_rest() {
 
 #[test]
 fn small_sstable_contributes_few_blocks_to_a_page() {
-    let mut model = flushed_model(300, 0);
+    let mut model = flushed_model(300, DENSE_CACHE_BYTES);
     // Newer states of a few keys, in a separate SSTable.
     (0..3).for_each(|number| model.insert(number * 3, 10));
     model.insert(1, 300_000);
@@ -182,7 +188,7 @@ fn small_sstable_contributes_few_blocks_to_a_page() {
 
 #[test]
 fn obsolete_entries_make_fetches_grow() {
-    let mut model = flushed_model(300, 0);
+    let mut model = flushed_model(300, DENSE_CACHE_BYTES);
     // Overwrite every key with a small state, so that one page spans the entire older SSTable.
     (0..300).for_each(|number| model.insert(number * 3, 1));
     model.insert(1, 300_000);
@@ -215,6 +221,7 @@ fn long_range_is_split_in_two_and_a_short_one_is_not() {
 fn fetch_stops_at_its_byte_limit() {
     let limits = Limits { memtable_bytes: 900_000, frozen_max: 2, cache_bytes: 0 };
     let mut model = Model::new(limits);
+    model.engine.separate_values(INLINE);
     (0..30).for_each(|number| model.insert(number * 3, 40_000));
     model.flush();
     let mut scan = Scan::new(PartitionId(0), None, 1000, 600_000);

@@ -58,13 +58,8 @@ enum Change {
         skip: usize,
         count: usize,
     },
-    /// Wipe a corrupt group, with concurrent writes.
-    Lose {
-        group: u16,
-        keys: u16,
-        /// Crash after this many stages of the wipe.
-        crash: Option<u8>,
-    },
+    /// Restart, and complete the wipe of a group.
+    Wipe(u16),
     Crash,
 }
 
@@ -75,8 +70,7 @@ fn change() -> impl Strategy<Value = Change> {
         3 => Just(Change::Flush),
         3 => (0..3_u16, 0..3_usize, 1..6_usize)
             .prop_map(|(group, skip, count)| Change::Compaction { group, skip, count }),
-        2 => (0..3_u16, 0..12_u16, prop::option::of(0..3_u8))
-            .prop_map(|(group, keys, crash)| Change::Lose { group, keys, crash }),
+        2 => (0..3_u16).prop_map(Change::Wipe),
         2 => Just(Change::Crash),
     ]
 }
@@ -87,14 +81,12 @@ struct Driver {
     store: Store,
     frozen: Vec<(Arc<FrozenMemtable>, Lsn)>,
     limits: Limits,
-    /// Whether a group is being wiped, which suspends freezing.
-    losing: bool,
 }
 
 impl Driver {
     fn write(&mut self, number: u16, length: usize) {
-        if self.engine.is_full() && !self.losing {
-            self.flush(None);
+        if self.engine.is_full() {
+            self.flush();
         }
         let lsn = Lsn(self.store.log.len() as u64 + 1);
         let key = key(number);
@@ -108,19 +100,16 @@ impl Driver {
     }
 
     fn freeze(&mut self) {
-        if !self.losing {
-            self.frozen.extend(self.engine.freeze());
-        }
+        self.frozen.extend(self.engine.freeze());
     }
 
-    /// Flushes the oldest frozen memtable, ignoring the SSTables of the group being wiped, if any.
-    fn flush(&mut self, wiped: Option<u16>) {
+    /// Flushes the oldest frozen memtable.
+    fn flush(&mut self) {
         if self.frozen.is_empty() {
             return;
         }
         let (frozen, through) = self.frozen.remove(0);
-        let mut tables = self.store.flush(&frozen, through);
-        tables.retain(|table| Some(table.group) != wiped);
+        let tables = self.store.flush(&frozen, through);
         self.engine.flushed(tables, through).unwrap();
         self.freeze();
     }
@@ -131,14 +120,11 @@ impl Driver {
         }
     }
 
-    /// Crashes and recovers, optionally with a group that is known to be corrupt.
-    fn crash(&mut self, wiped: Option<u16>) {
+    /// Crashes and recovers.
+    fn crash(&mut self) {
         let mut engine = Engine::new(self.limits);
         let tables = recovery::tables_of(&self.store.trees, &self.store.manifest, 0).unwrap().tables;
         engine.recovered_tables(tables).unwrap();
-        if let Some(group) = wiped {
-            engine.drop_group(group);
-        }
         let through = self.store.manifest.flushed(0);
         let rest: Vec<LogRecord> =
             self.store.log.iter().filter(|record| record.lsn > through).cloned().collect();
@@ -152,32 +138,7 @@ impl Driver {
         for table in self.store.manifest.wipe(0, group) {
             self.store.trees.drop_tree(TreeName::Table(table)).unwrap();
         }
-    }
-
-    fn lose(&mut self, group: u16, keys: u16, crash: Option<u8>) {
-        self.losing = true;
-        self.engine.drop_group(group);
-        check(&mut self.engine, &self.store, &"the loss");
-        // These keys belong to this group and to others.
-        (0..keys).for_each(|number| self.write(number * 4 + group, usize::from(keys)));
-        // Flushes requested earlier complete, and their SSTables are wiped too.
-        if crash != Some(0) {
-            while !self.frozen.is_empty() {
-                self.flush(Some(group));
-            }
-            check(&mut self.engine, &self.store, &"the last flush before the wipe");
-        }
-        if crash.is_some_and(|stages| stages < 2) {
-            self.crash(Some(group));
-            check(&mut self.engine, &self.store, &"a crash before the wipe");
-        }
-        self.wipe(group);
-        (0..keys).for_each(|number| self.write(number * 5 + group, usize::from(keys) + 1));
-        self.losing = false;
-        self.freeze();
-        if crash == Some(2) {
-            self.crash(None);
-        }
+        self.crash();
     }
 
     fn change(&mut self, change: Change) {
@@ -185,10 +146,10 @@ impl Driver {
             Change::Write { from, keys, length } => {
                 (from..from + keys).for_each(|number| self.write(number, length));
             }
-            Change::Flush => self.flush(None),
+            Change::Flush => self.flush(),
             Change::Compaction { group, skip, count } => self.merge(group, skip, count),
-            Change::Lose { group, keys, crash } => self.lose(group, keys, crash),
-            Change::Crash => self.crash(None),
+            Change::Wipe(group) => self.wipe(group),
+            Change::Crash => self.crash(),
         }
         check(&mut self.engine, &self.store, &change);
     }
@@ -196,7 +157,7 @@ impl Driver {
 
 fn driver(limits: Limits) -> Driver {
     let engine = Engine::new(limits);
-    Driver { engine, store: Store::default(), frozen: Vec::new(), limits, losing: false }
+    Driver { engine, store: Store::default(), frozen: Vec::new(), limits }
 }
 
 proptest! {
@@ -221,7 +182,7 @@ fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
     let write = |driver: &mut Driver, keys: std::ops::Range<u16>| {
         keys.for_each(|number| driver.write(number * 3, 10));
         while !driver.frozen.is_empty() {
-            driver.flush(None);
+            driver.flush();
         }
         check(&mut driver.engine, &driver.store, &"a write");
     };
@@ -232,7 +193,7 @@ fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
     assert!(driver.engine.tables().iter().any(|table| table.coarse));
     assert_eq!(driver.engine.trees.keys_max(id), Some(i64::MAX), "no retry until the SSTables change");
     assert!(driver.engine.tree_bytes() > size_of::<HashSum>() * 17, "finer deltas are retained");
-    driver.crash(None);
+    driver.crash();
     assert_eq!(depth(&driver), 0);
     let tables = driver.store.manifest.tables.len();
     driver.merge(0, 0, tables - 1);
@@ -250,7 +211,7 @@ fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
     assert!(driver.engine.tables().iter().all(|table| !table.coarse));
     let tree_bytes = driver.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().bytes();
     assert_eq!(driver.engine.tree_bytes(), tree_bytes, "no delta is retained");
-    driver.crash(None);
+    driver.crash();
     assert_eq!(depth(&driver), 1);
     check(&mut driver.engine, &driver.store, &"a crash");
 }
@@ -261,7 +222,7 @@ fn merge_without_the_pruned_keys_does_not_deepen_trees() {
     let write = |driver: &mut Driver, keys: std::ops::Range<u16>| {
         keys.for_each(|number| driver.write(number * 3, 10));
         driver.frozen.extend(driver.engine.freeze_early());
-        driver.flush(None);
+        driver.flush();
     };
     write(&mut driver, 0..60);
     write(&mut driver, 60..100);
@@ -269,12 +230,12 @@ fn merge_without_the_pruned_keys_does_not_deepen_trees() {
     driver.merge(0, 2, 1);
     check(&mut driver.engine, &driver.store, &"pruning the oldest");
     driver.merge(0, 1, 2);
-    driver.crash(None);
+    driver.crash();
     check(&mut driver.engine, &driver.store, &"a merge without the superseding SSTable");
     let depth = |driver: &Driver| driver.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
     assert_eq!(depth(&driver), 0);
     driver.merge(0, 0, 2);
-    driver.crash(None);
+    driver.crash();
     check(&mut driver.engine, &driver.store, &"a full compaction");
     assert_eq!(depth(&driver), 1);
 }

@@ -25,10 +25,8 @@ fn flush(engine: &mut Engine, store: &mut TableStore, run: u32) -> StoredTable {
 }
 
 /// An engine whose indexes are large after one flush.
-fn engine_with(indexes: TableIndexes) -> Engine {
-    let mut engine = Engine::new(Limits { cache_bytes: 16 << 10, ..Limits::default() });
-    engine.enable_indexes(indexes);
-    engine
+fn small_engine() -> Engine {
+    Engine::new(Limits { cache_bytes: 16 << 10, ..Limits::default() })
 }
 
 fn open(stored: &StoredTable) -> Table {
@@ -37,10 +35,10 @@ fn open(stored: &StoredTable) -> Table {
 
 #[test]
 fn sstables_are_sparse_once_the_indexes_are_large_and_stay_so_in_merges() {
-    let mut engine = engine_with(TableIndexes::Expiry);
+    let mut engine = small_engine();
     let mut store = TableStore::default();
     let [dense, sparse] = [0, 1].map(|run| open(&flush(&mut engine, &mut store, run)));
-    assert_eq!((dense.indexes(), sparse.indexes()), (TableIndexes::Expiry, TableIndexes::Sparse));
+    assert_eq!((dense.indexes(), sparse.indexes()), (TableIndexes::Dense, TableIndexes::Sparse));
     assert_eq!((dense.block_count(), sparse.block_count()), (200, 40));
     assert!(sparse.index_bytes() < 3 * KEYS as usize, "{} bytes", sparse.index_bytes());
 
@@ -50,19 +48,12 @@ fn sstables_are_sparse_once_the_indexes_are_large_and_stay_so_in_merges() {
 }
 
 #[test]
-fn sstables_are_never_sparse_before_data_format_11() {
-    let mut engine = engine_with(TableIndexes::Tombstones);
-    let mut store = TableStore::default();
-    let blocks = [0, 1].map(|run| open(&flush(&mut engine, &mut store, run)).block_count());
-    assert_eq!(blocks, [200, 200]);
-}
-
-#[test]
 fn fetch_names_the_chunks_of_a_sparse_block() {
-    let mut engine = engine_with(TableIndexes::Sparse);
+    let mut engine = small_engine();
     let mut store = TableStore::default();
     flush(&mut engine, &mut store, 0);
-    for number in 0..KEYS {
+    flush(&mut engine, &mut store, 1);
+    for number in KEYS..2 * KEYS {
         let Lookup::Fetch(search) = engine.lookup(&key(number), &mut Outbox::new()) else { panic!() };
         let DiskRequest::Fetch { table, block, chunks: 4, .. } = search.request(Ticket(0)) else { panic!() };
         let content = recovery::read_block(&store.trees, table, block).unwrap();

@@ -52,8 +52,7 @@ fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> FrozenMemtable {
         let replaces = if replaces { Superseded::of(&state, fingerprint) } else { Superseded::NOTHING };
         MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces }
     };
-    let entries = keys.map(|number| (key(number).memtable_key().clone(), stored(number)));
-    FrozenMemtable { indexes: anser_machine::TableIndexes::Tombstones, ..entries.collect() }
+    keys.map(|number| (key(number).memtable_key().clone(), stored(number))).collect()
 }
 
 /// A store with two SSTables of shard 0, two log segments, an inline slot and a slot in pieces.
@@ -165,8 +164,7 @@ fn registers_without_a_value_survive_a_full_compaction_and_pass_the_check() {
         let fingerprint = fingerprint_of(key(number).as_bytes(), &state).unwrap();
         entries.push((key(number).as_bytes().clone(), state.clone()));
         let entry = MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces: Superseded::NOTHING };
-        let frozen = [(key(number).memtable_key().clone(), entry)].into_iter().collect();
-        let frozen = FrozenMemtable { indexes: anser_machine::TableIndexes::Expiry, ..frozen };
+        let frozen: FrozenMemtable = [(key(number).memtable_key().clone(), entry)].into_iter().collect();
         let written = install::write_frozen(&trees, &mut || TableId(number.into()), 0, &frozen).unwrap();
         manifest.install(0, written.into_iter().map(|(entry, _)| entry), Lsn(1));
     }
@@ -320,17 +318,19 @@ fn inconsistent_sstable_is_reported() {
     assert!(errors[0].1.contains("has only 2 shards"), "{errors:?}");
 }
 
-/// Checks a store after changing an SSTable's metadata and recomputing its checksum.
+/// Checks a store after changing an SSTable's metadata, in version 3, and recomputing its checksum.
 fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Location, String)> {
     tampered(|chunks, entry| {
         let get =
             |number: u32| Ok::<_, chunk::BadChunk>(chunks.get(number as usize).cloned().map(Bytes::from));
         let (meta, _) = chunk::join(TableId(1), entry.meta_at, get).unwrap();
+        let meta = table::Table::old_metadata(&meta, 3);
         let mut meta = meta[..meta.len() - 4].to_vec();
         change(&mut meta);
         crate::checksum::put_checksum(&mut meta);
         chunks.truncate(entry.meta_at as usize);
         chunks.extend(chunk::cut(TableId(1), entry.meta_at, &meta));
+        entry.bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();
     })
 }
 

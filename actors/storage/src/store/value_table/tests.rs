@@ -8,6 +8,7 @@ use crate::store::memory::Memory;
 use crate::store::{
     Manifest, StoreError, TableEntry, TreeName, TreeStore, install, recovery, value_tables_of,
 };
+use crate::table::Table;
 use crate::{Batch, BatchStep, Engine, Limits, Lookup, Scan, ScanStep, Search, StoreKey};
 use anser_machine::{CompactionInputs, DiskRequest, Lsn, Outbox, Separation, Superseded, TableId, Ticket};
 use anser_model::{Key, KeyspaceId, PartitionId};
@@ -381,6 +382,8 @@ fn flush_with_a_value_table_matches_golden_bytes() {
     fixture.flush();
     let row = |id| fixture.store.trees.get(TreeName::Table(TableId(id)), &[0; 4]).unwrap().unwrap();
     let meta = recovery::meta_of(&fixture.store.trees, &fixture.store.manifest.tables[0]).unwrap();
+    let meta = Table::old_metadata(&meta, 4);
+    assert!(Table::open(TableId(1), meta.clone()).unwrap().references().includes(TableId(0)));
     let block = recovery::read_block(&fixture.store.trees, TableId(1), 0).unwrap();
     let found = format!("value_table_row {:x}\nsstable_block {block:x}\nsstable_metadata {meta:x}\n", row(0));
     assert_eq!(found, include_str!("golden.txt"));

@@ -3,7 +3,6 @@
 use crate::ClientArgs;
 use crate::access::operator_name;
 use crate::failure::Failure;
-use crate::output::name_of;
 use crate::ring_error::explain;
 use anser_client::Client;
 use anser_client::access::AccessList;
@@ -18,19 +17,5 @@ pub(super) async fn fetch(args: &ClientArgs) -> Result<AccessList, Failure> {
 }
 
 async fn fetch_as_operator(client: &Client) -> Result<AccessList, Failure> {
-    let list = explain(client, client.access().await).await?.list;
-    if list.is_empty() {
-        return Ok(list);
-    }
-    // Until the upgrade is complete, the operator may go back to a release that cannot read the rules.
-    let old = explain(client, client.members_without_access_backup().await).await?;
-    if old.is_empty() {
-        return Ok(list);
-    }
-    let cluster = client.cluster().await?;
-    let names: Vec<String> = old.iter().map(|node| name_of(&cluster, node)).collect();
-    Err(Failure::usage(format!(
-        "that needs release 0.4.0 or later on every member; upgrade or start {}",
-        names.join(", ")
-    )))
+    Ok(explain(client, client.access().await).await?.list)
 }

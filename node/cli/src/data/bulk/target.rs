@@ -2,7 +2,7 @@
 
 use super::row::Content;
 use crate::data::collections;
-use crate::data::preflight::{definitions, no_keyspace, require_current_release};
+use crate::data::preflight::{definitions, no_keyspace};
 use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
 use anser_client::{Client, Error, ErrorKind, Key, KeyspaceHandle, KeyspaceName, Revision, StoredValue};
@@ -31,7 +31,7 @@ pub(in crate::data) struct Target {
 /// How a keyspace stores keys.
 pub(in crate::data) enum Model {
     Known(KeyModel),
-    /// Looked up for the first key that is replaced. Plain values need neither it nor a current release.
+    /// Looked up for the first key that is replaced. Plain values do not need it.
     OnDemand {
         client: Client,
         timeout: Duration,
@@ -64,9 +64,8 @@ impl Model {
         Model::OnDemand { client: client.clone(), timeout, found: OnceCell::new() }
     }
 
-    /// Checks that every member supports the writes that replace a key, and finds a keyspace's model.
+    /// Finds a keyspace's model.
     pub async fn look_up(client: &Client, name: &KeyspaceName) -> Result<KeyModel, Failure> {
-        require_current_release(client).await?;
         let definition = definitions(client).await?.into_iter().find(|known| known.name == *name);
         Ok(KeyModel::of(&definition.ok_or_else(|| no_keyspace(name))?))
     }
@@ -87,7 +86,8 @@ impl Target {
             Model::Known(model) => Ok(*model),
             Model::OnDemand { client, timeout, found } => {
                 let lookup = found.get_or_try_init(|| Model::look_up(client, &self.name));
-                let late = "the members' releases could not be checked in time; nothing was written; try again later";
+                let late =
+                    "the keyspace could not be looked up in time; nothing was written; try again later";
                 let model = tokio::time::timeout(*timeout, lookup).await;
                 model.map_err(|_| Failure::new(FailureKind::Unavailable, late))?.copied()
             }

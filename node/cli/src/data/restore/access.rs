@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::output;
 use crate::ring_error::explain;
 use anser_client::access::{Access, AccessList, CertificateName, Rights};
-use anser_client::{Client, KeyspaceName, RingError};
+use anser_client::{Client, KeyspaceName};
 use serde_json::{Value, json};
 
 /// What became of the saved rules.
@@ -62,12 +62,7 @@ pub(super) async fn restore(
     };
     let rules = saved.iter().filter(|(name, rights)| obstacle(name, rights).is_none());
     let rules: Vec<_> = rules.map(|(name, rights)| (name.clone(), rights.clone())).collect();
-    let Access { list, unconfirmed, .. } = match client.restore_access(&rules).await {
-        Err(RingError::OldMembers(_)) => {
-            return Ok(AccessReport::skipped(saved, "that needs release 0.4.0 or later on every member"));
-        }
-        result => explain(client, result).await?,
-    };
+    let Access { list, unconfirmed, .. } = explain(client, client.restore_access(&rules).await).await?;
     warn_unconfirmed(&unconfirmed);
     let keyspaces = preflight::definitions(client).await?;
     let exists = |name: &KeyspaceName| keyspaces.iter().any(|keyspace| keyspace.name == *name);

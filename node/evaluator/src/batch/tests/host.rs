@@ -8,8 +8,8 @@ use anser_model::operation::{
 use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
 use anser_model::state::register::{self, Paging, Proposer, Register, Request, Verdict};
 use anser_model::{Hlc, Key, RequestId};
+use anser_proto::Tick;
 use anser_proto::transaction::{self, Driver, Part, PartError};
-use anser_proto::{Tick, Version};
 use anser_resp::Frame;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -298,7 +298,7 @@ impl Host for Gateway {
     }
 
     fn begin(&self, began: Hlc) -> Driver<()> {
-        Driver::new(self.request_id(), began, usize::MAX, Version::NEWEST)
+        Driver::new(self.request_id(), began, usize::MAX)
     }
 
     fn classify(&self, (): &()) -> ErrorClass {

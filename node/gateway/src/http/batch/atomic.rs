@@ -75,7 +75,7 @@ impl Transaction<'_> {
             }
         }
         self.pace.check().map_err(Interruption::Failed)?;
-        locks.commit(Vec::new()).await.map_err(Interruption::Ended)
+        locks.commit().await.map_err(Interruption::Ended)
     }
 
     fn command(&self, operation: &Operation) -> (Key, Command) {

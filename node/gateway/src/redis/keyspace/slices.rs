@@ -40,7 +40,6 @@ pub(super) struct Slices {
     end: u32,
     keys: Vec<Bytes>,
     bytes: usize,
-    may_divide: bool,
 }
 
 impl Cursor {
@@ -58,9 +57,8 @@ impl Cursor {
 }
 
 impl Slices {
-    /// Unless `may_divide`, a group that exceeds a reply is an error.
-    pub fn new(start: Cursor, may_divide: bool) -> Slices {
-        Slices { start, end: SLICES, keys: Vec::new(), bytes: 0, may_divide }
+    pub fn new(start: Cursor) -> Slices {
+        Slices { start, end: SLICES, keys: Vec::new(), bytes: 0 }
     }
 
     /// Adds a key if its slice is selected, and gives up the last slices while there are too many keys.
@@ -72,7 +70,7 @@ impl Slices {
         self.keys.push(Bytes::copy_from_slice(key));
         self.bytes += key.len();
         while self.keys.len() > KEYS_MAX || self.bytes > BYTES_MAX {
-            if !self.may_divide || self.end == self.start.slice + 1 {
+            if self.end == self.start.slice + 1 {
                 return Err(too_wide(key));
             }
             self.end -= 1;
@@ -129,7 +127,7 @@ mod tests {
     #[test]
     fn slice_that_exceeds_a_reply_is_an_error_that_names_its_group() {
         let key = [&b"{big\r\n}"[..], &[b'k'; 16_000]].concat();
-        let mut slices = Slices::new(Cursor { offset: 0, slice: slice_of(&key) }, true);
+        let mut slices = Slices::new(Cursor { offset: 0, slice: slice_of(&key) });
         slices.end = slice_of(&key) + 2;
         let error = (0..2000).find_map(|_| slices.add(&key).err()).unwrap().to_string();
         assert!(error.starts_with(r"the group {big\r\n} has too many"), "{error}");

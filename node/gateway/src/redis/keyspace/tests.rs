@@ -5,10 +5,10 @@ use crate::auth::Caller;
 use crate::store::Store;
 use crate::store::fake::{self, reply};
 use anser_model::{Key, KeyspaceId};
+use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::range::{Boundary, RangeReply};
 use anser_proto::scan::{KeyContent, ScanReply, ScannedKey};
-use anser_proto::{Body, Version};
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -145,12 +145,6 @@ fn wide_group_does_not_stop_a_scan_that_deletes_its_keys() {
         let mut record = fake::record();
         record.grouped.insert(KeyspaceId(1));
         fake.join(record);
-        fake.version.set(Version::FOUR);
-        let at_group = format!("SCAN {}", (1_u64 << 32) + 7);
-        let Frame::Error(error) = command(store, caller, &at_group).await else { panic!() };
-        assert!(error.starts_with(b"ERR the group {wide} has too many"), "{error:?}");
-
-        fake.version.set(Version::NEWEST);
         let mut cursor = None;
         let mut found = Vec::new();
         while cursor.as_deref() != Some("0") {

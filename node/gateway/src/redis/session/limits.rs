@@ -14,13 +14,8 @@ pub(crate) struct Limits {
     pub(crate) request_commands_max: usize,
     /// A longer evaluation must not delay the other calls on its key.
     pub(crate) shared_run_max: Duration,
-    /// While a member runs release 0.4.0, a larger paged collection is not copied. Its commands run at its
-    /// replicas, in a transaction.
+    /// A script on a larger paged collection is not rehearsed on a copy if its client may lock keys.
     pub(crate) copied_bytes_max: usize,
-    /// After this many rounds of such commands, copying a collection of moderate size is cheaper.
-    pub(crate) rounds_before_copy: usize,
-    /// The number of such rounds in one run of a transaction.
-    pub(crate) rounds_max: usize,
 }
 
 impl Default for Limits {
@@ -32,8 +27,6 @@ impl Default for Limits {
             request_commands_max: COMMANDS_MAX,
             shared_run_max: Duration::from_millis(20),
             copied_bytes_max: 64 << 10,
-            rounds_before_copy: 8,
-            rounds_max: 1024,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `[redis] multi = "auto"`: commits a block as a transaction, unless it cannot be one.
 //!
-//! Invariant (I-170): only the block itself, its client's grant or the protocol version make it fall back to
-//! a commit per key. Contention and faults never do, since other clients then see half a block most often.
+//! Invariant (I-170): only the block itself or its client's grant make it fall back to a commit per key.
+//! Contention and faults never do, since other clients then see half a block most often.
 
 use super::commit;
 use super::failure::Failure;
@@ -15,7 +15,7 @@ use anser_evaluator::Step;
 use anser_model::Key;
 use anser_model::operation::Command;
 use anser_model::ring::Permission;
-use anser_proto::transaction::{COMMAND_BYTES_MAX, Limit};
+use anser_proto::transaction::{COMMAND_BYTES_MAX, Limit, check_keys};
 use anser_resp::Frame;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -101,7 +101,7 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     // A block that is late already has waited for its own connection, and not for locks.
     let is_in_time = Instant::now() < plan.start_by;
     loop {
-        let result = commit::across_keys(plan, None).await;
+        let result = commit::across_keys(plan).await;
         // A proposer reports a wait for a lock as overload, and the batch's peeks may have missed that lock.
         let has_waited = matches!(
             result,
@@ -121,13 +121,11 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
 fn known_fallback(session: &Session, outline: &Outline<'_>) -> Result<Option<Fallback>, StoreError> {
     let store = session.store();
     let key_bytes = outline.keys.iter().map(|key| key.as_bytes().len()).sum();
-    let has_too_many_keys = store.key_limits().check(outline.keys.len(), key_bytes).is_err();
+    let has_too_many_keys = check_keys(outline.keys.len(), key_bytes).is_err();
     let fallback = if store.permission(&session.caller()?, &session.keyspace()?.name)? == Permission::Read {
         Some(Fallback::ReadGrant)
     } else if outline.has_keyspace_command {
         Some(Fallback::Commands)
-    } else if !store.has_transactions() {
-        Some(Fallback::Upgrade)
     } else if has_too_many_keys || outline.written_bytes > COMMAND_BYTES_MAX {
         Some(Fallback::Size)
     } else {

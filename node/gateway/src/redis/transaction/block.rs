@@ -20,6 +20,7 @@ use crate::redis::session::{Session, Watched};
 use crate::store::StoreError;
 use anser_evaluator::{Refusal, Step};
 use anser_model::Key;
+use anser_proto::transaction::KEYS_MAX;
 use anser_resp::{Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -152,7 +153,7 @@ impl<'a> Block<'a> {
     async fn commit(&self) -> Result<Vec<Frame>, Frame> {
         let Queued { is_across_keys, keys, written_bytes, fits_requests, .. } = &self.queued;
         if *is_across_keys {
-            return self.commit_across_keys(None).await;
+            return self.commit_across_keys().await;
         }
         if self.is_one_scripted_plan() {
             return replies(commit::on_key(&self.plan(), keys.first()).await);
@@ -186,9 +187,9 @@ impl<'a> Block<'a> {
     async fn commit_divided(&self, fallback: Option<Fallback>) -> Result<Vec<Frame>, Frame> {
         let Queued { keys, watched, .. } = &self.queued;
         let shares = Shares::new(self.session, &self.items, watched).await;
-        let may_lock = self.stages.is_empty() && keys.len() <= self.session.store().key_limits().keys_max;
+        let may_lock = self.stages.is_empty() && keys.len() <= KEYS_MAX;
         if may_lock && shares.writes_an_operand() && self.session.check_transaction().is_ok() {
-            return self.commit_across_keys(None).await;
+            return self.commit_across_keys().await;
         }
         let mut later = Vec::with_capacity(self.stages.len());
         for (_, items) in &self.stages {
@@ -201,11 +202,11 @@ impl<'a> Block<'a> {
                 }
                 self.commit_per_key(&shares, &later).await
             }
-            Err(Obstacle::LargeValue) => self.commit_across_keys(None).await,
-            Err(Obstacle::OtherKey(key)) => {
+            Err(Obstacle::LargeValue) => self.commit_across_keys().await,
+            Err(Obstacle::OtherKey) => {
                 let plan = Plan { may_add_keys: self.stages.is_empty(), ..self.plan() };
                 plan.check_added_key().map_err(|error| failed(error.into()))?;
-                self.commit_across_keys(Some(key)).await
+                self.commit_across_keys().await
             }
             Err(Obstacle::Failed(failure)) => Err(failed(failure)),
         }
@@ -241,8 +242,8 @@ impl<'a> Block<'a> {
             && self.items.iter().all(has_that_key)
     }
 
-    async fn commit_across_keys(&self, added: Option<Key>) -> Result<Vec<Frame>, Frame> {
-        replies(Box::pin(commit::across_keys(&self.plan(), added)).await)
+    async fn commit_across_keys(&self) -> Result<Vec<Frame>, Frame> {
+        replies(Box::pin(commit::across_keys(&self.plan())).await)
     }
 
     /// Runs the items between two commands on the whole keyspace concurrently, and each such command alone.

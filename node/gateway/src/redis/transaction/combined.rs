@@ -14,7 +14,7 @@ use anser_evaluator::batch::{self, Evaluated, Outcome};
 use anser_evaluator::{Step, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
-use anser_proto::transaction::{KeyLimits, Limit};
+use anser_proto::transaction::{Limit, check_keys};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -85,7 +85,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
 fn check_named_keys(plan: &Plan<'_>) -> Result<(), Limit> {
     let commands = plan.items.iter().filter(|item| !item.is_script());
     let keys: BTreeSet<Key> = commands.flat_map(Item::keys).chain(plan.watched.keys().cloned()).collect();
-    KeyLimits::NEWEST.check(keys.len(), keys.iter().map(|key| key.as_bytes().len()).sum())
+    check_keys(keys.len(), keys.iter().map(|key| key.as_bytes().len()).sum())
 }
 
 /// The list from which a plan moves an item, if that is all it does.
@@ -144,7 +144,7 @@ fn failure_of(incomplete: Incomplete) -> Failure {
     match incomplete {
         Incomplete::Failed(failure) => failure,
         // The batch loads the pages, and evaluates the call again.
-        Incomplete::Missing(_) | Incomplete::Unstaged(_) => StoreError::WaitedTooLong.into(),
+        Incomplete::Missing => StoreError::WaitedTooLong.into(),
     }
 }
 

@@ -3,15 +3,14 @@
 //! | plan | commit |
 //! |---|---|
 //! | commands that fit one request | that [request](super::request) |
-//! | any other, in a linearizable keyspace | [combined](super::combined) with other waiting plans |
-//! | any other on one small value | by [revision](super::revision) |
-//! | any other, while a member runs release 0.4.0 | [staged](super::staged) under locks |
+//! | any other, if its client may run transactions | [combined](super::combined) with other waiting plans |
+//! | any other, in an available keyspace or with a read grant | by [revision](super::revision) |
 
 use super::call::{self, Call, Prepared};
 use super::failure::Failure;
 use super::plan::{Item, Plan, Verdict};
 use super::revision::Obstacle;
-use super::{combined, request, revision, staged};
+use super::{combined, request, revision};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
@@ -33,27 +32,23 @@ pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
 }
 
 async fn on_copies(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
-    if plan.session.can_combine() {
+    if plan.session.is_linearizable() && plan.session.check_transaction().is_ok() {
         return combined::commit(plan).await;
     }
-    let added = match revision::commit(plan, key).await {
+    match revision::commit(plan, key).await {
         Ok(verdict) => return Ok(verdict),
         Err(Obstacle::Failed(failure)) => return Err(failure),
-        Err(Obstacle::LargeValue) => None,
-        Err(Obstacle::OtherKey(other)) => {
-            plan.check_added_key()?;
-            Some(other)
-        }
-    };
-    staged::commit(plan, added).await
+        Err(Obstacle::LargeValue) => {}
+        Err(Obstacle::OtherKey) => plan.check_added_key()?,
+    }
+    // The plan needs a transaction. That is refused, unless the client has got a write grant meanwhile.
+    across_keys(plan).await
 }
 
-/// Commits a plan atomically, whatever its keys. `added` is a key that a script is already known to use.
-pub(super) async fn across_keys(plan: &Plan<'_>, added: Option<Key>) -> Result<Verdict, Failure> {
-    match plan.session.can_combine() {
-        true => combined::commit(plan).await,
-        false => Box::pin(staged::commit(plan, added)).await,
-    }
+/// Commits a plan atomically, whatever its keys. Refuses it if its client may not run transactions.
+pub(super) async fn across_keys(plan: &Plan<'_>) -> Result<Verdict, Failure> {
+    plan.session.check_transaction()?;
+    combined::commit(plan).await
 }
 
 /// The commands of a plan that has no other items, if they fit one request.
@@ -100,7 +95,7 @@ pub(crate) async fn run_compound(
     start_by: Instant,
 ) -> Result<Frame, StoreError> {
     let items = [Item::Step(Step::Compound(compound))];
-    only_reply(across_keys(&Plan::new(session, &items, start_by), None).await)
+    only_reply(across_keys(&Plan::new(session, &items, start_by)).await)
 }
 
 fn only_reply(result: Result<Verdict, Failure>) -> Result<Frame, StoreError> {

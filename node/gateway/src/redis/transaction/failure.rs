@@ -76,7 +76,6 @@ fn cause_of_refusal(refusal: &Refusal) -> Cause {
     match refusal {
         Refusal::Rejected(_) | Refusal::Replies | Refusal::Writes | Refusal::Keys(_) => Cause::Limit,
         Refusal::Request(error) => cause_of_reply(error),
-        Refusal::Diverged => Cause::InvalidRequest,
     }
 }
 

@@ -221,7 +221,7 @@ impl<'a> Shares<'a> {
                     }
                     progress.free_bytes += share.reserved_bytes();
                     let bytes = answers.iter().map(Answer::bytes).sum();
-                    // Replicas that cannot undo a request ignore its room.
+                    // A single write with a short reply is sent without its room, and so may exceed it.
                     is_full |= bytes > progress.free_bytes;
                     progress.spend(self.session, bytes);
                     *place = Some(Ok(answers.into_iter()));

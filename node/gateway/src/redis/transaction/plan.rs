@@ -10,8 +10,8 @@ use crate::redis::outcome::frame_bytes;
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_evaluator::{Changes, Halt, Snapshot, Step, Workspace};
-use anser_model::operation::{Command, Environment, Reply, Revision};
+use anser_evaluator::{Halt, Step, Workspace};
+use anser_model::operation::{Command, Reply, Revision};
 use anser_model::{Hlc, Key};
 use anser_resp::Frame;
 use anser_script::Stop;
@@ -95,27 +95,17 @@ pub(super) enum Verdict {
     WatchFailed,
 }
 
-/// A complete evaluation.
-pub(super) struct Evaluation {
-    /// One per item.
-    pub answers: Vec<Answer>,
-    pub changes: Changes,
-}
-
 /// Why an evaluation is incomplete.
 pub(super) enum Incomplete {
     /// See [`Halt::Missing`].
-    Missing(Key),
-    /// See [`Halt::Unstaged`].
-    Unstaged(Vec<(Key, Command)>),
+    Missing,
     Failed(Failure),
 }
 
 impl From<Halt> for Incomplete {
     fn from(halt: Halt) -> Incomplete {
         match halt {
-            Halt::Missing(key) => Incomplete::Missing(key),
-            Halt::Unstaged(commands) => Incomplete::Unstaged(commands),
+            Halt::Missing => Incomplete::Missing,
             Halt::Refused(refusal) => Incomplete::Failed(Failure::Refused(refusal)),
         }
     }
@@ -173,11 +163,6 @@ impl<'a> Plan<'a> {
         self.watched.get(key).is_some_and(|watched| *watched != revision)
     }
 
-    /// The current time, and a new seed.
-    pub(super) fn environment(&self) -> Environment {
-        self.session.store().environment(self.session.keyspace().ok().as_ref())
-    }
-
     /// The distinct keys that the items name, and the watched ones.
     pub(super) fn declared_keys(&self) -> Vec<Key> {
         let named = self.items.iter().flat_map(Item::keys).chain(self.watched.keys().cloned());
@@ -195,17 +180,6 @@ impl<'a> Plan<'a> {
         Err(StoreError::Refused(cause, text))
     }
 
-    /// Runs the items on a snapshot.
-    pub(super) async fn evaluate(
-        &self,
-        snapshot: &Snapshot,
-        environment: Environment,
-    ) -> Result<Evaluation, Incomplete> {
-        let mut workspace = Workspace::new(snapshot, environment, self.session.service.limits.workspace);
-        let answers = self.run(&mut workspace).await?;
-        Ok(Evaluation { answers, changes: workspace.finish()? })
-    }
-
     /// Runs the items in a workspace. Returns one answer per item.
     pub(super) async fn run(&self, workspace: &mut Workspace) -> Result<Vec<Answer>, Incomplete> {
         workspace.limit_replies(self.reply_bytes_max);
@@ -219,7 +193,7 @@ impl<'a> Plan<'a> {
                 Item::Command(key, command) => Answer::Reply(workspace.execute(key, command.clone())?),
                 Item::Step(step) => Answer::Frame(workspace.run(step)?),
                 Item::Script(call) => {
-                    let (reply, fork) = call.invoke(self.session, workspace.fork()?).await?;
+                    let (reply, fork) = call.invoke(self.session, workspace.fork()).await?;
                     workspace.join(fork);
                     Answer::Frame(reply)
                 }

@@ -1,7 +1,6 @@
 //! Sends commands on one key as one request, which a limit undoes as a whole.
 //!
-//! Invariant (I-64): a refused request has had no effect. Until every member runs 0.5.0, replicas cannot undo
-//! a request, and a limit rejects only its command.
+//! Invariant (I-64): a refused request has had no effect.
 
 use super::failure::Failure;
 use super::plan::{Answer, Plan, Verdict};
@@ -18,17 +17,14 @@ pub(super) async fn send(
     let count = commands.len();
     let has_written = !commands.iter().all(Command::is_read);
     let needs_undo = has_written && (count > 1 || commands.iter().any(returns_data));
-    let can_undo = plan.session.store().can_undo();
     let undo = KeyCommand::AllOrNothing { reply_bytes_max: plan.reply_bytes_max as u64 };
-    let guards =
-        (needs_undo && can_undo).then_some(undo).into_iter().chain(required.map(KeyCommand::Require));
+    let guards = needs_undo.then_some(undo).into_iter().chain(required.map(KeyCommand::Require));
     let request = guards.map(Command::Key).chain(commands).collect();
     let replies = plan.session.execute(key.clone(), request, plan.start_by).await?;
-    let is_partial = has_written && count > 1 && !can_undo;
     for reply in &replies {
         match reply {
             Reply::ConditionFailed { .. } => return Ok(Verdict::WatchFailed),
-            Reply::Rejected(why) if why.is_limit() && !is_partial => return Err((*why).into()),
+            Reply::Rejected(why) if why.is_limit() => return Err((*why).into()),
             _ => {}
         }
     }

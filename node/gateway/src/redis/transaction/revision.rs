@@ -3,15 +3,14 @@
 //! Invariant: an evaluation is repeated only after a write that definitely had no effect.
 
 use super::failure::Failure;
-use super::plan::{Answer, Evaluation, Incomplete, Item, Plan, Verdict};
+use super::plan::{Answer, Incomplete, Item, Plan, Verdict};
 use super::request;
-use super::staged::read_up_to;
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
-use anser_evaluator::Snapshot;
+use anser_evaluator::{Changes, Snapshot, Workspace};
 use anser_model::Key;
 use anser_model::backoff;
-use anser_model::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, Reply, Revision};
+use anser_model::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, PieceCommand, Reply, Revision};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -22,8 +21,8 @@ const BACKOFF_US_MAX: u64 = 50_000;
 
 /// Why a plan was not committed by revision.
 pub(super) enum Obstacle {
-    /// A script uses this other key.
-    OtherKey(Key),
+    /// A script uses another key.
+    OtherKey,
     /// The value is too large to copy.
     LargeValue,
     Failed(Failure),
@@ -42,6 +41,13 @@ struct Loaded {
     /// `None` for an absent key.
     revision: Option<Revision>,
     expires_at_ms: Option<u64>,
+}
+
+/// A complete evaluation.
+struct Evaluation {
+    /// One per item.
+    answers: Vec<Answer>,
+    changes: Changes,
 }
 
 /// Commits a plan whose items name only `key`.
@@ -100,7 +106,7 @@ pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: boo
 
 async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
     let session = plan.session;
-    let read = match session.store().can_page(&session.keyspace()?) {
+    let read = match session.keyspace()?.is_linearizable {
         false => Command::Key(KeyCommand::Read),
         true if session.check_transaction().is_ok() => read_up_to(session.service.limits.copied_bytes_max),
         // A client without a write grant can only copy.
@@ -119,26 +125,33 @@ async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
     Ok(Loaded { snapshot, revision, expires_at_ms })
 }
 
+/// Reads a value, or only the summary of a paged collection that is larger.
+fn read_up_to(bytes: usize) -> Command {
+    Command::Piece(PieceCommand::ReadUpTo(bytes as u64))
+}
+
 /// Evaluates the plan, and checks that the client may send its writes.
 async fn evaluate(plan: &Plan<'_>, loaded: &Loaded) -> Result<Evaluation, Obstacle> {
-    let mut environment = plan.environment();
+    let session = plan.session;
+    let mut environment = session.store().environment(session.keyspace().ok().as_ref());
     // The read has found the value alive, so the plan runs before its expiry, whatever this node's clock
     // shows. A plan without writes would otherwise report an expiry that no replica has decided.
     if let Some(expires_at_ms) = loaded.expires_at_ms {
         environment.now_ms = environment.now_ms.min(expires_at_ms.saturating_sub(1));
     }
-    let running = timeout_at(plan.evaluate_by(), plan.evaluate(&loaded.snapshot, environment));
-    let evaluation = match running.await.map_err(|_| StoreError::WaitedTooLong)? {
-        Ok(evaluation) => evaluation,
-        Err(Incomplete::Missing(key)) => return Err(Obstacle::OtherKey(key)),
-        Err(Incomplete::Unstaged(_)) => return Err(Obstacle::LargeValue),
+    let mut workspace = Workspace::new(&loaded.snapshot, environment, session.service.limits.workspace);
+    let result = timeout_at(plan.evaluate_by(), plan.run(&mut workspace)).await;
+    let answers = match result.map_err(|_| StoreError::WaitedTooLong)? {
+        Ok(answers) => answers,
+        Err(Incomplete::Missing) => return Err(Obstacle::OtherKey),
         Err(Incomplete::Failed(failure)) => return Err(Obstacle::Failed(failure)),
     };
-    if evaluation.changes.has_written {
-        plan.session.check_conditional()?;
-        evaluation.changes.writes.iter().try_for_each(|(_, write)| plan.session.check(write))?;
+    let changes = workspace.finish();
+    if changes.has_written {
+        session.check_conditional()?;
+        changes.writes.iter().try_for_each(|(_, write)| session.check(write))?;
     }
-    Ok(evaluation)
+    Ok(Evaluation { answers, changes })
 }
 
 /// Returns whether the key still had the revision. If not, nothing was written.
@@ -155,7 +168,7 @@ async fn write_if_unchanged(
         return Ok(false);
     };
     for answer in answers {
-        // The replica may have lower limits than this node, or uncover a concurrently created type.
+        // The replica may uncover a concurrently created type. Only a limit undoes the other writes.
         if let Answer::Reply(Reply::Rejected(why)) = answer {
             return Err(StoreError::Unknown(format!("a replica rejected one of its writes: {why}")).into());
         }

@@ -3,6 +3,7 @@
 mod auto;
 mod clocks;
 mod examples;
+mod grants;
 mod oracle;
 mod outages;
 mod programs;
@@ -14,8 +15,7 @@ use crate::redis::connection::Connection;
 use crate::redis::session::{Limits, Service, Session};
 use crate::store::fake::{self, Fake};
 use anser_model::KeyspaceName;
-use anser_model::ring::{Change, ChangeId, Properties};
-use anser_proto::Version;
+use anser_model::ring::{Change, ChangeId, Properties, Record};
 use anser_resp::{Frame, Protocol};
 use anser_script::Scripts;
 use bytes::{Bytes, BytesMut};
@@ -32,8 +32,6 @@ const PATIENCE: Duration = Duration::from_secs(600);
 struct Setup {
     is_linearizable: bool,
     multi: Multi,
-    /// The cluster protocol version.
-    version: Version,
     /// The time of the replicas. That of the gateway is [`fake::WALL_MS`].
     replica_ms: u64,
     value_bytes_max: usize,
@@ -49,7 +47,6 @@ impl Setup {
         Setup {
             is_linearizable,
             multi: Config::default().multi,
-            version: Version::NEWEST,
             replica_ms: fake::WALL_MS,
             value_bytes_max: Config::default().value_bytes_max,
             unpaged_bytes: anser_model::pages::PageSizes::default().unpaged_bytes,
@@ -63,10 +60,20 @@ impl Setup {
         Setup { multi: Multi::PerKey, ..Setup::real(is_linearizable) }
     }
 
+    /// The ring record with the tested keyspace.
+    fn record(self) -> Record {
+        let name = keyspace_name();
+        let properties = Properties::default();
+        let change = match self.is_linearizable {
+            true => Change::CreateLinearizable { name, properties },
+            false => Change::CreateKeyspace { name, properties },
+        };
+        fake::record().next(ChangeId(1), &change).unwrap().unwrap()
+    }
+
     fn run(self, test: impl AsyncFnOnce(&mut Client<'_>)) {
-        let name = KeyspaceName::new("tested").unwrap();
         let config = Config {
-            keyspaces: vec![name.clone()],
+            keyspaces: vec![keyspace_name()],
             conditional: Conditional::BestEffort,
             multi: self.multi,
             flush: true,
@@ -81,13 +88,7 @@ impl Setup {
             async |store, caller, fake| {
                 // Virtual time would jump to the next timeout whenever a script runs on its thread.
                 tokio::time::resume();
-                fake.version.set(self.version);
-                let properties = Properties::default();
-                let change = match self.is_linearizable {
-                    true => Change::CreateLinearizable { name, properties },
-                    false => Change::CreateKeyspace { name, properties },
-                };
-                fake.join(fake::record().next(ChangeId(1), &change).unwrap().unwrap());
+                fake.join(self.record());
                 let mut service = Service::new(store.clone());
                 service.limits = self.limits;
                 service.scripts = Scripts::new(self.scripts);
@@ -101,6 +102,10 @@ impl Setup {
             },
         );
     }
+}
+
+fn keyspace_name() -> KeyspaceName {
+    KeyspaceName::new("tested").unwrap()
 }
 
 type Request = Vec<Bytes>;

@@ -1,8 +1,9 @@
-//! Holds a node with a data directory of formats 6 to 8 until its [`RollCall`] ends, then converts it.
+//! Holds a node with a data directory of formats 6 to 10 until its [`RollCall`] ends, then converts it.
 //!
 //! Invariant: meanwhile only the network and the HTTP probes run. The node refuses all requests and changes
 //! no file, so the previous release can take over again.
 
+use super::data_directory;
 use super::spawn::random_u64;
 use super::systemd;
 use crate::config::Config;
@@ -29,8 +30,8 @@ const POLL_INTERVAL_MS: u64 = 500;
 /// The interval between dials of a seed, and the timeout of its DNS lookup.
 const SEED_INTERVAL: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
-const UNREADABLE: &str =
-    "cannot read the members from the data directory of an older release; nothing changed";
+const UNREADABLE: &str = "cannot read the members from the data directory of an older release; \
+    nothing changed; see deploy/docs/upgrade.md";
 
 /// Converts the data directory if it has a retired format, and returns whether it had. Waits for as long as a
 /// member may run a retired release.
@@ -38,6 +39,8 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
     let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
     let me = credentials.identity().node;
     let Some(directory) = RetiredDirectory::find(&config.data_dir, me)? else { return Ok(false) };
+    // The members count this node as upgraded once it connects, so it must be able to convert by then.
+    directory.check_space(data_directory::reserve(config, directory.shards()))?;
     let [ring, peers] = directory.membership_slots().context(UNREADABLE)?;
     let roll_call = RollCall::new(me, ring.as_deref(), peers.as_deref()).context(UNREADABLE)?;
     let mut listener = http::bind(config.http).await?;
@@ -80,7 +83,7 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
     directory.convert()?;
-    tracing::info!("every member runs 0.3.0 or later; converted the data directory to format 9");
+    tracing::info!("every member runs 0.5.0 or later; converted the data directory to format 11");
     network.close().await;
     Ok(true)
 }
@@ -130,8 +133,9 @@ impl WaitingNode {
             return "converting the data directory".to_owned();
         }
         format!(
-            "the data directory has the format of 0.1.0 or 0.2.0, and stays unchanged until every member runs 0.3.0 or \
-             later; waiting for {missing}; upgrade or start them, or reinstall the previous release on this node"
+            "the data directory has the format of a release before 0.5.0, and stays unchanged until every \
+             member runs 0.5.0 or later; waiting for {missing}; upgrade or start them, or \
+             reinstall the previous release on this node"
         )
     }
 }

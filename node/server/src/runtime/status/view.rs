@@ -68,6 +68,9 @@ impl View for NodeView {
             );
         }
         let facts = self.switchboard.peers().facts();
+        if facts.is_entry_held() {
+            return Err(messages::HELD_ENTRY_REASON.to_owned());
+        }
         if facts.record.is_none() {
             let unknown = || unknown_cluster(&self.quarantined, facts.clustered_peer.as_deref());
             return Err(facts.join_status.map_or_else(unknown, messages::describe_join_status));

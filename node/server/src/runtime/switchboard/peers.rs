@@ -71,6 +71,7 @@ impl PeerTracker {
                 status.iter().copied().for_each(messages::log_join_status);
                 facts.join_status = *status;
             }
+            Fact::EntryHeld => note_held_entry(&mut facts),
             Fact::StutteringChanged(nodes) => {
                 messages::log_stuttering(&facts, nodes);
                 facts.stuttering = nodes.clone();
@@ -180,4 +181,12 @@ impl PeerTracker {
     pub(crate) fn is_unresponsive(&self) -> bool {
         self.network.get().is_some_and(NetworkHandle::is_unresponsive)
     }
+}
+
+/// Records a sign of a member with a retired release, and warns when that starts to keep this node out.
+fn note_held_entry(facts: &mut Facts) {
+    if facts.record.is_none() && !facts.is_entry_held() {
+        tracing::warn!("{}", messages::HELD_ENTRY_REASON);
+    }
+    facts.entry_held_at = Some(Instant::now());
 }

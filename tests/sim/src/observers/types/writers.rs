@@ -6,9 +6,9 @@ use crate::invariants::{metadata_is_bounded, updates_survive};
 use crate::observers::View;
 use crate::oracle::{Fate, Mark, Oracle, WriterHistory};
 use crate::recorder::{Invariant, Situation};
-use anser_machine::{DirectoryTrust, DiskRequest, Fact, Feedback, Lsn};
+use anser_machine::{DirectoryTrust, Fact, Feedback, Lsn};
 use anser_model::PartitionId;
-use anser_storage::group_of;
+use anser_model::merkle::TreeId;
 use std::collections::BTreeSet;
 
 /// Whether a replica actor serves a partition.
@@ -49,18 +49,10 @@ pub(super) fn observe_writer(view: &mut View<'_>, n: usize, slot: usize, id: u64
     view.oracle.types.writers.insert(id, writer);
 }
 
-/// Observes a disk request, which may drop data.
-pub(crate) fn observe_drop_request(oracle: &mut Oracle, n: usize, actor: usize, request: &DiskRequest) {
-    let is_dropped = |partition: PartitionId| match request {
-        DiskRequest::DropTrees { trees, .. } => trees.iter().any(|tree| tree.partition == partition),
-        DiskRequest::Wipe { group } => is_of(actor, partition) && group_of(partition) == *group,
-        _ => false,
-    };
-    // A wipe follows the loss after a save, and perhaps after a crash. Only a writer from before the
-    // loss has lost data.
-    let is_wipe = matches!(request, DiskRequest::Wipe { .. });
-    for writer in writers_in(oracle, n, is_dropped) {
-        writer.is_dropping |= writer.may_be_discarded || !is_wipe;
+/// Observes a request to drop trees.
+pub(crate) fn observe_drop(oracle: &mut Oracle, n: usize, trees: &BTreeSet<TreeId>) {
+    for writer in writers_in(oracle, n, |partition| trees.iter().any(|tree| tree.partition == partition)) {
+        writer.is_dropping = true;
         writer.may_be_discarded = true;
     }
 }
@@ -68,12 +60,10 @@ pub(crate) fn observe_drop_request(oracle: &mut Oracle, n: usize, actor: usize, 
 /// Observes a fact, which may report a loss of data.
 pub(crate) fn observe_loss_report(oracle: &mut Oracle, n: usize, fact: &Fact) {
     let is_lost = |partition: PartitionId| match fact {
-        Fact::ReplicasChanged { shard, copies } => {
+        Fact::ReplicasChanged { copies, .. } => {
             copies.joining.contains(&partition)
                 || copies.hole_partitions.contains(&partition)
                 || copies.gone.iter().any(|tree| tree.partition == partition)
-                || (u32::from(partition.0) % SHARDS == *shard
-                    && copies.losses.contains_key(&group_of(partition)))
         }
         Fact::DirectoryChecked(trust) => *trust != DirectoryTrust::Current,
         _ => false,
@@ -94,7 +84,6 @@ pub(crate) fn observe_holes(oracle: &mut Oracle, n: usize, partitions: &BTreeSet
 pub(crate) fn observe_typed_feedback(view: &mut View<'_>, n: usize, actor: usize, feedback: &Feedback) {
     let is_dropped = |partition: PartitionId| match feedback {
         Feedback::TreesDropped { trees } => trees.iter().any(|tree| tree.partition == partition),
-        Feedback::Wiped { group } => is_of(actor, partition) && group_of(partition) == *group,
         Feedback::GroupRepaired { repair, .. } => {
             is_of(actor, partition) && repair.partitions.contains(&partition)
         }

@@ -6,7 +6,6 @@ use crate::linearizability::{Command as CheckedCommand, Event, Outcome, Reply as
 use crate::oracle::translation::{command_of, reply_of};
 use crate::workloads::env::Env;
 use anser_model::operation::{Command, Condition, Expiry, Reply};
-use anser_proto::Capability;
 use std::slice;
 
 /// Most keys of a transaction.
@@ -57,7 +56,7 @@ pub(super) fn call(env: &mut Env<'_>, transaction: &mut Transaction) {
 fn last_slot(env: &Env<'_>, transaction: &Transaction) -> Option<usize> {
     let Program { reads, writes, .. } = &transaction.program;
     let primary = reads.first()?.iter().min_by_key(|slot| &env.oracle.slots[**slot].key)?;
-    (transaction.version.supports(Capability::Guesses) && writes.contains(primary)).then_some(*primary)
+    (!transaction.stages_all_writes && writes.contains(primary)).then_some(*primary)
 }
 
 fn commit(env: &mut Env<'_>, transaction: &mut Transaction, last_slot: Option<usize>) {

@@ -66,8 +66,8 @@ impl Remainder {
 }
 
 impl KeyspaceHandle {
-    /// Reads one key of a linearizable keyspace as a [typed scan](Scan::with_large) would. Every member must
-    /// run release 0.4.0 or later. This may change in any release.
+    /// Reads one key of a linearizable keyspace as a [typed scan](Scan::with_large) would. This may change in
+    /// any release.
     #[doc(hidden)]
     pub async fn scan_entry(&self, key: &Key) -> Result<Option<ScanEntry>> {
         let target = &self.target;

@@ -3,7 +3,8 @@
 use super::REPLY_BYTES_MAX;
 use super::view::View;
 use crate::operation::{
-    COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, Entry, Kind, PAGED_BYTES_MAX, Rejection, Value,
+    COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, Entry, Kind, PAGED_BYTES_MAX, READ_BYTES_MAX,
+    Rejection, Value,
 };
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -84,7 +85,7 @@ impl<'a> Elements<'a> {
     pub fn reply_bytes_max(self) -> usize {
         match self {
             Elements::Unpaged { .. } => REPLY_BYTES_MAX,
-            Elements::Paged(view) => view.bytes_max,
+            Elements::Paged(_) => READ_BYTES_MAX,
         }
     }
 

@@ -5,7 +5,7 @@
 use crate::operation::collection::element_bytes;
 use crate::operation::paged::{element_of, element_row};
 use crate::operation::{COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Paged, READ_BYTES_MAX};
-use crate::pages::{Base, Budget, Rows};
+use crate::pages::{Base, Rows};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cell::Cell;
@@ -16,19 +16,13 @@ use core::ops::Range;
 pub(super) struct View<'a> {
     pub paged: &'a Paged,
     pub rows: Rows<'a>,
-    /// The whole budget.
-    pub bytes_max: usize,
     /// `None` once the budget is exceeded.
     bytes_left: Cell<Option<usize>>,
 }
 
 impl<'a> View<'a> {
     pub fn new(paged: &'a Paged, base: &'a Base<'a>) -> View<'a> {
-        let bytes_max = match base.budget() {
-            Budget::Small => COMMAND_BYTES_MAX,
-            Budget::Large => READ_BYTES_MAX,
-        };
-        View { paged, rows: Rows::new(&paged.edits, base), bytes_max, bytes_left: Cell::new(Some(bytes_max)) }
+        View { paged, rows: Rows::new(&paged.edits, base), bytes_left: Cell::new(Some(READ_BYTES_MAX)) }
     }
 
     pub fn is_over_budget(&self) -> bool {

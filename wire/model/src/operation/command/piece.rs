@@ -99,8 +99,7 @@ impl Summary {
 }
 
 impl PieceCommand {
-    /// The command that reads everything at once. It replaces this one where no collection is paged, since
-    /// nodes before 0.4.0 know no other.
+    /// The command that reads everything at once. It replaces this one where no collection is paged.
     pub fn unpaged(&self) -> Command {
         match self {
             Self::ReadUpTo(_) | Self::Read(_) | Self::Image | Self::Peek | Self::Load(_) => {

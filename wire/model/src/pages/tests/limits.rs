@@ -14,13 +14,16 @@ fn commands_beyond_their_budget_are_rejected_and_change_nothing() {
     let search = Command::List(ListCommand::Remove { item: "absent".into(), count: 1 });
     assert_eq!(store.run(search.clone()), Reply::Integer(0));
     assert!(matches!(store.run(Command::Get), Reply::Value(Some(_))));
-    store.run(push(41..80, 100_000));
-    store.settle();
+    for first in (41..241).step_by(40) {
+        store.run(push(first..first + 40, 100_000));
+        store.settle();
+    }
     let before = store.register.entry().cloned().unwrap();
     assert_eq!((store.run(Command::Get), store.loaded), (TOO_MANY, 0));
-    let ranges = [ListCommand::Range(0, 41), ListCommand::Trim(0, 1)].map(Command::List);
-    for command in [search, pop(42), push(0..42, 100_000)].into_iter().chain(ranges) {
-        assert!(store.run(command) == TOO_MANY && store.loaded < 50);
+    // A command may read 167 of these items, and add 41.
+    let ranges = [ListCommand::Range(0, 167), ListCommand::Trim(0, 1)].map(Command::List);
+    for command in [search, pop(168), push(0..42, 100_000)].into_iter().chain(ranges) {
+        assert!(store.run(command) == TOO_MANY && store.loaded < 200);
     }
     assert_eq!(store.run(Command::Piece(PieceCommand::ReadUpTo(1))), Reply::Summary(Summary::of(&before)));
     assert_eq!(store.run(Command::List(ListCommand::Trim(1, 0))), Reply::Done);
@@ -29,7 +32,7 @@ fn commands_beyond_their_budget_are_rejected_and_change_nothing() {
 
 #[test]
 fn large_budget_raises_the_limit_of_reads_and_removals_only() {
-    let mut store = Store { budget: Budget::Large, ..Store::new(PageSizes::default()) };
+    let mut store = Store::new(PageSizes::default());
     for first in [0, 4, 8, 12, 16] {
         store.run(push(first..first + 4, 1_000_000));
         store.settle();
@@ -50,7 +53,7 @@ fn large_budget_raises_the_limit_of_reads_and_removals_only() {
 
 #[test]
 fn removal_leaves_no_more_edits_than_a_register_can_hold() {
-    let mut store = Store { budget: Budget::Large, ..Store::new(PageSizes::default()) };
+    let mut store = Store::new(PageSizes::default());
     let member = |number: u8| (Bytes::from(vec![number; 100_000]), Score::new(number.into()).unwrap());
     for first in [0, 40, 80] {
         store.run(Command::SortedSet(SortedSetCommand::Add {

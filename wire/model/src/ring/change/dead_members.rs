@@ -70,7 +70,7 @@ impl Record {
     /// Decides the state transitions that are due: replaced members that are alive return to service, and at
     /// most one long-dead member becomes [`MemberState::Replaced`].
     ///
-    /// A member whose `disk` is unknown is assumed to have space, since older releases report none.
+    /// A member whose `disk` is unknown is assumed to have space.
     /// `has_stalled` tells whether a replaced member has not given up any replica for a long time.
     pub fn plan_healing(
         &self,

@@ -69,7 +69,7 @@ pub struct Proposer {
 /// The inputs of a step that concern paged collections.
 #[derive(Clone, Copy, Debug)]
 pub struct Paging<'a> {
-    /// `None` until every member supports pages.
+    /// `None` keeps collections unpaged, as in [`Register::propose`].
     pub sizes: Option<PageSizes>,
     /// The pages that commands can read.
     pub pages: &'a Pages,

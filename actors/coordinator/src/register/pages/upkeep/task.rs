@@ -123,7 +123,7 @@ impl PageTask {
 
     fn next_step(&mut self, cx: &mut Cx<'_>) -> Vec<PageRequest> {
         let cached = cx.view.page_cache.pages(self.target.keyspace, &self.target.key);
-        let pages = Pages { cached, pinned: core::mem::take(&mut self.loaded), ..Pages::default() };
+        let pages = Pages { cached, pinned: core::mem::take(&mut self.loaded) };
         match &mut self.work {
             Work::Flush { id, flush, pending_at } => match flush.advance(&pages) {
                 FlushStep::Load(wanted) => wanted.into_iter().map(PageRequest::Load).collect(),

@@ -2,7 +2,6 @@
 
 use super::{Client, Request, Setup, is_error, request};
 use anser_model::operation::{COMMANDS_MAX, TransactionCommand};
-use anser_proto::Version;
 use anser_proto::client::ClientRequest;
 use anser_resp::Frame;
 
@@ -49,19 +48,11 @@ fn block_on_several_keys_is_a_transaction_by_default() {
 
 #[test]
 fn block_with_too_many_keys_for_a_transaction_runs_per_key() {
-    for (version, keys_max) in [(Version::NEWEST, 4096), (Version::FOUR, 256)] {
-        Setup { version, ..Setup::real(true) }.run(async |client| {
-            assert!(is_transaction(client, increments(keys_max)).await);
-            assert!(!is_transaction(client, increments(keys_max + 1)).await);
-            assert_eq!(client.run("GET 0").await, Frame::bulk("2"));
-        });
-    }
-}
-
-#[test]
-fn block_runs_per_key_until_the_cluster_has_transactions() {
-    let setup = Setup { version: Version::THREE, ..Setup::real(true) };
-    setup.run(async |client| assert!(!is_transaction(client, increments(2)).await));
+    Setup::real(true).run(async |client| {
+        assert!(is_transaction(client, increments(4096)).await);
+        assert!(!is_transaction(client, increments(4097)).await);
+        assert_eq!(client.run("GET 0").await, Frame::bulk("2"));
+    });
 }
 
 #[test]
@@ -76,18 +67,16 @@ fn block_that_writes_too_much_for_a_transaction_locks_nothing() {
 
 #[test]
 fn block_beyond_the_read_limit_restarts_per_key_and_takes_effect_once() {
-    for version in [Version::NEWEST, Version::FOUR] {
-        Setup { version, ..Setup::real(true) }.run(async |client| {
-            for key in 0..5 {
-                client.run(&format!("SETRANGE large{key} 15000000 x")).await;
-            }
-            let lengths = (0..5).map(|key| request(&format!("STRLEN large{key}")));
-            let others = ["INCR count", "PUBLISH news once"].map(request);
-            assert!(!is_transaction(client, lengths.chain(others)).await);
-            assert_eq!(client.run("GET count").await, Frame::bulk("1"));
-            assert_eq!(client.fake.published.take(), ["once"]);
-        });
-    }
+    Setup::real(true).run(async |client| {
+        for key in 0..5 {
+            client.run(&format!("SETRANGE large{key} 15000000 x")).await;
+        }
+        let lengths = (0..5).map(|key| request(&format!("STRLEN large{key}")));
+        let others = ["INCR count", "PUBLISH news once"].map(request);
+        assert!(!is_transaction(client, lengths.chain(others)).await);
+        assert_eq!(client.run("GET count").await, Frame::bulk("1"));
+        assert_eq!(client.fake.published.take(), ["once"]);
+    });
 }
 
 #[test]

@@ -2,17 +2,16 @@
 
 use super::{Setup, eval, request};
 use crate::store::fake::WALL_MS;
-use anser_proto::Version;
 use anser_resp::Frame;
 
 /// The difference between the clocks.
 const SKEW_MS: u64 = 100;
 
-/// A linearizable keyspace with batches, one with revisions and staged commands, and an available one.
-fn setups(replica_ms: u64) -> [Setup; 3] {
+/// A linearizable keyspace with batches, and an available one with revisions.
+fn setups(replica_ms: u64) -> [Setup; 2] {
     let linearizable = Setup { replica_ms, ..Setup::real(true) };
     let available = Setup { replica_ms, ..Setup::real(false) };
-    [linearizable, Setup { version: Version::FOUR, ..linearizable }, available]
+    [linearizable, available]
 }
 
 #[test]
@@ -34,15 +33,13 @@ fn script_commits_its_expiry_time_at_a_later_replica() {
 
 #[test]
 fn block_keeps_a_renamed_value_whose_first_expiry_time_has_passed_at_the_replica() {
-    for setup in setups(WALL_MS + SKEW_MS).into_iter().filter(|setup| setup.is_linearizable) {
-        setup.run(async |client| {
-            let set = format!("SET a 1 PXAT {}", WALL_MS + 25);
-            let lines = [&set, "RENAME a b", "COPY b c", "PERSIST b", "INCR c"];
-            assert!(!client.exec(lines.map(request)).await.is_error());
-            let values = Frame::Array(vec![Frame::Null, Frame::bulk("1"), Frame::Null]);
-            assert_eq!(client.run("MGET a b c").await, values, "{setup:?}");
-        });
-    }
+    Setup { replica_ms: WALL_MS + SKEW_MS, ..Setup::real(true) }.run(async |client| {
+        let set = format!("SET a 1 PXAT {}", WALL_MS + 25);
+        let lines = [&set, "RENAME a b", "COPY b c", "PERSIST b", "INCR c"];
+        assert!(!client.exec(lines.map(request)).await.is_error());
+        let values = Frame::Array(vec![Frame::Null, Frame::bulk("1"), Frame::Null]);
+        assert_eq!(client.run("MGET a b c").await, values);
+    });
 }
 
 #[test]

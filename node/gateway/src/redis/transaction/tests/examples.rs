@@ -3,7 +3,6 @@
 use super::{Client, Setup, eval, is_error, request};
 use crate::redis::outcome::frame_bytes;
 use anser_model::operation::{Reply, Score};
-use anser_proto::Version;
 use anser_proto::client::ClientRequest;
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
@@ -33,12 +32,11 @@ fn refused_read_keeps_the_list_that_its_block_would_delete() {
 }
 
 #[test]
-fn block_reports_its_writes_while_replicas_cannot_undo_them() {
+fn limit_undoes_the_earlier_writes_of_its_key() {
     Setup::real(true).run(async |client| {
-        client.fake.version.set(Version::FOUR);
         let reply = client.exec(["INCR n", "SETRANGE n 20000000 x"].map(request)).await;
-        assert!(matches!(&reply, Frame::Array(all) if all[0] == Frame::Integer(1) && all[1].is_error()));
-        assert_eq!(client.run("GET n").await, Frame::bulk("1"));
+        assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
+        assert_eq!(client.run("GET n").await, Frame::Null);
     });
 }
 
@@ -94,11 +92,10 @@ fn block_deletes_no_value_that_its_reply_has_no_room_for() {
 }
 
 #[test]
-fn block_stops_at_a_full_reply_while_replicas_cannot_undo() {
+fn block_stops_at_a_full_reply() {
     let mut setup = Setup::per_key(true);
     setup.limits.workspace.reply_bytes_max = 100_000;
     setup.run(async |client| {
-        client.fake.version.set(Version::FOUR);
         for key in 0..200 {
             client.run(&format!("SET {key} {}", "x".repeat(2000))).await;
         }

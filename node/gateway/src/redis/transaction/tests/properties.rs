@@ -7,7 +7,6 @@ use super::programs::{
 use super::{Client, Setup, is_error};
 use crate::config::Multi;
 use crate::redis::session::Limits;
-use anser_proto::Version;
 use anser_resp::Frame;
 use bytes::Bytes;
 use fastrand::Rng;
@@ -68,11 +67,9 @@ fn programs_complete_or_are_refused_without_effect_at_low_limits() {
 fn small_programs_meet_no_real_limit() {
     for seed in 0..SEEDS / 3 {
         let mut setup = Setup::real(seed % 4 > 0);
-        setup.version = if seed % 4 == 1 { Version::FOUR } else { Version::NEWEST };
         setup.multi = if seed / 4 % 3 == 0 { Multi::Auto } else { Multi::PerKey };
         setup.unpaged_bytes = VALUE_UNITS_MAX;
         setup.limits.copied_bytes_max = VALUE_UNITS_MAX;
-        setup.limits.rounds_before_copy = 3;
         setup.limits.request_commands_max = 3;
         setup.limits.workspace.key_writes_max = 2;
         let endings = run_seed(setup, 1, seed);
@@ -97,8 +94,6 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
         queued_bytes_max: random.usize(4000..12_000) + 8 * value_bytes,
         request_commands_max: random.usize(2..8),
         copied_bytes_max: random.usize(1..4) * value_bytes,
-        rounds_before_copy: random.usize(2..6),
-        rounds_max: random.usize(2..10),
         ..real.limits
     };
     let scripts = anser_script::Limits {
