@@ -6,7 +6,7 @@ use anser_testkit::standalone::{Site, StandaloneNode};
 use anser_testkit::{READY_WITHIN, Running, SOON, free_port, http_get, run, wait_for};
 use serde_json::Value;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,32 +15,28 @@ use std::time::{Duration, Instant};
 /// Longer than `init` and `join` wait for a node that does not answer, including their last attempt.
 const LONG_OPENING: Duration = Duration::from_secs(28);
 
-/// Holds up the opening of a store, by putting a FIFO in the place of a file that is read early.
+/// Holds up the opening of a store, with a FIFO that poses as the newest snapshot of the log database.
 struct Obstacle {
     file: PathBuf,
-    original: PathBuf,
 }
 
 impl Obstacle {
     /// Lets the node create its data directory first.
     fn put(site: &Site, node: u16) -> Obstacle {
         site.start(node, site.node_command(node)).stop();
-        let file = site.path().join(format!("data-{node}/store/tables/conf"));
-        let original = site.path().join(format!("conf-{node}"));
-        fs::rename(&file, &original).unwrap();
+        let file = site.path().join(format!("data-{node}/store/log/snap.00000000FFFFFFFF"));
         run(Command::new("mkfifo").arg(&file), b"").exits(0);
-        Obstacle { file, original }
+        Obstacle { file }
     }
 
-    /// Gives the waiting node the file's content, and restores the file.
+    /// Ends the read of the waiting node, once the FIFO is gone.
     fn remove(self) {
-        let mut fifo = File::options().write(true).open(&self.file).unwrap();
-        fifo.write_all(&fs::read(&self.original).unwrap()).unwrap();
+        let _writer = File::options().write(true).open(&self.file).unwrap();
         self.restore();
     }
 
     fn restore(self) {
-        fs::rename(self.original, self.file).unwrap();
+        fs::remove_file(self.file).unwrap();
     }
 }
 
@@ -93,6 +89,19 @@ fn opening_node_answers_probes_and_ping_and_refuses_api_connections() {
     wait_for("the node is ready", READY_WITHIN, || node.answers("/ready"));
     redis.expect("SET k v", "OK");
     assert_eq!(Http::open(api).get("kv/default/k").expect(200).body, b"v");
+}
+
+#[test]
+fn new_cluster_never_has_a_table_database() {
+    let site = Site::new(1);
+    let store = site.path().join("data-1/store");
+    let has_only_volumes = || store.join("volumes").is_dir() && !store.join("tables").exists();
+    site.start(1, site.node_command(1)).stop();
+    assert!(has_only_volumes(), "before the cluster exists");
+    let node = site.start(1, site.node_command(1));
+    anser_testkit::run(init(&site, 1), b"").exits(0);
+    wait_for("the node is ready", READY_WITHIN, || node.answers("/ready"));
+    assert!(has_only_volumes());
 }
 
 #[test]

@@ -18,7 +18,6 @@ use anser_model::{Key, KeyspaceId, PartitionId};
 use anser_proto::Tick;
 use anser_storage::conformance::shard::{fingerprint, whole_state};
 use anser_storage::conformance::table_store::{Replacement, TableStore};
-use anser_storage::store::TreeStore as _;
 use anser_storage::{Engine, Limits, StoreKey};
 
 /// The most bytes that compaction may write per byte of user data.
@@ -167,7 +166,7 @@ impl VirtualShard {
     }
 
     fn report_tables(&mut self) {
-        self.peak_tables = self.peak_tables.max(self.store.trees.names().unwrap().len());
+        self.peak_tables = self.peak_tables.max(self.store.chunks.tables().len());
         self.peak_bytes = self.peak_bytes.max(self.store.manifest.table_bytes());
         self.deliver(Event::Fact(Fact::TablesChanged { shard: 0, tables: self.engine.tables() }));
     }

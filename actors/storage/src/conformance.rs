@@ -2,7 +2,8 @@
 //! simulator's disk. They panic at the first violation.
 //!
 //! [`trees`] checks the ordered trees beneath a store, [`disk`] the replies to disk requests, and [`model`] a
-//! complete shard against a map. [`table_store`] stands in for a disk in the tests of other crates.
+//! complete shard against a map. [`table_store`] stands in for a disk in the tests of other crates, and
+//! [`records`] checks the decoders of the catalogue.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -12,6 +13,7 @@
 
 pub mod disk;
 pub mod model;
+pub mod records;
 pub mod shard;
 pub mod table_store;
 pub mod trees;

@@ -1,22 +1,22 @@
 //! The common encoding of the catalogue's records: version (1 byte), fields (postcard), CRC-32C.
 
+use crate::checksum::{checked, put_checksum};
+use alloc::vec::Vec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Encodes a record.
 pub(crate) fn encode(version: u8, fields: &impl Serialize) -> Vec<u8> {
-    let encoded = postcard::to_extend(fields, vec![version]);
+    let encoded = postcard::to_extend(fields, alloc::vec![version]);
     let mut out = encoded.unwrap_or_else(|error| unreachable!("cannot encode a record: {error}"));
-    let checksum = crc32c::crc32c(&out);
-    out.extend_from_slice(&checksum.to_le_bytes());
+    put_checksum(&mut out);
     out
 }
 
 /// Decodes a record. Returns `None` if it is corrupt or has another version. Never panics.
 pub(crate) fn decode<T: DeserializeOwned>(version: u8, stored: &[u8]) -> Option<T> {
-    let (body, checksum) = stored.split_last_chunk()?;
-    let (found_version, fields) = body.split_first()?;
-    if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) || *found_version != version {
+    let (found_version, fields) = checked(stored)?.split_first()?;
+    if *found_version != version {
         return None;
     }
     let (record, rest) = postcard::take_from_bytes(fields).ok()?;

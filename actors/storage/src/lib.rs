@@ -1,5 +1,5 @@
 //! The sans-I/O core of the LSM storage engine: memtable, commit log and SSTable formats, block cache,
-//! compaction and recovery.
+//! compaction, volumes, catalogues and recovery.
 //!
 //! Every entry is a key's complete state. Writers read and merge before they write, so reads need only the
 //! newest entry. Large states are stored in value tables, which compaction does not rewrite.
@@ -11,12 +11,14 @@
 extern crate alloc;
 
 mod cache;
+pub mod catalogue;
 mod checksum;
 pub mod compaction;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 mod dropped_trees;
 mod engine;
+mod envelope;
 mod mask;
 mod memtable;
 mod merkle_deltas;
@@ -24,6 +26,7 @@ pub mod record;
 pub mod store;
 mod store_key;
 pub mod table;
+pub mod volume;
 
 pub use engine::{
     BATCH_KEYS_MAX, Batch, BatchStep, BlockId, BlockRange, Engine, Extent, Found, LOG_PER_MEMTABLE, Limits,

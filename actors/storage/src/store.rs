@@ -1,14 +1,15 @@
 //! The persistent layout of a node's data: commit log segments, SSTables, value tables, slots and
 //! the manifest.
 //!
-//! It is built on a few operations on ordered trees ([`TreeStore`]), so the real and the simulated disk share
-//! it.
+//! The log and the slots are built on ordered trees ([`TreeStore`]), and the tables on numbered chunks
+//! ([`ChunkStore`]), so the real and the simulated disk share it.
 //!
 //! Invariant: synced data is either read back or reported as corrupt, never silently missing, and a group of
 //! log records is atomic. Deliberately absent: threads, batching and files.
 
 pub mod cell;
 pub mod check;
+mod chunks;
 mod damage;
 pub mod install;
 pub mod log;
@@ -16,7 +17,6 @@ mod manifest;
 pub(crate) mod merge_iterator;
 mod pins;
 pub mod recovery;
-pub mod row;
 pub mod scrub;
 mod segments;
 mod tree_store;
@@ -27,10 +27,11 @@ pub(crate) mod memory;
 #[cfg(test)]
 mod tests;
 
+pub use chunks::{BUNDLE_CHUNKS, ChunkReader, ChunkSource, ChunkStore};
 pub use damage::CompactionError;
 pub use manifest::drop_markers::{DropMarker, Drops, TreeSet};
 pub use manifest::value_tables::{total_bytes, value_tables_of};
 pub use manifest::{BadManifest, Manifest, TableEntry};
 pub use pins::TablePins;
 pub use segments::{Segment, Segments};
-pub use tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
+pub use tree_store::{StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};

@@ -1,33 +1,30 @@
 //! Store access for background work (flushes and compaction), which yields the CPU at regular intervals.
 
 use super::retry::retry_transient;
-use super::sled_trees::errors::failed;
 use super::sled_trees::garbage;
 use super::store_trees::StoreTrees;
 use super::time_slice::TimeSlice;
 use super::volumes::VolumeWriter;
 use anser_machine::TableId;
-use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
+use anser_storage::store::{ChunkSource, ChunkStore, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::cell::RefCell;
 
-/// A [`TreeStore`] that checks its time slice before each operation, and retries transient read errors.
+/// A view of the store that checks its time slice before each operation, and retries transient read errors.
 #[derive(Debug)]
 pub(super) struct BackgroundTrees<'a> {
     trees: &'a StoreTrees,
     slice: TimeSlice,
-    /// Receives new tables. Without it, they go to the table database.
-    output: Option<RefCell<&'a mut VolumeWriter>>,
 }
 
 impl<'a> BackgroundTrees<'a> {
     pub fn of(trees: &'a StoreTrees) -> BackgroundTrees<'a> {
-        BackgroundTrees { trees, slice: TimeSlice::begin(), output: None }
+        BackgroundTrees { trees, slice: TimeSlice::begin() }
     }
 
-    /// Has new tables go to volumes, if there is a writer.
-    pub fn writing_to(self, output: Option<&'a mut VolumeWriter>) -> BackgroundTrees<'a> {
-        BackgroundTrees { output: output.map(RefCell::new), ..self }
+    /// Adds a place for new tables.
+    pub fn writing_to(self, output: &'a mut VolumeWriter) -> BackgroundJob<'a> {
+        BackgroundJob { input: self, output: RefCell::new(output) }
     }
 
     /// Yields if the time slice is over, then frees sled's garbage before more is produced.
@@ -44,25 +41,9 @@ impl TreeStore for BackgroundTrees<'_> {
         retry_transient(|| self.trees.get(tree, key))
     }
 
-    fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
-        self.trees.salvage_chunk(table, number)
-    }
-
-    fn catalogued_manifest(&self) -> Option<Bytes> {
-        self.trees.catalogued_manifest()
-    }
-
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.yield_if_over();
-        let (Some(output), TreeName::Table(table)) = (&self.output, tree) else {
-            return self.trees.put(tree, key, value);
-        };
-        if value.is_empty() {
-            // It only preallocates a key in the table database.
-            return Ok(());
-        }
-        let first = u32::from_be_bytes(key.try_into().map_err(failed)?);
-        output.borrow_mut().put(table, first, value)
+        self.trees.put(tree, key, value)
     }
 
     fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError> {
@@ -85,8 +66,35 @@ impl TreeStore for BackgroundTrees<'_> {
         self.trees.drop_tree(tree)
     }
 
-    fn sync_part(&self, part: Part) -> Result<(), StoreError> {
-        self.trees.sync_part(part)
+    fn sync(&self) -> Result<(), StoreError> {
+        self.trees.sync()
+    }
+}
+
+impl ChunkSource for BackgroundTrees<'_> {
+    fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
+        self.yield_if_over();
+        retry_transient(|| self.trees.tables.chunks_from(table, first))
+    }
+}
+
+/// The store of a flush, compaction or rewrite, whose output goes to new volumes.
+#[derive(Debug)]
+pub(super) struct BackgroundJob<'a> {
+    input: BackgroundTrees<'a>,
+    output: RefCell<&'a mut VolumeWriter>,
+}
+
+impl ChunkSource for BackgroundJob<'_> {
+    fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
+        self.input.chunks_from(table, first)
+    }
+}
+
+impl ChunkStore for BackgroundJob<'_> {
+    fn append(&self, table: TableId, first: u32, bundle: &[Bytes]) -> Result<(), StoreError> {
+        self.input.yield_if_over();
+        self.output.borrow_mut().append(table, first, bundle)
     }
 }
 

@@ -53,20 +53,10 @@ impl DiskHandle {
         self.port.failure.notified().await;
     }
 
-    /// Bytes of SSTables that can be written without growing the table database. Always 0 with volumes.
-    pub fn vacant_bytes(&self) -> u64 {
-        self.port.vacant_bytes.load(Ordering::Relaxed)
-    }
-
     /// Starts to release disk space that holds no live data. Only for a node that refuses writes: otherwise
     /// the store releases large amounts by itself, and reuses the rest.
     pub fn reclaim_space(&self) {
         self.port.commit.push([CommitJob::Reclaim]);
-    }
-
-    /// Whether the number of SSTables is near the limit of the table database. Volumes have none.
-    pub fn is_near_table_limit(&self) -> bool {
-        self.port.is_near_table_limit.load(Ordering::Relaxed)
     }
 
     /// Completes a request on the calling thread, if it fetches one small block that is in the OS page cache.

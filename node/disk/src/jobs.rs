@@ -97,8 +97,7 @@ pub(super) struct ActiveCompaction {
     pub origin: Origin,
     pub shard: u32,
     pub merge: Compaction,
-    /// `None` while it waits, or if the output goes to the table database.
-    pub output: Option<VolumeWriter>,
+    pub output: VolumeWriter,
     pub duty: u8,
     pub cancellation: Cancellation,
 }

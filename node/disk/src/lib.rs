@@ -16,10 +16,9 @@
 //! - `store` is the state shared by the threads.
 //! - `port` holds the job queues and the reply sink; `directory` and `witness` manage the files next to the
 //!   store; `background` yields the CPU.
-//! - `store_trees` routes each tree to the log, in `sled_trees` or the opt-in `segment_files`, or to
-//!   `table_store`.
-//! - `table_store` keeps the tables in `volumes` and the manifest in the `catalogue`. Before data format 11,
-//!   it keeps both in the `table_database`.
+//! - `store_trees` keeps the log in `sled_trees` or the opt-in `segment_files`.
+//! - `table_store` keeps the tables in `volumes` and the manifest in the `catalogue`. It reads the
+//!   `table_database` of older formats until that is migrated, for which `migration_space` requires room.
 //! - `sled_trees` makes a sled database durable.
 //! - `jobs`, `pins`, `config`, `progress`, `commit_times` and the generic parts: queues, retries, time
 //!   slices, syncs, free space, injected delays and the `platform`.
@@ -42,12 +41,10 @@ mod commit_times;
 mod config;
 mod directory;
 mod durable;
-mod envelope;
-#[cfg(any(test, feature = "fuzzing"))]
-pub mod fuzzing;
 mod handle;
 pub mod inspect;
 mod jobs;
+mod migration_space;
 mod pins;
 mod platform;
 mod port;
@@ -123,16 +120,26 @@ impl Disk {
         config: &DiskConfig,
         sink: Arc<dyn FeedbackSink>,
     ) -> Result<OpenedDirectory, OpenError> {
+        let mut opened = Disk::open_idle(dir, config, sink)?;
+        let failed =
+            |error: std::io::Error| OpenError::Failed { dir: dir.to_path_buf(), reason: error.to_string() };
+        opened.disk.start_threads().map_err(failed)?;
+        Ok(opened)
+    }
+
+    /// Opens a data directory without starting its threads.
+    fn open_idle(
+        dir: &Path,
+        config: &DiskConfig,
+        sink: Arc<dyn FeedbackSink>,
+    ) -> Result<OpenedDirectory, OpenError> {
         let directory = directory::open(dir, config)?;
+        migration_space::check_space(dir, config)?;
         let port = Arc::new(Port::new(sink));
         let store = guarded(|| Store::open(&directory, config, port.clone()))
             .map_err(|error| OpenError::of(dir, &error))?;
-        let store = Arc::new(store);
-        let mut disk = Disk { port, store: None, threads: Threads::default(), _lock: directory.lock };
-        disk.threads
-            .start(&store)
-            .map_err(|error| OpenError::Failed { dir: dir.to_path_buf(), reason: error.to_string() })?;
-        disk.store = Some(store);
+        let disk =
+            Disk { port, store: Some(Arc::new(store)), threads: Threads::default(), _lock: directory.lock };
         Ok(OpenedDirectory {
             disk,
             directory: directory.identity.directory,
@@ -140,6 +147,10 @@ impl Disk {
             created: directory.created,
             required_version: directory.identity.required_version,
         })
+    }
+
+    fn start_threads(&mut self) -> std::io::Result<()> {
+        self.store.as_ref().map_or(Ok(()), |store| self.threads.start(store))
     }
 
     /// Like [`Disk::open`], but quarantines a corrupt directory and creates an empty one in its place.

@@ -39,10 +39,6 @@ pub(super) struct Port {
     /// The number of appends and block reads that the shards have requested.
     pub foreground_requests: AtomicU64,
     pub pins: SharedPins,
-    /// Reusable bytes within the table database, while that is written.
-    pub vacant_bytes: AtomicU64,
-    /// Whether the number of SSTables is near the store's limit.
-    pub is_near_table_limit: AtomicBool,
     /// Reads blocks on the calling thread. `None` once the directory is closed.
     volumes: RwLock<Option<Arc<Volumes>>>,
     sink: Arc<dyn FeedbackSink>,
@@ -67,8 +63,6 @@ impl Port {
             commit_times: CommitTimes::default(),
             foreground_requests: AtomicU64::new(0),
             pins: SharedPins::default(),
-            vacant_bytes: AtomicU64::new(0),
-            is_near_table_limit: AtomicBool::new(false),
             volumes: RwLock::new(None),
             sink,
             read_only: AtomicBool::new(false),

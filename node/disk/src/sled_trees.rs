@@ -1,5 +1,5 @@
 //! The [`TreeStore`] on one sled 0.34.7 database that stays open: the commit log with the slots, a catalogue,
-//! or the table database of formats 6 to 10.
+//! or the table database of formats 6 to 10. The tables in that one are only read, and only by key.
 //!
 //! They are separate databases, because every commit would otherwise also sync the output of flushes, and
 //! sled would keep relocating long-lived data to reclaim the log. [`Database`] opens and syncs each one.
@@ -14,12 +14,12 @@ pub(super) mod snapshots;
 
 use super::probes::Probes;
 use super::retry::retry_transient;
-use anser_storage::store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
+use anser_storage::store::{StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
 use bytes::Bytes;
 use database::Database;
 use errors::{failed, read_error};
 use pieces::Piece;
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -131,27 +131,20 @@ impl TreeStore for SledTrees {
 
     fn walk(&self, name: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         self.probes.delay();
-        for piece in self.database().pieces_of(name) {
-            let Some(tree) = self.database().existing(piece) else { continue };
-            let mut last = None;
-            let flow = retry_transient(|| {
-                let after = last.clone().map_or(Bound::Unbounded, Bound::Excluded);
-                // Stop at the first error: sled's iterators can yield errors endlessly.
-                for entry in tree.range::<sled::IVec, _>((after, Bound::Unbounded)) {
-                    let (key, value) = entry.map_err(|error| read_error(name, error))?;
-                    let flow = visit(&key, &value);
-                    last = Some(key);
-                    if flow.is_break() {
-                        return Ok(flow);
-                    }
+        let Some(tree) = self.database().existing(Piece::of(name, &[])) else { return Ok(()) };
+        let mut last = None;
+        retry_transient(|| {
+            let after = last.clone().map_or(Bound::Unbounded, Bound::Excluded);
+            // Stop at the first error: sled's iterators can yield errors endlessly.
+            for entry in tree.range::<sled::IVec, _>((after, Bound::Unbounded)) {
+                let (key, value) = entry.map_err(|error| read_error(name, error))?;
+                if visit(&key, &value).is_break() {
+                    break;
                 }
-                Ok(ControlFlow::Continue(()))
-            })?;
-            if flow.is_break() {
-                return Ok(());
+                last = Some(key);
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn names(&self) -> Result<Vec<TreeName>, StoreError> {
@@ -163,16 +156,13 @@ impl TreeStore for SledTrees {
 
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
         self.probes.delay();
-        self.database().check_writable()?;
-        self.database().pieces_of(tree).into_iter().try_for_each(|piece| {
-            self.database().drop_piece(piece)?;
-            // The piece's leaves stay in memory until they are collected.
-            garbage::collect_all();
-            Ok(())
-        })
+        self.database().drop_piece(Piece::of(tree, &[]))?;
+        // The tree's leaves stay in memory until they are collected.
+        garbage::collect_all();
+        Ok(())
     }
 
-    fn sync_part(&self, _: Part) -> Result<(), StoreError> {
+    fn sync(&self) -> Result<(), StoreError> {
         let _call = self.probes.begin_delayed();
         self.database().sync()
     }
@@ -204,9 +194,9 @@ mod tests {
         };
         (0..16).for_each(fill);
         (0..11).for_each(|id| trees.drop_tree(table(id)).unwrap());
-        trees.sync_part(Part::Tables).unwrap();
+        trees.sync().unwrap();
         (16..19).for_each(fill);
-        trees.sync_part(Part::Tables).unwrap();
+        trees.sync().unwrap();
         let changed = || std::fs::metadata(directory.path().join("log/db")).unwrap().modified().unwrap();
         let before = changed();
         std::thread::sleep(Duration::from_millis(500));
@@ -214,35 +204,16 @@ mod tests {
     }
 
     #[test]
-    fn dropping_a_table_removes_all_remaining_pieces() {
+    fn table_of_many_pieces_is_listed_once_and_read_by_key() {
         let directory = tempfile::tempdir().unwrap();
-        let tables = [7, 8].map(|id| TreeName::Table(TableId(id)));
-        let chunks: Vec<u32> = (0..48).map(|piece| piece * 4096).collect();
+        let table = TreeName::Table(TableId(7));
+        let keys = Vec::from_iter((0..48_u32).map(|piece| (piece * 4096).to_be_bytes()));
         let trees = open(directory.path());
-        for (table, chunk) in tables.iter().flat_map(|table| chunks.iter().map(move |chunk| (*table, chunk)))
-        {
-            trees.put(table, &chunk.to_be_bytes(), &chunk.to_le_bytes()).unwrap();
-        }
-        assert_eq!(trees.names().unwrap(), tables);
-        // Simulate a crash in the middle of a drop.
-        let pieces = trees.database().pieces_of(tables[0]);
-        assert_eq!(pieces.len(), 34);
-        pieces.iter().take(3).for_each(|piece| trees.database().drop_piece(*piece).unwrap());
-        trees.sync().unwrap();
+        keys.iter().for_each(|key| trees.put(table, key, key).unwrap());
         drop(trees);
         let trees = open(directory.path());
-        assert_eq!(trees.names().unwrap(), tables);
-        trees.drop_tree(tables[0]).unwrap();
-        assert_eq!(trees.names().unwrap(), [tables[1]]);
-        let mut seen = Vec::new();
-        trees
-            .walk(tables[1], &mut |key, value| {
-                seen.push(u32::from_be_bytes(key.try_into().unwrap()));
-                assert_eq!(trees.get(tables[1], key).unwrap().unwrap(), value);
-                ControlFlow::Continue(())
-            })
-            .unwrap();
-        assert_eq!(seen, chunks);
+        assert_eq!((trees.names().unwrap(), trees.database().pieces().len()), (vec![table], 34));
+        assert!(keys.iter().all(|key| trees.get(table, key).unwrap().unwrap() == key.as_slice()));
     }
 
     #[test]
@@ -255,14 +226,14 @@ mod tests {
             let keys = 0..u32::try_from(4 * segment / (16 << 10)).unwrap();
             keys.clone().for_each(|key| trees.put(tree, &key.to_be_bytes(), &[]).unwrap());
             keys.for_each(|key| trees.put(tree, &key.to_be_bytes(), &[7; 16 << 10]).unwrap());
-            trees.sync_part(Part::Tables).unwrap();
+            trees.sync().unwrap();
         };
         fill(1);
         assert_eq!(trees.database().vacant_bytes(), 0);
         trees.drop_tree(TreeName::Table(TableId(1))).unwrap();
         fill(2);
         trees.drop_tree(TreeName::Table(TableId(2))).unwrap();
-        trees.sync_part(Part::Tables).unwrap();
+        trees.sync().unwrap();
         let vacant = trees.database().vacant_bytes();
         let file = trees.database().bytes_on_disk();
         assert!(vacant >= 2 * segment, "{vacant} of {file}");

@@ -6,6 +6,7 @@ mod segments;
 mod space;
 mod tables;
 
+pub(super) use replacement::ReplaceError;
 pub(super) use tables::listed;
 
 use super::background::BackgroundTrees;
@@ -14,12 +15,12 @@ use super::directory::Identity;
 use super::port::Port;
 use super::space::try_to_write;
 use super::store_trees::StoreTrees;
-use super::volumes::VolumeChange;
 use super::witness::{SyncedPositions, Witness};
 use anser_machine::TableId;
 use anser_proto::Version;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TreeStore as _};
+use anser_storage::volume::VolumeChange;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -27,9 +28,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 const LOG_TARGET: &str = "anser_node::disk::store";
-
-/// The protocol version whose data format has volumes.
-const VOLUMES_VERSION: Version = Version::FIVE;
 
 /// An open store. Locks are acquired in field order.
 #[derive(Debug)]
@@ -41,7 +39,7 @@ pub(super) struct Store {
     pub logged_bytes: AtomicU64,
     dir: PathBuf,
 
-    /// Locked during each commit, and while a database is replaced.
+    /// Locked during each commit, and while the log database is replaced.
     committing: Mutex<()>,
     /// The log records found at startup, kept until each shard has recovered.
     unflushed: Mutex<Unflushed>,
@@ -69,7 +67,7 @@ impl Store {
         BackgroundTrees::of(&self.trees)
     }
 
-    /// Keeps the databases in place while the commit thread holds the guard.
+    /// Keeps the log database in place while the commit thread holds the guard.
     pub fn begin_commit(&self) -> MutexGuard<'_, ()> {
         lock(&self.committing)
     }
@@ -104,11 +102,6 @@ impl Store {
         anser_machine::compactions_max(lock(&self.identity).shards as usize)
     }
 
-    /// Whether the directory's format has volumes, but the store does not use them yet.
-    pub fn awaits_migration(&self) -> bool {
-        !self.trees.tables.uses_volumes() && lock(&self.identity).required_version >= VOLUMES_VERSION
-    }
-
     /// Durably raises the directory's format to that of `version`, and returns the version now required. If
     /// the write fails, the store continues in its old format.
     pub fn raise_format(&self, version: Version) -> Version {
@@ -135,10 +128,6 @@ impl Store {
 
     /// Handles a failed write. If the disk is read-only or full, durable data is intact and reads continue.
     /// Any other error stops the store.
-    ///
-    /// Volumes stay readable, and so does the table database: sled writes nothing after its first failure,
-    /// and refuses to read data that is neither cached nor written. Blocks are synced before installation, so
-    /// only those relocated since then are unreadable until a restart.
     pub fn write_failed(&self, error: &StoreError) {
         use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         match try_to_write(&self.dir).map_err(|error| error.kind()) {

@@ -1,19 +1,16 @@
 //! Routes a store's trees: the slots and the commit log to [sled](super::sled_trees) or to
-//! [files](super::segment_files), and the rest to the [table store](super::table_store).
+//! [files](super::segment_files). The [tables](super::table_store) are opened with them.
 //!
 //! A segment stays where it was created until it is dropped, so `[storage] commit_log` can change at any
 //! restart without a migration.
 //!
-//! Invariant: a crash preserves a prefix of the writes to each part, across both backends.
+//! Invariant: a crash preserves a prefix of the writes, across both backends.
 
 use super::probes::Probes;
 use super::segment_files::SegmentFiles;
-use super::sled_trees::errors::failed;
 use super::sled_trees::{SledConfig, SledTrees};
 use super::table_store::{TableStore, TableStoreConfig};
-use anser_machine::TableId;
-use anser_storage::store::row::ROW_CHUNKS;
-use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
+use anser_storage::store::{StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -22,8 +19,7 @@ use std::sync::Arc;
 /// The subdirectory for segment files, created with the first one.
 pub(super) const SEGMENTS: &str = "segments";
 
-/// The [`TreeStore`] of a data directory. With volumes, it only reads and drops tables, and the tree
-/// `Manifest` is empty.
+/// The [`TreeStore`] of a data directory, and its tables.
 #[derive(Debug)]
 pub(super) struct StoreTrees {
     pub log: Arc<SledTrees>,
@@ -44,31 +40,14 @@ impl StoreTrees {
         Ok(StoreTrees { log, segments, tables, probes })
     }
 
-    /// The sled database to which a part is written. Tables have none once they go to volumes.
-    pub fn sled(&self, part: Part) -> Option<Arc<SledTrees>> {
-        match part {
-            Part::Log => Some(self.log.clone()),
-            Part::Tables => self.tables.written_database().map(|database| database.trees),
-        }
-    }
-
-    /// Like [`StoreTrees::sled`], for a write that has no other place.
-    fn writable(&self, tree: TreeName) -> Result<Arc<SledTrees>, StoreError> {
-        self.sled(tree.part()).ok_or_else(|| failed(format!("{tree} cannot be changed in place")))
-    }
-
-    /// The size of a part's files.
-    pub fn bytes_on_disk(&self, part: Part) -> u64 {
-        match part {
-            Part::Log => self.log.database().bytes_on_disk() + self.segments.bytes(),
-            Part::Tables => self.tables.bytes_on_disk(),
-        }
+    /// The size of the log's files.
+    pub fn log_bytes(&self) -> u64 {
+        self.log.database().bytes_on_disk() + self.segments.bytes()
     }
 
     /// Fails if any value was stored in `blobs/`.
     pub fn check_blobs(&self) -> Result<(), StoreError> {
-        let mut written = Part::ALL.into_iter().filter_map(|part| self.sled(part));
-        written.try_for_each(|trees| trees.database().check_blobs())
+        self.log.database().check_blobs()
     }
 
     /// Disables all further writes.
@@ -87,21 +66,15 @@ impl StoreTrees {
     }
 
     /// Syncs the segment files before a write to the log database, to preserve write order.
-    fn keep_order(&self, tree: TreeName) -> Result<(), StoreError> {
-        match tree.part() {
-            Part::Log => self.segments.sync(),
-            Part::Tables => Ok(()),
-        }
+    fn keep_order(&self) -> Result<(), StoreError> {
+        self.segments.sync()
     }
 }
 
 impl TreeStore for StoreTrees {
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let (TreeName::Table(table), Ok(first)) = (tree, key.try_into()) {
-            return self.tables.packed_chunks(table, u32::from_be_bytes(first));
-        }
         if self.segment(tree).is_none() {
-            return self.sled(tree.part()).map_or(Ok(None), |trees| trees.get(tree, key));
+            return self.log.get(tree, key);
         }
         let mut found = None;
         self.walk(tree, &mut |at, value| {
@@ -114,20 +87,12 @@ impl TreeStore for StoreTrees {
         Ok(found)
     }
 
-    fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
-        self.tables.volumes.chunk(table, number).ok()?
-    }
-
-    fn catalogued_manifest(&self) -> Option<Bytes> {
-        self.tables.catalogued_manifest()
-    }
-
     /// Records in a segment file must be appended in order. Empty values, which preallocate keys in sled, are
     /// skipped there.
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let Some(segment) = self.segment(tree) else {
-            self.keep_order(tree)?;
-            return self.writable(tree)?.put(tree, key, value);
+            self.keep_order()?;
+            return self.log.put(tree, key, value);
         };
         if value.is_empty() {
             return Ok(());
@@ -141,51 +106,33 @@ impl TreeStore for StoreTrees {
         match self.segment(tree) {
             Some(_) => Err(StoreError::Failed(format!("{tree} is append-only"))),
             None => {
-                self.keep_order(tree)?;
-                self.writable(tree)?.remove(tree, key)
+                self.keep_order()?;
+                self.log.remove(tree, key)
             }
         }
     }
 
     fn walk(&self, tree: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        if let Some(segment) = self.segment(tree) {
-            return self.segments.walk(segment, visit);
+        match self.segment(tree) {
+            Some(segment) => self.segments.walk(segment, visit),
+            None => self.log.walk(tree, visit),
         }
-        if let Some(trees) = self.sled(tree.part()) {
-            return trees.walk(tree, visit);
-        }
-        for key in (0..u32::MAX).step_by(ROW_CHUNKS as usize).map(u32::to_be_bytes) {
-            let chunks = self.get(tree, &key)?.filter(|chunks| !chunks.is_empty());
-            if chunks.is_none_or(|chunks| visit(&key, &chunks).is_break()) {
-                break;
-            }
-        }
-        Ok(())
     }
 
     fn names(&self) -> Result<Vec<TreeName>, StoreError> {
         let mut names = self.log.names()?;
-        match self.sled(Part::Tables) {
-            Some(trees) => names.extend(trees.names()?),
-            None => names.extend(self.tables.volumes.tables().into_iter().map(TreeName::Table)),
-        }
         names.extend(self.segments.segments().into_iter().map(TreeName::Log));
         Ok(names)
     }
 
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
-        match (self.segment(tree), tree) {
-            (Some(segment), _) => self.segments.remove(segment),
-            (None, TreeName::Table(table)) => self.tables.drop_tables(&[table]),
-            (None, _) => self.writable(tree)?.drop_tree(tree),
+        match self.segment(tree) {
+            Some(segment) => self.segments.remove(segment),
+            None => self.log.drop_tree(tree),
         }
     }
 
-    fn sync_part(&self, part: Part) -> Result<(), StoreError> {
-        if part == Part::Tables {
-            // Volumes and catalogues are synced as they are written.
-            return self.sled(part).map_or(Ok(()), |trees| trees.sync_part(part));
-        }
+    fn sync(&self) -> Result<(), StoreError> {
         let _call = self.probes.begin_delayed();
         self.log.database().sync_if_dirty()?;
         self.segments.sync()

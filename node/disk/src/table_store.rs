@@ -1,21 +1,22 @@
-//! Where a store keeps its manifest and tables: in the catalogues and in volumes, or in the table database of
-//! formats 6 to 10, or in both during the migration.
+//! The manifest and the tables of a store: in the catalogues and in volumes. During the migration, some
+//! tables are still in the table database of formats 6 to 10.
 //!
-//! Invariant: the catalogues are valid, and new tables go to volumes, exactly if the directory `volumes`
-//! exists. It is created once both catalogues are durable, and only in a directory of format 11 or later.
+//! Invariant: the catalogues are valid exactly if the directory `volumes` exists. It is created once both
+//! catalogues are durable, and before their first commit.
 
-use super::catalogue::{CATALOGUES, CatalogueFault, Catalogues, TableSizes};
+use super::catalogue::Catalogues;
 use super::durable::sync_dir;
 use super::probes::Probes;
 use super::sled_trees::database::Database;
 use super::sled_trees::errors::failed;
 use super::table_database::{TABLES, TableDatabase};
-use super::volumes::{VolumeChange, Volumes};
+use super::volumes::Volumes;
 use anser_machine::TableId;
-use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore as _, recovery};
+use anser_storage::catalogue::{CATALOGUES, CatalogueFault, TableSizes};
+use anser_storage::store::{ChunkSource, Manifest, StoreError, recovery};
+use anser_storage::volume::VolumeChange;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 const LOG_TARGET: &str = "anser_node::disk::migration";
@@ -23,15 +24,6 @@ const LOG_TARGET: &str = "anser_node::disk::migration";
 pub(super) const VOLUMES: &str = "volumes";
 /// The subdirectories with databases that sled opens at startup, if they exist.
 pub(super) const TABLE_DATABASES: [&str; 3] = [TABLES, CATALOGUES[0], CATALOGUES[1]];
-
-/// Why a database was not replaced, by a copy or by volumes.
-#[derive(Debug)]
-pub(super) enum ReplaceError {
-    /// The old database stays in use, unchanged.
-    Abandoned(StoreError),
-    /// The store must stop. The old database and its replacement both hold all its data.
-    Fatal(StoreError),
-}
 
 /// Parameters of [`TableStore::open`].
 #[derive(Clone, Debug)]
@@ -51,35 +43,38 @@ pub(super) struct TableStoreConfig {
 pub(super) struct TableStore {
     pub volumes: Arc<Volumes>,
     store: PathBuf,
-    probes: Probes,
-    /// Whether the catalogues exist. Their lock is held during syncs.
-    uses_volumes: AtomicBool,
-    catalogues: Mutex<Option<Catalogues>>,
+    /// Locked during syncs.
+    catalogues: Mutex<Catalogues>,
     /// `None` once the migration is complete.
     database: RwLock<Option<TableDatabase>>,
 }
 
 impl TableStore {
-    /// Opens or creates the tables. Call [`TableStore::repair_catalogues`] before any change.
+    /// Opens the tables. A store with neither volumes nor a table database is empty. Call
+    /// [`TableStore::repair_catalogues`] before any change, and [`TableStore::activate`] before a commit.
     pub fn open(store: &Path, config: TableStoreConfig) -> Result<TableStore, StoreError> {
         let TableStoreConfig { volumes, cache_bytes, open_volumes_max, changes_min, probes } = config;
-        let uses_volumes = volumes.try_exists().map_err(failed)?;
-        let volumes = Arc::new(Volumes::new(volumes, open_volumes_max, probes.clone()));
-        let catalogues = uses_volumes.then(|| Catalogues::open(store, changes_min, &probes)).transpose()?;
-        let mut needs_database = true;
-        if let Some(contents) = catalogues.as_ref().map(Catalogues::contents) {
-            volumes.load(contents.maps(), |table| contents.tables.contains_key(&table));
-            needs_database =
-                !contents.unmigrated.is_empty() && TableDatabase::exists(store).map_err(failed)?;
-        }
-        let database = needs_database.then(|| TableDatabase::open(store, cache_bytes, probes.clone()));
+        let has_database = TableDatabase::exists(store).map_err(failed)?;
+        let open_database = || TableDatabase::open(store, cache_bytes, probes.clone());
+        let mut database = None;
+        let catalogues = if volumes.try_exists().map_err(failed)? {
+            let catalogues = Catalogues::open(store, changes_min, &probes)?;
+            if has_database && !catalogues.pair.contents().unmigrated.is_empty() {
+                database = Some(open_database()?);
+            }
+            catalogues
+        } else if has_database {
+            let manifest = database.insert(open_database()?).manifest()?;
+            Catalogues::new(store, &manifest, &probes)?
+        } else {
+            Catalogues::new(store, &Manifest::default(), &probes)?
+        };
+        let index = catalogues.pair.contents().index();
         Ok(TableStore {
-            volumes,
+            volumes: Arc::new(Volumes::new(volumes, index, open_volumes_max, probes)),
             store: store.to_path_buf(),
-            probes,
-            uses_volumes: AtomicBool::new(uses_volumes),
             catalogues: Mutex::new(catalogues),
-            database: RwLock::new(database.transpose()?),
+            database: RwLock::new(database),
         })
     }
 
@@ -88,28 +83,23 @@ impl TableStore {
         Ok(store.join(VOLUMES).try_exists()? || TableDatabase::exists(store)?)
     }
 
-    fn catalogues(&self) -> MutexGuard<'_, Option<Catalogues>> {
+    fn catalogues(&self) -> MutexGuard<'_, Catalogues> {
         self.catalogues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes both catalogues agree.
+    /// Makes both catalogues exist and agree.
     pub fn repair_catalogues(&self) -> Result<(), StoreError> {
-        self.catalogues().as_mut().map_or(Ok(()), Catalogues::repair)
+        self.catalogues().repair()
     }
 
-    /// Deletes what the catalogues do not list. Call it at startup, once the store is known to be complete.
-    pub fn delete_unlisted(&self) -> Result<(), StoreError> {
-        let Some(catalogues) = &*self.catalogues() else { return Ok(()) };
+    /// Makes the catalogues valid, and deletes what they do not list. Call it at startup, once the store is
+    /// known to be complete. The manifest of the table database is ignored from then on.
+    pub fn activate(&self) -> Result<(), StoreError> {
+        std::fs::create_dir_all(self.store.join(VOLUMES)).map_err(failed)?;
+        sync_dir(&self.store).map_err(failed)?;
         self.volumes.delete_unlisted()?;
-        if catalogues.contents().unmigrated.is_empty() {
-            TableDatabase::delete(&self.store).map_err(failed)?;
-        }
+        self.finish_migration();
         Ok(())
-    }
-
-    /// Whether new tables go to volumes.
-    pub fn uses_volumes(&self) -> bool {
-        self.uses_volumes.load(Ordering::Acquire)
     }
 
     /// The table database, as long as it is needed for reads.
@@ -117,15 +107,11 @@ impl TableStore {
         self.database.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The table database, as long as it is written.
-    pub fn written_database(&self) -> Option<TableDatabase> {
-        self.database().filter(|_| !self.uses_volumes())
-    }
-
     /// The table database, if a table is not in volumes.
     fn database_of(&self, table: TableId) -> Option<TableDatabase> {
         // In this order, since the migration may move the table and close the database at any time.
-        self.database().filter(|_| !self.volumes.has_table(table))
+        let database = self.database()?;
+        if self.volumes.has_table(table) { None } else { Some(database) }
     }
 
     /// Reads, verifies and decompresses up to `count` adjacent blocks, of about `chunks` chunks.
@@ -137,27 +123,19 @@ impl TableStore {
         chunks: u32,
     ) -> Result<Vec<Bytes>, StoreError> {
         match self.database_of(table) {
-            Some(database) => recovery::read_blocks(&*database.trees, table, first, count),
+            Some(database) => recovery::read_blocks(&database, table, first, count),
             None => self.volumes.blocks(table, first, count, chunks),
         }
     }
 
-    /// Reads the chunks from `first`, as [`anser_storage::store::row`] encodes them.
-    pub fn packed_chunks(&self, table: TableId, first: u32) -> Result<Option<Bytes>, StoreError> {
-        match self.database_of(table) {
-            Some(database) => database.trees.get(TreeName::Table(table), &first.to_be_bytes()),
-            None => self.volumes.packed_chunks(table, first),
-        }
-    }
-
-    /// The encoded manifest, if it is in the catalogues.
-    pub fn catalogued_manifest(&self) -> Option<Bytes> {
-        self.catalogues().as_ref().map(|catalogues| catalogues.contents().manifest.clone())
+    /// The manifest as of the last commit.
+    pub fn manifest(&self) -> Result<Manifest, StoreError> {
+        Ok(Manifest::decode(&self.catalogues().pair.contents().manifest)?)
     }
 
     /// The catalogues that were found damaged, until [`TableStore::repair_catalogues`].
     pub fn catalogue_faults(&self) -> Vec<CatalogueFault> {
-        self.catalogues().as_ref().map(|catalogues| catalogues.faults().to_vec()).unwrap_or_default()
+        self.catalogues().pair.faults().to_vec()
     }
 
     /// Durably records a manifest and its new volumes, calls `on_durable`, and makes those volumes readable.
@@ -167,62 +145,23 @@ impl TableStore {
         change: VolumeChange,
         on_durable: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        if let Some(catalogues) = &mut *self.catalogues() {
-            catalogues.commit(manifest, &change)?;
-            on_durable()?;
-            if !change.added.is_empty() || !change.replaced.is_empty() {
-                self.volumes.apply(change, |table| catalogues.contents().tables.contains_key(&table));
-            }
-            return Ok(());
-        }
-        let trees = self.database().ok_or_else(|| failed("the table database is closed"))?.trees;
-        let stale = Manifest::CELL.write(&*trees, &manifest.encode())?;
-        trees.sync_part(Part::Tables)?;
+        let mut catalogues = self.catalogues();
+        catalogues.commit(manifest, &change)?;
         on_durable()?;
-        stale.sweep(&*trees)
-    }
-
-    /// Drops tables that the manifest does not list.
-    pub fn drop_tables(&self, tables: &[TableId]) -> Result<(), StoreError> {
-        let Some(database) = self.written_database() else {
-            self.volumes.drop_tables(tables);
-            return Ok(());
-        };
-        tables.iter().try_for_each(|table| database.trees.drop_tree(TreeName::Table(*table)))
-    }
-
-    /// Copies the current manifest to new catalogues, and has new tables go to volumes from then on.
-    pub fn start_migration(&self, manifest: &Manifest) -> Result<(), ReplaceError> {
-        let created =
-            Catalogues::create(&self.store, manifest, &self.probes).map_err(ReplaceError::Abandoned)?;
-        let volumes = self.store.join(VOLUMES);
-        if let Err(error) = std::fs::create_dir(&volumes) {
-            let is_absent = volumes.try_exists().is_ok_and(|exists| !exists);
-            let kind = if is_absent { ReplaceError::Abandoned } else { ReplaceError::Fatal };
-            return Err(kind(failed(error)));
+        if !change.added.is_empty() || !change.replaced.is_empty() {
+            self.volumes.apply(change, |table| catalogues.pair.contents().tables.contains_key(&table));
         }
-        // From here on, the next start may ignore the table database's manifest, so it must not change.
-        let synced = sync_dir(&self.store).map_err(|error| ReplaceError::Fatal(failed(error)));
-        if synced.is_err() {
-            self.disable_writes();
-            return synced;
-        }
-        *self.catalogues() = Some(created);
-        self.uses_volumes.store(true, Ordering::Release);
         Ok(())
     }
 
     /// The tables that the migration has yet to copy.
     pub fn unmigrated(&self) -> TableSizes {
-        self.catalogues()
-            .as_ref()
-            .map(|catalogues| catalogues.contents().unmigrated.clone())
-            .unwrap_or_default()
+        self.catalogues().pair.contents().unmigrated.clone()
     }
 
     /// Deletes the table database, if every table is in volumes. After a failure, the next start tries again.
     pub fn finish_migration(&self) {
-        if !self.uses_volumes() || !self.unmigrated().is_empty() {
+        if !self.unmigrated().is_empty() {
             return;
         }
         let closed = self.database.write().unwrap_or_else(PoisonError::into_inner).take();
@@ -234,7 +173,7 @@ impl TableStore {
 
     /// The open sled databases: the catalogues and the table database.
     pub fn databases(&self) -> Vec<Arc<Database>> {
-        let mut databases = Vec::from_iter(self.catalogues().iter().flat_map(Catalogues::databases));
+        let mut databases = self.catalogues().databases();
         databases.extend(self.database().map(|database| database.trees.database()));
         databases
     }
@@ -249,5 +188,14 @@ impl TableStore {
     /// Disables all further writes to the manifest.
     pub fn disable_writes(&self) {
         self.databases().iter().for_each(|database| database.disable_writes());
+    }
+}
+
+impl ChunkSource for TableStore {
+    fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
+        match self.database_of(table) {
+            Some(database) => database.chunks_from(table, first),
+            None => self.volumes.chunks_from(table, first),
+        }
     }
 }

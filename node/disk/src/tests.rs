@@ -8,6 +8,7 @@ mod directories;
 mod formats;
 mod killed;
 mod migration;
+mod old_layout;
 mod pins;
 // Its recorder of system calls is loaded with LD_PRELOAD.
 #[cfg(target_os = "linux")]
@@ -167,6 +168,14 @@ fn config_for(commit_log: CommitLog) -> DiskConfig {
     DiskConfig { commit_log, ..config() }
 }
 
+/// Opens a directory without its threads. Requests and the migration wait for [`Node::start`].
+fn open_idle(dir: &Path, config: &DiskConfig) -> Node {
+    let answers = Arc::new(Replies::default());
+    let opened = Disk::open_idle(dir, config, answers.clone()).unwrap();
+    let handle = opened.disk.handle();
+    Node { opened, handle, answers }
+}
+
 fn open_with(dir: &Path, config: &DiskConfig) -> Result<Node, OpenError> {
     let answers = Arc::new(Replies::default());
     let opened = Disk::open(dir, config, answers.clone())?;
@@ -186,6 +195,10 @@ fn open_with_log(dir: &Path, commit_log: CommitLog) -> Node {
 }
 
 impl Node {
+    fn start(&mut self) {
+        self.opened.disk.start_threads().unwrap();
+    }
+
     fn append(&self, shard: u32, lsn: u64, bytes: Bytes) {
         let record = LogRecord { lsn: Lsn(lsn), bytes };
         self.handle.submit(DiskClient::Shard(shard), 1, vec![DiskRequest::Append(record)]);

@@ -1,4 +1,4 @@
-//! Volumes: the sealed sled databases that hold the SSTables and value tables, from data format 11.
+//! The [volumes](anser_storage::volume) of a store, each a sealed sled database.
 //!
 //! sled writes a volume once, and can read it. The node reads it by offset, through its row map, so a start
 //! replays none of it, and damage to one volume affects no other.
@@ -11,31 +11,25 @@
 mod database;
 mod descriptors;
 mod directory;
-mod index;
-mod map;
-mod reader;
+mod files;
 #[cfg(test)]
 pub(crate) mod tests;
 mod writer;
 
 pub(crate) use database::verify_through_sled;
-pub(crate) use index::VolumeUsage;
-pub(crate) use map::RowMap;
 pub(crate) use writer::VolumeWriter;
 
 use crate::probes::Probes;
 use crate::sled_trees::errors::failed;
 use anser_machine::TableId;
-use anser_storage::store::row::{ROW_CHUNKS, put_chunk};
-use anser_storage::store::{StoreError, recovery};
+use anser_storage::store::{ChunkSource, StoreError, recovery};
 use anser_storage::table::chunk;
+use anser_storage::volume::{RowMap, VolumeChange, VolumeIndex, VolumeReader, VolumeUsage};
 use bytes::Bytes;
 use descriptors::Descriptors;
 use directory::VolumeDirectory;
-use index::Index;
-use map::{Extent, total_length};
-use reader::{VolumeReader, Wait, read_error};
-use std::collections::{BTreeSet, VecDeque};
+use files::{SealedFiles, Wait};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -43,14 +37,12 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 const READ_CHUNKS_MAX: u32 = 64;
 /// Maximum number of chunks in a non-blocking read. Copying a larger value would itself stall the thread.
 const INLINE_CHUNKS_MAX: u32 = 8;
+/// Volumes take up to this percentage of the size of their tables.
+const VOLUME_SIZE_PERCENT: u64 = 110;
 
-/// The effect of one commit on the set of volumes, apart from dropped tables.
-#[derive(Debug, Default)]
-pub(crate) struct VolumeChange {
-    /// New, sealed volumes.
-    pub added: Vec<Arc<RowMap>>,
-    /// Volumes whose live extents were all copied to the new ones.
-    pub replaced: Vec<u64>,
+/// The disk space that tables of this size take in volumes.
+pub(crate) fn space_for(table_bytes: u64) -> u64 {
+    table_bytes.saturating_mul(VOLUME_SIZE_PERCENT) / 100
 }
 
 /// The volumes of a store.
@@ -58,33 +50,27 @@ pub(crate) struct VolumeChange {
 pub(crate) struct Volumes {
     directory: Arc<VolumeDirectory>,
     /// Read-locked during each read, so that its volume is not deleted meanwhile.
-    index: RwLock<Index>,
+    index: RwLock<VolumeIndex>,
     descriptors: Descriptors,
     probes: Probes,
 }
 
 impl Volumes {
-    /// An empty set, whose volumes are in `dir`. Does not access the disk.
-    pub fn new(dir: PathBuf, open_files_max: usize, probes: Probes) -> Volumes {
+    /// The volumes of an index, which are in `dir`. Does not access the disk.
+    pub fn new(dir: PathBuf, index: VolumeIndex, open_files_max: usize, probes: Probes) -> Volumes {
+        let directory = Arc::new(VolumeDirectory::new(dir));
+        index.usage().iter().for_each(|volume| directory.reserve(volume.id));
         Volumes {
-            directory: Arc::new(VolumeDirectory::new(dir)),
-            index: RwLock::default(),
+            directory,
+            index: RwLock::new(index),
             descriptors: Descriptors::new(open_files_max),
             probes,
         }
     }
 
-    fn index(&self) -> RwLockReadGuard<'_, Index> {
+    /// The index. Call no other method while holding it.
+    pub fn index(&self) -> RwLockReadGuard<'_, VolumeIndex> {
         self.index.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Makes the listed volumes readable. Deletes nothing.
-    pub fn load(&self, maps: impl Iterator<Item = Arc<RowMap>>, is_live: impl Fn(TableId) -> bool) {
-        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
-        for map in maps {
-            self.directory.reserve(map.id);
-            index.add(map, &is_live);
-        }
     }
 
     /// Deletes the volumes that a crash has left unlisted. Call it at startup, once both catalogues agree.
@@ -103,17 +89,9 @@ impl Volumes {
         VolumeWriter::new(self.directory.clone(), self.probes.clone(), volume_bytes_max)
     }
 
-    /// Applies a change that both catalogues have recorded. A table that only a pin keeps is not listed, but
-    /// moves with a rewrite too.
+    /// Applies a change that both catalogues have recorded.
     pub fn apply(&self, change: VolumeChange, is_listed: impl Fn(TableId) -> bool) {
-        self.change_index(|index| {
-            let extents = change.added.iter().flat_map(|map| &map.extents);
-            let moved: BTreeSet<TableId> =
-                extents.map(Extent::table).filter(|id| index.has_table(*id)).collect();
-            let is_live = |table| is_listed(table) || moved.contains(&table);
-            change.replaced.iter().for_each(|id| index.vacate(*id));
-            change.added.into_iter().for_each(|map| index.add(map, is_live));
-        });
+        self.change_index(|index| index.apply(change, is_listed));
     }
 
     /// Removes tables that neither catalogue lists any longer.
@@ -122,7 +100,7 @@ impl Volumes {
     }
 
     /// Changes the index, and deletes the volumes that then hold no table.
-    fn change_index(&self, change: impl FnOnce(&mut Index)) {
+    fn change_index(&self, change: impl FnOnce(&mut VolumeIndex)) {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         change(&mut index);
         let unused = index.take_unused();
@@ -134,18 +112,8 @@ impl Volumes {
         }
     }
 
-    /// An ID above those of all tables in the volumes, including dropped ones. Their extents would belong to
-    /// a new table with the same ID.
-    pub fn next_table_min(&self) -> u64 {
-        self.index().last_table().map_or(0, |table| table.0.saturating_add(1))
-    }
-
     pub fn has_table(&self, table: TableId) -> bool {
         self.index().has_table(table)
-    }
-
-    pub fn tables(&self) -> Vec<TableId> {
-        self.index().tables()
     }
 
     pub fn map(&self, id: u64) -> Option<Arc<RowMap>> {
@@ -171,10 +139,11 @@ impl Volumes {
         chunks: u32,
     ) -> Result<Vec<Bytes>, StoreError> {
         let _call = self.probes.begin_delayed();
-        match self.blocks_as_stored(table, first, count, chunks, Wait::Allowed) {
-            Some(blocks) => Ok(blocks),
-            None => recovery::read_blocks_by(table, first, count, &mut |number| self.chunk(table, number)),
+        if let Some(blocks) = self.blocks_as_stored(table, first, count, chunks, Wait::Allowed) {
+            return Ok(blocks);
         }
+        let mut restoring = |number: u32| self.read(Wait::Allowed, |reader| reader.chunk(table, number));
+        recovery::read_blocks_by(table, first, count, &mut restoring)
     }
 
     /// Reads one small block, if it is intact, its file is open and it is in the OS page cache. Never blocks.
@@ -191,7 +160,7 @@ impl Volumes {
         chunks: u32,
         wait: Wait,
     ) -> Option<Vec<Bytes>> {
-        let mut read_ahead = VecDeque::new();
+        let mut read_ahead: VecDeque<Bytes> = VecDeque::new();
         let mut chunks_left_in_block = 0_u32;
         let mut blocks_left = count;
         // The chunks are requested in order.
@@ -202,7 +171,8 @@ impl Volumes {
                 if wait == Wait::Never && (number - first).saturating_add(wanted) > INLINE_CHUNKS_MAX {
                     return Ok(None);
                 }
-                read_ahead = self.chunks_as_stored(table, number, wanted.min(READ_CHUNKS_MAX), wait)?.into();
+                let wanted = wanted.min(READ_CHUNKS_MAX);
+                read_ahead = self.read(wait, |reader| reader.chunks_as_stored(table, number, wanted))?.into();
             }
             let stored = read_ahead.pop_front();
             chunks_left_in_block = stored.as_deref().map_or(0, chunk::following_in_block);
@@ -214,108 +184,35 @@ impl Volumes {
         recovery::read_blocks_by(table, first, count, &mut next_chunk).ok()
     }
 
-    /// Reads up to `count` chunks of one extent, without verifying them. Returns none if `first` is absent.
-    fn chunks_as_stored(
-        &self,
-        table: TableId,
-        first: u32,
-        count: u32,
-        wait: Wait,
-    ) -> Result<Vec<Bytes>, StoreError> {
-        let index = match wait {
-            Wait::Allowed => self.index(),
-            Wait::Never => self.index.try_read().map_err(failed)?,
-        };
-        let Some((volume, extent)) = index.find(table, first) else { return Ok(Vec::new()) };
-        let Some((start, lengths)) = extent.chunks_from(first) else { return Ok(Vec::new()) };
-        let lengths = lengths.get(..count as usize).unwrap_or(lengths);
-        let reader = self.reader(&volume.map, wait)?;
-        let mut data = Bytes::from(reader.read(start..start + total_length(lengths), wait)?);
-        Ok(lengths.iter().map(|length| data.split_to(usize::from(*length))).collect())
-    }
-
-    /// Reads a chunk, and restores it if it is corrupt or unreadable. If the parity row cannot restore it
-    /// either, returns it as stored: the caller verifies it, and so locates the damage.
-    pub fn chunk(&self, table: TableId, number: u32) -> Result<Option<Bytes>, StoreError> {
-        let index = self.index();
-        let Some((volume, extent)) = index.find(table, number) else { return Ok(None) };
-        let Some((start, [length, ..])) = extent.chunks_from(number) else { return Ok(None) };
-        let range = start..start + usize::from(*length);
-        let reader = self.reader(&volume.map, Wait::Allowed)?;
-        let stored = match reader.read(range.clone(), Wait::Allowed) {
-            Ok(stored) if chunk::is_intact(table, number, &stored) => return Ok(Some(stored.into())),
-            Err(error @ StoreError::Failed(_)) => return Err(error),
-            damaged => damaged,
-        };
-        let Some(restored) = reader.restore(range, |restored| chunk::is_intact(table, number, restored))?
-        else {
-            return Ok(Some(stored?.into()));
-        };
-        metrics::counter!("anser_parity_restores_total").increment(1);
-        volume.note_damage(format_args!("restored chunk {number} of table {} from parity", table.0));
-        Ok(Some(restored.into()))
-    }
-
-    /// Reads the chunks from `first`, a multiple of eight, as [`anser_storage::store::row`] encodes them.
-    pub fn packed_chunks(&self, table: TableId, first: u32) -> Result<Option<Bytes>, StoreError> {
-        let _call = self.probes.begin_delayed();
-        // After an error, each chunk is read again by itself.
-        let mut stored = self.chunks_as_stored(table, first, ROW_CHUNKS, Wait::Allowed).unwrap_or_default();
-        let stored_bytes: usize = stored.iter().map(|chunk| chunk.len() + size_of::<u32>()).sum();
-        let mut packed = Vec::with_capacity(stored_bytes);
-        stored.reverse();
-        for number in first..first.saturating_add(ROW_CHUNKS) {
-            let intact = stored.pop().filter(|stored| chunk::is_intact(table, number, stored));
-            let found = if intact.is_some() { intact } else { self.chunk(table, number)? };
-            let Some(found) = found else { break };
-            put_chunk(&mut packed, &found);
-        }
-        Ok((!packed.is_empty()).then(|| packed.into()))
-    }
-
-    /// The volumes that are scrubbed with a table: those in which it is the live table with the lowest ID.
-    pub fn scrubbed_with(&self, table: TableId) -> Vec<u64> {
-        self.index().volumes_led_by(table)
-    }
-
-    /// Verifies one row of a volume, and has the volume rewritten if the row is damaged. Returns whether the
-    /// row exists and is intact.
-    ///
-    /// No other read finds damage in the parity row or in a dropped table, although it weakens the parity.
+    /// See [`VolumeReader::scrub_row`].
     pub fn scrub_row(&self, id: u64, number: usize) -> Result<bool, StoreError> {
         let _call = self.probes.begin_delayed();
-        let index = self.index();
-        let Some(volume) = index.volume(id) else { return Ok(false) };
-        let Some(row) = volume.map.rows.get(number) else { return Ok(false) };
-        match self.reader(&volume.map, Wait::Allowed).and_then(|reader| reader.is_intact(row)) {
-            Ok(true) => return Ok(true),
-            Ok(false) => volume.note_damage(format_args!("row {number} fails its checksum")),
-            Err(error @ StoreError::Failed(_)) => return Err(error),
-            Err(error) => volume.note_damage(format_args!("{error}")),
-        }
-        Ok(false)
+        self.read(Wait::Allowed, |reader| reader.scrub_row(id, number))
     }
 
     /// The numbers of a volume's rows that fail their checksums.
     pub fn damaged_rows(&self, map: &RowMap) -> Result<Vec<usize>, StoreError> {
-        let reader = self.reader(map, Wait::Allowed)?;
-        let mut damaged = Vec::new();
-        for (number, row) in map.rows.iter().enumerate() {
-            if !reader.is_intact(row)? {
-                damaged.push(number);
-            }
-        }
-        Ok(damaged)
+        self.read(Wait::Allowed, |reader| reader.damaged_rows(map))
     }
 
-    fn reader<'a>(&self, map: &'a RowMap, wait: Wait) -> Result<VolumeReader<'a>, StoreError> {
-        let file = match wait {
-            Wait::Allowed => self
-                .descriptors
-                .get(map.id, || self.path_of(map.id).join(database::FILE))
-                .map_err(|error| read_error(map.id, &error))?,
-            Wait::Never => self.descriptors.try_get(map.id).ok_or_else(|| failed("the file is not open"))?,
+    /// Runs `read` while no volume can be deleted.
+    fn read<T>(
+        &self,
+        wait: Wait,
+        read: impl FnOnce(VolumeReader<'_, SealedFiles<'_>>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let index = match wait {
+            Wait::Allowed => self.index(),
+            Wait::Never => self.index.try_read().map_err(failed)?,
         };
-        Ok(VolumeReader { map, file })
+        let files = SealedFiles { directory: &self.directory, descriptors: &self.descriptors, wait };
+        read(VolumeReader { index: &index, files: &files })
+    }
+}
+
+impl ChunkSource for Volumes {
+    fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
+        let _call = self.probes.begin_delayed();
+        self.read(Wait::Allowed, |reader| reader.chunks_from(table, first))
     }
 }

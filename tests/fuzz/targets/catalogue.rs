@@ -1,4 +1,6 @@
 //! Fuzzes the decoders of the catalogue's root and listing, behind their checksums.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| anser_disk::fuzzing::decode_catalogue_record(input));
+use anser_storage::conformance::records::decode_catalogue_record;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| decode_catalogue_record(input));

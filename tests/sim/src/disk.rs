@@ -1,31 +1,40 @@
-//! A simulated disk: the production store logic over [`SimTrees`], with latency, crashes and failures.
+//! A simulated disk: the production store logic over trees, volumes and catalogues in memory, with latency,
+//! crashes and failures.
 //!
 //! It serves [`DiskRequest`]s like a real node's disk: requests that arrive during a sync form the next
 //! batch, and SSTable jobs run one at a time alongside. Invariant: nothing is reported durable before its
 //! sync, except after [`Disk::lie`].
 
+mod catalogues;
 mod commit;
 #[cfg(test)]
 mod conformance;
 mod corruption;
 mod damage;
+mod faults;
+mod report;
 mod tables;
 mod trees;
+mod volume_faults;
+mod volume_file;
+mod volumes;
 
 use crate::rng::SimRng;
 use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
 use anser_proto::Version;
 use anser_storage::store::cell::DurableCell;
 use anser_storage::store::recovery::Unflushed;
-use anser_storage::store::{
-    Manifest, Segments, StoreError, TableEntry, TablePins, TreeName, TreeStore, log, recovery,
-};
+use anser_storage::store::{Manifest, Segments, StoreError, TableEntry, TablePins, log, recovery};
+use anser_storage::volume::VolumeChange;
+use catalogues::{CataloguesImage, SimCatalogues};
 use commit::Batch;
 pub(crate) use damage::{Block, Damage, Found, Position, RotSite, Span, position_of, span_of, span_of_range};
+use report::Reporter;
 use std::collections::{BTreeMap, VecDeque};
 use tables::TableJob;
 pub(crate) use trees::FreeSpace;
 use trees::{Image, SimTrees};
+use volumes::{SimVolumes, VolumesImage};
 
 /// The sender of a request: the actor's index in its node, and its generation.
 pub type Origin = (usize, u32);
@@ -93,6 +102,8 @@ fn cell_of(origin: Origin, slot: SlotName) -> DurableCell {
 #[derive(Debug)]
 pub(crate) struct Backup {
     trees: Image,
+    catalogues: CataloguesImage,
+    volumes: VolumesImage,
     min_version: Version,
 }
 
@@ -106,7 +117,11 @@ pub struct Disk {
     /// A constant time that every sync takes in addition, in microseconds.
     pub sync_delay_us: u64,
     rng: SimRng,
+    /// The commit log and the slots.
     trees: SimTrees,
+    catalogues: SimCatalogues,
+    volumes: SimVolumes,
+    reporter: Reporter,
     manifest: Manifest,
     pins: TablePins,
     segments: Segments,
@@ -125,7 +140,7 @@ pub struct Disk {
     /// Set when the disk is full: writes are refused, and blocks are still read.
     read_only: bool,
     failed: bool,
-    /// Whether corruption was ever injected.
+    /// Whether corruption that can cost data was ever injected.
     was_corrupted: bool,
     /// The number of reads made while the disk held corrupt data, and any corrupt item that was accepted as
     /// valid.
@@ -136,12 +151,16 @@ pub struct Disk {
 impl Disk {
     /// Creates a disk with an empty store.
     pub fn create(rng: SimRng, health: Health) -> Disk {
-        let disk = Disk {
+        let reporter = Reporter::default();
+        Disk {
             min_version: Version::OLDEST,
             health,
             sync_delay_us: 0,
             rng,
             trees: SimTrees::default(),
+            catalogues: SimCatalogues::create(reporter.clone()),
+            volumes: SimVolumes::new(reporter.clone()),
+            reporter,
             manifest: Manifest::default(),
             pins: TablePins::default(),
             segments: Segments::default(),
@@ -160,10 +179,7 @@ impl Disk {
             was_corrupted: false,
             corrupt_reads: 0,
             misread: None,
-        };
-        recovery::create(&disk.trees).expect("a new disk has space");
-        disk.trees.sync().expect("a new disk has space");
-        disk
+        }
     }
 
     /// Opens the store, as at process start.
@@ -171,18 +187,16 @@ impl Disk {
         if !self.trees.has_space() {
             return Err(StoreError::Failed("no space left".to_owned()));
         }
-        let opened = recovery::open(&self.trees)?;
-        if let Some(written) = self.trees.as_written() {
-            let fine = Manifest::CELL.read(&written) == Manifest::CELL.read(&self.trees);
-            self.note_corrupt_read(fine, || "the manifest".to_owned());
-        }
+        let manifest = self.catalogues.open(&mut self.rng)?;
+        let opened = recovery::open(&self.trees, manifest)?;
+        self.volumes.open(self.catalogues.contents().index());
         self.manifest = opened.manifest;
         self.pins = TablePins::default();
         self.pins.on_listed(self.manifest.tables.iter().flat_map(TableEntry::ids));
         self.segments = opened.segments;
         self.tail = None;
         self.unflushed = opened.unflushed;
-        self.next_table = self.manifest.next_table;
+        self.next_table = self.manifest.next_table.max(self.volumes.index.next_table_min());
         self.compaction = None;
         self.waiting.clear();
         self.batch = None;
@@ -192,26 +206,10 @@ impl Disk {
         self.requesters.clear();
         self.read_only = false;
         self.failed = false;
-        self.drop_obsolete(|_| ())
+        self.drop_obsolete(VolumeChange::default(), |_| ())
     }
 
-    /// Simulates a crash in each part of the store. Returns the number of unsynced changes that survive.
-    pub fn crash(&mut self, stays: CrashKeeps) -> usize {
-        let mut sum = 0;
-        let rng = &mut self.rng;
-        self.trees.crash(|_, unsynced| {
-            let kept = match (stays, rng.below(4)) {
-                (CrashKeeps::All, _) | (CrashKeeps::Random, 1) => unsynced,
-                (CrashKeeps::Nothing, _) | (CrashKeeps::Random, 0) => 0,
-                (CrashKeeps::Random, _) => rng.index(unsynced + 1),
-            };
-            sum += kept;
-            kept
-        });
-        sum
-    }
-
-    /// The number of unsynced changes.
+    /// The number of unsynced changes to the log and the slots.
     pub fn unsynced(&self) -> usize {
         self.trees.unsynced()
     }
@@ -221,46 +219,21 @@ impl Disk {
         !self.read_only && !self.failed
     }
 
-    /// Corrupts a random value, and returns a description of its location.
-    pub fn corrupt(&mut self) -> Option<String> {
-        let (tree, key) = self.trees.corrupt(&mut self.rng)?;
-        self.was_corrupted = true;
-        Some(format!("{tree} at {key:?}"))
-    }
-
-    /// Whether corruption was ever injected.
-    pub fn was_corrupted(&self) -> bool {
-        self.was_corrupted
-    }
-
-    /// Whether corrupt data is still stored.
-    pub fn has_corruption(&self) -> bool {
-        self.trees.as_written().is_some()
-    }
-
-    /// Returns and resets the number of reads made in the presence of corruption, and any corrupt item that
-    /// was accepted as valid.
-    pub fn take_corrupt_reads(&mut self) -> (u64, Option<String>) {
-        (std::mem::take(&mut self.corrupt_reads), self.misread.take())
-    }
-
-    /// Records a successful read in the presence of corruption. `fine` is whether it returned the original
-    /// data.
-    fn note_corrupt_read(&mut self, fine: bool, item: impl FnOnce() -> String) {
-        self.corrupt_reads += 1;
-        if !fine {
-            self.misread = Some(item());
-        }
-    }
-
     /// Takes a snapshot of the data that would survive a power loss now.
     pub(crate) fn back_up(&self) -> Backup {
-        Backup { trees: self.trees.image(), min_version: self.min_version }
+        Backup {
+            trees: self.trees.image(),
+            catalogues: self.catalogues.image(),
+            volumes: self.volumes.image(),
+            min_version: self.min_version,
+        }
     }
 
     /// Restores a snapshot.
     pub(crate) fn restore(&mut self, backup: Backup) {
         self.trees.restore(backup.trees);
+        self.catalogues.restore(backup.catalogues);
+        self.volumes.restore(backup.volumes);
         self.min_version = backup.min_version;
     }
 
@@ -272,6 +245,7 @@ impl Disk {
     /// Limits the disk's free space, or lifts the limit.
     pub(crate) fn set_free_space(&self, space: FreeSpace) {
         self.trees.set_free_space(space);
+        self.catalogues.set_free_space(space);
     }
 
     /// Whether free space is unlimited.
@@ -315,7 +289,7 @@ impl Disk {
         self.compaction.is_some()
     }
 
-    /// Makes all later syncs report success without making anything durable.
+    /// Makes all later syncs of the log report success without making anything durable.
     pub fn lie(&self) {
         self.trees.lie();
     }
@@ -336,17 +310,20 @@ impl Disk {
             DiskRequest::Recover => {
                 self.pins.unpin_shard(shard_of(origin.0));
                 self.waiting.push_back((origin, request));
-                self.drop_released().and_then(|()| self.begin_batch(&mut outcome))
+                self.drop_released();
+                self.begin_batch(&mut outcome)
             }
             DiskRequest::PinTables { ticket, tables } => {
                 if !self.pins.pin(shard_of(origin.0), ticket, tables) {
                     outcome.answers.push((origin, Feedback::TableGone { ticket }));
                 }
-                self.drop_released()
+                self.drop_released();
+                Ok(())
             }
             DiskRequest::UnpinTables { ticket, .. } => {
                 self.pins.unpin(shard_of(origin.0), ticket);
-                self.drop_released()
+                self.drop_released();
+                Ok(())
             }
             DiskRequest::Append(_)
             | DiskRequest::Save { .. }
@@ -401,7 +378,8 @@ impl Disk {
             DiskTask::Tables => self.next_step(&mut outcome),
             DiskTask::Fetch => {
                 self.end_fetch(&mut outcome);
-                Ok(())
+                // The read may have found a volume that needs a rewrite.
+                if self.read_only { Ok(()) } else { self.begin_tables(&mut outcome) }
             }
         };
         if done.is_err() {
@@ -450,14 +428,15 @@ impl Disk {
             self.fetches.pop_front()
         {
             let bad = self.rng.chance(self.health.bad_blocks);
-            let gone =
-                !self.manifest.lists(TreeName::Table(table)) && !self.pins.deferred().contains_key(&table);
-            let read = recovery::read_blocks(&self.trees, table, block, count);
-            if let Some(written) = self.trees.as_written()
+            let gone = !self.manifest.lists(table) && !self.pins.deferred().contains_key(&table);
+            let read = recovery::read_blocks_by(table, block, count, &mut |number| {
+                self.volumes.chunk(table, number)
+            });
+            if self.volumes.has_errors
                 && let Ok(content) = &read
             {
                 // The result is shorter if a later block is corrupt.
-                let original = recovery::read_blocks(&written, table, block, count);
+                let original = recovery::read_blocks(&self.volumes.written, table, block, count);
                 let fine = original.is_ok_and(|original| original.starts_with(content));
                 self.note_corrupt_read(fine, || format!("block {block} of table {}", table.0));
             }
@@ -465,7 +444,7 @@ impl Disk {
                 Ok(blocks) if !bad && !gone => Feedback::Fetched { ticket, blocks },
                 _ if gone => Feedback::TableGone { ticket },
                 Ok(_) => Feedback::BlockUnreadable { ticket },
-                Err(_) if self.was_corrupted => Feedback::FetchFailed { ticket },
+                Err(_) if self.was_corrupted() => Feedback::FetchFailed { ticket },
                 Err(error) => panic!("a stored block is unreadable: {error}"),
             };
             outcome.answers.push((origin, feedback));

@@ -146,10 +146,12 @@ impl Faults {
             Kind::ClientClockStep => clients::set_clock(cluster, rng),
             Kind::ClientCongestion => clients::congest(cluster, rng),
             Kind::LossBurst => inject_loss_burst(cluster, rng),
-            Kind::LostDirectory | Kind::StaleDirectory | Kind::FlippedBits => {
-                disks::destroy_data(cluster, kind, n, rng)
+            Kind::LostDirectory | Kind::StaleDirectory => disks::destroy_data(cluster, kind, n, rng),
+            Kind::FlippedBits => disks::flip_bits(cluster, n, rng),
+            Kind::BitRot => {
+                self.attrition.rot(cluster, n, left_us, rng);
+                disks::damage_restorably(cluster, n, rng);
             }
-            Kind::BitRot => self.attrition.rot(cluster, n, left_us, rng),
             Kind::Death | Kind::Wipe => self.attrition.destroy(cluster, kind, n, left_us, rng),
             Kind::Join => operator::start_machines(cluster, rng.chance(150_000)),
             Kind::Slowdown => self.slowdowns.inject(cluster, n, rng),

@@ -77,6 +77,7 @@ pub(crate) mod replies_match_plain_values;
 pub(crate) mod reports_are_reads;
 pub(crate) mod requests_apply_once;
 pub(crate) mod requests_are_atomic;
+pub(crate) mod restorable_damage_is_harmless;
 pub(crate) mod retries_are_idempotent;
 pub(crate) mod revisions_grow;
 pub(crate) mod ring_versions_grow;

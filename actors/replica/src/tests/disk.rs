@@ -104,7 +104,7 @@ impl FakeDisk {
 
     fn recover_tables(&self) -> recovery::ShardTables {
         if let Some(store) = self.store.as_deref().map(RefCell::borrow) {
-            return recovery::tables_of(&store.trees, &store.manifest, 0).unwrap();
+            return recovery::tables_of(&store.chunks, &store.manifest, 0).unwrap();
         }
         let tables = self.tables.iter().map(|table| table.listed.clone());
         let lost = |StoredTable { id, group, age, .. }| DamagedTable {

@@ -1,5 +1,5 @@
 //! A deleted keyspace is dropped from log, memtables and SSTables, and its space is reclaimed. These tests
-//! use the real storage logic over in-memory trees.
+//! use the real storage logic over in-memory tables.
 
 use super::*;
 use crate::EngineLimits;
@@ -8,7 +8,7 @@ use anser_model::KeyspaceName;
 use anser_model::ring::Keyspace;
 use anser_storage::compaction::choice::runs;
 use anser_storage::compaction::{Activity, Choice, Compaction, Conditions, choose};
-use anser_storage::conformance::table_store::CompressedTrees;
+use anser_storage::conformance::table_store::MemoryChunks;
 use anser_storage::store::{Manifest, install, recovery};
 use anser_storage::{Lookup, StoreKey};
 
@@ -18,7 +18,7 @@ const IDLE: Conditions = Conditions { activity: Activity::Idle, low_space: false
 
 #[derive(Default)]
 struct Store {
-    trees: CompressedTrees,
+    chunks: MemoryChunks,
     manifest: Manifest,
     log: Vec<LogRecord>,
     next: u64,
@@ -40,14 +40,14 @@ impl Store {
                     next += 1;
                     TableId(next)
                 };
-                let written = install::write_frozen(&self.trees, &mut next_id, 0, &frozen).unwrap();
+                let written = install::write_frozen(&self.chunks, &mut next_id, 0, &frozen).unwrap();
                 self.next = next;
                 let tables = written.iter().map(|(entry, meta)| entry.with(meta.clone())).collect();
                 self.manifest.install(0, written.into_iter().map(|(entry, _)| entry), through);
                 vec![Feedback::Flushed { tables, through }]
             }
             DiskRequest::Fetch { ticket, table, block, count, .. } => {
-                let blocks = recovery::read_blocks(&self.trees, table, block, count).unwrap();
+                let blocks = recovery::read_blocks(&self.chunks, table, block, count).unwrap();
                 vec![Feedback::Fetched { ticket, blocks }]
             }
             DiskRequest::DropTrees { trees, through, is_log_done } => {
@@ -59,7 +59,7 @@ impl Store {
             DiskRequest::Load { slot } => vec![Feedback::Loaded { slot, bytes: None }],
             DiskRequest::Save { slot, .. } => vec![Feedback::Saved { slot }],
             DiskRequest::Recover => {
-                let read = recovery::tables_of(&self.trees, &self.manifest, 0).unwrap();
+                let read = recovery::tables_of(&self.chunks, &self.manifest, 0).unwrap();
                 let manifest = &self.manifest;
                 let counts = |record: &&LogRecord| {
                     record.lsn > manifest.flushed(0) && !manifest.is_dropped(0, record.lsn, &record.bytes)
@@ -98,12 +98,17 @@ impl Store {
             else {
                 return;
             };
-            let mut merge =
-                Compaction::begin(&self.trees, &self.manifest, 0, &inputs, &UncompressedKeyspaces::default())
-                    .unwrap()
-                    .unwrap();
+            let mut merge = Compaction::begin(
+                &self.chunks,
+                &self.manifest,
+                0,
+                &inputs,
+                &UncompressedKeyspaces::default(),
+            )
+            .unwrap()
+            .unwrap();
             while !merge
-                .step(&self.trees, 4096, &mut || {
+                .step(&self.chunks, 4096, &mut || {
                     self.next += 1;
                     TableId(self.next)
                 })
@@ -200,7 +205,7 @@ fn held(store: &mut Store, bench: &mut Bench, keyspace: KeyspaceId) -> usize {
         let mut lookup = engine.lookup(&key, &mut out);
         while let Lookup::Fetch(search) = lookup {
             let (table, block) = search.place();
-            let content = recovery::read_block(&store.trees, table, block).unwrap();
+            let content = recovery::read_block(&store.chunks, table, block).unwrap();
             lookup = engine.resume(search, content, &mut out);
         }
         !matches!(lookup, Lookup::Absent)

@@ -7,7 +7,7 @@ use anser_model::merkle::short;
 use anser_proto::scan::WantedStates;
 use anser_proto::sync::KeyRange;
 use anser_storage::conformance::table_store::TableStore;
-use anser_storage::store::{TreeName, TreeStore as _, recovery, value_tables_of};
+use anser_storage::store::{recovery, value_tables_of};
 use anser_storage::{StoreKey, fingerprint_of};
 use proptest::prelude::*;
 
@@ -59,7 +59,7 @@ impl Fixture {
             self.value_reads +=
                 usize::from(value_tables_of(&self.store.manifest.tables).contains_key(&table));
             answers.extend(self.bench.own(
-                match recovery::read_blocks(&self.store.trees, table, block, count) {
+                match recovery::read_blocks(&self.store.chunks, table, block, count) {
                     Ok(blocks) => Feedback::Fetched { ticket, blocks },
                     Err(_) => Feedback::FetchFailed { ticket },
                 },
@@ -76,7 +76,7 @@ impl Fixture {
 
     fn lose_value_tables(&self) {
         for table in value_tables_of(&self.store.manifest.tables).into_keys() {
-            self.store.trees.drop_tree(TreeName::Table(table)).unwrap();
+            self.store.chunks.drop_table(table);
         }
     }
 

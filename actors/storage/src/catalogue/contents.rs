@@ -1,15 +1,17 @@
 //! The state that a catalogue records, and the check that a commit loses no table.
 
 use super::records::{ListedVolume, Listing, Root, hash_of};
-use crate::volumes::{RowMap, VolumeChange};
+use crate::store::{Manifest, StoreError, value_tables_of};
+use crate::volume::{RowMap, VolumeChange, VolumeIndex};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
 use anser_machine::TableId;
-use anser_storage::store::{Manifest, StoreError, value_tables_of};
 use bytes::Bytes;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Tables with the total size of their chunks.
-pub(crate) type TableSizes = BTreeMap<TableId, u64>;
+pub type TableSizes = BTreeMap<TableId, u64>;
 
 /// A listed volume.
 #[derive(Clone, Debug)]
@@ -28,7 +30,7 @@ impl Entry {
 
 /// The state after one commit.
 #[derive(Debug)]
-pub(crate) struct Contents {
+pub struct CatalogueContents {
     pub(super) root: Root,
     /// The encoded listing.
     pub(super) listing: Bytes,
@@ -47,10 +49,13 @@ fn sizes_of(manifest: &Manifest) -> TableSizes {
     sizes
 }
 
-impl Contents {
+impl CatalogueContents {
     /// The state with this manifest, and those of `volumes` that hold its tables. Fails if the volumes hold
     /// only a part of some table.
-    pub(super) fn new(manifest: &Manifest, mut volumes: BTreeMap<u64, Entry>) -> Result<Contents, String> {
+    pub(super) fn new(
+        manifest: &Manifest,
+        mut volumes: BTreeMap<u64, Entry>,
+    ) -> Result<CatalogueContents, String> {
         let tables = sizes_of(manifest);
         let mut stored = TableSizes::new();
         volumes.retain(|_, entry| {
@@ -73,12 +78,23 @@ impl Contents {
         let listing = Listing { manifest: manifest.encode().into(), volumes: listed.collect() };
         let encoded = Bytes::from(listing.encode());
         let root = Root { changes: manifest.changes, listing_hash: hash_of(&encoded) };
-        Ok(Contents { root, listing: encoded, volumes, manifest: listing.manifest, tables, unmigrated })
+        Ok(CatalogueContents {
+            root,
+            listing: encoded,
+            volumes,
+            manifest: listing.manifest,
+            tables,
+            unmigrated,
+        })
     }
 
     /// The state after the next commit. Refuses one that would lose a table, or list one that was not
     /// written.
-    pub(super) fn after(&self, manifest: &Manifest, change: &VolumeChange) -> Result<Contents, StoreError> {
+    pub(super) fn after(
+        &self,
+        manifest: &Manifest,
+        change: &VolumeChange,
+    ) -> Result<CatalogueContents, StoreError> {
         let refused = |reason| StoreError::Failed(format!("refusing to change the catalogue: {reason}"));
         if manifest.changes != self.root.changes + 1 {
             return Err(refused(format!("change {} is out of sequence", manifest.changes)));
@@ -86,20 +102,24 @@ impl Contents {
         let mut volumes = self.volumes.clone();
         volumes.retain(|id, _| !change.replaced.contains(id));
         volumes.extend(change.added.iter().map(|map| (map.id, Entry::new(map.clone(), &map.encode()))));
-        let next = Contents::new(manifest, volumes).map_err(refused)?;
+        let next = CatalogueContents::new(manifest, volumes).map_err(refused)?;
         match next.unmigrated.keys().find(|table| !self.unmigrated.contains_key(table)) {
             Some(table) => Err(refused(format!("table {} is in no volume", table.0))),
             None => Ok(next),
         }
     }
 
-    /// The row maps of the listed volumes.
-    pub fn maps(&self) -> impl Iterator<Item = Arc<RowMap>> {
-        self.volumes.values().map(|entry| entry.map.clone())
+    /// The index of the listed tables and their volumes.
+    pub fn index(&self) -> VolumeIndex {
+        let mut index = VolumeIndex::default();
+        for entry in self.volumes.values() {
+            index.add(entry.map.clone(), |table| self.tables.contains_key(&table));
+        }
+        index
     }
 
     /// The total size of the records.
-    pub(super) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.listing.len() as u64 + self.volumes.values().map(|entry| entry.record_bytes).sum::<u64>()
     }
 }

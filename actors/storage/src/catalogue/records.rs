@@ -2,6 +2,7 @@
 //! hashes of the row maps, so a record that sled has rolled back cannot pass for a current one.
 
 use crate::envelope;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -15,7 +15,7 @@ use super::relocation::Relocation;
 use crate::merkle_deltas::{MerkleDeltas, count, tree_of};
 use crate::store::install::{TableInstaller, out_of_order};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
-use crate::store::{CompactionError, Manifest, TableEntry, TreeStore, value_tables_of};
+use crate::store::{ChunkSource, ChunkStore, CompactionError, Manifest, TableEntry, value_tables_of};
 use crate::table::{BLOCK_BYTES, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -131,7 +131,7 @@ impl Compaction {
     /// Starts a compaction, or returns `None` if the inputs are no longer valid. Blocks of the `plain`
     /// keyspaces are not compressed.
     pub fn begin(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         shard: u32,
         inputs: &CompactionInputs,
@@ -139,14 +139,14 @@ impl Compaction {
     ) -> Result<Option<Compaction>, CompactionError> {
         let started = match inputs {
             CompactionInputs::Adjacent(_) | CompactionInputs::Partitions { .. } => {
-                Compaction::begin_merge(trees, manifest, shard, inputs)
+                Compaction::begin_merge(store, manifest, shard, inputs)
             }
-            CompactionInputs::Split(table) => Compaction::begin_split(trees, manifest, shard, *table),
+            CompactionInputs::Split(table) => Compaction::begin_split(store, manifest, shard, *table),
             CompactionInputs::Single(table) | CompactionInputs::Relocation { table, .. } => {
-                Compaction::begin_prune(trees, manifest, shard, *table)
+                Compaction::begin_prune(store, manifest, shard, *table)
             }
             CompactionInputs::Repair(repair) => {
-                Compaction::begin_repair(trees, manifest, shard, repair).map(Some)
+                Compaction::begin_repair(store, manifest, shard, repair).map(Some)
             }
         };
         let vacated = match inputs {
@@ -159,7 +159,7 @@ impl Compaction {
     }
 
     fn begin_prune(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         shard: u32,
         table: TableId,
@@ -170,7 +170,7 @@ impl Compaction {
         let newer = |other: &&TableEntry| other.group == entry.group && other.age > entry.age;
         let mut newer: Vec<TableEntry> = manifest.tables_of(shard).filter(newer).cloned().collect();
         newer.sort_by_key(|entry| core::cmp::Reverse(entry.age));
-        let (inputs, deltas) = MergeIterator::for_pruning(trees, manifest, entry, &newer)?;
+        let (inputs, deltas) = MergeIterator::for_pruning(store, manifest, entry, &newer)?;
         let newest = newer.first().map_or(entry.age, |newest| newest.age);
         Ok(Some(Compaction {
             pruned: newest,
@@ -184,7 +184,7 @@ impl Compaction {
     }
 
     fn begin_split(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         shard: u32,
         table: TableId,
@@ -192,14 +192,14 @@ impl Compaction {
         let Some(entry) = manifest.tables_of(shard).find(|entry| entry.id == table.0) else {
             return Ok(None);
         };
-        let (inputs, deltas) = MergeIterator::open(trees, manifest, core::slice::from_ref(entry))?;
+        let (inputs, deltas) = MergeIterator::open(store, manifest, core::slice::from_ref(entry))?;
         let TableEntry { pruned, may_lack, obsoletes, .. } = *entry;
         let copy = Compaction::new(manifest, entry, inputs, deltas);
         Ok(Some(Compaction { pruned, may_lack, obsoletes, table_bytes: 0, ..copy }))
     }
 
     fn begin_merge(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         shard: u32,
         inputs: &CompactionInputs,
@@ -219,7 +219,7 @@ impl Compaction {
         // them are inputs too.
         let pruned = chosen.iter().map(|entry| entry.pruned).min().unwrap_or(age).max(age);
         let may_lack = chosen.iter().map(|entry| entry.may_lack).max().unwrap_or(age).max(age);
-        let (inputs, sum) = MergeIterator::open(trees, manifest, &chosen)?;
+        let (inputs, sum) = MergeIterator::open(store, manifest, &chosen)?;
         let is_oldest = pruned_before == u64::MAX;
         let (deltas, finer) = adjust_depths(&sum, is_oldest, may_lack == age);
         let merge = Compaction::new(manifest, newest, inputs, deltas);
@@ -279,36 +279,28 @@ impl Compaction {
         self.group
     }
 
-    /// The outputs started so far, which must be dropped if the compaction is abandoned.
-    pub fn written(&self) -> impl Iterator<Item = TableId> + '_ {
-        let whole = self.written.iter().map(|(entry, _)| TableId(entry.id));
-        whole
-            .chain(self.writing.as_ref().map(TableInstaller::id))
-            .chain(self.relocation.written.iter().copied())
-    }
-
     /// Processes about `bytes` of entries, and returns whether the compaction is complete. `next_id`
     /// allocates IDs for new SSTables.
     pub fn step(
         &mut self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         bytes: usize,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<bool, CompactionError> {
-        self.keep_first(trees, next_id)?;
+        self.keep_first(store, next_id)?;
         let mut left = bytes;
         while left > 0 {
             let ended = self.is_prune && self.inputs.has_last_ended();
-            let next = if ended { None } else { self.inputs.pop(trees)? };
+            let next = if ended { None } else { self.inputs.pop(store)? };
             let Some(entry) = next else {
-                self.keep_dropped(trees, next_id)?;
-                self.end_table(trees, None)?;
+                self.keep_dropped(store, next_id)?;
+                self.end_table(store, None)?;
                 return Ok(true);
             };
             left = left.saturating_sub(entry.key.len() + self.relocation.cost_of(&entry.state));
             if self.repairing.is_some() {
                 if let Some(state) = self.repair_entry(&entry)? {
-                    self.push(trees, entry.key, state, next_id)?;
+                    self.push(store, entry.key, state, next_id)?;
                 }
                 continue;
             }
@@ -323,7 +315,7 @@ impl Compaction {
             if self.is_oldest && state.state().is_some_and(|state| state == PURGED_STATE) {
                 continue;
             }
-            self.push(trees, key, state, next_id)?;
+            self.push(store, key, state, next_id)?;
         }
         Ok(false)
     }
@@ -332,7 +324,7 @@ impl Compaction {
     /// deltas.
     fn keep_first(
         &mut self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), CompactionError> {
         if !self.is_prune || !self.last.is_empty() {
@@ -340,9 +332,9 @@ impl Compaction {
         }
         match self.inputs.next_of_last()? {
             Some((key, state)) if self.inputs.is_next_of_newer(&key) => {
-                self.push(trees, key, placeholder(state), next_id)
+                self.push(store, key, placeholder(state), next_id)
             }
-            Some((key, state)) => self.push(trees, key, state, next_id),
+            Some((key, state)) => self.push(store, key, state, next_id),
             None => Ok(()),
         }
     }
@@ -351,11 +343,11 @@ impl Compaction {
     /// an SSTable remains to carry those deltas.
     fn keep_dropped(
         &mut self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), CompactionError> {
         if self.repairing.is_some() {
-            return self.carrier_entry().map_or(Ok(()), |(key, state)| self.push(trees, key, state, next_id));
+            return self.carrier_entry().map_or(Ok(()), |(key, state)| self.push(store, key, state, next_id));
         }
         let has_no_merkle_deltas = self.deltas.iter().all(|(_, delta)| delta.leaves().is_empty());
         if has_no_merkle_deltas || self.writing.is_some() || !self.written.is_empty() {
@@ -363,11 +355,11 @@ impl Compaction {
         }
         // The output takes the age of the key's input, so that the same drop markers hide the key.
         let index = if self.is_prune { self.inputs.last_index() } else { 0 };
-        match self.inputs.first_of(trees, index)? {
+        match self.inputs.first_of(store, index)? {
             Some((key, state)) => {
                 self.clear_through = 0;
                 self.age = self.inputs.age_of(index).unwrap_or(self.age);
-                self.push(trees, key, placeholder(state), next_id)
+                self.push(store, key, placeholder(state), next_id)
             }
             None => Ok(()),
         }
@@ -375,16 +367,16 @@ impl Compaction {
 
     fn push(
         &mut self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         key: Vec<u8>,
         state: Stored,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), CompactionError> {
         if self.is_full_for(&key) {
-            self.end_table(trees, tree_of(&key).map(|(tree, _)| tree))?;
+            self.end_table(store, tree_of(&key).map(|(tree, _)| tree))?;
             self.continues_partition = self.is_in_last_partition(&key);
         }
-        let state = self.relocation.apply(trees, self.inputs.last_table(), &key, state, next_id)?;
+        let state = self.relocation.apply(store, self.inputs.last_table(), &key, state, next_id)?;
         let Compaction { shard, group, age, indexes, plain, writing, .. } = self;
         let begin = || TableInstaller::new(next_id(), *shard, *group, *age, *indexes, plain);
         let table = writing.get_or_insert_with(begin);
@@ -392,7 +384,7 @@ impl Compaction {
         if table.is_empty() && key <= self.last {
             return Err(out_of_order(table.id()).into());
         }
-        table.push(trees, &key, &state)?;
+        table.push(store, &key, &state)?;
         self.last = key;
         Ok(())
     }
@@ -436,14 +428,14 @@ impl Compaction {
 
     /// Finishes the current output before a key of the tree `next`. A tree's delta is stored in the SSTable
     /// in which the tree ends.
-    fn end_table(&mut self, trees: &impl TreeStore, next: Option<TreeId>) -> Result<(), CompactionError> {
+    fn end_table(&mut self, store: &impl ChunkStore, next: Option<TreeId>) -> Result<(), CompactionError> {
         if let Some(table) = self.writing.take() {
-            let sizes = self.relocation.end_table(trees)?;
+            let sizes = self.relocation.end_table(store)?;
             let mut deltas = self.deltas.take_before(next);
             if let Some(repairing) = &mut self.repairing {
                 repairing.sums.take_before(next).iter().for_each(|(tree, sum)| deltas.add(tree, sum.clone()));
             }
-            let (entry, meta) = table.finish(trees, 0, &deltas, sizes)?;
+            let (entry, meta) = table.finish(store, 0, &deltas, sizes)?;
             self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
         }
         Ok(())

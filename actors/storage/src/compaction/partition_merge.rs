@@ -173,8 +173,8 @@ mod tests {
         let mut fixture = Fixture::of(&[&values(1, &[0]), &values(2, &[1, 2]), &values(3, &[0])]);
         let merge = PartitionMerge { last_input: TableId(0), ..fixture.plan(3) };
         let (inputs, _) = merge.step(fixture.engine.tables().iter()).unwrap();
-        let is_accepted = |TableStore { trees, manifest, .. }: &TableStore| {
-            Compaction::begin(trees, manifest, 0, &inputs, &Default::default()).unwrap().is_some()
+        let is_accepted = |TableStore { chunks, manifest, .. }: &TableStore| {
+            Compaction::begin(chunks, manifest, 0, &inputs, &Default::default()).unwrap().is_some()
         };
         assert!(is_accepted(&fixture.store));
         fixture.compact(&CompactionInputs::Split(TableId(1)));

@@ -4,11 +4,10 @@
 //! Invariant (I-105): relocation changes only a head's location, so no read result or Merkle sum changes.
 
 use crate::store::value_table::{ValueReader, ValueTableWriter};
-use crate::store::{CompactionError, StoreError, TreeStore};
+use crate::store::{ChunkStore, CompactionError, StoreError};
 use crate::table::references::ValueTableSizes;
 use crate::table::{Head, Stored, Table};
 use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
 use anser_machine::{TableId, UncompressedKeyspaces};
 
 /// A new value table ends at this size, so that it can itself be vacated within the disk reserve.
@@ -23,9 +22,7 @@ pub(super) struct Relocation {
     plain: UncompressedKeyspaces,
     reader: ValueReader,
     writing: Option<ValueTableWriter>,
-    /// The new value tables, including an unfinished one.
-    pub written: Vec<TableId>,
-    /// Their total size.
+    /// The total size of the new value tables.
     pub bytes: u64,
 }
 
@@ -48,7 +45,7 @@ impl Relocation {
     /// are relocated.
     pub fn apply(
         &mut self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         rewritten: Option<&Table>,
         key: &[u8],
         stored: Stored,
@@ -61,25 +58,21 @@ impl Relocation {
             (unchanged, _) => return Ok(unchanged),
         };
         let located =
-            |error| CompactionError::at(sstable.id(), head.part(key), error).surveyed(trees, sstable);
-        let state = self.reader.read(trees, key, &head).map_err(located)?;
-        let writer = self.writing.get_or_insert_with(|| {
-            let id = next_id();
-            self.written.push(id);
-            ValueTableWriter::new(id, &self.plain)
-        });
-        let location = writer.push(trees, key, &state)?;
+            |error| CompactionError::at(sstable.id(), head.part(key), error).surveyed(store, sstable);
+        let state = self.reader.read(store, key, &head).map_err(located)?;
+        let writer = self.writing.get_or_insert_with(|| ValueTableWriter::new(next_id(), &self.plain));
+        let location = writer.push(store, key, &state)?;
         self.bytes += u64::from(location.bytes);
         if writer.bytes() >= VALUE_TABLE_BYTES {
-            self.end_table(trees)?;
+            self.end_table(store)?;
         }
         Ok(Stored::Head(Head { location, ..head }))
     }
 
     /// Finishes the current value table, and returns the sizes of all that the output may reference.
-    pub fn end_table(&mut self, trees: &impl TreeStore) -> Result<&ValueTableSizes, StoreError> {
+    pub fn end_table(&mut self, store: &impl ChunkStore) -> Result<&ValueTableSizes, StoreError> {
         if let Some(writer) = self.writing.take() {
-            self.sizes.insert(writer.id(), writer.finish(trees)?);
+            self.sizes.insert(writer.id(), writer.finish(store)?);
         }
         Ok(&self.sizes)
     }

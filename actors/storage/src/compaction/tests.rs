@@ -1,8 +1,9 @@
 //! Tests of compaction on an in-memory store, with crashes at arbitrary points.
 
 use super::Compaction;
-use crate::store::memory::Memory;
-use crate::store::{Manifest, TableEntry, TreeStore, install, recovery};
+use crate::catalogue::tests::after_each_crash;
+use crate::conformance::table_store::MemoryChunks;
+use crate::store::{Manifest, TableEntry, install, recovery};
 use crate::table::{Table, block};
 use anser_machine::{
     CompactionInputs, FrozenMemtable, Lsn, MemtableEntry, Superseded, TableId, UncompressedKeyspaces,
@@ -24,7 +25,7 @@ fn state(age: u8, number: u32) -> Bytes {
 }
 
 struct Fixture {
-    trees: Memory,
+    chunks: MemoryChunks,
     manifest: Manifest,
     next: u64,
     plain: UncompressedKeyspaces,
@@ -34,21 +35,13 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Fixture {
-        let trees = Memory::default();
-        recovery::create(&trees).unwrap();
         Fixture {
-            trees,
+            chunks: MemoryChunks::default(),
             manifest: Manifest::default(),
             next: 1,
             plain: UncompressedKeyspaces::default(),
             map: Map::new(),
         }
-    }
-
-    fn list(&mut self, change: impl FnOnce(&mut Manifest)) {
-        change(&mut self.manifest);
-        self.manifest.changes += 1;
-        Manifest::CELL.write(&self.trees, &self.manifest.encode()).unwrap().sweep(&self.trees).unwrap();
     }
 
     fn flush(&mut self, age: u8, keys: impl Iterator<Item = (u16, u32)>) {
@@ -73,9 +66,8 @@ impl Fixture {
             *next += 1;
             TableId(*next)
         };
-        let tables = install::write_frozen(&self.trees, &mut next_id, 0, frozen).unwrap();
-        self.list(|manifest| manifest.install(0, tables.into_iter().map(|(entry, _)| entry), Lsn(1)));
-        self.trees.sync().unwrap();
+        let tables = install::write_frozen(&self.chunks, &mut next_id, 0, frozen).unwrap();
+        self.manifest.install(0, tables.into_iter().map(|(entry, _)| entry), Lsn(1));
     }
 
     fn ids(&self) -> Vec<TableId> {
@@ -87,7 +79,8 @@ impl Fixture {
     }
 
     fn compact(&mut self, inputs: &CompactionInputs, step_bytes: usize) -> bool {
-        let Some(mut merge) = Compaction::begin(&self.trees, &self.manifest, 0, inputs, &self.plain).unwrap()
+        let Some(mut merge) =
+            Compaction::begin(&self.chunks, &self.manifest, 0, inputs, &self.plain).unwrap()
         else {
             return false;
         };
@@ -96,27 +89,25 @@ impl Fixture {
             *next += 1;
             TableId(*next)
         };
-        while !merge.step(&self.trees, step_bytes, &mut next_id).unwrap() {}
+        while !merge.step(&self.chunks, step_bytes, &mut next_id).unwrap() {}
         let merged = merge.finish();
-        self.list(|manifest| {
-            let added = merged.added.into_iter().map(|(entry, _)| entry);
-            manifest.replace(&merged.removed, added, merged.clear_through);
-        });
+        let added = merged.added.into_iter().map(|(entry, _)| entry);
+        self.manifest.replace(&merged.removed, added, merged.clear_through);
         true
     }
 }
 
 /// The newest state of every key in the store's SSTables.
-fn content(trees: &Memory, manifest: &Manifest) -> Map {
+fn content(chunks: &MemoryChunks, manifest: &Manifest) -> Map {
     let mut tables: Vec<&TableEntry> = manifest.tables.iter().collect();
     tables.sort_by_key(|table| table.age);
     let mut map = Map::new();
     for entry in tables {
-        let meta = recovery::tables_of(trees, manifest, 0).unwrap().tables;
+        let meta = recovery::tables_of(chunks, manifest, 0).unwrap().tables;
         let meta = meta.into_iter().find(|table| table.id.0 == entry.id).unwrap().meta;
         let table = Table::open(TableId(entry.id), meta).unwrap();
         for number in table.blocks() {
-            let content = recovery::read_block(trees, table.id(), number).unwrap();
+            let content = recovery::read_block(chunks, table.id(), number).unwrap();
             map.extend(block::entries(&content).unwrap());
         }
     }
@@ -151,7 +142,7 @@ fn compaction_applies_the_current_compression_setting() {
     let mut compact = |plain: &[KeyspaceId]| {
         store.plain = Arc::new(plain.iter().copied().collect());
         assert!(store.merge(&store.ids(), usize::MAX));
-        assert_eq!(content(&store.trees, &store.manifest).len(), 100);
+        assert_eq!(content(&store.chunks, &store.manifest).len(), 100);
         store.manifest.tables[0].bytes
     };
     let compressed = compact(&[KeyspaceId(4)]);
@@ -163,19 +154,15 @@ fn compaction_applies_the_current_compression_setting() {
 #[test]
 fn crash_during_compaction_changes_no_lookup() {
     let mut store = three_runs();
-    let expected = store.map.clone();
-    assert_eq!(content(&store.trees, &store.manifest), expected);
+    let before = store.manifest.clone();
     let inputs = store.ids();
     assert!(store.merge(&inputs, 500));
-    assert_eq!(store.manifest.tables.len(), 1);
-    let changes = store.trees.unsynced();
-    for kept in (0..=changes).step_by(3).chain([changes]) {
-        let crashed = store.trees.crash(kept);
-        let opened = recovery::open(&crashed).unwrap();
-        assert_eq!(opened.manifest.tables.len(), if kept == changes { 1 } else { 3 });
-        assert_eq!(content(&crashed, &opened.manifest), expected, "{kept} of {changes}");
-        assert!(crashed.names().unwrap().iter().all(|name| opened.manifest.lists(*name)));
+    let mut table_counts = Vec::new();
+    for (manifest, crashed) in after_each_crash(&store.chunks, &[before, store.manifest.clone()]) {
+        assert_eq!(content(&crashed, &manifest), store.map);
+        table_counts.push(crashed.tables().len());
     }
+    assert_eq!(table_counts, [3, 1]);
 }
 
 #[test]
@@ -207,7 +194,7 @@ fn pruning_removes_superseded_entries_and_changes_no_lookup() {
         let oldest = store.ids()[0];
         assert!(store.compact(&CompactionInputs::Single(oldest), step_bytes));
         assert!(!store.compact(&CompactionInputs::Single(oldest), step_bytes), "the input no longer exists");
-        assert_eq!(content(&store.trees, &store.manifest), expected);
+        assert_eq!(content(&store.chunks, &store.manifest), expected);
         let pruned = store.manifest.tables.last().unwrap();
         assert_eq!((pruned.age, pruned.pruned, pruned.obsoletes), (ages[0], ages[2], 0));
         // Of 40 keys, 10 are in the second run, 14 in the third and 4 in both. The first key is always kept.
@@ -221,7 +208,7 @@ fn pruning_removes_superseded_entries_and_changes_no_lookup() {
         assert!(store.merge(&[ids[2], ids[0]], 500));
         let merged = store.manifest.tables.last().unwrap();
         assert_eq!((merged.age, merged.pruned), (ages[1], ages[1]), "the second run was not pruned");
-        assert_eq!(content(&store.trees, &store.manifest), expected);
+        assert_eq!(content(&store.chunks, &store.manifest), expected);
     }
 }
 
@@ -249,7 +236,7 @@ fn pruning_an_entirely_obsolete_sstable_keeps_its_first_key() {
     assert!(store.compact(&CompactionInputs::Single(ids[0]), 500));
     let pruned = store.manifest.tables.last().unwrap();
     assert_eq!(pruned.data_bytes, (key(3, 10).len() + state(1, 10).len()) as u64);
-    assert_eq!(content(&store.trees, &store.manifest), expected);
+    assert_eq!(content(&store.chunks, &store.manifest), expected);
     let data_bytes = |store: &Fixture, age| {
         store.manifest.tables.iter().find(|table| table.age == age).unwrap().data_bytes
     };
@@ -257,7 +244,7 @@ fn pruning_an_entirely_obsolete_sstable_keeps_its_first_key() {
     let before = data_bytes(&store, newest.0);
     assert!(store.compact(&CompactionInputs::Single(newest), 500));
     assert_eq!(data_bytes(&store, newest.0), before, "the newest SSTable keeps each entry exactly once");
-    assert_eq!(content(&store.trees, &store.manifest), expected);
+    assert_eq!(content(&store.chunks, &store.manifest), expected);
 }
 
 #[test]
@@ -271,13 +258,13 @@ fn pruning_does_not_keep_the_bytes_of_a_large_first_entry() {
     assert!(store.compact(&CompactionInputs::Single(store.ids()[0]), 500));
     let pruned = store.manifest.tables.last().unwrap();
     assert_eq!(pruned.data_bytes, (key(3, 1).len() + super::merge::PURGED_STATE.len()) as u64);
-    assert_eq!(content(&store.trees, &store.manifest), store.map);
+    assert_eq!(content(&store.chunks, &store.manifest), store.map);
 }
 
 #[test]
 fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
     let mut store = three_runs();
-    let keys = content(&store.trees, &store.manifest);
+    let keys = content(&store.chunks, &store.manifest);
     let purged: Vec<Bytes> = keys.keys().step_by(2).cloned().collect();
     let nothing = Bytes::from_static(super::merge::PURGED_STATE);
     assert_eq!(nothing, KeyState::default().encode());
@@ -294,12 +281,12 @@ fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
     let newest = store.ids().split_off(2);
     assert!(store.merge(&newest, 500));
     assert!(
-        content(&store.trees, &store.manifest).values().any(|state| *state == nothing),
+        content(&store.chunks, &store.manifest).values().any(|state| *state == nothing),
         "older SSTables still exist"
     );
     let all = store.ids();
     assert!(store.merge(&all, 500));
-    assert!(content(&store.trees, &store.manifest).keys().eq(keys.keys().skip(1).step_by(2)));
+    assert!(content(&store.chunks, &store.manifest).keys().eq(keys.keys().skip(1).step_by(2)));
 }
 
 #[test]
@@ -312,7 +299,7 @@ fn only_adjacent_sstables_of_one_group_are_merged() {
     store.flush(4, [(16, 1)].into_iter());
     let ids = store.ids();
     assert!(!store.merge(&[ids[2], ids[3]], 500), "another group");
-    assert_eq!(content(&store.trees, &store.manifest), store.map);
+    assert_eq!(content(&store.chunks, &store.manifest), store.map);
 }
 
 #[test]
@@ -349,12 +336,12 @@ fn large_outputs_are_split_at_partition_boundaries() {
             *next += 1;
             TableId(*next)
         };
-        let tables = install::write_frozen(&store.trees, &mut next_id, 0, &frozen).unwrap();
+        let tables = install::write_frozen(&store.chunks, &mut next_id, 0, &frozen).unwrap();
         store.manifest.install(0, tables.into_iter().map(|(entry, _)| entry), Lsn(1));
     }
     let inputs = store.ids();
     assert!(store.merge(&inputs, usize::MAX));
-    let tables = recovery::tables_of(&store.trees, &store.manifest, 0).unwrap().tables;
+    let tables = recovery::tables_of(&store.chunks, &store.manifest, 0).unwrap().tables;
     let partitions: Vec<(u8, u8)> = tables
         .into_iter()
         .map(|stored| Table::open(stored.id, stored.meta).unwrap())

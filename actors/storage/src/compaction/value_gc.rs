@@ -3,7 +3,7 @@
 //! A value table's *garbage* is the part that no head references. It is freed with the whole table, once
 //! every SSTable that references the table has been rewritten, and the live states relocated. Tables are
 //! vacated in batches, so that each SSTable is rewritten once for many of them. Numerous small tables are
-//! vacated too, which merges them: sled limits the number of trees, and each reference is in the manifest.
+//! vacated too, which merges them: each reference takes space in the manifest.
 //!
 //! Invariant (I-106): a batch counts the SSTables that it rewrites as part of its cost, so a few large values
 //! never cause rewrites of much other data.

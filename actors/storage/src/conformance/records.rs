@@ -1,7 +1,19 @@
-//! The entry points of the fuzzers for the catalogue's records. Each takes a record without its checksum.
+//! A sample row map, and the entry points of the fuzzers for the catalogue's records. Each entry point takes
+//! a record without its checksum.
 
 use crate::catalogue::records::{Listing, Root};
-use crate::volumes::RowMap;
+use crate::volume::{ChunkExtent, Row, RowMap};
+use alloc::vec::Vec;
+use anser_machine::TableId;
+
+/// The row map of a volume that holds a table of 300 bytes, and one of 7.
+pub fn small_map(id: u64, tables: [TableId; 2]) -> RowMap {
+    let mut extents = tables.map(|table| ChunkExtent::new(table, 0));
+    extents[0].lengths = alloc::vec![200, 100];
+    extents[1].lengths = alloc::vec![7];
+    let rows = [150, 600].map(|offset| Row { offset, bytes: 307, checksum: 0xc0ffee });
+    RowMap::new(id, 1000, rows.into(), extents.into()).unwrap()
+}
 
 fn with_checksum(input: &[u8]) -> Vec<u8> {
     [input, &crc32c::crc32c(input).to_le_bytes()].concat()

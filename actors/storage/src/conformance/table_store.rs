@@ -2,9 +2,8 @@
 //! never crashes.
 
 use crate::compaction::{Compaction, RemainingTables, replacement};
-use crate::store::row::{ROW_CHUNKS, begins};
 use crate::store::{
-    CompactionError, Manifest, Part, StoreError, TablePins, TreeName, TreeStore, Visit, install, recovery,
+    ChunkSource, ChunkStore, CompactionError, Manifest, StoreError, TablePins, install, recovery,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,61 +13,71 @@ use anser_machine::{
 use bytes::Bytes;
 use core::cell::RefCell;
 
-type Tree = BTreeMap<Vec<u8>, Bytes>;
-
-/// Trees whose values are kept compressed, so that gigabytes of repetitive data fit in memory.
+/// Tables whose chunks are kept compressed, so that gigabytes of repetitive data fit in memory.
 #[derive(Debug, Default)]
-pub struct CompressedTrees(RefCell<BTreeMap<TreeName, Tree>>);
+pub struct MemoryChunks(RefCell<BTreeMap<TableId, Vec<Bytes>>>);
 
-fn decompress(value: &Bytes) -> Bytes {
-    if value.is_empty() {
-        return Bytes::new();
-    }
-    lz4_flex::block::decompress_size_prepended(value).unwrap().into()
+fn decompress(stored: &[u8]) -> Vec<u8> {
+    lz4_flex::block::decompress_size_prepended(stored).unwrap()
 }
 
-fn compress(value: &[u8]) -> Bytes {
-    if value.is_empty() {
-        return Bytes::new();
-    }
+fn compress(chunk: &[u8]) -> Bytes {
     // The copy has no spare capacity.
-    Bytes::copy_from_slice(&lz4_flex::block::compress_prepend_size(value))
+    Bytes::copy_from_slice(&lz4_flex::block::compress_prepend_size(chunk))
 }
 
-impl TreeStore for CompressedTrees {
-    fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.0.borrow().get(&tree).and_then(|tree| tree.get(key)).map(decompress))
+impl MemoryChunks {
+    /// The stored tables, in order.
+    pub fn tables(&self) -> Vec<TableId> {
+        self.0.borrow().keys().copied().collect()
     }
 
-    fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.0.borrow_mut().entry(tree).or_default().insert(key.to_vec(), compress(value));
-        Ok(())
+    /// All chunks of a table.
+    pub fn all_of(&self, table: TableId) -> Vec<Vec<u8>> {
+        self.0.borrow().get(&table).into_iter().flatten().map(|stored| decompress(stored)).collect()
     }
 
-    fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError> {
-        if let Some(tree) = self.0.borrow_mut().get_mut(&tree) {
-            tree.remove(key);
+    /// Replaces all chunks of a table.
+    pub fn replace(&self, table: TableId, chunks: &[Vec<u8>]) {
+        self.0.borrow_mut().insert(table, chunks.iter().map(|chunk| compress(chunk)).collect());
+    }
+
+    /// Changes one chunk, and returns whether it exists.
+    pub fn edit(&self, table: TableId, number: u32, edit: impl FnOnce(&mut Vec<u8>)) -> bool {
+        let mut tables = self.0.borrow_mut();
+        let Some(stored) = tables.get_mut(&table).and_then(|chunks| chunks.get_mut(number as usize)) else {
+            return false;
+        };
+        let mut chunk = decompress(stored);
+        edit(&mut chunk);
+        *stored = compress(&chunk);
+        true
+    }
+
+    /// Removes a table.
+    pub fn drop_table(&self, table: TableId) {
+        self.0.borrow_mut().remove(&table);
+    }
+}
+
+impl ChunkSource for MemoryChunks {
+    fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
+        let tables = self.0.borrow();
+        let stored = tables.get(&table).and_then(|chunks| chunks.get(first as usize));
+        Ok(Vec::from_iter(stored.map(|stored| Bytes::from(decompress(stored)))))
+    }
+}
+
+impl ChunkStore for MemoryChunks {
+    fn append(&self, table: TableId, first: u32, bundle: &[Bytes]) -> Result<(), StoreError> {
+        let mut tables = self.0.borrow_mut();
+        let chunks = tables.entry(table).or_default();
+        if first == 0 {
+            // A failed compaction may have used the ID.
+            chunks.clear();
         }
-        Ok(())
-    }
-
-    fn walk(&self, tree: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        if let Some(tree) = self.0.borrow().get(&tree) {
-            let _ = tree.iter().try_for_each(|(key, value)| visit(key, &decompress(value)));
-        }
-        Ok(())
-    }
-
-    fn names(&self) -> Result<Vec<TreeName>, StoreError> {
-        Ok(self.0.borrow().keys().copied().collect())
-    }
-
-    fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
-        self.0.borrow_mut().remove(&tree);
-        Ok(())
-    }
-
-    fn sync_part(&self, _: Part) -> Result<(), StoreError> {
+        assert_eq!(chunks.len(), first as usize, "a bundle is out of order");
+        chunks.extend(bundle.iter().map(|chunk| compress(chunk)));
         Ok(())
     }
 }
@@ -77,7 +86,7 @@ impl TreeStore for CompressedTrees {
 #[derive(Debug, Default)]
 pub struct TableStore {
     /// The stored tables.
-    pub trees: CompressedTrees,
+    pub chunks: MemoryChunks,
     /// The list of the tables.
     pub manifest: Manifest,
     /// The pins, which defer the drops of compactions.
@@ -111,7 +120,7 @@ impl TableStore {
 
     /// Flushes a memtable, and returns the new SSTables.
     pub fn flush(&mut self, frozen: &FrozenMemtable, through: Lsn) -> Vec<StoredTable> {
-        let written = install::write_frozen(&self.trees, &mut self.unused_ids(), 0, frozen).unwrap();
+        let written = install::write_frozen(&self.chunks, &mut self.unused_ids(), 0, frozen).unwrap();
         let tables = written.iter().map(|(entry, meta)| entry.with(meta.clone())).collect();
         self.pins.on_listed(written.iter().flat_map(|(entry, _)| entry.ids()));
         self.manifest.install(0, written.into_iter().map(|(entry, _)| entry), through);
@@ -124,9 +133,9 @@ impl TableStore {
         inputs: &CompactionInputs,
         plain: &UncompressedKeyspaces,
     ) -> Result<Replacement, CompactionError> {
-        let mut compaction = Compaction::begin(&self.trees, &self.manifest, 0, inputs, plain)?.unwrap();
-        assert!(compaction.step(&self.trees, usize::MAX, &mut self.unused_ids())?);
-        let remaining = compaction.remaining_tables(&self.trees, &self.manifest)?;
+        let mut compaction = Compaction::begin(&self.chunks, &self.manifest, 0, inputs, plain)?.unwrap();
+        assert!(compaction.step(&self.chunks, usize::MAX, &mut self.unused_ids())?);
+        let remaining = compaction.remaining_tables(&self.chunks, &self.manifest)?;
         let compacted = compaction.finish();
         let bytes = compacted.bytes();
         let mut added: Vec<StoredTable> =
@@ -135,7 +144,7 @@ impl TableStore {
         let entries = compacted.added.into_iter().map(|(entry, _)| entry);
         let unlisted = self.manifest.replace(&compacted.removed, entries, compacted.clear_through);
         for table in self.pins.on_unlisted(&unlisted) {
-            self.trees.drop_tree(TreeName::Table(table))?;
+            self.chunks.drop_table(table);
         }
         self.manifest.fill_dropped(&mut added);
         Ok(Replacement { removed: compacted.removed, added, bytes, remaining })
@@ -145,14 +154,14 @@ impl TableStore {
     pub fn unpin(&mut self, ticket: Ticket) {
         self.pins.unpin(0, ticket);
         for table in self.pins.take_released() {
-            self.trees.drop_tree(TreeName::Table(table)).unwrap();
+            self.chunks.drop_table(table);
         }
     }
 
     /// Reads adjacent blocks, as a disk does.
     pub fn fetch(&self, ticket: Ticket, table: TableId, block: u32, count: u32) -> Feedback {
-        let exists = self.manifest.lists(TreeName::Table(table)) || self.pins.deferred().contains_key(&table);
-        match recovery::read_blocks(&self.trees, table, block, count) {
+        let exists = self.manifest.lists(table) || self.pins.deferred().contains_key(&table);
+        match recovery::read_blocks(&self.chunks, table, block, count) {
             _ if !exists => Feedback::TableGone { ticket },
             Ok(blocks) => Feedback::Fetched { ticket, blocks },
             Err(_) => Feedback::FetchFailed { ticket },
@@ -162,15 +171,6 @@ impl TableStore {
     /// Flips a bit in a chunk of a table, and returns whether the chunk exists. A second call undoes the
     /// first.
     pub fn flip_bit(&self, table: TableId, chunk: u32) -> bool {
-        let tree = TreeName::Table(table);
-        let key = (chunk / ROW_CHUNKS * ROW_CHUNKS).to_be_bytes();
-        let mut row = self.trees.get(tree, &key).unwrap().unwrap_or_default().to_vec();
-        let begin = begins(&row).nth((chunk % ROW_CHUNKS) as usize);
-        let Some(first_byte) = begin.and_then(|begin| row.get_mut(begin + size_of::<u32>())) else {
-            return false;
-        };
-        *first_byte ^= 0x40;
-        self.trees.put(tree, &key, &row).unwrap();
-        true
+        self.chunks.edit(table, chunk, |stored| stored[0] ^= 0x40)
     }
 }

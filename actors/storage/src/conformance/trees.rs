@@ -1,6 +1,6 @@
 //! Conformance checks for implementations of [`TreeStore`]: sled, the simulator's and the in-memory one.
 
-use crate::store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX};
+use crate::store::{StoreError, TreeName, TreeStore, VALUE_BYTES_MAX};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::TableId;
@@ -14,7 +14,7 @@ pub trait TreeStoreFixture {
     fn fresh(&mut self) -> Self::Trees;
     /// Closes a synced store cleanly and reopens it.
     fn reopened(&mut self, trees: Self::Trees) -> Self::Trees;
-    /// Simulates a process kill and reopens the store. A prefix of each part's unsynced changes may survive.
+    /// Simulates a process kill and reopens the store. A prefix of the unsynced changes may survive.
     fn killed(&mut self, trees: Self::Trees) -> Self::Trees;
 }
 
@@ -189,19 +189,14 @@ impl Rng {
     }
 }
 
-fn of_part(content: &Content, part: Part) -> Content {
-    let trees = content.iter().filter(|(tree, _)| tree.part() == part);
-    trees.map(|(tree, keys)| (*tree, keys.clone())).collect()
-}
-
-/// Checks random changes, syncs, kills and restarts against a map. After a kill, each part must contain its
+/// Checks random changes, syncs, kills and restarts against a map. After a kill, the store must contain its
 /// synced changes and a prefix of the later ones, in order across all its trees.
 fn random_scenario_matches_a_map(stand: &mut impl TreeStoreFixture, seed: u64) {
     let mut rng = Rng(seed);
     let mut trees = stand.fresh();
     let mut map = Content::new();
-    // For each part: its contents at the last sync, and after each later change.
-    let mut since = Part::ALL.map(|part| (part, alloc::vec![Content::new()]));
+    // The contents at the last sync, and after each later change.
+    let mut since = alloc::vec![Content::new()];
     for step in 0..SCENARIO_STEPS {
         let tree = TREES[usize::try_from(rng.below(5)).unwrap()];
         let key = key(tree, rng.below(30));
@@ -221,34 +216,24 @@ fn random_scenario_matches_a_map(stand: &mut impl TreeStoreFixture, seed: u64) {
                 map.remove(&tree);
             }
             32..38 => {
-                let (part, since) = &mut since[usize::try_from(rng.below(2)).unwrap()];
-                trees.sync_part(*part).unwrap();
+                trees.sync().unwrap();
                 since.clear();
             }
             38 => {
                 trees = stand.killed(trees);
                 map = content(&trees);
-                for (part, since) in &mut since {
-                    let left = of_part(&map, *part);
-                    assert!(
-                        since.contains(&left),
-                        "seed {seed}, step {step}: not a prefix of the changes to {part:?}"
-                    );
-                    *since = alloc::vec![left];
-                }
+                assert!(since.contains(&map), "seed {seed}, step {step}: not a prefix of the changes");
+                since.clear();
             }
             _ => {
                 trees.sync().unwrap();
                 trees = stand.reopened(trees);
-                since.iter_mut().for_each(|(_, since)| since.clear());
+                since.clear();
             }
         }
         map.retain(|_, tree| !tree.is_empty());
-        for (part, since) in &mut since {
-            let now = of_part(&map, *part);
-            if since.last() != Some(&now) {
-                since.push(now);
-            }
+        if since.last() != Some(&map) {
+            since.push(map.clone());
         }
         assert_eq!(content(&trees), map, "seed {seed}, step {step}");
     }

@@ -9,10 +9,10 @@ mod tombstones;
 
 use super::*;
 use crate::compaction::Compaction;
+use crate::conformance::table_store::MemoryChunks;
 use crate::merkle_deltas::fingerprint_of;
 use crate::record;
-use crate::store::memory::Memory;
-use crate::store::{Manifest, TableEntry, TreeName, TreeStore, install, recovery};
+use crate::store::{Manifest, TableEntry, install, recovery};
 use anser_machine::{CompactionInputs, DiskRequest, Outbox, Ticket};
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 /// A synchronous disk, built on the real store logic.
 #[derive(Default)]
 struct Store {
-    trees: Memory,
+    chunks: MemoryChunks,
     manifest: Manifest,
     log: Vec<LogRecord>,
     next: u64,
@@ -42,7 +42,7 @@ impl Store {
             *next += 1;
             TableId(*next)
         };
-        let tables = install::write_frozen(&self.trees, &mut next_id, 0, frozen).unwrap();
+        let tables = install::write_frozen(&self.chunks, &mut next_id, 0, frozen).unwrap();
         let (entries, stored) = listed(tables);
         self.manifest.install(0, entries, through);
         stored
@@ -65,7 +65,8 @@ impl Store {
         } else {
             CompactionInputs::Adjacent(inputs)
         };
-        Compaction::begin(&self.trees, &self.manifest, 0, &inputs, &UncompressedKeyspaces::default()).unwrap()
+        Compaction::begin(&self.chunks, &self.manifest, 0, &inputs, &UncompressedKeyspaces::default())
+            .unwrap()
     }
 
     fn end_merge(&mut self, mut merge: Compaction) -> (Vec<TableId>, Vec<StoredTable>) {
@@ -74,33 +75,35 @@ impl Store {
             *next += 1;
             TableId(*next)
         };
-        while !merge.step(&self.trees, 700, &mut next_id).unwrap() {}
+        while !merge.step(&self.chunks, 700, &mut next_id).unwrap() {}
         let merged = merge.finish();
         let (entries, mut added) = listed(merged.added);
         self.manifest.replace(&merged.removed, entries, merged.clear_through);
         self.manifest.fill_dropped(&mut added);
         for table in &merged.removed {
-            self.trees.drop_tree(TreeName::Table(*table)).unwrap();
+            self.chunks.drop_table(*table);
         }
         (merged.removed, added)
     }
 
     fn fetch(&self, table: TableId, block: u32) -> Bytes {
-        recovery::read_block(&self.trees, table, block).unwrap()
+        recovery::read_block(&self.chunks, table, block).unwrap()
     }
 
     fn fetch_range(&self, range: &BlockRange) -> Vec<Bytes> {
         let DiskRequest::Fetch { table, block, count, .. } = range.request(Ticket(0)) else { unreachable!() };
-        recovery::read_blocks(&self.trees, table, block, count).unwrap()
+        recovery::read_blocks(&self.chunks, table, block, count).unwrap()
     }
 
     fn has(&self, table: TableId) -> bool {
-        self.manifest.lists(TreeName::Table(table))
+        self.manifest.lists(table)
     }
 
     fn reopen(&self, limits: Limits) -> Engine {
         let mut engine = Engine::new(limits);
-        engine.recovered_tables(recovery::tables_of(&self.trees, &self.manifest, 0).unwrap().tables).unwrap();
+        engine
+            .recovered_tables(recovery::tables_of(&self.chunks, &self.manifest, 0).unwrap().tables)
+            .unwrap();
         let through = self.manifest.flushed(0);
         let rest: Vec<LogRecord> = self.log.iter().filter(|record| record.lsn > through).cloned().collect();
         engine.recovered_log(&rest, |_, _| ()).unwrap();

@@ -1,4 +1,4 @@
-//! Cells: small durable values that are replaced atomically. They store the slots and the manifest.
+//! Cells: small durable values that are replaced atomically. They store the slots.
 //!
 //! A short value lives in the cell's head key. A longer one is written in pieces first, and the head that
 //! refers to them last, so a reader always finds either the old value or the new one.

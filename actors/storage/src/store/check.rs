@@ -1,11 +1,11 @@
-//! Offline, read-only verification of a store: the manifest, the slots, every log record, every SSTable
+//! Offline, read-only verification of a store: the slots, every log record, every SSTable
 //! block and every referenced block of a value table.
 //!
 //! The check continues after corruption, and skips only the data that it makes unreachable.
 //!
 //! Invariant: all data that a reader of the store could receive is verified, and every skip is reported.
 //!
-//! Deliberately absent: files outside the trees (the data directory's identity and witness), and repair.
+//! Deliberately absent: the catalogues, the data directory's identity and witness, and repair.
 
 mod merkle;
 mod table;
@@ -14,6 +14,7 @@ mod table;
 mod tests;
 
 use super::cell::DurableCell;
+use super::chunks::ChunkSource;
 use super::log;
 use super::manifest::{Manifest, TableEntry};
 use super::tree_store::{StoreError, TreeName, TreeStore};
@@ -214,20 +215,14 @@ pub enum Finding {
 pub type Reporter<'a> = dyn FnMut(Finding) + 'a;
 
 /// Verifies a store with the given number of shards, and reports findings as it proceeds.
-pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
-    let stored = Manifest::read_encoded(trees).map_err(message_of);
-    let decoded = stored.and_then(|stored| {
-        let stored = stored.ok_or_else(|| "it is missing".to_string())?;
-        let manifest = Manifest::decode(&stored).map_err(|error| error.to_string())?;
-        Ok((manifest, count(stored.len())))
-    });
-    let manifest = match decoded {
-        Ok((manifest, bytes)) => {
-            report(Finding::Manifest(manifest.clone(), bytes));
-            manifest
-        }
-        Err(description) => return report(Finding::Corruption { place: Location::Manifest, description }),
-    };
+pub fn check(
+    trees: &impl TreeStore,
+    tables: &impl ChunkSource,
+    manifest: &Manifest,
+    shards: u32,
+    report: &mut Reporter<'_>,
+) {
+    report(Finding::Manifest(manifest.clone(), count(manifest.encode().len())));
     match trees.names() {
         Ok(names) => report(Finding::Unlisted(count(manifest.unlisted(&names).len()))),
         Err(error) => {
@@ -235,15 +230,15 @@ pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
         }
     }
     slots(trees, report);
-    let replaced = logs(trees, &manifest, shards, report);
+    let replaced = logs(trees, manifest, shards, report);
     for entry in &manifest.tables {
         if entry.shard >= shards {
             let place = Location::Table { table: entry.id, shard: entry.shard };
             report(Finding::Corruption { place, description: format!("the store has only {shards} shards") });
         }
-        table::check(trees, &manifest, entry, report);
+        table::check(tables, manifest, entry, report);
     }
-    merkle::check(trees, &manifest, &replaced, report);
+    merkle::check(tables, manifest, &replaced, report);
 }
 
 fn message_of(error: StoreError) -> String {

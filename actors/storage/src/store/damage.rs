@@ -1,9 +1,9 @@
 //! Locates the damage behind a failed read of an SSTable, so that its shard loses no more keys than
 //! necessary.
 
+use super::chunks::{ChunkReader, ChunkSource};
 use super::recovery::read_block_of;
-use super::row::RowReader;
-use super::tree_store::{StoreError, TreeStore};
+use super::tree_store::StoreError;
 use super::value_table::ValueReader;
 use crate::table::block::BlockCursor;
 use crate::table::{Stored, Table};
@@ -43,13 +43,13 @@ impl CompactionError {
 
     /// If a block of `table` or a value of its heads is corrupt, adds the later ones that are corrupt too.
     /// Damage comes in clusters, and each finding would otherwise cost a compaction.
-    pub(crate) fn surveyed(mut self, trees: &impl TreeStore, table: &Table) -> CompactionError {
+    pub(crate) fn surveyed(mut self, store: &impl ChunkSource, table: &Table) -> CompactionError {
         let (StoreError::Corrupt(_), Some(first)) = (&self.error, self.damage.first()) else { return self };
         let mut survey = Survey { table, found: Vec::new(), read_bytes: 0 };
         match &first.part {
             DamagedPart::Index => {}
-            DamagedPart::Block(block) => survey.blocks_after(trees, *block),
-            DamagedPart::Value { table, key, .. } => survey.values_after(trees, *table, key),
+            DamagedPart::Block(block) => survey.blocks_after(store, *block),
+            DamagedPart::Value { table, key, .. } => survey.values_after(store, *table, key),
         }
         self.damage.extend(survey.found.into_iter().map(|part| Damage { sstable: table.id(), part }));
         self
@@ -86,27 +86,27 @@ impl Survey<'_> {
         self.found.len() < SURVEY_FINDINGS_MAX && self.read_bytes < SURVEY_BYTES_MAX
     }
 
-    fn blocks_after(&mut self, trees: &impl TreeStore, first: u32) {
-        let mut rows = RowReader::of(self.table.id());
+    fn blocks_after(&mut self, store: &impl ChunkSource, first: u32) {
+        let mut reader = ChunkReader::of(self.table.id());
         for block in self.table.blocks().filter(|block| *block > first) {
-            let read = read_block_of(trees, &mut rows, block).map(|(content, _)| content);
+            let read = read_block_of(store, &mut reader, block).map(|(content, _)| content);
             if !self.note(read, || DamagedPart::Block(block)) {
                 return;
             }
         }
     }
 
-    fn values_after(&mut self, trees: &impl TreeStore, values: TableId, first: &[u8]) {
-        let mut rows = RowReader::of(self.table.id());
-        let mut reader = ValueReader::default();
+    fn values_after(&mut self, store: &impl ChunkSource, values: TableId, first: &[u8]) {
+        let mut reader = ChunkReader::of(self.table.id());
+        let mut states = ValueReader::default();
         for block in self.table.blocks().skip(self.table.position_from(first).unwrap_or(usize::MAX)) {
-            let Ok((content, _)) = read_block_of(trees, &mut rows, block) else { return };
+            let Ok((content, _)) = read_block_of(store, &mut reader, block) else { return };
             let Ok(mut cursor) = BlockCursor::of(content) else { return };
             while let Some((key, entry)) = cursor.entry() {
                 if let Ok(Stored::Head(head)) = self.table.decode_entry(entry.share())
                     && head.location.table == values
                     && key > first
-                    && !self.note(reader.read(trees, key, &head), || head.part(key))
+                    && !self.note(states.read(store, key, &head), || head.part(key))
                 {
                     return;
                 }

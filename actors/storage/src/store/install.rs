@@ -1,12 +1,9 @@
-//! Writes SSTables into a [`TreeStore`], for flushes and compactions. An SSTable is live once it has been
+//! Writes SSTables into a [`ChunkStore`], for flushes and compactions. An SSTable is live once it has been
 //! synced, together with its value tables, and then listed in the manifest (I-100).
-//!
-//! Chunks are stored in rows (`row.rs`). Rows are preallocated as empty values, so that the tree's leaves
-//! split while they are still small.
 
+use super::chunks::{BUNDLE_CHUNKS, ChunkStore, ChunkWriter};
 use super::manifest::TableEntry;
-use super::row::{PREALLOCATED_CHUNKS, RowWriter};
-use super::tree_store::{StoreError, TreeStore};
+use super::tree_store::StoreError;
 use super::value_table::ValueTableWriter;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store_key::group_of_key;
@@ -22,14 +19,11 @@ use anser_machine::{
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 
-/// Chunks stored per batch: one row, because background work can yield only between batches.
-const BATCH_CHUNKS: usize = 8;
-
 /// An SSTable that is being written to the store.
 #[derive(Debug)]
 pub struct TableInstaller {
     writer: Writer,
-    rows: RowWriter,
+    output: ChunkWriter,
     entry: TableEntry,
     references: ReferenceCounter,
 }
@@ -47,11 +41,16 @@ impl TableInstaller {
         let entry =
             TableEntry { id: id.0, shard, group, age, pruned: age, may_lack: age, ..TableEntry::default() };
         let writer = Writer::new(id, indexes, plain.clone());
-        TableInstaller { writer, rows: RowWriter::new(id), entry, references: ReferenceCounter::default() }
+        TableInstaller {
+            writer,
+            output: ChunkWriter::new(id),
+            entry,
+            references: ReferenceCounter::default(),
+        }
     }
 
     /// Adds an entry. Refuses a key that is out of order, since lookups would miss it and its neighbours.
-    pub fn push(&mut self, trees: &impl TreeStore, key: &[u8], stored: &Stored) -> Result<(), StoreError> {
+    pub fn push(&mut self, store: &impl ChunkStore, key: &[u8], stored: &Stored) -> Result<(), StoreError> {
         if !self.writer.admits(key) {
             return Err(out_of_order(self.id()));
         }
@@ -63,15 +62,15 @@ impl TableInstaller {
             }
         }
         self.entry.data_bytes += entry_bytes(key, stored.state_bytes());
-        if self.writer.ready() < BATCH_CHUNKS {
+        if self.writer.ready() < BUNDLE_CHUNKS as usize {
             return Ok(());
         }
-        self.rows.store(trees, self.writer.take().into_iter(), PREALLOCATED_CHUNKS)
+        self.output.extend(store, self.writer.take())
     }
 
     /// The SSTable's ID.
     pub fn id(&self) -> TableId {
-        self.rows.table
+        self.output.table
     }
 
     /// Whether the SSTable has no entry yet.
@@ -81,28 +80,35 @@ impl TableInstaller {
 
     /// Bytes stored so far.
     pub fn bytes(&self) -> u64 {
-        self.rows.bytes
+        self.output.bytes
     }
 
     /// Stores the remaining chunks, and returns the manifest entry and the encoded metadata. The arguments
     /// are the bytes that the SSTable makes obsolete, its Merkle deltas, and the sizes of its value tables.
     pub fn finish(
         self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         obsoletes: u64,
         deltas: &MerkleDeltas,
         sizes: &ValueTableSizes,
     ) -> Result<(TableEntry, Bytes), StoreError> {
-        let TableInstaller { writer, mut rows, entry, references } = self;
+        let TableInstaller { writer, mut output, entry, references } = self;
         let references = references.totals(sizes).ok_or_else(|| {
             StoreError::Corrupt(format!("the heads for SSTable {} do not match their value tables", entry.id))
         })?;
         let Finished { chunks, meta_at, meta } = writer.finish_with(deltas, &references);
-        rows.store(trees, chunks.into_iter(), 0)?;
-        rows.end_row(trees)?;
+        output.extend(store, chunks)?;
+        output.end_bundle(store)?;
         let value_tables = references.tables.iter().map(|used| (used.table, used.table_bytes)).collect();
         Ok((
-            TableEntry { meta_at, obsoletes, chunks: rows.chunks, bytes: rows.bytes, value_tables, ..entry },
+            TableEntry {
+                meta_at,
+                obsoletes,
+                chunks: output.chunks,
+                bytes: output.bytes,
+                value_tables,
+                ..entry
+            },
             meta,
         ))
     }
@@ -147,7 +153,7 @@ struct Separated<'a> {
 
 /// Writes the large states of a memtable to a value table, if there are enough of them.
 fn separate<'a>(
-    trees: &impl TreeStore,
+    store: &impl ChunkStore,
     next_id: &mut dyn FnMut() -> TableId,
     frozen: &'a FrozenMemtable,
 ) -> Result<Separated<'a>, StoreError> {
@@ -165,29 +171,29 @@ fn separate<'a>(
     }
     let mut writer = ValueTableWriter::new(next_id(), &frozen.plain);
     for (key, state, metadata) in large {
-        let location = writer.push(trees, key, state)?;
+        let location = writer.push(store, key, state)?;
         separated.heads.insert(key, Head { location, state_bytes: state.len(), metadata });
     }
-    separated.sizes.insert(writer.id(), writer.finish(trees)?);
+    separated.sizes.insert(writer.id(), writer.finish(store)?);
     Ok(separated)
 }
 
 /// Flushes a frozen memtable as one SSTable per partition group and at most one value table, with IDs from
 /// `next_id`.
 pub fn write_frozen(
-    trees: &impl TreeStore,
+    store: &impl ChunkStore,
     next_id: &mut dyn FnMut() -> TableId,
     shard: u32,
     frozen: &FrozenMemtable,
 ) -> Result<Vec<(TableEntry, Bytes)>, StoreError> {
-    let Separated { mut heads, sizes } = separate(trees, next_id, frozen)?;
+    let Separated { mut heads, sizes } = separate(store, next_id, frozen)?;
     let mut tables = Vec::new();
     let mut writing: Option<GroupFlush> = None;
     for (key, stored) in frozen.entries.iter() {
         let key = key.as_bytes();
         let group = group_of_key(key).unwrap_or_default();
         if let Some(before) = writing.take_if(|writing| writing.table.entry.group != group) {
-            tables.push(before.finish(trees, &sizes)?);
+            tables.push(before.finish(store, &sizes)?);
         }
         let into = writing.get_or_insert_with(|| {
             let id = next_id();
@@ -197,7 +203,7 @@ pub fn write_frozen(
         });
         let entry =
             heads.remove(key.as_ref()).map_or_else(|| Stored::State(stored.state.clone()), Stored::Head);
-        into.table.push(trees, key, &entry)?;
+        into.table.push(store, key, &entry)?;
         into.obsoletes += superseded_bytes(key, stored);
         if let Some((tree, within)) = tree_of(key) {
             let depth = frozen.depths.get(&tree).copied().unwrap_or_default();
@@ -205,7 +211,7 @@ pub fn write_frozen(
         }
     }
     if let Some(last) = writing {
-        tables.push(last.finish(trees, &sizes)?);
+        tables.push(last.finish(store, &sizes)?);
     }
     Ok(tables)
 }
@@ -220,10 +226,10 @@ struct GroupFlush {
 impl GroupFlush {
     fn finish(
         self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         sizes: &ValueTableSizes,
     ) -> Result<(TableEntry, Bytes), StoreError> {
-        self.table.finish(trees, self.obsoletes, &self.deltas, sizes)
+        self.table.finish(store, self.obsoletes, &self.deltas, sizes)
     }
 }
 
@@ -232,7 +238,6 @@ mod tests {
     use super::*;
     use crate::conformance::shard::{key, state};
     use crate::conformance::table_store::TableStore;
-    use crate::store::row::RowWriter;
     use anser_machine::{CompactionInputs, Lsn};
 
     #[test]
@@ -240,7 +245,8 @@ mod tests {
         let store = TableStore::default();
         let mut table =
             TableInstaller::new(TableId(1), 0, 0, 1, TableIndexes::Dense, &UncompressedKeyspaces::default());
-        let mut push = |number| table.push(&store.trees, key(number).as_bytes(), &Stored::State(state(1, 5)));
+        let mut push =
+            |number| table.push(&store.chunks, key(number).as_bytes(), &Stored::State(state(1, 5)));
         assert_eq!(push(1), Ok(()));
         assert_eq!([push(0), push(1)], [0, 1].map(|_| Err(out_of_order(TableId(1)))));
         assert_eq!(push(2), Ok(()));
@@ -252,12 +258,12 @@ mod tests {
         let mut writer = Writer::new(TableId(0), TableIndexes::Dense, UncompressedKeyspaces::default());
         [0, 2, 1, 3].into_iter().for_each(|number| writer.push(key(number).as_bytes(), &state(1, 5)));
         let Finished { chunks, meta_at, .. } = writer.finish(&MerkleDeltas::default());
-        let mut rows = RowWriter::new(TableId(0));
-        rows.store(&store.trees, chunks.into_iter(), 0).unwrap();
-        rows.end_row(&store.trees).unwrap();
+        let mut output = ChunkWriter::new(TableId(0));
+        output.extend(&store.chunks, chunks).unwrap();
+        output.end_bundle(&store.chunks).unwrap();
         store.manifest.install(
             0,
-            [TableEntry { meta_at, chunks: rows.chunks, ..TableEntry::default() }],
+            [TableEntry { meta_at, chunks: output.chunks, ..TableEntry::default() }],
             Lsn(1),
         );
         let before = store.manifest.clone();

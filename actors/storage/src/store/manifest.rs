@@ -1,21 +1,20 @@
 //! The manifest: lists the live SSTables, value tables and log segments, and how far each shard's log is
-//! flushed. Any tree that it does not list is obsolete.
+//! flushed. Any table or segment that it does not list is obsolete.
 //!
 //! Encoding: version (1 byte), fields (postcard), CRC-32C. In version 4 the drop markers follow the fields,
 //! and in version 5 the drop markers and the value tables. A manifest has the lowest version that can hold
-//! it, so that older releases can read it.
+//! it. The catalogue refers to it by the hash of that encoding.
 
 pub(super) mod drop_markers;
 pub(super) mod value_tables;
 
-use super::cell::DurableCell;
-use super::tree_store::{StoreError, TreeName, TreeStore};
+use super::tree_store::{StoreError, TreeName};
 use crate::checksum::{checked, put_checksum};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::ToString as _;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Group, Lsn, TableId};
-use bytes::Bytes;
 use drop_markers::Drops;
 use serde::{Deserialize, Serialize};
 use value_tables::{ValueTableList, total_bytes};
@@ -88,18 +87,13 @@ fn put_fields(out: &mut Vec<u8>, fields: &impl Serialize) {
 #[error("the manifest is malformed or has an unknown format version")]
 pub struct BadManifest;
 
-impl Manifest {
-    /// The cell that stores the manifest.
-    pub const CELL: DurableCell = DurableCell { tree: TreeName::Manifest, name: 0 };
-
-    /// Reads the encoded manifest from the backend's own place for it, or else from [`Manifest::CELL`].
-    pub fn read_encoded(trees: &impl TreeStore) -> Result<Option<Bytes>, StoreError> {
-        match trees.catalogued_manifest() {
-            Some(encoded) => Ok(Some(encoded)),
-            None => Manifest::CELL.read(trees),
-        }
+impl From<BadManifest> for StoreError {
+    fn from(error: BadManifest) -> StoreError {
+        StoreError::Corrupt(error.to_string())
     }
+}
 
+impl Manifest {
     /// Encodes the manifest with its version and checksum.
     pub fn encode(&self) -> Vec<u8> {
         let value_tables = ValueTableList::of(&self.tables);
@@ -209,17 +203,14 @@ impl Manifest {
         let tables: BTreeSet<TableId> = self.tables.iter().flat_map(TableEntry::ids).collect();
         let is_listed = |name: &TreeName| match name {
             TreeName::Table(id) => tables.contains(id),
-            other => self.lists(*other),
+            TreeName::Log(segment) => self.segments.contains(segment),
+            TreeName::Manifest | TreeName::Slots => true,
         };
         names.iter().copied().filter(|name| !is_listed(name)).collect()
     }
 
-    /// Whether a tree is live.
-    pub fn lists(&self, tree: TreeName) -> bool {
-        match tree {
-            TreeName::Manifest | TreeName::Slots => true,
-            TreeName::Log(segment) => self.segments.contains(&segment),
-            TreeName::Table(id) => self.tables.iter().any(|table| table.id == id.0 || table.references(id)),
-        }
+    /// Whether an SSTable or a value table is live.
+    pub fn lists(&self, id: TableId) -> bool {
+        self.tables.iter().any(|table| table.id == id.0 || table.references(id))
     }
 }

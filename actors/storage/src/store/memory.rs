@@ -1,9 +1,7 @@
 //! An in-memory [`TreeStore`] for this crate's tests. A simulated crash keeps a prefix of the unsynced
 //! changes.
 
-use super::row::{ROW_CHUNKS, RowReader, put_chunk};
-use super::tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
-use anser_machine::TableId;
+use super::tree_store::{StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,14 +20,8 @@ pub struct Memory {
     now: RefCell<Content>,
     synced: RefCell<Content>,
     since: RefCell<Vec<Change>>,
-}
-
-impl Change {
-    fn part(&self) -> Part {
-        match self {
-            Change::Put(tree, ..) | Change::Remove(tree, _) | Change::Drop(tree) => tree.part(),
-        }
-    }
+    /// Lets [`Memory::crash`] also produce the states before a sync.
+    pub ignores_syncs: bool,
 }
 
 fn apply(content: &mut Content, change: &Change) {
@@ -60,26 +52,7 @@ impl Memory {
     pub fn crash(&self, kept: usize) -> Memory {
         let mut content = self.synced.borrow().clone();
         self.since.borrow().iter().take(kept).for_each(|change| apply(&mut content, change));
-        Memory {
-            now: RefCell::new(content.clone()),
-            synced: RefCell::new(content),
-            since: RefCell::default(),
-        }
-    }
-
-    /// Reads an SSTable's chunks from its rows.
-    pub fn chunks(&self, table: TableId, count: u32) -> Vec<Vec<u8>> {
-        let mut rows = RowReader::of(table);
-        (0..count).map(|number| rows.chunk(self, number).unwrap().unwrap().to_vec()).collect()
-    }
-
-    /// Overwrites an SSTable's rows with these chunks.
-    pub fn put_chunks(&self, table: TableId, chunks: &[Vec<u8>]) {
-        for (first, row) in (0_u32..).step_by(ROW_CHUNKS as usize).zip(chunks.chunks(ROW_CHUNKS as usize)) {
-            let mut value = Vec::new();
-            row.iter().for_each(|chunk| put_chunk(&mut value, chunk));
-            self.put(TreeName::Table(table), &first.to_be_bytes(), &value).unwrap();
-        }
+        Memory { now: RefCell::new(content.clone()), synced: RefCell::new(content), ..Memory::default() }
     }
 
     pub fn edit(&self, tree: TreeName, key: &[u8], edit: impl FnOnce(&mut Vec<u8>)) {
@@ -125,10 +98,11 @@ impl TreeStore for Memory {
         Ok(())
     }
 
-    fn sync_part(&self, part: Part) -> Result<(), StoreError> {
-        let mut synced = self.synced.borrow_mut();
-        let of_part = |change: &mut Change| change.part() == part;
-        self.since.borrow_mut().extract_if(.., of_part).for_each(|change| apply(&mut synced, &change));
+    fn sync(&self) -> Result<(), StoreError> {
+        if !self.ignores_syncs {
+            let mut synced = self.synced.borrow_mut();
+            self.since.take().iter().for_each(|change| apply(&mut synced, change));
+        }
         Ok(())
     }
 }

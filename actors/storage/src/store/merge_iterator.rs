@@ -6,8 +6,7 @@ use crate::dropped_trees::DroppedTrees;
 use crate::merkle_deltas::MerkleDeltas;
 use crate::store::install::entry_bytes;
 use crate::store::recovery::{corrupt, meta_of, read_block_of};
-use crate::store::row::RowReader;
-use crate::store::{CompactionError, Manifest, StoreError, TableEntry, TreeStore};
+use crate::store::{ChunkReader, ChunkSource, CompactionError, Manifest, StoreError, TableEntry};
 use crate::table::block::{BlockCursor, StateRef};
 use crate::table::{Stored, Table};
 use alloc::collections::BTreeSet;
@@ -53,7 +52,7 @@ impl MergedEntry {
 struct Input {
     table: Table,
     age: u64,
-    rows: RowReader,
+    reader: ChunkReader,
     /// Index position of the next block.
     next: usize,
     /// The position in the current block; `None` at the end of the SSTable.
@@ -69,14 +68,14 @@ struct Input {
 impl MergeIterator {
     /// Opens SSTables, given newest first. Also returns the sum of their Merkle deltas.
     pub fn open(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         entries: &[TableEntry],
     ) -> Result<(MergeIterator, MerkleDeltas), CompactionError> {
         let mut inputs = MergeIterator::default();
         let mut sum = MerkleDeltas::default();
         for entry in entries {
-            let deltas = inputs.add(trees, manifest, entry, None, None)?;
+            let deltas = inputs.add(store, manifest, entry, None, None)?;
             deltas.iter().for_each(|(tree, delta)| sum.add(tree, delta.clone()));
         }
         Ok((inputs, sum))
@@ -86,16 +85,16 @@ impl MergeIterator {
     /// within `keys`, and outside the bad blocks of `damaged`, are read.
     pub fn add(
         &mut self,
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         entry: &TableEntry,
         keys: Option<&Range<Bytes>>,
         damaged: Option<&DamagedTable>,
     ) -> Result<MerkleDeltas, CompactionError> {
-        let mut input = Input::new(trees, manifest, entry)?;
+        let mut input = Input::new(store, manifest, entry)?;
         input.bad_blocks = damaged.map(|damaged| damaged.blocks.clone()).unwrap_or_default();
         input.end = keys.map(|keys| keys.end.clone());
-        input.start_at(trees, keys.map_or(&[], |keys| &keys.start))?;
+        input.start_at(store, keys.map_or(&[], |keys| &keys.start))?;
         let deltas = input.take_deltas();
         self.inputs.push(input);
         Ok(deltas)
@@ -104,19 +103,19 @@ impl MergeIterator {
     /// Opens `table` for pruning, as the last input. The `newer` SSTables that overlap its key range precede
     /// it, positioned at its first key. Also returns the Merkle deltas of `table`.
     pub fn for_pruning(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         table: &TableEntry,
         newer: &[TableEntry],
     ) -> Result<(MergeIterator, MerkleDeltas), CompactionError> {
-        let mut last = Input::open(trees, manifest, table, &[])?;
+        let mut last = Input::open(store, manifest, table, &[])?;
         let deltas = last.take_deltas();
         let (first, greatest) = last.table.range();
         let mut inputs = Vec::new();
         // If all its data was dropped, there is nothing to prune.
         let newer = if last.entry().is_some() { newer } else { &[] };
         for entry in newer {
-            let mut input = Input::open(trees, manifest, entry, first)?;
+            let mut input = Input::open(store, manifest, entry, first)?;
             input.take_deltas();
             if input.entry().is_some_and(|(key, _)| key <= greatest) {
                 inputs.push(input);
@@ -184,17 +183,17 @@ impl MergeIterator {
     /// The first entry of an input, even if it was dropped.
     pub fn first_of(
         &self,
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         index: usize,
     ) -> Result<Option<(Vec<u8>, Stored)>, CompactionError> {
         let Some(input) = self.inputs.get(index) else { return Ok(None) };
         let Some(block) = input.table.block_at(0) else { return Ok(None) };
-        let cursor = input.read(trees, &mut RowReader::of(input.table.id()), block)?;
+        let cursor = input.read(store, &mut ChunkReader::of(input.table.id()), block)?;
         cursor.entry().map(|(key, state)| Ok((key.to_vec(), input.decode(state)?))).transpose()
     }
 
     /// Returns the smallest remaining key with its newest state, and skips its older states.
-    pub fn pop(&mut self, trees: &impl TreeStore) -> Result<Option<MergedEntry>, CompactionError> {
+    pub fn pop(&mut self, store: &impl ChunkSource) -> Result<Option<MergedEntry>, CompactionError> {
         let MergeIterator { inputs, queue } = self;
         let queue = queue.get_or_insert_with(|| {
             let mut queue = Vec::with_capacity(inputs.len());
@@ -213,7 +212,7 @@ impl MergeIterator {
                 None => newest = Some((index, input.table.id(), input.age, state)),
                 Some(_) => superseded_bytes += entry_bytes(&key, state.state_bytes()),
             }
-            input.advance(trees)?;
+            input.advance(store)?;
             enqueue(queue, inputs, index);
         }
         Ok(newest.map(|(index, sstable, age, state)| MergedEntry {
@@ -242,29 +241,29 @@ fn enqueue(queue: &mut Vec<usize>, inputs: &[Input], index: usize) {
 impl Input {
     /// Opens an SSTable at its first entry that is at or after `key`, and not dropped.
     fn open(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         entry: &TableEntry,
         key: &[u8],
     ) -> Result<Input, CompactionError> {
-        let mut input = Input::new(trees, manifest, entry)?;
-        input.start_at(trees, key)?;
+        let mut input = Input::new(store, manifest, entry)?;
+        input.start_at(store, key)?;
         Ok(input)
     }
 
     /// Reads an SSTable's metadata, but no block yet.
     fn new(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         entry: &TableEntry,
     ) -> Result<Input, CompactionError> {
         let id = TableId(entry.id);
         let open = |meta| Table::open(id, meta).map_err(|error| corrupt(entry.id, &error));
-        let table = meta_of(trees, entry).and_then(open);
+        let table = meta_of(store, entry).and_then(open);
         Ok(Input {
             table: table.map_err(|error| CompactionError::at(id, DamagedPart::Index, error))?,
             age: entry.age,
-            rows: RowReader::of(id),
+            reader: ChunkReader::of(id),
             next: 0,
             cursor: None,
             hidden: DroppedTrees::of(manifest.dropped_in(entry)),
@@ -273,9 +272,9 @@ impl Input {
         })
     }
 
-    fn start_at(&mut self, trees: &impl TreeStore, key: &[u8]) -> Result<(), CompactionError> {
-        self.seek(trees, key)?;
-        self.skip_dropped(trees)
+    fn start_at(&mut self, store: &impl ChunkSource, key: &[u8]) -> Result<(), CompactionError> {
+        self.seek(store, key)?;
+        self.skip_dropped(store)
     }
 
     /// Takes the SSTable's Merkle deltas, except those of dropped trees.
@@ -286,21 +285,21 @@ impl Input {
     }
 
     /// Moves to the first entry at or after `key`, even if it was dropped.
-    fn seek(&mut self, trees: &impl TreeStore, key: &[u8]) -> Result<(), CompactionError> {
+    fn seek(&mut self, store: &impl ChunkSource, key: &[u8]) -> Result<(), CompactionError> {
         self.cursor = None;
         let Some(index) = self.table.position_from(key) else { return Ok(()) };
         self.next = index;
-        self.next_block(trees)?;
+        self.next_block(store)?;
         while self.entry().is_some_and(|(before, _)| before < key) {
-            self.step(trees)?;
+            self.step(store)?;
         }
         Ok(())
     }
 
     /// Skips dropped trees.
-    fn skip_dropped(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
+    fn skip_dropped(&mut self, store: &impl ChunkSource) -> Result<(), CompactionError> {
         while let Some(end) = self.entry().and_then(|(key, _)| self.hidden.end_of(key)) {
-            self.seek(trees, &end)?;
+            self.seek(store, &end)?;
         }
         Ok(())
     }
@@ -314,14 +313,14 @@ impl Input {
         self.table.decode_entry(entry.share()).map_err(|error| self.corrupt(&error))
     }
 
-    fn next_block(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
+    fn next_block(&mut self, store: &impl ChunkSource) -> Result<(), CompactionError> {
         self.cursor = None;
         while let Some(block) = self.table.block_at(self.next) {
             self.next += 1;
             if !self.bad_blocks.contains(&(self.table.id(), block)) {
-                let mut rows = core::mem::replace(&mut self.rows, RowReader::of(self.table.id()));
-                self.cursor = Some(self.read(trees, &mut rows, block)?);
-                self.rows = rows;
+                let mut reader = core::mem::replace(&mut self.reader, ChunkReader::of(self.table.id()));
+                self.cursor = Some(self.read(store, &mut reader, block)?);
+                self.reader = reader;
                 break;
             }
         }
@@ -330,32 +329,32 @@ impl Input {
 
     fn read(
         &self,
-        trees: &impl TreeStore,
-        rows: &mut RowReader,
+        store: &impl ChunkSource,
+        reader: &mut ChunkReader,
         block: u32,
     ) -> Result<BlockCursor, CompactionError> {
         let id = self.table.id();
         let open = |(content, _)| BlockCursor::of(content).map_err(|error| corrupt(id.0, &error));
-        let cursor: Result<BlockCursor, StoreError> = read_block_of(trees, rows, block).and_then(open);
+        let cursor: Result<BlockCursor, StoreError> = read_block_of(store, reader, block).and_then(open);
         cursor.map_err(|error| {
-            CompactionError::at(id, DamagedPart::Block(block), error).surveyed(trees, &self.table)
+            CompactionError::at(id, DamagedPart::Block(block), error).surveyed(store, &self.table)
         })
     }
 
     /// Moves to the next entry that was not dropped.
-    fn advance(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
-        self.step(trees)?;
-        self.skip_dropped(trees)
+    fn advance(&mut self, store: &impl ChunkSource) -> Result<(), CompactionError> {
+        self.step(store)?;
+        self.skip_dropped(store)
     }
 
     /// Moves to the next entry.
-    fn step(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
+    fn step(&mut self, store: &impl ChunkSource) -> Result<(), CompactionError> {
         let Some(cursor) = &mut self.cursor else { return Ok(()) };
         if let Err(error) = cursor.advance() {
             return Err(self.corrupt(&error));
         }
         if cursor.entry().is_none() {
-            return self.next_block(trees);
+            return self.next_block(store);
         }
         Ok(())
     }

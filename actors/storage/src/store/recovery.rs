@@ -1,9 +1,9 @@
 //! Opens a store after a restart, recovers each shard's SSTables and log, and reads SSTable blocks.
 
 use super::cell;
+use super::chunks::{ChunkReader, ChunkSource};
 use super::log;
 use super::manifest::{Manifest, TableEntry};
-use super::row::RowReader;
 use super::segments::{Segment, Segments};
 use super::tree_store::{StoreError, TreeName, TreeStore};
 use crate::table::{self, Table, chunk};
@@ -95,42 +95,29 @@ impl RecoveredStore {
     }
 }
 
-/// Creates an empty store, which is durable after the next sync.
-pub fn create(trees: &impl TreeStore) -> Result<(), StoreError> {
-    Manifest::CELL.write(trees, &Manifest::default().encode())?.sweep(trees)
-}
-
-/// Opens a store: verifies the manifest, the slots and the entire log, and drops unlisted trees. SSTables are
-/// verified when they are read, and a corrupt one does not keep the store from opening.
-pub fn open(trees: &impl TreeStore) -> Result<RecoveredStore, StoreError> {
-    open_with_progress(trees, &mut |_, _| ())
+/// Opens a store with the manifest of its catalogue: verifies the slots and the entire log, and drops
+/// unlisted segments. SSTables are verified when they are read, and a corrupt one does not keep the store
+/// from opening.
+pub fn open(trees: &impl TreeStore, manifest: Manifest) -> Result<RecoveredStore, StoreError> {
+    open_with_progress(trees, manifest, &mut |_, _| ())
 }
 
 /// Like [`open`], but reports progress as the number of log segments read and their total.
 pub fn open_with_progress(
     trees: &impl TreeStore,
+    mut manifest: Manifest,
     on_progress: &mut dyn FnMut(usize, usize),
 ) -> Result<RecoveredStore, StoreError> {
-    let stored = Manifest::read_encoded(trees)?;
-    let stored = stored.ok_or_else(|| StoreError::Corrupt("the manifest is missing".into()))?;
-    let mut manifest = Manifest::decode(&stored).map_err(|error| StoreError::Corrupt(format!("{error}")))?;
     let names = trees.names()?;
     // A corrupt tree may survive its drop, so its name must never be reused.
     for name in &names {
-        match name {
-            TreeName::Table(table) => {
-                manifest.next_table = manifest.next_table.max(table.0.saturating_add(1))
-            }
-            TreeName::Log(segment) => {
-                manifest.next_segment = manifest.next_segment.max(segment.saturating_add(1));
-            }
-            TreeName::Manifest | TreeName::Slots => {}
+        if let TreeName::Log(segment) = name {
+            manifest.next_segment = manifest.next_segment.max(segment.saturating_add(1));
         }
     }
     for name in manifest.unlisted(&names) {
         trees.drop_tree(name)?;
     }
-    cell::sweep_tree(trees, TreeName::Manifest)?;
     cell::sweep_tree(trees, TreeName::Slots)?;
     cell::check_tree(trees, TreeName::Slots)?;
     let mut opened = RecoveredStore { manifest, ..RecoveredStore::default() };
@@ -167,30 +154,34 @@ pub struct ShardTables {
 }
 
 /// Reads and verifies the metadata of a shard's SSTables, and notes their dropped trees.
-pub fn tables_of(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Result<ShardTables, StoreError> {
-    read_tables(trees, manifest, manifest.tables_of(shard))
+pub fn tables_of(
+    store: &impl ChunkSource,
+    manifest: &Manifest,
+    shard: u32,
+) -> Result<ShardTables, StoreError> {
+    read_tables(store, manifest, manifest.tables_of(shard))
 }
 
 /// Like [`tables_of`], one partition group at a time. The encoded metadata of a shard is several times the
 /// size of what the shard keeps of it.
 pub fn tables_by_group<'a>(
-    trees: &'a impl TreeStore,
+    store: &'a impl ChunkSource,
     manifest: &'a Manifest,
     shard: u32,
 ) -> impl Iterator<Item = Result<ShardTables, StoreError>> {
     let mut groups: BTreeMap<Group, Vec<&TableEntry>> = BTreeMap::new();
     manifest.tables_of(shard).for_each(|entry| groups.entry(entry.group).or_default().push(entry));
-    groups.into_values().map(|entries| read_tables(trees, manifest, entries))
+    groups.into_values().map(|entries| read_tables(store, manifest, entries))
 }
 
 fn read_tables<'a>(
-    trees: &impl TreeStore,
+    store: &impl ChunkSource,
     manifest: &Manifest,
     entries: impl IntoIterator<Item = &'a TableEntry>,
 ) -> Result<ShardTables, StoreError> {
     let mut read = ShardTables::default();
     for entry in entries {
-        match stored_table(trees, manifest, entry) {
+        match stored_table(store, manifest, entry) {
             Ok(table) => read.tables.push(table),
             Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => {
                 let TableEntry { id, group, age, .. } = *entry;
@@ -205,11 +196,11 @@ fn read_tables<'a>(
 
 /// Reads and verifies the metadata of one SSTable.
 pub(crate) fn stored_table(
-    trees: &impl TreeStore,
+    store: &impl ChunkSource,
     manifest: &Manifest,
     entry: &TableEntry,
 ) -> Result<StoredTable, StoreError> {
-    let meta = meta_of(trees, entry)?;
+    let meta = meta_of(store, entry)?;
     Table::open(TableId(entry.id), meta.clone()).map_err(|error| corrupt(entry.id, &error))?;
     Ok(StoredTable { dropped: manifest.dropped_in(entry), ..entry.with(meta) })
 }
@@ -256,20 +247,20 @@ pub fn unflushed_in(
 }
 
 /// Reads, verifies and decompresses one SSTable block.
-pub fn read_block(trees: &impl TreeStore, table: TableId, block: u32) -> Result<Bytes, StoreError> {
-    read_block_of(trees, &mut RowReader::of(table), block).map(|(content, _)| content)
+pub fn read_block(store: &impl ChunkSource, table: TableId, block: u32) -> Result<Bytes, StoreError> {
+    read_block_of(store, &mut ChunkReader::of(table), block).map(|(content, _)| content)
 }
 
 /// Reads, verifies and decompresses up to `count` adjacent blocks, starting at `first`. Stops early at
 /// [`FETCH_BYTES_MAX`] or at an unreadable block, and fails only if the first block is unreadable.
 pub fn read_blocks(
-    trees: &impl TreeStore,
+    store: &impl ChunkSource,
     table: TableId,
     first: u32,
     count: u32,
 ) -> Result<Vec<Bytes>, StoreError> {
-    let mut rows = RowReader::of(table);
-    read_blocks_by(table, first, count, &mut |number| rows.chunk(trees, number))
+    let mut reader = ChunkReader::of(table);
+    read_blocks_by(table, first, count, &mut |number| reader.chunk(store, number))
 }
 
 /// Returns an SSTable's chunk by number, if it exists.
@@ -300,11 +291,11 @@ pub fn read_blocks_by(
 
 /// Reads a block, and also returns the number of the next one.
 pub(crate) fn read_block_of(
-    trees: &impl TreeStore,
-    rows: &mut RowReader,
+    store: &impl ChunkSource,
+    reader: &mut ChunkReader,
     block: u32,
 ) -> Result<(Bytes, u32), StoreError> {
-    read_block_by(rows.table(), block, &mut |number| rows.chunk(trees, number))
+    read_block_by(reader.table(), block, &mut |number| reader.chunk(store, number))
 }
 
 fn read_block_by(table: TableId, block: u32, get: &mut GetChunk<'_>) -> Result<(Bytes, u32), StoreError> {
@@ -314,9 +305,9 @@ fn read_block_by(table: TableId, block: u32, get: &mut GetChunk<'_>) -> Result<(
 }
 
 /// Reads an SSTable's encoded metadata.
-pub(crate) fn meta_of(trees: &impl TreeStore, entry: &TableEntry) -> Result<Bytes, StoreError> {
-    let mut rows = RowReader::of(TableId(entry.id));
-    let read = read_chunks(rows.table(), entry.meta_at, &mut |number| rows.chunk(trees, number));
+pub(crate) fn meta_of(store: &impl ChunkSource, entry: &TableEntry) -> Result<Bytes, StoreError> {
+    let mut reader = ChunkReader::of(TableId(entry.id));
+    let read = read_chunks(reader.table(), entry.meta_at, &mut |number| reader.chunk(store, number));
     read.map(|(meta, _)| meta)
 }
 

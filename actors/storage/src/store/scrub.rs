@@ -3,10 +3,10 @@
 //!
 //! Deliberately absent: which keys the damage affects. The compaction that follows finds that out.
 
+use super::chunks::{ChunkReader, ChunkSource};
 use super::manifest::Manifest;
 use super::manifest::value_tables::value_tables_of;
-use super::row::RowReader;
-use super::tree_store::{StoreError, TreeStore};
+use super::tree_store::StoreError;
 use crate::table::chunk;
 use alloc::format;
 use alloc::vec::Vec;
@@ -47,7 +47,7 @@ impl ScrubPosition {
 /// A scrub in progress.
 #[derive(Debug)]
 pub struct TableScrub {
-    rows: RowReader,
+    reader: ChunkReader,
     next_chunk: u32,
     bytes_left: u64,
 }
@@ -57,7 +57,7 @@ impl TableScrub {
     pub fn begin(manifest: &Manifest, table: TableId) -> Option<TableScrub> {
         let entry = manifest.tables.iter().find(|entry| entry.id == table.0 || entry.references(table))?;
         let bytes_left = value_tables_of([entry]).get(&table).copied().unwrap_or(entry.bytes);
-        Some(TableScrub { rows: RowReader::of(table), next_chunk: 0, bytes_left })
+        Some(TableScrub { reader: ChunkReader::of(table), next_chunk: 0, bytes_left })
     }
 
     /// The bytes that are left to verify. The scrub is complete at 0.
@@ -66,12 +66,12 @@ impl TableScrub {
     }
 
     /// Verifies about `bytes` more. Fails at the first chunk that is corrupt, missing or unreadable.
-    pub fn step(&mut self, trees: &impl TreeStore, bytes: u64) -> Result<(), StoreError> {
-        let table = self.rows.table();
+    pub fn step(&mut self, store: &impl ChunkSource, bytes: u64) -> Result<(), StoreError> {
+        let table = self.reader.table();
         let until = self.bytes_left.saturating_sub(bytes);
         while self.bytes_left > until {
             let number = self.next_chunk;
-            let stored = self.rows.chunk(trees, number)?;
+            let stored = self.reader.chunk(store, number)?;
             let Some(stored) = stored.filter(|stored| chunk::is_intact(table, number, stored)) else {
                 return Err(StoreError::Corrupt(format!("table {}: chunk {number} is damaged", table.0)));
             };
@@ -92,7 +92,7 @@ mod tests {
     fn is_intact(store: &TableStore, table: TableId) -> bool {
         let mut scrub = TableScrub::begin(&store.manifest, table).unwrap();
         while scrub.bytes_left() > 0 {
-            if scrub.step(&store.trees, 10_000).is_err() {
+            if scrub.step(&store.chunks, 10_000).is_err() {
                 return false;
             }
         }

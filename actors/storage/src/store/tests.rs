@@ -4,6 +4,8 @@ use super::cell::PIECE_BYTES;
 use super::cell::{DurableCell, sweep_tree};
 use super::memory::Memory;
 use super::*;
+use crate::catalogue::tests::after_each_crash;
+use crate::conformance::table_store::MemoryChunks;
 use crate::conformance::trees::{TreeStoreFixture, check};
 use crate::table::Table;
 use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, SlotName, StoredTable, Superseded, TableId};
@@ -128,11 +130,13 @@ fn slots_map_to_cells_and_a_corrupt_slot_fails_recovery() {
         let cell = DurableCell::of(slot, shard);
         assert_eq!(cell, DurableCell { tree: TreeName::Slots, name });
         let trees = Memory::default();
-        recovery::create(&trees).unwrap();
         cell.write(&trees, &content(1, 70)).unwrap().sweep(&trees).unwrap();
-        recovery::open(&trees).unwrap();
+        recovery::open(&trees, Manifest::default()).unwrap();
         trees.edit(TreeName::Slots, &[name], |value| value[30] ^= 1);
-        assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "{slot:?}");
+        assert!(
+            matches!(recovery::open(&trees, Manifest::default()), Err(StoreError::Corrupt(_))),
+            "{slot:?}"
+        );
     }
 }
 
@@ -209,39 +213,33 @@ fn frozen(keys: std::ops::Range<u32>, byte: u8) -> FrozenMemtable {
     keys.map(|key| (Bytes::from(format!("key{key:06}")).into(), stored(key))).collect()
 }
 
-fn install(trees: &Memory, manifest: &mut Manifest, id: u64, frozen: &FrozenMemtable, through: u64) {
-    let tables = install::write_frozen(trees, &mut || TableId(id), 0, frozen).unwrap();
+fn install(store: &MemoryChunks, manifest: &mut Manifest, id: u64, frozen: &FrozenMemtable, through: u64) {
+    let tables = install::write_frozen(store, &mut || TableId(id), 0, frozen).unwrap();
     manifest.install(0, tables.into_iter().map(|(entry, _)| entry), Lsn(through));
-    Manifest::CELL.write(trees, &manifest.encode()).unwrap().sweep(trees).unwrap();
 }
 
 #[test]
 fn sstable_install_is_atomic() {
-    let trees = Memory::default();
-    recovery::create(&trees).unwrap();
-    let mut manifest = Manifest::default();
-    install(&trees, &mut manifest, 1, &frozen(0..100, 1), 10);
-    trees.sync().unwrap();
-    install(&trees, &mut manifest, 2, &frozen(50..150, 2), 20);
-    let changes = trees.unsynced();
-    for kept in (0..=changes).step_by(7).chain([changes]) {
-        let crashed = trees.crash(kept);
-        let opened = recovery::open(&crashed).unwrap();
-        let expected: &[u64] = if kept == changes { &[1, 2] } else { &[1] };
-        let tables = recovery::tables_of(&crashed, &opened.manifest, 0).unwrap().tables;
-        assert_eq!(tables.iter().map(|table| table.id.0).collect::<Vec<_>>(), expected);
-        assert!(crashed.names().unwrap().iter().all(|name| opened.manifest.lists(*name)));
+    let store = MemoryChunks::default();
+    let mut before = Manifest::default();
+    install(&store, &mut before, 1, &frozen(0..100, 1), 10);
+    let mut after = before.clone();
+    install(&store, &mut after, 2, &frozen(50..150, 2), 20);
+    let mut outcomes = Vec::new();
+    for (manifest, crashed) in after_each_crash(&store, &[before, after]) {
+        let tables = recovery::tables_of(&crashed, &manifest, 0).unwrap().tables;
+        outcomes.push(Vec::from_iter(tables.iter().map(|table| table.id.0)));
         for StoredTable { id, meta, .. } in tables {
             let table = Table::open(id, meta).unwrap();
             assert!(table.blocks().all(|block| recovery::read_block(&crashed, id, block).is_ok()));
         }
     }
+    assert_eq!(outcomes, [vec![1], vec![1, 2]]);
 }
 
 #[test]
 fn bit_flip_in_an_sstable_is_detected() {
-    let trees = Memory::default();
-    recovery::create(&trees).unwrap();
+    let store = MemoryChunks::default();
     let mut manifest = Manifest::default();
     let mut states = frozen(0..60, 1);
     states.entries.insert(
@@ -253,21 +251,20 @@ fn bit_flip_in_an_sstable_is_detected() {
             replaces: Superseded::NOTHING,
         },
     );
-    install(&trees, &mut manifest, 1, &states, 10);
+    install(&store, &mut manifest, 1, &states, 10);
     let entry = manifest.tables[0].clone();
-    let meta = recovery::tables_of(&trees, &manifest, 0).unwrap().tables.remove(0).meta;
+    let meta = recovery::tables_of(&store, &manifest, 0).unwrap().tables.remove(0).meta;
     let blocks: Vec<u32> = Table::open(TableId(1), meta).unwrap().blocks().collect();
     assert!(entry.chunks > 8 && blocks.len() < entry.chunks as usize);
-    let intact = trees.chunks(TableId(1), entry.chunks);
+    let intact = store.all_of(TableId(1));
     for chunk in 0..entry.chunks {
         let length = intact[chunk as usize].len();
         for at in (0..length).step_by(61).chain([length - 1]) {
             let mut chunks = intact.clone();
             chunks[chunk as usize][at] ^= 2;
-            trees.put_chunks(TableId(1), &chunks);
+            store.replace(TableId(1), &chunks);
             if chunk >= entry.meta_at {
-                recovery::open(&trees).unwrap();
-                let read = recovery::tables_of(&trees, &manifest, 0).unwrap();
+                let read = recovery::tables_of(&store, &manifest, 0).unwrap();
                 assert_eq!(
                     (read.tables, Vec::from_iter(read.corrupt.iter().map(|table| (table.id, table.group)))),
                     (vec![], vec![(TableId(1), entry.group)]),
@@ -275,14 +272,14 @@ fn bit_flip_in_an_sstable_is_detected() {
                 );
             } else {
                 let block = *blocks.iter().rev().find(|block| **block <= chunk).unwrap();
-                let read = recovery::read_block(&trees, TableId(1), block);
+                let read = recovery::read_block(&store, TableId(1), block);
                 assert!(matches!(read, Err(StoreError::Corrupt(_))), "chunk {chunk}, byte {at}");
                 // The preceding blocks are still returned.
                 let before = blocks.iter().position(|other| *other == block).unwrap();
-                let run = recovery::read_blocks(&trees, TableId(1), 0, 64);
+                let run = recovery::read_blocks(&store, TableId(1), 0, 64);
                 assert_eq!(run.map_or(0, |run| run.len()), before, "chunk {chunk}, byte {at}");
             }
-            trees.put_chunks(TableId(1), &intact);
+            store.replace(TableId(1), &intact);
         }
     }
 }
@@ -299,14 +296,12 @@ fn noise(length: usize) -> Bytes {
 #[test]
 fn recovery_returns_each_shards_unflushed_records() {
     let trees = Memory::default();
-    recovery::create(&trees).unwrap();
     let manifest = Manifest {
         next_segment: 3,
         segments: vec![1, 2],
         flushed: BTreeMap::from([(0, 2), (5, 40)]),
         ..Manifest::default()
     };
-    Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
     let put = |segment: u64, entries: &[(u32, u64)]| {
         let mut group = log::Content::default();
         for (shard, lsn) in entries {
@@ -318,7 +313,7 @@ fn recovery_returns_each_shards_unflushed_records() {
     put(1, &[(0, 1), (0, 2), (1, 1), (0, 3)]);
     // The second segment repeats a live record of the first, after newer records.
     put(2, &[(0, 4), (0, 3), (1, 2)]);
-    let opened = recovery::open(&trees).unwrap();
+    let opened = recovery::open(&trees, manifest.clone()).unwrap();
     assert!(opened.has_reached(0, 2, 1) && !opened.has_reached(0, 2, 2) && !opened.has_reached(1, 2, 1));
     assert!(!opened.has_reached(0, 3, 1), "the segment never existed");
     assert!(opened.has_reached(0, 0, 9), "the segment was dropped");
@@ -341,26 +336,27 @@ fn recovery_returns_each_shards_unflushed_records() {
     put(2, &[(0, 5), (0, 3), (1, 2)]);
     let gap = recovery::log_of(&trees, &opened.manifest, 0);
     assert!(matches!(gap, Err(StoreError::Corrupt(_))), "an LSN is missing from valid segments: {gap:?}");
-    assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "the store does not open");
+    assert!(
+        matches!(recovery::open(&trees, manifest.clone()), Err(StoreError::Corrupt(_))),
+        "the store does not open"
+    );
     assert_eq!(log_of(1), (vec![1, 2], 3), "other shards are unaffected");
     put(2, &[(0, 4), (0, 3), (1, 2)]);
     log::begin(&trees, 7).unwrap();
-    trees.put(TreeName::Table(TableId(9)), b"k", b"v").unwrap();
-    let next =
-        recovery::open(&trees).map(|opened| (opened.manifest.next_segment, opened.manifest.next_table));
-    assert_eq!(next, Ok((8, 10)), "unlisted trees are dropped, and their numbers not reused");
+    let next = recovery::open(&trees, manifest.clone()).map(|opened| opened.manifest.next_segment);
+    assert_eq!(next, Ok(8), "the number of an unlisted segment is not reused");
+    assert!(!trees.names().unwrap().contains(&TreeName::Log(7)));
     trees.drop_tree(TreeName::Log(2)).unwrap();
-    assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "a segment is missing");
-    trees.drop_tree(TreeName::Manifest).unwrap();
-    assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "no manifest");
+    assert!(
+        matches!(recovery::open(&trees, manifest.clone()), Err(StoreError::Corrupt(_))),
+        "a segment is missing"
+    );
 }
 
 #[test]
 fn shard_recovers_while_other_shards_write() {
     let trees = Memory::default();
-    recovery::create(&trees).unwrap();
     let manifest = Manifest { next_segment: 4, segments: vec![1, 2, 3], ..Manifest::default() };
-    Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
     let put = |segment: u64, at: u64, lsn: u64| {
         let mut group = log::Content::default();
         group.push(0, Lsn(lsn), Bytes::copy_from_slice(b"record"));
@@ -379,7 +375,7 @@ fn shard_recovers_while_other_shards_write() {
     };
     assert_eq!(log_of(), Ok((vec![1, 2], 3)), "replay stops at the first unwritten key");
     assert!(
-        matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))),
+        matches!(recovery::open(&trees, manifest.clone()), Err(StoreError::Corrupt(_))),
         "opening allows no concurrent writes"
     );
     put(2, 1, 3);

@@ -1,4 +1,4 @@
-//! The interface between the store and its backend: named, ordered key-value trees, as in sled.
+//! The interface beneath the commit log, the slots and the catalogues: named, ordered key-value trees.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -28,40 +28,17 @@ pub enum StoreError {
 /// The name of one of the store's trees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TreeName {
-    /// Contains the manifest's cell.
+    /// Contains the records of a catalogue, or the manifest's cell in a table database.
     Manifest,
     /// Contains the slots' cells.
     Slots,
     /// A commit log segment.
     Log(u64),
-    /// An SSTable or a value table.
+    /// An SSTable or a value table in the table database of data formats 6 to 10.
     Table(TableId),
 }
 
-/// The two parts of a store, which are synced and lose data independently. One holds the short-lived data of
-/// each commit, the other long-lived data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Part {
-    /// The commit log and the slots.
-    Log,
-    /// The SSTables, the value tables and the manifest.
-    Tables,
-}
-
-impl Part {
-    /// Both parts.
-    pub const ALL: [Part; 2] = [Part::Log, Part::Tables];
-}
-
 impl TreeName {
-    /// The part that contains this tree.
-    pub fn part(self) -> Part {
-        match self {
-            TreeName::Log(_) | TreeName::Slots => Part::Log,
-            TreeName::Table(_) | TreeName::Manifest => Part::Tables,
-        }
-    }
-
     /// Parses the output of `Display`.
     pub fn parse(name: &str) -> Option<TreeName> {
         let (kind, number) = name.split_once('/').unwrap_or((name, ""));
@@ -91,20 +68,11 @@ pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// Ordered trees of keys, with values of at most [`VALUE_BYTES_MAX`].
 ///
-/// After a crash, each part contains all changes made before its last successful `sync_part`, followed by a
-/// prefix of its later changes.
+/// After a crash, they contain all changes made before the last successful `sync`, followed by a prefix of
+/// the later changes.
 pub trait TreeStore {
     /// Reads a value.
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
-    /// Reads one chunk of a table without the backend's own checks, after [`TreeStore::get`] has found its
-    /// row corrupt. The caller verifies the chunk. By default, the whole row is lost.
-    fn salvage_chunk(&self, _table: TableId, _number: u32) -> Option<Bytes> {
-        None
-    }
-    /// The encoded manifest, if the backend keeps it in a catalogue instead of the tree `Manifest`.
-    fn catalogued_manifest(&self) -> Option<Bytes> {
-        None
-    }
     /// Writes a value, creating the tree if necessary.
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError>;
     /// Removes a key.
@@ -115,10 +83,6 @@ pub trait TreeStore {
     fn names(&self) -> Result<Vec<TreeName>, StoreError>;
     /// Removes a tree with all its keys.
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError>;
-    /// Makes all earlier changes to a part durable. After an error the store must not be used again.
-    fn sync_part(&self, part: Part) -> Result<(), StoreError>;
-    /// Syncs all parts.
-    fn sync(&self) -> Result<(), StoreError> {
-        Part::ALL.into_iter().try_for_each(|part| self.sync_part(part))
-    }
+    /// Makes all earlier changes durable. After an error the store must not be used again.
+    fn sync(&self) -> Result<(), StoreError>;
 }

@@ -1,6 +1,6 @@
 //! Value tables: immutable sequences of large states, which SSTables reference through their heads.
 //!
-//! Each state is one block with a single entry, in the same chunks and rows as an SSTable's blocks. A value
+//! Each state is one block with a single entry, in the same kind of chunks as an SSTable's blocks. A value
 //! table has no index or metadata, since only heads lead to it. One flush writes one value table for all
 //! partition groups: a table per group would be small, and would soon have to be rewritten.
 //!
@@ -10,9 +10,9 @@
 #[cfg(test)]
 mod tests;
 
+use super::chunks::{ChunkReader, ChunkSource, ChunkStore, ChunkWriter};
 use super::recovery::read_block_of;
-use super::row::{PREALLOCATED_CHUNKS, RowReader, RowWriter};
-use super::tree_store::{StoreError, TreeStore};
+use super::tree_store::StoreError;
 use crate::table::block::{BlockWriter, pack};
 use crate::table::{Head, ValueLocation, chunk, compression_of};
 use alloc::collections::BTreeMap;
@@ -22,15 +22,15 @@ use anser_machine::{TableId, UncompressedKeyspaces};
 use bytes::Bytes;
 use core::mem::take;
 
-/// A reader keeps the last row of at most this many value tables, about 5 MB in all.
-const CACHED_ROWS_MAX: usize = 128;
+/// A reader keeps the last bundle of at most this many value tables, about 5 MB in all.
+const CACHED_BUNDLES_MAX: usize = 128;
 /// A writer keeps the buffers of a block up to this size.
 const REUSED_BYTES_MAX: usize = 2 << 20;
 
 /// A value table that is being written to the store.
 #[derive(Debug)]
 pub(crate) struct ValueTableWriter {
-    rows: RowWriter,
+    output: ChunkWriter,
     blocks: u32,
     plain: UncompressedKeyspaces,
     /// The memory of the last block, before and after packing. The allocator would return large buffers to
@@ -42,7 +42,7 @@ pub(crate) struct ValueTableWriter {
 impl ValueTableWriter {
     pub fn new(id: TableId, plain: &UncompressedKeyspaces) -> ValueTableWriter {
         ValueTableWriter {
-            rows: RowWriter::new(id),
+            output: ChunkWriter::new(id),
             blocks: 0,
             plain: plain.clone(),
             content_buffer: Vec::new(),
@@ -51,18 +51,18 @@ impl ValueTableWriter {
     }
 
     pub fn id(&self) -> TableId {
-        self.rows.table
+        self.output.table
     }
 
     /// The size on disk so far.
     pub fn bytes(&self) -> u64 {
-        self.rows.bytes
+        self.output.bytes
     }
 
     /// Appends a complete state.
     pub fn push(
         &mut self,
-        trees: &impl TreeStore,
+        store: &impl ChunkStore,
         key: &[u8],
         state: &[u8],
     ) -> Result<ValueLocation, StoreError> {
@@ -70,9 +70,9 @@ impl ValueTableWriter {
         writer.push(key, state);
         let content = writer.finish();
         let packed = pack(&content, compression_of(&self.plain, key), take(&mut self.packed_buffer));
-        let block = self.rows.chunks;
+        let block = self.output.chunks;
         let bytes_before = self.bytes();
-        self.rows.store(trees, chunk::cut(self.id(), block, &packed), PREALLOCATED_CHUNKS)?;
+        self.output.extend(store, chunk::cut(self.id(), block, &packed))?;
         if content.len() <= REUSED_BYTES_MAX {
             self.content_buffer = content;
             self.packed_buffer = packed;
@@ -83,9 +83,9 @@ impl ValueTableWriter {
         Ok(location)
     }
 
-    /// Stores the last row, and returns the table's size on disk.
-    pub fn finish(mut self, trees: &impl TreeStore) -> Result<u64, StoreError> {
-        self.rows.end_row(trees)?;
+    /// Stores the last bundle, and returns the table's size on disk.
+    pub fn finish(mut self, store: &impl ChunkStore) -> Result<u64, StoreError> {
+        self.output.end_bundle(store)?;
         Ok(self.bytes())
     }
 }
@@ -93,18 +93,18 @@ impl ValueTableWriter {
 /// Reads the states of heads. Heads in key order traverse each value table sequentially.
 #[derive(Debug, Default)]
 pub(crate) struct ValueReader {
-    rows: BTreeMap<TableId, RowReader>,
+    readers: BTreeMap<TableId, ChunkReader>,
 }
 
 impl ValueReader {
     /// Reads and verifies the complete state of a head.
-    pub fn read(&mut self, trees: &impl TreeStore, key: &[u8], head: &Head) -> Result<Bytes, StoreError> {
+    pub fn read(&mut self, store: &impl ChunkSource, key: &[u8], head: &Head) -> Result<Bytes, StoreError> {
         let ValueLocation { table, block, .. } = head.location;
-        if self.rows.len() >= CACHED_ROWS_MAX && !self.rows.contains_key(&table) {
-            self.rows.pop_last();
+        if self.readers.len() >= CACHED_BUNDLES_MAX && !self.readers.contains_key(&table) {
+            self.readers.pop_last();
         }
-        let rows = self.rows.entry(table).or_insert_with(|| RowReader::of(table));
-        let (content, _) = read_block_of(trees, rows, block)?;
+        let reader = self.readers.entry(table).or_insert_with(|| ChunkReader::of(table));
+        let (content, _) = read_block_of(store, reader, block)?;
         head.state_in(&content, key).map_err(|_| {
             StoreError::Corrupt(format!("value table {}: block {block} does not match its head", table.0))
         })

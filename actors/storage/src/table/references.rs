@@ -31,7 +31,7 @@ impl References {
         self.tables.is_empty()
     }
 
-    pub(super) fn includes(&self, table: TableId) -> bool {
+    pub(crate) fn includes(&self, table: TableId) -> bool {
         self.tables.binary_search_by_key(&table, |reference| reference.table).is_ok()
     }
 

@@ -3,7 +3,8 @@
 //! Invariant: apart from damaged volumes, a rewrite frees a fixed share of what it reads, so the work is
 //! proportional to the tables that were dropped.
 
-use crate::volumes::VolumeUsage;
+use super::index::VolumeUsage;
+use alloc::vec::Vec;
 
 /// Less garbage is not worth the syncs of a new volume.
 const DEAD_BYTES_MIN: u64 = 64 << 10;
@@ -16,7 +17,7 @@ const VOLUMES_MAX: usize = 64;
 
 /// What the store is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Activity {
+pub enum DiskActivity {
     /// A compaction has just ended.
     Compacting,
     /// It takes writes.
@@ -27,24 +28,24 @@ pub(super) enum Activity {
     LowSpace,
 }
 
-impl Activity {
+impl DiskActivity {
     /// A volume is rewritten once this share (one in n) of it is garbage.
     fn dead_share(self) -> u64 {
         match self {
-            Activity::Compacting | Activity::Writing => 2,
-            Activity::Idle => 8,
-            Activity::LowSpace => 50,
+            DiskActivity::Compacting | DiskActivity::Writing => 2,
+            DiskActivity::Idle => 8,
+            DiskActivity::LowSpace => 50,
         }
     }
 }
 
 /// The volumes to rewrite together: a damaged one, or else the emptiest, as far as they fit into one volume.
-pub(super) fn choose(volumes: &[VolumeUsage], activity: Activity, volume_bytes_max: u64) -> Vec<u64> {
+pub fn choose_rewrite(volumes: &[VolumeUsage], activity: DiskActivity, volume_bytes_max: u64) -> Vec<u64> {
     if let Some(damaged) = volumes.iter().find(|volume| volume.is_damaged) {
-        return vec![damaged.id];
+        return alloc::vec![damaged.id];
     }
     let data_bytes = |volume: &VolumeUsage| volume.live_bytes + volume.dead_bytes;
-    if activity == Activity::Compacting {
+    if activity == DiskActivity::Compacting {
         let all_bytes: u64 = volumes.iter().map(data_bytes).sum();
         let dead_bytes: u64 = volumes.iter().map(|volume| volume.dead_bytes).sum();
         if dead_bytes < (all_bytes / COMPACTING_SHARE).max(COMPACTING_VOLUMES_MIN * volume_bytes_max) {
@@ -88,18 +89,18 @@ mod tests {
 
     #[test]
     fn emptiest_volumes_are_rewritten_once_their_garbage_is_worth_it() {
-        let table: [(Activity, &[u64], &[u64]); 8] = [
-            (Activity::Writing, &[0, 49], &[]),
-            (Activity::Writing, &[50, 49, 90], &[2, 0]),
-            (Activity::Writing, &[50, 60, 70], &[2, 1]),
-            (Activity::Idle, &[12, 13], &[1]),
-            (Activity::LowSpace, &[1, 2], &[1]),
-            (Activity::Compacting, &[90; 35], &[]),
-            (Activity::Compacting, &[60; 54], &[0, 1]),
-            (Activity::Compacting, &[[60; 54], [0; 54]].concat(), &[]),
+        let table: [(DiskActivity, &[u64], &[u64]); 8] = [
+            (DiskActivity::Writing, &[0, 49], &[]),
+            (DiskActivity::Writing, &[50, 49, 90], &[2, 0]),
+            (DiskActivity::Writing, &[50, 60, 70], &[2, 1]),
+            (DiskActivity::Idle, &[12, 13], &[1]),
+            (DiskActivity::LowSpace, &[1, 2], &[1]),
+            (DiskActivity::Compacting, &[90; 35], &[]),
+            (DiskActivity::Compacting, &[60; 54], &[0, 1]),
+            (DiskActivity::Compacting, &[[60; 54], [0; 54]].concat(), &[]),
         ];
         for (activity, dead_percents, expected) in table {
-            let chosen = choose(&volumes(dead_percents), activity, VOLUME_BYTES_MAX);
+            let chosen = choose_rewrite(&volumes(dead_percents), activity, VOLUME_BYTES_MAX);
             assert_eq!(chosen, expected, "{activity:?} {dead_percents:?}");
         }
     }
@@ -108,6 +109,6 @@ mod tests {
     fn damaged_volume_goes_first_even_between_compactions() {
         let mut volumes = volumes(&[90, 0]);
         volumes[1].is_damaged = true;
-        assert_eq!(choose(&volumes, Activity::Compacting, VOLUME_BYTES_MAX), [1]);
+        assert_eq!(choose_rewrite(&volumes, DiskActivity::Compacting, VOLUME_BYTES_MAX), [1]);
     }
 }

@@ -2,13 +2,32 @@
 //!
 //! Invariant: a volume is in the index exactly as long as it holds an extent of a table in the index.
 
-use super::map::{Extent, RowMap};
+use super::map::{ChunkExtent, RowMap};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use anser_machine::TableId;
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use core::sync::atomic::{AtomicBool, Ordering};
 
-const LOG_TARGET: &str = "anser_node::disk::volumes";
+/// The effect of one commit on the set of volumes, apart from dropped tables.
+#[derive(Debug, Default)]
+pub struct VolumeChange {
+    /// New, sealed volumes.
+    pub added: Vec<Arc<RowMap>>,
+    /// Volumes whose live extents were all copied to the new ones.
+    pub replaced: Vec<u64>,
+}
+
+/// Consecutive bundles of one table.
+#[derive(Clone, Copy, Debug)]
+pub struct ChunkSpan {
+    /// The table.
+    pub table: TableId,
+    /// The number of the first chunk.
+    pub first_chunk: u32,
+    /// The total size of the chunks.
+    pub bytes: u64,
+}
 
 /// A sealed volume.
 #[derive(Debug)]
@@ -20,23 +39,18 @@ pub(super) struct Volume {
 }
 
 impl Volume {
-    /// Has the volume rewritten. Reports only the first finding.
-    pub fn note_damage(&self, finding: std::fmt::Arguments<'_>) {
-        if !self.is_damaged.swap(true, Ordering::Relaxed) {
-            metrics::counter!("anser_damaged_volumes_total").increment(1);
-            tracing::warn!(
-                target: LOG_TARGET,
-                "volume {} is damaged ({finding}), and will be rewritten; check the disk if this recurs",
-                self.map.id
-            );
-        }
+    /// Has the volume rewritten. Returns whether this is the first finding.
+    pub fn mark_damaged(&self) -> bool {
+        !self.is_damaged.swap(true, Ordering::Relaxed)
     }
 }
 
 /// How much of a volume is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct VolumeUsage {
+pub struct VolumeUsage {
+    /// The volume's number.
     pub id: u64,
+    /// The size of its file.
     pub file_bytes: u64,
     /// The size of the chunks of live tables.
     pub live_bytes: u64,
@@ -64,15 +78,15 @@ struct IndexedVolume {
 
 /// The readable tables and their volumes.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub struct VolumeIndex {
     /// Each table's extents, in order.
     tables: BTreeMap<TableId, Vec<Place>>,
     volumes: BTreeMap<u64, IndexedVolume>,
 }
 
-impl Index {
+impl VolumeIndex {
     /// Adds a volume, with the extents of the tables that `is_live` selects.
-    pub fn add(&mut self, map: Arc<RowMap>, is_live: impl Fn(TableId) -> bool) {
+    pub(crate) fn add(&mut self, map: Arc<RowMap>, is_live: impl Fn(TableId) -> bool) {
         let data_bytes = map.data_bytes();
         let volume = Arc::new(Volume { map, is_damaged: AtomicBool::new(false), data_bytes });
         let mut live_bytes = 0;
@@ -93,8 +107,19 @@ impl Index {
         self.volumes.insert(volume.map.id, IndexedVolume { volume, live_bytes });
     }
 
+    /// Applies a change that both catalogues have recorded. A table that only a pin keeps is not listed, but
+    /// moves with a rewrite too.
+    pub fn apply(&mut self, change: VolumeChange, is_listed: impl Fn(TableId) -> bool) {
+        let extents = change.added.iter().flat_map(|map| &map.extents);
+        let moved: BTreeSet<TableId> =
+            extents.map(ChunkExtent::table).filter(|id| self.has_table(*id)).collect();
+        let is_live = |table| is_listed(table) || moved.contains(&table);
+        change.replaced.iter().for_each(|id| self.vacate(*id));
+        change.added.into_iter().for_each(|map| self.add(map, is_live));
+    }
+
     /// Removes the extents in a volume, after they were copied.
-    pub fn vacate(&mut self, id: u64) {
+    fn vacate(&mut self, id: u64) {
         let Some(indexed) = self.volumes.get_mut(&id) else { return };
         indexed.live_bytes = 0;
         for extent in &indexed.volume.map.extents {
@@ -104,6 +129,7 @@ impl Index {
         }
     }
 
+    /// Removes a table that neither catalogue lists any longer.
     pub fn remove_table(&mut self, table: TableId) {
         for place in self.tables.remove(&table).unwrap_or_default() {
             if let Some(indexed) = self.volumes.get_mut(&place.volume.map.id) {
@@ -117,21 +143,37 @@ impl Index {
         self.volumes.extract_if(.., |_, indexed| indexed.live_bytes == 0).map(|(id, _)| id).collect()
     }
 
+    /// Whether a table is readable.
     pub fn has_table(&self, table: TableId) -> bool {
         self.tables.contains_key(&table)
     }
 
+    /// The readable tables, in order.
     pub fn tables(&self) -> Vec<TableId> {
         self.tables.keys().copied().collect()
     }
 
-    /// The greatest ID of a live or dropped table in any volume.
-    pub fn last_table(&self) -> Option<TableId> {
-        self.volumes.values().flat_map(|indexed| &indexed.volume.map.extents).map(Extent::table).max()
+    /// An ID above those of all tables in the volumes, including dropped ones. Their extents would belong to
+    /// a new table with the same ID.
+    pub fn next_table_min(&self) -> u64 {
+        let extents = self.volumes.values().flat_map(|indexed| &indexed.volume.map.extents);
+        extents.map(|extent| extent.table().0.saturating_add(1)).max().unwrap_or(0)
     }
 
-    /// The volumes in which a table is the live table with the lowest ID.
-    pub fn volumes_led_by(&self, table: TableId) -> Vec<u64> {
+    /// The extents of a volume whose tables are live.
+    pub fn live_spans(&self, id: u64) -> Vec<ChunkSpan> {
+        let Some(volume) = self.volume(id) else { return Vec::new() };
+        let live = volume.map.extents.iter().filter(|extent| self.has_table(extent.table()));
+        live.map(|extent| ChunkSpan {
+            table: extent.table(),
+            first_chunk: extent.first,
+            bytes: extent.bytes(),
+        })
+        .collect()
+    }
+
+    /// The volumes that are scrubbed with a table: those in which it is the live table with the lowest ID.
+    pub fn scrubbed_with(&self, table: TableId) -> Vec<u64> {
         let maps = self.tables.get(&table).into_iter().flatten().map(|place| &place.volume.map);
         let is_led = |map: &&Arc<RowMap>| {
             map.extents.iter().all(|extent| extent.table() >= table || !self.has_table(extent.table()))
@@ -141,21 +183,24 @@ impl Index {
         ids
     }
 
-    pub fn volume(&self, id: u64) -> Option<&Volume> {
+    pub(super) fn volume(&self, id: u64) -> Option<&Volume> {
         self.volumes.get(&id).map(|indexed| &*indexed.volume)
     }
 
+    /// A volume's row map.
     pub fn map(&self, id: u64) -> Option<Arc<RowMap>> {
         self.volumes.get(&id).map(|indexed| indexed.volume.map.clone())
     }
 
     /// The last extent of a table that starts at or before a chunk, and its volume.
-    pub fn find(&self, table: TableId, chunk: u32) -> Option<(&Volume, &Extent)> {
+    #[inline]
+    pub(super) fn find(&self, table: TableId, chunk: u32) -> Option<(&Volume, &ChunkExtent)> {
         let places = self.tables.get(&table)?;
         let place = places.get(places.partition_point(|place| place.first_chunk <= chunk).checked_sub(1)?)?;
         Some((&place.volume, place.volume.map.extents.get(place.extent)?))
     }
 
+    /// The usage of each volume.
     pub fn usage(&self) -> Vec<VolumeUsage> {
         let usage = |IndexedVolume { volume, live_bytes }: &IndexedVolume| VolumeUsage {
             id: volume.map.id,

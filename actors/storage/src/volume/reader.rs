@@ -1,79 +1,123 @@
-//! Reads the data of a sealed volume by offset, and restores damaged data from the parity row.
+//! Reads the chunks of sealed volumes by offset, and restores damaged ones from the parity row.
 //!
-//! A range is restored from the same columns of all other rows. Not from whole rows, since damage in two rows
+//! A chunk is restored from the same columns of all other rows. Not from whole rows, since damage in two rows
 //! would then be beyond repair even if it is in different columns.
 //!
-//! Deliberately absent: verification of reads. Each chunk has a checksum, which covers its table and number.
+//! Invariant: a restored chunk matches its checksum, and its volume is marked for a rewrite.
 
-use super::map::{Row, RowMap, RowPart, row_parts};
-use crate::platform::{self, CORRUPTION_ERRORS};
-use anser_storage::store::StoreError;
-use rustix::io::Errno;
-use std::fs::File;
-use std::io::{self, ErrorKind};
-use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
-use std::sync::Arc;
+use super::index::{Volume, VolumeIndex};
+use super::map::{Row, RowMap, RowPart, total_length, xor_into};
+use crate::store::{BUNDLE_CHUNKS, ChunkSource, StoreError};
+use crate::table::chunk;
+use alloc::format;
+use alloc::vec::Vec;
+use anser_machine::TableId;
+use bytes::Bytes;
+use core::ops::Range;
 
-/// Whether a read may block on the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wait {
-    /// Blocking is allowed.
-    Allowed,
-    /// Only data in the OS page cache is read.
-    Never,
+/// The files of the sealed volumes, and the recipient of reports about them.
+pub trait VolumeFiles {
+    /// Fills `target` from a position in a volume's file. A missing or short file is corrupt.
+    fn read_at(&self, volume: u64, offset: u64, target: &mut [u8]) -> Result<(), StoreError>;
+    /// Called for each chunk that was restored from parity.
+    fn on_restored(&self) {}
+    /// Called for the first damage that is found in a volume.
+    fn on_damaged(&self, _volume: u64, _finding: &str) {}
 }
 
-/// XORs `source` into the start of `target`.
-pub(super) fn xor_into(target: &mut [u8], source: &[u8]) {
-    target.iter_mut().zip(source).for_each(|(target, source)| *target ^= source);
+/// Reads the volumes of an index.
+#[derive(Debug)]
+pub struct VolumeReader<'a, F> {
+    /// The places of the chunks.
+    pub index: &'a VolumeIndex,
+    /// The files of its volumes.
+    pub files: &'a F,
 }
 
-/// Classifies an error from opening or reading a volume. A missing or truncated file is corruption. `EIO` may
-/// be a lost sector or transient. Other errors say nothing about the stored data.
-pub(super) fn read_error(id: u64, error: &io::Error) -> StoreError {
-    let message = format!("cannot read volume {id}: {error}");
-    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
-        return StoreError::Corrupt(message);
+impl<F: VolumeFiles> VolumeReader<'_, F> {
+    /// Reads up to `count` chunks of one extent, without verifying them. Returns none if `first` is absent.
+    pub fn chunks_as_stored(&self, table: TableId, first: u32, count: u32) -> Result<Vec<Bytes>, StoreError> {
+        let Some((volume, extent)) = self.index.find(table, first) else { return Ok(Vec::new()) };
+        let Some((start, lengths)) = extent.chunks_from(first) else { return Ok(Vec::new()) };
+        let lengths = lengths.get(..count as usize).unwrap_or(lengths);
+        let mut data = Bytes::from(self.read(&volume.map, start..start + total_length(lengths), &[])?);
+        Ok(lengths.iter().map(|length| data.split_to(usize::from(*length))).collect())
     }
-    match Errno::from_io_error(error) {
-        Some(code) if code == Errno::IO || CORRUPTION_ERRORS.contains(&code) => {
-            StoreError::Unreadable(message)
+
+    /// Reads a chunk, and restores it if it is corrupt or unreadable. If the parity row cannot restore it
+    /// either, returns it as stored: the caller verifies it, and so locates the damage.
+    pub fn chunk(&self, table: TableId, number: u32) -> Result<Option<Bytes>, StoreError> {
+        let Some((volume, extent)) = self.index.find(table, number) else { return Ok(None) };
+        let Some((start, [length, ..])) = extent.chunks_from(number) else { return Ok(None) };
+        let range = start..start + usize::from(*length);
+        let is_intact = |content: &[u8]| chunk::is_intact(table, number, content);
+        let stored = match self.read(&volume.map, range.clone(), &[]) {
+            Ok(stored) if is_intact(stored.as_slice()) => return Ok(Some(stored.into())),
+            Err(error @ StoreError::Failed(_)) => return Err(error),
+            damaged => damaged,
+        };
+        let Some(restored) = self.restore(&volume.map, range, is_intact)? else {
+            return Ok(Some(stored?.into()));
+        };
+        self.files.on_restored();
+        self.note_damage(volume, &format!("restored chunk {number} of table {} from parity", table.0));
+        Ok(Some(restored.into()))
+    }
+
+    /// Verifies one row of a volume, and has the volume rewritten if the row is damaged. Returns whether the
+    /// row exists and is intact.
+    ///
+    /// No other read finds damage in the parity row or in a dropped table, although it weakens the parity.
+    pub fn scrub_row(&self, id: u64, number: usize) -> Result<bool, StoreError> {
+        let Some(volume) = self.index.volume(id) else { return Ok(false) };
+        let Some(row) = volume.map.rows.get(number) else { return Ok(false) };
+        match self.is_row_intact(id, row) {
+            Ok(true) => return Ok(true),
+            Ok(false) => self.note_damage(volume, &format!("row {number} fails its checksum")),
+            Err(error @ StoreError::Failed(_)) => return Err(error),
+            Err(error) => self.note_damage(volume, &format!("{error}")),
         }
-        Some(_) | None => StoreError::Failed(message),
+        Ok(false)
     }
-}
 
-/// An open volume file.
-pub(super) struct VolumeReader<'a> {
-    pub map: &'a RowMap,
-    pub file: Arc<File>,
-}
+    /// The numbers of a volume's rows that fail their checksums.
+    pub fn damaged_rows(&self, map: &RowMap) -> Result<Vec<usize>, StoreError> {
+        let mut damaged = Vec::new();
+        for (number, row) in map.rows.iter().enumerate() {
+            if !self.is_row_intact(map.id, row)? {
+                damaged.push(number);
+            }
+        }
+        Ok(damaged)
+    }
 
-impl VolumeReader<'_> {
-    /// Reads a range of the volume's data.
-    pub fn read(&self, range: Range<usize>, wait: Wait) -> Result<Vec<u8>, StoreError> {
-        self.assemble(range, |part, target| self.read_part(part, target, wait))
+    fn is_row_intact(&self, id: u64, row: &Row) -> Result<bool, StoreError> {
+        let mut content = alloc::vec![0; row.bytes as usize];
+        self.files.read_at(id, row.offset, &mut content)?;
+        Ok(crc32c::crc32c(&content) == row.checksum)
+    }
+
+    fn note_damage(&self, volume: &Volume, finding: &str) {
+        if volume.mark_damaged() {
+            self.files.on_damaged(volume.map.id, finding);
+        }
     }
 
     /// Restores a chunk from the other rows, or returns `None` if the result is not `is_intact`.
     ///
-    /// A chunk may span two rows. Restoring one part reads the other part's row, which may be the damaged
+    /// A chunk may span rows. Restoring one part reads the row of another part, which may be the damaged
     /// one, so each part is also restored alone.
-    pub fn restore(
+    fn restore(
         &self,
+        map: &RowMap,
         range: Range<usize>,
         is_intact: impl Fn(&[u8]) -> bool,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let rows = Vec::from_iter(row_parts(range.clone()).map(|part| part.row));
+        let rows = Vec::from_iter(map.row_parts(range.clone()).map(|part| part.row));
         let all_rows = (rows.len() > 1).then_some(rows.as_slice());
         let mut failure = None;
         for suspects in rows.chunks(1).chain(all_rows) {
-            let restored = self.assemble(range.clone(), |part, target| match suspects.contains(&part.row) {
-                true => self.xor_other_rows(part, target),
-                false => self.read_part(part, target, Wait::Allowed),
-            });
-            match restored {
+            match self.read(map, range.clone(), suspects) {
                 Ok(restored) if is_intact(&restored) => return Ok(Some(restored)),
                 Ok(_) | Err(StoreError::Corrupt(_)) => {}
                 Err(error) => failure = Some(error),
@@ -83,50 +127,56 @@ impl VolumeReader<'_> {
         failure.map_or(Ok(None), Err)
     }
 
-    fn read_part(&self, part: &RowPart, target: &mut [u8], wait: Wait) -> io::Result<()> {
-        let row = self.map.rows.get(part.row).ok_or(ErrorKind::InvalidInput)?;
-        self.read_at(row.offset + part.columns.start as u64, target, wait)
-    }
-
-    fn xor_other_rows(&self, part: &RowPart, target: &mut [u8]) -> io::Result<()> {
-        let mut buffer = Vec::new();
-        for (_, row) in self.map.rows.iter().enumerate().filter(|(number, _)| *number != part.row) {
-            let end = part.columns.end.min(row.bytes as usize);
-            buffer.resize(end.saturating_sub(part.columns.start), 0);
-            self.read_at(row.offset + part.columns.start as u64, &mut buffer, Wait::Allowed)?;
-            xor_into(target, &buffer);
-        }
-        Ok(())
-    }
-
-    /// Whether a row matches its checksum.
-    pub fn is_intact(&self, row: &Row) -> Result<bool, StoreError> {
-        let mut content = vec![0; row.bytes as usize];
-        self.read_at(row.offset, &mut content, Wait::Allowed)
-            .map_err(|error| read_error(self.map.id, &error))?;
-        Ok(crc32c::crc32c(&content) == row.checksum)
-    }
-
-    /// Has `fill` produce each row's part of a range, in a zeroed buffer.
-    fn assemble(
-        &self,
-        range: Range<usize>,
-        mut fill: impl FnMut(&RowPart, &mut [u8]) -> io::Result<()>,
-    ) -> Result<Vec<u8>, StoreError> {
-        let mut data = vec![0; range.len()];
+    /// Reads a range of a volume's data. The parts in the rows `suspects` are computed from the other rows.
+    fn read(&self, map: &RowMap, range: Range<usize>, suspects: &[usize]) -> Result<Vec<u8>, StoreError> {
+        let mut data = alloc::vec![0; range.len()];
         let mut rest = data.as_mut_slice();
-        for part in row_parts(range) {
+        for part in map.row_parts(range) {
             let (target, after) = rest.split_at_mut(part.columns.len());
-            fill(&part, target).map_err(|error| read_error(self.map.id, &error))?;
+            match map.rows.get(part.row) {
+                Some(_) if suspects.contains(&part.row) => self.xor_other_rows(map, &part, target)?,
+                Some(row) => self.files.read_at(map.id, row.offset + part.columns.start as u64, target)?,
+                None => return Err(StoreError::Failed(format!("volume {} has no row {}", map.id, part.row))),
+            }
             rest = after;
         }
         Ok(data)
     }
 
-    fn read_at(&self, offset: u64, target: &mut [u8], wait: Wait) -> io::Result<()> {
-        match wait {
-            Wait::Allowed => self.file.read_exact_at(target, offset),
-            Wait::Never => platform::read_cached(&self.file, target, offset),
+    fn xor_other_rows(&self, map: &RowMap, part: &RowPart, target: &mut [u8]) -> Result<(), StoreError> {
+        let mut buffer = Vec::new();
+        for (number, row) in map.rows.iter().enumerate() {
+            // The last data row may be short, and counts as padded with zeros.
+            let end = part.columns.end.min(row.bytes as usize);
+            if number != part.row && end > part.columns.start {
+                buffer.resize(end - part.columns.start, 0);
+                self.files.read_at(map.id, row.offset + part.columns.start as u64, &mut buffer)?;
+                xor_into(target, &buffer);
+            }
         }
+        Ok(())
+    }
+}
+
+impl<F: VolumeFiles> ChunkSource for VolumeReader<'_, F> {
+    /// Reads to the end of the bundle, and restores damaged chunks if possible.
+    fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
+        let count = BUNDLE_CHUNKS - first % BUNDLE_CHUNKS;
+        // After an error, each chunk is read again by itself.
+        let mut stored = self.chunks_as_stored(table, first, count).unwrap_or_default().into_iter();
+        let mut chunks = Vec::with_capacity(stored.len());
+        for number in first..first.saturating_add(count) {
+            let found = match stored.next() {
+                Some(content) if chunk::is_intact(table, number, &content) => Ok(Some(content)),
+                Some(_) | None => self.chunk(table, number),
+            };
+            match found {
+                Ok(Some(content)) => chunks.push(content),
+                Err(error) if chunks.is_empty() => return Err(error),
+                // The error of a later chunk is reported to the read that needs that chunk.
+                Ok(None) | Err(_) => break,
+            }
+        }
+        Ok(chunks)
     }
 }

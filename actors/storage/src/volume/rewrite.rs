@@ -4,45 +4,46 @@
 //!
 //! Invariant: the old place of a chunk is given up only by the commit that lists its new one.
 
-use crate::sled_trees::errors::guarded;
-use crate::store::Store;
-use crate::volumes::{VolumeChange, VolumeWriter};
+use super::index::{ChunkSpan, VolumeChange, VolumeIndex};
+use super::map::RowMap;
+use crate::store::{BUNDLE_CHUNKS, ChunkReader, ChunkSource, ChunkStore, StoreError};
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use anser_machine::TableId;
-use anser_storage::store::row::{ROW_CHUNKS, chunks_of};
-use anser_storage::store::{StoreError, TreeName, TreeStore as _};
-use std::collections::VecDeque;
+use bytes::Bytes;
 
 /// Bytes copied per step.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// Consecutive chunks of one table.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
-    pub table: TableId,
-    pub first_chunk: u32,
-    pub bytes: u64,
-}
-
 /// Why a rewrite was abandoned. Nothing has changed.
 #[derive(Debug)]
-pub(super) enum RewriteError {
+pub enum RewriteError {
+    /// This table could not be read.
     Read(TableId, StoreError),
+    /// The output could not be written.
     Write(StoreError),
 }
 
-/// A rewrite in progress. Dropping it deletes its output.
+/// A rewrite in progress.
 #[derive(Debug)]
-pub(super) struct Rewrite {
+pub struct Rewrite {
     /// What is left to copy.
-    spans: VecDeque<Span>,
+    spans: VecDeque<ChunkSpan>,
     replaced: Vec<u64>,
-    output: VolumeWriter,
 }
 
 impl Rewrite {
-    /// `spans` must include every live extent of the `replaced` volumes.
-    pub fn new(store: &Store, spans: Vec<Span>, replaced: Vec<u64>) -> Rewrite {
-        Rewrite { spans: spans.into(), replaced, output: store.volume_writer() }
+    /// A rewrite that replaces these volumes.
+    pub fn of_volumes(index: &VolumeIndex, replaced: Vec<u64>) -> Rewrite {
+        let spans = replaced.iter().flat_map(|id| index.live_spans(*id)).collect();
+        Rewrite { spans, replaced }
+    }
+
+    /// A rewrite of whole tables that are in no volume yet.
+    pub fn of_tables(tables: Vec<ChunkSpan>) -> Rewrite {
+        Rewrite { spans: tables.into(), replaced: Vec::new() }
     }
 
     /// The bytes that are left to copy.
@@ -50,40 +51,47 @@ impl Rewrite {
         self.spans.iter().map(|span| span.bytes).sum()
     }
 
-    /// Copies some chunks, and returns whether all are copied.
-    pub fn step(&mut self, store: &Store) -> Result<bool, RewriteError> {
-        let trees = store.background();
+    /// Copies some chunks, and returns whether all are copied. Skips the tables that are no longer live.
+    pub fn step(
+        &mut self,
+        store: &impl ChunkStore,
+        is_live: impl Fn(TableId) -> bool,
+    ) -> Result<bool, RewriteError> {
         let mut copied_bytes = 0;
         while copied_bytes < STEP_BYTES {
-            let Some(Span { table, first_chunk, bytes }) = self.spans.pop_front() else { return Ok(true) };
-            // Tables are dropped only by this thread, between steps.
-            if store.with_table(table, |_| ()).is_none() {
+            let Some(span) = self.spans.pop_front() else { return Ok(true) };
+            if !is_live(span.table) {
                 continue;
             }
-            let read = guarded(|| trees.get(TreeName::Table(table), &first_chunk.to_be_bytes()));
-            let packed = read.map_err(|error| RewriteError::Read(table, error))?.unwrap_or_default();
-            let read_bytes: u64 = chunks_of(&packed).map(|chunk| chunk.len() as u64).sum();
-            let is_full = chunks_of(&packed).count() == ROW_CHUNKS as usize;
-            if read_bytes > bytes || (read_bytes < bytes && !is_full) {
-                let reason = format!("the chunks from {first_chunk} do not match the table's size");
-                return Err(RewriteError::Read(table, StoreError::Corrupt(reason)));
-            }
-            self.output.put(table, first_chunk, &packed).map_err(RewriteError::Write)?;
-            copied_bytes += packed.len() as u64;
-            if read_bytes < bytes {
-                self.spans.push_front(Span {
-                    table,
-                    first_chunk: first_chunk + ROW_CHUNKS,
-                    bytes: bytes - read_bytes,
-                });
+            let (bundle, rest) =
+                split_bundle(store, span).map_err(|error| RewriteError::Read(span.table, error))?;
+            store.append(span.table, span.first_chunk, &bundle).map_err(RewriteError::Write)?;
+            copied_bytes += span.bytes - rest.bytes;
+            if rest.bytes > 0 {
+                self.spans.push_front(rest);
             }
         }
         Ok(false)
     }
 
-    /// Seals the output, and returns the change to commit.
-    pub fn finish(self) -> Result<VolumeChange, RewriteError> {
-        let added = self.output.finish().map_err(RewriteError::Write)?;
-        Ok(VolumeChange { added, replaced: self.replaced })
+    /// The change to commit, given the sealed output.
+    pub fn finish(self, added: Vec<Arc<RowMap>>) -> VolumeChange {
+        VolumeChange { added, replaced: self.replaced }
     }
+}
+
+/// Reads the first bundle of a span. Also returns the rest of the span.
+fn split_bundle(store: &impl ChunkSource, span: ChunkSpan) -> Result<(Vec<Bytes>, ChunkSpan), StoreError> {
+    let mismatch =
+        || StoreError::Corrupt(format!("the chunks from {} do not match the table's size", span.first_chunk));
+    let mut reader = ChunkReader::of(span.table);
+    let mut bundle = Vec::new();
+    let mut rest = span;
+    while rest.bytes > 0 && bundle.len() < BUNDLE_CHUNKS as usize {
+        let chunk = reader.chunk(store, rest.first_chunk)?.ok_or_else(mismatch)?;
+        rest.bytes = rest.bytes.checked_sub(chunk.len() as u64).ok_or_else(mismatch)?;
+        rest.first_chunk += 1;
+        bundle.push(chunk);
+    }
+    Ok((bundle, rest))
 }

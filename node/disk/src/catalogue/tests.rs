@@ -1,12 +1,13 @@
 //! Tests of the two catalogues: commits, crashes between them, and damage to either.
 
-use super::records::{ListedVolume, Listing, Root};
+use super::database::SPARE_BYTES;
 use super::*;
 use crate::tests::copy;
-use crate::volumes::tests::{assert_golden, flip, small_map};
+use crate::volumes::tests::flip;
 use anser_machine::TableId;
+use anser_storage::catalogue::CATALOGUES;
+use anser_storage::conformance::records::small_map;
 use anser_storage::store::TableEntry;
-use proptest::prelude::*;
 use std::fs;
 
 /// Two catalogues in a temporary directory, and their manifest.
@@ -20,7 +21,7 @@ impl Fixture {
     fn with_volumes(count: u64) -> Fixture {
         let store = tempfile::tempdir().unwrap();
         let manifest = Manifest::default();
-        let catalogues = Catalogues::create(store.path(), &manifest, &Probes::default()).unwrap();
+        let catalogues = create(store.path(), &manifest);
         let mut fixture = Fixture { manifest, catalogues, store };
         (0..count).for_each(|id| fixture.add_volume(id));
         fixture
@@ -58,12 +59,18 @@ fn table(id: u64, bytes: u64) -> TableEntry {
     TableEntry { id, bytes, ..TableEntry::default() }
 }
 
+fn create(store: &Path, manifest: &Manifest) -> Catalogues {
+    let mut catalogues = Catalogues::new(store, manifest, &Probes::default()).unwrap();
+    catalogues.repair().unwrap();
+    catalogues
+}
+
 fn open(store: &Path, changes_min: u64) -> Result<Catalogues, StoreError> {
     Catalogues::open(store, changes_min, &Probes::default())
 }
 
 fn volumes(catalogues: &Catalogues) -> Vec<u64> {
-    catalogues.contents().maps().map(|map| map.id).collect()
+    catalogues.pair.contents().index().usage().iter().map(|volume| volume.id).collect()
 }
 
 /// Puts one catalogue of the store `from` in the place of that of `to`.
@@ -79,7 +86,7 @@ fn assert_recovers(store: &Path, changes_min: u64, expected: &[u64]) {
     catalogues.repair().unwrap();
     drop(catalogues);
     let reopened = open(store, changes_min).unwrap();
-    assert_eq!((volumes(&reopened).as_slice(), reopened.open.len()), (expected, 2));
+    assert_eq!((volumes(&reopened).as_slice(), reopened.pair.are_equal()), (expected, true));
 }
 
 #[test]
@@ -88,7 +95,7 @@ fn volume_is_listed_as_long_as_it_holds_a_table() {
     fixture.commit(VolumeChange::default(), |manifest| drop(manifest.tables.drain(..3))).unwrap();
     let reopened = open(fixture.killed().path(), 4).unwrap();
     assert_eq!(volumes(&reopened), [1, 2]);
-    assert_eq!(Manifest::decode(&reopened.contents().manifest), Ok(fixture.manifest.clone()));
+    assert_eq!(Manifest::decode(&reopened.pair.contents().manifest), Ok(fixture.manifest.clone()));
 }
 
 #[test]
@@ -111,8 +118,8 @@ fn newest_catalogue_is_used_and_the_other_is_rewritten() {
     for behind in CATALOGUES {
         let store = fixture.killed();
         transplant(behind, before.path(), store.path());
-        assert!(open(store.path(), 1).unwrap().faults().is_empty(), "a crash leaves this state");
-        assert_eq!(open(store.path(), 2).unwrap().faults().len(), 1, "the witness reveals a rollback");
+        assert!(open(store.path(), 1).unwrap().pair.faults().is_empty(), "a crash leaves this state");
+        assert_eq!(open(store.path(), 2).unwrap().pair.faults().len(), 1, "the witness reveals a rollback");
         assert_recovers(store.path(), 1, &[0, 1]);
     }
     assert!(matches!(open(before.path(), 2), Err(StoreError::Corrupt(_))));
@@ -153,7 +160,7 @@ fn flipped_bit_in_any_file_of_one_catalogue_loses_nothing() {
         flip(file, random.u64(..file.metadata().unwrap().len()), random.u8(..8));
         let opened = tempfile::tempdir().unwrap();
         copy(store.path(), opened.path());
-        detected += open(opened.path(), VOLUMES).unwrap().faults().len();
+        detected += open(opened.path(), VOLUMES).unwrap().pair.faults().len();
         assert_recovers(store.path(), VOLUMES, &Vec::from_iter(0..VOLUMES));
     }
     assert!(detected > 0);
@@ -167,7 +174,7 @@ fn catalogue_that_has_outgrown_its_records_is_rewritten() {
         file.unwrap().set_len(2 * SPARE_BYTES).unwrap();
     }
     (1..3).for_each(|id| fixture.add_volume(id));
-    assert!(fixture.catalogues.databases().all(|database| database.bytes_on_disk() < SPARE_BYTES));
+    assert!(fixture.catalogues.databases().iter().all(|database| database.bytes_on_disk() < SPARE_BYTES));
     assert_recovers(fixture.killed().path(), 3, &[0, 1, 2]);
 }
 
@@ -175,33 +182,12 @@ fn catalogue_that_has_outgrown_its_records_is_rewritten() {
 fn listing_of_many_pieces_grows_and_shrinks() {
     let store = tempfile::tempdir().unwrap();
     let manifest = Manifest { tables: (0..5000).map(|id| table(id, 1)).collect(), ..Manifest::default() };
-    let catalogues = Catalogues::create(store.path(), &manifest, &Probes::default()).unwrap();
+    let catalogues = create(store.path(), &manifest);
     let mut fixture = Fixture { manifest, catalogues, store };
     for tables in [4000, 2000, 1] {
         fixture.commit(VolumeChange::default(), |manifest| manifest.tables.truncate(tables)).unwrap();
         let store = fixture.killed();
         let reopened = open(store.path(), fixture.manifest.changes).unwrap();
-        assert_eq!((reopened.contents().unmigrated.len(), reopened.open.len()), (tables, 2));
-    }
-}
-
-#[test]
-fn records_have_their_golden_bytes() {
-    let listing = Listing {
-        manifest: Manifest::default().encode().into(),
-        volumes: vec![ListedVolume { id: 300, map_hash: records::hash_of(b"row map") }],
-    };
-    let root = Root { changes: 5, listing_hash: records::hash_of(&listing.encode()) };
-    assert_golden("src/catalogue/golden.txt", &[("root", root.encode()), ("listing", listing.encode())]);
-    assert_eq!(Root::decode(&root.encode()), Some(root));
-    assert_eq!(Listing::decode(&listing.encode()), Some(listing));
-}
-
-proptest! {
-    #[test]
-    fn decoding_arbitrary_records_does_not_panic(
-        fields in prop::collection::vec(prop_oneof![4 => 0..3_u8, 1 => any::<u8>()], 0..8),
-    ) {
-        crate::fuzzing::decode_catalogue_record(&[&[1], fields.as_slice()].concat());
+        assert_eq!((reopened.pair.contents().unmigrated.len(), reopened.pair.are_equal()), (tables, true));
     }
 }

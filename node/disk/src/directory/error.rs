@@ -48,6 +48,21 @@ pub enum OpenError {
         /// The OS error.
         reason: String,
     },
+    /// The tables have yet to be migrated to volumes, and the disk has no room for that.
+    #[error(
+        "data directory {} needs {needed_mib} MiB of free disk space to migrate its tables to volumes, \
+         including the disk reserve, but only {free_mib} MiB are free; nothing was changed; free or add \
+         disk space, lower [limits] disk_reserve, or run the previous release until the node is replaced",
+        dir.display()
+    )]
+    NoSpaceToMigrate {
+        /// The data directory.
+        dir: PathBuf,
+        /// The space that is required.
+        needed_mib: u64,
+        /// The space that is available.
+        free_mib: u64,
+    },
     /// A read failed with an I/O error. The data may still be intact.
     #[error(
         "cannot open data directory {}: {reason}; restart once the disk is readable; if the data is lost, move the directory away and \

@@ -7,10 +7,9 @@ use crate::sled_trees::errors::guarded;
 use crate::store_trees::StoreTrees;
 use crate::table_store::TableStoreConfig;
 use crate::witness::SyncedPositions;
-use anser_machine::TableId;
 use anser_storage::store::check::{Finding, check};
 use anser_storage::store::recovery::RecoveredStore;
-use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
+use anser_storage::store::{StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -50,6 +49,7 @@ fn damage(description: String) -> InspectEvent {
 
 fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
     let Subject { copy, volumes, shards, positions } = subject;
+    let has_volumes = volumes.exists();
     let config = TableStoreConfig {
         volumes,
         cache_bytes: CACHE_BYTES,
@@ -57,8 +57,13 @@ fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
         changes_min: positions.changes,
         probes: Probes::default(),
     };
-    let trees = match guarded(|| StoreTrees::open(&copy, config)) {
-        Ok(trees) => Guarded(trees),
+    let open = || -> Result<_, StoreError> {
+        let trees = StoreTrees::open(&copy, config)?;
+        let manifest = trees.tables.manifest()?;
+        Ok((Guarded { trees, has_volumes }, manifest))
+    };
+    let (store, manifest) = match guarded(open) {
+        Ok(opened) => opened,
         Err(
             StoreError::Failed(description)
             | StoreError::Unreadable(description)
@@ -67,19 +72,18 @@ fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
             return report(damage(description));
         }
     };
-    volumes::check(&trees.0.tables, &copy, report);
-    let mut opened = None;
-    check(&trees, shards, &mut |finding| {
-        if let Finding::Manifest(manifest, _) = &finding {
-            opened = Some(RecoveredStore { manifest: manifest.clone(), ..RecoveredStore::default() });
-        } else if let (Finding::Segment(seen), Some(opened)) = (&finding, &mut opened) {
+    let tables = &store.trees.tables;
+    volumes::check(tables, &copy, report);
+    let mut opened = RecoveredStore { manifest, ..RecoveredStore::default() };
+    check(&store, tables, &opened.manifest, shards, &mut |finding| {
+        if let Finding::Segment(seen) = &finding {
             opened.pieces.insert(seen.segment, seen.pieces);
         }
         report(InspectEvent::Store(finding));
     });
     for (slot, saves) in positions.slots() {
         // An unreadable slot has already been reported.
-        if let Ok(found) = slot.generation(&trees)
+        if let Ok(found) = slot.generation(&store)
             && found < saves
         {
             let description =
@@ -89,7 +93,7 @@ fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
         }
     }
     let SyncedPositions { changes, segment, pieces, saves: _ } = positions;
-    if opened.is_some_and(|opened| !opened.has_reached(changes, segment, pieces)) {
+    if !opened.has_reached(changes, segment, pieces) {
         let description = format!(
             "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"
         );
@@ -99,42 +103,44 @@ fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
 }
 
 /// A [`TreeStore`] that turns panics into errors, since sled panics on some kinds of corruption.
-struct Guarded(StoreTrees);
+struct Guarded {
+    trees: StoreTrees,
+    has_volumes: bool,
+}
 
 impl TreeStore for Guarded {
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        guarded(|| self.0.get(tree, key))
-    }
-
-    fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
-        self.0.salvage_chunk(table, number)
-    }
-
-    fn catalogued_manifest(&self) -> Option<Bytes> {
-        self.0.catalogued_manifest()
+        guarded(|| self.trees.get(tree, key))
     }
 
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        guarded(|| self.0.put(tree, key, value))
+        guarded(|| self.trees.put(tree, key, value))
     }
 
     fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError> {
-        guarded(|| self.0.remove(tree, key))
+        guarded(|| self.trees.remove(tree, key))
     }
 
     fn walk(&self, tree: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        guarded(|| self.0.walk(tree, visit))
+        guarded(|| self.trees.walk(tree, visit))
     }
 
+    /// Before the migration, the trees of the table database count too.
     fn names(&self) -> Result<Vec<TreeName>, StoreError> {
-        guarded(|| self.0.names())
+        let mut names = self.trees.names()?;
+        if !self.has_volumes
+            && let Some(database) = self.trees.tables.database()
+        {
+            names.extend(database.trees.names()?);
+        }
+        Ok(names)
     }
 
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
-        guarded(|| self.0.drop_tree(tree))
+        guarded(|| self.trees.drop_tree(tree))
     }
 
-    fn sync_part(&self, part: Part) -> Result<(), StoreError> {
-        guarded(|| self.0.sync_part(part))
+    fn sync(&self) -> Result<(), StoreError> {
+        guarded(|| self.trees.sync())
     }
 }

@@ -8,7 +8,8 @@ use super::copy::entries;
 use super::report::{Corruption, InspectEvent};
 use crate::durable::remove_dir_if_exists;
 use crate::table_store::TableStore;
-use crate::volumes::{RowMap, Volumes, verify_through_sled};
+use crate::volumes::{Volumes, verify_through_sled};
+use anser_storage::volume::RowMap;
 use std::path::Path;
 use std::{fs, io};
 

@@ -18,7 +18,7 @@ use super::snapshots;
 use crate::durable::drop_page_cache;
 use crate::retry::backoff;
 use crate::space::try_to_write;
-use anser_storage::store::{StoreError, TreeName};
+use anser_storage::store::StoreError;
 use small_syncs::SmallSyncs;
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -192,11 +192,6 @@ impl Database {
         segments.saturating_sub(u64::try_from(used).unwrap_or(u64::MAX)).saturating_mul(segment_bytes)
     }
 
-    /// The number of sled trees.
-    pub fn tree_count(&self) -> usize {
-        self.open.read().unwrap_or_else(PoisonError::into_inner).len()
-    }
-
     /// Opens or creates a tree.
     pub fn tree(&self, piece: Piece) -> Result<sled::Tree, StoreError> {
         if let Some(tree) = self.existing(piece) {
@@ -213,13 +208,6 @@ impl Database {
 
     pub fn pieces(&self) -> Vec<Piece> {
         self.open.read().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
-    }
-
-    /// The pieces of `tree`, in order.
-    pub fn pieces_of(&self, tree: TreeName) -> Vec<Piece> {
-        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
-        let from_first = open.range(Piece::of(tree, &[])..).map(|(piece, _)| *piece);
-        from_first.take_while(|piece| piece.tree == tree).collect()
     }
 
     pub fn drop_piece(&self, piece: Piece) -> Result<(), StoreError> {

@@ -1,14 +1,10 @@
-//! Splits an SSTable across several sled trees of bounded size, called pieces.
-//!
-//! When sled drops a tree, it reads every leaf and frees them only at the end, so dropping a multi-gigabyte
-//! SSTable in one tree would take as much memory. Pieces are no smaller than necessary, because sled rewrites
-//! all tree names whenever a tree is created or dropped.
+//! The names of sled trees. The table database spreads a table over several trees, called pieces.
 
 use anser_storage::store::TreeName;
 use std::fmt;
 
-/// Chunks in a small piece, about 10 MB. This and the next two constants locate rows on disk and must never
-/// change.
+/// Chunks in a small piece, about 10 MB. This and the next two constants locate chunks on disk and must
+/// never change.
 const CHUNKS: u32 = 4096;
 /// The number of small pieces at the start of an SSTable.
 const SMALL_PIECES: u32 = 32;
@@ -71,7 +67,7 @@ mod tests {
         assert!(pieces.is_sorted());
         pieces.dedup();
         assert_eq!(pieces.len(), 32 + 24 / 8);
-        assert_eq!(Piece::of(table, &[0, 0, 0x10, 0, 1]), of(CHUNKS), "a filler stays with its row");
+        assert_eq!(Piece::of(table, &[0, 0, 0x10, 0, 1]), of(CHUNKS), "a filler stays with its bundle");
         assert_eq!([pieces[0].to_string(), pieces[34].to_string()], ["sst/7", "sst/7.34"]);
         for piece in pieces.into_iter().chain([of(u32::MAX), Piece::of(TreeName::Log(3), &[9; 8])]) {
             assert_eq!(Piece::parse(piece.to_string().as_bytes()), Some(piece));

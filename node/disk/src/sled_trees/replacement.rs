@@ -1,6 +1,6 @@
 //! Replaces a database with a new one that holds only its live data.
 //!
-//! The immutable trees are copied to a directory beside it, such as `tables.new`, while the database stays in
+//! The immutable trees are copied to a directory beside it, such as `log.new`, while the database stays in
 //! use. Tree names are never reused, so the copy catches up by comparing lists of pieces. The few mutable
 //! trees are copied last, with writes blocked. Not cleaning in place, since sled keeps a record of every
 //! dropped leaf, and many such records pin the end of the file.

@@ -33,7 +33,8 @@ fn report_size(directory: &Directory, config: &DiskConfig) {
 }
 
 impl Store {
-    /// Opens or initializes the store, drops obsolete trees and prepares the next log segment.
+    /// Opens or initializes the store, starts its migration if it has no volumes, drops obsolete data and
+    /// prepares the next log segment.
     pub fn open(directory: &Directory, config: &DiskConfig, port: Arc<Port>) -> Result<Store, StoreError> {
         if !directory.created {
             report_size(directory, config);
@@ -48,12 +49,12 @@ impl Store {
         let trees = StoreTrees::open(&directory.store, tables)?;
         trees.tables.repair_catalogues()?;
         if directory.created {
-            recovery::create(&trees)?;
+            trees.tables.activate()?;
             trees.sync()?;
             directory.finish_creation()?;
         }
         let mut last_logged = Instant::now();
-        let opened = recovery::open_with_progress(&trees, &mut |read, of| {
+        let opened = recovery::open_with_progress(&trees, trees.tables.manifest()?, &mut |read, of| {
             config.progress.enter(OpenStage::CommitLog { read, segments: of });
             if last_logged.elapsed() >= PROGRESS_EVERY {
                 last_logged = Instant::now();
@@ -76,8 +77,8 @@ impl Store {
                 "log segment {segment} ends in an incomplete group, which was never acknowledged and is discarded"
             );
         }
-        trees.tables.delete_unlisted()?;
-        let next_table = opened.manifest.next_table.max(trees.tables.volumes.next_table_min());
+        trees.tables.activate()?;
+        let next_table = opened.manifest.next_table.max(trees.tables.volumes.index().next_table_min());
         let tables = opened.manifest.tables.clone();
         let store = Store {
             port,

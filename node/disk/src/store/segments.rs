@@ -4,9 +4,9 @@
 use super::{Store, lock};
 use crate::config::CommitLog;
 use crate::jobs::CommitJob;
-use crate::volumes::VolumeChange;
 use anser_machine::{LogRecord, Lsn};
-use anser_storage::store::{Manifest, Part, Segments, StoreError, TreeName, TreeStore as _, log, recovery};
+use anser_storage::store::{Manifest, Segments, StoreError, TreeName, TreeStore as _, log, recovery};
+use anser_storage::volume::VolumeChange;
 use std::sync::MutexGuard;
 
 impl Store {
@@ -89,7 +89,7 @@ impl Store {
             self.trees.segments.begin(segment)?;
         } else {
             log::begin(&self.trees, segment)?;
-            self.trees.sync_part(Part::Log)?;
+            self.trees.sync()?;
         }
         self.change_manifest(|manifest| {
             manifest.next_segment = segment + 1;

@@ -2,16 +2,14 @@
 
 use super::Store;
 use crate::space::Space;
-use anser_storage::store::Part;
-use std::sync::atomic::Ordering;
 
 /// Free bytes that sealing a log segment and changing the manifest may need.
 const RECLAIM_FREE_BYTES_MIN: u64 = 2 << 20;
 
 impl Store {
-    /// Whether compaction can continue, in free disk space or in vacant parts of the table database.
+    /// Whether compaction can continue.
     pub fn has_space_to_compact(&self) -> bool {
-        self.has_free(self.config.compaction_free_bytes_min) || self.vacant_bytes() > 0
+        self.has_free(self.config.compaction_free_bytes_min)
     }
 
     /// Whether log segments can be sealed and dropped without running out of disk space.
@@ -23,8 +21,7 @@ impl Store {
     /// accepts now.
     pub fn has_space_to_copy(&self, bytes: u64) -> bool {
         let reserve = self.config.reserve_bytes;
-        let vacant = self.vacant_bytes();
-        let leaves_reserve = |bytes: u64| self.has_free(reserve.saturating_add(bytes).saturating_sub(vacant));
+        let leaves_reserve = |bytes: u64| self.has_free(reserve.saturating_add(bytes));
         self.has_free(self.config.compaction_free_bytes_min + bytes)
             && (leaves_reserve(bytes) || !leaves_reserve(0))
     }
@@ -34,31 +31,18 @@ impl Store {
         Space::of(&self.dir).is_ok_and(|space| space.free_bytes >= bytes)
     }
 
-    /// The size of a part's live data: the SSTables, or the log records that are not flushed.
-    pub fn live_bytes(&self, part: Part) -> u64 {
+    /// The size of the log records that are not flushed.
+    pub fn unflushed_bytes(&self) -> u64 {
         let manifest = self.manifest();
-        match part {
-            Part::Log => self.segments().unflushed_bytes(&manifest),
-            Part::Tables => manifest.table_bytes(),
-        }
+        self.segments().unflushed_bytes(&manifest)
     }
 
-    /// Bytes that new tables can take without using free disk space. Vacant space in the log database is
-    /// unavailable to them, and so is garbage in volumes.
-    fn vacant_bytes(&self) -> u64 {
-        self.trees.tables.written_database().map_or(0, |database| database.vacant_bytes())
-    }
-
-    /// Publishes the store's size to the gauges and handles. The shards report the number of SSTables.
+    /// Publishes the store's size to the gauges. The shards report the number of SSTables.
     pub fn publish_size(&self) {
-        let [log, tables] = Part::ALL.map(|part| self.trees.bytes_on_disk(part));
-        metrics::gauge!("anser_disk_bytes").set((log + tables) as f64);
-        let vacant = self.vacant_bytes();
-        metrics::gauge!("anser_disk_vacant_bytes").set(vacant as f64);
-        self.port.vacant_bytes.store(vacant, Ordering::Relaxed);
-        let database = self.trees.tables.written_database();
-        let is_near_table_limit = database.is_some_and(|database| database.is_near_table_limit());
-        self.port.is_near_table_limit.store(is_near_table_limit, Ordering::Relaxed);
+        let disk_bytes = self.trees.log_bytes() + self.trees.tables.bytes_on_disk();
+        metrics::gauge!("anser_disk_bytes").set(disk_bytes as f64);
+        // Released alerts and dashboards add this gauge to the free space.
+        metrics::gauge!("anser_disk_vacant_bytes").set(0.0);
 
         let volumes = self.trees.tables.volumes.usage();
         let dead_bytes: u64 = volumes.iter().map(|volume| volume.dead_bytes).sum();
@@ -67,11 +51,8 @@ impl Store {
         metrics::gauge!("anser_migration_remaining_bytes").set(self.unmigrated_bytes() as f64);
     }
 
-    /// The size of the tables that the directory's format would have in volumes, but that are not there yet.
+    /// The size of the tables that the migration has yet to copy.
     pub fn unmigrated_bytes(&self) -> u64 {
-        if self.awaits_migration() {
-            return self.live_bytes(Part::Tables);
-        }
         self.trees.tables.unmigrated().values().sum()
     }
 }

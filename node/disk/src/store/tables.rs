@@ -3,9 +3,9 @@
 
 use super::Store;
 use crate::table_store::TableStore;
-use crate::volumes::{VolumeChange, VolumeWriter};
+use crate::volumes::VolumeWriter;
 use anser_machine::{StoredTable, TableId};
-use anser_storage::store::{Part, StoreError, TableEntry, TablePins, TreeStore as _};
+use anser_storage::store::{TableEntry, TablePins};
 use bytes::Bytes;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -21,19 +21,6 @@ impl Store {
         self.trees.tables.volumes.writer(self.config.volume_bytes_max)
     }
 
-    /// The writer for the tables of a flush or compaction; `None` if they go to the table database.
-    pub fn new_output(&self) -> Option<VolumeWriter> {
-        self.trees.tables.uses_volumes().then(|| self.volume_writer())
-    }
-
-    /// Makes the tables of a flush or compaction durable, so that the manifest can list them.
-    pub fn seal(&self, output: Option<VolumeWriter>) -> Result<VolumeChange, StoreError> {
-        match output {
-            Some(writer) => Ok(VolumeChange { added: writer.finish()?, replaced: Vec::new() }),
-            None => self.trees.sync_part(Part::Tables).map(|()| VolumeChange::default()),
-        }
-    }
-
     /// Makes SSTables and their value tables readable.
     pub fn tables_added(&self, tables: &[TableEntry]) {
         self.port.pins.with(|pins| pins.on_listed(tables.iter().flat_map(TableEntry::ids)));
@@ -42,13 +29,13 @@ impl Store {
     }
 
     /// Drops tables that the manifest no longer lists. Those that are pinned stay readable for now.
-    pub fn drop_tables(&self, tables: &[TableId]) -> Result<(), StoreError> {
-        self.drop_unpinned(&self.port.pins.with(|pins| pins.on_unlisted(tables)))
+    pub fn drop_tables(&self, tables: &[TableId]) {
+        self.drop_unpinned(&self.port.pins.with(|pins| pins.on_unlisted(tables)));
     }
 
     /// Drops the unlisted tables whose pins have ended.
-    pub fn drop_released_tables(&self) -> Result<(), StoreError> {
-        self.drop_unpinned(&self.port.pins.with(TablePins::take_released))
+    pub fn drop_released_tables(&self) {
+        self.drop_unpinned(&self.port.pins.with(TablePins::take_released));
     }
 
     /// Whether a pin keeps an unlisted table that is in the table database.
@@ -57,14 +44,12 @@ impl Store {
         deferred.keys().any(|table| !self.trees.tables.volumes.has_table(*table))
     }
 
-    fn drop_unpinned(&self, tables: &[TableId]) -> Result<(), StoreError> {
+    fn drop_unpinned(&self, tables: &[TableId]) {
         if tables.is_empty() {
-            return Ok(());
+            return;
         }
         self.live.write().unwrap_or_else(PoisonError::into_inner).retain(|live| !tables.contains(live));
-        self.trees.tables.drop_tables(tables)?;
-        // Sync, so that a restart after a kill need not drop them again.
-        self.trees.sync_part(Part::Tables)
+        self.trees.tables.volumes.drop_tables(tables);
     }
 
     /// Runs `read` while `table` cannot be dropped. Returns `None` if it is already gone.

@@ -1,20 +1,18 @@
-//! Chooses sled's segment size from the disk size when a database is created. It is fixed from then on.
+//! Finds sled's segment size for a table database. The release that created it chose the size from that of
+//! the disk.
 
 use crate::space::total_bytes;
 use std::path::Path;
 
-/// The target number of segments per disk. Small disks need small segments, because sled frees a segment only
-/// when it is unused and cleans it only when half empty. Large disks need large ones, because all tree names
-/// must fit into a quarter segment.
+/// The target number of segments per disk.
 const SEGMENTS_PER_DISK: u64 = 1 << 15;
-/// A leaf of the manifest must fit into a quarter segment.
 const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 /// sled's maximum.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 /// The prefix of the line in sled's `conf` file that records the size.
 const CONF_PREFIX: &str = "segment_size: ";
 
-/// The segment size of the database in `dir`, or a size that suits the disk if it is new.
+/// The segment size of the database in `dir`, or the size for its disk if `conf` is lost.
 pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<usize> {
     let recorded = std::fs::read(dir.join("conf")).unwrap_or_default();
     let recorded = String::from_utf8_lossy(&recorded);
@@ -25,7 +23,6 @@ pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<usize> {
     {
         return usize::try_from(recorded).map_err(std::io::Error::other);
     }
-    std::fs::create_dir_all(dir)?;
     usize::try_from(segment_bytes_for(total_bytes(dir)?)).map_err(std::io::Error::other)
 }
 

@@ -9,9 +9,7 @@ use anser_machine::CompactionInputs;
 const SLOW: u8 = 1;
 
 fn open_with_shards(dir: &Path, shards: u32) -> Node {
-    let node = open_with(dir, &DiskConfig { shards, ..config() }).unwrap();
-    assert_eq!(formats::upgrade_format(&node, Version::NEWEST), Version::NEWEST);
-    node
+    open_with(dir, &DiskConfig { shards, ..config() }).unwrap()
 }
 
 fn request(shard: u32, table: TableId, duty: u8) -> DiskRequest {

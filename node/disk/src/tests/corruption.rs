@@ -7,16 +7,14 @@
 
 use super::conformance::{open_shard, reported_damage};
 use super::{
-    NODE, SlotName, TableId, WAIT, config, config_for, copy, files_in, open_trees, open_with, wait_until,
+    NODE, SlotName, TableId, WAIT, config, config_for, copy, files_in, old_layout, open_trees, open_with,
+    wait_until,
 };
 use crate::store_trees::{SEGMENTS, StoreTrees};
 use crate::{CommitLog, DiskConfig};
 use anser_machine::{Separation, Superseded};
-use anser_proto::Version;
-use anser_storage::conformance::disk::upgrade_format;
 use anser_storage::conformance::shard::{key, noise, state};
-use anser_storage::store::row::chunks_of;
-use anser_storage::store::{Manifest, Part, TableEntry, TreeName, TreeStore};
+use anser_storage::store::{ChunkReader, TableEntry, TreeName, TreeStore};
 use anser_storage::{Limits, StoreKey, record};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -64,10 +62,10 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
             shard.disk.node.append(1, 1, record::encode(&key(0), &state(0, 6000), Superseded::NOTHING).bytes);
             shard.disk.node.answers.durable(1, 1);
             shard.disk.node.close();
+            old_layout::convert(&dir);
             copy(&dir, &before_volumes);
             let config = DiskConfig { volume_bytes_max: 8 << 20, ..config_for(CommitLog::Files) };
             shard = open_shard(&dir, &config, LIMITS).unwrap();
-            upgrade_format(&mut shard.disk, Version::NEWEST);
             // The larger values go to value tables, and the others stay inline.
             shard.separate_values(Separation { inline_bytes_max: 10_000, table_bytes_min: 0 });
         }
@@ -85,7 +83,7 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
             states.insert(key, state);
         }
         shard.settle();
-        wait_until("the migration is complete", || round < 2 || !dir.join("store/tables").exists());
+        wait_until("the migration is complete", || !dir.join("store/tables").exists());
         assert!(shard.tables() > 3);
         assert_eq!(shard.value_tables().is_empty(), round < 2);
         shard.disk.node.close();
@@ -193,22 +191,25 @@ fn table_database_continues_after_wiping_an_unreadable_sstable() {
     let sound = scratch.path().join("sound");
     copy(&ORIGINAL.before_volumes, &sound);
     // On opening, sled replays everything written since the previous open.
-    super::open(&sound).close();
+    super::open_idle(&sound, &config()).close();
     let trees = open_trees(&sound.join("store"));
-    let manifest = Manifest::decode(&Manifest::read_encoded(&trees).unwrap().unwrap()).unwrap();
-    let row = |entry: &TableEntry| trees.get(TreeName::Table(TableId(entry.id)), &0_u32.to_be_bytes());
-    let rows: Vec<Bytes> = manifest.tables_of(0).map(|entry| row(entry).unwrap().unwrap()).collect();
+    let manifest = trees.tables.manifest().unwrap();
+    let database = trees.tables.database().unwrap();
+    let bundle =
+        |entry: &TableEntry| database.trees.get(TreeName::Table(TableId(entry.id)), &0_u32.to_be_bytes());
+    let bundles: Vec<Bytes> = manifest.tables_of(0).map(|entry| bundle(entry).unwrap().unwrap()).collect();
+    drop(database);
     drop(trees);
-    let corrupt_and_wipe = |row: Bytes| {
+    let corrupt_and_wipe = |bundle: Bytes| {
         let dir = tempfile::tempdir_in(&scratch).unwrap();
         copy(&sound, dir.path());
         let mut content = std::fs::read(db(dir.path(), "tables")).unwrap();
         // Corrupt sled's framing rather than the value, which has our own checksum.
-        find_all(&content, &row).into_iter().for_each(|place| content[place - 1] ^= 4);
+        find_all(&content, &bundle).into_iter().for_each(|place| content[place - 1] ^= 4);
         std::fs::write(db(dir.path(), "tables"), content).unwrap();
         wipe_and_continue(dir.path())
     };
-    let unreadable: Vec<usize> = rows.into_iter().take(3).filter_map(corrupt_and_wipe).collect();
+    let unreadable: Vec<usize> = bundles.into_iter().take(3).filter_map(corrupt_and_wipe).collect();
     assert!(unreadable.contains(&1), "{unreadable:?}");
 }
 
@@ -337,15 +338,18 @@ fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
     let read = scratch.path().join("read");
     copy(&ORIGINAL.dir, &read);
     let trees = open_trees(&read.join("store"));
-    let manifest = Manifest::decode(&Manifest::read_encoded(&trees).unwrap().unwrap()).unwrap();
+    let manifest = trees.tables.manifest().unwrap();
     let mut values: Vec<(TreeName, Bytes)> = Vec::new();
-    for name in trees.names().unwrap().into_iter().filter(|name| manifest.lists(*name)) {
+    for table in manifest.tables.iter().flat_map(TableEntry::ids) {
+        let mut reader = ChunkReader::of(table);
+        let chunks = Vec::from_iter((0..).map_while(|number| reader.chunk(&trees.tables, number).unwrap()));
+        let ends = chunks.first().into_iter().chain(chunks.last());
+        values.extend(ends.map(|chunk| (TreeName::Table(table), chunk.clone())));
+    }
+    for name in manifest.segments.iter().copied().map(TreeName::Log).chain([TreeName::Slots]) {
         let mut of_tree = Vec::new();
         trees
             .walk(name, &mut |_, value| {
-                // A volume holds the chunks without their lengths.
-                let value =
-                    if name.part() == Part::Tables { chunks_of(value).next().unwrap() } else { value };
                 of_tree.push((name, Bytes::copy_from_slice(value)));
                 ControlFlow::Continue(())
             })

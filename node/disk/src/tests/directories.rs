@@ -3,8 +3,8 @@
 use super::*;
 use crate::sled_trees::snapshots::UNFINISHED;
 
-/// The databases of a directory before format 11.
-const DATABASES: [&str; 2] = ["log", "tables"];
+/// The databases that sled opens at startup.
+const DATABASES: [&str; 3] = ["log", "catalogue-a", "catalogue-b"];
 
 /// sled 0.34.7 writes a snapshot while opening, so a kill during startup can leave a partial one.
 #[test]
@@ -198,7 +198,7 @@ fn unknown_format_or_bad_identity_is_refused() {
         open_with(&dir, &config()).err().unwrap()
     };
     let newer = format!("format {}", FORMAT + 1);
-    assert!(matches!(refusal(&text.replace("format 9", &newer)), OpenError::UnknownFormat { .. }));
+    assert!(matches!(refusal(&text.replace("format 11", &newer)), OpenError::UnknownFormat { .. }));
     assert!(matches!(refusal(&text.replace("shards 2", "shards 3")), OpenError::Corrupt { .. }));
     assert!(matches!(refusal(""), OpenError::Corrupt { .. }));
     std::fs::remove_file(&identity).unwrap();

@@ -38,11 +38,10 @@ const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false
 const SEPARATION: Separation = Separation { inline_bytes_max: 450, table_bytes_min: 0 };
 /// Maximum number of writes that are not yet durable.
 const AHEAD: u64 = 500;
-/// Set if the process is to raise the directory to format 11, and so to migrate it.
-const MIGRATES: &str = "ANSER_KILLED_MIGRATES";
-/// A new directory is started after this many rounds. It stays in format 10 for the first few.
+/// A new directory is started after this many rounds.
 const DIRECTORY_ROUNDS: u64 = 20;
-const FORMAT_10_ROUNDS: u64 = 4;
+/// Before this round of a directory, its tables are moved to a table database.
+const MIGRATION_ROUND: u64 = 4;
 /// Small, so that tables span volumes, and the migration takes many commits.
 const VOLUME_BYTES_MAX: u64 = 128 << 10;
 /// More writes than the memtables hold, so an SSTable exists once they are durable.
@@ -151,7 +150,6 @@ impl Shard {
             Feedback::Flushed { tables, through } => self.engine.flushed(tables, through).unwrap(),
             Feedback::TablesReplaced { removed, added } => self.engine.replaced(&removed, added).unwrap(),
             Feedback::Compacted { .. } => self.merging = false,
-            Feedback::FormatUpgraded(version) => assert!(version >= Version::FOUR),
             Feedback::Fetched { ticket, blocks } => return Some((ticket, blocks.into_iter().next())),
             Feedback::TableGone { ticket } => return Some((ticket, None)),
             other => panic!("{other:?}"),
@@ -263,8 +261,6 @@ impl Shard {
 fn write_until_killed(dir: &Path) -> ! {
     let commit_log = std::env::var_os(FILE_LOG).map_or(CommitLog::Sled, |_| CommitLog::Files);
     let mut shard = Shard::open(&dir.join("data"), commit_log);
-    let version = std::env::var_os(MIGRATES).map_or(Version::FOUR, |_| Version::FIVE);
-    shard.ask(DiskClient::Control, DiskRequest::UpgradeFormat(version));
     let acked = File::options().write(true).open(dir.join(ACKED)).unwrap();
     loop {
         shard.write();
@@ -332,7 +328,7 @@ fn volume_directories(dir: &Path) -> Vec<PathBuf> {
 /// follows the child's progress, however slow the disk is.
 fn await_kill(dir: &Path, round: u64) {
     let mut delay_ms = scatter(round) % 700;
-    if round % DIRECTORY_ROUNDS >= FORMAT_10_ROUNDS && has_table_database(dir) {
+    if has_table_database(dir) {
         let before = volume_directories(dir);
         let is_new = |volume: &PathBuf| !before.contains(volume);
         wait_until("a volume is written", || volume_directories(dir).iter().any(is_new));
@@ -356,12 +352,14 @@ fn kill_repeatedly(rounds: &[u64]) {
     let mut migration_kills = 0;
     let log_of = |round: u64| LOGS[usize::try_from(round).unwrap() % LOGS.len()];
     for &round in rounds {
+        if round % DIRECTORY_ROUNDS == MIGRATION_ROUND {
+            old_layout::convert(&guard.path().join("data"));
+        }
         let test = "tests::killed::acknowledged_writes_survive_kills";
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
             .env(DIRECTORY, guard.path())
             .envs((log_of(round) == CommitLog::Files).then_some((FILE_LOG, "1")))
-            .envs((round % DIRECTORY_ROUNDS >= FORMAT_10_ROUNDS).then_some((MIGRATES, "1")))
             .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
@@ -392,6 +390,6 @@ fn kill_repeatedly(rounds: &[u64]) {
         shard.opened.disk.close();
     }
     assert!(tables > 0, "no value table was ever flushed");
-    assert!(migration_kills > 0 || rounds.len() as u64 <= FORMAT_10_ROUNDS, "no kill hit the migration");
+    assert!(migration_kills > 0 || rounds.len() as u64 <= MIGRATION_ROUND, "no kill hit the migration");
     println!("the longest open and recovery took {longest:?}");
 }

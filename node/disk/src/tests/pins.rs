@@ -1,19 +1,17 @@
 //! Tests of the tables that only a pin keeps: they survive rewrites and the migration, and leave no files.
 
-use super::formats::upgrade_format;
-use super::volumes::{flush_groups, open_newest, volume_files};
+use super::volumes::{flush_groups, volume_files};
 use super::*;
 
 impl Node {
-    /// Pins an SSTable of shard 0, and wipes its group.
-    fn pin_and_wipe(&self, stored: &StoredTable) -> Table {
+    /// Pins an SSTable of shard 0.
+    fn pin(&self, stored: &StoredTable) -> Table {
         let tables = Arc::new([(stored.id, stored.bytes)].into());
         self.handle.submit(
             DiskClient::Shard(0),
             2,
             vec![DiskRequest::PinTables { ticket: Ticket(1), tables }],
         );
-        self.wipe(stored.group);
         Table::open(stored.id, stored.meta.clone()).unwrap()
     }
 
@@ -30,12 +28,12 @@ impl Node {
 #[test]
 fn pinned_table_moves_with_a_rewrite_and_leaves_no_volume() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     let written = flush_groups(&node, 4);
     let [original] = volume_files(&dir).try_into().unwrap();
     let stored = node.recover(0).0.into_iter().find(|table| table.group == 0).unwrap();
-    let table = node.pin_and_wipe(&stored);
-    (1..4).for_each(|group| node.wipe(group));
+    let table = node.pin(&stored);
+    (0..4).for_each(|group| node.wipe(group));
     wait_until("the volume is rewritten", || !original.exists());
     node.assert_reads(&table, &written[..25]);
 
@@ -54,11 +52,19 @@ fn pinned_table_moves_with_a_rewrite_and_leaves_no_volume() {
 fn table_database_is_kept_while_a_pin_needs_it() {
     let (_guard, dir) = directory();
     let node = open(&dir);
-    upgrade_format(&node, Version::FOUR);
-    let written = entries(1, 25, 4000);
-    let table = node.pin_and_wipe(&node.flush(0, &written, 0));
+    let written = entries(1, 5, 4000);
+    let stored = node.flush(0, &written, 0);
     node.flush(1, &written, 0);
-    upgrade_format(&node, Version::NEWEST);
+    node.close();
+    old_layout::convert(&dir);
+
+    // The wipe precedes the first step of the migration.
+    let mut node = open_idle(&dir, &config());
+    let table = node.pin(&stored);
+    node.handle.submit(DiskClient::Shard(0), 2, vec![DiskRequest::Wipe { group: stored.group }]);
+    node.start();
+    node.answers
+        .wait(DiskClient::Shard(0), |feedback| matches!(feedback, Feedback::Wiped { .. }).then_some(()));
     wait_until("the listed table is migrated", || node.store().unmigrated_bytes() == 0);
     // This takes longer than the pause after which the migration would end.
     let listed = volume_files(&dir);

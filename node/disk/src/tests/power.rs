@@ -4,14 +4,14 @@ mod recorder;
 mod volumes;
 
 use super::conformance::OnDisk;
-use super::{COMMIT_LOGS, CommitLog, Node, copy, copy_witness, files_in};
+use super::{COMMIT_LOGS, CommitLog, Node, copy, copy_witness, files_in, old_layout};
 use crate::sled_trees::database::Database;
 use crate::sled_trees::pieces::Piece;
 use crate::store_trees::SEGMENTS;
-use anser_machine::{DiskClient, DiskRequest, Feedback, TableId, Version};
-use anser_storage::conformance::disk::{DiskUnderTest, upgrade_format};
+use anser_machine::{DiskClient, DiskRequest, Feedback, TableId};
+use anser_storage::conformance::disk::DiskUnderTest;
 use anser_storage::conformance::model;
-use anser_storage::store::{Part, TreeName};
+use anser_storage::store::TreeName;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
@@ -195,8 +195,8 @@ fn cut_power(node: &Node, dir: &Path, left: &Path, random: &mut fastrand::Rng) {
     let _manifest = node.store().manifest();
     copy_witness(dir, left);
     let trees = node.trees();
-    let open = Vec::from_iter(Part::ALL.into_iter().filter_map(|part| Some(trees.sled(part)?.database())));
-    let _databases = Vec::from_iter(open.iter().map(|database| database.freeze()));
+    let log = trees.log.database();
+    let _log = log.freeze();
     let _segments = trees.segments.freeze();
     copy_after_a_cut(dir, left, random);
 }
@@ -224,11 +224,6 @@ struct PowerCutDisk {
 
 impl DiskUnderTest for PowerCutDisk {
     fn ask(&mut self, client: DiskClient, request: DiskRequest) {
-        let request = match request {
-            // The model stops at format 10. This starts the migration at one of its steps.
-            DiskRequest::UpgradeFormat(_) => DiskRequest::UpgradeFormat(Version::NEWEST),
-            other => other,
-        };
         self.disk.ask(client, request);
     }
 
@@ -236,8 +231,14 @@ impl DiskUnderTest for PowerCutDisk {
         self.disk.answer(client)
     }
 
-    fn reopened(self) -> PowerCutDisk {
-        PowerCutDisk { disk: self.disk.reopened(), ..self }
+    /// Sometimes starts a migration, which the next power failure may interrupt.
+    fn reopened(mut self) -> PowerCutDisk {
+        let OnDisk { node, dir, logs } = self.disk;
+        node.close();
+        if self.random.bool() && !dir.join("store/tables").exists() {
+            old_layout::convert(&dir);
+        }
+        PowerCutDisk { disk: OnDisk::open(dir, logs), random: self.random }
     }
 
     fn killed(mut self) -> PowerCutDisk {
@@ -258,8 +259,7 @@ fn survives_power_cuts(logs: &[CommitLog], seeds: Range<u64>) {
             if step % CUT_EVERY_STEPS == 0 { model::KILL } else { [number(), number(), number()] }
         });
         let steps: Vec<[u32; 3]> = steps.collect();
-        let mut disk = OnDisk::open(temporary.path().join("data"), logs.to_vec());
-        upgrade_format(&mut disk, if seed % 2 == 0 { Version::FOUR } else { Version::NEWEST });
+        let disk = OnDisk::open(temporary.path().join("data"), logs.to_vec());
         let OnDisk { node, dir, .. } = model::check(PowerCutDisk { disk, random }, steps).disk;
         node.close();
         assert_eq!(dir.join("store").join(SEGMENTS).exists(), logs.contains(&CommitLog::Files));

@@ -4,13 +4,8 @@ use super::*;
 
 #[test]
 fn unwritable_disk_still_serves_reads() {
-    [Version::FOUR, Version::NEWEST].into_iter().for_each(serves_reads_in_format_of);
-}
-
-fn serves_reads_in_format_of(version: Version) {
     let (_guard, dir) = directory();
     let node = open(&dir);
-    formats::upgrade_format(&node, version);
     node.append(0, 1, Bytes::from_static(b"one"));
     node.answers.durable(0, 1);
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));

@@ -1,9 +1,7 @@
 //! Reclaiming disk space without any new writes: on request while space is low, and unasked for a surplus.
 
 use super::*;
-use crate::sled_trees::database::Database;
 use crate::sled_trees::replacement::{Replacement, spare_directory};
-use anser_storage::store::Part;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -39,7 +37,7 @@ fn flushed_log_releases_its_space_and_accepts_writes_afterwards() {
         let node = open_with_log(&dir, commit_log);
         write_records(&node, records, LOG_BYTES / records);
         node.flush(0, &[("k".to_owned(), noise(0, 1))], records);
-        reclaim_until(&node, || node.trees().bytes_on_disk(Part::Log), bytes_max);
+        reclaim_until(&node, || node.trees().log_bytes(), bytes_max);
         node.append(0, records + 1, noise(2, 100));
         node.close();
         let node = open(&dir);
@@ -65,34 +63,14 @@ fn unflushed_records_survive_reclaiming() {
     }
 }
 
-#[test]
-fn dropped_sstables_release_their_space() {
-    let (_guard, dir) = directory();
-    let node = open(&dir);
-    let segments = |count| segments(&node, count);
-    let state = noise(1, 1 << 20);
-    let entries: Vec<_> = (0..segments(7) >> 20).map(|key| (format!("key{key:03}"), state.clone())).collect();
-    node.flush(0, &entries, 0);
-    let group = node.opened.disk.store.as_ref().unwrap().manifest().tables[0].group;
-    node.wipe(group);
-    let used_bytes = || {
-        let tables = table_database(&node);
-        tables.bytes_on_disk().saturating_sub(tables.vacant_bytes())
-    };
-    reclaim_until(&node, used_bytes, segments(4));
-    node.close();
-}
-
-/// Opens a directory of format 10 that is checked for a surplus often.
+/// Opens a directory that is checked for a surplus often.
 fn open_eager(dir: &Path, commit_log: CommitLog) -> Node {
     let config = DiskConfig { surplus_check_interval: Duration::from_millis(200), ..config_for(commit_log) };
-    let node = open_with(dir, &config).unwrap();
-    formats::upgrade_format(&node, Version::FOUR);
-    node
+    open_with(dir, &config).unwrap()
 }
 
 fn has_leftover(dir: &Path) -> bool {
-    ["store/log", "store/tables"].into_iter().any(|database| spare_directory(&dir.join(database)).exists())
+    spare_directory(&dir.join("store/log")).exists()
 }
 
 /// Whether this process has a deleted file of the directory open, which would still take its space.
@@ -111,11 +89,11 @@ fn after_a_crash(node: &Node, dir: &Path, check: impl FnOnce(&Node)) {
     recovered.close();
 }
 
-/// Waits until a part has shrunk to `bytes_max`, and the old database is gone.
-fn await_shrinking(node: &Node, dir: &Path, part: Part, bytes_max: u64) {
+/// Waits until the log has shrunk to `bytes_max`, and the old database is gone.
+fn await_shrinking(node: &Node, dir: &Path, bytes_max: u64) {
     let begun = Instant::now();
-    while node.trees().bytes_on_disk(part) > bytes_max || has_leftover(dir) || holds_deleted_file(dir) {
-        assert!(begun.elapsed() < WAIT, "{} bytes are still taken", node.trees().bytes_on_disk(part));
+    while node.trees().log_bytes() > bytes_max || has_leftover(dir) || holds_deleted_file(dir) {
+        assert!(begun.elapsed() < WAIT, "{} bytes are still taken", node.trees().log_bytes());
         std::thread::park_timeout(Duration::from_millis(10));
     }
 }
@@ -134,9 +112,9 @@ fn log_shrinks_although_an_idle_shard_has_records_in_every_segment() {
             node.append(1, lsn.0, bytes.clone());
             node.answers.durable(1, lsn.0);
         }
-        assert!(node.trees().bytes_on_disk(Part::Log) > RECORDS << 20);
+        assert!(node.trees().log_bytes() > RECORDS << 20);
         node.flush(0, &[("k".to_owned(), noise(0, 1))], RECORDS);
-        await_shrinking(&node, &dir, Part::Log, 24 << 20);
+        await_shrinking(&node, &dir, 24 << 20);
         node.close();
         let node = open(&dir);
         assert_eq!(node.recover(1).1, kept);
@@ -144,65 +122,45 @@ fn log_shrinks_although_an_idle_shard_has_records_in_every_segment() {
     }
 }
 
-/// The size of `count` of sled's segments in the table database.
-fn segments(node: &Node, count: u64) -> u64 {
-    count * table_database(node).segment_bytes as u64
-}
-
-fn table_database(node: &Node) -> Arc<Database> {
-    node.trees().sled(Part::Tables).unwrap().database()
-}
-
 #[test]
-fn sstable_database_shrinks_although_live_data_is_at_its_end() {
+fn copy_of_the_log_catches_up_and_a_crash_at_any_stage_loses_nothing() {
     let (_guard, dir) = directory();
-    let node = open_eager(&dir, CommitLog::Sled);
-    let junk = node.flush(0, &entries(0, (segments(&node, 4) >> 20) as u32 + 40, 1 << 20), 0);
-    let kept = entries(1, 500, 4000);
-    node.flush(1, &kept, 0);
-    node.wipe(junk.group);
-    await_shrinking(&node, &dir, Part::Tables, 4 << 20);
-    assert_holds(&node, 1, &kept);
-    node.close();
-    assert!(!has_leftover(&dir));
-}
-
-#[test]
-fn copy_of_the_sstables_catches_up_and_a_crash_at_any_stage_loses_nothing() {
-    let (_guard, dir) = directory();
-    let node = open(&dir);
-    let store = node.opened.disk.store.as_ref().unwrap();
+    let node = open_with(&dir, &DiskConfig { log_segment_bytes: 200_000, ..config() }).unwrap();
+    let store = node.store();
     let catch_up = |copy: &mut Replacement| while !store.copy_some(copy).unwrap() {};
-    let [dropped, kept, added] = [1, 2, 3].map(|seed| entries(seed, 300, 4000));
-    let survives = |first: &[(Bytes, Bytes)]| {
-        after_a_crash(&node, &dir, |crashed| {
-            assert_holds(crashed, 0, first);
-            assert_holds(crashed, 1, &kept);
-        });
+    // Flushes the log, and fills some new segments. The recovery leaves the SSTable thread idle.
+    let write_after = |flushed: u64| {
+        node.flush(0, &[("k".to_owned(), noise(0, 1))], flushed);
+        for lsn in flushed + 1..=flushed + 5 {
+            node.append(0, lsn, noise(lsn, 100_000));
+            node.answers.durable(0, lsn);
+        }
+        node.recover(0).1
     };
-    let group = node.flush(0, &dropped, 0).group;
-    node.flush(1, &kept, 0);
-    let mut copy = Replacement::begin(store.trees.sled(Part::Tables).unwrap()).unwrap();
+    let survives = |records: &[LogRecord]| {
+        assert_eq!(records.len(), 5);
+        after_a_crash(&node, &dir, |crashed| assert!(crashed.recover(0).1 == records));
+    };
+    let records = write_after(0);
+    let mut copy = Replacement::begin(store.trees.log.clone()).unwrap();
     catch_up(&mut copy);
-    survives(&dropped);
+    survives(&records);
 
-    node.wipe(group);
-    node.flush(0, &added, 0);
-    survives(&added);
+    let records = write_after(5);
+    survives(&records);
     catch_up(&mut copy);
-    let pieces = table_database(&node).pieces();
+    let pieces = store.trees.log.database().pieces();
     store.replace(copy).unwrap();
-    assert_eq!(table_database(&node).pieces(), pieces);
-    survives(&added);
+    assert_eq!(store.trees.log.database().pieces(), pieces);
+    survives(&records);
 
     // The new database takes writes, and can be replaced in turn.
-    node.wipe(group);
-    node.flush(0, &dropped, 0);
-    survives(&dropped);
-    let mut copy = Replacement::begin(store.trees.sled(Part::Tables).unwrap()).unwrap();
+    let records = write_after(10);
+    survives(&records);
+    let mut copy = Replacement::begin(store.trees.log.clone()).unwrap();
     catch_up(&mut copy);
     copy.exchange().unwrap();
-    survives(&dropped);
+    survives(&records);
     drop(copy);
     node.close();
 }

@@ -1,7 +1,7 @@
 //! Scrubs of tables in volumes: they write nothing, unless they find damage.
 
 use super::conformance::reported_damage;
-use super::volumes::{assert_has, flush_groups, open_newest, volume_files};
+use super::volumes::{assert_has, flush_groups, volume_files};
 use super::*;
 use crate::volumes::tests::flip;
 
@@ -14,13 +14,14 @@ fn scrub_all(node: &Node) -> Vec<TableId> {
             _ => None,
         })
     };
-    node.trees().tables.volumes.tables().into_iter().chain([TableId(999)]).filter(is_damaged).collect()
+    let tables = node.trees().tables.volumes.index().tables();
+    tables.into_iter().chain([TableId(999)]).filter(is_damaged).collect()
 }
 
 #[test]
 fn scrub_of_intact_tables_changes_no_volume() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     flush_groups(&node, 4);
     let before = node.trees().tables.volumes.usage();
     assert_eq!(scrub_all(&node), []);
@@ -33,7 +34,7 @@ fn scrub_has_a_volume_rewritten_for_damage_in_any_row() {
     // The first row starts with a dropped table, and the last row is the parity.
     for row in 0..3 {
         let (_guard, dir) = directory();
-        let node = open_newest(&dir);
+        let node = open(&dir);
         let written = flush_groups(&node, 4);
         node.wipe(0);
         let [file] = volume_files(&dir).try_into().unwrap();
@@ -49,7 +50,7 @@ fn scrub_has_a_volume_rewritten_for_damage_in_any_row() {
 #[test]
 fn scrub_reports_the_table_that_parity_cannot_restore_even_after_a_rewrite() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     flush_groups(&node, 4);
     let [file] = volume_files(&dir).try_into().unwrap();
     let map = node.trees().tables.volumes.map(0).unwrap();

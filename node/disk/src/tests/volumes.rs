@@ -3,13 +3,9 @@
 use super::conformance::reported_damage;
 use super::reclaim::holds_deleted_file;
 use super::*;
-use crate::catalogue::CATALOGUES;
 use crate::volumes::tests::flip;
 use anser_machine::CompactionInputs;
-
-pub(super) fn open_newest(dir: &Path) -> Node {
-    open_with_log(dir, CommitLog::Sled)
-}
+use anser_storage::catalogue::CATALOGUES;
 
 pub(super) fn volume_files(dir: &Path) -> Vec<PathBuf> {
     files_in(&dir.join("store").join(VOLUMES)).into_iter().filter(|file| file.ends_with("db")).collect()
@@ -38,7 +34,7 @@ fn single_flips_lose_no_key() {
     let flips = std::env::var("ANSER_FLIPS").map_or(8, |count| count.parse().unwrap());
     let (_guard, dir) = directory();
     let written = entries(1, 600, 4000);
-    let node = open_newest(&dir);
+    let node = open(&dir);
     node.flush(0, &written, 0);
     node.close();
     let mut random = fastrand::Rng::with_seed(1);
@@ -63,7 +59,7 @@ fn single_flips_lose_no_key() {
 #[test]
 fn check_reports_damage_that_parity_restores_apart_from_lost_blocks() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     flush_groups(&node, 4);
     let map = node.trees().tables.volumes.map(0).unwrap();
     node.close();
@@ -84,7 +80,7 @@ fn check_reports_damage_that_parity_restores_apart_from_lost_blocks() {
 #[test]
 fn damaged_catalogue_is_reported_and_rewritten_at_the_next_start() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     let written = flush_groups(&node, 1);
     node.close();
     for name in CATALOGUES {
@@ -102,7 +98,7 @@ fn damaged_catalogue_is_reported_and_rewritten_at_the_next_start() {
 #[test]
 fn no_volume_is_deleted_if_both_catalogues_are_behind_the_witness() {
     let (guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     flush_groups(&node, 1);
     let before = guard.path().join("before");
     node.copy(&dir, &before);
@@ -123,7 +119,7 @@ fn no_volume_is_deleted_if_both_catalogues_are_behind_the_witness() {
 #[test]
 fn start_deletes_unlisted_volumes_and_changes_no_listed_one() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     flush_groups(&node, 1);
     node.close();
     let volumes = dir.join("store").join(VOLUMES);
@@ -141,7 +137,7 @@ fn start_deletes_unlisted_volumes_and_changes_no_listed_one() {
 #[test]
 fn volume_of_a_flush_is_rewritten_once_it_is_half_dead() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     let written = flush_groups(&node, 4);
     let [file] = volume_files(&dir).try_into().unwrap();
     (0..3).for_each(|group| node.wipe(group));
@@ -156,7 +152,7 @@ fn volume_of_a_flush_is_rewritten_once_it_is_half_dead() {
 #[test]
 fn low_space_has_smaller_shares_of_garbage_reclaimed() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     let written = flush_groups(&node, 4);
     let [file] = volume_files(&dir).try_into().unwrap();
     node.wipe(0);
@@ -171,7 +167,7 @@ fn low_space_has_smaller_shares_of_garbage_reclaimed() {
 #[test]
 fn compaction_whose_output_cannot_be_sealed_keeps_its_input() {
     let (_guard, dir) = directory();
-    let node = open_newest(&dir);
+    let node = open(&dir);
     let written = flush_groups(&node, 1);
     // A file takes the name of the next volume.
     std::fs::write(dir.join("store").join(VOLUMES).join("1"), "").unwrap();

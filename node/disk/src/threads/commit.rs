@@ -9,7 +9,7 @@ use crate::sled_trees::garbage;
 use crate::store::Store;
 use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
 use anser_storage::store::cell::{DurableCell, StalePieces};
-use anser_storage::store::{Part, StoreError, TreeStore as _, log};
+use anser_storage::store::{StoreError, TreeStore as _, log};
 use bytes::Bytes;
 use pacing::{BATCH_JOBS, GROUP_BYTES, LastCommit, backlog_pause};
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ fn commit(
     if !group.content.is_empty() {
         store.port.commit_times.begin(began);
         let written = write(store, open, &group)?;
-        store.trees.sync_part(Part::Log)?;
+        store.trees.sync()?;
         store.update_witness(|positions| {
             (positions.segment, positions.pieces) = written;
             for stale in &group.stale {

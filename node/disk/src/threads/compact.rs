@@ -8,7 +8,7 @@ mod pacing;
 
 use crate::jobs::{ActiveCompaction, CompactionEnd, TableJob};
 use crate::store::Store;
-use anser_storage::store::{CompactionError, Part, TreeStore as _};
+use anser_storage::store::CompactionError;
 use pacing::Step;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -34,15 +34,14 @@ fn write_output(store: &Store, compaction: &mut ActiveCompaction) -> Result<Comp
     let ActiveCompaction { merge, output, duty, cancellation, .. } = compaction;
     let logged_before = store.logged_bytes.load(Relaxed);
     let mut steps = 0;
-    while let Some(step) = cancellation.begin_step().filter(|_| store.port.accepts_writes()) {
+    while let Some(step) = cancellation.begin_step()
+        && store.port.accepts_writes()
+    {
         let began = Instant::now();
         let requests_before = store.port.foreground_requests.load(Relaxed);
-        let trees = store.background().writing_to(output.as_mut());
-        if merge.step(&trees, STEP_BYTES, &mut || store.next_table())? {
-            match output {
-                Some(writer) => writer.seal()?,
-                None => store.trees.sync_part(Part::Tables)?,
-            }
+        let job = store.background().writing_to(output);
+        if merge.step(&job, STEP_BYTES, &mut || store.next_table())? {
+            output.seal()?;
             return Ok(CompactionEnd::Sealed);
         }
         drop(step);

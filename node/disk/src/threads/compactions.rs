@@ -8,6 +8,7 @@ use crate::store::{Store, listed};
 use anser_machine::{CompactionInputs, Feedback, Group, UncompressedKeyspaces};
 use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::{CompactionError, StoreError};
+use anser_storage::volume::VolumeChange;
 use std::collections::{BTreeMap, VecDeque};
 
 const LOG_TARGET: &str = "anser_node::disk::threads::compaction";
@@ -28,7 +29,7 @@ impl Compactions {
     }
 
     /// The number of compactions that the compaction threads have.
-    pub fn running(&self) -> usize {
+    fn running(&self) -> usize {
         self.begun.len() - self.waiting.len()
     }
 
@@ -51,7 +52,7 @@ impl Compactions {
             Ok(Some(merge)) => {
                 let cancellation = Cancellation::default();
                 self.begun.insert(shard, (merge.group(), cancellation.clone()));
-                let output = None;
+                let output = store.volume_writer();
                 self.waiting.push_back(ActiveCompaction { origin, shard, merge, output, duty, cancellation });
                 return Ok(());
             }
@@ -68,9 +69,8 @@ impl Compactions {
     /// Hands waiting compactions to the compaction threads, until those have `running_max`.
     pub fn dispatch(&mut self, store: &Store, running_max: usize) {
         while self.running() < running_max
-            && let Some(mut compaction) = self.waiting.pop_front()
+            && let Some(compaction) = self.waiting.pop_front()
         {
-            compaction.output = store.new_output();
             store.port.compactions.push([Box::new(compaction)]);
         }
     }
@@ -92,7 +92,10 @@ impl Compactions {
         self.begun.remove(&compaction.shard);
         match end {
             CompactionEnd::Sealed if !compaction.cancellation.is_cancelled() => install(compaction, store),
-            CompactionEnd::Sealed | CompactionEnd::Abandoned => abort(compaction, store),
+            CompactionEnd::Sealed | CompactionEnd::Abandoned => {
+                abort(compaction, store);
+                Ok(())
+            }
             CompactionEnd::Failed(error) => fail(compaction, store, error),
         }
     }
@@ -123,19 +126,17 @@ fn report_read_error(
 
 fn fail(compaction: ActiveCompaction, store: &Store, error: CompactionError) -> Result<(), StoreError> {
     // The inputs of a cancelled compaction are gone, and their damage with them.
-    let group = Some(compaction.merge.group()).filter(|_| !compaction.cancellation.is_cancelled());
+    let group = if compaction.cancellation.is_cancelled() { None } else { Some(compaction.merge.group()) };
     report_read_error(error, store, compaction.shard, group)?;
-    abort(compaction, store)
+    abort(compaction, store);
+    Ok(())
 }
 
 /// Drops the output of a compaction.
-fn abort(compaction: ActiveCompaction, store: &Store) -> Result<(), StoreError> {
-    let ActiveCompaction { origin, shard, merge, output, .. } = compaction;
+fn abort(compaction: ActiveCompaction, store: &Store) {
+    let ActiveCompaction { origin, shard, output, .. } = compaction;
     drop(output);
-    store.trees.tables.drop_tables(&Vec::from_iter(merge.written()))?;
-    store.publish_size();
     store.port.feed(origin, vec![Feedback::Compacted { shard, bytes: None }]);
-    Ok(())
 }
 
 fn install(compaction: ActiveCompaction, store: &Store) -> Result<(), StoreError> {
@@ -145,7 +146,7 @@ fn install(compaction: ActiveCompaction, store: &Store) -> Result<(), StoreError
         Err(error) => return fail(compaction, store, error),
     };
     let ActiveCompaction { origin, shard, merge, output, .. } = compaction;
-    let volumes = store.seal(output)?;
+    let volumes = VolumeChange { added: output.finish()?, replaced: Vec::new() };
     let merged = merge.finish();
     let bytes = merged.bytes();
     let clear_through = merged.clear_through;
@@ -159,7 +160,7 @@ fn install(compaction: ActiveCompaction, store: &Store) -> Result<(), StoreError
     store.tables_added(&entries);
     // Notify the shard before dropping the inputs, so that it can retry a read that finds one gone.
     store.port.notify_shard(shard, replacement(removed, added, remaining));
-    store.drop_tables(&unlisted)?;
+    store.drop_tables(&unlisted);
     store.publish_size();
     store.port.feed(origin, vec![Feedback::Compacted { shard, bytes: Some(bytes) }]);
     Ok(())

@@ -84,8 +84,7 @@ pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreEr
             Ok(ReadOutcome::Done(Feedback::FetchFailed { ticket }))
         }
         Some(Err(error @ StoreError::Failed(_))) => {
-            // sled repeats a failed write's error for blocks relocated since the last sync, and the writer
-            // may not have reported it yet.
+            // The disk may have become unwritable, which no writer has reported yet.
             if store.port.accepts_writes() {
                 store.write_failed(&error);
             }

@@ -1,30 +1,26 @@
-//! Returns disk space that holds no live data to the file system.
+//! Returns the unused disk space of the commit log to the file system.
 //!
 //! The commit log and sled recycle such space only as a side effect of new writes. Reclaiming has two causes:
 //!
 //! - The node refuses writes for lack of space. It would otherwise wait for space in order to accept writes,
 //!   and for writes in order to release space.
-//! - The log or the SSTables take twice the space of their live data ([`surplus`]). The log's live records
-//!   are relocated first. The database is then replaced with a copy, or cleaned if that fails.
+//! - The log takes twice the space of its live records ([`surplus`]). Those are relocated first. The
+//!   database is then replaced with a copy, or cleaned if that fails.
 //!
 //! Invariants: a node whose data does not change eventually writes nothing here. Data that moves is dropped
 //! from its old place only once it is durable in the new one.
 //!
 //! Deliberately absent: obsolete data within SSTables, which compaction removes, and garbage in volumes,
-//! which are [rewritten](super::rewrites). The SSTables here are those of the table database, while it is
-//! written.
+//! which are [rewritten](super::rewrites).
 
 mod shrinking;
 mod surplus;
 
 use crate::jobs::CommitJob;
-use crate::sled_trees::SledTrees;
 use crate::sled_trees::replacement::Replacement;
-use crate::store::Store;
-use crate::table_store::ReplaceError;
-use anser_storage::store::{Part, StoreError};
+use crate::store::{ReplaceError, Store};
+use anser_storage::store::StoreError;
 use shrinking::{Shrinking, working_bytes};
-use std::sync::Arc;
 use surplus::{Surplus, Usage};
 
 const LOG_TARGET: &str = "anser_node::disk::threads::reclaim";
@@ -37,8 +33,8 @@ const COPY_WRITES_FACTOR: u64 = 2;
 
 /// A unit of the work.
 enum Task {
-    /// Clean a database until it shrinks no further. The progress is `None` until the task starts.
-    Shrink(Part, Option<Shrinking>),
+    /// Clean the database until it shrinks no further. The progress is `None` until the task starts.
+    Shrink(Option<Shrinking>),
     /// Have the open log segment sealed.
     Seal,
     /// Wait until that is done.
@@ -47,81 +43,60 @@ enum Task {
     RelocateSealed,
     /// Append the live records of a log segment again.
     Relocate(u64),
-    /// Replace a database with a copy, which is `None` until the task starts.
-    Replace(Part, Option<Replacement>),
-    /// Record how much unused space the part has kept.
-    Settle(Part),
+    /// Replace the database with a copy, which is `None` until the task starts.
+    Replace(Option<Replacement>),
+    /// Record how much unused space the log has kept.
+    Settle,
 }
 
-/// The state of reclaiming the log and the table database.
+/// The state of reclaiming the log.
 #[derive(Default)]
 pub(super) struct Reclaim {
     /// The remaining tasks, the last one first.
     pending: Vec<Task>,
     /// Whether writes are refused until the tasks are done.
     is_urgent: bool,
-    /// The manifest's change count and first log segment when low space last scheduled the tables and the
-    /// log.
-    changes: Option<u64>,
+    /// The first log segment when low space last scheduled the cleaning.
     first_segment: Option<u64>,
-    log: Surplus,
-    tables: Surplus,
+    surplus: Surplus,
 }
 
-fn usage(store: &Store, part: Part) -> Usage {
-    let Some(trees) = store.trees.sled(part) else { return Usage { file_bytes: 0, live_bytes: 0 } };
-    let file_bytes = store.trees.bytes_on_disk(part).saturating_sub(working_bytes(&trees.database()));
-    Usage { file_bytes, live_bytes: store.live_bytes(part) }
+fn usage(store: &Store) -> Usage {
+    let file_bytes = store.trees.log_bytes().saturating_sub(working_bytes(&store.trees.log.database()));
+    Usage { file_bytes, live_bytes: store.unflushed_bytes() }
 }
 
 impl Reclaim {
-    /// While space is low: drops flushed log segments, and schedules each database from which data may have
-    /// been dropped since the last time.
+    /// While space is low: drops flushed log segments, and schedules the cleaning if any were dropped
+    /// since the last time.
     pub fn on_low_space(&mut self, store: &Store) -> Result<(), StoreError> {
         store.trees.segments.trim()?;
         self.is_urgent = true;
         if !store.has_free(store.config.compaction_free_bytes_min) {
-            self.pending.retain(|task| !matches!(task, Task::Replace(_, Some(_))));
+            self.pending.retain(|task| !matches!(task, Task::Replace(Some(_))));
         }
         if !self.pending.is_empty() || !store.has_space_to_reclaim() {
             return Ok(());
         }
         store.replace_sealed_segments()?;
-        let manifest = store.manifest().clone();
-        let changes = Some(manifest.changes);
-        let first_segment = manifest.segments.first().copied();
+        let first_segment = store.manifest().segments.first().copied();
         if self.first_segment != first_segment {
-            self.pending.push(Task::Shrink(Part::Log, None));
+            self.pending.push(Task::Shrink(None));
         }
-        if self.changes != changes {
-            self.pending.push(Task::Shrink(Part::Tables, None));
-        }
-        self.changes = changes;
         self.first_segment = first_segment;
         Ok(())
     }
 
-    /// Schedules each part whose unused space has grown enough. `recent_bytes` were logged since the last
-    /// call.
+    /// Schedules a copy if the unused space has grown enough. `recent_bytes` were logged since the last call.
     pub fn check_surplus(&mut self, store: &Store, recent_bytes: u64) {
         if !self.pending.is_empty() {
             return;
         }
         self.is_urgent = false;
-        if self.log.check(usage(store, Part::Log), recent_bytes) {
+        if self.surplus.check(usage(store), recent_bytes) {
             // Sealing again lets the relocated records be copied without blocking commits.
-            let replace = Task::Replace(Part::Log, None);
-            self.schedule([Task::Seal, Task::RelocateSealed, Task::Seal, replace, Task::Settle(Part::Log)]);
+            self.schedule([Task::Seal, Task::RelocateSealed, Task::Seal, Task::Replace(None), Task::Settle]);
         }
-        if self.tables.check(usage(store, Part::Tables), recent_bytes) {
-            self.schedule([Task::Replace(Part::Tables, None), Task::Settle(Part::Tables)]);
-        }
-    }
-
-    /// Abandons the work on the table database, after new tables have stopped going there.
-    pub fn forget_tables(&mut self) {
-        self.pending
-            .retain(|task| !matches!(task, Task::Shrink(Part::Tables, _) | Task::Replace(Part::Tables, _)));
     }
 
     /// Adds tasks that run in this order, before all others.
@@ -149,7 +124,7 @@ impl Reclaim {
     pub fn step(&mut self, store: &Store, relocating: &mut Option<u64>) -> Result<(), StoreError> {
         let Some(task) = self.pending.pop() else { return Ok(()) };
         match task {
-            Task::Shrink(part, progress) => self.shrink(store, part, progress)?,
+            Task::Shrink(progress) => self.shrink(store, progress)?,
             Task::Seal => {
                 self.pending.push(Task::AwaitSeal);
                 store.port.commit.push([CommitJob::Seal]);
@@ -166,49 +141,43 @@ impl Reclaim {
                     *relocating = Some(segment);
                 }
             }
-            Task::Replace(part, copy) => self.replace(store, part, copy)?,
-            Task::Settle(Part::Log) => self.log.settle(usage(store, Part::Log)),
-            Task::Settle(Part::Tables) => self.tables.settle(usage(store, Part::Tables)),
+            Task::Replace(copy) => self.replace(store, copy)?,
+            Task::Settle => self.surplus.settle(usage(store)),
         }
         Ok(())
     }
 
-    fn shrink(&mut self, store: &Store, part: Part, progress: Option<Shrinking>) -> Result<(), StoreError> {
-        let Some(trees) = store.trees.sled(part) else { return Ok(()) };
-        let database = &trees.database();
+    fn shrink(&mut self, store: &Store, progress: Option<Shrinking>) -> Result<(), StoreError> {
+        let database = &store.trees.log.database();
         let working_bytes = working_bytes(database);
         if database.bytes_on_disk() <= working_bytes {
             return Ok(());
         }
         if !store.has_free(working_bytes.saturating_sub(database.vacant_bytes())) {
             // Scheduled again next time: there may be more space by then.
-            match part {
-                Part::Log => self.first_segment = None,
-                Part::Tables => self.changes = None,
-            }
+            self.first_segment = None;
             return Ok(());
         }
         let mut shrinking = progress.unwrap_or_else(|| Shrinking::new(database));
         if shrinking.step(database)? {
-            self.pending.push(Task::Shrink(part, Some(shrinking)));
+            self.pending.push(Task::Shrink(Some(shrinking)));
         }
         store.publish_size();
         Ok(())
     }
 
     /// Continues the copy, and installs it once it has caught up. A failed copy does not affect the store.
-    fn replace(&mut self, store: &Store, part: Part, copy: Option<Replacement>) -> Result<(), StoreError> {
-        let Some(trees) = store.trees.sled(part) else { return Ok(()) };
-        let database = trees.database();
+    fn replace(&mut self, store: &Store, copy: Option<Replacement>) -> Result<(), StoreError> {
+        let database = store.trees.log.database();
         if database.bytes_on_disk() <= working_bytes(&database) {
             // The log is in files.
             return Ok(());
         }
         drop(database);
-        let replaced = match continue_copy(store, part, trees, copy) {
+        let replaced = match continue_copy(store, copy) {
             Ok((copy, true)) => store.replace(copy),
             Ok((copy, false)) => {
-                self.pending.push(Task::Replace(part, Some(copy)));
+                self.pending.push(Task::Replace(Some(copy)));
                 Ok(())
             }
             Err(error) => Err(ReplaceError::Abandoned(error)),
@@ -219,32 +188,26 @@ impl Reclaim {
             Err(ReplaceError::Abandoned(error)) => {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    ?part,
-                    "cannot copy a database to a smaller file; new data will reuse its free space: {error}"
+                    "cannot copy the log database to a smaller file; new data will reuse its free space: {error}"
                 );
-                self.pending.push(Task::Shrink(part, None));
+                self.pending.push(Task::Shrink(None));
             }
         }
         Ok(())
     }
 }
 
-/// Starts or continues the copy of a database. Also returns whether it has caught up.
-fn continue_copy(
-    store: &Store,
-    part: Part,
-    trees: Arc<SledTrees>,
-    copy: Option<Replacement>,
-) -> Result<(Replacement, bool), StoreError> {
+/// Starts or continues the copy of the database. Also returns whether it has caught up.
+fn continue_copy(store: &Store, copy: Option<Replacement>) -> Result<(Replacement, bool), StoreError> {
     let copied_bytes = copy.as_ref().map_or(0, Replacement::copied_bytes);
-    let left_bytes = store.live_bytes(part).saturating_sub(copied_bytes);
+    let left_bytes = store.unflushed_bytes().saturating_sub(copied_bytes);
     if !store.has_space_to_copy(left_bytes / 100 * COPY_SIZE_PERCENT) {
         return Err(StoreError::Failed("the disk has no room for the copy".into()));
     }
-    if copied_bytes / COPY_WRITES_FACTOR > store.trees.bytes_on_disk(part) {
+    if copied_bytes / COPY_WRITES_FACTOR > store.trees.log_bytes() {
         return Err(StoreError::Failed("the data changes faster than it is copied".into()));
     }
-    let mut copy = copy.map_or_else(|| Replacement::begin(trees), Ok)?;
+    let mut copy = copy.map_or_else(|| Replacement::begin(store.trees.log.clone()), Ok)?;
     let has_caught_up = store.copy_some(&mut copy)?;
     Ok((copy, has_caught_up))
 }

@@ -4,16 +4,14 @@
 //! One rewrite runs at a time, in small steps, for about half of the thread's time. A failed one changes
 //! nothing, and does not stop the store.
 
-mod choice;
 mod migration;
-mod rewrite;
 
 use crate::store::Store;
+use crate::volumes::{VolumeWriter, space_for};
 use anser_machine::TableId;
 use anser_storage::store::StoreError;
-use choice::{Activity, choose};
-use migration::{Migration, space_for};
-use rewrite::{Rewrite, RewriteError, Span};
+use anser_storage::volume::{ChunkSpan, DiskActivity, Rewrite, RewriteError, choose_rewrite};
+use migration::Migration;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -39,7 +37,8 @@ const IDLE_LOGGED_BYTES_MAX: u64 = 256 << 10;
 /// The running rewrite, and what decides on the next one.
 #[derive(Debug)]
 pub(super) struct Rewrites {
-    running: Option<Rewrite>,
+    /// The rewrite and its output.
+    running: Option<(Rewrite, VolumeWriter)>,
     migration: Migration,
     /// The time of the next step or search.
     due: Instant,
@@ -100,23 +99,15 @@ impl Rewrites {
         }
     }
 
-    /// Starts the migration if it is due. No compaction may be running. Returns whether new tables have just
-    /// stopped going to the table database.
-    pub fn start_migration_if_due(&mut self, store: &Store) -> Result<bool, StoreError> {
-        let has_switched = self.migration.start_if_due(store)?;
-        if has_switched {
-            self.due = Instant::now();
-        }
-        Ok(has_switched)
-    }
-
     /// Starts the next rewrite if a search is due, and the compactions leave a place for it.
     pub fn start_if_due(&mut self, store: &Store, has_place: bool) {
         if self.is_running() || !self.pause_left().is_zero() {
             return;
         }
         self.has_missed_search = !has_place;
-        self.running = (has_place && store.trees.tables.uses_volumes()).then(|| self.search(store)).flatten();
+        if has_place {
+            self.running = self.search(store).map(|rewrite| (rewrite, store.volume_writer()));
+        }
         self.due = Instant::now() + if self.is_running() { Duration::ZERO } else { SEARCH_INTERVAL };
     }
 
@@ -126,39 +117,39 @@ impl Rewrites {
         }
         self.search_volumes(store).or_else(|| {
             let spans = self.migration.next_tables(store, &self.unreadable);
-            (!spans.is_empty()).then(|| Rewrite::new(store, spans, Vec::new()))
+            (!spans.is_empty()).then(|| Rewrite::of_tables(spans))
         })
     }
 
     fn search_volumes(&mut self, store: &Store) -> Option<Rewrite> {
-        let mut usage = store.trees.tables.volumes.usage();
+        let volumes = &store.trees.tables.volumes;
+        let mut usage = volumes.usage();
         if !self.unreadable.is_empty() {
-            let is_readable = |span: &Span| !self.unreadable.contains(&span.table);
-            usage.retain(|volume| live_spans(store, volume.id).iter().all(is_readable));
+            let is_readable = |span: &ChunkSpan| !self.unreadable.contains(&span.table);
+            usage.retain(|volume| volumes.index().live_spans(volume.id).iter().all(is_readable));
         }
-        let chosen = choose(&usage, self.activity(store), store.config.volume_bytes_max);
+        let chosen = choose_rewrite(&usage, self.activity(store), store.config.volume_bytes_max);
         if chosen.is_empty() {
             return None;
         }
-        let spans = chosen.iter().flat_map(|id| live_spans(store, *id)).collect();
-        let rewrite = Rewrite::new(store, spans, chosen);
+        let rewrite = Rewrite::of_volumes(&volumes.index(), chosen);
         has_space_for(store, &rewrite).then_some(rewrite)
     }
 
-    fn activity(&mut self, store: &Store) -> Activity {
+    fn activity(&mut self, store: &Store) -> DiskActivity {
         let logged_bytes = store.logged_bytes.load(Ordering::Relaxed);
         if logged_bytes - self.logged_bytes > IDLE_LOGGED_BYTES_MAX {
             self.logged_bytes = logged_bytes;
             self.written_at = Instant::now();
         }
         if self.low_space_at.is_some_and(|at| at.elapsed() < LOW_SPACE_DURATION) {
-            Activity::LowSpace
+            DiskActivity::LowSpace
         } else if self.compacted_at.is_some_and(|at| at.elapsed() < COMPACTION_PAUSE_MAX) {
-            Activity::Compacting
+            DiskActivity::Compacting
         } else if self.written_at.elapsed() < IDLE_DELAY {
-            Activity::Writing
+            DiskActivity::Writing
         } else {
-            Activity::Idle
+            DiskActivity::Idle
         }
     }
 
@@ -178,17 +169,20 @@ impl Rewrites {
 
     /// Runs one step. The last step commits the output, and only that can fail the store.
     fn step(&mut self, store: &Store) -> Result<(), StoreError> {
-        let Some(mut rewrite) = self.running.take() else { return Ok(()) };
+        let Some((mut rewrite, mut output)) = self.running.take() else { return Ok(()) };
         if !has_space_for(store, &rewrite) {
             self.abandon(RewriteError::Write(StoreError::Failed("the disk is nearly full".into())));
             return Ok(());
         }
         let began = Instant::now();
-        let finished = match rewrite.step(store) {
-            Ok(true) => rewrite.finish(),
+        // Tables are dropped only by this thread, between steps.
+        let is_live = |table: TableId| store.with_table(table, |_| ()).is_some();
+        let stepped = rewrite.step(&store.background().writing_to(&mut output), is_live);
+        let finished = match stepped {
+            Ok(true) => output.finish().map(|added| rewrite.finish(added)).map_err(RewriteError::Write),
             Ok(false) => {
                 self.due = Instant::now() + began.elapsed().min(PAUSE_MAX);
-                self.running = Some(rewrite);
+                self.running = Some((rewrite, output));
                 return Ok(());
             }
             Err(error) => Err(error),
@@ -229,13 +223,4 @@ impl Rewrites {
 /// Whether the rest of a rewrite leaves the space that a compaction must leave.
 fn has_space_for(store: &Store, rewrite: &Rewrite) -> bool {
     store.has_free(store.config.compaction_free_bytes_min.saturating_add(space_for(rewrite.bytes_left())))
-}
-
-/// The extents of a volume whose tables are live.
-fn live_spans(store: &Store, id: u64) -> Vec<Span> {
-    let volumes = &store.trees.tables.volumes;
-    let Some(map) = volumes.map(id) else { return Vec::new() };
-    let live = map.extents.iter().filter(|extent| volumes.has_table(extent.table()));
-    live.map(|extent| Span { table: extent.table(), first_chunk: extent.first, bytes: extent.bytes() })
-        .collect()
 }

@@ -43,7 +43,7 @@ impl ActiveScrub {
             reply(store, origin, false);
             return None;
         };
-        let volumes = store.trees.tables.volumes.scrubbed_with(table);
+        let volumes = store.trees.tables.volumes.index().scrubbed_with(table);
         Some(ActiveScrub { origin, table, volumes, next_row: 0, chunks, due: Instant::now() })
     }
 

@@ -11,6 +11,7 @@ use crate::jobs::{DroppedTrees, Origin, TableJob, shard_of};
 use crate::store::{Store, listed};
 use anser_machine::{Feedback, FrozenMemtable, Group, Lsn};
 use anser_storage::store::{StoreError, install, total_bytes};
+use anser_storage::volume::VolumeChange;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -92,7 +93,6 @@ impl BackgroundWork {
         if self.compactions.count() > 0 {
             self.rewrites.on_compacting();
         }
-        self.start_migration_if_due(store)?;
         self.rewrites.start_if_due(store, self.compactions.count() < store.compactions_max());
         let began = Instant::now();
         let mut is_busy = false;
@@ -111,26 +111,11 @@ impl BackgroundWork {
             }
             None => {}
         }
-        self.dispatch_compactions(store)?;
+        self.compactions.dispatch(store, store.compactions_max() - usize::from(self.rewrites.is_running()));
         if is_busy {
             self.idle_since = Some(Instant::now());
         }
         ActiveScrub::step_if_due(&mut self.scrub, store)
-    }
-
-    fn start_migration_if_due(&mut self, store: &Store) -> Result<(), StoreError> {
-        if self.compactions.running() == 0 && self.rewrites.start_migration_if_due(store)? {
-            self.reclaim.forget_tables();
-        }
-        Ok(())
-    }
-
-    /// The table database takes one compaction at a time, so that the migration can start between two.
-    fn dispatch_compactions(&mut self, store: &Store) -> Result<(), StoreError> {
-        self.start_migration_if_due(store)?;
-        let places = if store.trees.tables.uses_volumes() { store.compactions_max() } else { 1 };
-        self.compactions.dispatch(store, places - usize::from(self.rewrites.is_running()));
-        Ok(())
     }
 
     /// Time until the next step of the background work, or the next search for a rewrite.
@@ -180,7 +165,7 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
         TableJob::Recover { origin } => return recover(store, origin),
         TableJob::Wipe { origin, group } => wipe(store, origin, group, &background.compactions)?,
         TableJob::DropTrees { origin, trees } => drop_trees(store, origin, trees)?,
-        TableJob::DropReleased => store.drop_released_tables()?,
+        TableJob::DropReleased => store.drop_released_tables(),
         TableJob::FreeMemtables(memtables) => {
             memtables.into_iter().for_each(|frozen| background.flushed.hold(frozen));
             return Ok(());
@@ -213,10 +198,10 @@ fn flush(
     through: Lsn,
 ) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
-    let mut output = store.new_output();
-    let trees = store.background().writing_to(output.as_mut());
-    let written = install::write_frozen(&trees, &mut || store.next_table(), shard, frozen)?;
-    let volumes = store.seal(output)?;
+    let mut output = store.volume_writer();
+    let job = store.background().writing_to(&mut output);
+    let written = install::write_frozen(&job, &mut || store.next_table(), shard, frozen)?;
+    let volumes = VolumeChange { added: output.finish()?, replaced: Vec::new() };
     let (entries, tables) = listed(written);
     metrics::counter!("anser_flush_bytes_total").increment(total_bytes(&entries));
     store.commit_and_drop_segments(volumes, |manifest| manifest.install(shard, entries.clone(), through))?;
@@ -232,7 +217,7 @@ fn wipe(store: &Store, origin: Origin, group: Group, compactions: &Compactions) 
     compactions.cancel(shard, group);
     let mut wiped = Vec::new();
     store.change_manifest(|manifest| wiped = manifest.wipe(shard, group))?;
-    store.drop_tables(&wiped)?;
+    store.drop_tables(&wiped);
     store.port.feed(origin, vec![Feedback::Wiped { group }]);
     Ok(())
 }

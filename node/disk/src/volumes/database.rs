@@ -7,12 +7,12 @@
 //!
 //! Invariant: sled never opens a sealed volume, since opening writes to it.
 
-use super::map::Row;
 use crate::durable::sync_dir;
 use crate::sled_trees::database::io_threads;
 use crate::sled_trees::errors::{failed, guarded, read_error};
 use crate::sled_trees::garbage;
 use anser_storage::store::StoreError;
+use anser_storage::volume::Row;
 use memchr::memmem::Finder;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -88,11 +88,10 @@ impl VolumeDatabase {
     pub fn append(&mut self, content: &[u8]) -> Result<(), StoreError> {
         let db = self.db.as_ref().ok_or_else(|| failed("the volume is closed"))?;
         let number = u32::try_from(self.rows.len()).map_err(failed)?;
-        let bytes = u32::try_from(content.len()).map_err(failed)?;
         let value = [&self.prefix, number.to_le_bytes().as_slice(), content].concat();
         io_threads::resume();
         writing(&self.dir, || db.open_tree(tree_name(self.rows.len()))?.insert(KEY, value))?;
-        self.rows.push(Row { offset: 0, bytes, checksum: crc32c::crc32c(content) });
+        self.rows.push(Row::at(0, content));
         Ok(())
     }
 

@@ -1,10 +1,9 @@
 //! Tests of writing, sealing, reading and restoring volumes, without a store.
 
-use super::map::{Extent, ROW_BYTES, Row};
 use super::*;
 use anser_storage::conformance::shard::noise;
 use anser_storage::table::block::{self, BlockWriter};
-use proptest::prelude::*;
+use anser_storage::volume::ROW_BYTES;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -44,23 +43,22 @@ impl Sample {
         Sample::new(table, [4000, 300, 20_000].into_iter().cycle().take(rows * 31))
     }
 
-    fn packed(&self) -> impl Iterator<Item = (u32, Vec<u8>)> {
-        (0..).step_by(8).zip(self.chunks.chunks(8).map(|chunks| {
-            let mut packed = Vec::new();
-            chunks.iter().for_each(|chunk| put_chunk(&mut packed, chunk));
-            packed
-        }))
+    fn bundles(&self) -> impl Iterator<Item = (u32, Vec<Bytes>)> {
+        let bundles =
+            self.chunks.chunks(8).map(|chunks| Vec::from_iter(chunks.iter().cloned().map(Bytes::from)));
+        (0..).step_by(8).zip(bundles)
     }
 
     fn write_to(&self, writer: &mut VolumeWriter) {
-        self.packed().for_each(|(first, packed)| writer.put(self.table, first, &packed).unwrap());
+        self.bundles().for_each(|(first, bundle)| writer.append(self.table, first, &bundle).unwrap());
     }
 }
 
 impl Fixture {
     fn new() -> Fixture {
         let directory = tempfile::tempdir().unwrap();
-        let volumes = Volumes::new(directory.path().to_path_buf(), 2, Probes::default());
+        let volumes =
+            Volumes::new(directory.path().to_path_buf(), VolumeIndex::default(), 2, Probes::default());
         Fixture { directory, volumes }
     }
 
@@ -100,8 +98,8 @@ impl Fixture {
 
     fn assert_holds(&self, sample: &Sample) {
         assert_eq!(self.lost_blocks(sample), 0);
-        for (first, packed) in sample.packed() {
-            assert!(self.volumes.packed_chunks(sample.table, first).unwrap().unwrap() == packed);
+        for (first, bundle) in sample.bundles() {
+            assert!(self.volumes.chunks_from(sample.table, first).unwrap() == bundle);
         }
     }
 }
@@ -112,28 +110,6 @@ pub(crate) fn flip(path: &Path, offset: u64, bit: u8) {
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ 1 << bit], offset).unwrap();
-}
-
-/// Compares records with their lines in a file of golden bytes. `UPDATE=1` rewrites the file.
-pub(crate) fn assert_golden(path: &str, records: &[(&str, Vec<u8>)]) {
-    let line = |(name, record): &(&str, Vec<u8>)| {
-        format!("{name} {}\n", String::from_iter(record.iter().map(|byte| format!("{byte:02x}"))))
-    };
-    let text = String::from_iter(records.iter().map(line));
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &text).unwrap();
-    }
-    assert_eq!(fs::read_to_string(path).unwrap(), text);
-}
-
-/// The row map of a volume that holds a table of 300 bytes, and one of 7.
-pub(crate) fn small_map(id: u64, tables: [TableId; 2]) -> RowMap {
-    let mut extents = tables.map(|table| Extent::new(table, 0));
-    extents[0].lengths = vec![200, 100];
-    extents[1].lengths = vec![7];
-    let rows = [150, 600].map(|offset| Row { offset, bytes: 307, checksum: 0xc0ffee });
-    RowMap { id, file_bytes: 1000, rows: rows.into(), extents: extents.into() }.validated().unwrap()
 }
 
 #[test]
@@ -153,7 +129,7 @@ fn tables_span_volumes_of_bounded_size_and_are_read_back() {
     }
     let end = large.chunks.len() as u32;
     assert!(matches!(fixture.volumes.blocks(TABLE, end, 1, 1), Err(StoreError::Corrupt(_))));
-    assert_eq!(fixture.volumes.packed_chunks(TABLE, end.next_multiple_of(8)), Ok(None));
+    assert_eq!(fixture.volumes.chunks_from(TABLE, end.next_multiple_of(8)), Ok(Vec::new()));
 }
 
 #[test]
@@ -161,9 +137,9 @@ fn tables_that_are_written_alternately_are_read_back() {
     let fixture = Fixture::new();
     let samples = [1, 2].map(|table| Sample::of_rows(TableId(table), 2));
     let mut writer = fixture.volumes.writer(1 << 20);
-    for (one, other) in samples[0].packed().zip(samples[1].packed()) {
-        writer.put(samples[0].table, one.0, &one.1).unwrap();
-        writer.put(samples[1].table, other.0, &other.1).unwrap();
+    for (one, other) in samples[0].bundles().zip(samples[1].bundles()) {
+        writer.append(samples[0].table, one.0, &one.1).unwrap();
+        writer.append(samples[1].table, other.0, &other.1).unwrap();
     }
     fixture.commit(writer);
     samples.iter().for_each(|sample| fixture.assert_holds(sample));
@@ -219,7 +195,7 @@ fn volume_is_deleted_with_its_last_table() {
     assert_eq!(usage.dead_bytes, samples[0].chunks[0].len() as u64);
     assert_eq!(fixture.volumes.cached_block(TableId(1), 0, 1), None);
     fixture.assert_holds(&samples[1]);
-    assert_eq!(fixture.volumes.next_table_min(), 3);
+    assert_eq!(fixture.volumes.index().next_table_min(), 3);
     fixture.volumes.drop_tables(&[TableId(2)]);
     assert_eq!((fixture.on_disk(), fixture.volumes.usage()), (0, Vec::new()));
 }
@@ -295,40 +271,4 @@ fn sealed_volumes_keep_no_descriptor_beyond_the_cache() {
     let open_files = || crate::platform::open_files().into_iter().filter(is_own).count();
     // One of sled's threads may briefly outlive a database.
     crate::tests::wait_until("only the cached files are open", || open_files() == 2);
-}
-
-#[test]
-fn row_map_has_its_golden_bytes() {
-    let map = small_map(300, [TableId(1), TableId(2)]);
-    assert_golden("src/volumes/golden.txt", &[("row_map", map.encode())]);
-    assert_eq!(RowMap::decode(&map.encode()), Some(map));
-}
-
-#[test]
-fn row_map_that_does_not_cover_its_data_is_refused() {
-    let changes: [fn(&mut RowMap); 5] = [
-        |map| map.extents[0].lengths[0] += 1,
-        |map| map.extents[0].first = 1,
-        |map| map.extents.clear(),
-        |map| map.rows.truncate(1),
-        |map| map.file_bytes = 900,
-    ];
-    for change in changes {
-        let mut map = small_map(1, [TableId(1), TableId(2)]);
-        change(&mut map);
-        assert_eq!(RowMap::decode(&map.encode()), None);
-    }
-}
-
-proptest! {
-    #[test]
-    fn decoding_a_changed_row_map_does_not_panic(changes in prop::collection::vec(any::<(usize, u8)>(), 0..4)) {
-        let mut input = small_map(1, [TableId(1), TableId(2)]).encode();
-        input.truncate(input.len() - 4);
-        for (position, byte) in changes {
-            let position = position % input.len();
-            input[position] = byte;
-        }
-        crate::fuzzing::decode_row_map(&input);
-    }
 }

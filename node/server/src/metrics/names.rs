@@ -149,10 +149,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_disk_free_bytes", "Free bytes on the data directory's disk; 0 while it is not writable"),
     ("anser_disk_reserve_bytes", "Disk reserve in bytes; writes are refused when less is free"),
     ("anser_memory_target_bytes", "Configured memory target of the process, in bytes"),
-    (
-        "anser_disk_vacant_bytes",
-        "Reusable bytes within the table database of formats 6 to 10; 0 with volumes",
-    ),
+    ("anser_disk_vacant_bytes", "Always 0, since volumes have no reusable space"),
     ("anser_volumes", "Volumes, the sealed databases that hold the tables"),
     ("anser_volume_garbage_bytes", "Bytes of dropped tables in volumes that still hold other tables"),
     (

@@ -61,9 +61,9 @@ impl Cluster {
         node.held.clear();
         node.boot += 1;
         let unsynced = node.disk.unsynced();
-        let kept = node.disk.crash(stays);
         self.recorder.sometimes_if(Situation::CrashAtFlush, node.disk.is_flushing());
         self.recorder.sometimes_if(Situation::CrashAtCompaction, node.disk.is_compacting());
+        let kept = node.disk.crash(stays);
         node.hosts.clear();
         self.wan.drop_queues_of(n);
         let weakened = self.oracle.crash(n);

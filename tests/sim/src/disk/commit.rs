@@ -4,7 +4,8 @@ use super::{Disk, DiskTask, Origin, Outcome, cell_of, shard_of, tables::TableJob
 use anser_machine::{DiskRequest, Feedback, Lsn};
 use anser_proto::Version;
 use anser_storage::store::cell::StalePieces;
-use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore, log};
+use anser_storage::store::{Manifest, StoreError, TreeName, TreeStore, log};
+use anser_storage::volume::VolumeChange;
 use std::collections::BTreeMap;
 
 /// Maximum number of requests in a batch.
@@ -107,8 +108,8 @@ impl Disk {
     fn next_segment(&mut self, before: Option<log::SegmentWriter>) -> Result<u64, StoreError> {
         let segment = self.manifest.next_segment;
         log::begin(&self.trees, segment)?;
-        self.trees.sync_part(Part::Log)?;
-        self.change_manifest(|manifest| {
+        self.trees.sync()?;
+        self.change_manifest(VolumeChange::default(), |manifest| {
             manifest.next_segment = segment + 1;
             manifest.segments.push(segment);
         })?;
@@ -119,23 +120,32 @@ impl Disk {
         Ok(segment)
     }
 
-    pub(super) fn change_manifest(&mut self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
+    /// Durably changes the manifest, together with the volumes that it needs.
+    pub(super) fn change_manifest(
+        &mut self,
+        volumes: VolumeChange,
+        change: impl FnOnce(&mut Manifest),
+    ) -> Result<(), StoreError> {
         let mut changed = self.manifest.clone();
         change(&mut changed);
         changed.changes += 1;
-        let stale = Manifest::CELL.write(&self.trees, &changed.encode())?;
-        self.trees.sync_part(Part::Tables)?;
+        self.catalogues.commit(&changed, &volumes)?;
+        self.volumes.apply(volumes, |table| changed.lists(table));
         self.manifest = changed;
-        stale.sweep(&self.trees)
+        Ok(())
     }
 
     /// Changes the manifest, and drops the log segments that this makes obsolete.
-    pub(super) fn drop_obsolete(&mut self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
+    pub(super) fn drop_obsolete(
+        &mut self,
+        volumes: VolumeChange,
+        change: impl FnOnce(&mut Manifest),
+    ) -> Result<(), StoreError> {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
         let obsolete = self.segments.obsolete(&manifest);
         manifest.segments.retain(|segment| !obsolete.contains(segment));
-        self.change_manifest(|old| *old = Manifest { changes: old.changes, ..manifest })?;
+        self.change_manifest(volumes, |old| *old = Manifest { changes: old.changes, ..manifest })?;
         for segment in obsolete {
             self.trees.drop_tree(TreeName::Log(segment))?;
             self.segments.remove(segment);
@@ -146,7 +156,7 @@ impl Disk {
     /// Completes the current batch after its sync, and starts the next.
     pub(super) fn end_batch(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
-        self.trees.sync_part(Part::Log)?;
+        self.trees.sync()?;
         outcome.answers.extend(batch.answers);
         for (origin, version) in batch.version_raises {
             // The version is a separate small file, which keeps its old value if the disk is full.

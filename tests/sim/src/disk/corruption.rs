@@ -3,7 +3,7 @@
 
 use super::trees::SimTrees;
 use crate::rng::SimRng;
-use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
+use anser_storage::store::{StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
@@ -13,19 +13,15 @@ const ZEROES: u64 = 300_000;
 const ZEROES_MAX: usize = 64;
 
 impl SimTrees {
-    /// Corrupts a random value in a random kind of tree. Returns its location, or `None` if no such value
-    /// exists.
-    pub fn corrupt(&self, rng: &mut SimRng) -> Option<(TreeName, Vec<u8>)> {
+    /// Corrupts a random value in the selected trees. Returns its location, or `None` if they have no value.
+    pub fn corrupt(
+        &self,
+        rng: &mut SimRng,
+        is_selected: impl Fn(TreeName) -> bool,
+    ) -> Option<(TreeName, Vec<u8>)> {
         let mut content = self.content.borrow_mut();
-        let kind = rng.below(4);
-        let of_kind = |name: &TreeName| match name {
-            TreeName::Log(_) => kind == 0,
-            TreeName::Table(_) => kind == 1,
-            TreeName::Manifest => kind == 2,
-            TreeName::Slots => kind == 3,
-        };
         let mut values: Vec<(TreeName, Vec<u8>)> = Vec::new();
-        for (name, tree) in content.iter().filter(|(name, _)| of_kind(name)) {
+        for (name, tree) in content.iter().filter(|(name, _)| is_selected(**name)) {
             let _ = tree.walk(&mut |key, value| {
                 if !value.is_empty() {
                     values.push((*name, key.to_vec()));
@@ -52,25 +48,6 @@ impl SimTrees {
         tree.set(&key, Some(value.into()));
         self.originals.borrow_mut().entry((name, key.clone())).or_insert(written);
         Some((name, key))
-    }
-
-    /// Flips the bits of `mask` in one byte of a value. A second call restores them.
-    pub fn flip(&self, name: TreeName, key: &[u8], offset: usize, mask: u8) {
-        let mut content = self.content.borrow_mut();
-        let tree = content.get_mut(&name).expect("an existing tree");
-        let before = tree.get(key).expect("an existing value").clone();
-        let mut value = before.to_vec();
-        value[offset] ^= mask;
-        let mut originals = self.originals.borrow_mut();
-        if *originals.entry((name, key.to_vec())).or_insert(before) == value {
-            originals.remove(&(name, key.to_vec()));
-        }
-        tree.set(key, Some(value.into()));
-    }
-
-    /// Whether a tree has a corrupt value.
-    pub fn is_corrupt(&self, name: TreeName) -> bool {
-        self.originals.borrow().keys().any(|(tree, _)| *tree == name)
     }
 
     /// A view of the trees without their corruption.
@@ -121,8 +98,8 @@ impl TreeStore for AsWritten<'_> {
         self.0.drop_tree(tree)
     }
 
-    fn sync_part(&self, part: Part) -> Result<(), StoreError> {
-        self.0.sync_part(part)
+    fn sync(&self) -> Result<(), StoreError> {
+        self.0.sync()
     }
 }
 
@@ -139,14 +116,14 @@ mod tests {
         let trees = SimTrees::default();
         trees.put(LOG, &KEY, &[0; 9]).unwrap();
         assert!(trees.as_written().is_none());
-        while trees.corrupt(&mut rng).is_none() {}
+        trees.corrupt(&mut rng, |_| true).unwrap();
         assert_ne!(trees.get(LOG, &KEY).unwrap().unwrap(), [0; 9][..]);
         assert_eq!(trees.as_written().unwrap().get(LOG, &KEY).unwrap().unwrap(), [0; 9][..]);
         trees.put(LOG, &KEY, b"1").unwrap();
         assert!(trees.as_written().is_none());
         // A crash discards unsynced values, corrupt or not.
-        while trees.corrupt(&mut rng).is_none() {}
-        trees.crash(|_, _| 0);
+        trees.corrupt(&mut rng, |_| true).unwrap();
+        trees.crash(0);
         assert!(trees.as_written().is_none());
     }
 }

@@ -1,14 +1,15 @@
-//! Bit rot in SSTables and value tables, and the keys that it has really damaged.
+//! Bit rot beyond parity in SSTables and value tables, and the keys that it has really damaged.
 //!
-//! The extent of the damage follows from the stored bytes alone, so it does not depend on what the node has
+//! The extent of the damage follows from the flipped bits alone, so it does not depend on what the node has
 //! found or reported.
 
 use super::Disk;
+use super::volume_faults::DoubleFlip;
+use super::volumes::WrittenChunks;
 use crate::rng::SimRng;
 use anser_machine::{DamagedTable, Group, TableId};
 use anser_model::{KeyspaceId, PartitionId};
-use anser_storage::store::row::{self, ROW_CHUNKS, RowReader};
-use anser_storage::store::{TableEntry, TreeName, TreeStore, recovery};
+use anser_storage::store::{TableEntry, recovery};
 use anser_storage::table::{Head, Table, block, chunk};
 use anser_storage::{group_of, partitions_of};
 use bytes::Bytes;
@@ -77,12 +78,11 @@ pub(crate) enum RotSite {
     Index,
 }
 
-/// A flipped bit.
+/// A flipped bit that parity cannot restore.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rot {
     pub block: Block,
-    offset: usize,
-    bit: u8,
+    flip: DoubleFlip,
 }
 
 /// The result of looking a key up in the SSTables.
@@ -102,21 +102,20 @@ fn value_block(head: &Head) -> Block {
     Block { table: head.location().table, number: head.location().block }
 }
 
-fn open_table(trees: &impl TreeStore, entry: &TableEntry) -> Table {
+fn open_table(written: &WrittenChunks, entry: &TableEntry) -> Table {
     let id = TableId(entry.id);
-    let mut rows = RowReader::of(id);
-    let get = |number| Ok::<_, chunk::BadChunk>(rows.chunk(trees, number).expect("a simulated read"));
+    let get = |number: u32| Ok::<_, chunk::BadChunk>(written.of(id).get(number as usize).cloned());
     let (meta, _) = chunk::join(id, entry.meta_at, get).expect("a listed SSTable has metadata");
     Table::open(id, meta).expect("valid metadata")
 }
 
-fn read(trees: &impl TreeStore, at: Block) -> Bytes {
-    recovery::read_block(trees, at.table, at.number).expect("a block as it was written")
+fn read(written: &WrittenChunks, at: Block) -> Bytes {
+    recovery::read_block(written, at.table, at.number).expect("a block as it was written")
 }
 
 /// The keys and heads of an SSTable.
-fn heads(trees: &impl TreeStore, table: &Table) -> Vec<(Bytes, Head)> {
-    let blocks = table.blocks().map(|number| read(trees, Block { table: table.id(), number }));
+fn heads(written: &WrittenChunks, table: &Table) -> Vec<(Bytes, Head)> {
+    let blocks = table.blocks().map(|number| read(written, Block { table: table.id(), number }));
     let entries = blocks.flat_map(|content| block::entries(&content).expect("a valid block"));
     entries.filter_map(|(key, entry)| Some((key, Head::decode(&entry)?))).collect()
 }
@@ -125,58 +124,42 @@ impl Disk {
     /// Flips a random bit at a site, if the disk has one.
     pub(crate) fn rot(&mut self, site: RotSite, rng: &mut SimRng) -> Option<Rot> {
         let entry = self.manifest.tables.get(rng.index(self.manifest.tables.len().max(1)))?;
-        let written = self.trees.originals();
-        let table = open_table(&written, entry);
+        let written = &self.volumes.written;
+        let table = open_table(written, entry);
         let blocks: Vec<Block> = match site {
             RotSite::Block => table.blocks().map(|number| Block { table: table.id(), number }).collect(),
-            RotSite::Value => heads(&written, &table).iter().map(|(_, head)| value_block(head)).collect(),
+            RotSite::Value => heads(written, &table).iter().map(|(_, head)| value_block(head)).collect(),
             RotSite::Index => vec![index_block(entry)],
         };
         let block = *blocks.get(rng.index(blocks.len().max(1)))?;
-        let row = written.get(TreeName::Table(block.table), &row_key(block)).ok()??;
-        // The length of the chunk may be hit too, which spoils the rest of the row.
-        let mut bounds = row::begins(&row).chain([row.len()]).skip((block.number % ROW_CHUNKS) as usize);
-        let from = bounds.next()?;
-        let to = bounds.next()?;
-        let rot = Rot { block, offset: from + rng.index(to - from), bit: 1 << rng.below(8) };
-        let was_rotten = self.is_rotten(block);
-        self.flip(rot);
-        // The same bit has flipped before, and a fault never repairs a block.
-        if was_rotten && !self.is_rotten(block) {
-            self.flip(rot);
-            return None;
-        }
+        let flip = self.volumes.destroy((block.table, block.number), rng)?;
         self.was_corrupted = true;
-        Some(rot)
+        Some(Rot { block, flip })
     }
 
     /// A random block of an SSTable, with the shard and the group that own it.
     pub(crate) fn random_block(&self, rng: &mut SimRng) -> Option<(u32, Group, Block)> {
         let entry = self.manifest.tables.get(rng.index(self.manifest.tables.len().max(1)))?;
-        let table = open_table(&self.trees.originals(), entry);
+        let table = open_table(&self.volumes.written, entry);
         let number = table.block_at(rng.index(table.block_count()))?;
         Some((entry.shard, entry.group, Block { table: table.id(), number }))
     }
 
     /// Flips a bit. A second call restores it.
-    pub(crate) fn flip(&self, rot: Rot) {
-        self.trees.flip(TreeName::Table(rot.block.table), &row_key(rot.block), rot.offset, rot.bit);
+    pub(crate) fn flip(&mut self, rot: Rot) {
+        self.volumes.toggle(rot.flip);
     }
 
-    /// Whether a block differs from what was written.
+    /// Whether a chunk of a block is beyond parity.
     pub(crate) fn is_rotten(&self, at: Block) -> bool {
-        if !self.trees.is_corrupt(TreeName::Table(at.table)) {
-            return false;
-        }
-        let mut rows = RowReader::of(at.table);
-        let get =
-            |number| Ok::<_, chunk::BadChunk>(rows.chunk(&self.trees, number).expect("a simulated read"));
-        chunk::join(at.table, at.number, get).is_err()
+        let Some(first) = self.volumes.written.of(at.table).get(at.number as usize) else { return false };
+        let last = at.number + chunk::following_in_block(first);
+        (at.number..=last).any(|number| self.volumes.lost.contains(&(at.table, number)))
     }
 
     /// Whether the manifest lists a table.
     pub(crate) fn lists(&self, table: TableId) -> bool {
-        self.manifest.lists(TreeName::Table(table))
+        self.manifest.lists(table)
     }
 
     /// The bad blocks that a shard reports, in the SSTables that are still listed.
@@ -192,7 +175,7 @@ impl Disk {
 
     /// The damage in the listed tables.
     pub(crate) fn damage(&self) -> Vec<Damage> {
-        let is_corrupt = |table: TableId| self.trees.is_corrupt(TreeName::Table(table));
+        let is_corrupt = |table: TableId| self.volumes.is_corrupt(table);
         let is_affected = |entry: &&TableEntry| {
             is_corrupt(TableId(entry.id)) || entry.value_tables.iter().any(|(table, _)| is_corrupt(*table))
         };
@@ -212,8 +195,8 @@ impl Disk {
             let spans = partitions_of(entry.group).map(|partition| span_of(&partition.0.to_be_bytes()));
             return spans.map(|span| in_span(index_block(entry), span)).collect();
         }
-        let written = self.trees.originals();
-        let table = open_table(&written, entry);
+        let written = &self.volumes.written;
+        let table = open_table(written, entry);
         let mut damage = Vec::new();
         for (position, number) in table.blocks().enumerate() {
             let block = Block { table: table.id(), number };
@@ -223,7 +206,7 @@ impl Disk {
                 damage.push(in_span(block, position_of(from)..=position_of(to)));
             }
         }
-        for (key, head) in heads(&written, &table) {
+        for (key, head) in heads(written, &table) {
             if is_bad(value_block(&head)) {
                 let is_obsolete = self.find(shard, &key, &|at| at == value_block(&head)) != Found::Spoiled;
                 damage.push(Damage { shard, block: value_block(&head), span: span_of(&key), is_obsolete });
@@ -255,8 +238,8 @@ impl Disk {
         if is_bad(index_block(entry)) {
             return Found::Spoiled;
         }
-        let written = self.trees.originals();
-        let table = open_table(&written, entry);
+        let written = &self.volumes.written;
+        let table = open_table(written, entry);
         let Some(number) = table.block_of(key).filter(|_| table.may_contain(key)) else {
             return Found::Nothing;
         };
@@ -266,7 +249,7 @@ impl Disk {
             if is_bad(at) {
                 return Found::Spoiled;
             }
-            let Some(stored) = block::search(&read(&written, at), key).expect("a valid block") else { break };
+            let Some(stored) = block::search(&read(written, at), key).expect("a valid block") else { break };
             match Head::decode(&stored) {
                 Some(head) => at = value_block(&head),
                 None => return Found::State(stored),
@@ -274,9 +257,4 @@ impl Disk {
         }
         Found::Nothing
     }
-}
-
-/// The key of the row that holds a block's first chunk.
-fn row_key(at: Block) -> [u8; 4] {
-    (at.number - at.number % ROW_CHUNKS).to_be_bytes()
 }

@@ -1,8 +1,9 @@
-//! SSTable jobs of the simulated disk: flush, compaction, scrub and shard recovery.
+//! SSTable jobs of the simulated disk: flush, compaction, rewrite, scrub and shard recovery.
 //!
-//! A flush writes, syncs and lists its SSTables in separate steps, so that a crash can occur between any two.
+//! A flush writes, seals and lists its SSTables in separate steps, so that a crash can occur between any two.
 //! Compaction advances in small steps while no other job is queued.
 
+use super::volumes::VolumeOutput;
 use super::{Disk, DiskTask, FIRST_SHARD, Origin, Outcome, shard_of};
 use anser_machine::{
     CompactionInputs, DiskRequest, Feedback, FrozenMemtable, Group, LogRecord, Lsn, StoredTable, TableId,
@@ -12,8 +13,9 @@ use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::recovery::ShardTables;
 use anser_storage::store::scrub::TableScrub;
 use anser_storage::store::{
-    CompactionError, Manifest, Part, StoreError, TableEntry, TreeName, TreeStore, install, recovery,
+    ChunkSource, CompactionError, Manifest, StoreError, TableEntry, TreeStore, install, recovery,
 };
+use anser_storage::volume::{Rewrite, VolumeChange};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,11 +39,13 @@ pub(super) enum TableJob {
 #[derive(Debug)]
 pub(super) enum TableStep {
     /// The flushed SSTables are written, and are being synced.
-    Written { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
+    Written { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)>, output: Box<VolumeOutput> },
     /// They are synced, and are being listed in the manifest.
-    Synced { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
+    Synced { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)>, volumes: VolumeChange },
     /// One step of a compaction.
     ActiveCompaction,
+    /// These volumes are being rewritten.
+    Rewriting(Vec<u64>),
     /// A table is being verified.
     Scrubbing { origin: Origin, table: TableId },
     /// A partition group's SSTables are being dropped.
@@ -58,8 +62,16 @@ pub(super) struct ActiveCompaction {
     origin: Origin,
     shard: u32,
     merge: Compaction,
+    output: VolumeOutput,
     /// Whether all output is written, so that only the sync remains.
     written: bool,
+}
+
+impl ActiveCompaction {
+    /// Discards the output.
+    fn abort(self, outcome: &mut Outcome) {
+        outcome.answers.push((self.origin, Feedback::Compacted { shard: self.shard, bytes: None }));
+    }
 }
 
 /// Splits new SSTables into their manifest entries and the descriptions that their shard receives.
@@ -81,18 +93,64 @@ impl Disk {
         self.at_tables = Some(match self.table_jobs.pop_front() {
             Some(TableJob::Flush { origin, frozen, through }) => {
                 let mut next_id = || allocate_id(&mut self.next_table);
-                let tables = install::write_frozen(&self.trees, &mut next_id, shard_of(origin.0), &frozen)?;
-                TableStep::Written { origin, through, tables }
+                let mut output = self.volumes.new_output();
+                let job = self.volumes.writing_to(&mut output);
+                let tables = install::write_frozen(&job, &mut next_id, shard_of(origin.0), &frozen)?;
+                TableStep::Written { origin, through, tables, output: Box::new(output) }
             }
             Some(TableJob::Recover { origin }) => TableStep::Reading { origin },
             Some(TableJob::Scrub { origin, table }) => TableStep::Scrubbing { origin, table },
             Some(TableJob::Wipe { origin, group }) => TableStep::Wiping { origin, group },
             Some(TableJob::DropTrees { origin, request }) => TableStep::Dropping { origin, request },
-            None if self.compaction.is_some() => TableStep::ActiveCompaction,
-            None => return Ok(()),
+            None => match self.background_step() {
+                Some(step) => step,
+                None => return Ok(()),
+            },
         });
         outcome.tasks.push((self.sync_us(), DiskTask::Tables));
         Ok(())
+    }
+
+    /// The next step of a rewrite or of the compaction.
+    fn background_step(&self) -> Option<TableStep> {
+        let due = self.volumes.due_for_rewrite();
+        if !due.is_empty() && self.has_space() {
+            return Some(TableStep::Rewriting(due));
+        }
+        self.compaction.is_some().then_some(TableStep::ActiveCompaction)
+    }
+
+    /// Whether the current step ends with the commit of new volumes.
+    pub(super) fn is_about_to_commit(&self) -> bool {
+        let is_last_step = match &self.at_tables {
+            Some(TableStep::Synced { .. } | TableStep::Rewriting(_)) => true,
+            Some(TableStep::ActiveCompaction) => {
+                self.compaction.as_ref().is_some_and(|active| active.written)
+            }
+            _ => false,
+        };
+        is_last_step && self.takes_writes() && self.has_space()
+    }
+
+    /// Makes the volumes of a flush or compaction durable.
+    fn seal(&mut self, output: VolumeOutput) -> Result<VolumeChange, StoreError> {
+        if !self.has_space() {
+            return Err(StoreError::Failed("no space left".to_owned()));
+        }
+        Ok(VolumeChange { added: self.volumes.seal(output)?, replaced: Vec::new() })
+    }
+
+    /// Replaces volumes with copies of their live chunks. A full disk only postpones that.
+    fn rewrite(&mut self, replaced: Vec<u64>) -> Result<(), StoreError> {
+        if !self.has_space() {
+            return Ok(());
+        }
+        let mut rewrite = Rewrite::of_volumes(&self.volumes.index, replaced);
+        let mut output = self.volumes.new_output();
+        let job = self.volumes.writing_to(&mut output);
+        while !rewrite.step(&job, |_| true).expect("even a corrupt chunk can be copied") {}
+        let added = self.volumes.seal(output)?;
+        self.change_manifest(rewrite.finish(added), |_| ())
     }
 
     /// Starts a compaction, if none is running and its inputs still exist.
@@ -104,10 +162,11 @@ impl Disk {
         plain: &UncompressedKeyspaces,
         outcome: &mut Outcome,
     ) -> Result<(), StoreError> {
-        let started = Compaction::begin(&self.trees, &self.manifest, shard, inputs, plain);
+        let started = Compaction::begin(&self.volumes, &self.manifest, shard, inputs, plain);
         match started {
             Ok(Some(merge)) if self.compaction.is_none() => {
-                self.compaction = Some(ActiveCompaction { origin, shard, merge, written: false });
+                let output = self.volumes.new_output();
+                self.compaction = Some(ActiveCompaction { origin, shard, merge, output, written: false });
             }
             Err(failure) => {
                 self.report_corrupt(shard, failure, outcome)?;
@@ -121,20 +180,21 @@ impl Disk {
     /// Completes the current step, and starts the next.
     pub(super) fn next_step(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         match self.at_tables.take() {
-            Some(TableStep::Written { origin, through, tables }) => {
-                self.trees.sync_part(Part::Tables)?;
-                self.at_tables = Some(TableStep::Synced { origin, through, tables });
+            Some(TableStep::Written { origin, through, tables, output }) => {
+                let volumes = self.seal(*output)?;
+                self.at_tables = Some(TableStep::Synced { origin, through, tables, volumes });
                 outcome.tasks.push((self.sync_us(), DiskTask::Tables));
                 return Ok(());
             }
-            Some(TableStep::Synced { origin, through, tables }) => {
+            Some(TableStep::Synced { origin, through, tables, volumes }) => {
                 let (entries, tables) = listed(tables);
                 let shard = shard_of(origin.0);
                 self.pins.on_listed(entries.iter().flat_map(TableEntry::ids));
-                self.drop_obsolete(|manifest| manifest.install(shard, entries, through))?;
+                self.drop_obsolete(volumes, |manifest| manifest.install(shard, entries, through))?;
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
             Some(TableStep::ActiveCompaction) => self.step_compaction(outcome)?,
+            Some(TableStep::Rewriting(replaced)) => self.rewrite(replaced)?,
             Some(TableStep::Scrubbing { origin, table }) => self.scrub(origin, table, outcome)?,
             Some(TableStep::Wiping { origin, group }) => self.wipe(origin, group, outcome)?,
             Some(TableStep::Dropping { origin, request }) => self.drop_trees(origin, request, outcome)?,
@@ -148,25 +208,28 @@ impl Disk {
         let Some(mut compaction) = self.compaction.take() else { return Ok(()) };
         if !compaction.written {
             let mut next_id = || allocate_id(&mut self.next_table);
-            match compaction.merge.step(&self.trees, COMPACTION_STEP_BYTES, &mut next_id) {
+            let job = self.volumes.writing_to(&mut compaction.output);
+            match compaction.merge.step(&job, COMPACTION_STEP_BYTES, &mut next_id) {
                 Err(failure) => {
                     self.report_corrupt(compaction.shard, failure, outcome)?;
-                    return self.abort_compaction(compaction, outcome);
+                    compaction.abort(outcome);
+                    return Ok(());
                 }
                 Ok(written) => compaction.written = written,
             }
             self.compaction = Some(compaction);
             return Ok(());
         }
-        let remaining = match compaction.merge.remaining_tables(&self.trees, &self.manifest) {
+        let remaining = match compaction.merge.remaining_tables(&self.volumes, &self.manifest) {
             Ok(remaining) => remaining,
             Err(failure) => {
                 self.report_corrupt(compaction.shard, failure, outcome)?;
-                return self.abort_compaction(compaction, outcome);
+                compaction.abort(outcome);
+                return Ok(());
             }
         };
-        self.trees.sync_part(Part::Tables)?;
-        let ActiveCompaction { origin, shard, merge, .. } = compaction;
+        let ActiveCompaction { origin, shard, merge, output, .. } = compaction;
+        let volumes = self.seal(output)?;
         let merged = merge.finish();
         let bytes = merged.bytes();
         let clear_through = merged.clear_through;
@@ -174,16 +237,16 @@ impl Disk {
         let (entries, mut added) = listed(merged.added);
         self.pins.on_listed(entries.iter().flat_map(TableEntry::ids));
         let mut unlisted = Vec::new();
-        self.change_manifest(|manifest| unlisted = manifest.replace(&removed, entries, clear_through))?;
+        self.change_manifest(volumes, |manifest| {
+            unlisted = manifest.replace(&removed, entries, clear_through)
+        })?;
         self.manifest.fill_dropped(&mut added);
         let index = FIRST_SHARD + shard as usize;
         if let Some(generation) = self.requesters.get(&index) {
             let feedback = replacement(removed, added, remaining);
             outcome.answers.push(((index, *generation), feedback));
         }
-        for table in self.pins.on_unlisted(&unlisted) {
-            self.trees.drop_tree(TreeName::Table(table))?;
-        }
+        self.volumes.drop_tables(&self.pins.on_unlisted(&unlisted));
         outcome.answers.push((origin, Feedback::Compacted { shard, bytes: Some(bytes) }));
         Ok(())
     }
@@ -195,7 +258,7 @@ impl Disk {
         failure: CompactionError,
         outcome: &mut Outcome,
     ) -> Result<(), StoreError> {
-        if !self.was_corrupted || !matches!(failure.error, StoreError::Corrupt(_)) {
+        if !self.was_corrupted() || !matches!(failure.error, StoreError::Corrupt(_)) {
             return Err(failure.error);
         }
         let group = failure.damage.first().and_then(|damage| self.manifest.group_of(damage.sstable));
@@ -208,26 +271,12 @@ impl Disk {
         Ok(())
     }
 
-    /// Aborts a compaction, and deletes its output.
-    fn abort_compaction(
-        &mut self,
-        compaction: ActiveCompaction,
-        outcome: &mut Outcome,
-    ) -> Result<(), StoreError> {
-        for table in compaction.merge.written() {
-            self.trees.drop_tree(TreeName::Table(table))?;
-        }
-        outcome
-            .answers
-            .push((compaction.origin, Feedback::Compacted { shard: compaction.shard, bytes: None }));
-        Ok(())
-    }
-
     fn scrub(&self, origin: Origin, table: TableId, outcome: &mut Outcome) -> Result<(), StoreError> {
+        self.volumes.scrub_rows(table)?;
         let scrub = TableScrub::begin(&self.manifest, table);
-        let is_damaged = match scrub.map_or(Ok(()), |mut scrub| scrub.step(&self.trees, u64::MAX)) {
+        let is_damaged = match scrub.map_or(Ok(()), |mut scrub| scrub.step(&self.volumes, u64::MAX)) {
             Ok(()) => false,
-            Err(StoreError::Corrupt(_)) if self.was_corrupted => true,
+            Err(StoreError::Corrupt(_)) if self.was_corrupted() => true,
             Err(error) => return Err(error),
         };
         outcome.answers.push((origin, Feedback::Scrubbed { is_damaged }));
@@ -237,23 +286,21 @@ impl Disk {
     fn wipe(&mut self, origin: Origin, group: Group, outcome: &mut Outcome) -> Result<(), StoreError> {
         let shard = shard_of(origin.0);
         if let Some(compaction) = self.compaction.take_if(|compaction| compaction.merge.is_of(shard, group)) {
-            self.abort_compaction(compaction, outcome)?;
+            compaction.abort(outcome);
         }
         let mut wiped = Vec::new();
-        self.change_manifest(|manifest| wiped = manifest.wipe(shard, group))?;
-        for table in self.pins.on_unlisted(&wiped) {
-            self.trees.drop_tree(TreeName::Table(table))?;
-        }
+        self.change_manifest(VolumeChange::default(), |manifest| wiped = manifest.wipe(shard, group))?;
+        self.volumes.drop_tables(&self.pins.on_unlisted(&wiped));
         outcome.answers.push((origin, Feedback::Wiped { group }));
         Ok(())
     }
 
     /// Drops the unlisted tables whose pins have ended. A read-only disk leaves them to the next start.
-    pub(super) fn drop_released(&mut self) -> Result<(), StoreError> {
-        for table in self.pins.take_released().into_iter().filter(|_| !self.read_only) {
-            self.trees.drop_tree(TreeName::Table(table))?;
+    pub(super) fn drop_released(&mut self) {
+        let released = self.pins.take_released();
+        if !self.read_only {
+            self.volumes.drop_tables(&released);
         }
-        Ok(())
     }
 
     /// The number of pins, and of the unlisted tables that they keep.
@@ -270,7 +317,9 @@ impl Disk {
         let DiskRequest::DropTrees { trees, through, is_log_done } = request else { return Ok(()) };
         let number = allocate_id(&mut self.next_table);
         let shard = shard_of(origin.0);
-        self.drop_obsolete(|manifest| manifest.drop_trees(shard, number, &trees, through, is_log_done))?;
+        self.drop_obsolete(VolumeChange::default(), |manifest| {
+            manifest.drop_trees(shard, number, &trees, through, is_log_done)
+        })?;
         outcome.answers.push((origin, Feedback::TreesDropped { trees }));
         Ok(())
     }
@@ -278,25 +327,24 @@ impl Disk {
     fn recover(&mut self, origin: Origin, outcome: &mut Outcome) -> Result<(), StoreError> {
         let shard = shard_of(origin.0);
         let read = match self.unflushed.take_once(&self.manifest, shard) {
-            Some((records, next)) => {
-                recovery::tables_of(&self.trees, &self.manifest, shard).map(|tables| (tables, records, next))
-            }
-            None => read_shard(&self.trees, &self.manifest, shard),
+            Some((records, next)) => recovery::tables_of(&self.volumes, &self.manifest, shard)
+                .map(|tables| (tables, records, next)),
+            None => read_shard(&self.trees, &self.volumes, &self.manifest, shard),
         };
-        if let Some(written) = self.trees.as_written()
+        if self.has_corruption()
             && let Ok(content) = &read
         {
-            let fine = read_shard(&written, &self.manifest, shard)
+            let fine = read_shard(&self.trees.originals(), &self.volumes.written, &self.manifest, shard)
                 .is_ok_and(|original| matches_written(content, &original));
             self.note_corrupt_read(fine, || format!("shard {shard}"));
         }
         let (tables, records, next) = match read {
             Ok(read) => read,
-            Err(error) if self.was_corrupted => return Err(error),
+            Err(error) if self.was_corrupted() => return Err(error),
             Err(error) => panic!("synced data is unreadable: {error}"),
         };
         let ShardTables { tables, corrupt } = tables;
-        assert!(corrupt.is_empty() || self.was_corrupted, "synced data is corrupt");
+        assert!(corrupt.is_empty() || self.was_corrupted(), "synced data is corrupt");
         let groups = tables.iter().map(|table| table.group).chain(corrupt.iter().map(|table| table.group));
         for group in BTreeSet::from_iter(groups) {
             let tables = tables.iter().filter(|table| table.group == group).cloned().collect();
@@ -327,8 +375,13 @@ fn matches_written(read: &Shard, original: &Shard) -> bool {
     as_written && original.0.tables.iter().all(known) && (&read.1, read.2) == (&original.1, original.2)
 }
 
-fn read_shard(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Result<Shard, StoreError> {
-    let tables = recovery::tables_of(trees, manifest, shard)?;
+fn read_shard(
+    trees: &impl TreeStore,
+    chunks: &impl ChunkSource,
+    manifest: &Manifest,
+    shard: u32,
+) -> Result<Shard, StoreError> {
+    let tables = recovery::tables_of(chunks, manifest, shard)?;
     let (records, next) = recovery::log_of(trees, manifest, shard)?;
     Ok((tables, records, next))
 }

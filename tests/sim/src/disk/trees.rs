@@ -1,7 +1,7 @@
 //! An in-memory [`TreeStore`] with the crash semantics of a disk: synced changes survive, as does a prefix of
 //! the unsynced ones. Also simulates corruption, snapshots and a full disk.
 
-use anser_storage::store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
+use anser_storage::store::{StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -85,13 +85,6 @@ enum Undo {
 }
 
 impl Undo {
-    fn part(&self) -> Part {
-        match self {
-            Undo::Key(name, ..) | Undo::Tree(name, _) => name.part(),
-            Undo::Sequence(..) | Undo::LaidOut(..) => Part::Log,
-        }
-    }
-
     /// The changed key, if the change affected exactly one.
     fn key(&self) -> Option<(TreeName, Vec<u8>)> {
         match self {
@@ -152,7 +145,7 @@ fn restore(content: &mut Content, name: TreeName, key: &[u8], before: Option<Byt
     }
 }
 
-/// The trees of one disk.
+/// The trees of one database.
 #[derive(Debug, Default)]
 pub(crate) struct SimTrees {
     pub(super) content: RefCell<Content>,
@@ -171,20 +164,14 @@ impl SimTrees {
         self.unsynced.borrow().len()
     }
 
-    /// Simulates a crash. Given a part's number of unsynced changes, `kept` returns how many of the oldest
-    /// survive.
-    pub fn crash(&self, mut kept: impl FnMut(Part, usize) -> usize) {
-        let mut content = self.content.borrow_mut();
-        for part in Part::ALL {
-            let mut unsynced = self.unsynced.borrow_mut();
-            let of_part: Vec<Undo> = unsynced.extract_if(.., |undo| undo.part() == part).collect();
-            let kept = kept(part, of_part.len());
-            let mut originals = self.originals.borrow_mut();
-            for undo in of_part.iter().skip(kept) {
-                undo.key().and_then(|key| originals.remove(&key));
-            }
-            revert(&mut content, of_part.into_iter().skip(kept));
+    /// Simulates a crash, which the oldest `kept` unsynced changes survive.
+    pub fn crash(&self, kept: usize) {
+        let lost = self.unsynced.take().split_off(kept);
+        let mut originals = self.originals.borrow_mut();
+        for key in lost.iter().filter_map(Undo::key) {
+            originals.remove(&key);
         }
+        revert(&mut self.content.borrow_mut(), lost.into_iter());
     }
 
     /// Makes all later syncs report success without doing anything.
@@ -296,12 +283,12 @@ impl TreeStore for SimTrees {
         Ok(())
     }
 
-    fn sync_part(&self, part: Part) -> Result<(), StoreError> {
+    fn sync(&self) -> Result<(), StoreError> {
         if self.space.get() == FreeSpace::NoSync {
             return Err(StoreError::Failed("no space left".to_owned()));
         }
         if !self.lies.get() {
-            self.unsynced.borrow_mut().retain(|undo| undo.part() != part);
+            self.unsynced.borrow_mut().clear();
         }
         Ok(())
     }
@@ -330,7 +317,7 @@ mod tests {
 
         fn killed(&mut self, trees: SimTrees) -> SimTrees {
             self.0 += 1;
-            trees.crash(|_, unsynced| self.0 % (unsynced + 1));
+            trees.crash(self.0 % (trees.unsynced() + 1));
             trees
         }
     }
@@ -351,14 +338,10 @@ mod tests {
         trees.put(LOG, &KEYS[0], b"2").unwrap();
         trees.put(LOG, &KEYS[1], b"1").unwrap();
         trees.put(TreeName::Slots, b"c", b"1").unwrap();
-        trees.put(TreeName::Manifest, b"m", b"1").unwrap();
         trees.drop_tree(LOG).unwrap();
-        trees.crash(|part, unsynced| if part == Part::Log { 1 } else { unsynced });
+        trees.crash(1);
         assert_eq!(trees.get(LOG, &KEYS[0]).unwrap().unwrap(), "2");
-        assert_eq!(
-            (trees.get(LOG, &KEYS[1]).unwrap(), trees.names().unwrap()),
-            (None, vec![TreeName::Manifest, LOG])
-        );
+        assert_eq!((trees.get(LOG, &KEYS[1]).unwrap(), trees.names().unwrap()), (None, vec![LOG]));
         assert_eq!(trees.unsynced(), 0);
     }
 
@@ -371,7 +354,7 @@ mod tests {
         trees.put(LOG, &KEYS[1], b"1").unwrap();
         assert_eq!(trees.unsynced(), 2);
         let image = trees.image();
-        trees.crash(|_, _| 1);
+        trees.crash(1);
         assert_eq!(trees.get(LOG, &KEYS[1]).unwrap().unwrap(), "");
         trees.restore(image);
         assert_eq!(trees.names().unwrap(), [TreeName::Slots]);

@@ -13,6 +13,8 @@ use anser_machine::{Damage, DamagedPart, Fact, SpaceLevel};
 
 /// Upper bound on the free space that a nearly full disk reports for compaction.
 const LOW_SPACE_BYTES: u64 = 40_000;
+/// The probability, per million, that restorable damage hits a catalogue as well as a volume.
+const IN_CATALOGUE: u64 = 500_000;
 
 pub(super) fn inject(cluster: &mut Cluster, kind: Kind, n: usize, rng: &mut SimRng) {
     match kind {
@@ -39,7 +41,10 @@ pub(super) fn inject(cluster: &mut Cluster, kind: Kind, n: usize, rng: &mut SimR
                 }
             }
         }
-        Kind::CorruptTable => find_bad_table(cluster, n, rng),
+        Kind::CorruptTable => {
+            find_bad_table(cluster, n, rng);
+            damage_restorably(cluster, n, rng);
+        }
         Kind::LowDiskSpace => {
             cluster.recorder.count_fault(Injected::LowDiskSpace);
             let level = match rng.below(10) {
@@ -96,6 +101,26 @@ fn fill_disk(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
     let space = if rng.chance(500_000) { FreeSpace::Keys(few) } else { FreeSpace::NoSync };
     cluster.nodes[n].disk.set_free_space(space);
     cluster.undo_after(rng.wait(2 * SECOND), Undo::FullDisk(n));
+}
+
+/// Corrupts a disk beyond repair if the node may lose data now, and restorably in any case.
+pub(super) fn flip_bits(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
+    destroy_data(cluster, Kind::FlippedBits, n, rng);
+    damage_restorably(cluster, n, rng);
+}
+
+/// Inflicts damage that a disk must absorb by itself. It costs no data, so any number of nodes may have it.
+pub(super) fn damage_restorably(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
+    if let Some(location) = cluster.nodes[n].disk.damage_row(rng) {
+        cluster.recorder.count_fault(Injected::DamagedRow);
+        cluster.recorder.log(|| format!("node {n}: restorable damage in {location}"));
+    }
+    if rng.chance(IN_CATALOGUE)
+        && let Some(name) = cluster.nodes[n].disk.damage_catalogue(rng)
+    {
+        cluster.recorder.count_fault(Injected::DamagedCatalogue);
+        cluster.recorder.log(|| format!("node {n}: {name} is damaged"));
+    }
 }
 
 /// Destroys some or all of a node's data. Only one node at a time is affected, until it has been rebuilt.

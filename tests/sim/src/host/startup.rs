@@ -4,7 +4,7 @@ use super::Host;
 use crate::actor::{MEMBERSHIP, Mail};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
-use crate::invariants::corruption_is_detected;
+use crate::invariants::{corruption_is_detected, restorable_damage_is_harmless};
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
 use crate::node::Presence;
@@ -68,11 +68,17 @@ fn cannot_start(cluster: &mut Cluster, n: usize, error: &StoreError) {
     }
 }
 
-/// Checks that a disk's recent reads accepted no corrupt data.
+/// Checks that a disk's recent reads accepted no corrupt data, and lost nothing that could be restored.
 pub(super) fn verify_disk_reads(cluster: &mut Cluster, n: usize) {
     let (reads, misread) = cluster.nodes[n].disk.take_corrupt_reads();
     if reads > 0 {
         cluster.recorder.verify(Invariant::CorruptionIsDetected, corruption_is_detected::check(misread));
+    }
+    let report = cluster.nodes[n].disk.take_damage_report();
+    report.situations.into_iter().for_each(|situation| cluster.recorder.sometimes(situation));
+    if report.has_checks {
+        let result = restorable_damage_is_harmless::check(n, report.casualty);
+        cluster.recorder.verify(Invariant::RestorableDamageIsHarmless, result);
     }
 }
 

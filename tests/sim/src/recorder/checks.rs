@@ -91,6 +91,7 @@ names! {
         SyncedLogIsRecovered = "synced_log_is_recovered",
         FailedDisksStopShards = "failed_disks_stop_shards",
         CorruptionIsDetected = "corruption_is_detected",
+        RestorableDamageIsHarmless = "restorable_damage_is_harmless",
         StaleDirectoriesAreDetected = "stale_directories_are_detected",
         BlindWritesSupersedeOlder = "blind_writes_supersede_older",
         OneWriterOneVersion = "one_writer_one_version",

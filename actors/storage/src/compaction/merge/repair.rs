@@ -12,7 +12,7 @@ use crate::mask::Mask;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::recovery::stored_table;
-use crate::store::{CompactionError, Manifest, TableEntry, TreeStore};
+use crate::store::{ChunkSource, CompactionError, Manifest, TableEntry};
 use crate::store_key::{StoreKey, bounds_of};
 use crate::table::Stored;
 use alloc::sync::Arc;
@@ -74,7 +74,7 @@ fn purged() -> Stored {
 
 impl Compaction {
     pub(super) fn begin_repair(
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
         shard: u32,
         request: &Arc<Repair>,
@@ -94,7 +94,7 @@ impl Compaction {
             let is_replaced = entry.id == request.sstable.0;
             let keys = (!is_replaced).then_some(&recomputed);
             let damaged = repairing.damaged.iter().find(|damaged| damaged.id.0 == entry.id);
-            for (tree, delta) in inputs.add(trees, manifest, entry, keys, damaged)?.iter() {
+            for (tree, delta) in inputs.add(store, manifest, entry, keys, damaged)?.iter() {
                 match (repairing.is_recomputed(tree), is_replaced) {
                     (false, true) => deltas.add(tree, delta.clone()),
                     (false, false) => {}
@@ -159,7 +159,7 @@ impl Compaction {
     /// be current, and stay so until the result is installed.
     pub fn remaining_tables(
         &self,
-        trees: &impl TreeStore,
+        store: &impl ChunkSource,
         manifest: &Manifest,
     ) -> Result<Option<RemainingTables>, CompactionError> {
         let Some(repairing) = &self.repairing else { return Ok(None) };
@@ -169,7 +169,7 @@ impl Compaction {
                 && !repairing.has_lost_index(entry)
         };
         let read = |entry: &TableEntry| {
-            stored_table(trees, manifest, entry)
+            stored_table(store, manifest, entry)
                 .map_err(|error| CompactionError::at(TableId(entry.id), DamagedPart::Index, error))
         };
         let tables = manifest.tables_of(self.shard).filter(remains).map(read).collect::<Result<_, _>>()?;

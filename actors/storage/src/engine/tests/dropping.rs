@@ -162,7 +162,9 @@ impl Dropping {
         self.store.manifest = Manifest::decode(&self.store.manifest.encode()).unwrap();
         let manifest = &self.store.manifest;
         let mut engine = Engine::new(LIMITS);
-        engine.recovered_tables(recovery::tables_of(&self.store.trees, manifest, 0).unwrap().tables).unwrap();
+        engine
+            .recovered_tables(recovery::tables_of(&self.store.chunks, manifest, 0).unwrap().tables)
+            .unwrap();
         let is_live = |record: &&LogRecord| {
             record.lsn > manifest.flushed(0) && !manifest.is_dropped(0, record.lsn, &record.bytes)
         };

@@ -123,7 +123,7 @@ impl Driver {
     /// Crashes and recovers.
     fn crash(&mut self) {
         let mut engine = Engine::new(self.limits);
-        let tables = recovery::tables_of(&self.store.trees, &self.store.manifest, 0).unwrap().tables;
+        let tables = recovery::tables_of(&self.store.chunks, &self.store.manifest, 0).unwrap().tables;
         engine.recovered_tables(tables).unwrap();
         let through = self.store.manifest.flushed(0);
         let rest: Vec<LogRecord> =
@@ -136,7 +136,7 @@ impl Driver {
 
     fn wipe(&mut self, group: u16) {
         for table in self.store.manifest.wipe(0, group) {
-            self.store.trees.drop_tree(TreeName::Table(table)).unwrap();
+            self.store.chunks.drop_table(table);
         }
         self.crash();
     }

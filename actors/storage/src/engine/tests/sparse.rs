@@ -56,7 +56,7 @@ fn fetch_names_the_chunks_of_a_sparse_block() {
     for number in KEYS..2 * KEYS {
         let Lookup::Fetch(search) = engine.lookup(&key(number), &mut Outbox::new()) else { panic!() };
         let DiskRequest::Fetch { table, block, chunks: 4, .. } = search.request(Ticket(0)) else { panic!() };
-        let content = recovery::read_block(&store.trees, table, block).unwrap();
+        let content = recovery::read_block(&store.chunks, table, block).unwrap();
         let found = engine.resume_for_write(search, content, &mut Outbox::new());
         assert!(matches!(found, Lookup::Table { state: stored } if stored == state(number.into(), 1000)));
     }

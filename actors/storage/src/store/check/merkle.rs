@@ -3,9 +3,10 @@
 
 use super::{Finding, Location, Reporter};
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
+use crate::store::chunks::ChunkSource;
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
-use crate::store::tree_store::{StoreError, TreeStore};
+use crate::store::tree_store::StoreError;
 use crate::store_key::{group_of_key, position_prefix};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -101,7 +102,7 @@ impl KeyGroups {
 /// Checks every group that has SSTables. In other groups nothing is replaced, whatever the log says.
 /// Unreadable SSTables are reported elsewhere.
 pub(super) fn check(
-    trees: &impl TreeStore,
+    store: &impl ChunkSource,
     manifest: &Manifest,
     replaced: &Replaced,
     report: &mut Reporter<'_>,
@@ -113,7 +114,7 @@ pub(super) fn check(
     for ((shard, group), mut tables) in groups {
         tables.sort_by_key(|entry| core::cmp::Reverse(entry.age));
         let mut key_groups = KeyGroups::default();
-        let found = of_group(trees, manifest, &tables, replaced.of_group(shard, group), &mut key_groups);
+        let found = of_group(store, manifest, &tables, replaced.of_group(shard, group), &mut key_groups);
         key_groups.report(report);
         if let Ok(Some(description)) = found {
             report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, description });
@@ -123,16 +124,16 @@ pub(super) fn check(
 
 /// Describes a mismatch in a group's Merkle trees, if there is one.
 fn of_group(
-    trees: &impl TreeStore,
+    store: &impl ChunkSource,
     manifest: &Manifest,
     tables: &[TableEntry],
     mut replaced: BTreeMap<&[u8], Fingerprint>,
     key_groups: &mut KeyGroups,
 ) -> Result<Option<String>, StoreError> {
-    let (mut walk, stored) = MergeIterator::open(trees, manifest, tables)?;
+    let (mut walk, stored) = MergeIterator::open(store, manifest, tables)?;
     let mut found = MerkleDeltas::default();
     let mut wrong = None;
-    while let Some(MergedEntry { key, state, .. }) = walk.pop(trees)? {
+    while let Some(MergedEntry { key, state, .. }) = walk.pop(store)? {
         let Some((tree, within)) = tree_of(&key) else { continue };
         let Ok(fingerprint) = state.fingerprint(&key) else { continue };
         if fingerprint != Fingerprint::NONE {

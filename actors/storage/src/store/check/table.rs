@@ -3,11 +3,10 @@
 
 use super::{Finding, Location, Reporter, TableStats, count, message_of, partition_in_table};
 use crate::dropped_trees::DroppedTrees;
+use crate::store::chunks::{ChunkReader, ChunkSource};
 use crate::store::manifest::value_tables::value_tables_of;
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::recovery::ReadError;
-use crate::store::row::RowReader;
-use crate::store::tree_store::TreeStore;
 use crate::store::value_table::ValueReader;
 use crate::store_key::group_of_key;
 use crate::table::references::ReferenceCounter;
@@ -20,13 +19,13 @@ use bytes::Bytes;
 
 /// Verifies an entire SSTable.
 pub(super) fn check(
-    trees: &impl TreeStore,
+    store: &impl ChunkSource,
     manifest: &Manifest,
     entry: &TableEntry,
     report: &mut Reporter<'_>,
 ) {
     let place = Location::Table { table: entry.id, shard: entry.shard };
-    let opened = join(trees, &mut RowReader::of(TableId(entry.id)), entry.meta_at).and_then(|joined| {
+    let opened = join(store, &mut ChunkReader::of(TableId(entry.id)), entry.meta_at).and_then(|joined| {
         let table = Table::open(TableId(entry.id), joined.content).map_err(|error| error.to_string())?;
         let end = u64::from(entry.meta_at) + u64::from(joined.chunks);
         if end == u64::from(entry.chunks) {
@@ -39,7 +38,7 @@ pub(super) fn check(
         Ok((table, bytes)) => {
             report(Finding::Block { bytes });
             let hidden = DroppedTrees::of(manifest.dropped_in(entry));
-            Reader::new(trees, entry, &table, hidden).read(bytes, report);
+            Reader::new(store, entry, &table, hidden).read(bytes, report);
         }
         Err(description) => report(Finding::Corruption {
             place,
@@ -56,11 +55,11 @@ struct Joined {
     bytes: u64,
 }
 
-fn join(trees: &impl TreeStore, rows: &mut RowReader, first: u32) -> Result<Joined, String> {
-    let id = rows.table();
+fn join(store: &impl ChunkSource, reader: &mut ChunkReader, first: u32) -> Result<Joined, String> {
+    let id = reader.table();
     let mut bytes = 0;
     let get = |number: u32| {
-        let stored = rows.chunk(trees, number).map_err(ReadError::Store)?;
+        let stored = reader.chunk(store, number).map_err(ReadError::Store)?;
         bytes += stored.as_ref().map_or(0, |stored| count(stored.len()));
         Ok(stored)
     };
@@ -73,10 +72,10 @@ fn join(trees: &impl TreeStore, rows: &mut RowReader, first: u32) -> Result<Join
 
 /// Verifies an SSTable's blocks in order.
 struct Reader<'a, T> {
-    trees: &'a T,
+    store: &'a T,
     entry: &'a TableEntry,
     table: &'a Table,
-    rows: RowReader,
+    reader: ChunkReader,
     values: ValueReader,
     references: ReferenceCounter,
     seen: TableStats,
@@ -89,19 +88,19 @@ struct Reader<'a, T> {
     corrupt: bool,
 }
 
-impl<'a, T: TreeStore> Reader<'a, T> {
-    fn new(trees: &'a T, entry: &'a TableEntry, table: &'a Table, hidden: DroppedTrees) -> Reader<'a, T> {
+impl<'a, T: ChunkSource> Reader<'a, T> {
+    fn new(store: &'a T, entry: &'a TableEntry, table: &'a Table, hidden: DroppedTrees) -> Reader<'a, T> {
         let seen = TableStats {
             entry: entry.clone(),
             values: table.references().tables.to_vec(),
             ..TableStats::default()
         };
-        let rows = RowReader::of(table.id());
+        let reader = ChunkReader::of(table.id());
         Reader {
-            trees,
+            store,
             entry,
             table,
-            rows,
+            reader,
             values: ValueReader::default(),
             references: ReferenceCounter::default(),
             seen,
@@ -137,7 +136,7 @@ impl<'a, T: TreeStore> Reader<'a, T> {
     /// Verifies a block, and returns its size on disk.
     fn block(&mut self, number: u32, report: &mut Reporter<'_>) -> Result<u64, String> {
         let expected = self.next.take();
-        let joined = join(self.trees, &mut self.rows, number)?;
+        let joined = join(self.store, &mut self.reader, number)?;
         self.next = number.checked_add(joined.chunks);
         if expected.is_some_and(|expected| expected != number) {
             return Err("the block does not start where the previous one ends".into());
@@ -163,7 +162,7 @@ impl<'a, T: TreeStore> Reader<'a, T> {
     /// Verifies the block that a head references.
     fn value(&mut self, key: &[u8], head: &Head) -> Finding {
         let ValueLocation { table, block, bytes, .. } = head.location;
-        let description = match self.values.read(self.trees, key, head) {
+        let description = match self.values.read(self.store, key, head) {
             Ok(state) if Head::metadata_of(&state, 0).as_ref() == Some(&head.metadata) => {
                 return Finding::Block { bytes: u64::from(bytes) };
             }

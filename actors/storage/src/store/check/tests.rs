@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::compaction::Compaction;
+use crate::conformance::table_store::MemoryChunks;
 use crate::fingerprint_of;
 use crate::store::memory::Memory;
 use crate::store::{install, log};
@@ -55,13 +56,21 @@ fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> FrozenMemtable {
     keys.map(|number| (key(number).memtable_key().clone(), stored(number))).collect()
 }
 
+#[derive(Default)]
+struct Sample {
+    trees: Memory,
+    tables: MemoryChunks,
+    manifest: Manifest,
+}
+
 /// A store with two SSTables of shard 0, two log segments, an inline slot and a slot in pieces.
-fn store() -> (Memory, Manifest) {
+fn sample() -> Sample {
+    let tables = MemoryChunks::default();
     let trees = Memory::default();
     let mut manifest =
         Manifest { next_table: 3, next_segment: 3, segments: vec![1, 2], ..Manifest::default() };
     for (id, keys) in [(1, 0..60), (2, 30..50)] {
-        let written = install::write_frozen(&trees, &mut || TableId(id), 0, &frozen(keys, id == 2)).unwrap();
+        let written = install::write_frozen(&tables, &mut || TableId(id), 0, &frozen(keys, id == 2)).unwrap();
         manifest.tables.extend(written.into_iter().map(|(entry, _)| entry));
     }
     manifest.flushed.insert(0, 4);
@@ -90,18 +99,17 @@ fn store() -> (Memory, Manifest) {
         let cell = DurableCell { tree: TreeName::Slots, name };
         cell.write(&trees, &vec![name; length]).unwrap().sweep(&trees).unwrap();
     }
-    Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
-    (trees, manifest)
+    Sample { trees, tables, manifest }
 }
 
-fn findings(trees: &Memory) -> Vec<Finding> {
+fn findings(store: &Sample) -> Vec<Finding> {
     let mut all = Vec::new();
-    check(trees, SHARDS, &mut |finding| all.push(finding));
+    check(&store.trees, &store.tables, &store.manifest, SHARDS, &mut |finding| all.push(finding));
     all
 }
 
-fn corruptions(trees: &Memory) -> Vec<(Location, String)> {
-    let all = findings(trees).into_iter();
+fn corruptions(store: &Sample) -> Vec<(Location, String)> {
+    let all = findings(store).into_iter();
     all.filter_map(|finding| match finding {
         Finding::Corruption { place, description } => Some((place, description)),
         Finding::Manifest(..)
@@ -157,7 +165,7 @@ fn registers_without_a_value() -> [Bytes; 3] {
 
 #[test]
 fn registers_without_a_value_survive_a_full_compaction_and_pass_the_check() {
-    let trees = Memory::default();
+    let tables = MemoryChunks::default();
     let mut manifest = Manifest { next_table: 5, ..Manifest::default() };
     let mut entries = Vec::new();
     for (number, state) in (1..).zip(registers_without_a_value()) {
@@ -165,36 +173,35 @@ fn registers_without_a_value_survive_a_full_compaction_and_pass_the_check() {
         entries.push((key(number).as_bytes().clone(), state.clone()));
         let entry = MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces: Superseded::NOTHING };
         let frozen: FrozenMemtable = [(key(number).memtable_key().clone(), entry)].into_iter().collect();
-        let written = install::write_frozen(&trees, &mut || TableId(number.into()), 0, &frozen).unwrap();
+        let written = install::write_frozen(&tables, &mut || TableId(number.into()), 0, &frozen).unwrap();
         manifest.install(0, written.into_iter().map(|(entry, _)| entry), Lsn(1));
     }
     let inputs = CompactionInputs::Adjacent([1, 2, 3].map(TableId).to_vec());
-    let mut merge = Compaction::begin(&trees, &manifest, 0, &inputs, &Default::default()).unwrap().unwrap();
-    assert!(merge.step(&trees, usize::MAX, &mut || TableId(4)).unwrap());
+    let mut merge = Compaction::begin(&tables, &manifest, 0, &inputs, &Default::default()).unwrap().unwrap();
+    assert!(merge.step(&tables, usize::MAX, &mut || TableId(4)).unwrap());
     let merged = merge.finish();
     let table = table::Table::open(TableId(4), merged.added[0].1.clone()).unwrap();
     manifest.replace(&merged.removed, merged.added.into_iter().map(|(entry, _)| entry), merged.clear_through);
-    Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
 
-    let block = crate::store::recovery::read_block(&trees, TableId(4), 0).unwrap();
+    let block = crate::store::recovery::read_block(&tables, TableId(4), 0).unwrap();
     assert_eq!(table::block::entries(&block).unwrap(), entries);
     assert_eq!(table.dead_from(&[], 2), Some(&entries[0].0[..]), "tombstone GC finds them");
-    assert_eq!(corruptions(&trees), []);
+    assert_eq!(corruptions(&Sample { tables, manifest, ..Sample::default() }), []);
 }
 
 #[test]
 fn intact_store_passes_with_correct_statistics() {
-    let (trees, manifest) = store();
-    trees.put(TreeName::Table(TableId(9)), b"left by a crash", b"x").unwrap();
-    assert_eq!(corruptions(&trees), []);
+    let store = sample();
+    store.trees.put(TreeName::Log(9), b"left by a crash", b"x").unwrap();
+    assert_eq!(corruptions(&store), []);
     let mut keys = 0;
     let mut records = 0;
     let mut unflushed = 0;
     let mut slots = 0;
     let mut bytes = 0;
-    for finding in findings(&trees) {
+    for finding in findings(&store) {
         match finding {
-            Finding::Manifest(found, _) => assert_eq!(found, manifest),
+            Finding::Manifest(found, _) => assert_eq!(found, store.manifest),
             Finding::Unlisted(trees) => assert_eq!(trees, 1),
             Finding::Slot { .. } => slots += 1,
             Finding::Segment(seen) => {
@@ -213,67 +220,77 @@ fn intact_store_passes_with_correct_statistics() {
         }
     }
     assert_eq!((keys, records, unflushed, slots), (80, 24, 20, 2));
-    assert_eq!(bytes, manifest.tables.iter().map(|entry| entry.bytes).sum::<u64>());
+    assert_eq!(bytes, store.manifest.tables.iter().map(|entry| entry.bytes).sum::<u64>());
 }
 
 #[test]
 fn every_corrupted_byte_is_reported() {
-    let (trees, _) = store();
+    let store = sample();
     let mut changed = 0;
-    for (tree, key, length) in values(&trees) {
-        // All framing bytes at both ends, and a sample of the content.
-        let places = (0..length).filter(|at| *at < 24 || length - at < 12 || at % 173 == 0);
-        for at in places {
-            trees.edit(tree, &key, |value| value[at] ^= 1 << (at % 8));
-            assert!(!corruptions(&trees).is_empty(), "byte {at} of {key:?} in {tree}");
-            trees.edit(tree, &key, |value| value[at] ^= 1 << (at % 8));
+    // All framing bytes at both ends, and a sample of the content.
+    let places = |length: usize| (0..length).filter(move |at| *at < 24 || length - at < 12 || at % 173 == 0);
+    for table in store.tables.tables() {
+        for (number, written) in (0..).zip(store.tables.all_of(table)) {
+            for at in places(written.len()) {
+                store.tables.edit(table, number, |chunk| chunk[at] ^= 1 << (at % 8));
+                assert!(!corruptions(&store).is_empty(), "byte {at} of chunk {number} in {table:?}");
+                store.tables.edit(table, number, |chunk| chunk[at] ^= 1 << (at % 8));
+                changed += 1;
+            }
+        }
+    }
+    for (tree, key, length) in values(&store.trees) {
+        for at in places(length) {
+            store.trees.edit(tree, &key, |value| value[at] ^= 1 << (at % 8));
+            assert!(!corruptions(&store).is_empty(), "byte {at} of {key:?} in {tree}");
+            store.trees.edit(tree, &key, |value| value[at] ^= 1 << (at % 8));
             changed += 1;
         }
     }
     assert!(changed > 2000, "{changed}");
-    assert_eq!(corruptions(&trees), []);
+    assert_eq!(corruptions(&store), []);
 }
 
 #[test]
 fn truncated_emptied_and_missing_values_are_reported() {
-    let (trees, _) = store();
-    let written: Vec<_> = values(&trees).into_iter().filter(|(_, _, length)| *length > 0).collect();
+    let store = sample();
+    let written: Vec<_> = values(&store.trees).into_iter().filter(|(_, _, length)| *length > 0).collect();
     let end = written.iter().rfind(|(tree, _, _)| *tree == TreeName::Log(2)).unwrap().clone();
     for (tree, key, length) in written {
         // A missing slot looks like one never saved, and only the witness file knows where the log ends.
         let may_go = (tree == TreeName::Slots && key.len() == 1) || (tree, &key) == (end.0, &end.1);
-        let whole = trees.get(tree, &key).unwrap().unwrap();
+        let whole = store.trees.get(tree, &key).unwrap().unwrap();
         for kept in [0, 1, length / 2, length - 1] {
-            trees.put(tree, &key, &whole[..kept]).unwrap();
-            let errors = !corruptions(&trees).is_empty();
+            store.trees.put(tree, &key, &whole[..kept]).unwrap();
+            let errors = !corruptions(&store).is_empty();
             assert!(errors || (kept == 0 && may_go), "{kept} bytes of {key:?} in {tree}");
         }
-        trees.remove(tree, &key).unwrap();
-        assert!(may_go || !corruptions(&trees).is_empty(), "{key:?} of {tree} is gone");
-        trees.put(tree, &key, &whole).unwrap();
+        store.trees.remove(tree, &key).unwrap();
+        assert!(may_go || !corruptions(&store).is_empty(), "{key:?} of {tree} is gone");
+        store.trees.put(tree, &key, &whole).unwrap();
     }
-    for tree in trees.names().unwrap() {
-        let (trees, _) = store();
-        trees.drop_tree(tree).unwrap();
-        assert!(tree == TreeName::Slots || !corruptions(&trees).is_empty(), "{tree} is gone");
+    for tree in store.trees.names().unwrap() {
+        let store = sample();
+        store.trees.drop_tree(tree).unwrap();
+        assert!(tree == TreeName::Slots || !corruptions(&store).is_empty(), "{tree} is gone");
     }
+    assert!(!tampered(|chunks, _| chunks[0].truncate(20)).is_empty(), "a chunk is short");
+    assert!(!tampered(|chunks, _| chunks.truncate(1)).is_empty(), "a table is short");
+    assert!(!tampered(|chunks, _| chunks.clear()).is_empty(), "a table is gone");
 }
 
 #[test]
 fn one_corruption_does_not_hide_another() {
-    let (trees, manifest) = store();
-    let edit = |table: usize, chunk: u32| {
-        let entry = &manifest.tables[table];
-        let mut chunks = trees.chunks(TableId(entry.id), entry.chunks);
-        chunks[chunk as usize][20] ^= 1;
-        trees.put_chunks(TableId(entry.id), &chunks);
+    let store = sample();
+    let edit = |table: usize, number: u32| {
+        assert!(store.tables.edit(TableId(store.manifest.tables[table].id), number, |chunk| chunk[20] ^= 1));
     };
     edit(0, 0);
     edit(0, 3);
-    edit(1, manifest.tables[1].meta_at);
-    trees.edit(TreeName::Log(1), &1_u64.to_be_bytes(), |value| value[20] ^= 1);
-    trees.edit(TreeName::Slots, &[1], |value| value[20] ^= 1);
-    let errors: Vec<Location> = corruptions(&trees).into_iter().map(|(place, _)| place).collect();
+    edit(1, store.manifest.tables[1].meta_at);
+    store.trees.edit(TreeName::Log(1), &1_u64.to_be_bytes(), |value| value[20] ^= 1);
+    store.trees.edit(TreeName::Slots, &[1], |value| value[20] ^= 1);
+    let errors: Vec<Location> = corruptions(&store).into_iter().map(|(place, _)| place).collect();
     let block = |block| Location::Block { table: 1, shard: 0, block };
     let expected =
         [Location::Slot(1), Location::Segment(1), block(0), block(3), Location::Table { table: 2, shard: 0 }];
@@ -282,13 +299,11 @@ fn one_corruption_does_not_hide_another() {
 
 /// Checks a store after a change that leaves an SSTable's chunks valid but inconsistent.
 fn tampered(change: impl Fn(&mut Vec<Vec<u8>>, &mut TableEntry)) -> Vec<(Location, String)> {
-    let (trees, mut manifest) = store();
-    let entry = manifest.tables.first_mut().unwrap();
-    let mut chunks = trees.chunks(TableId(1), entry.chunks);
-    change(&mut chunks, entry);
-    trees.put_chunks(TableId(1), &chunks);
-    Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
-    corruptions(&trees)
+    let mut store = sample();
+    let mut chunks = store.tables.all_of(TableId(1));
+    change(&mut chunks, &mut store.manifest.tables[0]);
+    store.tables.replace(TableId(1), &chunks);
+    corruptions(&store)
 }
 
 #[test]
@@ -414,17 +429,15 @@ fn wrong_merkle_leaves_are_reported() {
 
 #[test]
 fn wrong_previous_fingerprint_in_a_record_is_reported() {
-    let (trees, manifest) = store();
+    let mut store = sample();
+    store.manifest.segments.push(9);
     let append = |key: &StoreKey, fingerprint: Fingerprint| {
         let bytes = record::encode(key, &state(1, 10), Superseded { fingerprint, bytes: 7 }).bytes;
         let mut content = log::Content::default();
         content.push(0, Lsn(9), bytes);
         let pieces: Vec<_> = log::pieces(9, 0, &content).collect();
-        trees.put(TreeName::Log(9), &0_u64.to_be_bytes(), &pieces[0]).unwrap();
-        let mut manifest = manifest.clone();
-        manifest.segments.push(9);
-        Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
-        corruptions(&trees)
+        store.trees.put(TreeName::Log(9), &0_u64.to_be_bytes(), &pieces[0]).unwrap();
+        corruptions(&store)
     };
     let fingerprint = |number| fingerprint_of(key(number).as_bytes(), &state(number, 10)).unwrap();
     assert_eq!(append(&key(20), fingerprint(20)), []);
@@ -445,13 +458,13 @@ fn wrong_previous_fingerprint_in_a_record_is_reported() {
 
 #[test]
 fn lsn_gap_between_segments_is_reported() {
-    let (trees, _) = store();
+    let store = sample();
     let mut last =
-        values(&trees).into_iter().filter(|(tree, _, length)| *tree == TreeName::Log(1) && *length > 0);
+        values(&store.trees).into_iter().filter(|(tree, _, length)| *tree == TreeName::Log(1) && *length > 0);
     let (tree, key, _) = last.next_back().unwrap();
     // Make the segment look as if its last piece had never been written.
-    trees.put(tree, &key, &[]).unwrap();
-    let errors = corruptions(&trees);
+    store.trees.put(tree, &key, &[]).unwrap();
+    let errors = corruptions(&store);
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert_eq!(errors[0].0, Location::Log { shard: 1 });
     assert!(errors[0].1.contains("LSN 7"), "{errors:?}");

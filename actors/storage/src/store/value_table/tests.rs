@@ -1,13 +1,12 @@
 //! The life cycle of value tables on an in-memory store: flush, reads, compaction, relocation and drops.
 
+use crate::catalogue::tests::after_each_crash;
 use crate::compaction::Compaction;
 use crate::conformance::shard::{fingerprint, state, tree, within};
-use crate::conformance::table_store::TableStore;
+use crate::conformance::table_store::{MemoryChunks, TableStore};
 use crate::store::check::{Finding, Location, check};
 use crate::store::memory::Memory;
-use crate::store::{
-    Manifest, StoreError, TableEntry, TreeName, TreeStore, install, recovery, value_tables_of,
-};
+use crate::store::{Manifest, StoreError, TableEntry, install, recovery, value_tables_of};
 use crate::table::Table;
 use crate::{Batch, BatchStep, Engine, Limits, Lookup, Scan, ScanStep, Search, StoreKey};
 use anser_machine::{CompactionInputs, DiskRequest, Lsn, Outbox, Separation, Superseded, TableId, Ticket};
@@ -30,18 +29,14 @@ fn key(number: u32) -> StoreKey {
     )
 }
 
-fn corruptions(trees: &impl TreeStore) -> Vec<Location> {
+fn corruptions(chunks: &MemoryChunks, manifest: &Manifest) -> Vec<Location> {
     let mut places = Vec::new();
-    check(trees, 1, &mut |finding| {
+    check(&Memory::default(), chunks, manifest, 1, &mut |finding| {
         if let Finding::Corruption { place, .. } = finding {
             places.push(place);
         }
     });
     places
-}
-
-fn save(manifest: &Manifest, trees: &impl TreeStore) {
-    Manifest::CELL.write(trees, &manifest.encode()).unwrap().sweep(trees).unwrap();
 }
 
 struct Fixture {
@@ -115,7 +110,7 @@ impl Fixture {
 
     fn fetch(&self, request: &DiskRequest) -> Vec<Bytes> {
         let DiskRequest::Fetch { table, block, count, .. } = *request else { panic!("{request:?}") };
-        recovery::read_blocks(&self.store.trees, table, block, count).unwrap()
+        recovery::read_blocks(&self.store.chunks, table, block, count).unwrap()
     }
 
     fn block(&self, search: &Search) -> Bytes {
@@ -177,10 +172,9 @@ impl Fixture {
 
     /// Checks the store with its Merkle sums, that it has no unlisted table, and every kind of read.
     fn verify(&mut self) {
-        let TableStore { trees, manifest, .. } = &self.store;
-        save(manifest, trees);
-        assert_eq!(corruptions(trees), []);
-        assert!(trees.names().unwrap().iter().all(|name| manifest.lists(*name)), "a table has leaked");
+        let TableStore { chunks, manifest, .. } = &self.store;
+        assert_eq!(corruptions(chunks, manifest), []);
+        assert!(chunks.tables().iter().all(|table| manifest.lists(*table)), "a table has leaked");
         for (key, state) in self.expected.clone() {
             let lookup = self.engine.lookup(&key, &mut Outbox::new());
             assert_eq!(self.finish(lookup), Some(state));
@@ -305,18 +299,15 @@ fn wrong_corrupt_and_missing_values_are_detected() {
         "{lookup:?}"
     );
 
-    let table = TreeName::Table(other.table());
-    let mut row = fixture.store.trees.get(table, &[0; 4]).unwrap().unwrap().to_vec();
-    row[1000] ^= 1;
-    fixture.store.trees.put(table, &[0; 4], &row).unwrap();
+    fixture.store.chunks.edit(other.table(), 0, |chunk| chunk[1000] ^= 1);
     assert_eq!(
-        corruptions(&fixture.store.trees),
+        corruptions(&fixture.store.chunks, &fixture.store.manifest),
         [Location::Value { table: other.table().0, shard: 0, block: 0 }]
     );
     assert!(matches!(fixture.relocate(0), Err(StoreError::Corrupt(_))));
 
-    fixture.store.trees.drop_tree(table).unwrap();
-    assert_eq!(corruptions(&fixture.store.trees).len(), 12);
+    fixture.store.chunks.drop_table(other.table());
+    assert_eq!(corruptions(&fixture.store.chunks, &fixture.store.manifest).len(), 12);
 }
 
 #[test]
@@ -324,34 +315,26 @@ fn crash_at_any_point_of_a_flush_and_a_relocation_leaves_every_listed_head_resol
     let mut fixture = Fixture::new();
     fixture.put([0, 1, 3], LARGE);
     let (frozen, through) = fixture.engine.freeze_early().unwrap();
-    let trees = Memory::default();
-    recovery::create(&trees).unwrap();
-    trees.sync().unwrap();
+    let chunks = MemoryChunks::default();
     let mut ids = (0..).map(TableId);
     let mut next_id = || ids.next().unwrap();
     let mut manifest = Manifest::default();
-    let written = install::write_frozen(&trees, &mut next_id, 0, &frozen).unwrap();
+    let written = install::write_frozen(&chunks, &mut next_id, 0, &frozen).unwrap();
     manifest.install(0, written.into_iter().map(|(entry, _)| entry), through);
-    save(&manifest, &trees);
+    let flushed = manifest.clone();
 
     let inputs = CompactionInputs::Relocation { table: TableId(1), value_tables: vec![TableId(0)] };
-    let mut relocation = Compaction::begin(&trees, &manifest, 0, &inputs, &Arc::default()).unwrap().unwrap();
-    while !relocation.step(&trees, 1, &mut next_id).unwrap() {}
-    assert_eq!(relocation.written().count(), 2, "an abort would drop the new value table too");
+    let mut relocation = Compaction::begin(&chunks, &manifest, 0, &inputs, &Arc::default()).unwrap().unwrap();
+    while !relocation.step(&chunks, 1, &mut next_id).unwrap() {}
     let done = relocation.finish();
-    let unlisted = manifest.replace(&done.removed, done.added.into_iter().map(|(entry, _)| entry), 0);
-    save(&manifest, &trees);
-    unlisted.into_iter().for_each(|table| trees.drop_tree(TreeName::Table(table)).unwrap());
+    manifest.replace(&done.removed, done.added.into_iter().map(|(entry, _)| entry), 0);
 
-    let mut outcomes = BTreeSet::new();
-    for kept in 0..=trees.unsynced() {
-        let crashed = trees.crash(kept);
-        recovery::open(&crashed).unwrap();
-        assert_eq!(corruptions(&crashed), [], "after {kept} changes");
-        outcomes
-            .insert(crashed.names().unwrap().iter().map(TreeName::to_string).collect::<Vec<_>>().join(" "));
+    let mut outcomes = Vec::new();
+    for (found, crashed) in after_each_crash(&chunks, &[Manifest::default(), flushed, manifest]) {
+        assert_eq!(corruptions(&crashed, &found), []);
+        outcomes.push(Vec::from_iter(crashed.tables().iter().map(|table| table.0)));
     }
-    assert_eq!(Vec::from_iter(outcomes), ["manifest", "manifest sst/0 sst/1", "manifest sst/2 sst/3"]);
+    assert_eq!(outcomes, [vec![], vec![0, 1], vec![2, 3]]);
 }
 
 #[test]
@@ -380,12 +363,15 @@ fn flush_with_a_value_table_matches_golden_bytes() {
     fixture.engine.set_uncompressed(Arc::new([KeyspaceId(1)].into()));
     fixture.put([1], 3);
     fixture.flush();
-    let row = |id| fixture.store.trees.get(TreeName::Table(TableId(id)), &[0; 4]).unwrap().unwrap();
-    let meta = recovery::meta_of(&fixture.store.trees, &fixture.store.manifest.tables[0]).unwrap();
+    // The golden bytes have the chunk behind its length, as the table database does.
+    let chunk = fixture.store.chunks.all_of(TableId(0)).concat();
+    let bundle = Bytes::from([(chunk.len() as u32).to_le_bytes().as_slice(), chunk.as_slice()].concat());
+    let meta = recovery::meta_of(&fixture.store.chunks, &fixture.store.manifest.tables[0]).unwrap();
     let meta = Table::old_metadata(&meta, 4);
     assert!(Table::open(TableId(1), meta.clone()).unwrap().references().includes(TableId(0)));
-    let block = recovery::read_block(&fixture.store.trees, TableId(1), 0).unwrap();
-    let found = format!("value_table_row {:x}\nsstable_block {block:x}\nsstable_metadata {meta:x}\n", row(0));
+    let block = recovery::read_block(&fixture.store.chunks, TableId(1), 0).unwrap();
+    let found =
+        format!("value_table_bundle {bundle:x}\nsstable_block {block:x}\nsstable_metadata {meta:x}\n");
     assert_eq!(found, include_str!("golden.txt"));
 }
 

@@ -2,10 +2,11 @@
 
 use super::{copy_after_a_cut, recorder};
 use crate::DiskConfig;
-use crate::catalogue::CATALOGUES;
 use crate::tests::conformance::reported_damage;
-use crate::tests::{Node, assert_holds, config, directory, entries, files_in, open, open_with, wait_until};
-use anser_proto::Version;
+use crate::tests::{
+    Node, assert_holds, config, directory, entries, files_in, old_layout, open, open_idle, wait_until,
+};
+use anser_storage::catalogue::CATALOGUES;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -31,15 +32,15 @@ fn commits_of_the_catalogues_survive_power_cuts() {
     recorder::for_each_seed(0..1, |seed| {
         let (_guard, dir) = directory();
         let [kept, replaced, new] = [1, 1000, 2000].map(|first| entries(first, 30, 3000));
-        let node = open_with(&dir, &DiskConfig { volume_bytes_max: 64 << 10, ..config() }).unwrap();
+        let node = open(&dir);
         node.flush(1, &kept, 0);
         let group = node.flush(0, &replaced, 0).group;
-        // Start by hand, so that the hooks are in place before the first table is committed.
-        let manifest = node.store().manifest();
-        node.trees().tables.start_migration(&manifest).unwrap();
+        node.close();
+        old_layout::convert(&dir);
+        // The hooks must be in place before the first table is committed.
+        let mut node = open_idle(&dir, &DiskConfig { volume_bytes_max: 64 << 10, ..config() });
         let cuts = cut_at_each_sync(&node, &dir, seed);
-        assert_eq!(node.store().raise_format(Version::NEWEST), Version::NEWEST);
-        drop(manifest);
+        node.start();
         wait_until("the migration is complete", || !dir.join("store/tables").exists());
         node.wipe(group);
         node.flush(0, &new, 0);

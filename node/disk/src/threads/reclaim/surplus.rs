@@ -1,4 +1,4 @@
-//! Decides when a part of the store has enough unused space to return it to the file system.
+//! Decides when the log has enough unused space to return it to the file system.
 //!
 //! Invariant: shrinking is due only once the unused space has grown by a fixed share of the live data. Moving
 //! all of that data is then proportional to the writes and removals that freed the space, and a file that
@@ -14,7 +14,7 @@ const IDLE_LOGGED_BYTES_MAX: u64 = 4 << 10;
 /// An idle node returns this share (one in n) of its live data. Other nodes wait for the full size.
 const IDLE_SHARE: u64 = 8;
 
-/// The disk use of the log or the SSTables.
+/// The disk use of the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Usage {
     /// The size of the files, less the working space that they always keep.
@@ -28,7 +28,7 @@ impl Usage {
     }
 }
 
-/// The history of one part's unused space.
+/// The history of the log's unused space.
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
     /// The least unused space since the files were last shrunk.

@@ -1,32 +1,18 @@
-//! The migration from the table database to volumes: when it starts, what it copies next, and its progress.
-//!
-//! The table database frees no space before it is deleted. The migration therefore starts only if the disk
-//! has room for a second copy of the tables beyond the reserve. Until then the node keeps writing the table
-//! database. Not volumes, since compaction would move all data there and fill the disk.
+//! The migration from the table database to volumes: what it copies next, and its progress.
 //!
 //! It keeps no state on disk: the tables that are left are those in no volume, also after a crash.
 
-use super::rewrite::Span;
 use crate::store::Store;
-use crate::table_store::ReplaceError;
+use crate::volumes::space_for;
 use anser_machine::TableId;
-use anser_storage::store::{Part, StoreError};
+use anser_storage::volume::ChunkSpan;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "anser_node::disk::migration";
-/// Volumes take up to this percentage of the size of their tables.
-const VOLUME_SIZE_PERCENT: u64 = 110;
-/// The interval between attempts to start.
-const START_INTERVAL: Duration = Duration::from_secs(10);
 /// The intervals between progress messages, and between warnings.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
-
-/// The disk space that tables of this size take in volumes.
-pub(super) fn space_for(table_bytes: u64) -> u64 {
-    table_bytes.saturating_mul(VOLUME_SIZE_PERCENT) / 100
-}
 
 /// Returns whether `interval` has passed since `last`, and then restarts it.
 fn take_turn(last: &mut Option<Instant>, interval: Duration) -> bool {
@@ -37,41 +23,17 @@ fn take_turn(last: &mut Option<Instant>, interval: Duration) -> bool {
     is_due
 }
 
-/// The times of the last attempt and messages.
+/// The times of the last messages.
 #[derive(Debug, Default)]
 pub(super) struct Migration {
-    attempted_at: Option<Instant>,
     reported_at: Option<Instant>,
     warned_at: Option<Instant>,
 }
 
 impl Migration {
-    /// Switches new tables to volumes, if the format and the free space allow it. Returns whether it did.
-    pub fn start_if_due(&mut self, store: &Store) -> Result<bool, StoreError> {
-        if !store.awaits_migration() || !take_turn(&mut self.attempted_at, START_INTERVAL) {
-            return Ok(false);
-        }
-        let table_bytes = store.live_bytes(Part::Tables);
-        let needed_bytes = store.config.reserve_bytes.saturating_add(space_for(table_bytes));
-        if table_bytes > 0 && !store.has_free(needed_bytes) {
-            self.warn_of_space(needed_bytes);
-            store.publish_size();
-            return Ok(false);
-        }
-        let manifest = store.manifest();
-        match store.trees.tables.start_migration(&manifest) {
-            Ok(()) => Ok(true),
-            Err(ReplaceError::Fatal(error)) => Err(error),
-            Err(ReplaceError::Abandoned(error)) => {
-                tracing::warn!(target: LOG_TARGET, "cannot start the migration to volumes, will retry: {error}");
-                Ok(false)
-            }
-        }
-    }
-
     /// The next tables to copy, as far as they fit into one volume. After the last, deletes the table
     /// database, once no pin needs it.
-    pub fn next_tables(&mut self, store: &Store, unreadable: &BTreeSet<TableId>) -> Vec<Span> {
+    pub fn next_tables(&mut self, store: &Store, unreadable: &BTreeSet<TableId>) -> Vec<ChunkSpan> {
         let tables = &store.trees.tables;
         if tables.database().is_none() {
             return Vec::new();
@@ -102,7 +64,7 @@ impl Migration {
             if batch_bytes > store.config.volume_bytes_max && !spans.is_empty() {
                 break;
             }
-            spans.push(Span { table: *table, first_chunk: 0, bytes: *bytes });
+            spans.push(ChunkSpan { table: *table, first_chunk: 0, bytes: *bytes });
         }
         if !spans.is_empty() && take_turn(&mut self.reported_at, PROGRESS_INTERVAL) {
             tracing::info!(

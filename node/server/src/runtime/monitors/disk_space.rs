@@ -16,11 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// While writes are refused, the store releases unused space at this interval. By the first time, the
 /// memtables have been flushed.
 const RECLAIM_EVERY: Duration = Duration::from_secs(10);
-/// Writes need this many sixteenths of the reserve free in the file system, since the log cannot use vacant
-/// space in the table database.
-const WRITES_SIXTEENTHS: u64 = 4;
-/// Sixteenths below which no compaction starts, and below which a running one is aborted. They are higher
-/// than for writes, because the file that compaction grows rarely shrinks.
+/// Sixteenths of the reserve below which no compaction starts, and below which a running one is aborted.
 const COMPACTION_START_SIXTEENTHS: u64 = 6;
 const COMPACTION_ABORT_SIXTEENTHS: u64 = 5;
 /// Sixteenths below which deletes are refused too. The rest is kept for work in flight.
@@ -48,26 +44,23 @@ pub(crate) fn compaction_free_bytes_min(reserve: u64) -> u64 {
 }
 
 /// Computes the disk space level and compaction's allowance. `before` is the previous level, for hysteresis.
-fn assess(space: Space, vacant_bytes: u64, reserve: u64, before: SpaceLevel) -> DiskSpace {
+fn assess(space: Space, reserve: u64, before: SpaceLevel) -> DiskSpace {
     let to_spare = (reserve / HYSTERESIS_DIVISOR).min(HYSTERESIS_BYTES_MAX);
     let regained = |level: SpaceLevel| if before < level { to_spare } else { 0 };
     let reaches = |level: SpaceLevel, free: u64, bytes: u64| free >= bytes.saturating_add(regained(level));
     let free = space.free_bytes;
-    let usable = free.saturating_add(vacant_bytes);
     let level = if space.read_only || !reaches(SpaceLevel::Low, free, sixteenths(DELETES_SIXTEENTHS, reserve))
     {
         SpaceLevel::Full
-    } else if reaches(SpaceLevel::Enough, usable, reserve) && free >= sixteenths(WRITES_SIXTEENTHS, reserve) {
+    } else if reaches(SpaceLevel::Enough, free, reserve) {
         SpaceLevel::Enough
     } else {
         SpaceLevel::Low
     };
     // Compaction may use the reserve only while writes are refused, when it is the way to free space.
     let free_bytes = match level {
-        SpaceLevel::Enough => usable.saturating_sub(reserve),
-        SpaceLevel::Low => {
-            vacant_bytes.saturating_add(free.saturating_sub(sixteenths(COMPACTION_START_SIXTEENTHS, reserve)))
-        }
+        SpaceLevel::Enough => free.saturating_sub(reserve),
+        SpaceLevel::Low => free.saturating_sub(sixteenths(COMPACTION_START_SIXTEENTHS, reserve)),
         SpaceLevel::Full => 0,
     };
     DiskSpace { level, free_bytes }
@@ -84,17 +77,8 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
         let space = Space { read_only: there.read_only || disk.is_read_only(), ..there };
         let writable_bytes = if space.read_only { 0 } else { space.free_bytes };
         metrics::gauge!("anser_disk_free_bytes").set(writable_bytes as f64);
-        let mut room = assess(space, disk.vacant_bytes(), reserve, published.level);
-        if disk.is_near_table_limit() && room.level == SpaceLevel::Enough {
-            room.level = SpaceLevel::Low;
-            if published.level == SpaceLevel::Enough {
-                tracing::error!(
-                    "{}: the store has reached its SSTable limit; serving only reads and deletes until compaction or deletes \
-                     reduce the count; reduce this node's share of the data",
-                    dir.display()
-                );
-            }
-        } else if room.level != published.level {
+        let room = assess(space, reserve, published.level);
+        if room.level != published.level {
             log_level_change(&dir, space, reserve, room.level);
         }
         let changed = room.free_bytes.abs_diff(published.free_bytes) > published.free_bytes / PUBLISH_DIVISOR;
@@ -109,7 +93,7 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
             reclaims_at = now + RECLAIM_EVERY;
             disk.reclaim_space();
         }
-        let may_be_written = || assess(there, 0, reserve, SpaceLevel::Full).level != SpaceLevel::Full;
+        let may_be_written = || assess(there, reserve, SpaceLevel::Full).level != SpaceLevel::Full;
         if disk.is_read_only() && may_be_written() && can_be_written(&dir).await {
             disk.stop_for_reopen();
         }
@@ -168,7 +152,7 @@ mod tests {
         ];
         let of = |free_bytes| Space { free_bytes, read_only: false };
         for (free_bytes, before, expected) in table {
-            let room = assess(of(free_bytes), 0, reserve, before);
+            let room = assess(of(free_bytes), reserve, before);
             assert_eq!(room.level, expected, "{free_bytes} after {before:?}");
             let left = match expected {
                 Enough => reserve,
@@ -180,25 +164,9 @@ mod tests {
         let large = 100 << 30;
         let spare = HYSTERESIS_BYTES_MAX;
         for (free_bytes, expected) in [(large + spare - 1, Low), (large + spare, Enough)] {
-            assert_eq!(assess(of(free_bytes), 0, large, Low).level, expected);
+            assert_eq!(assess(of(free_bytes), large, Low).level, expected);
         }
-        let room = assess(Space { free_bytes: 5000, read_only: true }, 5000, reserve, Enough);
+        let room = assess(Space { free_bytes: 5000, read_only: true }, reserve, Enough);
         assert_eq!(room, DiskSpace { level: Full, free_bytes: 0 });
-    }
-
-    #[test]
-    fn vacant_space_counts_but_some_must_be_free_on_disk() {
-        let room = |free_bytes, vacant| {
-            assess(Space { free_bytes, read_only: false }, vacant, 1600, SpaceLevel::Enough)
-        };
-        assert_eq!(room(600, 999), DiskSpace { level: SpaceLevel::Low, free_bytes: 999 });
-        assert_eq!(room(600, 1010), DiskSpace { level: SpaceLevel::Enough, free_bytes: 10 });
-        assert_eq!(room(400, 5000).level, SpaceLevel::Enough);
-        assert_eq!(
-            room(399, 5000),
-            DiskSpace { level: SpaceLevel::Low, free_bytes: 5000 },
-            "the log needs free space"
-        );
-        assert_eq!(room(99, 5000), DiskSpace { level: SpaceLevel::Full, free_bytes: 0 });
     }
 }

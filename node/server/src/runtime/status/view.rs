@@ -5,7 +5,7 @@ use super::gauges;
 use super::quorum;
 use super::readiness::{check_replicas, unknown_cluster};
 use super::safe_to_stop;
-use super::warnings::{self, StoreLimits};
+use super::warnings;
 use crate::http::View;
 use crate::runtime::messages;
 use crate::runtime::monitors::disk_hang;
@@ -129,12 +129,9 @@ impl View for NodeView {
         let (serving, joining, alone) = facts.copies();
         let serves = facts.directory == Some(DirectoryTrust::Current);
         let serving = if serves { serving } else { 0 };
-        let store = self.switchboard.opened_disk().map(|disk| StoreLimits {
-            is_read_only: disk.is_read_only(),
-            is_near_table_limit: disk.is_near_table_limit(),
-        });
+        let is_read_only = self.switchboard.opened_disk().is_some_and(|disk| disk.is_read_only());
         json!({
-            "warnings": warnings::list(self.me, &facts, store.unwrap_or_default()),
+            "warnings": warnings::list(self.me, &facts, is_read_only),
             "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": facts.gone().0 },
             "forgetting_waits_for": facts.gc_waits_for(),
             "waiting": StalledRebuild::of(&facts).map(|awaited| awaited.to_json()),

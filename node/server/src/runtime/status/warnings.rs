@@ -13,31 +13,20 @@ use anser_proto::gossip::PeerState;
 /// A warning names at most this many members.
 const NAMES_MAX: usize = 5;
 
-/// Why the store refuses writes, if it is not for lack of space.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct StoreLimits {
-    pub is_read_only: bool,
-    pub is_near_table_limit: bool,
-}
-
-/// All warnings of the node `me`.
-pub(super) fn list(me: NodeId, facts: &Facts, store: StoreLimits) -> Vec<String> {
-    let refusals = [own_disk(facts, store), other_disks(me, facts), dead_members(me, facts)];
+/// All warnings of the node `me`. `is_read_only` is whether its store has stopped writing.
+pub(super) fn list(me: NodeId, facts: &Facts, is_read_only: bool) -> Vec<String> {
+    let refusals = [own_disk(facts, is_read_only), other_disks(me, facts), dead_members(me, facts)];
     refusals.into_iter().flatten().chain(facts.certificate_warnings.iter().cloned()).collect()
 }
 
-fn own_disk(facts: &Facts, store: StoreLimits) -> Option<String> {
+fn own_disk(facts: &Facts, is_read_only: bool) -> Option<String> {
     let warning = match facts.space.level {
         SpaceLevel::Enough => return None,
-        SpaceLevel::Full if store.is_read_only => {
+        SpaceLevel::Full if is_read_only => {
             "this node refuses all writes, because its disk is not writable; free disk space, or repair the file system"
         }
         SpaceLevel::Full => {
             "this node refuses all writes, because its disk is full or read-only; free disk space, or repair the file system"
-        }
-        SpaceLevel::Low if store.is_near_table_limit => {
-            "this node refuses writes other than deletes, because its store has reached the SSTable limit; lower its \
-             share of the data with `anser cluster weight`"
         }
         SpaceLevel::Low => {
             "this node refuses writes other than deletes, because its disk is nearly full; free disk space, drop a \
@@ -100,17 +89,15 @@ mod tests {
 
     #[test]
     fn own_disk_warning_names_the_cause() {
-        let roomy = StoreLimits::default();
-        assert_eq!(list(ME, &Facts::default(), roomy), [""; 0]);
+        assert_eq!(list(ME, &Facts::default(), false), [""; 0]);
         let table = [
-            (SpaceLevel::Low, roomy, "other than deletes, because its disk is nearly full"),
-            (SpaceLevel::Low, StoreLimits { is_near_table_limit: true, ..roomy }, "SSTable limit"),
-            (SpaceLevel::Full, roomy, "all writes, because its disk is full"),
-            (SpaceLevel::Full, StoreLimits { is_read_only: true, ..roomy }, "not writable"),
+            (SpaceLevel::Low, false, "other than deletes, because its disk is nearly full"),
+            (SpaceLevel::Full, false, "all writes, because its disk is full"),
+            (SpaceLevel::Full, true, "not writable"),
         ];
-        for (level, store, expected) in table {
+        for (level, is_read_only, expected) in table {
             let facts = Facts { space: DiskSpace { level, free_bytes: 0 }, ..Facts::default() };
-            let warnings = list(ME, &facts, store);
+            let warnings = list(ME, &facts, is_read_only);
             assert!(matches!(&warnings[..], [warning] if warning.contains(expected)), "{warnings:?}");
         }
     }
@@ -120,7 +107,7 @@ mod tests {
         let full = Arc::new(Condition { is_disk_full: true, ..Condition::default() });
         let warnings = |last: u8| {
             let conditions = (1..=last).map(|node| (NodeId([node; 16]), full.clone())).collect();
-            list(ME, &Facts { conditions: Arc::new(conditions), ..Facts::default() }, StoreLimits::default())
+            list(ME, &Facts { conditions: Arc::new(conditions), ..Facts::default() }, false)
         };
         assert_eq!(warnings(1), [""; 0]);
         assert!(warnings(2)[0].starts_with("writes that need 02020202 are refused"));
