@@ -116,11 +116,10 @@ impl Authenticator {
     pub(crate) async fn log_in(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, LoginError> {
         let Some(passwords) = &self.passwords else {
             let name = name.ok_or(LoginError::NoPasswords)?;
-            return self
-                .anonymous
-                .clone()
-                .filter(|_| name == DEFAULT_NAME.as_bytes())
-                .ok_or(LoginError::Wrong);
+            if name != DEFAULT_NAME.as_bytes() {
+                return Err(LoginError::Wrong);
+            }
+            return self.anonymous.clone().ok_or(LoginError::Wrong);
         };
         let name = name.map_or(DEFAULT_NAME.into(), String::from_utf8_lossy);
         let account = passwords.verify(&name, password).await?;

@@ -166,7 +166,7 @@ fn caught(lua: &Lua, error: Value, memory_bytes_max: usize) -> mlua::Result<Valu
 /// The message handler of a run: notes the script's current line.
 fn locate(lua: &Lua, error: Value) -> mlua::Result<Value> {
     let line_of = |frame: &mlua::debug::Debug<'_>| {
-        frame.current_line().filter(|_| frame.source().source.as_deref() == Some(CHUNK_NAME))
+        if frame.source().source.as_deref() == Some(CHUNK_NAME) { frame.current_line() } else { None }
     };
     if let Some(line) = (0..ERROR_FRAMES_MAX).find_map(|level| lua.inspect_stack(level, line_of)?) {
         lua.set_app_data(ErrorLine(line));

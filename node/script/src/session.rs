@@ -87,7 +87,7 @@ impl Session {
     }
 
     pub(crate) fn finish(self, reply: Frame) -> Outcome {
-        let caught = self.last_refusal.filter(|_| !reply.is_refusal());
+        let caught = if reply.is_refusal() { None } else { self.last_refusal };
         Outcome { reply, publications: self.publications, caught, workspace: self.workspace }
     }
 

@@ -66,8 +66,11 @@ fn row(parts: &[&[u8]]) -> Option<Row> {
 /// Finds a request's command, whatever its arity.
 pub fn find(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
     let (name, rest) = arguments.split_first().ok_or_else(|| unknown(b"", &[]))?;
-    let mut found = row(&[name]).filter(|_| !name.contains(&b'|')).ok_or_else(|| unknown(name, rest))?;
-    let subcommand = rest.first().filter(|_| found.has_subcommands);
+    if name.contains(&b'|') {
+        return Err(unknown(name, rest));
+    }
+    let mut found = row(&[name]).ok_or_else(|| unknown(name, rest))?;
+    let subcommand = if found.has_subcommands { rest.first() } else { None };
     if let Some(subcommand) = subcommand {
         found = row(&[name, b"|", subcommand]).ok_or_else(|| {
             let name = excerpt(name).to_ascii_uppercase();

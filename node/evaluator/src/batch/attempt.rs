@@ -133,7 +133,10 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
                 Err(Interruption::Restart(failure)) => failure,
             };
             self.has_conflict |= matches!(failure, Failure::Locked);
-            let pause = self.driver.restart(1.0).filter(|_| self.host.now() < self.deadline());
+            if self.host.now() >= self.deadline() {
+                break Outcome::Failed(failure);
+            }
+            let pause = self.driver.restart(1.0);
             let Some((longest, primary)) = pause.zip(self.next_primary.take()) else {
                 break Outcome::Failed(failure);
             };
@@ -157,7 +160,9 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         }
         self.prefetch().await?;
         let mut evaluation = self.evaluate().await?;
-        if let Some(key) = evaluation.only_key().filter(|_| evaluation.writes.is_empty()).cloned() {
+        if evaluation.writes.is_empty()
+            && let Some(key) = evaluation.only_key().cloned()
+        {
             let image = self.read(&key).await?;
             let digest = image.digest();
             if digest != self.guesses.digest(&key) {
@@ -260,8 +265,10 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
                 self.host.finish(expired.call.ticket, Outcome::Failed(failure.clone()));
                 has_changed = true;
             }
-            let has_room = self.members.len() < CALLS_MAX;
-            let Some(call) = has_room.then(|| self.waiting.take()).flatten() else { return has_changed };
+            if self.members.len() >= CALLS_MAX {
+                return has_changed;
+            }
+            let Some(call) = self.waiting.take() else { return has_changed };
             self.members.push(Member { call, is_postponed: false });
             has_changed = true;
         }
@@ -269,10 +276,11 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
 
     /// Peeks at the keys that the calls are likely to use, which saves an evaluation.
     async fn prefetch(&mut self) -> Result<(), Failure<H::Error>> {
-        let declared = self.members.iter().flat_map(|member| &member.call.keys);
+        let mut keys: BTreeSet<&Key> = self.members.iter().flat_map(|member| &member.call.keys).collect();
         // The declared keys of earlier calls say nothing about these calls.
-        let used_before = self.precedent.keys.iter().filter(|_| self.precedent.has_undeclared);
-        let keys: BTreeSet<&Key> = declared.chain(used_before).collect();
+        if self.precedent.has_undeclared {
+            keys.extend(&self.precedent.keys);
+        }
         self.guesses.peek(self.host, keys.into_iter().take(PREFETCHED_MAX)).await
     }
 

@@ -36,7 +36,7 @@ pub(super) struct Evaluation {
 impl Evaluation {
     /// The used key, if there is exactly one.
     pub fn only_key(&self) -> Option<&Key> {
-        self.keys.first().filter(|_| self.keys.len() == 1)
+        if self.keys.len() == 1 { self.keys.first() } else { None }
     }
 
     pub fn writes_of(&self, key: &Key) -> &[Command] {

@@ -50,7 +50,10 @@ impl Account {
 
     /// Takes over a new hash if it is one of the verified password.
     async fn adopt(&self, hash: &PasswordHash) {
-        let Some(verified) = self.verified.get().filter(|_| *self.hash.borrow() != *hash) else { return };
+        let Some(verified) = self.verified.get() else { return };
+        if *self.hash.borrow() == *hash {
+            return;
+        }
         let key = verified.key.clone();
         let candidate = hash.clone();
         if tokio::task::spawn_blocking(move || candidate.matches_key(&key)).await.unwrap_or(false) {
@@ -157,7 +160,7 @@ impl Passwords {
         let account = self.accounts.borrow().get(name).cloned();
         let tag = account.as_ref().and_then(|account| account.verified.get()).map(|verified| verified.tag);
         let is_match = hmac::verify(&self.key, password, tag.as_ref().map_or(&[], AsRef::as_ref)).is_ok();
-        account.filter(|_| is_match)
+        if is_match { account } else { None }
     }
 }
 

@@ -121,6 +121,10 @@ pub(super) fn single_header<'a>(
 ) -> Result<Option<&'a str>, Problem> {
     let mut values = headers.get_all(name).into_iter();
     let Some(value) = values.next() else { return Ok(None) };
-    let text = value.to_str().ok().filter(|_| values.next().is_none());
-    text.map(Some).ok_or_else(|| Problem::invalid(format!("{name}: expected one header, in ASCII")))
+    if values.next().is_none()
+        && let Ok(text) = value.to_str()
+    {
+        return Ok(Some(text));
+    }
+    Err(Problem::invalid(format!("{name}: expected one header, in ASCII")))
 }

@@ -200,8 +200,8 @@ impl Connection {
         request: Request<Incoming>,
     ) -> Result<Response, Infallible> {
         let mut request = request.map(|body| stale_input::guard(body, input));
-        if let Some(console) =
-            self.console.as_ref().filter(|_| !request.uri().path().starts_with(API_PATH_PREFIX))
+        if let Some(console) = self.console.as_ref()
+            && !request.uri().path().starts_with(API_PATH_PREFIX)
         {
             return console.call(request).await;
         }

@@ -172,7 +172,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             CloseReason::Buffers => self.overflow(TOO_SLOW),
             reason => Turn::Abort(reason),
         })?;
-        for message in messages.into_iter().filter(|_| self.closing.is_none()) {
+        if self.closing.is_some() {
+            return Ok(());
+        }
+        for message in messages {
             self.socket.output.push(message);
             self.is_output_due = true;
             if self.socket.output.len() > UNREAD_BYTES_MAX {

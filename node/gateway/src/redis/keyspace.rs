@@ -175,7 +175,9 @@ impl Scope {
         while let Some(entries) = walk.step().await? {
             count += entries.len();
             groups += entries.chunk_by(|a, b| self.keyspace.is_grouped && a.offset == b.offset).count();
-            if let Some(covered) = walk.cursor().filter(|_| groups > KEYS_MAX) {
+            if groups > KEYS_MAX
+                && let Some(covered) = walk.cursor()
+            {
                 let estimate =
                     count as u128 * u128::from(Walk::end(&self.keyspace)) / u128::from(covered.max(1));
                 return Ok(Frame::count(estimate));

@@ -210,8 +210,8 @@ impl Store {
     ) -> Result<T, StoreError> {
         let stalls = self.0.sockets.detector();
         let last_stall = stalls.last_end();
-        let result = timeout_at(start_by, wait).await;
-        result.ok().filter(|_| stalls.last_end() == last_stall).ok_or(StoreError::WaitedTooLong)
+        let value = timeout_at(start_by, wait).await.map_err(|_| StoreError::WaitedTooLong)?;
+        if stalls.last_end() == last_stall { Ok(value) } else { Err(StoreError::WaitedTooLong) }
     }
 
     /// Sends one attempt. Fails, without effect, if it is not authorized or its keyspace is gone.

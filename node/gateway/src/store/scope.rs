@@ -208,7 +208,10 @@ impl Scope {
 
     /// The partition and position, as one number, of the only group that can have keys with a prefix.
     pub(crate) fn group_offset(&self, prefix: &Bytes) -> Option<u64> {
-        let group = KeyGroup::of_prefix(prefix).filter(|_| self.keyspace.is_grouped)?;
+        if !self.keyspace.is_grouped {
+            return None;
+        }
+        let group = KeyGroup::of_prefix(prefix)?;
         let (partition, position) =
             self.store.catalogue().record().ok()?.position_of(self.keyspace.id, group.as_key());
         Some(u64::from(partition.0) << u32::BITS | u64::from(position.0))

@@ -184,7 +184,7 @@ impl Locks<'_> {
             Ending::Conflict => self.driver.restart(jitter).ok_or(StoreError::WaitedTooLong),
             // The request may have left an intent, which is never committed.
             Ending::Failed(StoreError::Unknown(_)) => {
-                let pause = self.driver.restart(jitter).filter(|_| Instant::now() < restart_by);
+                let pause = if Instant::now() < restart_by { self.driver.restart(jitter) } else { None };
                 pause.ok_or(StoreError::TimedOut { needed: 0, answered: 0 })
             }
             Ending::TooLarge(limit) => Err(StoreError::transaction_too_large(limit)),

@@ -152,9 +152,12 @@ fn rounded(number: f64, digits: usize) -> String {
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
     let exponent: isize = exponent.parse().unwrap_or_default();
-    match (digits - 1).checked_add_signed(-exponent).filter(|_| exponent >= -4) {
-        Some(decimals) => without_trailing_zeros(&format!("{number:.decimals$}")).to_owned(),
-        None => format!("{}e{exponent:+03}", without_trailing_zeros(mantissa)),
+    if exponent >= -4
+        && let Some(decimals) = (digits - 1).checked_add_signed(-exponent)
+    {
+        without_trailing_zeros(&format!("{number:.decimals$}")).to_owned()
+    } else {
+        format!("{}e{exponent:+03}", without_trailing_zeros(mantissa))
     }
 }
 

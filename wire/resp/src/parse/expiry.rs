@@ -39,7 +39,10 @@ impl Unit {
 /// The expiry time of a string command, which must be positive.
 pub(super) fn positive(request: &Request, text: &[u8], unit: Unit) -> Result<Expiry, Frame> {
     let time = integer(text)?;
-    unit.expiry(time, request.now_ms).filter(|_| time > 0).ok_or_else(|| invalid(request))
+    if time <= 0 {
+        return Err(invalid(request));
+    }
+    unit.expiry(time, request.now_ms).ok_or_else(|| invalid(request))
 }
 
 fn invalid(request: &Request) -> Frame {

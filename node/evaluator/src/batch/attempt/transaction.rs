@@ -59,7 +59,10 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
         };
         let has_changed = self.fill() || image.digest() != self.guesses.digest(primary);
         // After a wait for the lock, the time that the rehearsal has seen is outdated.
-        if let Some(evaluation) = rehearsal.filter(|_| !has_changed && !self.guesses.is_busy(primary)) {
+        if let Some(evaluation) = rehearsal
+            && !has_changed
+            && !self.guesses.is_busy(primary)
+        {
             self.guesses.hold(primary.clone());
             return Ok(evaluation);
         }
@@ -101,7 +104,10 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
             self.guesses.hold(replacement.key.clone());
             drafts.record(replacement.key, replacement.writes);
         }
-        refusal.filter(|_| !is_wrong).map_or(Ok(is_wrong), |failure| Err(failure.into()))
+        if !is_wrong && let Some(failure) = refusal {
+            return Err(failure.into());
+        }
+        Ok(is_wrong)
     }
 
     /// Sends requests until the driver has replies, or the run ends.

@@ -231,7 +231,9 @@ impl Dispatcher {
             Action::Transaction(action) => self.control_transaction(action, bytes, arrival, pipeline),
             Action::Script(action) => pipeline.add_barrier(bytes, run_script(session, action, start_by)),
             Action::Connection(action) => {
-                self.transaction.take_if(|_| action == ConnectionAction::Reset);
+                if action == ConnectionAction::Reset {
+                    self.transaction = None;
+                }
                 pipeline.add_barrier(bytes, async move { session.run(action).await });
             }
         }

@@ -189,10 +189,10 @@ impl<'a> Shares<'a> {
         let mut is_full = false;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         loop {
-            let starting = match postponed.is_empty() {
-                _ if is_full || progress.parts.has_failed() => Vec::new(),
-                true => take_fitting(&mut waiting, free_weight),
-                false => Vec::from_iter(postponed.pop_front_if(|_| running.is_empty())),
+            let starting = if is_full || progress.parts.has_failed() {
+                Vec::new()
+            } else {
+                take_next(&mut waiting, &mut postponed, free_weight)
             };
             let is_alone = running.is_empty() && starting.len() == 1;
             let weight: usize = starting.iter().map(|(share, _)| share.weight).sum();
@@ -325,8 +325,17 @@ struct Attempt {
     start_by: Instant,
 }
 
-/// Removes the first shares, as many as have at most this weight together.
-fn take_fitting<'a>(waiting: &mut VecDeque<Pending<'a>>, mut weight: usize) -> Vec<Pending<'a>> {
+/// Removes the shares that start next, given the `weight` that the running ones leave free.
+fn take_next<'a>(
+    waiting: &mut VecDeque<Pending<'a>>,
+    postponed: &mut VecDeque<Pending<'a>>,
+    mut weight: usize,
+) -> Vec<Pending<'a>> {
+    // A postponed share needs all the room, so nothing starts until the running ones have ended.
+    if !postponed.is_empty() {
+        let is_idle = weight == WEIGHT_MAX;
+        return if is_idle { Vec::from_iter(postponed.pop_front()) } else { Vec::new() };
+    }
     let mut taken = Vec::new();
     while let Some((share, place)) = waiting.pop_front_if(|(share, _)| share.weight <= weight) {
         weight -= share.weight;

@@ -178,7 +178,8 @@ pub(super) enum Element {
 impl Element {
     fn random_script(random: &mut Rng, key: Name, scale: usize) -> Element {
         let statements = (0..random.usize(1..8)).map(|_| Statement::random(random, key, scale)).collect();
-        Element::Script(Some(key).filter(|_| random.usize(..10) > 0), statements)
+        let declared = if random.usize(..10) > 0 { Some(key) } else { None };
+        Element::Script(declared, statements)
     }
 
     pub(super) fn request(&self) -> Request {
@@ -221,7 +222,8 @@ impl Program {
                 _ => Element::Operation(Operation::random(random, key, scale)),
             });
         }
-        Program { elements, is_block: true, watched: Some(home).filter(|_| random.usize(..8) == 0) }
+        let watched = if random.usize(..8) == 0 { Some(home) } else { None };
+        Program { elements, is_block: true, watched }
     }
 }
 
