@@ -1,5 +1,9 @@
 //! One batch, from its first evaluation to its confirmation.
 //!
+//! A batch is first *rehearsed*: it is evaluated on guesses, without a lock. The rehearsal shows whether one
+//! read or one write can confirm it. Otherwise the batch becomes a [`transaction`], and each conflict starts
+//! another *run* of that. A batch that expects to need locks skips the rehearsal.
+//!
 //! Invariant (I-66): calls join only before a confirming request is sent. A batch continues after such a
 //! request only if that has definitely had no effect.
 
@@ -96,13 +100,17 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
 
     pub async fn run(mut self) -> BatchEnd<H> {
         let mut outcome = self.run_with_restarts().await;
+        // A batch never waits for memory within a run. The run fails, and the batch starts again.
         while matches!(outcome, Outcome::Failed(Failure::NoMemory)) && self.await_memory().await {
             outcome = self.run_with_restarts().await;
         }
+        // A wait for a lock and a silent replica both end in a timeout. The caller must tell them apart,
+        // since a block tries again after contention, but not after a fault.
         if let Outcome::Failed(failure) = outcome {
             self.look_for_locks(&failure).await;
             outcome = Outcome::Failed(self.explain(failure));
         }
+        // The host also serves the queue's next batches, which may need far less.
         self.host.release_memory();
         BatchEnd { members: self.members, outcome, copied_bytes: self.guesses.bytes() }
     }
@@ -115,6 +123,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         if self.driver.restart(1.0).is_none() || !self.host.await_memory(bytes, self.time_left()).await {
             return false;
         }
+        // A TTL must not count from before the wait.
         self.environment = self.host.environment();
         self.next_primary = None;
         true
@@ -125,6 +134,8 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         self.fill();
         let mut result = self.first_run().await;
         loop {
+            // A run that has stopped midway still holds its keys, which others would get only after their
+            // lease. This sends nothing if the run has ended or has locked no key.
             self.driver.cancel();
             let _ended = self.drive(FOLLOW_UP_TIMEOUT_MIN).await;
             let failure = match result {
@@ -136,17 +147,22 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             if self.host.now() >= self.deadline() {
                 break Outcome::Failed(failure);
             }
+            // The driver decides whether the run may be repeated. It keeps the age of the batch, which
+            // therefore gains priority over newer ones. The host adds the jitter to the longest pause.
             let pause = self.driver.restart(1.0);
             let Some((longest, primary)) = pause.zip(self.next_primary.take()) else {
                 break Outcome::Failed(failure);
             };
             self.host.pause(longest).await;
+            // The locks are gone, so other writers may have changed every key.
             self.guesses.forget();
             result = self.transact(primary, None).await;
         }
     }
 
+    /// Tries the confirmations from the cheapest on. `Ok` means that the batch has needed no transaction.
     async fn first_run(&mut self) -> Result<(), Interruption<H::Error>> {
+        // All calls may have expired in the queue.
         if self.members.is_empty() {
             return Ok(());
         }
@@ -163,17 +179,23 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         if evaluation.writes.is_empty()
             && let Some(key) = evaluation.only_key().cloned()
         {
+            // A peek asks one replica, and may see an old value or an uncommitted draft. Only a quorum read
+            // confirms the replies. No call joins now, since the read could predate its arrival.
             let image = self.read(&key).await?;
             let digest = image.digest();
             if digest != self.guesses.digest(&key) {
                 self.adopt(&key, &image)?;
                 evaluation = self.evaluate().await?;
             }
+            // On the real value, a script may write or use other keys. The guess may also have been dropped
+            // for a missing page. The read confirms none of these evaluations.
             let is_same_read = evaluation.only_key() == Some(&key) && self.guesses.digest(&key) == digest;
             if is_same_read && evaluation.writes.is_empty() {
                 return Ok(());
             }
         }
+        // The next request may write. The evaluation still has the writes of a dropped call, and later calls
+        // have read them, so it must be repeated.
         while self.drop_abandoned_calls() {
             evaluation = self.evaluate().await?;
         }
@@ -199,9 +221,11 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
 
     /// Whether the batch will need locks like the previous one, so that evaluating it first would be in vain.
     async fn expects_locks(&mut self, key: &Key) -> Result<bool, Failure<H::Error>> {
+        // After writes to several keys, the answer is yes. After reads, or in a new queue, it is no.
         if !self.precedent.has_written || self.precedent.keys.len() > 1 {
             return Ok(self.precedent.has_written);
         }
+        // Writes to one key need a lock only while another transaction uses that key.
         self.guesses.peek(self.host, [key]).await?;
         Ok(self.guesses.is_busy(key))
     }
@@ -216,10 +240,12 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
 
     /// Tries to write the only key without a lock. Returns false if that has had no effect.
     async fn apply(&mut self, evaluation: &Evaluation) -> Result<bool, Interruption<H::Error>> {
+        // On a locked key, the write would wait for the holder, and probably find another value afterwards.
         let Some(key) = evaluation.only_key().filter(|key| !self.guesses.is_busy(key)) else {
             return Ok(false);
         };
         let writes = evaluation.writes_of(key);
+        // Without a lock, only a single request is atomic.
         if writes.is_empty() || self.driver.fitting(writes) < writes.len() {
             return Ok(false);
         }
@@ -228,9 +254,11 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             Ok([Reply::Done, ..]) => Ok(true),
             Ok([Reply::Rejected(why), ..]) => Err(Failure::Rejected(*why).into()),
             Ok(_) => {
+                // The guess was wrong. Guessing again could lose to other writers forever, unlike a lock.
                 self.has_conflict = true;
                 Ok(false)
             }
+            // A transaction after this write could apply every call twice.
             Err(PartError { error, maybe_applied: true }) => {
                 Err(Interruption::Ended(Outcome::Unknown(error.clone())))
             }
@@ -260,6 +288,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         let now = self.host.now();
         let mut has_changed = false;
         loop {
+            // This is inside the loop, since the call that has just joined may have expired in the queue.
             let failure = self.explain(Failure::Expired);
             for expired in self.members.extract_if(.., |member| member.call.deadline <= now) {
                 self.host.finish(expired.call.ticket, Outcome::Failed(failure.clone()));
@@ -294,6 +323,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         };
         let evaluation = evaluator.evaluate().await?;
         let declared: BTreeSet<&Key> = self.members.iter().flat_map(|member| &member.call.keys).collect();
+        // The calls of a queue are mostly alike, so this predicts both a restart and the next batch.
         *self.precedent = Precedent {
             keys: evaluation.keys.clone(),
             has_undeclared: evaluation.keys.iter().any(|key| !declared.contains(key)),
@@ -334,6 +364,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         }
         let Some(member) = self.members.iter().find(|member| member.call.needs_locks) else { return };
         let keys = self.waiting.key().into_iter().chain(&member.call.keys).take(SUSPECTS_MAX);
+        // Only keys without a copy are peeked at. The peeks record the locks that they see.
         self.guesses.forget();
         let _too_large = self.guesses.peek(self.host, keys).await;
     }

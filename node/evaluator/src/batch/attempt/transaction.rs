@@ -20,26 +20,33 @@ const TIME_PER_MIB: Duration = Duration::from_millis(500);
 const BYTES_PER_KEY: usize = 2 << 10;
 
 impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
-    /// One run of a transaction. `rehearsal` is the last evaluation, if it has the current guesses.
+    /// One run of a transaction. `rehearsal` is the last evaluation, if it has the current guesses. Even a
+    /// commit returns an [`Interruption`], which holds the outcome.
     pub(super) async fn transact(
         &mut self,
         primary: Key,
         rehearsal: Option<Evaluation>,
     ) -> Result<(), Interruption<H::Error>> {
+        // A restart suggests contention. It locks the queue's key first, so that the gateways wait for that
+        // key instead of wounding each other.
         self.next_primary = self.waiting.key().or(Some(&primary)).cloned();
         let mut evaluation = self.lock(&primary, rehearsal).await?;
         let mut drafts = Drafts::new(primary);
         let mut is_late = false;
-        // Each repetition has locked a further key, or has fewer calls.
+        // A wrong guess or a dropped call invalidates the evaluation. The locks stay, so no guess is wrong
+        // twice. The loop ends, since each repetition has locked a further key, or has fewer calls.
         while self.replace(&mut drafts, &evaluation).await? || self.drop_abandoned_calls() {
+            // One more repetition may start after the deadline, so that a long wait for locks is not in vain.
             if is_late {
                 return Err(Failure::Expired.into());
             }
             is_late = self.host.now() >= self.deadline();
             // An evaluation must not predate the writes that it reads, or its TTLs would cut theirs short.
+            // The seed stays, so that a script with random choices names the keys that are locked.
             self.environment.now_ms = self.host.environment().now_ms;
             evaluation = self.evaluate().await?;
         }
+        // The primary's writes are sent only now, so its draft never needs to be replaced.
         self.driver.commit(drafts.remaining(evaluation));
         self.drive(CONFIRMATION_TIMEOUT_MIN).await.map(drop).map_err(Interruption::from)
     }
@@ -50,15 +57,21 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
         primary: &Key,
         rehearsal: Option<Evaluation>,
     ) -> Result<Evaluation, Interruption<H::Error>> {
+        // The primary's lease must last until all secondaries are locked. It is claimed before their number
+        // is known, which is therefore estimated.
         let certain = self.members.iter().filter(|member| member.call.needs_locks);
         let declared = certain.map(|member| member.call.keys.len()).max().unwrap_or(0);
         self.driver.expect_keys(self.precedent.keys.len().max(declared));
+        // The lock returns the primary's content, which thus needs no guess.
         self.driver.stage(vec![(primary.clone(), Command::Piece(PieceCommand::Image))]);
         let Some(Reply::Image(image)) = self.drive(Duration::ZERO).await?.pop() else {
             return Err(Interruption::Restart(Failure::Expired));
         };
+        // The calls that have arrived during the wait share the lock. They may still join, since it is the
+        // commit that confirms them.
         let has_changed = self.fill() || image.digest() != self.guesses.digest(primary);
-        // After a wait for the lock, the time that the rehearsal has seen is outdated.
+        // The rehearsal stands if it had the same calls and the right guess. If the primary was busy, the
+        // batch has waited for it, and the time that the rehearsal has seen is outdated.
         if let Some(evaluation) = rehearsal
             && !has_changed
             && !self.guesses.is_busy(primary)
@@ -67,6 +80,7 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
             return Ok(evaluation);
         }
         self.environment = self.host.environment();
+        // The primary's last holder has probably changed the other keys too, so they are peeked at again.
         self.guesses.forget();
         self.adopt(primary, &image)?;
         self.guesses.hold(primary.clone());
@@ -87,13 +101,16 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
             // The size may follow from a wrong guess, so the keys are locked before it is reported.
             due.iter_mut().for_each(|replacement| replacement.writes.clear());
         }
+        // A key's first request locks it, checks its guess and stages its writes, all in one round.
         self.driver.replace(due.clone());
         let mut is_wrong = false;
         for (mut replacement, verdict) in due.into_iter().zip(self.drive(FOLLOW_UP_TIMEOUT_MIN).await?) {
+            // After a wrong guess or a rejection, the key is locked without a draft. Its writes remain due.
             if verdict != Reply::Done {
                 replacement.writes.clear();
             }
             match verdict {
+                // The guess was wrong, and this is the content under the lock.
                 Reply::Image(image) => {
                     self.adopt(&replacement.key, &image)?;
                     is_wrong = true;
@@ -104,6 +121,7 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
             self.guesses.hold(replacement.key.clone());
             drafts.record(replacement.key, replacement.writes);
         }
+        // A refusal is final only if all guesses were right. The real values may lead to other writes.
         if !is_wrong && let Some(failure) = refusal {
             return Err(failure.into());
         }
@@ -112,6 +130,8 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
 
     /// Sends requests until the driver has replies, or the run ends.
     pub(super) async fn drive(&mut self, timeout_min: Duration) -> Result<Vec<Reply>, Ending<H::Error>> {
+        // Large values take long to replicate. Without a longer timeout the run would always fail, and
+        // without a longer lease a waiting request would abort it.
         let value_bytes = self.guesses.image_bytes().max(self.precedent.image_bytes);
         let transfer_time = TIME_PER_MIB * (value_bytes >> 20) as u32;
         self.driver.expect_keys(value_bytes / BYTES_PER_KEY);

@@ -160,6 +160,7 @@ impl Pipeline {
 
     /// Whether no further reply will become due.
     pub(super) fn has_finished(&self) -> bool {
+        // After a halt, the commands that have not started never get their replies.
         self.replies.is_empty() || (self.is_halted && self.tasks.is_empty())
     }
 
@@ -175,11 +176,13 @@ impl Pipeline {
 
     /// Adds a command whose reply is already known.
     pub(super) fn reply(&mut self, frame: Frame) {
+        // It takes a place like any other, so that it does not overtake the replies of running commands.
         let ticket = self.replies.reserve();
         self.replies.fill(ticket, frame, self.session.protocol());
     }
 
     pub(super) fn add_command(&mut self, key: Key, command: Command, render: Render, arrival: Instant) {
+        // Checked on its own, since a refusal would otherwise fail the whole request that it shares.
         if let Err(error) = self.session.check(&command) {
             return self.reply(error.frame());
         }
@@ -262,6 +265,8 @@ impl Pipeline {
             return true;
         }
         let mut has_started = false;
+        // Replies leave in order, so one slow key holds back all later ones, and starting more would only add
+        // to them. If nothing runs, one request starts anyway: the held replies may wait for it.
         while self.lanes.has_ready()
             && self.window.available() > 0
             && (self.replies.bytes() < HELD_BYTES_MAX || self.tasks.is_empty())
@@ -275,6 +280,7 @@ impl Pipeline {
     fn start_request(&mut self) {
         let Some((key, queue)) = self.lanes.start() else { return };
         let session = self.session.clone();
+        // A script reads and writes in separate requests, and keeps its lane until it has ended.
         if let Some(Work::Script(call, ticket, arrival)) =
             queue.pop_front_if(|work| matches!(work, Work::Script(..)))
         {
@@ -286,6 +292,7 @@ impl Pipeline {
                 Finished::Script { frame, key, ticket, bytes }
             });
         }
+        // The leading commands of the lane share one request, and so one round of replication.
         let mut group = Group::new(self.window.available(), session.store().config().value_bytes_max);
         let capacity = queue.len().min(self.window.available()).min(COMMANDS_MAX);
         let mut commands = Vec::with_capacity(capacity);
@@ -308,9 +315,11 @@ impl Pipeline {
             commands.push(command);
             origins.push(origin);
         }
+        // If all commands were skipped, no request will free the lane.
         let Some(oldest) = origins.first() else { return self.lanes.finish(key) };
         let start_by = session.waits.start_by(oldest.arrival);
         self.window.start(commands.len());
+        // Only the commands of a shared request may have to run again.
         let copies = if commands.len() > 1 { commands.clone() } else { Vec::new() };
         self.tasks.push(async move {
             let result = session.execute(key.clone(), commands, start_by).await;
@@ -322,6 +331,7 @@ impl Pipeline {
     pub(super) fn collect(&mut self, cx: &mut Context<'_>) -> Option<usize> {
         let mut has_finished = false;
         let mut collected_bytes = 0;
+        // The connection reports its memory and yields only between passes, so one pass must be bounded.
         while collected_bytes < COLLECTED_BYTES_MAX
             && let Some(finished) = self.tasks.poll(cx)
         {
@@ -366,11 +376,16 @@ impl Pipeline {
         collected_bytes: &mut usize,
     ) {
         self.window.finish(origins.len());
+        // Sharing a request must not change the result of a command. The leading commands with a final result
+        // are answered, and the others return to the front of their lane.
         let finished = match &result {
+            // A read that was rejected for the size of earlier replies runs again. Not if a write follows it,
+            // since it would then see that write.
             Ok(replies) => group::final_replies(
                 replies,
                 origins.iter().rev().take_while(|origin| !origin.is_write).count(),
             ),
+            // The request has had no effect. Alone, a delete succeeds on a full disk, for example.
             Err(error) if origins.len() > 1 && group::may_spare_some(error) => {
                 origins.iter_mut().for_each(|origin| origin.is_alone = true);
                 0
@@ -413,6 +428,7 @@ impl Pipeline {
                 Form::Part(part) => self.replies.fill_part(ticket, part, is_write, result, protocol),
             }
         }
+        // Only after the repeated commands are back, since a lane without work is removed.
         self.lanes.finish(key);
     }
 

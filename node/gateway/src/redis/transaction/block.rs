@@ -98,10 +98,12 @@ impl<'a> Block<'a> {
             queued,
         };
         for (position, action) in actions.into_iter().enumerate() {
+            // A long block must not hold up the other connections of this thread.
             tokio::task::coop::consume_budget().await;
             let item = match Step::try_from(action) {
                 Ok(step) => Item::Step(step),
                 Err(Action::Reply(frame)) => Item::Reply(frame),
+                // The message is only collected here. It leaves after the commit.
                 Err(Action::Publish(publication)) => Item::Reply(block.outgoing.add(session, publication)),
                 Err(Action::Script(action)) => match call::prepare(session, action).await? {
                     Prepared::Call(call) => {
@@ -110,6 +112,7 @@ impl<'a> Block<'a> {
                     }
                     Prepared::Reply(frame) => Item::Reply(frame),
                 },
+                // It must have no effect if the block is aborted. A placeholder keeps its position.
                 Err(Action::Connection(action)) => {
                     block.deferred.push((position, action));
                     Item::Reply(Frame::OK)
@@ -141,20 +144,26 @@ impl<'a> Block<'a> {
                 *place = frame;
             }
         }
+        // The connection reports only errors that are a whole reply, and not those inside an array.
         for frame in &frames {
             if let Frame::Error(error) = frame {
                 session.report_refusal(error);
             }
         }
+        // Only now, so that a subscriber who reacts to a message finds the writes of its block.
         self.outgoing.publish(session).await.map_err(|error| error.frame())?;
+        // An error inside the reply must not make a library retry, since other commands have taken effect.
         Ok(frames.into_iter().map(|frame| Neighbours::TRANSACTION.protect(frame)).collect())
     }
 
+    /// Chooses between one transaction and a commit per key.
     async fn commit(&self) -> Result<Vec<Frame>, Frame> {
         let Queued { is_across_keys, keys, written_bytes, fits_requests, .. } = &self.queued;
+        // The client relies on atomicity, so this block fails rather than run per key.
         if *is_across_keys {
             return self.commit_across_keys().await;
         }
+        // A single plan is atomic by itself, even if its script reaches a further key.
         if self.is_one_scripted_plan() {
             return replies(commit::on_key(&self.plan(), keys.first()).await);
         }
@@ -169,6 +178,7 @@ impl<'a> Block<'a> {
         };
         match Box::pin(auto::commit(self.plan(), outline)).await.map_err(failed)? {
             Attempt::Ended(verdict) => replies(Ok(verdict)),
+            // The attempt has had no effect, so every command can run again.
             Attempt::FallsBack(fallback) => self.commit_divided(Some(fallback)).await,
         }
     }
@@ -188,6 +198,7 @@ impl<'a> Block<'a> {
         let Queued { keys, watched, .. } = &self.queued;
         let shares = Shares::new(self.session, &self.items, watched).await;
         let may_lock = self.stages.is_empty() && keys.len() <= KEYS_MAX;
+        // Per key, `SUNION a b` could be refused for the size of `a`, while a later `DEL b` succeeds.
         if may_lock && shares.writes_an_operand() && self.session.check_transaction().is_ok() {
             return self.commit_across_keys().await;
         }
@@ -195,15 +206,20 @@ impl<'a> Block<'a> {
         for (_, items) in &self.stages {
             later.push(Shares::new(self.session, items, watched).await);
         }
+        // Once a key is written, the block can neither be aborted nor become a transaction. Its scripts
+        // therefore run on copies first, to find their limits and their undeclared keys.
         match self.rehearse(&shares, &later, may_lock).await {
             Ok(()) => {
+                // Not earlier, since the block could still have become a transaction.
                 if let Some(fallback) = fallback {
                     self.session.report_fallback(fallback, keys.len());
                 }
                 self.commit_per_key(&shares, &later).await
             }
+            // Without a copy, nothing shows which keys the script uses. A transaction is safe for any.
             Err(Obstacle::LargeValue) => self.commit_across_keys().await,
             Err(Obstacle::OtherKey) => {
+                // A command on the whole keyspace cannot be part of the transaction that this needs.
                 let plan = Plan { may_add_keys: self.stages.is_empty(), ..self.plan() };
                 plan.check_added_key().map_err(|error| failed(error.into()))?;
                 self.commit_across_keys().await
@@ -249,11 +265,13 @@ impl<'a> Block<'a> {
     /// Runs the items between two commands on the whole keyspace concurrently, and each such command alone.
     async fn commit_per_key(&self, first: &Shares<'_>, later: &[Shares<'_>]) -> Result<Vec<Frame>, Frame> {
         let session = self.session;
+        // All stages reserve their room first, so that every command can at least get its error.
         let reserved_bytes = later.iter().chain([first]).map(Shares::reserved_bytes).sum();
         let free_bytes = session.service.limits.workspace.reply_bytes_max.saturating_sub(reserved_bytes);
         let mut progress = Progress { parts: Parts::default(), free_bytes, refusal: None };
         let mut frames = first.commit(&mut progress, self.start_by()).await?;
         for ((action, items), shares) in self.stages.iter().zip(later) {
+            // Nothing runs after a stage with a refusal. A flush would delete values whose read was refused.
             let frame = match &progress.refusal {
                 Some(refusal) => refusal.frame(),
                 None => self.run_on_keyspace(action.clone(), &mut progress).await,
@@ -268,6 +286,7 @@ impl<'a> Block<'a> {
             }
         }
         match progress.refusal {
+            // `EXECABORT` promises that nothing changed. After a write, the client needs the single replies.
             Some(refusal) if !progress.parts.has_written() => Err(aborted(&refusal)),
             _ => Ok(frames),
         }
@@ -280,6 +299,7 @@ impl<'a> Block<'a> {
         progress.parts.record(is_write, Ok(()));
         let bytes = frame_bytes(&frame);
         let refusal = match frame {
+            // A flush cannot be undone, so its reply never becomes a refusal.
             frame if is_write => return frame,
             Frame::Error(error) if error.class == ErrorClass::Limit => Refusal::Request(error),
             _ if bytes > progress.free_bytes => Refusal::Replies,

@@ -42,6 +42,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         keys: plan.declared_keys(),
         source: source(plan),
         needs_locks,
+        // A repeated call keeps its age, or newer transactions could win against it forever.
         began: plan.overdue_since.unwrap_or_else(|| session.store().stamp()),
         deadline,
         // Any earlier write of its batch to a watched key would make it fail.
@@ -56,16 +57,20 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         Err(_) if Instant::now() >= deadline => return Err(StoreError::Locked.into()),
         Err(error) => return Err(error.into()),
     };
+    // From the first evaluation on, the batch may commit the writes of this call. The call therefore has no
+    // timeout of its own, after which it would report a failure that may be false.
     let mut result = None;
     loop {
         match message {
             Some(Message::Evaluate { fork, mut reply }) => {
                 let evaluated = tokio::select! {
                     biased;
+                    // The batch has stopped waiting for a slow call, which will run alone.
                     () = reply.closed() => None,
                     evaluated = evaluate(plan, *fork) => Some(evaluated),
                 };
                 if let Some((evaluated, verdict)) = evaluated {
+                    // It replaces the result of any earlier evaluation, which the batch has discarded.
                     result = Some(verdict);
                     // A batch that no longer waits evaluates the call again.
                     let _unawaited = reply.send(evaluated);
@@ -74,6 +79,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
             Some(Message::Finish { outcome, durable }) => {
                 return conclude(plan, outcome, durable, result, started);
             }
+            // The batch was dropped. Without an evaluation, it cannot have sent any write of this call.
             None if result.is_none() => return Err(StoreError::WaitedTooLong.into()),
             None => return Err(StoreError::Unknown("the node is stopping".to_owned()).into()),
         }
@@ -114,10 +120,12 @@ async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Ve
 async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> {
     // The requests of the batch may carry the login of another connection.
     plan.session.check_transaction()?;
+    // The watched keys become used keys, so the batch confirms their revisions like any other read.
     if has_watched_change(plan, fork).map_err(failure_of)? {
         return Ok(Verdict::WatchFailed);
     }
     let answers = run_items(plan, fork).await?;
+    // A batch's workspace admits any key, so an undeclared one shows only after the evaluation.
     if !plan.may_add_keys && fork.key_besides(&plan.declared_keys()).is_some() {
         plan.check_added_key()?;
     }
@@ -125,6 +133,7 @@ async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> 
 }
 
 async fn run_items(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Vec<Answer>, Failure> {
+    // The batch may have spent the plan's own time in a wait for locks.
     let evaluate_by = plan.evaluate_by().max(Instant::now() + LOCK_WAIT);
     let running = tokio::time::timeout_at(evaluate_by, plan.run(fork));
     running.await.map_err(|_| StoreError::WaitedTooLong)?.map_err(failure_of)
@@ -159,6 +168,7 @@ fn conclude(
     let session = plan.session;
     match outcome {
         Outcome::Confirmed => {
+            // An error of the evaluation leaves only now too, since a wrong guess could have caused it.
             let verdict = result.ok_or_else(unexpected_reply)??;
             if matches!(verdict, Verdict::Committed { has_written: true, .. }) {
                 session.record_transaction(durable);
@@ -168,6 +178,7 @@ fn conclude(
         }
         Outcome::Failed(failure) => Err(failure_of_batch(failure)),
         Outcome::Unknown(error) => {
+            // It counts as a write that no replica has confirmed, which a later `WAIT` reports.
             session.record_transaction(0);
             Err(error.into())
         }

@@ -97,6 +97,7 @@ impl<'a> Shares<'a> {
                 Item::Script(call) => all.items_of(call.key()).push(Item::Script(call.clone())),
             }
         }
+        // A watched key needs a plan even without commands, since that plan checks its revision.
         for key in watched.keys() {
             all.items_of(Some(key.clone()));
         }
@@ -126,6 +127,7 @@ impl<'a> Shares<'a> {
             Item::Step(Step::Keys { parts, combine }) if combine.is_set_operation() => parts.as_slice(),
             _ => &[],
         });
+        // A set, so that a key that is named many times has its items examined once.
         let positions: HashSet<usize> =
             operands.filter_map(|(key, _)| self.positions.get(&Some(key.clone())).copied()).collect();
         let mut items = positions.iter().filter_map(|at| self.shares.get(*at)).flat_map(|share| &share.items);
@@ -149,6 +151,7 @@ impl<'a> Shares<'a> {
         let mut results = stream::iter(scripted.map(rehearse)).buffer_unordered(WEIGHT_MAX / READ_WEIGHT);
         while let Some(result) = results.next().await {
             match result {
+                // The block cannot be a transaction, so this share will run without a rehearsal.
                 Err(Obstacle::LargeValue) if !rehearsal.reports_large => {}
                 result => result?,
             }
@@ -163,11 +166,15 @@ impl<'a> Shares<'a> {
         start_by: Instant,
     ) -> Result<Vec<Frame>, Frame> {
         let mut answers = self.commit_all(progress, start_by).await?;
+        // A script keeps the messages of its last evaluation. If its key is refused, they would announce
+        // writes that never happened.
         for (share, answers) in self.shares.iter().zip(&answers) {
             if answers.is_err() {
                 share.items.iter().for_each(Item::withdraw_messages);
             }
         }
+        // Each share has its answers in the order of its items. Walking the block again, and taking the next
+        // answer of each item's key, restores the order of the client.
         let mut frames = Vec::with_capacity(self.items.len());
         let mut slice = TimeSlice::start();
         for item in self.items {
@@ -177,7 +184,11 @@ impl<'a> Shares<'a> {
         Ok(frames)
     }
 
-    /// After a failure that is no refusal, it starts no further plan, but awaits the running ones.
+    /// Runs the plan of each share. A reply's size is unknown beforehand, so the plans that start together
+    /// borrow the free room in proportion to their weights. A plan that exceeds its part has no effect.
+    ///
+    /// After a failure that is no refusal, it starts no further plan. It awaits the running ones, since the
+    /// block's error depends on whether one of them has written.
     async fn commit_all(&self, progress: &mut Progress, start_by: Instant) -> Result<Vec<Answers>, Frame> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut waiting: VecDeque<Pending<'_>> = self.shares.iter().zip(&mut all).collect();
@@ -213,12 +224,14 @@ impl<'a> Shares<'a> {
             free_weight += share.weight;
             progress.free_bytes += attempt.room_bytes;
             match attempt.result {
+                // The watched key is the only key of its block, so nothing has been written.
                 Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
                 Ok(Verdict::Committed { answers, has_written }) => {
                     progress.parts.record(has_written, Ok(()));
                     if progress.parts.has_written() {
                         deadline.extend();
                     }
+                    // The room for its errors is no longer needed.
                     progress.free_bytes += share.reserved_bytes();
                     let bytes = answers.iter().map(Answer::bytes).sum();
                     // A single write with a short reply is sent without its room, and so may exceed it.
@@ -226,7 +239,7 @@ impl<'a> Shares<'a> {
                     progress.spend(self.session, bytes);
                     *place = Some(Ok(answers.into_iter()));
                 }
-                // Other plans have advanced while it waited.
+                // It has had no effect, and other plans have extended the deadline while it waited.
                 Err(Failure::Store(StoreError::WaitedTooLong)) if attempt.start_by < deadline.start_by() => {
                     waiting.push_front((share, place))
                 }
@@ -243,6 +256,7 @@ impl<'a> Shares<'a> {
                 Err(failure) => _ = progress.parts.record::<()>(false, Err(failure.into())),
             }
         }
+        // They borrow the places in `all`.
         drop((running, waiting, postponed));
         progress.finish(all)
     }
@@ -257,10 +271,12 @@ impl<'a> Shares<'a> {
             // The share of the scripts without a key must not see the writes of the watched key's share.
             watched: if share.key.is_some() { self.watched.clone() } else { Watched::new() },
             reply_bytes_max: room_bytes,
+            // Any other key may belong to a share that runs at the same time.
             may_add_keys: false,
             ..Plan::new(self.session, &share.items, start_by)
         };
         match commit::on_key(&plan, share.key.as_ref()).await? {
+            // A request that only reads is sent without its room, since it can be refused afterwards.
             Verdict::Committed { answers, has_written: false }
                 if answers.iter().map(Answer::bytes).sum::<usize>() > room_bytes =>
             {
@@ -294,6 +310,7 @@ impl<'a> Shares<'a> {
             };
             return Frame::Array(results.map(|(_, result)| element(result)).collect());
         }
+        // Every part is consumed even after an error, or later items would get the wrong answers.
         let mut parts = Parts::default();
         let replies =
             results.filter_map(|(command, result)| parts.record(!command.is_read(), result)).collect();
@@ -350,6 +367,7 @@ impl Progress {
         if let Some(error) = self.parts.error() {
             return Err(error);
         }
+        // Without a failure, only a full reply keeps a share from running.
         let no_room = StoreError::from(Failure::Refused(Refusal::Replies));
         if all.iter().any(Option::is_none) {
             self.refusal.get_or_insert_with(|| no_room.clone());
