@@ -151,7 +151,9 @@ impl<'a> Matcher<'a> {
         }
         self.captures.push(capture);
         let end = self.matches(rest, at, depth)?;
-        self.captures.pop_if(|_| end.is_none());
+        if end.is_none() {
+            self.captures.pop();
+        }
         Ok(end)
     }
 

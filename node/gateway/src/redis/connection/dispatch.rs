@@ -83,7 +83,9 @@ impl Dispatcher {
         arrival: Instant,
         pipeline: &mut Pipeline,
     ) -> Result<Dispatched, DecodeError> {
-        if let Some(barrier) = self.held.take_if(|_| pipeline.is_idle()) {
+        if pipeline.is_idle()
+            && let Some(barrier) = self.held.take()
+        {
             self.start_barrier(barrier, pipeline);
             return Ok(Dispatched::Command(ARGUMENT_OVERHEAD_BYTES));
         }
