@@ -99,9 +99,10 @@ impl Scrub {
         mut sstables: impl Iterator<Item = &'a TableSummary> + Clone,
         out: &mut Outbox,
     ) {
-        let Some(period_ms) = self.period_ms.filter(|_| self.due().is_some_and(|due| due <= now)) else {
+        let Some(period_ms) = self.period_ms else { return };
+        if self.due().is_none_or(|due| now < due) {
             return;
-        };
+        }
         let sizes = sizes_of(sstables.clone());
         self.suspects.retain(|table, _| sizes.contains_key(table));
         let next_in = |position: ScrubPosition| {
@@ -136,7 +137,9 @@ impl Scrub {
             return;
         }
         self.update_status(now, true);
-        if let Some(position) = self.position.filter(|_| self.next_save <= now.tick) {
+        if let Some(position) = self.position
+            && self.next_save <= now.tick
+        {
             self.next_save = now.tick.plus_ms(SAVE_INTERVAL_MS);
             out.disk(DiskRequest::Save { slot: SlotName::Scrub, bytes: position.encode().into() });
         }
@@ -158,7 +161,7 @@ impl Scrub {
 
     /// Publishes the status if it has changed. Without SSTables there is none, since no scrub is due.
     pub(crate) fn publish(&mut self, has_tables: bool, out: &mut Outbox) {
-        let status = self.status.filter(|_| has_tables);
+        let status = if has_tables { self.status } else { None };
         if self.published != status {
             self.published = status;
             out.publish(Fact::ScrubChanged(status));

@@ -39,8 +39,10 @@ impl Ids {
 
     /// The tag of an operation ID, or `None` if the ID belongs to another actor generation.
     pub fn tag_of(&self, op: OpId) -> Option<OpTag> {
-        let tag = TAGS.into_iter().find(|tag| op.seq % TAGS.len() as u64 == *tag as u64);
-        tag.filter(|_| op.generation == self.generation)
+        if op.generation != self.generation {
+            return None;
+        }
+        TAGS.into_iter().find(|tag| op.seq % TAGS.len() as u64 == *tag as u64)
     }
 
     /// A new ticket for a block read.

@@ -140,7 +140,10 @@ impl Replica {
                 if let Body::Refused(Refusal::StaleGcGeneration(newer)) = reply {
                     shard.follow_gc_generation(&from.node, newer, out);
                 }
-                match shard.ids.tag_of(op).filter(|_| shard.is_serving()) {
+                if !shard.is_serving() {
+                    return;
+                }
+                match shard.ids.tag_of(op) {
                     Some(OpTag::Transfer) => {
                         transfers.on_reply(
                             shard,

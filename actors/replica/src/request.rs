@@ -327,7 +327,9 @@ impl Requests {
         let old_lsn = stored.lsn;
         let is_head = matches!(stored.entry, Some(Stored::Head(_)));
         let result = operation.execute(shard, now, key, stored, out);
-        if let Some(lsn) = stored.lsn.filter(|_| stored.lsn != old_lsn) {
+        if let Some(lsn) = stored.lsn
+            && stored.lsn != old_lsn
+        {
             let tree = operation.tree();
             if shard.assignment.as_ref().is_some_and(|ring| ring.is_hinted(tree.keyspace, tree.partition)) {
                 self.hints.on_write(tree, lsn, matches!(action, Action::Mint(_) | Action::Update(_)));
@@ -342,11 +344,10 @@ impl Requests {
             Err(OperationError::NeedsValues) => return Execution::NeedsValues,
             Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.ring_version, out),
             Err(OperationError::CorruptState) => {
-                match stored.lsn {
-                    None => {
-                        _ = shard.engine.damage_at(key).map(|damage| on_corruption(shard, &[damage], out))
-                    }
-                    Some(_) => shard.stop(Refusal::DiskFailed, out),
+                if stored.lsn.is_some() {
+                    shard.stop(Refusal::DiskFailed, out);
+                } else if let Some(damage) = shard.engine.damage_at(key) {
+                    let _ = on_corruption(shard, &[damage], out);
                 }
                 shard.refuse(requester, Refusal::DiskFailed, out);
             }
@@ -416,7 +417,9 @@ impl Requests {
         };
         // The operations behind one that needs the values wait with it, which keeps their order.
         let waiting: Vec<Operation> = operations.into_iter().skip_while(finishes).collect();
-        if let Some(search) = rest.filter(|_| !waiting.is_empty()) {
+        if let Some(search) = rest
+            && !waiting.is_empty()
+        {
             self.fetches.requeue(shard, key, waiting);
             self.fetches.read_block(shard, search, out);
         }

@@ -202,10 +202,11 @@ impl Shard {
 
     /// The assignment if the shard is serving, or else the refusal for all requests.
     pub fn serving(&self) -> Result<&Assignment, Refusal> {
-        if let Phase::Stopped(refusal) = self.phase {
-            return Err(refusal);
+        match self.phase {
+            Phase::Serving => self.assignment.as_ref().ok_or(Refusal::NotServing),
+            Phase::Stopped(refusal) => Err(refusal),
+            _ => Err(Refusal::NotServing),
         }
-        self.assignment.as_ref().filter(|_| self.is_serving()).ok_or(Refusal::NotServing)
     }
 
     /// The adopted ring version, or 0 without a ring.

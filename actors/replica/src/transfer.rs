@@ -298,7 +298,10 @@ impl Transfers {
 
     /// The status of the shard's replicas and jobs. `None` until both the ring and the status are known.
     pub fn summary(&self, shard: &Shard) -> Option<ReplicaSummary> {
-        let ring = shard.assignment.as_ref().filter(|_| shard.has_status())?;
+        if !shard.has_status() {
+            return None;
+        }
+        let ring = shard.assignment.as_ref()?;
         let (waiting, awaited) = self.jobs.stalled_rebuilds();
         let mut summary = ReplicaSummary { waiting, awaited, ..shard.status.summary(ring) };
         summary.stuck_holes = self.jobs.stuck_holes();

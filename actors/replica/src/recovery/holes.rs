@@ -31,7 +31,10 @@ pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outb
 /// The keys of one hole have the same sources. Otherwise a keyspace that lacks sources would keep the hole of
 /// another open, and could thereby fail the move that brings those sources.
 pub(super) fn spans_of(shard: &Shard, extent: &Extent) -> Option<Vec<KeySpan>> {
-    let ring = shard.assignment.as_ref().filter(|_| shard.has_tables() && !shard.log.is_closed())?;
+    if !shard.has_tables() || shard.log.is_closed() {
+        return None;
+    }
+    let ring = shard.assignment.as_ref()?;
     let partitions =
         partitions_of(extent.table.group).filter(|at| ring.has_partition(*at) && shard.config.owns(*at));
     let lost = |partition| match &extent.keys {
@@ -42,7 +45,10 @@ pub(super) fn spans_of(shard: &Shard, extent: &Extent) -> Option<Vec<KeySpan>> {
     let spans = partitions.map(lost).filter(|keys| !span::is_empty(keys));
     let spans: Vec<KeySpan> = spans.flat_map(|keys| span::split(keys, &boundaries)).collect();
     let has_sole_replica = |keys: &KeySpan| ring.trees_in(keys).any(|tree| ring.is_sole_replica(tree));
-    Some(spans).filter(|spans| !spans.is_empty() && !spans.iter().any(has_sole_replica))
+    if spans.is_empty() || spans.iter().any(has_sole_replica) {
+        return None;
+    }
+    Some(spans)
 }
 
 /// Opens the holes of some damage. Returns whether all of it is recorded now.

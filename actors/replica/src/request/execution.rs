@@ -102,7 +102,8 @@ impl Operation {
         let reply = match want {
             ReadMode::Full => {
                 // The shard reads its own state only for tombstone GC, which sends stubs.
-                let due_by_ms = shard.due_by_ms(now).filter(|_| self.requester.from == self.requester.to);
+                let is_own_read = self.requester.from == self.requester.to;
+                let due_by_ms = if is_own_read { shard.due_by_ms(now) } else { None };
                 let shrunk = due_by_ms.and_then(|ms| stored.entry.as_ref()?.shrunk(ms));
                 ReplicaReply::State {
                     state: shrunk.map_or_else(|| encoded(shard, stored), Ok)?,

@@ -20,7 +20,7 @@ pub(super) fn list(
     owner: u64,
 ) -> Result<RangeListing, BadState> {
     let keys = &request.keys;
-    let last = page.entries.last().filter(|_| page.more);
+    let last = if page.more { page.entries.last() } else { None };
     let mut next = last.and_then(|(stored, _)| order.end_after(stored.position().0, &stored.parts()?.2));
     let mut entries: Vec<RangeEntry> = Vec::with_capacity(page.entries.len());
     for (stored, entry) in page.entries {

@@ -86,9 +86,10 @@ fn check_order(state: &KeyState, write: &Write) -> Result<(), Refusal> {
 /// Normally the two were concurrent, and the attempt counts as superseded. If it is much older, or the same
 /// client issued it later, that client's clock is wrong and it must issue the write again.
 fn check_superseded(state: &KeyState, write: &Write, max_drift_ms: u64) -> Result<(), Refusal> {
-    let Some(blind) = state.watermark().filter(|_| !write.retry && !state.knows(&write.rid)) else {
+    let Some(blind) = state.watermark() else { return Ok(()) };
+    if write.retry || state.knows(&write.rid) {
         return Ok(());
-    };
+    }
     let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
     let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
     if is_much_older || was_issued_later { Err(Refusal::ClockBehind(blind.issued)) } else { Ok(()) }

@@ -228,8 +228,8 @@ impl PageRequest {
         shard: &Shard,
         due_by_ms: Option<u64>,
     ) -> Result<ReplicaReply, BadState> {
-        let last = page.entries.last().filter(|_| page.more).and_then(|(key, _)| key.parts());
-        let more = last.map(|(_, keyspace, key)| PageKey { keyspace, key });
+        let last = if page.more { page.entries.last() } else { None };
+        let more = last.and_then(|(key, _)| key.parts()).map(|(_, keyspace, key)| PageKey { keyspace, key });
         let is_sent = |(key, entry): &(StoreKey, Stored)| {
             let is_wanted = match &self.filter {
                 PageFilter::Range { except, .. } => is_missing(except, key, entry),
@@ -255,7 +255,7 @@ impl PageRequest {
                 more: page.more,
             },
             PageFilter::Range { except, .. } => {
-                let last = page.entries.last().filter(|_| page.more);
+                let last = if page.more { page.entries.last() } else { None };
                 let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);
                 let missing = page.entries.into_iter().filter(|(key, entry)| is_missing(except, key, entry));
                 ReplicaReply::Range { entries: self.page_entries(missing, due_by_ms)?, more }

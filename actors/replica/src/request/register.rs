@@ -120,12 +120,9 @@ impl RegisterStep<'_> {
     fn warn_if_large(&mut self, register: &Register) {
         let Some(entry) = register.entry().filter(|entry| entry.value.kind() != Kind::String) else { return };
         let keyspace = self.operation.tree().keyspace;
-        if let Some(warning) = LargeCollection::warning(
-            keyspace,
-            &self.operation.key,
-            entry.value.payload_bytes(),
-            PAGED_BYTES_MAX,
-        ) {
+        let bytes = entry.value.payload_bytes();
+        if let Some(warning) = LargeCollection::warning(keyspace, &self.operation.key, bytes, PAGED_BYTES_MAX)
+        {
             self.out.count(warning);
         }
     }
@@ -160,7 +157,10 @@ impl RegisterStep<'_> {
 
     fn accept(&mut self, state: &Bytes) -> Result<(), OperationError> {
         let sent = decode_sent(state)?;
-        let proposal = sent.accepted().filter(|_| sent.is_clean()).ok_or(Refusal::NotAllowed)?;
+        if !sent.is_clean() {
+            return Err(Refusal::NotAllowed.into());
+        }
+        let proposal = sent.accepted().ok_or(Refusal::NotAllowed)?;
         let register = decode(self.stored)?.into_register();
         // A transaction needs space when it stages a value, and none to install or discard it.
         let keeps_value =
@@ -188,7 +188,7 @@ impl RegisterStep<'_> {
         let accepted = register.accepted_id();
         if has_changed {
             let equals_sent = (promised, accepted) == (sent.promised(), sent.accepted_id());
-            self.append(register, encoding.filter(|_| equals_sent));
+            self.append(register, if equals_sent { encoding } else { None });
         }
         let newer = (accepted > known).then(|| encoded(self.shard, self.stored)).transpose()?;
         self.return_when_synced(RegisterReply::Voted { promised, newer });

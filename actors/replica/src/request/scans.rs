@@ -157,7 +157,7 @@ impl Scans {
         if let Some(earlier) = self.open.remove(&id) {
             scan = scan.with_blocks_of(earlier.scan);
         }
-        let due_by_ms = shard.due_by_ms(now).filter(|_| request.is_transfer());
+        let due_by_ms = if request.is_transfer() { shard.due_by_ms(now) } else { None };
         self.open.insert(id, OpenScan { scan, request: Some(request), due_by_ms, last_used: now.tick });
         self.throttle.on_page_started(now.tick);
         self.advance(shard, now, id, out);
@@ -168,7 +168,9 @@ impl Scans {
         self.open.retain(|_, open| open.request.is_some() || now < open.last_used.plus_ms(IDLE_MS));
         let idle = self.open.iter().filter(|(_, open)| open.request.is_none());
         let oldest = idle.min_by_key(|(_, open)| open.last_used).map(|(id, _)| *id);
-        if let Some(oldest) = oldest.filter(|_| self.open.len() >= OPEN_MAX) {
+        if let Some(oldest) = oldest
+            && self.open.len() >= OPEN_MAX
+        {
             self.open.remove(&oldest);
         }
     }

@@ -72,7 +72,9 @@ impl UpdateStep<'_> {
             updated.collection_bytes,
             COLLECTION_BYTES_MAX,
         );
-        if let Some(warning) = warning.filter(|_| is_edited) {
+        if let Some(warning) = warning
+            && is_edited
+        {
             out.count(warning);
         }
         let applied = Applied {

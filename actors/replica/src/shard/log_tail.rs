@@ -74,7 +74,8 @@ impl LogTail {
         lsn: Option<Lsn>,
         out: &mut Outbox,
     ) {
-        match lsn.filter(|_| !self.is_durable(lsn)) {
+        let unsynced = if self.is_durable(lsn) { None } else { lsn };
+        match unsynced {
             Some(_) if self.is_closed => requester.refuse(Refusal::DiskFailed, requester.ring_version, out),
             Some(lsn) => {
                 self.pending.push(lsn, PendingReply { requester: *requester, reply }, &mut self.budget)

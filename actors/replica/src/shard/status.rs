@@ -105,7 +105,8 @@ impl ReplicaStatus {
 
     /// The fence, if it would survive a crash.
     pub fn durable_fence(&self) -> Option<Fence> {
-        self.fence.filter(|_| self.fence_save.is_some_and(|save| save <= self.saves_done))
+        let is_saved = self.fence_save.is_some_and(|save| save <= self.saves_done);
+        if is_saved { self.fence } else { None }
     }
 
     /// Compares this directory (`own`) with the one that the ring record has `named` for the node.

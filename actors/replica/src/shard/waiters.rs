@@ -88,7 +88,9 @@ impl Waiters {
         }
         let is_visible = !keeps_revision(old, new);
         // A transaction commits at its primary, so an intent may become the key's value without an append.
-        if let Some(group) = journaled.filter(|_| is_visible || has_intent(new)) {
+        if let Some(group) = journaled
+            && (is_visible || has_intent(new))
+        {
             self.journals.record(&group, &key);
         }
         if is_visible {

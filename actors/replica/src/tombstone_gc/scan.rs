@@ -88,7 +88,9 @@ impl TombstoneScan {
         else {
             return self.end_pass(now.tick);
         };
-        if let Some(ring) = shard.assignment.as_ref().filter(|_| !scans.is_full()) {
+        if let Some(ring) = &shard.assignment
+            && !scans.is_full()
+        {
             let op = *self.op.insert(shard.ids.op(OpTag::TombstoneScan));
             self.next_page_at = now.tick.plus_ms(REPLY_TIMEOUT_MS);
             let requester =

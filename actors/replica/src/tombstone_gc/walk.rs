@@ -113,8 +113,10 @@ impl ExpiryWalk {
     }
 
     pub(super) fn on_timeout(&mut self, shard: &mut Shard, scans: &mut Scans, now: Now, out: &mut Outbox) {
-        let is_due = self.wakes_at(shard).is_some_and(|at| at <= now.tick);
-        let Some(due_by_ms) = shard.due_by_ms(now).filter(|_| is_due) else { return };
+        if self.wakes_at(shard).is_none_or(|at| now.tick < at) {
+            return;
+        }
+        let Some(due_by_ms) = shard.due_by_ms(now) else { return };
         let pass = self.pass.get_or_insert_default();
         // A later pass repeats the requests that have timed out.
         pass.awaited.clear();
@@ -133,7 +135,9 @@ impl ExpiryWalk {
         else {
             return self.end_pass(shard, now.tick);
         };
-        if let Some(ring) = shard.assignment.as_ref().filter(|_| !scans.is_full()) {
+        if let Some(ring) = &shard.assignment
+            && !scans.is_full()
+        {
             let op = shard.ids.op(OpTag::ExpiryWalk);
             pass.page = Some(PageRead { op, partition, gc_generation: shard.gc_generation() });
             let requester =
@@ -188,7 +192,9 @@ impl Pass {
             self.is_worth_repeating = true;
             return;
         };
-        if let Some(PageEntry { place, .. }) = entries.last().filter(|_| more) {
+        if let Some(PageEntry { place, .. }) = entries.last()
+            && more
+        {
             self.cursor = ring.store_key(partition, place.keyspace, &place.key).behind();
         }
         for PageEntry { place: PageKey { keyspace, key }, state } in entries {

@@ -123,7 +123,7 @@ impl Budget {
     /// Permits a request to a source, or returns when to try again.
     pub fn admit(&mut self, now: Tick, priority: Priority, link: Link) -> Result<(), Tick> {
         let paused_until = self.throttle(priority).map_or(now, |(paused_until, _)| *paused_until);
-        let cap = self.wan_cap.as_mut().filter(|_| link == Link::Wan);
+        let cap = if link == Link::Wan { self.wan_cap.as_mut() } else { None };
         let capped_until =
             cap.as_ref().map_or(now, |cap| cap.paid_at.max(cap.last_request_at.plus_us(cap.spacing_us)));
         let opens_at = paused_until.max(capped_until);

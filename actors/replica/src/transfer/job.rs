@@ -247,7 +247,7 @@ impl Job {
                 past.retry_at = now.plus_ms(backoff(RETRY_MS, RETRY_MS_MAX, past.failures));
                 past.failures = past.failures.saturating_add(1);
                 past.timeouts = past.timeouts.saturating_add(u32::from(failure == Failure::SourceTimeout));
-                past.failing_since = past.failing_since.or(Some(now)).filter(|_| !is_local_failure);
+                past.failing_since = if is_local_failure { None } else { past.failing_since.or(Some(now)) };
             }
         }
         false

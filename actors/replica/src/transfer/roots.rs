@@ -33,8 +33,10 @@ impl RootsReport {
 
     /// Reports the roots of all serving replicas, and the age of the oldest candidate for tombstone GC.
     pub fn send_if_due(&mut self, shard: &Shard, now: Now, out: &mut Outbox) {
-        let is_due = self.due_at(shard).is_some_and(|at| at <= now.tick);
-        let Some(ring) = shard.assignment.as_ref().filter(|_| is_due) else { return };
+        if self.due_at(shard).is_none_or(|at| now.tick < at) {
+            return;
+        }
+        let Some(ring) = &shard.assignment else { return };
         self.sent_at = now.tick;
         self.log_records = Some(shard.log.synced_records());
         let root = |tree| (tree, shard.merkle_tree(tree).map_or(0, |tree| short(tree.root().hash)));

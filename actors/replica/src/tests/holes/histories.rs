@@ -75,7 +75,7 @@ fn corrupt(node: &Node, table: Index, chunk: Index, is_value: bool) {
     let store = node.store();
     if !store.manifest.tables.is_empty() {
         let entry = table.get(&store.manifest.tables);
-        let values = entry.value_tables.first().filter(|_| is_value);
+        let values = if is_value { entry.value_tables.first() } else { None };
         let table = values.map_or(TableId(entry.id), |(table, _)| *table);
         store.flip_bit(table, chunk.index(entry.chunks as usize) as u32);
     }
@@ -103,7 +103,9 @@ fn take(node: &mut Node, step: Step, counter: u64) {
         Step::Corrupt { table, chunk, is_value } => corrupt(node, table, chunk, is_value),
         Step::CorruptDuringScrub { key } => {
             let damage = node.bench.replica.shard.engine.damage_at(&node.stored_key(&name(key)));
-            if let Some(damage) = damage.filter(|_| node.bench.summary.holes == 0) {
+            if let Some(damage) = damage
+                && node.bench.summary.holes == 0
+            {
                 let feedback = node.compact(&CompactionInputs::Single(damage.sstable));
                 node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
                 node.bench.own(feedback);

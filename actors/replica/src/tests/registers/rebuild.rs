@@ -56,7 +56,8 @@ impl Rebuild {
         self.started.extend((is_of_key && is_start).then_some(node));
         let entry = |register: &Register| vec![self.bench.entry("k", &register.clone().into())];
         let complete = |entries| if is_diff { range(entries, None) } else { page(entries, false) };
-        let reply = match self.peers.get(&node).filter(|_| is_of_key) {
+        let peer = if is_of_key { self.peers.get(&node) } else { None };
+        let reply = match peer {
             None => complete(Vec::new()),
             Some(Peer::Holds(register)) => complete(entry(register)),
             Some(Peer::Stalls) if is_start && !is_diff => page(entry(&Register::promise(ballot(1))), true),
