@@ -87,6 +87,8 @@ impl LookupStep {
             Lookup::Table { state } => StoredState::flushed(Stored::State(state)),
             Lookup::Absent => StoredState::default(),
             Lookup::Fetch(search) => {
+                // A head is a state whose values are in a value table. Many operations need no more, such as
+                // a digest read or an overwrite, and so save the second read.
                 let Some(head) = search.head().cloned() else { return LookupStep::NeedsBlock(search) };
                 return LookupStep::Found(StoredState::flushed(Stored::Head(head)), Some(search));
             }
@@ -136,6 +138,7 @@ impl Requests {
         request: ReplicaRequest,
         out: &mut Outbox,
     ) {
+        // A request that needs the state of one key becomes an operation. All others return from their arm.
         let (place, key, action) = match request {
             ReplicaRequest::MintVersion { place, key, write } => (place, key, Action::Mint(write)),
             ReplicaRequest::StoreState { place, key, state } => (place, key, Action::Store(state)),
@@ -193,6 +196,7 @@ impl Requests {
         if requester.from.role == Role::Coordinator {
             self.listings.throttle.on_foreground_request(now.tick);
         }
+        // Admission refuses only older GC generations, so the shard must adopt a newer one first.
         shard.follow_gc_generation(&requester.from.node, place.gc_generation, out);
         self.submit(shard, now, Operation { requester, place, key, action, is_handoff: false }, out);
     }
@@ -275,11 +279,14 @@ impl Requests {
         if !self.admit(shard, now, &operation, out) {
             return;
         }
+        // A snapshot needs an instant at which no replica changes. The write is submitted again afterwards.
         if HeldOperations::must_wait(shard, &operation) {
             return self.held.push(shard, operation, out);
         }
         let Some(ring) = &shard.assignment else { return };
         let key = ring.store_key(operation.place.partition, operation.place.keyspace, &operation.key);
+        // Earlier operations on this key wait for a block. A write that overtook them would make the state in
+        // that block outdated, so this operation queues behind them.
         if self.fetches.is_pending(&key) {
             self.fetches.enqueue(shard, key, operation, out);
             return;
@@ -293,11 +300,13 @@ impl Requests {
                 }
             }
             LookupStep::NeedsBlock(search) => Some(search),
+            // The key may now lie in a hole, so admission must decide again.
             LookupStep::Corrupt { is_recorded: true } => return self.submit(shard, now, operation, out),
             LookupStep::Corrupt { is_recorded: false } => {
                 return shard.refuse(&operation.requester, Refusal::DiskFailed, out);
             }
         };
+        // The queue refuses the operation if too many are pending. The block is then not needed.
         if let Some(search) = search
             && self.fetches.enqueue(shard, key, operation, out)
         {
@@ -327,14 +336,17 @@ impl Requests {
         let old_lsn = stored.lsn;
         let is_head = matches!(stored.entry, Some(Stored::Head(_)));
         let result = operation.execute(shard, now, key, stored, out);
+        // A new log position means that the operation has changed the key.
         if let Some(lsn) = stored.lsn
             && stored.lsn != old_lsn
         {
             let tree = operation.tree();
             if shard.assignment.as_ref().is_some_and(|ring| ring.is_hinted(tree.keyspace, tree.partition)) {
+                // A handoff that began before this write may have missed it, and must not drop the tree.
                 self.hints.on_write(tree, lsn, matches!(action, Action::Mint(_) | Action::Update(_)));
             }
             if requester.from == requester.to {
+                // A transfer merges by requests to its own shard, and counts the keys that were stale.
                 shard.notify(Notice::KeyRepaired(requester.op));
             }
         }
@@ -344,6 +356,7 @@ impl Requests {
             Err(OperationError::NeedsValues) => return Execution::NeedsValues,
             Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.ring_version, out),
             Err(OperationError::CorruptState) => {
+                // A state with a log position is in a memtable. A hole can hide only a part of an SSTable.
                 if stored.lsn.is_some() {
                     shard.stop(Refusal::DiskFailed, out);
                 } else if let Some(damage) = shard.engine.damage_at(key) {
@@ -352,6 +365,7 @@ impl Requests {
                 shard.refuse(requester, Refusal::DiskFailed, out);
             }
             Err(OperationError::DuplicateInstance) => {
+                // The shard has met one of its dots that it never minted. Further mints could repeat a dot.
                 shard.stop(Refusal::NotServing, out);
                 shard.refuse(requester, Refusal::NotServing, out);
             }
@@ -388,6 +402,7 @@ impl Requests {
         blocks: Vec<Bytes>,
         out: &mut Outbox,
     ) {
+        // All readers draw their tickets from one sequence, so at most one of them knows this ticket.
         let Some(search) = self.fetches.take_search(ticket) else {
             return match self.pinned_pages.pin_of(ticket) {
                 Some(_) => self.pinned_pages.on_fetched(shard, now, ticket, blocks, out),
@@ -398,6 +413,7 @@ impl Requests {
         let mut lookup = match blocks.into_iter().next() {
             Some(block) if self.fetches.has_write(&key) => shard.engine.resume_for_write(search, block, out),
             Some(block) => shard.engine.resume(search, block, out),
+            // The block was compacted away, or is now part of a hole. The search starts over.
             None => shard.engine.again(&search, out),
         };
         let (mut stored, rest) = loop {
@@ -410,7 +426,10 @@ impl Requests {
             };
         };
         let mut operations = self.fetches.dequeue(shard, &key);
+        // A hold may have begun during the read, and its keyspace must not change.
         self.held.take_writes(shard, &mut operations, out);
+        // The ring may have changed too, or a hole opened. Each operation that is still admitted updates
+        // `stored`, so the next one builds on its result without another lookup.
         let finishes = |operation: &Operation| {
             !self.admit(shard, now, operation, out)
                 || self.execute(shard, now, operation, &key, &mut stored, out) == Execution::Finished

@@ -85,13 +85,18 @@ impl TombstoneGc {
             SyncRequest::InitFence { gc_generation, floor } => {
                 shard.status.raise_fence(Fence { gc_generation, floor });
                 shard.status.save(out);
+                // Rebuilds and moves have waited for the fence.
                 shard.notify(Notice::StatusChanged);
                 return self.fence_waiters.push((requester, GcGeneration(0)));
             }
             SyncRequest::Fence { gc_generation, floor } => {
+                // The floor comes from the clock of the node that leads the run. It must not refuse a write
+                // that a client may still retry by this node's clock.
                 let latest = Hlc::from_ms(now.wall_ms.saturating_sub(shard.config.limits.retry_window_ms));
                 shard.status.raise_fence(Fence { gc_generation, floor: floor.min(latest) });
                 shard.status.save_if_due(out);
+                // The reply waits for the save. After a crash, the shard would otherwise accept the old
+                // messages that can resurrect an erased key.
                 return self.fence_waiters.push((requester, gc_generation));
             }
             SyncRequest::ReplicateTombstones { floor } => {
@@ -105,6 +110,7 @@ impl TombstoneGc {
                 return shard.refuse(&requester, Refusal::NotAllowed, out);
             }
         };
+        // A shard runs one stage at a time, and the newer request wins. Unerased keys stay in the index.
         if let Some(preempted) = preempted {
             shard.refuse(&preempted, Refusal::Busy, out);
         }
@@ -114,6 +120,7 @@ impl TombstoneGc {
     /// GC has paused or resumed on this node.
     pub fn on_pause_changed(&mut self, now: Now, is_paused: bool) {
         match (core::mem::replace(&mut self.walk.is_gc_paused, is_paused), is_paused) {
+            // From now on, only the walk frees expired values.
             (false, true) => self.walk.hurry(),
             (true, false) => self.resumed_at = Some(now.tick),
             (false, false) | (true, true) => {}
@@ -132,6 +139,7 @@ impl TombstoneGc {
     /// a hint may contain a state of any age.
     pub fn acknowledge_fence(&mut self, shard: &Shard, hints: &Hints, out: &mut Outbox) {
         let Some(Fence { gc_generation, floor }) = shard.status.durable_fence() else { return };
+        // The instance ID lets the syncer notice a restart or a loss of data between two fences.
         let generation = shard.minter.author.life.0;
         let since = shard.ring_version();
         for (requester, requested) in self.fence_waiters.drain(..) {
@@ -158,12 +166,15 @@ impl TombstoneGc {
                     // which a replica refuses cannot keep GC from the others.
                     shard.tombstones.set_cursor(&key.store_key);
                     let place = key.place(shard.gc_generation());
+                    // The index has no states. The shard asks itself by message, since the lookup may need a
+                    // block. `on_reply` continues with the key.
                     let read =
                         ReplicaRequest::ReadState { place, key: key.key.clone(), want: ReadMode::Full };
                     send(shard, now, op, key.tree, [me], &read, out);
                 }
                 Stage::Erase(gc_generation) => {
                     // The local replica erases last, unless it is the only one.
+                    // Until then the key stays in this shard's index, so a later run can retry it.
                     let first =
                         key.replicas.iter().copied().filter(|node| *node != me || key.replicas.len() == 1);
                     send(shard, now, op, key.tree, first, &key.erase(state.clone(), gc_generation), out);
@@ -191,7 +202,10 @@ impl TombstoneGc {
                 Some(Stage::Replicate(floor)),
             ) => {
                 let Some(key) = self.run.key_being_read(op) else { return };
+                // The key may have been written since it was indexed, so its current state decides.
                 if is_collectable(shard, now, &state, floor) {
+                    // Every replica must have the tombstone before any erases it. One that had missed the
+                    // delete would otherwise bring the value back.
                     let place = key.place(gc_generation);
                     let store =
                         ReplicaRequest::StoreState { place, key: key.key.clone(), state: state.clone() };
@@ -201,9 +215,12 @@ impl TombstoneGc {
                     && is_dead(&dead, floor.ms())
                     && let Some(request) = preparation::of(shard, key.tree.keyspace, &key.key, &dead)
                 {
+                    // The key is dead, but the coordinator must first decide its register or purge its cells.
                     // The reply ends the key's part in this run.
                     preparation::send(shard, now, op, key.tree.partition, request, out);
                 } else {
+                    // A key that is only too young stays indexed. So does one that was written after its
+                    // selection, since its entry has another revision.
                     if KeyState::encoded_dead_from_ms(&state).is_none() {
                         shard.tombstones.remove_revision(&key.store_key, key.revision);
                     }
@@ -211,6 +228,7 @@ impl TombstoneGc {
                 }
             }
             (Body::Replicated(ReplicaReply::Durable), stage) => {
+                // Once all other replicas have erased the key, it is the local replica's turn.
                 if let Some((key, state)) = self.run.on_ack(op, from, shard.node())
                     && let Some(Stage::Erase(gc_generation)) = stage
                 {

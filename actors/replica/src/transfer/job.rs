@@ -132,6 +132,7 @@ impl Job {
 
     /// Counts a source of a rebuild as lost once nothing but its holes remains to be read.
     pub fn note_sources_with_holes(&mut self, sources: &Sources) {
+        // Scopes with holes come last. If one of them is next, the source has no other unread scope.
         let has_only_holes_left =
             |(node, scope): &&(NodeId, Scope)| self.unread_scope(sources, *node) == Some(*scope);
         let nodes: Vec<NodeId> =
@@ -161,6 +162,8 @@ impl Job {
     /// local ones, after which they have few keys left to send.
     pub fn choose(&self, now: Tick, sources: &Sources, dead: &BTreeSet<NodeId>) -> Choice {
         let is_grace_over = self.is_grace_over(now);
+        // Fallback nodes come first. A hint that was already handed to the lost replica may be on no other
+        // replica yet.
         let fallback = self.fallbacks.iter().flatten().next();
         let mut candidates = match fallback {
             Some(fallback) => [*fallback].into(),
@@ -169,6 +172,7 @@ impl Job {
                 sources.candidates(|node| self.unread_scope(sources, *node).is_none(), dead, is_grace_over)
             }
         };
+        // While a local source may still answer, waiting for it is cheaper than a read over the WAN.
         if candidates
             .iter()
             .any(|node| sources.is_local(node) && !dead.contains(node) && self.may_recover(now, node))
@@ -179,6 +183,8 @@ impl Job {
         let scope = |node| {
             fallback.map_or_else(|| self.unread_scope(sources, node), |_| Some(sources.partition_scope()))
         };
+        // All sources outside their backoff tie at `now`. The number of failures then decides, so that silent
+        // sources cannot starve the others. Among equals, the order of the candidates decides.
         let rank = |node: &NodeId| {
             self.history.get(node).map_or((now, 0), |past| (past.retry_at.max(now), past.failures))
         };
@@ -186,6 +192,7 @@ impl Job {
         match best.and_then(|node| Some((node, scope(node)?, rank(&node).0))) {
             Some((_, _, retry_at)) if retry_at > now => Choice::Wait(retry_at),
             Some((node, scope, _)) => Choice::Read(node, scope),
+            // Every source is read, and they do not suffice. A new ring or an accepted loss may change that.
             None => Choice::Wait(now.plus_ms(RETRY_MS_MAX)),
         }
     }
@@ -207,6 +214,7 @@ impl Job {
     /// Starts or resumes a full read of the job's keys.
     pub fn start_full_read(&mut self, now: Tick, source: NodeId, keys: KeySpan, merges: bool) -> Session {
         self.is_running = true;
+        // The cursor never passes a hole, so each retry would otherwise fetch all keys behind it again.
         let stops_at_hole = self.has_met_hole(source, keys.partition);
         let read = FullRead::new(keys, self.history.entry(source).or_default().cursor.clone(), merges);
         let mut session = Session::full_read(source, read, self.page_timeout_ms(source), now);
@@ -225,6 +233,7 @@ impl Job {
     /// Data from `source` has become durable, up to `cursor` if there is more: ends its backoff.
     pub fn on_progress(&mut self, source: NodeId, cursor: Option<PageKey>) {
         let past = self.history.entry(source).or_default();
+        // The longer page timeout stays, since it may be the reason why this page has arrived.
         *past = SourceState { timeouts: past.timeouts, cursor, ..SourceState::default() };
     }
 
@@ -232,21 +241,27 @@ impl Job {
     pub fn on_session_end(&mut self, now: Tick, source: NodeId, scope: Scope, outcome: Outcome) -> bool {
         self.is_running = false;
         let is_local_failure = matches!(outcome, Err(Failure::Local(_)));
+        // A fallback node gets one attempt, so that it cannot block the job. A local failure does not use up
+        // that attempt.
         let was_fallback =
             !is_local_failure && self.fallbacks.as_mut().is_some_and(|nodes| nodes.remove(&source));
         match outcome {
             Ok(()) => {
                 self.on_progress(source, None);
+                // A fallback node has only some writes, so it does not count towards the required sources.
                 self.read.extend((!was_fallback).then_some((source, scope)));
             }
+            // It has sent all that it can read, and other jobs should still ask it.
             Err(Failure::SourceHole) if was_fallback => self.on_progress(source, None),
             Err(_) if was_fallback => return true,
             Err(failure) => {
+                // A scope with a hole stays unread and is retried, since the source may fill the hole.
                 self.read_around_holes.extend((failure == Failure::SourceHole).then_some((source, scope)));
                 let past = self.history.entry(source).or_default();
                 past.retry_at = now.plus_ms(backoff(RETRY_MS, RETRY_MS_MAX, past.failures));
                 past.failures = past.failures.saturating_add(1);
                 past.timeouts = past.timeouts.saturating_add(u32::from(failure == Failure::SourceTimeout));
+                // A local failure backs off too, but must not make the source appear stalled.
                 past.failing_since = if is_local_failure { None } else { past.failing_since.or(Some(now)) };
             }
         }

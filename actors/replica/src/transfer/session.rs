@@ -261,6 +261,7 @@ impl Session {
         let gc_generation = shard.gc_generation();
         let next = match &mut self.reader {
             Reader::Diff(diff) => diff.next_request(shard),
+            // An earlier session has read around the hole. This one only checked whether it is filled.
             Reader::Full(_) if self.has_met_hole && self.stops_at_hole => None,
             Reader::Full(read) => read.next_request(shard).map(|request| (Side::Source, request)),
         };
@@ -270,11 +271,15 @@ impl Session {
         if self.deadline < now.tick && !self.scope.is_grouped(shard) {
             return Some(Err(Failure::ABORTED));
         }
+        // The scheduler resumes the session once the budget allows. The request can be dropped here, since a
+        // reader advances only on a reply.
         if side == Side::Source && !is_admitted {
             self.state = State::Paused { since: now.tick };
             return None;
         }
         let op = shard.ids.op(OpTag::Transfer);
+        // The page will be merged under this GC generation. If GC advances meanwhile, the merge is refused,
+        // since the page may contain keys that GC has erased.
         self.state = State::Reading { op, side, gc_generation, is_slow: false };
         self.due_at = now.tick.plus_ms(self.timeout_ms);
         let header = shard.requester(partition, op, self.scope.epoch(shard), self.due_at);
@@ -290,6 +295,7 @@ impl Session {
             return Some(if self.has_met_hole { Err(Failure::SourceHole) } else { Ok(()) });
         }
         let op = shard.ids.op(OpTag::Transfer);
+        // The sync is awaited like a page of one key. Its acknowledgement leads back to this function.
         self.state = State::Merging { op, remaining: 1, unmerged: None };
         self.due_at = now.tick.plus_ms(self.timeout_ms);
         let requester = shard.requester(self.scope.partition(), op, self.scope.epoch(shard), self.due_at);
@@ -323,6 +329,8 @@ impl Session {
                 if from != self.node(shard, side) {
                     return None;
                 }
+                // Reading moves the cursor behind the page. The copy allows a repetition if its merge is
+                // refused.
                 self.reader_before = (side == Side::Source).then(|| self.reader.clone());
                 match self.read(shard, reply) {
                     None => Some(Err(Failure::of(side, Refusal::NotServing))),
@@ -343,6 +351,7 @@ impl Session {
                 if *remaining > 0 {
                     return None;
                 }
+                // The submitted entries are durable, which has made room for the rest of the page.
                 match unmerged.take() {
                     Some(page) => self.merge(shard, requests, now, page, out),
                     None => self.on_page_durable(shard, now, out),
@@ -353,12 +362,14 @@ impl Session {
             (State::Reading { .. } | State::Merging { .. }, Body::Refused(Refusal::StaleGcGeneration(_)))
                 if self.repeats < REPEATS_MAX =>
             {
+                // The dispatcher has already adopted the newer generation, so the repetition carries it.
                 self.repeats += 1;
                 if let Some(before) = self.reader_before.take() {
                     self.reader = before;
                 }
                 self.advance(shard, now, out)
             }
+            // A job reports a source as stalled only for the failures of that source.
             (State::Reading { side, .. }, Body::Refused(refusal)) => Some(Err(Failure::of(*side, refusal))),
             (State::Merging { .. }, Body::Refused(refusal)) => Some(Err(Failure::Local(refusal))),
             (State::Paused { .. } | State::Reading { .. } | State::Merging { .. }, _) => None,
@@ -367,9 +378,11 @@ impl Session {
 
     /// Passes a reply to the reader. Returns the entries to merge, or `None` if the reply is invalid.
     fn read(&mut self, shard: &Shard, reply: ReplicaReply) -> Option<Vec<PageEntry>> {
+        // These hashes are compared with local ones that include unsynced writes: see `finish`.
         if matches!(reply, ReplicaReply::Nodes { .. }) && shard.log.unsynced() > 0 {
             self.compared_through = Some(shard.log.last());
         }
+        // The keys around a hole are still merged, since the source may have their last copy.
         self.has_met_hole |= matches!(reply, ReplicaReply::PartialPage { .. });
         match &mut self.reader {
             Reader::Diff(diff) => diff.on_reply(shard, reply),
@@ -399,6 +412,7 @@ impl Session {
         let mut submitted = 0;
         while let Some(entry) = page.entries.pop_front() {
             let bytes = entry.place.key.as_bytes().len() + entry.state.len();
+            // The first entry is always submitted. Otherwise no reply would continue the session.
             if submitted > 0 && !shard.log.budget.admits(bytes) {
                 page.entries.push_front(entry);
                 break;
@@ -413,6 +427,7 @@ impl Session {
             let operation = Operation { requester, place, key, action, is_handoff: self.is_handoff };
             requests.submit(shard, now, operation, out);
         }
+        // All entries share one operation ID, so their acknowledgements are simply counted.
         let unmerged = (!page.entries.is_empty()).then_some(page);
         self.state = State::Merging { op, remaining: submitted, unmerged };
         None
@@ -421,6 +436,8 @@ impl Session {
     fn on_page_durable(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
         self.reader_before = None;
         self.repeats = 0;
+        // A session that resumed behind a hole would succeed without the keys in it. A diff needs no
+        // checkpoint, since the next one finds the merged keys equal.
         if let Reader::Full(read) = &self.reader
             && !self.has_met_hole
         {
@@ -432,6 +449,7 @@ impl Session {
     /// Handles the timeout at [`Session::due_at`].
     pub fn on_timeout(&self) -> Option<Outcome> {
         match self.state {
+            // The pause is over, and the scheduler asks the budget again.
             State::Paused { .. } => None,
             State::Reading { side: Side::Source, .. } => Some(Err(Failure::SourceTimeout)),
             State::Reading { side: Side::Local, .. } | State::Merging { .. } => Some(Err(Failure::ABORTED)),
