@@ -23,8 +23,9 @@ import urllib.request
 from functools import partial
 from pathlib import Path
 
-import replace_nodes as rolling
-from replace_nodes import Broken, Node, Writer, run, wait_for
+import rolling
+from replace_nodes import build_released, build_today
+from rolling import Broken, Node, run, wait_for
 
 VALUE_BYTES = {"small": 1_000, "large": 10_000}
 """The keyspaces that are loaded, each with half of the data. Large values go to value tables."""
@@ -132,17 +133,9 @@ def upgrade(old: Path, new: Path, nodes: list[Node], data_bytes: int) -> None:
     """The whole story."""
     folder = nodes[0].folder
     operator = ("--profile", folder / "alice.toml")
-    for node in nodes:
-        node.start(old)
-        node.wait_started()
-    run(old, "init", *operator, *(f"--member={node.name}={node.quic}" for node in nodes))
-    for node in nodes:
-        node.wait_ready()
-    rolling.speak_anew(nodes, rolling.protocol(old))
-    run(old, "keyspace", "create", "bank", "--mode", "linearizable", *operator)
+    writer = rolling.start_cluster(old, nodes)
     for keyspace in VALUE_BYTES:
         run(old, "keyspace", "create", keyspace, *operator)
-    writer = Writer(folder / "web.toml", old)
     load(old, writer.profile, data_bytes)
 
     for node in nodes[:2]:
@@ -164,6 +157,7 @@ def upgrade(old: Path, new: Path, nodes: list[Node], data_bytes: int) -> None:
     rolling.replace(nodes[0], nodes, new, writer, (old, new))
     print("upgraded", flush=True)
     check_each_node(old, nodes, expected)
+    rolling.check_counters(nodes[0], writer)
     for node in nodes:
         node.stop()
     print(f"nothing was lost in {writer.commands} commands, and no request failed")
@@ -182,8 +176,8 @@ def main() -> int:
     folder = Path(tempfile.mkdtemp(prefix="anser-upgrade-"))
     nodes: list[Node] = []
     try:
-        old = (arguments.old or rolling.build_released()).resolve()
-        new = (arguments.new or rolling.build_today()).resolve()
+        old = (arguments.old or build_released()).resolve()
+        new = (arguments.new or build_today()).resolve()
         nodes = rolling.found_cluster(old, folder, arguments.port)
         upgrade(old, new, nodes, int(arguments.gigabytes * 1e9))
     except Broken as broken:
