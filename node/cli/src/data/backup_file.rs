@@ -3,7 +3,7 @@
 //!
 //! Invariants: a file is complete only if it ends with its summary record, and no key is returned before all
 //! its versions have passed their checksums. Deliberately absent: an index, so that a backup can be written
-//! to a pipe and read from one. `node/docs/internals/formats.md` describes the bytes.
+//! to a pipe and read from one.
 
 mod base;
 mod batches;

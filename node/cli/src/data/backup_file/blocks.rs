@@ -7,7 +7,7 @@
 //!
 //! Each checksum is the CRC-32C of all preceding bytes except checksums, so blocks that are missing, swapped
 //! or from another backup are detected too. The lengths have their own checksum, which distinguishes a
-//! corrupt length from a truncated file.
+//! corrupt length from a truncated file. Lengths and checksums are little-endian.
 
 use crate::failure::Failure;
 use anser_model::key::VALUE_BYTES_MAX;

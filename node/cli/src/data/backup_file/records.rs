@@ -20,7 +20,7 @@ use std::str::FromStr;
 /// Most torn collections that a backup names. Their keys must fit one block.
 const TORN_NAMED_MAX: usize = 100;
 
-/// One record of a backup.
+/// One record of a backup. Its encoding starts with its number, which is its position here, from 0.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The first record, if every keyspace is available.
@@ -42,7 +42,8 @@ pub(super) enum Record {
     Collection { key: Key, kind: Kind, expires_at_ms: Option<u64>, revision: Option<u64> },
     /// A collection of another type that the preceding key's collection hides. Hidden strings are siblings.
     HiddenCollection { kind: Kind, expires_at_ms: Option<u64> },
-    /// An element of the preceding collection. The items of a list have empty names.
+    /// An element of the preceding collection. The items of a list have empty names, and the members of a
+    /// set have empty contents. A score is a big-endian IEEE 754 double.
     Element { name: Bytes, content: Bytes },
     /// The cluster's grants and revocations, if it has any. It directly follows the header in its block, so
     /// that a restore from a pipe can enforce them before it writes a key. The protocol's released

@@ -15,6 +15,9 @@
 //!
 //! The ages of a dot and of `added` are relative to the writer's timestamp in `seen`, that of `since` to the
 //! dot, and that of `reset` to `added`. Totals have 128 bits and are zigzag encoded.
+//!
+//! A deadline typically takes 10 to 20 bytes. Beyond its name and content, an entry takes 3 to 10 bytes, and
+//! a share 15 to 45.
 
 use super::{Cell, CellDot, Cells, Content, Deadline, KINDS, Seen, Share, Summary, Total};
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
