@@ -353,7 +353,9 @@ impl QuorumRead {
             }
             ReplicaRefusal::GcGeneration(gc_generation) => {
                 cx.view.learn_gc_generation(gc_generation);
-                if let Some(want) = self.requests.retry_of(node).filter(|_| self.repair.is_none()) {
+                if self.repair.is_none()
+                    && let Some(want) = self.requests.retry_of(node)
+                {
                     self.ask(node, want, cx);
                     return Progress::Wait;
                 }

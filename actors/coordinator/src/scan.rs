@@ -169,9 +169,10 @@ impl ScanPage {
             }
             Phase::Listing | Phase::Anchored { .. } | Phase::Confirming { .. } => {}
         }
-        let Some(at) = self.sources.iter().position(is_awaited).filter(|_| is_current) else {
+        if !is_current {
             return Progress::Wait;
-        };
+        }
+        let Some(at) = self.sources.iter().position(is_awaited) else { return Progress::Wait };
         if let Body::Refused(refusal) = body {
             return self.on_refused(at, refusal, cx);
         }

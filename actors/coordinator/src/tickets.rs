@@ -193,7 +193,9 @@ impl Tickets {
             armed.expires_at = armed.expires_at.min(cx.now.tick.plus_ms(POLL_INTERVAL_MS));
         }
         if let Stage::Arming { awaited, excerpts, .. } = &mut armed.stage {
-            if let Some(excerpts) = excerpts.as_mut().filter(|_| awaited.contains(&from)) {
+            if let Some(excerpts) = excerpts
+                && awaited.contains(&from)
+            {
                 let has_room = self.excerpt_bytes < EXCERPT_BYTES_MAX / cx.view.config.coordinators;
                 match body {
                     Body::Replicated(ReplicaReply::Journal(excerpt)) if has_room => {

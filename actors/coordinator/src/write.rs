@@ -194,7 +194,9 @@ impl QuorumWrite {
         self.read_need = None;
         let Source::Update { read, allows_fallbacks } = self.source else { return };
         self.is_sloppy &= allows_fallbacks;
-        if let Some(ring) = view.ring.as_mut().filter(|_| !self.keyspace_info.is_sloppy()) {
+        if !self.keyspace_info.is_sloppy()
+            && let Some(ring) = &mut view.ring
+        {
             let is_implied = |need: &Requirement| {
                 read == self.plan.level && self.need().is_some_and(|write| need.total() <= write.total())
             };

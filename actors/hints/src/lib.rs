@@ -159,10 +159,13 @@ impl HintStore {
         }
         let is_answer =
             matches!(body, Body::Synced(_) | Body::Refused(_)) && op.generation == self.generation;
+        if !is_answer {
+            return;
+        }
         let awaited = self.pending.get(&op.seq).map(|(pending, _)| *pending);
         let is_success = matches!(body, Body::Synced(SyncReply::TreeRepaired { .. }));
-        let overdue = || is_success.then(|| self.overdue(from.node, op.seq))?;
-        let Some(pending) = awaited.or_else(overdue).filter(|_| is_answer) else { return };
+        let overdue = || if is_success { self.overdue(from.node, op.seq) } else { None };
+        let Some(pending) = awaited.or_else(overdue) else { return };
         match pending {
             Pending::CatchUp { tree, replica, mark } if replica == from.node => {
                 self.pending.remove(&op.seq);

@@ -284,7 +284,7 @@ fn assess(
         Some(ms) if is_change(ms) => ClockCorrection::new(system, ms),
         Some(_) | None => previous.correction,
     };
-    let jumped_at = previous.jumped_at.filter(|_| agreed.is_none());
+    let jumped_at = if agreed.is_none() { previous.jumped_at } else { None };
     ClockOffsets {
         correction,
         jumped_at,

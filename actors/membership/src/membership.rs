@@ -331,6 +331,9 @@ impl Components {
     }
 
     fn next_timer(&self) -> Option<Timer> {
+        if !self.is_active() {
+            return None;
+        }
         let timers = [
             self.swim.next_timer(),
             self.peer_store.next_timer(),
@@ -343,7 +346,7 @@ impl Components {
             self.throttle.next_timer(),
             self.held_init.as_ref().map(HeldInit::timer),
         ];
-        timers.into_iter().flatten().min_by_key(|(at, _)| *at).filter(|_| self.is_active())
+        timers.into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
     fn detect_pause(&mut self, cx: &Context) {
@@ -412,7 +415,7 @@ impl Components {
         for node in self.consensus.confirm_changes(cx, self.swim.peers()) {
             self.swim.ping(cx, node);
         }
-        let snapshot = may_review.then(|| self.swim.take_snapshot()).flatten();
+        let snapshot = if may_review { self.swim.take_snapshot() } else { None };
         if snapshot.is_some() {
             self.topology.on_peers_changed();
         }

@@ -28,7 +28,10 @@ impl RollCall {
     /// Starts from the saved slots of node `me`. Returns `None` if the ring slot is corrupt.
     pub fn new(me: NodeId, ring: Option<&[u8]>, peers: Option<&[u8]>) -> Option<RollCall> {
         let ring = ring.map(RingSlot::decode).transpose().ok()?.unwrap_or_default();
-        let Some(bytes) = ring.newest.filter(|_| !ring.removed) else { return Some(RollCall::default()) };
+        if ring.removed {
+            return Some(RollCall::default());
+        }
+        let Some(bytes) = ring.newest else { return Some(RollCall::default()) };
         let record = Record::decode(&bytes).ok()?;
         // Without the saved addresses, the seeds connect the members.
         let peers: PeersSlot = peers.and_then(|bytes| slots::decode(bytes).ok()).unwrap_or_default();

@@ -54,8 +54,9 @@ impl RingSlot {
         if bytes.first() == Some(&RING_FORMAT) {
             return decode_as(RING_FORMAT, bytes);
         }
-        let mut records: Vec<Bytes> = decode(bytes)?;
-        records.pop().filter(|_| records.is_empty()).map(RingSlot::with_genesis).ok_or(BadSlot)
+        let records: Vec<Bytes> = decode(bytes)?;
+        let [genesis] = records.as_slice() else { return Err(BadSlot) };
+        Ok(RingSlot::with_genesis(genesis.clone()))
     }
 }
 

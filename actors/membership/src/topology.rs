@@ -191,7 +191,9 @@ impl Topology {
                 );
             }
         }
-        self.propose_at.take_if(|_| !is_driver);
+        if !is_driver {
+            self.propose_at = None;
+        }
         is_driver && self.propose_at.is_none_or(|at| at <= cx.now)
     }
 

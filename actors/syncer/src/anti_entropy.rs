@@ -411,7 +411,7 @@ impl AntiEntropy {
         let next = |(node, peer): (&NodeId, &Peer)| {
             let may_start = peer.has_open_window(now, self.count_repairs(|repair| repair.source == *node))
                 && (peer.is_urgent() || !self.wan.awaits_backlog(now));
-            may_start.then(|| peer.next_repair(is_free))?.map(|(at, tree)| (at, *node, tree))
+            if may_start { peer.next_repair(is_free).map(|(at, tree)| (at, *node, tree)) } else { None }
         };
         self.peers.iter().filter_map(next).min().map(|(_, node, tree)| (node, tree))
     }

@@ -138,9 +138,10 @@ impl Machine for Syncer {
     }
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
+        let gc_deadline = if self.is_ready() { self.gc.next_deadline() } else { None };
         let timers = [
             (self.local.record.as_ref().and(self.gc.next_fence_query()), "restore fence"),
-            (self.gc.next_deadline().filter(|_| self.is_ready()), "tombstone GC"),
+            (gc_deadline, "tombstone GC"),
             (self.is_ready().then(|| self.anti_entropy.next_deadline()), "anti-entropy"),
             (self.conditions.next_deadline(), "conditions"),
         ];

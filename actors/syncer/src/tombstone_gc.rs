@@ -104,7 +104,10 @@ impl TombstoneGc {
 
     /// Reports a member that is down without waiting for the next run, which may be minutes away.
     pub fn check_members(&mut self, cx: &mut Context) {
-        let Some(record) = cx.local.record.clone().filter(|_| self.collector.is_enabled()) else { return };
+        if !self.collector.is_enabled() {
+            return;
+        }
+        let Some(record) = cx.local.record.clone() else { return };
         let down = self.down_members(cx);
         self.hint_survey.exclude(&record, down.iter().copied());
         if down.is_empty() {
@@ -165,8 +168,8 @@ impl TombstoneGc {
     /// Passes a member's fence to all local shards.
     pub fn on_fence(&mut self, cx: &mut Context, from: Sender, gc_generation: GcGeneration, floor: Hlc) {
         let is_member = cx.is_member(&from.address.node);
-        let Some(id) = is_member.then(|| self.fence_requests.begin(cx.now, from, self.shards)).flatten()
-        else {
+        let id = if is_member { self.fence_requests.begin(cx.now, from, self.shards) } else { None };
+        let Some(id) = id else {
             return cx.respond(from, Body::Refused(Refusal::NotServing));
         };
         for shard in 0..self.shards {

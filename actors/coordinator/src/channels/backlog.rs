@@ -92,7 +92,7 @@ impl Backlog {
         let is_link_restored = relay.is_none() && receiver.relay.is_some();
         if has_progressed || is_link_restored {
             let next = if has_progressed { next.number.min(end.number) } else { receiver.next };
-            let relay = relay.filter(|_| receiver.relay.is_some());
+            let relay = if receiver.relay.is_some() { relay } else { None };
             *receiver = Receiver { next, relay, ..Receiver::default() };
             self.advance(cx);
         }

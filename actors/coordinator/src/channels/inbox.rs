@@ -55,7 +55,10 @@ impl Inbox {
 
     pub fn answer_if_due(&mut self, cx: &mut Cx<'_>) {
         let is_due = self.queue.bytes() > 0 || self.next_timeout().is_some_and(|at| at <= cx.now.tick);
-        let Some(requester) = self.waiting.take_if(|_| is_due) else { return };
+        if !is_due {
+            return;
+        }
+        let Some(requester) = self.waiting.take() else { return };
         let first = self.queue.first();
         let messages = self.queue.batch(first.number, cx.view.config.channels.batch_bytes);
         let next = Position { number: first.number + messages.len() as u64, ..first };

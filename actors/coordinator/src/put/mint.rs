@@ -119,7 +119,10 @@ impl Minting {
         }
         let replicas = self.order.len() - self.fallbacks;
         let last = if self.is_overloaded() { replicas } else { self.order.len() };
-        while let Some(node) = self.order.get(self.next).filter(|_| may_retry && self.next < last) {
+        while may_retry
+            && self.next < last
+            && let Some(node) = self.order.get(self.next)
+        {
             self.next += 1;
             if !is_dead(node) {
                 return Next::Ask(*node);

@@ -65,8 +65,11 @@ impl QuorumRead {
     }
 
     fn ask_fallbacks(&mut self, expected: impl Fn(&NodeId) -> bool, cx: &mut Cx<'_>) -> bool {
+        if !self.is_sloppy() {
+            return false;
+        }
         let plan = self.plan.clone();
-        let Some(need) = plan.need.as_ref().ok().filter(|_| self.is_sloppy()) else { return false };
+        let Ok(need) = &plan.need else { return false };
         let is_up = |node: &NodeId| !cx.view.is_dead(node) && self.requests.expects(node) != Some(false);
         let may_come = |node: &NodeId| expected(node) || (plan.is_fallback(node) && is_up(node));
         let (assigned, is_enough) = self.fallbacks.assign(need, &plan, may_come, is_up);

@@ -187,12 +187,12 @@ impl Call {
             may_ask && !self.tried.contains(route)
         };
         let best = preference.choose(&self.target, cx.view, now, may_detour, is_eligible);
-        let Some(route) = best.filter(|_| has_attempts) else {
-            let failure = self.failure.clone().unwrap_or(Failure::NotReady);
-            return if self.forwards.is_empty() { self.fail(failure) } else { Next::Wait };
-        };
-        self.attempt = self.attempt.next();
-        if route.proposer == me { Next::Enqueue } else { self.forward(route, preference, cx) }
+        if has_attempts && let Some(route) = best {
+            self.attempt = self.attempt.next();
+            return if route.proposer == me { Next::Enqueue } else { self.forward(route, preference, cx) };
+        }
+        let failure = self.failure.clone().unwrap_or(Failure::NotReady);
+        if self.forwards.is_empty() { self.fail(failure) } else { Next::Wait }
     }
 
     pub fn on_answer(
@@ -213,7 +213,10 @@ impl Call {
         if from.role == Role::Coordinator {
             return self.on_forwarded(from.node, attempt, answer, preference, cx);
         }
-        let Some(read) = self.read.as_mut().filter(|_| attempt == self.attempt) else { return Next::Wait };
+        if attempt != self.attempt {
+            return Next::Wait;
+        }
+        let Some(read) = &mut self.read else { return Next::Wait };
         let step = read.on_answer(&self.target, from.node, answer, cx);
         self.after_read(step, preference, cx)
     }

@@ -44,7 +44,9 @@ impl Detours {
         if now < search.next_at {
             return false;
         }
-        search.via.take_if(|_| search.unanswered >= UNANSWERED_MAX);
+        if search.unanswered >= UNANSWERED_MAX {
+            search.via = None;
+        }
         search.unanswered = search.unanswered.saturating_add(1);
         search.next_at = now.plus_ms(SEARCH_INTERVAL_MS);
         for &replica in target.plan.current_replicas() {

@@ -285,8 +285,11 @@ impl Proposer {
         self.parking.fill(&mut self.queue, cx.now.tick, |size, _| {
             size.requests < requests_max && size.costly < COSTLY_PER_BATCH_MAX
         });
-        let requests =
-            self.queue.batched().filter(|_| !self.faults.needs_root).map(Call::next_attempt).collect();
+        let requests = if self.faults.needs_root {
+            Vec::new()
+        } else {
+            self.queue.batched().map(Call::next_attempt).collect()
+        };
         let Some(deadline) = self.queue.answer_by() else {
             if self.queue.waiting().next().is_some() {
                 self.stage = Stage::Parked;

@@ -199,7 +199,10 @@ impl FastRead {
 
     /// Confirms once a quorum agrees. Until then, keeps enough replicas asked that one can.
     fn advance(&mut self, target: &Target, cx: &mut Cx<'_>) -> ReadStep {
-        let Some(local) = self.local.as_ref().filter(|_| !self.is_confirming) else { return ReadStep::Wait };
+        if self.is_confirming {
+            return ReadStep::Wait;
+        }
+        let Some(local) = &self.local else { return ReadStep::Wait };
         if target.is_quorum(cx.view, |node| self.others.contains(&(*node, Status::Agrees))) {
             let request = target.request(local.gc_generation, RegisterAction::Confirm { owner: local.owner });
             cx.view.ask(cx.view.config.me, self.header, request, cx.out);

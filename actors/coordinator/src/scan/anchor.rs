@@ -43,10 +43,13 @@ impl ScanPage {
 
     /// The next replica to ask as the anchor, if those asked so far are late or have refused.
     pub(super) fn next_anchor(&self) -> Option<usize> {
+        if self.sources.iter().any(Source::is_expected) {
+            return None;
+        }
         let is_candidate = |source: &Source| {
             matches!(source.status, Status::Unasked) && self.plan.is_current_replica(&source.node)
         };
-        self.sources.iter().position(is_candidate).filter(|_| !self.sources.iter().any(Source::is_expected))
+        self.sources.iter().position(is_candidate)
     }
 
     /// Makes a listed replica the anchor. The replies still awaited from others may have been read before its

@@ -75,7 +75,9 @@ impl States {
         let count = entries.len();
         for (ListedKey { fingerprint, state }, listed_key) in entries {
             fingerprints.push((fingerprint, listed_key));
-            if let Some((key, state)) = state.filter(|_| !self.has(&fingerprint)) {
+            if let Some((key, state)) = state
+                && !self.has(&fingerprint)
+            {
                 // Only one replica sends states, unless they disagree.
                 added.reserve_exact(count - added.len());
                 added.push(Received { fingerprint, key, state: KeyState::decode_shared(&state)? });

@@ -139,7 +139,7 @@ impl Tally {
         let mut pins = Vec::new();
         let mut pin_of_shard: Vec<Option<u32>> = Vec::new();
         for shard in shards.iter() {
-            let pin = shard.pin().filter(|_| shard.is_confirmed);
+            let pin = if shard.is_confirmed { shard.pin() } else { None };
             pin_of_shard.push(pin.map(|_| pins.len() as u32));
             pins.extend(pin);
         }
@@ -148,7 +148,8 @@ impl Tally {
             let quorum = |row: &Row| {
                 let pin = |node: &NodeId| {
                     let (index, shard) = shards.of(node, row.partition)?;
-                    pin_of_shard.get(index)?.filter(|_| class.counts(row, shard, self.ring_version))
+                    let pin = pin_of_shard.get(index).copied().flatten()?;
+                    class.counts(row, shard, self.ring_version).then_some(pin)
                 };
                 let pinned = |set: &PinnedSet<NodeId>| PinnedSet {
                     replicas: set.replicas,
@@ -177,8 +178,10 @@ impl Row {
 impl Counted {
     /// The partitions that a shard has pinned. None counts if the shard had older rules for the keyspace.
     fn intact<'a>(&self, held: &'a Held) -> &'a [PartitionId] {
-        let intact = held.intact.get(self.index).filter(|_| held.ring_version >= self.since);
-        intact.map_or(&[], Vec::as_slice)
+        if held.ring_version < self.since {
+            return &[];
+        }
+        held.intact.get(self.index).map_or(&[], Vec::as_slice)
     }
 }
 

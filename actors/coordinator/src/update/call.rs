@@ -242,7 +242,8 @@ impl Call {
         if self.is_blind && now < self.answer_by {
             return self.start_set(node, presence, cx);
         }
-        let Some(node) = node.filter(|_| now < self.answer_by) else {
+        let node = if now < self.answer_by { node } else { None };
+        let Some(node) = node else {
             let failure = self.failure.take().unwrap_or_else(|| cx.view.unavailable(&self.update.write));
             return Next::Done(Err(failure));
         };

@@ -107,7 +107,7 @@ pub(super) fn take_merged<'a>(mut batch: impl Iterator<Item = &'a mut Update>) -
     let epoch = leader.keyspace_info.epoch(&leader.read);
     let decode = |early: &EarlyRead| {
         let is_compatible = early.epoch == epoch && early.gc_generation == first.gc_generation;
-        KeyState::decode_shared(&early.state).ok().filter(|_| is_compatible)
+        if is_compatible { KeyState::decode_shared(&early.state).ok() } else { None }
     };
     let mut state = decode(&first)?;
     // Not that of the merge: a strict read has found only its own result durable.

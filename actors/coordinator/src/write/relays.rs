@@ -80,7 +80,9 @@ impl QuorumWrite {
             dcs.iter().for_each(|dc| self.send_relay(dc, is_awaited, cx));
         }
         // Remote replicas never count for a local level.
-        dcs.retain(|_| !self.is_level_local());
+        if self.is_level_local() {
+            dcs.clear();
+        }
         let bypass_at = (!dcs.is_empty()).then(|| self.fallback_time(cx.now.tick));
         self.relays = Relays { dcs, is_awaited, bypass_at };
     }
@@ -91,7 +93,10 @@ impl QuorumWrite {
 
     /// Whether the level needs remote replicas, or would need them if one more local replica failed.
     fn awaits_remote_replicas(&self, view: &View) -> bool {
-        let Some(need) = self.need().filter(|_| !self.is_level_local()) else { return false };
+        if self.is_level_local() {
+            return false;
+        }
+        let Some(need) = self.need() else { return false };
         let is_near = |node: &NodeId| self.plan.is_local(node) && view.peer_state(node) == PeerState::Alive;
         let replicas = self.plan.replicas.iter().map(|replica| &replica.node);
         let mut spares = replicas.filter(|node| **node != view.config.me && is_near(node));
@@ -116,7 +121,10 @@ impl QuorumWrite {
 
     /// Bypasses the relays that are dead, and asynchronous ones once the other replicas no longer suffice.
     pub(super) fn bypass_failed_relays(&mut self, cx: &mut Cx<'_>) {
-        let Some(need) = self.need().filter(|_| !self.relays.dcs.is_empty()) else { return };
+        if self.relays.dcs.is_empty() {
+            return;
+        }
+        let Some(need) = self.need() else { return };
         let is_relayed =
             |node: &NodeId| self.relays.dcs.iter().flat_map(RemoteDc::replicas).any(|at| at == node);
         let is_given_up =
@@ -130,7 +138,10 @@ impl QuorumWrite {
     /// acknowledgements.
     pub(super) fn bypass_relays(&mut self, failed: impl Fn(&View, &NodeId) -> bool, cx: &mut Cx<'_>) {
         let dcs: Vec<RemoteDc> = self.relays.dcs.extract_if(.., |dc| failed(cx.view, &dc.relay)).collect();
-        let Some(need) = self.need().filter(|_| !dcs.is_empty()) else { return };
+        if dcs.is_empty() {
+            return;
+        }
+        let Some(need) = self.need() else { return };
         let mut needed = need.lacking(|node| self.acks.has(node));
         needed.retain(|node| {
             dcs.iter().flat_map(RemoteDc::replicas).any(|at| at == node) && !cx.view.is_dead(node)

@@ -43,7 +43,9 @@ impl FirstRecord {
         let version = answer.as_ref().map_or(RingVersion(0), |(record, _)| record.ring_version);
         self.answers.insert(from, version);
         let known = self.candidate.as_ref().map(|(record, ..)| record.ring_version);
-        if let Some((record, bytes)) = answer.filter(|_| Some(version) > known) {
+        if let Some((record, bytes)) = answer
+            && Some(version) > known
+        {
             self.candidate = Some((record, bytes, from));
         }
         self.advance(cx, store);

@@ -93,14 +93,13 @@ impl Consensus {
     /// Answers a pull with a delta if there is one for the sender's record, and else with the adopted record.
     pub fn on_pull(&self, cx: &mut Context, from: Sender, have: RingVersion) {
         let is_member = cx.is_member(&from.node());
-        match self
-            .store
-            .delta_base()
-            .filter(|base| is_member && *base == have)
-            .and_then(|_| self.store.delta())
+        if is_member
+            && self.store.delta_base() == Some(have)
+            && let Some(delta) = self.store.delta()
         {
-            Some(delta) => cx.reply(from, delta),
-            None => self.push_record(cx, from, have),
+            cx.reply(from, delta);
+        } else {
+            self.push_record(cx, from, have);
         }
     }
 

@@ -343,13 +343,18 @@ impl Proposer<'_> {
     /// Fails the operators' requests that `select` accepts.
     fn fail(&mut self, cx: &mut Context, select: impl Fn(&ChangeRequest) -> bool) {
         for request in core::mem::take(&mut self.state.queue) {
-            let Some(operator) = request.operator.filter(|_| select(&request)) else {
+            if let Some(operator) = request.operator
+                && select(&request)
+            {
+                let reason = if request.is_proposed {
+                    NotChanged::Unknown
+                } else {
+                    self.no_majority(cx, &request.change)
+                };
+                cx.respond_admin(operator, AdminReply::NotChanged(reason));
+            } else {
                 self.state.queue.push_back(request);
-                continue;
-            };
-            let reason =
-                if request.is_proposed { NotChanged::Unknown } else { self.no_majority(cx, &request.change) };
-            cx.respond_admin(operator, AdminReply::NotChanged(reason));
+            }
         }
     }
 

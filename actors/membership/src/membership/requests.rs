@@ -70,7 +70,8 @@ impl Components {
 
     pub(super) fn on_client_request(&self, cx: &mut Context, from: Sender, request: &ClientRequest) {
         // A removed node receives no more records, so its last one is permanently stale.
-        let outcome = match (request, cx.record().filter(|_| !self.consensus.is_removed())) {
+        let record = if self.consensus.is_removed() { None } else { cx.record() };
+        let outcome = match (request, record) {
             (
                 ClientRequest::Put(_)
                 | ClientRequest::Get(_)
@@ -132,9 +133,10 @@ impl Components {
 
     fn describe_departure(&self, cx: &Context) -> Departure {
         let Some(record) = cx.record() else { return Departure::NoCluster };
-        let Some(own) = record.entry(&cx.me()).filter(|_| !self.consensus.is_removed()) else {
+        if self.consensus.is_removed() {
             return Departure::Removed;
-        };
+        }
+        let Some(own) = record.entry(&cx.me()) else { return Departure::Removed };
         if own.state != MemberState::Leaving {
             return Departure::Staying { ring_version: record.ring_version };
         }

@@ -180,7 +180,7 @@ impl OwnDirectory {
 
     /// The time at which the check ends without the missing answers.
     pub(super) fn deadline(&self) -> Option<Tick> {
-        self.check_deadline.filter(|_| self.trust == DirectoryCheck::Checking && self.is_recovered())
+        if self.trust == DirectoryCheck::Checking && self.is_recovered() { self.check_deadline } else { None }
     }
 
     /// Returns the verdict if it differs from the last one. `others` is `None` without a ring record.

@@ -42,7 +42,9 @@ impl Lag {
 
     /// A comparison has found that a tree differs.
     pub fn tree_differs(&mut self, tree: TreeId) {
-        if let Some(since) = self.silent_since.filter(|_| self.was_down) {
+        if self.was_down
+            && let Some(since) = self.silent_since
+        {
             self.missed.entry(tree).or_insert(since);
         }
     }

@@ -31,7 +31,10 @@ impl GcPauseAge {
     }
 
     fn age(&self, now: Instant, cause: GcPauseCause) -> Duration {
-        self.start.filter(|_| self.cause == Some(cause)).map_or(Duration::ZERO, |(_, at)| now - at)
+        match self.start {
+            Some((_, at)) if self.cause == Some(cause) => now - at,
+            _ => Duration::ZERO,
+        }
     }
 }
 

@@ -275,7 +275,9 @@ impl Meter {
     fn report_lag(&self, peer: NodeId, ms: u64) {
         let ClusterState { record, lags, compared, .. } = &mut *self.cluster();
         let entry = record.as_ref().and_then(|record| record.entry(&peer));
-        if let Some(entry) = entry.filter(|_| compared.contains_key(&peer)) {
+        if let Some(entry) = entry
+            && compared.contains_key(&peer)
+        {
             lags.entry(peer).or_default().report(entry.name.as_str(), ms);
         }
     }
@@ -463,7 +465,7 @@ impl Meter {
             // A keyspace gets another profile when its replication starts or finishes changing.
             let moved = before.keyspaces.iter().find(|keyspace| keyspace.replicas == one.profile);
             let moved = moved.and_then(|keyspace| record.keyspace_by_id(keyspace.id));
-            let renamed = moved.filter(|_| !record.placement.has(&one.profile));
+            let renamed = if record.placement.has(&one.profile) { None } else { moved };
             let profile = renamed.map_or(&one.profile, |keyspace| &keyspace.replicas);
             let mut row = record.placement.replicas(profile, one.partition);
             let is_done = row.any(|member| member.node == self.me) == one.joins.is_some();

@@ -39,13 +39,13 @@ impl TimelineMeter {
         keyspace_name: impl FnOnce() -> Option<String>,
     ) {
         let kind = (timeline.op, timeline.write.is_some());
-        let suppressed = timeline.is_slow.then(|| self.limiter.admit(kind)).flatten();
+        let suppressed = if timeline.is_slow { self.limiter.admit(kind) } else { None };
         if !timeline.is_sampled && suppressed.is_none() {
             return;
         }
         let clock = Conversion { tick: now, instant: Instant::now() };
         let commit = commit_of(&timeline, disk, clock);
-        let keyspace = suppressed.and_then(|_| keyspace_name());
+        let keyspace = if suppressed.is_some() { keyspace_name() } else { None };
         let histograms = Arc::clone(&self.histograms);
         tokio::spawn(async move {
             // The tasks that the reply wakes run first, and pass it to its connection.

@@ -24,8 +24,13 @@ impl RebuildProgress {
     /// The progress once the partitions to rebuild have changed from `was` to `left`. A further loss starts
     /// the estimate again.
     pub(crate) fn update(before: Option<Self>, was: usize, left: usize, now: Instant) -> Option<Self> {
-        let restarted = RebuildProgress { started: now, partitions: left };
-        (left > 0).then(|| before.filter(|_| left <= was).unwrap_or(restarted))
+        if left == 0 {
+            return None;
+        }
+        if left <= was && before.is_some() {
+            return before;
+        }
+        Some(RebuildProgress { started: now, partitions: left })
     }
 
     /// `None` until a partition has been rebuilt.

@@ -108,8 +108,8 @@ fn token(
     let mac_key = view.ring.as_ref().and_then(|ring| ring.record().mac_keys.first());
     let mac_key = mac_key.ok_or_else(|| call.unknown())?;
     let Target { keyspace, key, .. } = &call.target;
-    Ok(match revision.filter(|_| is_read_only) {
-        Some(revision) => RevisionToken::seal_read_only(revision, mac_key, *keyspace, key),
-        None => RevisionToken(revision).seal(mac_key, *keyspace, key),
+    Ok(match revision {
+        Some(revision) if is_read_only => RevisionToken::seal_read_only(revision, mac_key, *keyspace, key),
+        _ => RevisionToken(revision).seal(mac_key, *keyspace, key),
     })
 }

@@ -76,7 +76,7 @@ impl Work {
             Work::Resolve { is_expired: false, .. } => Some(RegisterCount::IntentWounded),
         };
         let is_started = cleanups.start(Cleanup::new(key_id, self), 0, round_us, cx);
-        if let Some(count) = count.filter(|_| is_started) {
+        if is_started && let Some(count) = count {
             cx.out.count(Count::Register(count));
         }
     }

@@ -163,9 +163,10 @@ impl Parking {
     /// The cleanups that are due. `round_us` is the duration of the proposer's last round.
     pub fn review(&mut self, queue: &KeyQueue<Call>, round_us: u64, cx: &Cx<'_>) -> Vec<Work> {
         let now = cx.now;
-        let Some(pending) = self.decided.as_mut().filter(|_| self.review_at <= now.tick) else {
+        if now.tick < self.review_at {
             return Vec::new();
-        };
+        }
+        let Some(pending) = &mut self.decided else { return Vec::new() };
         self.review_at = NEVER;
         let mut tasks: Vec<Work> = pending.records.drain(..).map(Work::Finish).collect();
         let Some(intent) = &pending.intent else { return tasks };

@@ -52,7 +52,7 @@ fn listing(ListRange { list, bounds }: &ListRange, replica: &Replica) -> Body {
         RangeEntry { fingerprint, key: numbered(*number), state: is_wanted.then(|| state.encode()) }
     };
     let entries: Vec<RangeEntry> = numbers.iter().take(bounds.listed_max as usize).map(entry).collect();
-    let last = entries.last().filter(|_| entries.len() < numbers.len());
+    let last = if entries.len() < numbers.len() { entries.last() } else { None };
     let next = last.and_then(|last| order.end_after(position, &last.key));
     Body::Replicated(ReplicaReply::Listed(Box::new(RangeListing { entries, next, owner: 1 })))
 }

@@ -120,7 +120,7 @@ impl ClusterOverview {
 
 /// The ring record, unless this node has none or was removed.
 fn member_record(facts: &Facts) -> Option<&Arc<Record>> {
-    facts.record.as_ref().filter(|_| facts.directory != Some(DirectoryTrust::Removed))
+    if facts.directory == Some(DirectoryTrust::Removed) { None } else { facts.record.as_ref() }
 }
 
 /// A member that has never been in contact counts as dead.
@@ -158,7 +158,8 @@ impl Members<'_> {
         let share = self.survey.shares.get(&node).cloned().unwrap_or_default();
         let repair = self.repairs.get(&node).copied().unwrap_or_default();
         let state = liveness(self.facts, self.me, &node);
-        let condition = self.facts.conditions.get(&node).filter(|_| state != PeerState::Dead).map(|one| {
+        let reported = if state == PeerState::Dead { None } else { self.facts.conditions.get(&node) };
+        let condition = reported.map(|one| {
             json!({
                 "is_disk_full": one.is_disk_full, "is_not_serving": one.is_not_serving,
                 "rebuilding": one.rebuilding, "lost": one.lost,

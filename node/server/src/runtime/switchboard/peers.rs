@@ -84,7 +84,11 @@ impl PeerTracker {
                 messages::log_holes(*shard, facts.copies.get(shard).map(AsRef::as_ref), copies);
                 facts.copies.insert(*shard, copies.clone());
                 let waits = facts.copies.values().any(|copies| copies.waiting > 0);
-                facts.waiting_since = facts.waiting_since.or_else(|| Some(Instant::now())).filter(|_| waits);
+                if waits {
+                    facts.waiting_since.get_or_insert_with(Instant::now);
+                } else {
+                    facts.waiting_since = None;
+                }
             }
             Fact::DirectoryChecked(trust) => {
                 facts.directory = Some(*trust);
@@ -144,8 +148,9 @@ impl PeerTracker {
             facts.certificate_names.insert(identity.node, identity.name.clone());
         }
         let Some(record) = &facts.record else {
-            facts.clustered_peer =
-                Some(identity.name.clone()).filter(|_| is_in_cluster).or(facts.clustered_peer.take());
+            if is_in_cluster {
+                facts.clustered_peer = Some(identity.name.clone());
+            }
             return;
         };
         let is_namesake = record.entry(&identity.node).is_none()
