@@ -18,9 +18,7 @@ mod setbacks;
 use super::answer::Answer;
 use super::call::Call;
 use super::pages::upkeep::{Due, Upkeep};
-use super::pages::working_set::WorkingSet;
 use super::preference::Preference;
-use super::request::Form;
 use super::round::{RESEND_US_MIN, Round};
 use super::target::Target;
 use super::transactions::cleanup::Cleanups;
@@ -199,16 +197,6 @@ impl Proposer {
     /// Ends a call that another proposer has decided meanwhile.
     pub fn complete(&mut self, op: OpNumber, replies: Vec<Reply>, cx: &mut Cx<'_>) {
         self.queue.complete(|call| call.op == op, replies);
-        self.restart_if_empty(cx);
-    }
-
-    /// Returns the calls that another proposer can decide.
-    fn hand_over(&mut self, cx: &mut Cx<'_>) {
-        if matches!(self.stage, Stage::Proposing(_)) {
-            self.mark_proposed(|_| true);
-        }
-        let setback = Setback::Elsewhere(Failure::NotReady);
-        self.queue.give_up(|call, _| (call.form != Form::GcRead).then(|| setback.clone()));
         self.restart_if_empty(cx);
     }
 
@@ -415,63 +403,6 @@ impl Proposer {
             self.learned = Some((learned, gc_generation));
             self.propose(Some(ballot), true, cx);
         }
-    }
-
-    /// Abandons the current stage, and proposes the remaining calls.
-    fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.abandon();
-        self.propose(None, false, cx);
-    }
-
-    /// Ends a round that no call waits for, so that it does not compete with another proposer.
-    fn restart_if_empty(&mut self, cx: &mut Cx<'_>) {
-        if self.queue.batched().next().is_none() {
-            self.restart(cx);
-        }
-    }
-
-    /// Abandons the current stage, and returns all calls.
-    fn give_up(&mut self, setback: Setback) {
-        self.abandon();
-        self.queue.give_up(|_, _| Some(setback.clone()));
-    }
-
-    /// Marks the calls at the selected positions of the last proposal as possibly applied.
-    fn mark_proposed(&mut self, is_applied: impl Fn(usize) -> bool) {
-        self.queue.batched_at(is_applied).for_each(Call::mark_proposed);
-    }
-
-    fn abandon(&mut self) {
-        self.faults.working_set = WorkingSet::default();
-        if matches!(self.stage, Stage::Proposing(_)) {
-            self.mark_proposed(|_| true);
-        }
-        self.stage = Stage::Idle;
-    }
-
-    /// Returns the calls whose time has ended.
-    fn expire(&mut self, now: Tick) {
-        let shortfall = match &self.stage {
-            Stage::Preparing(round) | Stage::Accepting(round, _) => round.shortfall(&self.target),
-            Stage::Idle
-            | Stage::Parked
-            | Stage::Loading(_)
-            | Stage::Proposing(_)
-            | Stage::Confirming(_)
-            | Stage::BackingOff => Failure::Overloaded,
-        };
-        let is_proposing = matches!(self.stage, Stage::Proposing(_));
-        let decided_at = self.decided_at;
-        self.queue.give_up(|call, is_batched| {
-            if call.answer_by > now {
-                return None;
-            }
-            if is_batched && is_proposing {
-                call.mark_proposed();
-            }
-            let has_progressed = decided_at > call.requester.since;
-            Some(Setback::Final(if has_progressed { Failure::Overloaded } else { shortfall.clone() }))
-        });
     }
 }
 

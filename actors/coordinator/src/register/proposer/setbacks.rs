@@ -1,10 +1,14 @@
-//! The proposer's responses to refusals and rejected ballots: it backs off, or returns its calls.
+//! The proposer's responses to refusals, rejected ballots and timeouts: it backs off, starts again, or
+//! returns its calls.
 
 use super::{Proposer, Stage};
 use crate::commands::stores_value;
 use crate::config::LAG_US_MIN;
 use crate::failure::Setback;
 use crate::operation::Cx;
+use crate::register::call::Call;
+use crate::register::pages::working_set::WorkingSet;
+use crate::register::request::Form;
 use anser_machine::{Count, RegisterCount};
 use anser_model::{NodeId, backoff};
 use anser_proto::client::Failure;
@@ -89,5 +93,72 @@ impl Proposer {
         let least_us = backoff(first_us, max_us, self.setbacks.into());
         self.setbacks = self.setbacks.saturating_add(1);
         cx.now.tick.plus_us(least_us + cx.view.random.below(least_us.min(BACKOFF_US_MAX)))
+    }
+
+    /// Returns the calls that another proposer can decide.
+    pub(super) fn hand_over(&mut self, cx: &mut Cx<'_>) {
+        if matches!(self.stage, Stage::Proposing(_)) {
+            self.mark_proposed(|_| true);
+        }
+        let setback = Setback::Elsewhere(Failure::NotReady);
+        self.queue.give_up(|call, _| (call.form != Form::GcRead).then(|| setback.clone()));
+        self.restart_if_empty(cx);
+    }
+
+    /// Abandons the current stage, and proposes the remaining calls.
+    pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.abandon();
+        self.propose(None, false, cx);
+    }
+
+    /// Ends a round that no call waits for, so that it does not compete with another proposer.
+    pub(super) fn restart_if_empty(&mut self, cx: &mut Cx<'_>) {
+        if self.queue.batched().next().is_none() {
+            self.restart(cx);
+        }
+    }
+
+    /// Abandons the current stage, and returns all calls.
+    pub(super) fn give_up(&mut self, setback: Setback) {
+        self.abandon();
+        self.queue.give_up(|_, _| Some(setback.clone()));
+    }
+
+    /// Marks the calls at the selected positions of the last proposal as possibly applied.
+    pub(super) fn mark_proposed(&mut self, is_applied: impl Fn(usize) -> bool) {
+        self.queue.batched_at(is_applied).for_each(Call::mark_proposed);
+    }
+
+    fn abandon(&mut self) {
+        self.faults.working_set = WorkingSet::default();
+        if matches!(self.stage, Stage::Proposing(_)) {
+            self.mark_proposed(|_| true);
+        }
+        self.stage = Stage::Idle;
+    }
+
+    /// Returns the calls whose time has ended.
+    pub(super) fn expire(&mut self, now: Tick) {
+        let shortfall = match &self.stage {
+            Stage::Preparing(round) | Stage::Accepting(round, _) => round.shortfall(&self.target),
+            Stage::Idle
+            | Stage::Parked
+            | Stage::Loading(_)
+            | Stage::Proposing(_)
+            | Stage::Confirming(_)
+            | Stage::BackingOff => Failure::Overloaded,
+        };
+        let is_proposing = matches!(self.stage, Stage::Proposing(_));
+        let decided_at = self.decided_at;
+        self.queue.give_up(|call, is_batched| {
+            if call.answer_by > now {
+                return None;
+            }
+            if is_batched && is_proposing {
+                call.mark_proposed();
+            }
+            let has_progressed = decided_at > call.requester.since;
+            Some(Setback::Final(if has_progressed { Failure::Overloaded } else { shortfall.clone() }))
+        });
     }
 }
