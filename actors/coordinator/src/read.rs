@@ -199,6 +199,7 @@ impl QuorumRead {
             return self.judge_repair(cx);
         }
         for node in self.requests.give_up_dead(|node| cx.view.is_dead(node)) {
+            // It may have sent a digest, whose state can no longer be fetched.
             self.answers.remove(&node);
             self.replace(cx);
         }
@@ -235,6 +236,7 @@ impl QuorumRead {
         if !need.met_by(&self.candidates) && !self.add_fallbacks(need, cx.view) {
             return Progress::Failed(cx.view.unavailable(&self.plan));
         }
+        // The first `count` candidates meet the level. The rest are spares, for hedges and replacements.
         let mut count = arrange_from(self.first, need, &self.fallbacks, &mut self.candidates);
         if self.is_strict() && self.scope != Scope::Stamp {
             // A strict read needs these replicas in any case, so asking them now saves a round trip.
@@ -243,9 +245,11 @@ impl QuorumRead {
         self.next = count;
         for at in 0..count {
             let Some(node) = self.candidates.get(at) else { break };
+            // Replicas usually agree, so one state suffices, and digests confirm it.
             let is_full = at == 0 && self.scope == Scope::State;
             self.ask(*node, if is_full { ReadMode::Full } else { ReadMode::Digest }, cx);
         }
+        // A replica that once was slow is not asked, so its latency would otherwise never be measured again.
         if let Some(node) = probe_target(count, &self.candidates, cx.now.tick, cx.view) {
             let place = cx.view.place(self.keyspace_info.id, &self.plan);
             cx.view.probe(node, self.header(), place, &self.key, cx.now.tick, cx.out);
@@ -262,6 +266,7 @@ impl QuorumRead {
         }
         (self.keyspace_info, self.plan) = route;
         self.restarts += 1;
+        // No earlier answer may count, and the new attempt number also excludes those still in flight.
         self.attempt = self.attempt.next();
         self.requests = Requests::default();
         self.answers = Answers::default();
@@ -291,11 +296,13 @@ impl QuorumRead {
             _ => return Progress::Wait,
         };
         cx.view.learn_gc_generation(gc_generation);
+        // A reply that is not awaited, such as a duplicate, is neither an answer nor a latency sample.
         let Some(sent) = self.requests.answered(node, want) else { return Progress::Wait };
         cx.view.latency.sample(node, now.since_us(sent));
         match reply {
             ReplicaReply::State { state, .. } => {
                 let added = self.answers.add_full(node, &state, gc_generation);
+                // The state does not decode, so the read goes on without this replica.
                 if added.is_err() {
                     self.requests.give_up(node);
                     self.answers.remove(&node);
@@ -306,6 +313,7 @@ impl QuorumRead {
             ReplicaReply::Digest { digest, .. } => self.answers.add_digest(node, digest, gc_generation),
             ReplicaReply::Stamp { newest, has_cells, .. } => {
                 self.stamps.add(newest, has_cells);
+                // Stamps need not agree. With one digest for all, they count as a unanimous answer.
                 self.answers.add_digest(node, 0, gc_generation);
             }
             _ => {}
@@ -314,6 +322,7 @@ impl QuorumRead {
     }
 
     fn decide(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        // The result is fixed once its repair has begun, since only that state is being made durable.
         if self.repair.is_some() {
             return Progress::Wait;
         }
@@ -327,6 +336,7 @@ impl QuorumRead {
         }
         match self.answers.choose(need, &self.fallbacks) {
             ReadChoice::Wait => Progress::Wait,
+            // An unknown digest may stand for a newer write, so it counts only once its state is here.
             ReadChoice::FetchFull(mut nodes) => {
                 nodes.retain(|node| !self.requests.wants_full(node));
                 for node in &nodes {
@@ -337,6 +347,7 @@ impl QuorumRead {
                 }
                 Progress::Wait
             }
+            // A merge could return a deleted value, whose tombstone was erased between two answers (I-22).
             ReadChoice::Finish if self.answers.may_span_gc(self.gc_generation) => self.restart(cx),
             ReadChoice::Finish => self.finish(cx),
         }
@@ -353,6 +364,8 @@ impl QuorumRead {
             }
             ReplicaRefusal::GcGeneration(gc_generation) => {
                 cx.view.learn_gc_generation(gc_generation);
+                // A read can be repeated in the newer generation. A repair cannot, since its state was read
+                // in the older one.
                 if self.repair.is_none()
                     && let Some(want) = self.requests.retry_of(node)
                 {
@@ -399,6 +412,7 @@ impl QuorumRead {
         if self.next >= self.candidates.len() || self.repair.is_some() {
             return;
         }
+        // Without the budget, hedges would multiply the load just when all replicas are slow.
         if now < self.hedge_free_at && !cx.view.hedges.spend() {
             self.hedge_at = Some(self.hedge_free_at);
             return;
@@ -406,6 +420,7 @@ impl QuorumRead {
         let silent: Vec<(NodeId, Tick)> = self.requests.waiting().collect();
         self.replace(cx);
         cx.out.count(Count::ExtraRequest { hedge: true });
+        // A replica that never answers gives no sample, and would otherwise remain the first choice.
         for (node, sent) in silent {
             cx.view.latency.sample(node, now.since_us(sent));
         }
@@ -426,6 +441,8 @@ impl QuorumRead {
         if self.is_possible(cx.view) {
             return Progress::Wait;
         }
+        // The spares do not suffice, so the replicas that refused are asked again. Fallback nodes come last,
+        // because they hold only recent writes.
         self.requests.schedule_retries(cx.now.tick);
         if self.is_possible(cx.view) || self.replace_lost(cx) {
             Progress::Wait

@@ -162,6 +162,7 @@ impl ScanPage {
         let is_awaited =
             |source: &Source| source.node == from.node && matches!(source.status, Status::Asked { .. });
         let is_current = attempt == self.attempt && from.role == Role::Replica;
+        // Once the listings are complete, answers belong to the confirmation or to the reads of single keys.
         match &mut self.phase {
             Phase::Reading(page) => return page.on_answer(attempt, body),
             Phase::Confirming { anchor, .. } if is_current && *anchor == from.node => {
@@ -188,12 +189,14 @@ impl ScanPage {
             return Progress::Failed(self.timed_out());
         }
         take_due(&mut self.awaits_all_until, now);
+        // No other replica can confirm for a silent anchor, so the whole attempt is repeated.
         let is_unconfirmed = matches!(self.phase, Phase::Confirming { late_at, .. } if late_at <= now);
         if take_due(&mut self.starts_at, now) || is_unconfirmed {
             return self.start(cx);
         }
         for at in 0..self.sources.len() {
             match self.sources.get_mut(at).map(|source| &mut source.status) {
+                // A late replica is no longer expected, so `advance` asks another. Its answer still counts.
                 Some(Status::Asked { late_at, .. }) => *late_at = late_at.filter(|late_at| now < *late_at),
                 Some(Status::RetryAt(due)) if *due <= now => self.ask(at, cx),
                 Some(
@@ -213,6 +216,7 @@ impl ScanPage {
         if matches!(self.phase, Phase::Confirming { anchor, .. } if cx.view.is_dead(&anchor)) {
             return self.start(cx);
         }
+        // A listing stays valid after the death of its replica, and an ended pin stays ended.
         for source in &mut self.sources {
             if cx.view.is_dead(&source.node) && !matches!(source.status, Status::Listed(_) | Status::Gone) {
                 source.status = Status::Unusable;
@@ -224,6 +228,7 @@ impl ScanPage {
     /// Restarts the page if the local replica lost its data: the states that it returned may exist nowhere
     /// else.
     fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress {
+        // An attempt that has not started has read nothing.
         let is_affected = lost.contains(&self.plan.partition) && self.starts_at.is_none();
         if is_affected { self.start(cx) } else { Progress::Wait }
     }
@@ -239,6 +244,7 @@ impl ScanPage {
 
     /// Starts an attempt with the current ring record and GC generation, and discards all earlier answers.
     fn start(&mut self, cx: &mut Cx<'_>) -> Progress {
+        // The listings are confirmed, and the remaining reads restart themselves.
         if matches!(self.phase, Phase::Reading(_)) {
             return Progress::Wait;
         }
@@ -258,6 +264,7 @@ impl ScanPage {
         }
         self.sources =
             nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
+        // All requests of the attempt carry this generation, so a replica that has moved on refuses them.
         self.gc_generation = cx.view.place(self.keyspace_info.id, &self.plan).gc_generation;
         self.attempt = self.attempt.next();
         self.starts_at = None;
@@ -295,6 +302,7 @@ impl ScanPage {
             Ok(listing) => source.status = Status::Listed(listing),
             Err(_) => source.status = Status::Unusable,
         }
+        // Several replicas were asked if one was late. The first listing to arrive decides the anchor.
         if awaits_anchor && let Some(&Listing { owner, .. }) = source.listing() {
             let anchor = source.node;
             self.set_anchor(anchor, owner);
@@ -312,6 +320,7 @@ impl ScanPage {
                 cx.view.learn_gc_generation(newer);
                 return self.start(cx);
             }
+            // A busy replica is worth a retry, unlike one that is rebuilding or unreachable.
             ReplicaRefusal::Later if !matches!(refusal, Refusal::NotServing | Refusal::NotSent) => {
                 let delay_us = retry_delay_us(source.retries);
                 source.retries = source.retries.saturating_add(1);
@@ -327,17 +336,21 @@ impl ScanPage {
         if self.starts_at.is_some() || matches!(self.phase, Phase::Confirming { .. } | Phase::Reading(_)) {
             return Progress::Wait;
         }
+        // Each new listing can move the end nearer, and only the keys before the end need their states.
         let end = self.end().cloned();
         let next = end.as_ref();
         let is_finished = |source: &Source| self.is_read(source, next) || !source.is_usable();
+        // A page that reads all reachable replicas waits beyond the level, but only for a limited time.
         let awaits_more = self.awaits_all_until.is_some() && !self.sources.iter().all(is_finished);
         if !awaits_more && self.meets_level(|source| self.is_read(source, next)) {
             return self.finish(next, cx);
         }
+        // Even the late, busy and unasked replicas would not meet the level, so waiting cannot help.
         if !self.meets_level(Source::is_usable) {
             let alive = count_u32(self.sources.iter().filter(|source| source.is_usable()).count());
             return self.without_quorum(Failure::Unavailable { needed: self.plan.needed(), alive }, cx);
         }
+        // Each request makes its replica expected, so the loop ends once enough answers are on their way.
         while let Some(at) = self.next_to_ask(next) {
             self.ask(at, cx);
         }
@@ -360,6 +373,7 @@ impl ScanPage {
     }
 
     fn ask(&mut self, at: usize, cx: &mut Cx<'_>) {
+        // Fingerprints suffice while states are on their way from another replica, which usually agrees.
         let for_states = self.awaits_anchor() || !self.expects_states();
         let header = self.header();
         let Some(source) = self.sources.get_mut(at) else { return };
@@ -380,6 +394,7 @@ impl ScanPage {
     }
 
     fn finish(&mut self, next: Option<&Boundary>, cx: &mut Cx<'_>) -> Progress {
+        // Equal listings prove a decision only if the anchor has kept its data until the last of them.
         if let Phase::Anchored { anchor, owner } = self.phase {
             return self.confirm(anchor, owner, next, cx);
         }
@@ -390,6 +405,7 @@ impl ScanPage {
         let is_read = |node: &NodeId| {
             self.sources.iter().any(|source| source.node == *node && self.is_read(source, next))
         };
+        // A client that asked for all reachable replicas must learn whose writes the page may lack.
         let is_reported = |node: &NodeId| self.request.scan.all_reachable && !is_read(node);
         let unread = self.plan.current_replicas().copied().filter(is_reported).collect();
         let form = self.request.form();

@@ -128,7 +128,9 @@ impl QuorumWrite {
     pub fn begin(&mut self, state: Bytes, gc_generation: GcGeneration, cx: &mut Cx<'_>) -> Progress<()> {
         let me = cx.view.config.me;
         self.set_state(state, gc_generation, cx);
+        // The local replica needs no copy. Its acknowledgement is a further reply to the mint.
         self.replicate(Some(me), cx);
+        // This node has minted as a fallback node. Its copy counts only in the place of a replica.
         if self.is_sloppy && !self.plan.is_replica(&me) {
             self.fallbacks.join(me, &self.plan, |node| cx.view.is_dead(node));
         }
@@ -164,6 +166,7 @@ impl QuorumWrite {
         self.plan = plan;
         self.plan.need.as_ref().map_err(|why| unmeetable(*why))?;
         self.attempt = self.attempt.next();
+        // Acknowledgements in flight are void too: their replica may have left the set and returned empty.
         self.acks.begin_epoch(self.attempt);
         self.fallbacks = Fallbacks::default();
         self.relays = Relays::default();
@@ -177,6 +180,7 @@ impl QuorumWrite {
         replication.reset_retries();
         let me = cx.view.config.me;
         let live = self.plan.current_replicas().filter(|node| !cx.view.is_dead(node));
+        // All other replicas wait for the anchor, so it is this node if possible, or a healthy and near one.
         let rank = |node: &&NodeId| (**node != me, cx.view.peer_state(node), !self.plan.is_local(node));
         self.anchor = Some(live.min_by_key(rank).copied().unwrap_or(me));
         self.replicate(None, cx);
@@ -194,6 +198,8 @@ impl QuorumWrite {
         self.read_need = None;
         let Source::Update { read, allows_fallbacks } = self.source else { return };
         self.is_sloppy &= allows_fallbacks;
+        // The replies reveal the state, as a strict read does. It must thus be as durable as such a read
+        // leaves it, or a later read could return an older one (I-9).
         if !self.keyspace_info.is_sloppy()
             && let Some(ring) = &mut view.ring
         {
@@ -228,6 +234,7 @@ impl Operation<()> for QuorumWrite {
             Input::Ring => match self.reroute(cx.view) {
                 Ok(true) => self.resend(cx),
                 Ok(false) => Progress::Wait,
+                // A replica may hold the state already, so the write must not be reported as failed (I-7).
                 Err(_) => Progress::Failed(self.unknown()),
             },
         }
@@ -240,6 +247,7 @@ impl QuorumWrite {
             return self.on_refused(from, attempt, refusal, cx);
         }
         let Body::Replicated(reply) = body else { return Progress::Wait };
+        // Only a reload asks for a state.
         if let ReplicaReply::State { state, gc_generation } = reply {
             let is_own = from.node == cx.view.config.me;
             return if is_own { self.on_reloaded(attempt, state, gc_generation, cx) } else { Progress::Wait };
@@ -265,6 +273,8 @@ impl QuorumWrite {
                 self.reload(gc_generation, cx);
             }
         }
+        // A silent relay says nothing about the replicas behind it, so they are asked directly before
+        // fallback nodes replace them.
         if is_bypass_due {
             self.bypass_relays(|_, _| true, cx);
         }
@@ -282,6 +292,8 @@ impl QuorumWrite {
         if lost.contains(&self.plan.partition) {
             self.attempt = self.attempt.next();
             let me = cx.view.config.me;
+            // If the acknowledgement is still waiting for a sync, the replica refuses it, and a retry
+            // follows.
             if self.acks.lose(me, self.attempt) {
                 self.store(me, cx);
             }
@@ -291,6 +303,7 @@ impl QuorumWrite {
 
     fn on_ack(&mut self, node: NodeId, attempt: Attempt, durable: bool, cx: &mut Cx<'_>) -> Progress<()> {
         self.acks.add(node, attempt, durable);
+        // Once the anchor has the state, any other replica that loses it can be rebuilt from there.
         if self.anchor.take_if(|anchor| self.acks.has(anchor)).is_some() {
             self.replicate(None, cx);
         }
@@ -323,6 +336,7 @@ impl QuorumWrite {
             cx.view.learn_gc_generation(gc_generation);
         }
         let Some(replication) = &mut self.replication else { return Progress::Wait };
+        // A relay has refused, but the replicas behind it may still accept the state.
         if from.role != Role::Replica {
             self.bypass_relays(|_, relay| *relay == from.node, cx);
             return Progress::Wait;
@@ -330,6 +344,8 @@ impl QuorumWrite {
         if from.node == cx.view.config.me && replication.is_reload(attempt) {
             replication.reload_failed(cx.now.tick);
         } else if let Some(gc_generation) = replication.refused(from.node, why, cx.now.tick) {
+            // The state may hold a version whose tombstone was collected since, so it cannot just be sent
+            // under the newer generation (I-23).
             self.reload(gc_generation, cx);
         }
         self.judge(cx)
@@ -356,6 +372,7 @@ impl QuorumWrite {
 
     fn store(&self, node: NodeId, cx: &mut Cx<'_>) {
         let Some(replication) = &self.replication else { return };
+        // The state carries the generation in which it was read, so that a replica can tell if it is stale.
         let place = KeyLocation { gc_generation: replication.gc_generation(), ..self.place(cx.view) };
         let state = replication.state().clone();
         let request = ReplicaRequest::StoreState { place, key: self.key.clone(), state };

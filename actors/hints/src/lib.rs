@@ -157,6 +157,7 @@ impl HintStore {
             out.send(Envelope { from: to, to: from, op, ring_version: self.ring_version(), deadline, body });
             return;
         }
+        // Sequence numbers start again after a restart, so an earlier generation's reply could match one.
         let is_answer =
             matches!(body, Body::Synced(_) | Body::Refused(_)) && op.generation == self.generation;
         if !is_answer {
@@ -164,6 +165,7 @@ impl HintStore {
         }
         let awaited = self.pending.get(&op.seq).map(|(pending, _)| *pending);
         let is_success = matches!(body, Body::Synced(SyncReply::TreeRepaired { .. }));
+        // A success counts even after its timeout, or a slow replica would fetch the same keys again.
         let overdue = || if is_success { self.overdue(from.node, op.seq) } else { None };
         let Some(pending) = awaited.or_else(overdue) else { return };
         match pending {
@@ -171,6 +173,8 @@ impl HintStore {
                 self.pending.remove(&op.seq);
                 if let Body::Synced(SyncReply::TreeRepaired { keys, bytes }) = body {
                     if let Some(handoff) = self.handoffs.get_mut(&tree) {
+                        // The mark is that of the request. The replica may have missed any write since then,
+                        // and must fetch again before the hint is dropped (I-18).
                         handoff.read_by(replica, mark);
                         if handoff.end_turn(now.tick, replica, keys, bytes) {
                             self.announce_fetch(now, tree, replica, out);
@@ -180,11 +184,14 @@ impl HintStore {
                 } else if body != Body::Refused(Refusal::Busy)
                     && let Some(handoff) = self.handoffs.get_mut(&tree)
                 {
+                    // The next replica of a remote data centre takes over. A busy one keeps its turn, since
+                    // it may still be fetching.
                     handoff.end_turn(now.tick, replica, 0, 0);
                 }
             }
             Pending::Fetch { tree, replica, asked_at } if replica == from.node => {
                 self.pending.remove(&op.seq);
+                // A fetch for an earlier full handoff may lack writes that the current one must cover.
                 if let (Some(record), Some(full)) = (&self.record, &mut self.full_handoff)
                     && is_success
                     && full.asked_at == asked_at
@@ -192,6 +199,7 @@ impl HintStore {
                     full.on_fetched(record, tree, replica);
                 }
             }
+            // The handoffs end only when the shard reports its hints, since it keeps any that have changed.
             Pending::Drop if from.node == self.me => {
                 self.pending.remove(&op.seq);
             }
@@ -264,6 +272,7 @@ impl HintStore {
         if self.is_idle() {
             return;
         }
+        // A new pass waits for the queue to drain, so that failing handoffs cannot starve those behind them.
         if self.queue.is_empty() && self.next_pass <= now.tick {
             self.next_pass = now.tick.plus_ms(PASS_INTERVAL_MS);
             self.drop_delivered(now, out);
@@ -298,6 +307,7 @@ impl HintStore {
             && self.pending.len() < ACTIVE_MAX
             && let Some((tree, replica, ms)) = full.next_request()
         {
+            // A new pass may list a request that is still in flight.
             if fetching.insert((tree, replica)) {
                 let pending = Pending::Fetch { tree, replica, asked_at: full.asked_at };
                 self.ask(now, replica_of(replica, tree), ms, self.fetch_request(tree), pending, out);
@@ -332,16 +342,19 @@ impl HintStore {
                 }
             }
         }
+        // The replicas of a remote data centre take turns, so that the keys cross the WAN only once.
         for ((tree, dc), lacking) in remote {
             let handoff = self.handoffs.get_mut(&tree);
             let turn = handoff.and_then(|handoff| handoff.take_turn(now.tick, tree.partition, &dc, &lacking));
             needed.extend(turn.map(|node| (tree, node)));
         }
+        // This comes last: a replica that is fetching must still count as lacking, or it would lose its turn.
         needed.retain(|pair| !reading.contains(pair));
         needed
     }
 
     fn hand_off(&mut self, now: Now, tree: TreeId, replica: NodeId, out: &mut Outbox) {
+        // The hint may have been dropped since the pass began.
         let Some(handoff) = self.handoffs.get(&tree) else { return };
         let mark = handoff.mark();
         let times = handoff.timeouts(&replica);
@@ -356,6 +369,7 @@ impl HintStore {
             let is_read = |tree: &TreeId| {
                 let handoff = self.handoffs.get(tree)?;
                 let is_read = self.replicas(*tree).iter().all(|node| handoff.is_read_by(node));
+                // A write may reach the shard before this request does. The mark lets the shard notice that.
                 is_read.then(|| (name_of(*tree), handoff.mark()))
             };
             let trees: Vec<(TreeName, u64)> = trees.keys().filter_map(is_read).take(DROPS_MAX).collect();
@@ -391,6 +405,7 @@ impl HintStore {
 
     /// Reports the pending hints of each replica whose count has changed.
     fn report_pending(&mut self, out: &mut Outbox) {
+        // A replica whose last hint is gone must be reported as 0, or its gauge would keep the old count.
         let mut counts: BTreeMap<NodeId, u64> = self.reported.keys().map(|node| (*node, 0)).collect();
         for (tree, handoff) in &self.handoffs {
             for node in self.replicas(*tree).into_iter().filter(|node| !handoff.is_read_by(node)) {
@@ -435,11 +450,14 @@ impl Machine for HintStore {
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         let late = self.pending.values().map(|(_, until)| (*until, "late"));
+        // While handoffs are queued, all slots are taken, and a reply or a timeout continues the pass.
         let pass = (!self.is_idle() && self.queue.is_empty()).then_some((self.next_pass, "round"));
         late.chain(pass).min()
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
+        // A timeout frees the slot. The request is remembered for its late reply, and a later pass repeats
+        // it.
         let late = self.pending.extract_if(.., |_, (_, until)| *until <= now.tick);
         for (seq, (pending, _)) in late.collect::<Vec<_>>() {
             if let Pending::CatchUp { tree, replica, mark } = pending

@@ -69,9 +69,12 @@ enum Stage {
 /// The results of earlier rounds that a `Propose` relies on. They are valid only together.
 #[derive(Clone, Debug)]
 struct Basis {
+    /// The ballot that a quorum has just promised.
     prepared: Option<Ballot>,
+    /// The merged promises and proposals that other replicas have reported.
     learned: Option<Bytes>,
     gc_generation: GcGeneration,
+    /// Whether the proposer has just won a round, so that it should need no new ballot.
     expects_ownership: bool,
 }
 
@@ -157,6 +160,7 @@ impl Worker<Call> for Proposer {
 
     fn resume(&mut self, cx: &mut Cx<'_>) {
         self.parking.on_arrival(cx.now.tick);
+        // In any other stage, the call joins the batch at the next `Propose`.
         if matches!(self.stage, Stage::Idle | Stage::Parked) {
             self.propose(None, false, cx);
         }
@@ -167,6 +171,7 @@ impl Worker<Call> for Proposer {
             return;
         }
         self.lags_at = NEVER;
+        // Every quorum includes the local replica, so only another proposer can avoid its slow disk.
         preference.tracker.slow.insert(cx.view.config.me, cx.now.tick);
         if preference.steps_aside(&self.target, cx.view, cx.now.tick) {
             self.hand_over(cx);
@@ -201,6 +206,7 @@ impl Proposer {
     }
 
     pub fn on_answer(&mut self, node: NodeId, attempt: Attempt, answer: Answer, cx: &mut Cx<'_>) {
+        // Page loads have their own operation number, so their attempts are not those of the header.
         if matches!(self.stage, Stage::Loading(_)) {
             let load = self.faults.working_set.on_answer(attempt, answer, &self.target, cx);
             return self.after_load(load, cx);
@@ -222,6 +228,7 @@ impl Proposer {
             Answer::Refused(refusal) => self.on_remote_refusal(node, refusal, cx),
             _ => {}
         }
+        // The local sync and the remote votes run in parallel, so either can complete the round.
         self.end_round_if_won(cx);
     }
 
@@ -230,6 +237,7 @@ impl Proposer {
         if self.queue.expires_at() <= now {
             self.expire(now);
         }
+        // The batch is empty if its calls have expired, or if all calls are parked and may be due now.
         if self.restart_at <= now || self.queue.batched().next().is_none() {
             self.restart(cx);
         } else if let Stage::Preparing(round) | Stage::Accepting(round, _) = &mut self.stage {
@@ -241,10 +249,12 @@ impl Proposer {
     pub fn on_cluster_change(&mut self, cx: &mut Cx<'_>) {
         match self.target.refresh(cx.view) {
             Err(failure) => self.give_up(Setback::Final(failure)),
+            // Quorums of different epochs need not intersect, so the votes so far no longer count.
             Ok(true) => {
                 self.learned = None;
                 self.restart(cx);
             }
+            // The quorum has voted, and only the local replica is still needed.
             Ok(false) if matches!(self.stage, Stage::Confirming(_)) => {}
             Ok(false) => {
                 if let Err(failure) = self.target.check_available(cx.view) {
@@ -256,6 +266,8 @@ impl Proposer {
 
     /// Sends the batch, filled from the queue, to the local replica.
     fn propose(&mut self, prepared: Option<Ballot>, expects_ownership: bool, cx: &mut Cx<'_>) {
+        // A learned state keeps the GC generation of its round, so that the replica refuses it after a later
+        // one. It could otherwise bring back a value whose tombstone was collected meanwhile.
         let (learned, gc_generation) = match self.learned.take() {
             Some((learned, gc_generation)) => {
                 ((!learned.is_empty()).then(|| KeyState::from(learned).encode()), gc_generation)
@@ -273,17 +285,21 @@ impl Proposer {
         self.parking.fill(&mut self.queue, cx.now.tick, |size, _| {
             size.requests < requests_max && size.costly < COSTLY_PER_BATCH_MAX
         });
+        // Pages may be missing only because the local root is outdated. A proposal without requests reads no
+        // page, and decides the current root (I-70).
         let requests = if self.faults.needs_root {
             Vec::new()
         } else {
             self.queue.batched().map(Call::next_attempt).collect()
         };
+        // Only an empty batch has no deadline. Calls that still wait were held back by `Parking::fill`.
         let Some(deadline) = self.queue.answer_by() else {
             if self.queue.waiting().next().is_some() {
                 self.stage = Stage::Parked;
             }
             return;
         };
+        // The key may have moved since the calls were queued, and a proposer needs a replica of its own.
         if !self.target.plan.is_current_replica(&cx.view.config.me) {
             return self.give_up(Setback::Elsewhere(Failure::NotReady));
         }
@@ -301,6 +317,7 @@ impl Proposer {
     }
 
     fn ask_local(&mut self, gc_generation: GcGeneration, action: RegisterAction, cx: &mut Cx<'_>) {
+        // A busy key would exhaust the attempt numbers, and a late answer could then match a new request.
         if self.header.attempt >= ATTEMPT_LAST {
             self.header.op = cx.view.next_number();
             self.header.attempt = Attempt::default();
@@ -312,6 +329,8 @@ impl Proposer {
     fn on_local(&mut self, reply: RegisterReply, cx: &mut Cx<'_>) {
         let now = cx.now.tick;
         match (reply, &mut self.stage) {
+            // The replica does not own the key, and has applied nothing. A quorum must first promise its new
+            // ballot, and report any proposal that the replica has missed.
             (RegisterReply::Preparing { ballot, known, gc_generation }, Stage::Proposing(basis)) => {
                 // A rival has prepared since this proposer's last round, and needs time to finish.
                 let send_at = if basis.expects_ownership { self.on_rejected(cx) } else { now };
@@ -319,29 +338,38 @@ impl Proposer {
                 let action = RegisterAction::Prepare { ballot, known };
                 self.stage = Stage::Preparing(self.begin_round(ballot, gc_generation, action, send_at, cx));
             }
+            // The replica has applied the batch. The verdicts are held back until a quorum has the new state.
             (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing(_)) => {
+                // Even if this round fails, another proposer may find the state and decide it. The applied
+                // writes can thus no longer be reported as failed (I-33).
                 self.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));
                 self.parking.on_proposed(&state);
+                // A flush or a sweep must wait for the decision, since a rival may replace this proposal.
                 self.proposed_upkeep = Due::of(&state, cx.now.wall_ms);
                 let round =
                     self.begin_round(id.ballot, gc_generation, RegisterAction::Accept { state }, now, cx);
                 self.stage = Stage::Accepting(round, verdicts);
             }
+            // The local replica has kept the proposal until the last vote, so the batch is decided.
             (RegisterReply::Confirmed, Stage::Confirming(verdicts)) => {
                 let verdicts = core::mem::take(verdicts);
                 cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
+                // This returns the blocked calls to the queue, before `finish` answers all that remain.
                 self.parking.on_decided(&mut self.queue, &verdicts, self.round_us, cx);
                 self.queue.finish(verdicts, |call, verdict| result(call, verdict, cx));
                 self.faults.on_decided();
                 self.decided_upkeep = self.proposed_upkeep.take();
                 self.setbacks = 0;
                 self.decided_at = now;
+                // The replica now owns the key, so the next batch needs no `Prepare` unless a rival appears.
                 self.propose(None, true, cx);
             }
             (RegisterReply::Faulted(pages), Stage::Proposing(basis)) => {
                 let basis = basis.clone();
                 self.on_faulted(pages, basis, cx);
             }
+            // The replica may have lost its vote. If the proposal has survived, the repeated batch finds the
+            // results of its writes in the register.
             (RegisterReply::OwnerChanged, Stage::Confirming(_)) => self.back_off(cx),
             _ => {}
         }
@@ -369,15 +397,19 @@ impl Proposer {
         let state = state.map(KeyState::into_register).unwrap_or_default();
         let elapsed_us = cx.now.tick.since_us(round.began);
         if round.add(node, promised, &state) {
+            // The round now waits only for the local disk. The peers have shown how long a sync should take.
             if !self.is_durable && round.has_remote_majority(&self.target) {
                 let lag_us = elapsed_us.saturating_mul(LAG_ROUNDS).max(LAG_US_MIN);
                 self.lags_at = self.lags_at.min(round.began.plus_us(lag_us));
             }
             return;
         }
+        // The replica has promised a rival. The next `Propose` merges that promise, so that the local replica
+        // chooses a higher ballot.
         let (learned, _) = self.learned.get_or_insert_with(|| (Register::default(), round.gc_generation));
         learned.merge(&state);
         learned.merge(&Register::promise(promised));
+        // Only the first rejection starts the backoff, or each further one would postpone the restart.
         if self.restart_at == NEVER {
             self.round_us = elapsed_us;
             self.restart_at = self.on_rejected(cx);
@@ -395,11 +427,14 @@ impl Proposer {
         let learned = core::mem::take(&mut round.learned);
         self.round_us = cx.now.tick.since_us(round.began);
         if let Stage::Accepting(_, verdicts) = &mut self.stage {
+            // A quorum has accepted, so a minority's rejection no longer calls for a restart.
             self.stage = Stage::Confirming(core::mem::take(verdicts));
             self.learned = None;
             self.restart_at = NEVER;
             self.ask_local(gc_generation, RegisterAction::Confirm { owner: ballot.owner }, cx);
         } else {
+            // A quorum has promised. Its highest proposal may be decided, so the batch must build on it
+            // (I-32).
             self.learned = Some((learned, gc_generation));
             self.propose(Some(ballot), true, cx);
         }
@@ -415,7 +450,9 @@ fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, 
             }
             Ok(replies)
         }
+        // The register no longer knows whether an earlier attempt was applied.
         Verdict::TooOld { .. } if call.request.retry => Err(Setback::Final(Failure::TooOld)),
+        // A first attempt was certainly not applied, so the client may repeat it with a later timestamp.
         Verdict::TooOld { after } => {
             cx.view.learn_stamp(after);
             Err(Setback::Final(behind(after.max(cx.view.clock()))))

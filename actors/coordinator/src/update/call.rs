@@ -137,6 +137,8 @@ impl Call {
 
     pub fn on(&mut self, input: Input<'_>, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
         let is_due = self.stage_ends_at() <= cx.now.tick;
+        // The read shares its operation number with the probe. It goes first, so that the stage below sees
+        // whether this input has ended it.
         if !matches!(input, Input::Answer(_, Attempt::PRESENCE, _)) {
             self.overlap.on(&input, &self.update, cx);
         }
@@ -154,9 +156,11 @@ impl Call {
             (&mut Stage::Probing(node, until), _) if until <= cx.now.tick || cx.view.is_dead(&node) => {
                 self.skip(node, presence, cx)
             }
+            // No executor has the update yet, so the call fails without effect.
             (Stage::AwaitingRead(..), _) if self.answer_by <= cx.now.tick => {
                 Next::Done(Err(Failure::Overloaded))
             }
+            // The read only saves time. Without its result, the executor reads the quorum itself.
             (&mut Stage::AwaitingRead(node, _), _) if is_due || !self.overlap.is_reading() => {
                 self.forward(node, presence, cx)
             }
@@ -165,10 +169,13 @@ impl Call {
                 let result = self.result_of(node, body, presence, cx);
                 self.on_result(node, result, presence, cx)
             }
+            // The executor may have applied the update. Another one would apply it twice, so the outcome is
+            // unknown.
             (&mut Stage::Forwarded(node), _) if is_due || cx.view.is_dead(&node) => {
                 presence.end_forward(&node);
                 self.on_result(node, Err(Setback::Open), presence, cx)
             }
+            // A pause has ended, or else the call's time has, in which case `route` fails it.
             (Stage::Probing(..) | Stage::Paused(_), _) if is_due => self.route(presence, cx),
             _ => Next::Wait,
         }
@@ -202,6 +209,8 @@ impl Call {
             Err(Setback::Final(failure) | Setback::Elsewhere(failure @ Failure::Overloaded)) => {
                 return Next::Done(Err(failure));
             }
+            // The ring version or GC generation should catch up soon. The executor stays eligible, since a
+            // key's updates have one order only while all coordinators choose the same one (I-49).
             Err(Setback::Again) if self.pauses < TRIES_MAX => {
                 let until = cx.now.tick.plus_us(retry_delay_us(self.pauses));
                 self.op = cx.view.next_number();
@@ -212,6 +221,7 @@ impl Call {
             Err(Setback::Again) => Failure::NotReady,
             Err(Setback::Elsewhere(failure)) => failure,
         };
+        // Only refusals without effect get here, so another executor may have the update.
         self.failure = Some(failure);
         self.tried.push(node);
         self.route(presence, cx)
@@ -242,6 +252,7 @@ impl Call {
         if self.is_blind && now < self.answer_by {
             return self.start_set(node, presence, cx);
         }
+        // A call whose time has ended gets no executor, which would turn a failure into an unknown outcome.
         let node = if now < self.answer_by { node } else { None };
         let Some(node) = node else {
             let failure = self.failure.take().unwrap_or_else(|| cx.view.unavailable(&self.update.write));
@@ -251,6 +262,7 @@ impl Call {
             self.handed_at = now;
             return Next::Enqueue;
         }
+        // A forward cannot be repeated elsewhere, so a node that may have crashed must first answer a probe.
         if !presence.needs_probe(&node, now) {
             return self.forward(node, presence, cx);
         }
@@ -286,6 +298,7 @@ impl Call {
         };
         match end {
             SetEnd::Written(reply) => Next::Done(Ok(reply)),
+            // The set has written nothing, so the update starts again with all executors.
             SetEnd::NeedsBatch => {
                 self.is_blind = false;
                 self.tried.clear();
@@ -310,9 +323,11 @@ impl Call {
     }
 
     fn on_probed(&mut self, node: NodeId, answer: &Body, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
+        // A busy executor is not skipped, since it would have to store the next executor's state too.
         if matches!(answer, Body::Refused(Refusal::Busy)) || cx.now.tick >= self.answer_by {
             Next::Done(Err(Failure::Overloaded))
         } else if let Body::ForwardPutReply(reply) = answer {
+            // A failure means that the node finds itself slow. It stays eligible, in case no other is better.
             if matches!(reply.outcome, Outcome::Failed(_)) && !self.reported_slow.contains(&node) {
                 self.reported_slow.push(node);
                 presence.tracker.slow.insert(node, cx.now.tick);
@@ -373,12 +388,14 @@ impl Call {
         if let Body::Refused(refusal) = answer {
             return Err(self.classify(node, refusal, presence, cx));
         }
+        // An unexpected answer does not prove that the update had no effect.
         let Body::ForwardPutReply(ClientReply { clock, outcome }) = answer else { return Err(Setback::Open) };
         cx.view.learn_stamp(clock);
         if let Outcome::Executed(reply) = outcome {
             return Ok(reply);
         }
         let Outcome::Failed(failure) = outcome else { return Err(Setback::Open) };
+        // The executor's own report of an unknown outcome is passed on, with its count of acknowledgements.
         let is_unknown = matches!(failure, Failure::Unknown { .. });
         Err(if is_unknown { Setback::Final(failure) } else { classify_forward_failure(failure) })
     }

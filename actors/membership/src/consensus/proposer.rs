@@ -90,6 +90,7 @@ impl Proposals {
         self.attempt.take_if(|attempt| attempt.base.ring_version < record.ring_version);
         self.not_before = now;
         self.needs_ballot = false;
+        // The record lists the IDs of its changes, so this also finds those that another proposer completed.
         let is_done = |request: &ChangeRequest| record.changes.contains(&request.id);
         let done: VecDeque<_>;
         (done, self.queue) = self.queue.drain(..).partition(is_done);
@@ -117,6 +118,7 @@ pub(crate) struct Proposer<'a> {
 impl Proposer<'_> {
     /// Queues an operator's change, or refuses it.
     pub fn request_change(&mut self, cx: &mut Context, operator: Sender, id: ChangeId, change: Change) {
+        // Only a node itself knows when its replicas are complete, so no operator may rejoin it.
         if matches!(change, Change::Rejoin { .. }) {
             cx.refuse(operator, Refusal::NotAllowed);
         } else if self.state.queue.len() >= QUEUED_CHANGES_MAX {
@@ -179,6 +181,8 @@ impl Proposer<'_> {
         if self.state.attempt.is_some() || cx.now < self.state.not_before {
             return;
         }
+        // The first request determines who votes, since lost votes cannot be restored by the voters alone.
+        // The record is chosen only after phase 1, which may reveal one that must be completed first.
         let (ring_version, electorate) = match self.state.queue.front() {
             Some(first) => (first.change.next_version(base.ring_version), first.change.electorate()),
             None if self.state.needs_ballot || self.has_topology_change(cx, &base) => {
@@ -195,6 +199,7 @@ impl Proposer<'_> {
         }
         let number = self.state.highest_ballot.saturating_add(1);
         self.state.highest_ballot = number;
+        // The number is not stored. The draw keeps a restarted proposer from using the same ballot twice.
         let ballot = Ballot { number, proposer: cx.me(), draw: cx.local.random.below(u64::MAX) };
         voters.iter().for_each(|voter| cx.send(*voter, Gossip::Prepare { ring_version, ballot }));
         let phase = Phase::Prepare(None);
@@ -205,6 +210,7 @@ impl Proposer<'_> {
 
     /// Handles `Promised`, `Accepted` and `BallotRejected`.
     pub fn on_vote(&mut self, cx: &mut Context, from: Sender, vote: Gossip) {
+        // A vote for an expired ballot still shows how long votes take, so that the next ballot waits longer.
         if let Gossip::Promised { ballot, .. } | Gossip::Accepted { ballot } = &vote {
             self.state.timeout.on_vote(*ballot, cx.now);
         }
@@ -215,17 +221,21 @@ impl Proposer<'_> {
         }
         match (vote, &mut attempt.phase) {
             (Gossip::Promised { ballot, accepted }, Phase::Prepare(highest)) if ballot == attempt.ballot => {
+                // If a record is decided already, it is the one with the highest ballot in any quorum.
                 if accepted.as_ref().map(|(ballot, _)| ballot) > highest.as_ref().map(|(ballot, _)| ballot) {
                     *highest = accepted;
                 }
             }
             (Gossip::Accepted { ballot }, Phase::Accept(_)) if ballot == attempt.ballot => {}
+            // A rival is ahead. The pause lets it finish, and the next ballot exceeds its number.
             (Gossip::BallotRejected { by }, _) if by > attempt.ballot => {
                 self.state.highest_ballot = self.state.highest_ballot.max(by.number);
                 return self.state.back_off(cx);
             }
+            // The vote belongs to an earlier ballot or phase.
             _ => return,
         }
+        // A repeated vote counts once, and a node outside this ballot's voters does not count.
         attempt.votes.insert(from.node());
         let votes = attempt.voters.iter().filter(|voter| attempt.votes.contains(voter)).count();
         let Some(mut attempt) = self.state.attempt.take_if(|attempt| votes >= attempt.quorum) else { return };
@@ -270,9 +280,12 @@ impl Proposer<'_> {
             {
                 self.next_record(cx, &record, &attempt).map(|record| record.encode())
             }
+            // A quorum may have accepted this record, so no other may take its version (I-12). Queued
+            // requests wait for the next ballot.
             Some((_, bytes)) => Some(bytes),
             None => self.next_record(cx, &attempt.base, &attempt).map(|record| record.encode()),
         };
+        // There is nothing to decide. The promises need no release, since any higher ballot replaces them.
         let Some(record) = proposal else {
             self.state.needs_ballot = false;
             return;
@@ -287,6 +300,7 @@ impl Proposer<'_> {
     fn on_decided(&mut self, cx: &mut Context, bytes: Bytes) {
         // Nothing more is proposed until the record is durable and adopted here.
         self.state.not_before = self.state.timeout.deadline(cx.now);
+        // The same record, or a later one, may have arrived from another node during the ballot.
         if let Ok(record) = Record::decode(&bytes)
             && self.store.latest().is_none_or(|latest| record.ring_version > latest.ring_version)
         {
@@ -298,6 +312,7 @@ impl Proposer<'_> {
     fn next_record(&mut self, cx: &mut Context, base: &Record, attempt: &Attempt) -> Option<Record> {
         let record = match self.apply_first_request(cx, base, &attempt.electorate) {
             Some(record) => record,
+            // This electorate may only restore votes. Every other change needs the voters.
             None if attempt.electorate != Electorate::Voters => return None,
             None => {
                 let Some(record) = self.topology.next_record(cx, self.peers, base) else {
@@ -309,6 +324,7 @@ impl Proposer<'_> {
         };
         let mut record = self.topology.complete(cx, self.peers, base, record);
         record.set_replacement_times(cx.corrected_wall_ms);
+        // Every change also elects voters. A promise in this ballot is fresher evidence of life than gossip.
         record.elect_voters(&base.voters, |member| self.eligibility(cx).vote_status(member, &attempt.votes));
         Some(record)
     }
@@ -321,10 +337,13 @@ impl Proposer<'_> {
         electorate: &Electorate,
     ) -> Option<Record> {
         loop {
+            // A request for another electorate cannot use these promises, and waits for its own ballot.
             let first =
                 self.state.queue.front_mut().filter(|first| first.change.electorate() == *electorate)?;
             let reply = match base.next(first.id, &first.change) {
                 Ok(Some(record)) => {
+                    // The request stays queued until an adopted record contains it, since the ballot may
+                    // fail.
                     first.is_proposed = true;
                     return Some(record);
                 }
@@ -346,6 +365,7 @@ impl Proposer<'_> {
             if let Some(operator) = request.operator
                 && select(&request)
             {
+                // A voter may have accepted the change, and any later ballot could then complete it.
                 let reason = if request.is_proposed {
                     NotChanged::Unknown
                 } else {

@@ -98,8 +98,11 @@ impl Run {
     /// Enters a stage, and returns its requests.
     fn enter(&mut self, cx: &Context, stage: Stage, targets: BTreeSet<Target>) -> Requests {
         let floor = self.floor;
+        // `highest` is final after `Replicate`, so `Raise` and `Remove` name the same generation.
         let raised = GcGeneration(self.highest.0.saturating_add(1));
         let request = match stage {
+            // A fence never falls, so generation 0 raises only the floor. The generation must wait until all
+            // replicas have the tombstones, or a state without them could still be read in the new one.
             Stage::FenceOthers | Stage::FenceSelf => {
                 SyncRequest::Fence { gc_generation: GcGeneration(0), floor }
             }
@@ -122,12 +125,15 @@ impl Run {
                 &SyncReply::Fenced { gc_generation, floor, instance, since },
             ) => {
                 self.instances.insert(node, instance);
+                // Above the lowest floor, some member would still accept the retry of a deleted write.
                 self.floor = self.floor.min(floor);
                 self.lowest = self.lowest.min(gc_generation);
                 self.highest = self.highest.max(gc_generation);
+                // Under another ring record, a key may have a replica that this run does not reach.
                 since == self.ring_version
             }
             (Stage::Raise, Target::Member(node), SyncReply::Fenced { instance, since, .. }) => {
+                // A member that has restarted or lost data may no longer have the tombstones that it stored.
                 self.instances.get(&node) == Some(instance) && *since == self.ring_version
             }
             (
@@ -135,6 +141,8 @@ impl Run {
                 Target::Shard(_),
                 &SyncReply::TombstonesReplicated { keys, gc_generation },
             ) => {
+                // Another node's run may have raised the generation meanwhile. States without the tombstones
+                // may have been read in it, so this run must exceed it too.
                 self.replicated += keys;
                 self.highest = self.highest.max(gc_generation);
                 true
@@ -181,6 +189,7 @@ impl Collector {
             let delay_ms = (self.interval_ms(cx) - schedule.every_ms) * rank / cx.members().max(1);
             self.next_run = cx.now.plus_ms(delay_ms);
         }
+        // Younger tombstones stay, because a client may still retry the writes that they supersede.
         let floor = Hlc::from_ms(cx.wall_ms.saturating_sub(schedule.after_ms));
         (self.run.is_none() && self.next_run <= cx.now)
             .then(|| self.unfinished.map_or(floor, |unfinished| unfinished.min(floor)))
@@ -205,6 +214,7 @@ impl Collector {
             replicated: 0,
             deadline: cx.now,
         });
+        // Only a reply ends a stage, so a stage without targets would time out.
         match others.is_empty() {
             true => run.enter(cx, Stage::FenceSelf, [Target::Member(cx.local.id)].into()),
             false => run.enter(cx, Stage::FenceOthers, others.into_iter().map(Target::Member).collect()),
@@ -222,6 +232,7 @@ impl Collector {
             self.end_run(cx);
             return Vec::new();
         }
+        // A quorum is not enough: a single member without the fence could bring a deleted value back.
         if !run.awaited.is_empty() {
             return Vec::new();
         }
@@ -239,6 +250,7 @@ impl Collector {
                 return members.into_iter().map(|member| (member, request.clone())).collect();
             }
             Stage::FenceSelf => return run.enter(cx, Stage::Replicate, shards),
+            // A new generation makes requests in flight repeat their work, so it is not raised for nothing.
             Stage::Replicate if run.replicated == 0 => self.skip_run(cx),
             Stage::Replicate => return run.enter(cx, Stage::Raise, members),
             Stage::Raise => return run.enter(cx, Stage::Remove, shards),

@@ -101,6 +101,7 @@ impl Proposer {
             self.mark_proposed(|_| true);
         }
         let setback = Setback::Elsewhere(Failure::NotReady);
+        // A read for tombstone GC must run at this node's proposer, so it stays.
         self.queue.give_up(|call, _| (call.form != Form::GcRead).then(|| setback.clone()));
         self.restart_if_empty(cx);
     }
@@ -131,6 +132,7 @@ impl Proposer {
 
     fn abandon(&mut self) {
         self.faults.working_set = WorkingSet::default();
+        // The batch may be applied already, so its next attempt must be a retry.
         if matches!(self.stage, Stage::Proposing(_)) {
             self.mark_proposed(|_| true);
         }
@@ -157,6 +159,7 @@ impl Proposer {
             if is_batched && is_proposing {
                 call.mark_proposed();
             }
+            // A batch that was decided while the call waited shows that a quorum was available.
             let has_progressed = decided_at > call.requester.since;
             Some(Setback::Final(if has_progressed { Failure::Overloaded } else { shortfall.clone() }))
         });
