@@ -34,9 +34,8 @@ use crate::view::{Attempt, View, split_seq};
 use admission::{Admitted, Demand};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, ReplicaSummary};
+use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox};
 use anser_model::operation::Command;
 use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
@@ -58,8 +57,8 @@ pub struct Coordinator {
     channels: Channels,
     /// The scan pages that may still be in flight.
     pages: Vec<OpNumber>,
-    /// The state of the local replicas, by shard.
-    summaries: BTreeMap<u32, Arc<ReplicaSummary>>,
+    /// How many holes each local shard had found at its last summary.
+    holes_found: BTreeMap<u32, u64>,
 }
 
 #[derive(Debug)]
@@ -86,7 +85,7 @@ impl Machine for Coordinator {
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
             Event::Fact(Fact::StutteringChanged(nodes)) => self.view.stuttering = nodes,
             Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)) => self.view.ring = None,
-            Event::Fact(Fact::ReplicasChanged { shard, copies }) => self.on_summary(now, shard, copies, out),
+            Event::Fact(Fact::ReplicasChanged { shard, copies }) => self.on_summary(now, shard, &copies, out),
             _ => {}
         }
     }
@@ -131,7 +130,7 @@ impl Coordinator {
             tickets: Tickets::default(),
             channels: Channels::default(),
             pages: Vec::new(),
-            summaries: BTreeMap::new(),
+            holes_found: BTreeMap::new(),
         }
     }
 

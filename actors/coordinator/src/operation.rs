@@ -28,7 +28,7 @@ pub(crate) enum Input<'a> {
     Timeout,
     /// Gossip has declared more peers dead.
     Deaths,
-    /// The local replicas of these partitions have lost their data.
+    /// The local replicas of these partitions have lost data to a hole.
     Loss(&'a BTreeSet<PartitionId>),
     /// The node has adopted a newer ring record.
     Ring,

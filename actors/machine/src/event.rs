@@ -5,7 +5,7 @@ use crate::damage::Repair;
 use crate::disk::Feedback;
 use crate::gc_pause::GcPause;
 use crate::lsn::Lsn;
-use crate::table::{Group, TableSummary};
+use crate::table::TableSummary;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -38,12 +38,12 @@ pub enum Event {
 /// A state snapshot, broadcast to all actors of a node.
 ///
 /// A fact replaces the previous one of its kind, so a restarted machine needs only the latest of each.
-/// [`Fact::PeerSeen`] and [`Fact::LossAccepted`] are one-off events instead.
+/// [`Fact::PeerSeen`], [`Fact::EntryHeld`] and [`Fact::LossAccepted`] are one-off events instead.
 ///
 /// A restarted machine also receives the facts that it has published itself. The publishers are:
 ///
 /// - Membership: `RingAdopted`, `PeersChanged`, `StutteringChanged`, `HealingHeld`, `RemovalsHeld`,
-///   `JoinAnswered`, `LossAccepted`, `DirectoryChecked`, `ClusterProtocol` and `ClocksCompared`.
+///   `JoinAnswered`, `EntryHeld`, `LossAccepted`, `DirectoryChecked`, `ClusterProtocol` and `ClocksCompared`.
 /// - The replica actors: every fact that names a shard.
 /// - The syncer: `TombstoneGcPaused`, `HintsRuledOut`, `ConditionsChanged`, `RisksChanged` and `CutsChanged`.
 /// - The coordinators: `LostPageRead`.
@@ -263,9 +263,6 @@ pub struct ReplicaSummary {
     /// For each node, how many rebuilding partitions wait for it, because it is unreachable or does not serve
     /// the partition either. Two nodes that lost the same partition wait for each other.
     pub awaited: BTreeMap<NodeId, u32>,
-    /// How often each partition group has lost its data since the machine started. A loss during the rebuild
-    /// after an earlier loss also counts.
-    pub losses: BTreeMap<Group, u32>,
     /// Whether all replicas refuse writes because this data directory replaced a lost one, whose tombstone GC
     /// fence is not yet known.
     pub is_unfenced: bool,

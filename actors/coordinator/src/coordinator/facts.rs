@@ -47,19 +47,10 @@ impl Coordinator {
         self.channels.on_cluster_change(&mut cx);
     }
 
-    pub(super) fn on_summary(
-        &mut self,
-        now: Now,
-        shard: u32,
-        summary: Arc<ReplicaSummary>,
-        out: &mut Outbox,
-    ) {
-        let before = self.summaries.insert(shard, summary.clone());
-        let before = before.unwrap_or_default();
-        if before.losses != summary.losses {
-            self.broadcast(&Input::Loss(&summary.joining), now, out);
-        }
-        if before.holes_found != summary.holes_found {
+    pub(super) fn on_summary(&mut self, now: Now, shard: u32, summary: &ReplicaSummary, out: &mut Outbox) {
+        let before = self.holes_found.insert(shard, summary.holes_found).unwrap_or(0);
+        // Unlike the set of partitions, the count also reveals a second hole in the same partition.
+        if before != summary.holes_found {
             self.broadcast(&Input::Loss(&summary.hole_partitions), now, out);
         }
     }

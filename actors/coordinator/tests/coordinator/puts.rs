@@ -238,9 +238,8 @@ fn local_data_loss_requires_a_new_local_ack() {
     let (mint, stores) = minted_put(&mut rig);
     assert!(rig.durable(&mint).is_empty());
     let Body::Replicate(ReplicaRequest::MintVersion { place, .. }) = &mint.body else { panic!() };
-    let joining = [place.partition].into();
-    let losses = [(0, 1)].into();
-    let copies = Arc::new(ReplicaSummary { joining, losses, ..ReplicaSummary::default() });
+    let hole_partitions = [place.partition].into();
+    let copies = Arc::new(ReplicaSummary { hole_partitions, holes_found: 1, ..ReplicaSummary::default() });
     let again = rig.handle(Event::Fact(Fact::ReplicasChanged { shard: 0, copies }));
     assert_eq!(brief(&again), [(1, "store")]);
     assert!(rig.durable(&mint).is_empty(), "an acknowledgement from before the loss");

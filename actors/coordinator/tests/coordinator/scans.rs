@@ -206,8 +206,8 @@ fn a_new_epoch_or_a_local_loss_restarts_the_page() {
     altered.ring_version = RingVersion(2);
     altered.keyspaces[0].since = RingVersion(2);
     let lost = ReplicaSummary {
-        joining: [PartitionId(3)].into(),
-        losses: [(0, 1)].into_iter().collect(),
+        hole_partitions: [PartitionId(3)].into(),
+        holes_found: 1,
         ..ReplicaSummary::default()
     };
     let facts = [

@@ -111,8 +111,7 @@ pub(crate) fn log_rebuild(facts: &mut Facts, shard: u32, now: &ReplicaSummary) {
     let left = joining(now);
     let progress = facts.rebuilds.entry(shard).or_default();
     *progress = RebuildProgress::update(*progress, was, left, Instant::now());
-    let lost = before.map_or(!now.losses.is_empty(), |before| before.losses != now.losses);
-    if lost || left > was {
+    if left > was {
         tracing::warn!(
             shard,
             partitions = left,
