@@ -120,8 +120,10 @@ async fn load(data: &DataSet, with_in_memory: bool, settings: &Settings) -> Vec<
     for (name, cluster) in clusters {
         subjects.push(Subject::load(name, cluster, keys, data.value_bytes, data.load_in_flight).await);
     }
-    for subject in subjects.iter().filter(|_| !settings.is_test) {
-        subject.settle().await;
+    if !settings.is_test {
+        for subject in &subjects {
+            subject.settle().await;
+        }
     }
     subjects
 }
@@ -175,8 +177,11 @@ async fn measure(
                 Driver::Own(Clients::connect(&subject.cluster, in_flight, *is_shared).await),
             ));
         }
-        let outside = outside.filter(|_| data.suits_outside_client());
-        drivers.extend(outside.map(|program| (", redis-benchmark", Driver::Outside(program))));
+        if let Some(program) = outside
+            && data.suits_outside_client()
+        {
+            drivers.push((", redis-benchmark", Driver::Outside(program)));
+        }
         for (suffix, driver) in drivers {
             let length = if settings.is_test { length } else { warm_up(subject, &driver, length, row).await };
             let name = format!("{}{suffix}", subject.name);

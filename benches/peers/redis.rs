@@ -120,7 +120,9 @@ async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedRecei
     while waiting.recv_many(&mut batch, BATCH_MAX).await > 0 {
         let set = |put: &Put| connection.ask(&[b"SET", put.key.as_bytes(), &put.value]);
         let mut replies: Vec<_> = batch.iter().map(set).map(Either::<_, Ready<Reply>>::Left).collect();
-        if let Some(last) = replies.pop_if(|_| wait == Wait::AfterReplies) {
+        if wait == Wait::AfterReplies
+            && let Some(last) = replies.pop()
+        {
             replies.push(Either::Right(ready(last.await)));
         }
         let replicated = match connection.ask(&[b"WAIT", b"1", b"0"]).await {

@@ -176,7 +176,10 @@ impl Module {
             [name, "::", after @ ..] => self.parse_use(join(&prefix, name), after),
             [name, "as", alias, after @ ..] | [name @ alias, after @ ..] => {
                 let path = join(&prefix, name);
-                let alias = prefix.last().filter(|_| *alias == "self").map_or(*alias, String::as_str);
+                let alias = match prefix.last() {
+                    Some(module) if *alias == "self" => module.as_str(),
+                    _ => *alias,
+                };
                 self.aliases.insert(alias.to_owned(), path.clone());
                 self.paths.insert(path);
                 after

@@ -191,7 +191,9 @@ impl Subject {
 
     /// Measures one turn. With `settles`, its CPU time includes the background work after the last reply.
     pub async fn turn(&self, driver: &Driver<'_>, length: Length, row: &Row, settles: bool) -> Turn {
-        if let Some(directory) = self.cluster.data_directory().filter(|_| row.is_evicted) {
+        if let Some(directory) = self.cluster.data_directory()
+            && row.is_evicted
+        {
             memory::evict(directory);
         }
         let pids = self.cluster.pids();

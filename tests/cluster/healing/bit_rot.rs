@@ -77,7 +77,10 @@ impl Volume {
 
     /// The offsets of a value's copies, outside the parity row of a sealed volume.
     fn places_of(&self, value: &[u8]) -> Vec<usize> {
-        let end = self.rows.last().filter(|_| self.is_sealed()).copied().unwrap_or(self.content.len());
+        let end = match self.rows.last() {
+            Some(last) if self.is_sealed() => *last,
+            _ => self.content.len(),
+        };
         memchr::memmem::find_iter(&self.content[..end], &value[NEEDLE]).collect()
     }
 

@@ -157,7 +157,9 @@ pub async fn missed_level_is_retryable_once_nothing_is_attempted(db: &Client, cl
         assert!(started.elapsed() < SOON, "no write was refused");
         let error = keys.put(format!("all{nth}"), "v").await.unwrap_err();
         assert_ne!(error.is_unknown(), error.is_retryable(), "{error:?}");
-        if let Some(shortfall) = error.shortfall().filter(|_| error.is_retryable()) {
+        if let Some(shortfall) = error.shortfall()
+            && error.is_retryable()
+        {
             assert_eq!((error.kind(), shortfall.needed, shortfall.available), (ErrorKind::Unavailable, 3, 2));
             assert_eq!(db.keyspace("default").get(format!("all{nth}")).await.unwrap(), None);
             break;

@@ -149,8 +149,10 @@ impl Cluster {
             Client::new(number % dcs, hot, &profile, SimRng::new(seed, &format!("client-{number}")))
         };
         let mut clients: Vec<Client> = (0..profile.clients).map(client).collect();
-        for (number, client) in clients.iter_mut().enumerate().skip(1).filter(|_| profile.has_registers) {
-            client.registers = Some(RegisterClient::new(number, nodes.len(), &profile));
+        if profile.has_registers {
+            for (number, client) in clients.iter_mut().enumerate().skip(1) {
+                client.registers = Some(RegisterClient::new(number, nodes.len(), &profile));
+            }
         }
         let readers = readers(seed, &profile);
         let ends =

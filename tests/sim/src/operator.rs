@@ -153,7 +153,9 @@ pub(crate) fn start_machines(cluster: &mut Cluster, restores_size: bool) {
         let needed = machines_needed(&cluster.oracle, &dc).max(unreplaced_deaths(cluster, &dc) + 1);
         let wanted = if restores_size { initial_size } else { needed };
         let unused = unused_machines(cluster, &dc).next();
-        if let Some(n) = unused.filter(|_| machines_in(cluster, &dc) < wanted) {
+        if let Some(n) = unused
+            && machines_in(cluster, &dc) < wanted
+        {
             cluster.nodes[n].presence = Presence::InService;
             cluster.start_after(n, MS);
         }
@@ -176,7 +178,9 @@ pub(crate) fn accept_losses(cluster: &mut Cluster) {
 pub(crate) fn restore_votes(cluster: &mut Cluster) {
     let at =
         cluster.nodes.iter().position(|node| node.up && cluster.oracle.newest.entry(&node.id()).is_some());
-    if let Some(at) = at.filter(|_| cluster.has_lost_most_votes()) {
+    if let Some(at) = at
+        && cluster.has_lost_most_votes()
+    {
         request_recovery(cluster, at, &[]);
     }
 }

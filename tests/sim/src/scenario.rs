@@ -284,8 +284,8 @@ impl Scenario {
                     let state = KeyState::decode(&record.state).expect("a recovered state decodes");
                     self.stores[n].recover(log_record.lsn, slot, Rc::new(state));
                 }
-                for slot in (0..self.keys.len()).filter(|_| next.is_some()) {
-                    if replica_actor(partition_of(&self.keys[slot])) == actor {
+                for slot in 0..self.keys.len() {
+                    if next.is_some() && replica_actor(partition_of(&self.keys[slot])) == actor {
                         self.stores[n].reset_memory(slot);
                     }
                 }

@@ -133,7 +133,7 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
             // Any value counts as large, but a flush of few values keeps them inline.
             separation: anser_machine::Separation { inline_bytes_max: 0, table_bytes_min: 300 },
             retry_window_ms: if has_gc { RETRY_WINDOW_MS } else { usual.retry_window_ms },
-            wan_bytes_per_second: std::num::NonZeroU64::new(20_000).filter(|_| narrow),
+            wan_bytes_per_second: if narrow { std::num::NonZeroU64::new(20_000) } else { None },
             ..usual
         },
         replace_after_ms: None,

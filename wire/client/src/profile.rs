@@ -198,7 +198,10 @@ fn resolve_path(directory: &Path, path: &Path) -> Result<PathBuf, String> {
 /// Joins `path` to `directory`, or to the home directory if it starts with `~` and does not exist literally.
 fn expand_home(directory: &Path, path: &Path) -> Result<PathBuf, String> {
     let literal = directory.join(path);
-    let Some(rest) = strip_home(path).filter(|_| !literal.exists()) else { return Ok(literal) };
+    let Some(rest) = strip_home(path) else { return Ok(literal) };
+    if literal.exists() {
+        return Ok(literal);
+    }
     let home = std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
     Ok(home.ok_or_else(|| format!("{}: HOME is not set; write the full path", path.display()))?.join(rest))
 }

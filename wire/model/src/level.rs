@@ -212,10 +212,8 @@ impl FromStr for Level {
             "local_one" => Ok(Level::LocalOne),
             "local_quorum" => Ok(Level::LocalQuorum),
             "each_quorum" => Ok(Level::EachQuorum),
-            number => {
-                let plain = !number.starts_with(['0', '+']);
-                number.parse().ok().filter(|_| plain).map(Level::Count).ok_or(BadLevel)
-            }
+            number if number.starts_with(['0', '+']) => Err(BadLevel),
+            number => number.parse().map(Level::Count).map_err(|_| BadLevel),
         }
     }
 }

@@ -99,7 +99,7 @@ impl BackupArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let started = Instant::now();
         let writes_to_stdout = !self.verify && destination::is_stdout(&self.file);
-        let series = Series::of(&self.file).filter(|_| !self.verify);
+        let series = if self.verify { None } else { Series::of(&self.file) };
         let file = series.as_ref().map_or_else(|| self.file.clone(), |series| series.at(SystemTime::now()));
         let failed = |failure: Failure| failure.at(format_args!("backup {}", file.display()));
         if self.keep.is_some() && series.is_none() {

@@ -103,7 +103,9 @@ impl Selection {
         let request = if self.is_confirmed { request } else { request.dry_run() };
         let request = request.on_progress(|progress| {
             bar.set_position(progress.keys);
-            if let Some(fraction) = progress.fraction.filter(|_| progress.fraction != done.fraction) {
+            if let Some(fraction) = progress.fraction
+                && progress.fraction != done.fraction
+            {
                 bar.set_message(format!("{:.0}%", 100.0 * fraction));
             }
             done = progress;

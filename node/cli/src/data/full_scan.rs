@@ -133,7 +133,9 @@ impl<'a> FullScan<'a> {
                 each(entry.into()).await?;
             }
             keys += 1;
-            if let Some(bar) = bar.as_ref().filter(|_| keys % KEYS_PER_UPDATE == 1) {
+            if let Some(bar) = bar.as_ref()
+                && keys % KEYS_PER_UPDATE == 1
+            {
                 bar.set(source.progress(), keys);
             }
         }

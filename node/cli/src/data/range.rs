@@ -101,16 +101,16 @@ impl RangeArgs {
         let format = Format::choose(self.client.json);
         let mut out = BufWriter::new(io::stdout());
         while let Some(entry) = range.next().await {
-            let entry = entry.map_err(|error| match range.cursor().filter(|_| error.is_retryable()) {
-                Some(last) => Failure::from(error).and(format_args!(
+            let entry = entry.map_err(|error| match range.cursor() {
+                Some(last) if error.is_retryable() => Failure::from(error).and(format_args!(
                     "the list ends early, at {}; continue with --after",
                     output::key(&last)
                 )),
                 // A keyspace cannot be grouped later, so the advice to create one must say so.
-                None if error.kind() == ErrorKind::UnknownKeyspace => {
+                _ if error.kind() == ErrorKind::UnknownKeyspace => {
                     Failure::from(error).and("ranges also need the option --grouped")
                 }
-                None => error.into(),
+                _ => error.into(),
             });
             if let Err(error) = write_entry(&mut out, &entry?, format) {
                 return write_failure(&error);

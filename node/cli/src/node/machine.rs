@@ -95,7 +95,9 @@ impl MachineArgs {
             listen.push_str(&format!("advertise = \"{advertise}\"\n"));
         }
         // Several nodes on one machine cannot share the default, which is on 127.0.0.1.
-        if let Some(port) = quic.port().checked_add(1).filter(|_| quic.ip().is_loopback()) {
+        if let Some(port) = quic.port().checked_add(1)
+            && quic.ip().is_loopback()
+        {
             listen.push_str(&format!("http = \"{}\"\n", SocketAddr::new(quic.ip(), port)));
         }
         // JSON's strings and arrays are also TOML's.

@@ -207,11 +207,14 @@ impl Queue {
 
     fn give_turns(self: &Rc<Queue>) {
         let clients = self.clients.borrow();
-        for client in
-            clients.values().take_while(|_| self.unoffered.get() > 0).filter(|client| client.is_idle())
-        {
-            self.unoffered.update(|elements| elements - 1);
-            client.wake(State::Turn(Rc::clone(self)));
+        for client in clients.values() {
+            if self.unoffered.get() == 0 {
+                break;
+            }
+            if client.is_idle() {
+                self.unoffered.update(|elements| elements - 1);
+                client.wake(State::Turn(Rc::clone(self)));
+            }
         }
     }
 }

@@ -182,7 +182,10 @@ impl Client {
         let single = if dcs > 1 { Level::LocalOne } else { Level::Count(1) };
         let read_level = if self.rng.chance(SINGLE_REPLICA) { Some(single) } else { self.level(dcs) };
         let write_level = if self.rng.below(4) == 0 { self.level(dcs) } else { read_level };
-        let typed = self.typed.as_mut().filter(|_| self.script.is_empty())?;
+        if !self.script.is_empty() {
+            return None;
+        }
+        let typed = self.typed.as_mut()?;
         let rng = &mut self.rng;
         if !typed.script.is_empty() || self.stopping {
             return typed.script.pop_front();
@@ -243,7 +246,7 @@ impl Draw<'_> {
         let kind = match (used_for, self.rng.below(40)) {
             (Use::Usually(kind), _) => kind,
             (Use::Anything, choice) => {
-                let seen = self.client.kinds.get(&slot).copied().flatten().filter(|_| choice >= 5);
+                let seen = if choice >= 5 { self.client.kinds.get(&slot).copied().flatten() } else { None };
                 seen.unwrap_or(KINDS[self.rng.index(KINDS.len())])
             }
             (Use::Strings, 0) => Kind::String,
@@ -256,7 +259,7 @@ impl Draw<'_> {
     }
 
     fn request(&mut self, slot: usize, kind: Kind) -> Vec<Command> {
-        let watched = self.client.watched.get(&slot).filter(|_| !self.client.is_sequential);
+        let watched = if self.client.is_sequential { None } else { self.client.watched.get(&slot) };
         let (mut commands, more) = match (self.rng.below(100), watched) {
             (0..18, _) => return vec![Command::Key(KeyCommand::Read)],
             (18..21, _) => return vec![Command::Key(KeyCommand::Observe)],

@@ -23,8 +23,10 @@ impl Client {
         if self.stopping {
             return None;
         }
-        let hot = self.hot.filter(|_| self.rng.below(10) < 8);
-        let slot = hot.unwrap_or_else(|| self.rng.index(slots));
+        let slot = match self.hot {
+            Some(hot) if self.rng.below(10) < 8 => hot,
+            _ => self.rng.index(slots),
+        };
         let context_kind = match self.rng.below(10) {
             0..5 => ContextKind::Token,
             5..9 => ContextKind::Blind,

@@ -26,7 +26,7 @@ impl Faults {
             cuts::isolate(cluster, &[*late], lag_us);
         }
         let us = LONG_CRASH_US + rng.wait(LONG_CRASH_US / 8);
-        let lost = nodes.get(1).copied().filter(|_| rng.chance(800_000));
+        let lost = if nodes.len() > 1 && rng.chance(800_000) { Some(nodes[1]) } else { None };
         self.until = self.until.max(cluster.now() + lag_us + us + 5 * SECOND);
         cluster.schedule.after(lag_us - 1, Job::LongCrash { node: nodes[0], us, lost });
     }

@@ -46,7 +46,10 @@ impl HoldFault {
 
     /// The extra latency of a message between nodes, which is 0 unless it belongs to the targeted cut.
     pub fn delay(&mut self, cluster: &mut Cluster, from: usize, to: usize, body: &Body) -> u64 {
-        let Some(rng) = self.rng.as_mut().filter(|_| !cluster.is_healed) else { return 0 };
+        if cluster.is_healed {
+            return 0;
+        }
+        let Some(rng) = self.rng.as_mut() else { return 0 };
         let (coordinator, shard) = match body {
             Body::Replicate(ReplicaRequest::Pin(request)) => match request.action {
                 PinAction::Hold(_) => {

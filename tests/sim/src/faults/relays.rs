@@ -29,7 +29,10 @@ impl RelayFault {
     pub fn strike(&mut self, cluster: &mut Cluster, n: usize, body: &Body) {
         let Body::Relay(relay) = body else { return };
         let Some(peer) = relay.peers.last().map(|peer| cluster.oracle.node(peer)) else { return };
-        let Some(mut rng) = self.pending.take().filter(|_| !cluster.is_healed) else { return };
+        let Some(mut rng) = self.pending.take() else { return };
+        if cluster.is_healed {
+            return;
+        }
         cluster.recorder.count_fault(Injected::RelayFailure);
         let us = 10 * MS + rng.wait(SECOND);
         let situation = match rng.below(4) {

@@ -51,7 +51,10 @@ impl RoundFault {
                 return 0;
             }
         };
-        let Some(mut failure) = self.pending.take().filter(|_| !cluster.is_healed) else { return 0 };
+        let Some(mut failure) = self.pending.take() else { return 0 };
+        if cluster.is_healed {
+            return 0;
+        }
         let round = (from, cluster.now());
         let is_late = match failure.round {
             None if is_prepare == failure.is_for_prepare => {

@@ -34,7 +34,10 @@ impl UpdateFault {
 
     /// Strikes node `n`, which has just appended a batch for a key, if a fault is pending.
     pub fn strike(&mut self, cluster: &mut Cluster, n: usize, slot: usize) {
-        let Some(mut rng) = self.pending.take().filter(|_| !cluster.is_healed) else { return };
+        let Some(mut rng) = self.pending.take() else { return };
+        if cluster.is_healed {
+            return;
+        }
         cluster.recorder.count_fault(Injected::UpdateFailure);
         let choice = rng.below(16);
         cluster.recorder.log(|| format!("a batch of node {n} meets fault {choice}"));

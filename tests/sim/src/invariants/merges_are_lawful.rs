@@ -11,7 +11,8 @@ fn merged(one: &KeyState, other: &KeyState) -> KeyState {
 
 /// Whether two states have the same cells and context, and with cells the same sweep.
 pub(crate) fn have_equal_cells(one: &KeyState, other: &KeyState) -> bool {
-    let swept = |state: &KeyState| state.watermark().filter(|_| state.has_cells()).map(|it| it.issued);
+    let swept =
+        |state: &KeyState| if state.has_cells() { state.watermark().map(|it| it.issued) } else { None };
     one.seen() == other.seen() && swept(one) == swept(other) && one.cells().eq(other.cells())
 }
 

@@ -38,7 +38,9 @@ pub(crate) fn check(
         if reported.states.insert(slot, versions.clone()).as_ref() == Some(versions) {
             return Err(format!("a watch reported the same state of {key} twice"));
         }
-        if let Some(version) = versions.first().filter(|_| oracle.slots[slot].is_register) {
+        if let Some(version) = versions.first()
+            && oracle.slots[slot].is_register
+        {
             let revision = version.dot.counter;
             let previous = reported.revisions.insert(slot, revision);
             if previous > Some(revision) {

@@ -31,8 +31,10 @@ pub(crate) fn check(oracle: &Oracle, read: &Read<'_>, session: &SessionHistory) 
             ));
         }
     }
-    let saw = session.saw.iter().filter(|_| slot.strict && 2 * read.start.needed > replicas);
-    for write in saw {
+    if !slot.strict || 2 * read.start.needed <= replicas {
+        return Ok(());
+    }
+    for write in &session.saw {
         if !is_known(oracle, read, *write) {
             return Err(format!("a client no longer reads {}", short_id(&oracle.writes[*write].rid)));
         }

@@ -179,7 +179,10 @@ fn identify_creators(operations: &mut Vec<Operation>, unknown: &mut Vec<Event>) 
     let observed: BTreeMap<i64, u64> = unexplained(&versions(operations, &[])).collect();
     unknown.retain(|event| {
         let Command::Put { value, .. } = event.command else { return true };
-        let Some(&revision) = observed.get(&value).filter(|_| puts[&value] == 1) else { return true };
+        let Some(&revision) = observed.get(&value) else { return true };
+        if puts[&value] != 1 {
+            return true;
+        }
         operations.push(Operation::new(*event, Reply::Written { revision }, u64::MAX));
         false
     });

@@ -57,7 +57,8 @@ pub fn step(state: State, command: Command, reply: Reply) -> Option<State> {
             write(state, command, Some(revision)).filter(|after| has_value(*after, value))
         }
         (Command::Delete { .. }, Reply::Deleted { existed }) => {
-            write(state, command, None).filter(|_| existed.is_none_or(|existed| existed == state.is_some()))
+            let is_possible = existed.is_none_or(|existed| existed == state.is_some());
+            if is_possible { write(state, command, None) } else { None }
         }
         (_, Reply::ConditionFailed { current }) => {
             unchanged_if(fails && current.map_or(state.is_none(), has))

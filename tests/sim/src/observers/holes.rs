@@ -132,7 +132,7 @@ impl Holes {
         let result = match (asked, &envelope.body) {
             (Some(Asked::Key(slot)), reply) => holes_are_silent::check_reply(view.oracle, n, slot, reply),
             (Some(Asked::Page(partition, keys)), Body::Replicated(ReplicaReply::Page { entries, more })) => {
-                let last = entries.last().filter(|_| *more);
+                let last = if *more { entries.last() } else { None };
                 let end = last.map_or(keys.end, |last| behind(view, partition, &last.place));
                 holes_are_silent::check_page(view.oracle, n, &(keys.start..end))
             }

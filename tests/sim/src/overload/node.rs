@@ -259,7 +259,9 @@ impl Node {
     }
 
     fn start_sync(&mut self, at: u64, schedule: &mut Schedule<Job>) {
-        if let Some((records, through)) = self.unsynced.take_if(|_| !self.is_syncing) {
+        if !self.is_syncing
+            && let Some((records, through)) = self.unsynced.take()
+        {
             self.is_syncing = true;
             let took_us = SYNC_US + records * self.scenario.record_us;
             schedule.at(at + took_us, Job::Synced { node: self.number, through });

@@ -108,7 +108,9 @@ pub(super) fn converge(world: &mut World) {
 
 /// Gives a client that is about to stop one more transaction, whose intents it will leave behind.
 fn abandon_transaction(cluster: &mut Cluster) {
-    if let Some(client) = cluster.clients.get_mut(1).filter(|_| cluster.profile.has_transactions) {
+    if let Some(client) = cluster.clients.get_mut(1)
+        && cluster.profile.has_transactions
+    {
         let reads = vec![cluster.oracle.register_slots().take(cluster.profile.keys.min(2)).collect()];
         client.program = Some(Program { reads, writes: Vec::new(), timeout_us: SECOND, must_succeed: false });
     }

@@ -125,8 +125,10 @@ fn remove_guarded_members(world: &mut World) {
     while world.cluster.now() < end && world.cluster.recorder.violation().is_none() {
         let cluster = &mut world.cluster;
         let dead = dead_members(cluster);
-        let at = cluster.oracle.members().into_iter().find(|n| cluster.nodes[*n].up);
-        let Some(at) = at.filter(|_| !dead.is_empty()) else { return };
+        if dead.is_empty() {
+            return;
+        }
+        let Some(at) = cluster.oracle.members().into_iter().find(|n| cluster.nodes[*n].up) else { return };
         let changes = dead.iter().map(|n| (cluster.nodes[*n].entry.name.clone(), MemberChange::RemoveDead));
         let changes = MemberChanges { changes: changes.collect(), since: None, fewer_replicas: false };
         operator::request_change(cluster, at, JOIN_US / MS, Change::Members(changes));

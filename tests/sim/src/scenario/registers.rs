@@ -98,9 +98,10 @@ impl Scenario {
     pub(super) fn follow_reply(&mut self, envelope: &Envelope) {
         let Body::ClientReply(reply) = &envelope.body else { return };
         let client = &self.clients[envelope.to.slot as usize];
-        let Some(&rid) = client.executed.get(&envelope.op.seq).filter(|_| is_result(&reply.outcome)) else {
+        let Some(&rid) = client.executed.get(&envelope.op.seq) else { return };
+        if !is_result(&reply.outcome) {
             return;
-        };
+        }
         let event = self.events[&rid];
         let Cluster { oracle, recorder, .. } = &mut self.world.cluster;
         if let Some(reply) = history::verify_result(oracle, recorder, event, rid, &reply.outcome) {
@@ -117,7 +118,7 @@ impl Scenario {
         let rank = proposer_rank(&known.key);
         let dc_of = |n: &usize| &self.world.cluster.nodes[*n].entry.dc;
         let dcs: Vec<_> = known.nodes.iter().map(dc_of).collect();
-        let majority = majority_dc(&dcs).filter(|_| oracle.newest.is_linearizable(known.keyspace));
+        let majority = if oracle.newest.is_linearizable(known.keyspace) { majority_dc(&dcs) } else { None };
         replicas.sort_by_key(|n| (Some(dc_of(n)) != majority, rank(&oracle.ids[*n])));
         let names: Vec<String> = replicas.into_iter().map(|n| self.names.node(n)).collect();
         self.lines.push(names.join(" "));

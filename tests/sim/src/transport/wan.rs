@@ -23,7 +23,7 @@ fn crossing(cluster: &Cluster, from: usize, to: usize) -> Option<LinkId> {
 
 /// The link of limited bandwidth between two endpoints, if there is one.
 pub(super) fn link_between(cluster: &Cluster, from: usize, to: usize) -> Option<LinkId> {
-    crossing(cluster, from, to).filter(|_| cluster.profile.has_links)
+    if cluster.profile.has_links { crossing(cluster, from, to) } else { None }
 }
 
 /// Counts a frame if it crosses the WAN.

@@ -46,8 +46,10 @@ pub(crate) fn verify_result(
         client::Outcome::Put(put) => open(&put.context).map(|revision| {
             revision.map_or(Reply::Deleted { existed: None }, |revision| Reply::Written { revision })
         }),
-        client::Outcome::Get(get) => read_of(&get.versions)
-            .filter(|_| open(&get.context) == Some(get.versions.first().map(|shown| shown.dot.counter))),
+        client::Outcome::Get(get) => {
+            let revision = get.versions.first().map(|shown| shown.dot.counter);
+            if open(&get.context) == Some(revision) { read_of(&get.versions) } else { None }
+        }
         client::Outcome::Failed(failure) => failure
             .mismatch()
             .map(|Mismatch(current)| Reply::ConditionFailed { current: current.map(|revision| revision.0) }),

@@ -81,7 +81,8 @@ fn new_request(
         OpKind::Put(context_kind) => (context_kind, false),
         OpKind::Delete(context_kind) => (context_kind, true),
     };
-    let token = client.sessions[intent.slot].token.as_ref().filter(|_| context_kind == ContextKind::Token);
+    let token =
+        if context_kind == ContextKind::Token { client.sessions[intent.slot].token.as_ref() } else { None };
     env.recorder.sometimes_if(Situation::SiblingsResolved, token.is_some_and(|token| token.shown > 1));
     let context = match (token, context_kind) {
         (Some(token), _) => ContextArg::Token(token.text.clone()),

@@ -104,9 +104,9 @@ pub(super) fn next_attempt(env: &Env<'_>, retry: bool) -> ClientRequest {
             }));
         }
     };
-    let context = match client.seen.get(&intent.slot).filter(|_| condition != Condition::None) {
-        Some(seen) => ContextArg::Token(seen.token.clone()),
-        None => ContextArg::Blind,
+    let context = match client.seen.get(&intent.slot) {
+        Some(seen) if condition != Condition::None => ContextArg::Token(seen.token.clone()),
+        _ => ContextArg::Blind,
     };
     let expires = if let Expiry::AtMs(ms) = expiry { Some(ms) } else { None };
     let put = PutRequest { keyspace, key, rid, issued, expires, body, context, level: None, retry };
@@ -190,13 +190,15 @@ pub(super) fn end(env: &mut Env<'_>, error: Option<OpError>) -> u64 {
         env.recorder
             .verify(Invariant::RegistersMakeProgress, registers_make_progress::check_request(intent, error));
     }
-    match error.filter(|_| !intent.command.is_read()) {
-        Some(error) if error.maybe_applied => env.recorder.sometimes(Situation::RegisterWriteUnknown),
-        Some(_) => {
+    if let Some(error) = error
+        && !intent.command.is_read()
+    {
+        if error.maybe_applied {
+            env.recorder.sometimes(Situation::RegisterWriteUnknown);
+        } else {
             env.oracle.registers.history[event].outcome = Ended::Failed;
             history::record_failure(env.oracle, env.recorder, operation.rid);
         }
-        None => {}
     }
     let ended = env.oracle.registers.history[event];
     env.log(|| format!("request {} ends: {ended:?}", short_id(&operation.rid)));

@@ -161,7 +161,7 @@ fn advance(env: &mut Env<'_>, mut transaction: Transaction) -> u64 {
 fn end_run(env: &mut Env<'_>, transaction: &mut Transaction, ending: &Ending<OpError>) -> Option<Duration> {
     let run = env.oracle.registers.run(transaction.driver.id());
     let pause = transaction.driver.restart(env.client.rng.below(1000) as f64 / 1000.0);
-    let pause = pause.filter(|_| transaction.program.must_succeed || !env.client.stopping);
+    let pause = if transaction.program.must_succeed || !env.client.stopping { pause } else { None };
     run.is_taken_as_committed = match ending {
         Ending::Committed => Some(true),
         Ending::Unknown(_) if pause.is_none() => None,

@@ -50,7 +50,8 @@ impl<'a> Call<'a> {
         let mut sent = self.started;
         // Holding back a write that may have been applied would leave its outcome unknown.
         let is_in_doubt = self.retry && measure == Some(OpKind::Write);
-        if let Some(throttle) = measure.filter(|_| !is_in_doubt).map(|kind| peer.throttle(kind)) {
+        if !is_in_doubt && let Some(kind) = measure {
+            let throttle = peer.throttle(kind);
             let may_wait = throttle.is_active();
             slot = throttle.enter(self.slice, self.limit).await;
             if slot.is_none() {

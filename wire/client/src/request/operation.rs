@@ -41,7 +41,8 @@ impl<T> Operation<T> {
     /// The handle's TTL applies only to commands that store data.
     pub(crate) fn new(target: &Arc<Target>, item: Result<(Key, Command)>, finish: Finish<T>) -> Self {
         let stores = item.as_ref().is_ok_and(|(_, command)| command.stores_data());
-        let options = Options { expiry: target.options.expiry.filter(|_| stores), ..target.options };
+        let expiry = if stores { target.options.expiry } else { None };
+        let options = Options { expiry, ..target.options };
         Operation { target: Arc::clone(target), item, options, presence: Presence::Any, finish }
     }
 

@@ -213,7 +213,9 @@ impl<C: Codec> Range<C> {
             self.query =
                 Some(RangeQuery::new(target.name()?.clone(), self.selected_keys()?, self.options, limit));
         }
-        while let Some(query) = self.query.as_mut().filter(|_| self.page.is_empty()) {
+        while let Some(query) = self.query.as_mut()
+            && self.page.is_empty()
+        {
             let fetch = match &mut self.fetch {
                 Some(fetch) => fetch,
                 idle @ None => {

@@ -115,7 +115,10 @@ impl Source {
     /// The offset of the only group that can have keys with the scan's prefix, if there is one.
     pub fn group_offset(&self) -> Option<u64> {
         let keyspace = self.space.keyspace;
-        let group = KeyGroup::of_prefix(&self.options.prefix).filter(|_| self.record.is_grouped(keyspace))?;
+        if !self.record.is_grouped(keyspace) {
+            return None;
+        }
+        let group = KeyGroup::of_prefix(&self.options.prefix)?;
         let (partition, position) = self.record.position_of(keyspace, group.as_key());
         Some(u64::from(partition.0) * PARTITION_WIDTH + u64::from(position.0))
     }

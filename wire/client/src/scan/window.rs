@@ -85,7 +85,11 @@ impl<P> Window<P> {
             may_start && !segment.is_fetching && !segment.left.is_empty()
         };
         let due = self.segments.iter().enumerate().position(is_due);
-        let at = due.or_else(|| may_prefetch.then(|| self.add_segment()).flatten())?;
+        let at = match due {
+            Some(at) => at,
+            None if may_prefetch => self.add_segment()?,
+            None => return None,
+        };
         let segment = self.segments.get_mut(at)?;
         segment.is_fetching = true;
         Some(Fetch {

@@ -21,7 +21,7 @@ const OVERDUE: Duration = Duration::from_millis(20);
 /// Starts nodes that acknowledge only writes of the key `answered`.
 fn mostly_silent(count: usize) -> Nodes {
     let nodes = Nodes::start(count);
-    nodes.script(|_, put| stored().filter(|_| put.key.as_bytes() == "answered"));
+    nodes.script(|_, put| if put.key.as_bytes() == "answered" { stored() } else { None });
     nodes
 }
 
@@ -83,7 +83,7 @@ async fn cancelled_put_many_starts_no_further_key_or_attempt() {
 #[tokio::test]
 async fn caller_that_always_cancels_still_fails_over_from_a_silent_node() {
     let nodes = Nodes::start(3);
-    nodes.script(|node, _| stored().filter(|_| node != 0));
+    nodes.script(|node, _| if node == 0 { None } else { stored() });
     let keys = keyspace(&nodes).await;
     let unanswered = || nodes.writes().iter().filter(|(node, _)| *node == 0).count();
     for _ in 0..FULL_ROTATION {
@@ -107,7 +107,7 @@ async fn cancellation_does_not_send_the_next_request_to_another_data_centre() {
         let remote = record.roster.iter_mut().find(|entry| entry.name.as_str() == "n1");
         remote.unwrap().dc = DcName::new("dc2").unwrap();
     });
-    nodes.script(|_, put| stored().filter(|_| put.key.as_bytes() == "answered"));
+    nodes.script(|_, put| if put.key.as_bytes() == "answered" { stored() } else { None });
     let client = Client::connect(nodes.profile("client", vec![nodes.addresses()[0]])).await.unwrap();
     let keys = client.keyspace("default").with_timeout(SHORT);
     let mut put = keys.put("k", "v").into_future();

@@ -24,7 +24,7 @@ async fn fail(lost: &'static str) -> (Error, Vec<&'static str>) {
             _ => "release",
         };
         steps.lock().unwrap().insert(step);
-        executed(vec![Reply::Done; execute.request.commands.len()]).filter(|_| step != lost)
+        if step == lost { None } else { executed(vec![Reply::Done; execute.request.commands.len()]) }
     });
     let keyspace = nodes.client("client").await.unwrap().keyspace("default").with_timeout(SHORT);
     let mut runs = 0;

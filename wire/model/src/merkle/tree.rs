@@ -73,11 +73,13 @@ impl Tree {
 
     /// Applies a delta. Returns `false` and changes nothing if the delta is coarser than the tree.
     pub fn apply(&mut self, delta: &Delta) -> bool {
-        let fine = delta.depth() >= self.depth;
-        for (leaf, by) in delta.leaves().iter().filter(|_| fine) {
+        if delta.depth() < self.depth {
+            return false;
+        }
+        for (leaf, by) in delta.leaves() {
             self.change_leaf(coarser_leaf(*leaf, delta.depth(), self.depth), *by);
         }
-        fine
+        true
     }
 
     /// The leaves in which two trees differ, at the smaller of their depths. Descends level by level, as two

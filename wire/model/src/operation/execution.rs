@@ -45,9 +45,9 @@ pub(crate) fn execute_over(
     let (reply, edits) = apply_over(command, entry.as_ref(), base, environment);
     let edits_elements =
         matches!(edits.first(), Some(Edit::Put { .. } | Edit::Count { .. } | Edit::Remove { .. }));
-    let Some(Entry { value: Value::Paged(paged), revision, .. }) = entry.as_mut().filter(|_| edits_elements)
-    else {
-        return perform(reply, edits, entry, environment);
+    let (paged, revision) = match entry.as_mut() {
+        Some(Entry { value: Value::Paged(paged), revision, .. }) if edits_elements => (paged, revision),
+        _ => return perform(reply, edits, entry, environment),
     };
     if let Err(rejection) = edit_paged(paged, edits, base) {
         return (Reply::Rejected(rejection), None);

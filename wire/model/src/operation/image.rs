@@ -42,7 +42,7 @@ impl Image {
     pub fn of(entry: Option<&Entry>, base: &Base<'_>) -> Image {
         let Some(entry) = entry else { return Image::default() };
         let (tree, frozen) = base.layers();
-        let tree = tree.filter(|_| entry.value.is_paged());
+        let tree = if entry.value.is_paged() { tree } else { None };
         let mut out = Vec::with_capacity(HEADER_BYTES_MAX + entry.value.stored_bytes());
         out.push(flags(entry, tree));
         out.extend_from_slice(&entry.revision.0.to_le_bytes());

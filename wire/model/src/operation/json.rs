@@ -45,15 +45,20 @@ impl Collection {
     /// text.
     pub fn from_json(text: &str) -> Option<Collection> {
         let mut parser = Parser(text);
-        let document = parser.value(DEPTH_MAX).filter(|_| parser.0.trim_ascii().is_empty())?;
-        let Json::Object(mut members) = document else { return None };
+        let Json::Object(mut members) = parser.value(DEPTH_MAX)? else { return None };
+        if !parser.0.trim_ascii().is_empty() {
+            return None;
+        }
         members.sort_by(|left, right| left.0.cmp(&right.0));
         let [(first, Json::Array(items)), (second, Json::Text(kind))] = <[_; 2]>::try_from(members).ok()?
         else {
             return None;
         };
+        if first != "items" || second != "type" {
+            return None;
+        }
         let items = items.into_iter();
-        Some(match Kind::from_name(&kind).filter(|_| first == "items" && second == "type")? {
+        Some(match Kind::from_name(&kind)? {
             Kind::Set => Collection::set(items.map(Json::into_bytes).collect::<Option<Vec<_>>>()?),
             Kind::List => Collection::list(items.map(Json::into_bytes).collect::<Option<Vec<_>>>()?),
             Kind::Map => Collection::map(pairs(items, Json::into_bytes)?),
@@ -111,7 +116,7 @@ impl Json {
             Json::Text(text) => Some(text.into()),
             Json::Object(members) => {
                 let [(name, Json::Text(text))] = members.as_slice() else { return None };
-                STANDARD.decode(text).ok().filter(|_| name == "base64").map(Bytes::from)
+                if name == "base64" { STANDARD.decode(text).ok().map(Bytes::from) } else { None }
             }
             Json::Number(_) | Json::Array(_) => None,
         }

@@ -42,7 +42,9 @@ impl RecordDelta {
         let mut done = 0;
         let mut at = 0;
         let mut resume = 0;
-        while let Some(block) = new.get(at..at + BLOCK_BYTES).filter(|_| budget >= BLOCK_BYTES) {
+        while let Some(block) = new.get(at..at + BLOCK_BYTES)
+            && budget >= BLOCK_BYTES
+        {
             // Most edits overwrite bytes in place. The index would find only the first of equal blocks.
             let in_place = resume + (at - done);
             let is_in_place = old.get(in_place..in_place + BLOCK_BYTES) == Some(block);

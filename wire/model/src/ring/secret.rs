@@ -18,7 +18,10 @@ impl Record {
 
     /// Proof for a removed node that the cluster removed it. `None` if it was not removed.
     pub fn removal_proof(&self, node: &NodeId) -> Option<[u8; 32]> {
-        let key = self.mac_keys.last().filter(|_| self.removed.contains(node))?;
+        if !self.removed.contains(node) {
+            return None;
+        }
+        let key = self.mac_keys.last()?;
         Some(removal_mac(key, node).into())
     }
 

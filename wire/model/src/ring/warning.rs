@@ -113,6 +113,9 @@ impl Record {
             true => Warning::LinearizableDataCentreLeft { keyspace: keyspace(), dc },
             false => Warning::DataCentreLeft { keyspace: keyspace(), dc },
         });
+        if !quorums_intersect(before, &old) {
+            return left.collect();
+        }
         let disjoint = if quorums_intersect(after, &new) {
             // The new levels apply immediately, and replica sets grow before they shrink.
             let peak = self.peak_replica_set(before, &new);
@@ -121,7 +124,7 @@ impl Record {
         } else {
             Some(Warning::QuorumsDisjoint { keyspace: keyspace(), replicas: new.len() })
         };
-        left.chain(disjoint.filter(|_| quorums_intersect(before, &old))).collect()
+        left.chain(disjoint).collect()
     }
 
     /// The shape of a keyspace's largest replica set on the way to `last`: in each data centre, the larger of

@@ -108,7 +108,10 @@ impl KeyState {
             Some(kind) => return Err(BadState::UnknownKind(kind)),
             None => None,
         };
-        state.filter(|_| reader.rest().is_empty()).ok_or(BadState::Malformed)
+        if !reader.rest().is_empty() {
+            return Err(BadState::Malformed);
+        }
+        state.ok_or(BadState::Malformed)
     }
 
     /// The kind that encodes everything but the cells.

@@ -62,8 +62,10 @@ pub fn encode_shared(envelope: &Envelope, now: Tick, bytes_max: usize) -> Result
     let value_at = postcard::serialize_with_flavor(&WireEnvelope::of(envelope, now), omitter)
         .map_err(|_| FrameError::Malformed)?;
     let length = fields.len() - LENGTH_BYTES + value.len();
-    let prefix = u32::try_from(length).ok().filter(|_| length + LENGTH_BYTES <= bytes_max);
-    fields.as_mut().put_u32_le(prefix.ok_or(FrameError::TooLong(length))?);
+    match u32::try_from(length) {
+        Ok(prefix) if length + LENGTH_BYTES <= bytes_max => fields.as_mut().put_u32_le(prefix),
+        _ => return Err(FrameError::TooLong(length)),
+    }
     let after = fields.split_off(value_at);
     Ok([fields.freeze(), value.clone(), after.freeze()])
 }

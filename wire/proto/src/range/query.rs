@@ -37,7 +37,10 @@ impl RangeQuery {
 
     /// The request for the next page; `None` at the limit or at the end of the range.
     pub fn request(&self) -> Option<RangeRequest> {
-        let keys = self.remaining.as_ref().filter(|_| self.wanted > 0)?;
+        if self.wanted == 0 {
+            return None;
+        }
+        let keys = self.remaining.as_ref()?;
         Some(RangeRequest {
             keyspace: self.keyspace.clone(),
             keys: keys.clone(),

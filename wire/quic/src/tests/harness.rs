@@ -188,7 +188,7 @@ impl InboundSink for RecordingSink {
                     body if body.is_request() => {
                         events.requests += 1;
                         events.taken.push(mark(&envelope));
-                        let answer = self.answer(&envelope).filter(|_| !self.mute);
+                        let answer = if self.mute { None } else { self.answer(&envelope) };
                         answers.extend(answer.map(|usual| Envelope {
                             body: events.next_reply.take().unwrap_or(usual.body),
                             ..usual

@@ -381,7 +381,10 @@ impl<'a> Run<'a> {
 /// The address of a member, unless gossip reports it as dead.
 fn live_address(cluster: &ClusterReply, name: &NodeName) -> Option<HostPort> {
     let member = cluster.members.iter().find(|member| member.name == *name)?;
-    member.address.filter(|_| member.state != PeerState::Dead).map(HostPort::from)
+    if member.state == PeerState::Dead {
+        return None;
+    }
+    member.address.map(HostPort::from)
 }
 
 /// Checks that a node has answered at each address, with the expected name if there is one.

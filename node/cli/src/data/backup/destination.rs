@@ -121,8 +121,10 @@ fn beside<'a>(path: PathBuf) -> Result<(Destination<'a>, File), Failure> {
 }
 
 fn file_name(path: &Path) -> Result<&OsStr, Failure> {
-    let name = path.file_name().filter(|_| !path.as_os_str().as_encoded_bytes().ends_with(b"/"));
-    name.ok_or_else(|| Failure::usage("this is a directory; name a file"))
+    match path.file_name() {
+        Some(name) if !path.as_os_str().as_encoded_bytes().ends_with(b"/") => Ok(name),
+        _ => Err(Failure::usage("this is a directory; name a file")),
+    }
 }
 
 #[cfg(test)]

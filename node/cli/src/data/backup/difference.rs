@@ -43,8 +43,9 @@ impl Difference {
         saved: SavedKey,
         position: impl Fn(&Key) -> P,
     ) -> Result<Vec<u8>, Failure> {
-        let Some(keyspace) = self.keyspace.filter(|_| saved.piece.is_none()) else {
-            return Ok(encoder.key(saved));
+        let keyspace = match self.keyspace {
+            Some(keyspace) if saved.piece.is_none() => keyspace,
+            _ => return Ok(encoder.key(saved)),
         };
         let place = (keyspace, position(&saved.key), &saved.key);
         while let Some(old) = self.base.peek().await.map_err(|failure| unusable(&self.path, failure))? {

@@ -143,7 +143,7 @@ impl<S: Source> Run<'_, S> {
         }
         let is_continued = piece.is_some_and(|piece| !piece.is_last);
         let broken = self.broken.take_if(|(broken, _)| *broken == key);
-        let earlier_error = broken.filter(|_| piece.is_some_and(|piece| piece.offset > 0));
+        let earlier_error = if piece.is_some_and(|piece| piece.offset > 0) { broken } else { None };
         self.requests.start(key.clone(), bytes, async move {
             let is_inherited = earlier_error.is_some();
             let result = match earlier_error {

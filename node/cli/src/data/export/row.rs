@@ -118,7 +118,7 @@ fn text_of(bytes: &[u8]) -> Option<&str> {
 fn embeddable(text: &str) -> Option<&RawValue> {
     let is_candidate =
         text.starts_with(['{', '[']) && text.ends_with(['}', ']']) && !text.contains(['\n', '\r']);
-    is_candidate.then(|| serde_json::from_str(text).ok()).flatten()
+    if is_candidate { serde_json::from_str(text).ok() } else { None }
 }
 
 #[cfg(test)]

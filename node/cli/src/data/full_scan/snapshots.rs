@@ -82,7 +82,7 @@ impl Snapshots {
 
     /// Records that a keyspace has ended. `is_complete` states whether all its keys came from the snapshot.
     pub(super) async fn close(&mut self, keyspace: &KeyspaceName, is_complete: bool) {
-        if let Some(snapshot) = self.snapshot.as_ref().filter(|_| is_complete) {
+        if is_complete && let Some(snapshot) = &self.snapshot {
             let saved = SavedSnapshot { time_ms: snapshot.time_ms(), keyspaces: Vec::new() };
             self.saved.get_or_insert(saved).keyspaces.push(keyspace.clone());
         }

@@ -83,7 +83,9 @@ fn read_document(document: &str, key_field: Option<&str>, sink: Sink<'_>) -> Res
     let mut values = serde_json::Deserializer::from_str(document).into_iter::<&RawValue>();
     let first = values.next().transpose().map_err(syntax_error)?.map(RawValue::get).unwrap_or_default();
     let second = values.next().transpose().map_err(syntax_error)?;
-    if let Some(elements) = second.is_none().then(|| wrapped_rows(first, key_field)).flatten() {
+    if second.is_none()
+        && let Some(elements) = wrapped_rows(first, key_field)
+    {
         return each(elements.into_iter().map(|element| Ok(element.get())), key_field, sink);
     }
     let rest = second.into_iter().map(Ok).chain(values).map(|value| value.map(RawValue::get));

@@ -101,7 +101,7 @@ impl Tally {
 
     /// The `--from` value that misses no row; `None` if all rows succeeded or none was started.
     pub fn resume_from(&self, stopped: bool) -> Option<u64> {
-        let next = self.taken.filter(|_| stopped).map(|(_, last)| last.number() + 1);
+        let next = if stopped { self.taken.map(|(_, last)| last.number() + 1) } else { None };
         let missed = self.first_failed.iter().chain(self.unfinished.first());
         missed.map(|position| position.number()).chain(next).min()
     }

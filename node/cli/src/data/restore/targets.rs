@@ -119,7 +119,7 @@ pub(super) async fn prepare(
     for Definition { name, is_linearizable, .. } in definitions {
         let is_linearizable =
             find(&before, name).map_or(*is_linearizable, |existing| existing.is_linearizable);
-        if let Some(siblings) = siblings.get(name).filter(|_| is_linearizable) {
+        if is_linearizable && let Some(siblings) = siblings.get(name) {
             return Err(siblings.refusal(name));
         }
         if !overwrite && find(&before, name).is_some() && holds_keys(client, name, level).await? {

@@ -186,7 +186,7 @@ impl TypedKeys {
         let known = self.mints.insert(write.rid, write.clone());
         let Value::Value(value) = &write.body else { return };
         let is_new = known.is_none_or(|known| known.issued != write.issued);
-        if let Some(request) = view.oracle.types.lone_set(value).filter(|_| is_new) {
+        if is_new && let Some(request) = view.oracle.types.lone_set(value) {
             let number = view.oracle.begin(write.rid, slot, write.issued, false, Vec::new());
             view.oracle.types.requests[request].write = Some(number);
         }
@@ -247,7 +247,7 @@ impl TypedKeys {
         view.recorder.log(|| format!("node {node} changes key {slot} at {:?}: blind {step:?}", stamp.issued));
         let number = view.oracle.types.key_mut(slot).record(change, before, &[step]);
         view.recorder.sometimes_if(Situation::BlindWriteOverCells, before.has_cells());
-        if let Some(request) = request.filter(|_| !is_repeated) {
+        if !is_repeated && let Some(request) = request {
             view.recorder.sometimes(Situation::SetAsBlindPut);
             record_edits(view, slot, request, number);
         }

@@ -124,7 +124,8 @@ fn settle(view: &mut View<'_>, n: usize, fate_of: impl Fn(PartitionId, Lsn) -> O
         else {
             continue;
         };
-        let Some(fate) = fate_of(partition, lsn).filter(|_| change.node == n) else {
+        let fate = if change.node == n { fate_of(partition, lsn) } else { None };
+        let Some(fate) = fate else {
             view.oracle.types.unsynced.push((slot, number));
             continue;
         };

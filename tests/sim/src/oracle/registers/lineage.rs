@@ -56,7 +56,7 @@ impl Lineage {
     pub fn report(&mut self, id: ProposalId, learned: ProposalId, results: Vec<(RequestId, Vec<Reply>)>) {
         let known = self.proposals[&id].parent.max(learned);
         let collected = self.collected.range(..id).next_back().copied();
-        let parent = collected.filter(|_| known == ProposalId::default()).unwrap_or(known);
+        let parent = if known == ProposalId::default() { collected.unwrap_or(known) } else { known };
         let highest = |parent: &ProposalHistory| parent.revision_before.max(parent.content.revision());
         let revision_before = self.proposals.get(&parent).map(highest).unwrap_or_default();
         let proposal = self.proposals.get_mut(&id).expect("a proposal is seen before it is reported");

@@ -169,7 +169,7 @@ impl TypedHistory {
 
     /// The name under which an element is recorded. `name` is the content of a list's item.
     pub fn name_of(&self, kind: Kind, name: &Bytes) -> Bytes {
-        self.positions.get(name).filter(|_| kind == Kind::List).unwrap_or(name).clone()
+        if kind == Kind::List { self.positions.get(name).unwrap_or(name).clone() } else { name.clone() }
     }
 
     /// Records a change that took `steps` on the state `before`, and returns its number.
@@ -180,7 +180,7 @@ impl TypedHistory {
         horizon.includes.push(true);
         let has_swept = before.watermark() < change.watermark.as_ref();
         let has_bytes = has_swept || before.live().iter().any(|(_, version)| version.value().is_some());
-        self.held_strings.push(change.watermark.filter(|_| has_bytes));
+        self.held_strings.push(if has_bytes { change.watermark } else { None });
         self.changes.push(change);
         self.reset_swept_shares(&horizon, |writer| has_swept || writer == mark);
         // Nothing remains of the steps before a replacement.

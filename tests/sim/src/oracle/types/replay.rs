@@ -123,7 +123,9 @@ impl<'a> Replay<'a> {
     pub fn run(&mut self, commands: &[Command]) -> Vec<Reply> {
         let before = is_guarded(commands).then(|| self.clone());
         let replies = run_request(commands, |command| self.execute(command));
-        if let Some(before) = before.filter(|_| is_refused(commands, &replies)) {
+        if let Some(before) = before
+            && is_refused(commands, &replies)
+        {
             *self = before;
         }
         replies

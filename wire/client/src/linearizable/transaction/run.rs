@@ -65,8 +65,10 @@ impl Run {
     pub async fn commit(&mut self, target: &Target, keeps_writes: bool) -> Result<Ending<OpError>> {
         let name = target.name()?;
         let shared = &target.client.shared;
-        let writes = std::mem::take(&mut self.writes).into_iter().filter(|_| keeps_writes);
-        self.driver.commit(writes.collect());
+        if !keeps_writes {
+            self.writes.clear();
+        }
+        self.driver.commit(std::mem::take(&mut self.writes).into_iter().collect());
         match shared.drive(&mut self.driver, name, target.options.timeout).await {
             Ok(replies) => Err(unexpected(&replies, true)),
             Err(ending) => Ok(ending),

@@ -76,10 +76,12 @@ fn read(entry: &Entry, view: &View<'_>, bookmark: Option<&Bookmark>) -> Outcome 
     if elements.len() > 1 {
         elements.pop_if(|(name, content)| name.len() + content.len() > PIECE_BYTES);
     }
-    let next = elements.last().filter(|_| elements.len() < unread.len()).and_then(|(after, _)| {
-        let (through, _) = view.at(unread.end - 1)?;
-        Some(Bookmark { kind, after: after.clone(), through })
-    });
+    let next = match elements.last() {
+        Some((after, _)) if elements.len() < unread.len() => {
+            view.at(unread.end - 1).map(|(through, _)| Bookmark { kind, after: after.clone(), through })
+        }
+        _ => None,
+    };
     unchanged(Reply::Piece(Box::new(Piece {
         elements: view.collect(elements),
         summary: Summary::of(entry),

@@ -90,8 +90,13 @@ fn expire_checks_its_conditions_and_a_past_time_deletes() {
     ] {
         let command = Command::Key(KeyCommand::Expire { expiry: Expiry::AtMs(new), presence, comparison });
         let current = entry(string("v"), 5, old);
-        let expected =
-            if is_set { entry(string("v"), 9, Some(new)).filter(|_| new > 1_000) } else { current.clone() };
+        let expected = if !is_set {
+            current.clone()
+        } else if new > 1_000 {
+            entry(string("v"), 9, Some(new))
+        } else {
+            None
+        };
         assert_eq!(run(command.clone(), &current), (Reply::Integer(is_set.into()), expected), "{command:?}");
         assert_eq!(run(command, &None), (Reply::Integer(0), None));
     }

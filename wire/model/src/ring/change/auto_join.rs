@@ -22,9 +22,10 @@ impl Record {
             return Err(JoinRefusal::RevokedName);
         }
         // A policy outlasts the members of its data centre, but only an operator creates a data centre.
-        let is_known_dc = self.roster.iter().any(|entry| entry.dc == applicant.dc);
-        let policy = self.join_policies.get(&applicant.dc).filter(|_| is_known_dc);
-        let policy = policy.ok_or(JoinRefusal::UnknownDc)?;
+        if !self.roster.iter().any(|entry| entry.dc == applicant.dc) {
+            return Err(JoinRefusal::UnknownDc);
+        }
+        let policy = self.join_policies.get(&applicant.dc).ok_or(JoinRefusal::UnknownDc)?;
         if !policy.names.matches(&applicant.name) {
             return Err(JoinRefusal::NameMismatch);
         }

@@ -26,7 +26,10 @@ impl Record {
 
     /// Refuses properties that contradict the mode, if the keyspace is linearizable.
     pub(super) fn check_mode(&self, keyspace: &Keyspace) -> Result<(), ChangeError> {
-        match keyspace.contradiction_of_linearizable().filter(|_| self.is_linearizable(keyspace.id)) {
+        if !self.is_linearizable(keyspace.id) {
+            return Ok(());
+        }
+        match keyspace.contradiction_of_linearizable() {
             // As text: the alteration may come from a 0.2.0 client, which cannot decode a new variant.
             Some((property, reason)) => Err(ChangeError::Other(format!(
                 "`{property}` cannot be set for linearizable keyspace {}: {reason}; omit it",

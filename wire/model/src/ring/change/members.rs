@@ -71,7 +71,10 @@ impl Record {
             return Err(ChangeError::NobodyLeft);
         }
         self.drop_or_refuse_stranded()?;
-        for (dc, there) in before.into_iter().filter(|_| !asked.fewer_replicas) {
+        if asked.fewer_replicas {
+            return Ok(());
+        }
+        for (dc, there) in before {
             let left = after.get(&dc).copied().unwrap_or(0);
             let wanted = self.keyspaces.iter().map(|keyspace| usize::from(keyspace.replicas.in_dc(&dc)));
             let replicas = wanted.max().unwrap_or(0).min(there);

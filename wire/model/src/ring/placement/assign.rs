@@ -278,8 +278,10 @@ impl Assignment {
     fn relieve_by_swaps(&mut self) {
         for (at, partitions) in self.rows_of_overloaded() {
             for partition in partitions {
-                let least_loaded = self.least_loaded(|_| true);
-                let Some(taker) = least_loaded.filter(|_| self.swap_tries_left > 0) else { return };
+                if self.swap_tries_left == 0 {
+                    return;
+                }
+                let Some(taker) = self.least_loaded(|_| true) else { return };
                 if self.excess(at) == 0 || (self.excess(at) == 1 && self.deficit(taker) == 1) {
                     break;
                 }

@@ -67,10 +67,14 @@ impl Changes {
     /// Replaces all deadlines. The new one inherits their earliest `since`, so that any older setting that
     /// they kept from firing still does not fire.
     pub fn expire(&mut self, cells: Option<&Cells>, new: Deadline) {
-        let existing = cells.filter(|_| !self.drops_deadlines).into_iter().flat_map(|cells| &cells.deadlines);
+        let existing = cells.into_iter().flat_map(|cells| self.kept_deadlines(cells));
         let since = existing.chain(&self.deadline).map(|deadline| deadline.since).fold(new.since, Hlc::min);
         self.drops_deadlines = true;
         self.deadline = Some(Deadline { since, ..new });
+    }
+
+    fn kept_deadlines<'a>(&self, cells: &'a Cells) -> &'a [Deadline] {
+        if self.drops_deadlines { &[] } else { cells.deadlines.as_slice() }
     }
 
     /// The cells after these changes.
@@ -89,8 +93,7 @@ impl Changes {
             out.extend(own.drain(..));
         }
         out.extend(existing);
-        let kept = cells.deadlines.iter().filter(|_| !self.drops_deadlines);
-        out.finish(kept.chain(&self.deadline).copied().collect())
+        out.finish(self.kept_deadlines(cells).iter().chain(&self.deadline).copied().collect())
     }
 }
 
@@ -115,7 +118,7 @@ impl Change {
         }
         cells.extend(self.entry.as_ref().map(|(stamp, content)| cell(*stamp, Content::Entry(content))));
         let Some(Total { stamp, units: sum }) = self.sum else { return };
-        let mut element = Element::new(target.string.filter(|_| kind == Kind::String));
+        let mut element = Element::new(if kind == Kind::String { target.string } else { None });
         cells.iter().filter(|cell| cell.is_live(target.swept)).for_each(|cell| element.add(cell));
         let units = sum.wrapping_sub(element.number(kind).unwrap_or_default());
         let own_share = cells.iter_mut().find_map(|cell| match &mut cell.content {

@@ -97,6 +97,10 @@ fn align<T>(
             (None, Some(_)) => Ordering::Greater,
             (Some(a), Some(b)) => order(a, b),
         };
-        Some((left.next_if(|_| order.is_le()), right.next_if(|_| order.is_ge())))
+        Some(match order {
+            Ordering::Less => (left.next(), None),
+            Ordering::Equal => (left.next(), right.next()),
+            Ordering::Greater => (None, right.next()),
+        })
     })
 }

@@ -307,16 +307,16 @@ impl<'a> Update<'a> {
             Value::Paged(_) => unreachable!("only registers are paged"),
         });
         let is_number = old.is_none_or(|old| number::parse(kind, old).is_some());
-        match number::parse_exact(kind, content).filter(|_| is_number) {
-            Some(units) => self.edit().count(kind, name.clone(), Total { stamp, units }),
-            None if kind == Kind::String => {
+        match number::parse_exact(kind, content) {
+            Some(units) if is_number => self.edit().count(kind, name.clone(), Total { stamp, units }),
+            _ if kind == Kind::String => {
                 let default_ms = environment.expiry_time(Expiry::KeyspaceDefault);
                 self.replace(
                     Some(content.clone()),
                     self.entry.as_ref().map_or(default_ms, |it| it.expires_at_ms),
                 );
             }
-            None => self.edit().overwrite(kind, name.clone(), Some((stamp, content.clone()))),
+            _ => self.edit().overwrite(kind, name.clone(), Some((stamp, content.clone()))),
         }
     }
 

@@ -62,7 +62,7 @@ impl<'a> Element<'a> {
 
     /// The content, if shares contribute to it.
     fn counted(&self, kind: Kind) -> Option<Bytes> {
-        self.shares.and_then(|_| self.number(kind)).map(|units| number::format(kind, units))
+        if self.shares.is_some() { self.number(kind).map(|units| number::format(kind, units)) } else { None }
     }
 }
 

@@ -193,7 +193,9 @@ impl Batch<'_> {
             *revision = changed.unwrap_or(*revision);
             reply
         });
-        if let Some(original) = original.filter(|_| is_refused(commands, &replies)) {
+        if let Some(original) = original
+            && is_refused(commands, &replies)
+        {
             (*entry, *revision) = original;
         }
         self.faults.extend(base.into_faults());

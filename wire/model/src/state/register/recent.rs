@@ -59,8 +59,9 @@ impl RecentRequests {
 
     pub(super) fn record(&mut self, request: &Request, replies: &[Reply]) {
         let value_bytes: usize = replies.iter().map(Reply::payload_bytes).sum();
-        let encoded = (value_bytes <= RECENT_BYTES_MAX).then(|| postcard::to_allocvec(replies).ok());
-        let Some(encoded) = encoded.flatten() else {
+        let encoded =
+            if value_bytes <= RECENT_BYTES_MAX { postcard::to_allocvec(replies).ok() } else { None };
+        let Some(encoded) = encoded else {
             return self.raise_horizons(request.issued, request.retry);
         };
         self.records.extend_from_slice(&request.rid.hash64().to_le_bytes());

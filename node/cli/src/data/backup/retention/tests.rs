@@ -159,7 +159,8 @@ fn every_remaining_backup_can_be_restored() {
         let mut random = fastrand::Rng::with_seed(seed);
         let store = Store::with(&[]);
         for day in 1..=15 {
-            let base = random.choice(store.days()).filter(|_| random.u8(..4) > 0);
+            let earlier = random.choice(store.days());
+            let base = if earlier.is_some() && random.u8(..4) > 0 { earlier } else { None };
             let keys = if random.u8(..8) == 0 { 40 } else { 2 };
             store.run(day, day, Origin { base, keys, ..SHOP });
             for day in store.days() {

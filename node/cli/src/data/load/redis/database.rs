@@ -94,7 +94,7 @@ impl Database {
         let mut is_empty = true;
         self.each(|shard| {
             let mut next = Some(0);
-            while let Some(cursor) = next.filter(|_| is_empty) {
+            while is_empty && let Some(cursor) = next {
                 let (following, keys): (u64, Strings) = shard.link.call(commands::scan(cursor))?;
                 is_empty = keys.is_empty();
                 next = (following != 0).then_some(following);

@@ -42,7 +42,9 @@ impl PagedRead<'_> {
         let mut count = 1;
         let mut last_item = None;
         // A collection that keeps growing would never end. A scan can also return an element twice.
-        while let Some(cursor) = next.filter(|_| elements_read <= length.saturating_mul(2)) {
+        while let Some(cursor) = next
+            && elements_read <= length.saturating_mul(2)
+        {
             let mut page = match self.read_page(link, cursor, count) {
                 Err(ReadError::TooLarge) if count > 1 => {
                     count = 1;

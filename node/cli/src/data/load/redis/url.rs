@@ -68,9 +68,9 @@ impl FromStr for RedisUrl {
             "" => 0,
             number => number.parse().map_err(|_| "the database must be a number, as in redis://HOST/0")?,
         };
-        let (host, port) = match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
-            Some((host, port)) => (host, port.parse().map_err(|_| FORM)?),
-            None => (server, PORT_DEFAULT),
+        let (host, port) = match server.rsplit_once(':') {
+            Some((host, port)) if !server.ends_with(']') => (host, port.parse().map_err(|_| FORM)?),
+            _ => (server, PORT_DEFAULT),
         };
         format!("{host}:{port}").parse::<HostPort>().map_err(|_| FORM)?;
         Ok(RedisUrl {

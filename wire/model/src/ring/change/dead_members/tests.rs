@@ -169,7 +169,7 @@ fn succeeded(
     let change = Change::Members(MemberChanges { changes, since: None, fewer_replicas: false });
     let next = record.next(ChangeId(1), &change).unwrap().unwrap();
     let liveness = |id: &NodeId| if dead.contains(&id.0[0]) { Liveness::LongDead } else { Liveness::Alive };
-    let disk = |node: &NodeId| disk.filter(|_| record.entry(node).is_some());
+    let disk = |node: &NodeId| if record.entry(node).is_some() { disk } else { None };
     let Some(next) = next.with_successors(record, liveness, disk) else { return Vec::new() };
     assert!(next.follows(record) && next.check().is_ok());
     let target = next.target.as_ref().unwrap().replica_counts();

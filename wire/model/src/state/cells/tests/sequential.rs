@@ -64,7 +64,10 @@ impl Cluster {
         let issued =
             self.replicas[reader].state.newest().max(self.replicas[reader].executor.floor).tick(self.now_ms);
         let context = self.replicas[reader].context(self.now_ms).ok();
-        let seen = context.filter(|_| self.random.below(2) == 0).unwrap_or(Supersedes::Older);
+        let seen = match context {
+            Some(context) if self.random.below(2) == 0 => context,
+            _ => Supersedes::Older,
+        };
         let text = self.random.text();
         let time = self.now_ms + self.random.below(30) as u64;
         let at = self.random.below(3);

@@ -108,7 +108,10 @@ impl Proposal {
         self.retire_unused(time_ms);
         let is_busy =
             self.backing.as_ref().is_some_and(|it| it.frozen.is_some() || it.retired.len() >= RETIRED_MAX);
-        let Some(sizes) = batch.paging.sizes.filter(|_| !is_busy && self.intent().is_none()) else { return };
+        if is_busy || self.intent().is_some() {
+            return;
+        }
+        let Some(sizes) = batch.paging.sizes else { return };
         let Some(Entry { value, .. }) = &mut self.entry else { return };
         let edits = match value {
             Value::Collection(collection) if collection.payload_bytes() > sizes.unpaged_bytes => {

@@ -264,7 +264,7 @@ impl Proposal {
     fn unlock(&mut self, id: TransactionId, installs: bool) {
         let Some(pending) = &mut self.pending else { return };
         let ended = pending.intent.take_if(|intent| intent.claim.id == id);
-        if let Some(draft) = ended.and_then(|intent| intent.draft).filter(|_| installs) {
+        if installs && let Some(draft) = ended.and_then(|intent| intent.draft) {
             self.install(draft);
         }
     }
