@@ -81,6 +81,7 @@ impl<E: Clone> Driver<E> {
     pub fn new(origin: RequestId, began: Hlc, request_bytes_max: usize) -> Driver<E> {
         Driver {
             origin,
+            // All runs share this age, so a transaction keeps its priority in conflicts when it restarts.
             age: Age { began, tiebreak: origin.hash64() },
             request_bytes_max,
             restarts: 0,
@@ -127,6 +128,8 @@ impl<E: Clone> Driver<E> {
     pub fn commit(&mut self, mut writes: Vec<(Key, Command)>) {
         let is_primary = |key: &Key| self.run.primary.as_ref() == Some(key);
         let of_primary = || writes.iter().filter(|(key, _)| is_primary(key)).map(|(_, write)| write);
+        // The commit carries all of the primary's writes, or none. Writes that exceed one request are staged
+        // like those of the other keys.
         let can_carry = batch::fitting(of_primary(), self.request_bytes_max) == of_primary().count();
         let carried: Vec<Command> =
             writes.extract_if(.., |(key, _)| can_carry && is_primary(key)).map(|(_, write)| write).collect();
@@ -143,12 +146,16 @@ impl<E: Clone> Driver<E> {
     /// Returns the pause before it. `jitter` is a random number from 0 to 1.
     pub fn restart(&mut self, jitter: f64) -> Option<Duration> {
         let Phase::Ended(ending) = &self.phase else { return None };
+        // A run with an unconfirmed stage has sent no commit, so it has no effect even if that request
+        // arrives later.
         let is_repeatable =
             matches!(ending, Ending::Conflict | Ending::Cancelled) || self.run.has_unconfirmed_stage;
         if !is_repeatable || self.restarts >= RESTARTS_MAX {
             return None;
         }
         let pause = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, self.restarts));
+        // This changes the ID, so that a late request of the old run cannot use or release the intents of the
+        // new one.
         self.restarts += 1;
         self.run = Run::default();
         self.phase = Phase::Open;
@@ -163,10 +170,14 @@ impl<E: Clone> Driver<E> {
             Phase::Staging(batch, last_writes) if batch.is_complete() => {
                 let replies = batch.take_replies();
                 let Some(last_writes) = last_writes.take() else { return self.open(replies) };
+                // The caller never sees the replies of its last writes. The driver must therefore abort after
+                // a rejection, or the transaction would commit without that write.
                 self.phase = rejection(&replies).map_or(Phase::Committing(last_writes), Phase::Discarding);
                 self.step()
             }
             Phase::Staging(batch, _) => {
+                // The primary is locked first and alone. A secondary whose primary has neither an intent nor
+                // a commit record is taken for aborted.
                 let width = if self.run.primary.is_none() { 1 } else { PARTS_MAX };
                 let parts = batch.next_parts(width, self.request_bytes_max);
                 Step::Send(parts.into_iter().map(|part| self.staging(part)).collect())
@@ -181,13 +192,18 @@ impl<E: Clone> Driver<E> {
             }
             Phase::Committing(last_writes) => match &self.run.primary {
                 Some(primary) => {
+                    // This one request decides the transaction. The primary records the secondaries, so that
+                    // the nodes can install their drafts without the caller.
                     let secondaries = self.run.secondaries.iter().cloned().collect();
                     let commit = TransactionCommand::Commit { id, secondaries };
                     Step::Send(vec![Part::of_step(primary.clone(), commit, last_writes.clone())])
                 }
+                // The run has used no key, so there is nothing to decide.
                 None => self.end(Ending::Committed),
             },
             Phase::Discarding(_) if self.run.primary.is_some() || !self.run.secondaries.is_empty() => {
+                // Releasing only saves other requests the wait for the lease. The run cannot commit either
+                // way, so each key is released at most once.
                 let release =
                     |key| Part::of_step(key, TransactionCommand::Release { id, commits: false }, []);
                 Step::Send(iter::from_fn(|| self.run.take_key()).take(PARTS_MAX).map(release).collect())
@@ -205,6 +221,7 @@ impl<E: Clone> Driver<E> {
         self.phase = match mem::replace(&mut self.phase, Phase::Open) {
             Phase::Staging(mut batch, last_writes) => match self.replies_of(results) {
                 Ok(all) => {
+                    // The first reply of each part belongs to `Stage`, not to a command of the caller.
                     all.into_iter().for_each(|replies| batch.add_replies(replies.into_iter().skip(1)));
                     Phase::Staging(batch, last_writes)
                 }
@@ -212,6 +229,7 @@ impl<E: Clone> Driver<E> {
             },
             Phase::Replacing(unsent, mut verdicts) => match self.replies_of(results) {
                 Ok(all) => {
+                    // The caller has evaluated the writes itself, and needs only the reply of `Replace`.
                     verdicts.extend(all.into_iter().filter_map(|replies| replies.into_iter().next()));
                     Phase::Replacing(unsent, verdicts)
                 }
@@ -234,6 +252,7 @@ impl<E: Clone> Driver<E> {
     }
 
     fn lease_ms(&self) -> u64 {
+        // The lease grows with each restart, or other requests could abort a slow transaction every time.
         backoff(LEASE_MS_FIRST * self.keys.div_ceil(KEYS_PER_LEASE) as u64, LEASE_MS_MAX, self.restarts)
     }
 
@@ -259,6 +278,8 @@ impl<E: Clone> Driver<E> {
             Phase::Open => self.phase = phase,
             // The caller has abandoned requests, which may or may not take effect.
             Phase::Staging(..) | Phase::Replacing(..) => self.phase = Phase::Discarding(Ending::Conflict),
+            // A commit may already be in flight, so even a cancellation must not release the keys. A run that
+            // is ending keeps its first reason.
             Phase::Committing(_) | Phase::Discarding(_) | Phase::Ended(_) => {}
         }
     }
@@ -275,6 +296,8 @@ impl<E: Clone> Driver<E> {
 
     /// Adds a key to the run. Returns the claim on it, and whether that is its first.
     fn claim(&mut self, key: &Key) -> (Claim, bool) {
+        // The key is added before its request is sent, so it is released even if the reply is lost. Only its
+        // first request may create an intent: locking it again would hide that the run had lost it.
         let is_first = self.run.add(key);
         let primary = self.run.primary.clone().filter(|primary| primary != key);
         (Claim { id: self.id(), age: self.age, primary, lease_ms: self.lease_ms() }, is_first)
@@ -300,6 +323,8 @@ impl<E: Clone> Driver<E> {
                 self.run.has_unconfirmed_stage = maybe_applied;
                 Ending::Failed(error)
             })?;
+            // A wrong guess (`Image`) and a rejected write keep the lock, and the caller decides how to
+            // continue. After any other reply except `Done`, the run does not hold the key.
             if !matches!(replies.first(), Some(Reply::Done | Reply::Image(_) | Reply::Rejected(_))) {
                 return Err(Ending::Conflict);
             }
@@ -316,8 +341,11 @@ impl<E: Clone> Driver<E> {
     fn after_commit(&self, result: Result<Vec<Reply>, PartError<E>>) -> Phase<E> {
         match result {
             Ok(replies) if replies.first() == Some(&Reply::Committed) => Phase::Ended(Ending::Committed),
+            // The primary has lost its intent or rejected a write, so the run can never commit.
             Ok(replies) => Phase::Discarding(rejection(&replies).unwrap_or(Ending::Conflict)),
             Err(PartError { error, maybe_applied: false }) => Phase::Discarding(Ending::Failed(error)),
+            // Releasing a secondary now could discard a part of a committed transaction. The nodes resolve
+            // the intents by asking the primary.
             Err(PartError { error, .. }) if self.run.has_writes => Phase::Ended(Ending::Unknown(error)),
             // Without writes, both outcomes leave the same data.
             Err(PartError { error, .. }) => Phase::Ended(Ending::Failed(error)),

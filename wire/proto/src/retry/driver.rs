@@ -106,8 +106,10 @@ impl Pass {
         let mut is_repeatable = false;
         match kind {
             Kind::Read | Kind::Put | Kind::Update => {}
+            // A silent node can be left early, because its attempt stays open.
             Kind::Linearizable => policy = policy.with_first_attempt(patience::first_slice(latency)),
             Kind::Page | Kind::Prefetch => {
+                // The earlier passes end before the reserved time, and the last pass gets all of it.
                 let reserved = timeout / PAGE_RESERVED_PARTS;
                 let is_last = left < reserved + PAGE_PAUSE;
                 left = if is_last { reserved } else { left - reserved };
@@ -138,6 +140,8 @@ impl Driver {
     /// Decides the next step, given a random `jitter` from 0 to 1.
     pub fn next(&mut self, elapsed: Duration, jitter: f64) -> Step {
         let left = self.left(elapsed);
+        // A reissued write first waits until the nodes accept its new timestamp. A put also needs a new
+        // route, since its new request ID may select another minter.
         match self.delay.take() {
             Some(delay) if self.kind != Kind::Put => return Step::Wait(delay.min(left)),
             Some(delay) if delay < left => return Step::Reroute(delay),
@@ -145,6 +149,7 @@ impl Driver {
             None => {}
         }
         match self.pass.policy.next(left, jitter) {
+            // An update is never repeated after a timeout, so it keeps no time for a further attempt.
             Step::Try { candidate, retry, .. } if self.kind == Kind::Update => {
                 Step::Try { candidate, slice: left, retry }
             }
@@ -161,12 +166,17 @@ impl Driver {
             Kind::Linearizable => self.reissues < LINEARIZABLE_REISSUES_MAX && !left.is_zero(),
             Kind::Read | Kind::Page | Kind::Prefetch | Kind::Update => false,
         };
+        // Nodes recognize a duplicate only by its request ID. Under a new ID, a write in doubt could take
+        // effect twice.
         let may_reissue = has_reissue && !error.maybe_applied;
+        // An attempt that is still open may yet report the outcome. It is awaited once, and without a result
+        // the next call continues below.
         if mem::take(&mut self.has_overdue) {
             return Step::AwaitOverdue(patience::overdue_wait(self.pass.latency).min(left));
         }
         let is_temporary = !matches!(error.cause, Cause::Denied(_));
         match error.cause {
+            // These two refusals concern only the timestamp, which a reissue replaces.
             Cause::Denied(Failure::BadClock { node_ms }) if may_reissue => self.reissue(Some(node_ms)),
             Cause::Denied(Failure::TooOld) if may_reissue => self.reissue(None),
             _ if is_temporary && self.pass.is_repeatable => Step::Reroute(PAGE_PAUSE),
@@ -177,7 +187,9 @@ impl Driver {
     fn reissue(&mut self, node_ms: Option<u64>) -> Step {
         self.reissues += 1;
         match self.kind {
+            // Even a delay of zero makes the next step a reroute, which starts a new pass.
             Kind::Put => self.delay = Some(Duration::ZERO),
+            // A linearizable write continues its pass at the node that has refused it.
             _ => self.pass.policy.resume(),
         }
         Step::Reissue { node_ms }
@@ -186,9 +198,11 @@ impl Driver {
     /// After [`Step::GiveUp`], lets a linearizable write in doubt continue under its request ID for `time`.
     /// Returns false for any other request, and if a further attempt cannot learn the outcome.
     pub fn prolong(&mut self, time: Duration, elapsed: Duration) -> bool {
+        // The request ID stays the same, so its time limit covers all prolongations together.
         let time = time.min(TIMEOUT_MAX.saturating_sub(elapsed));
         let error = self.error();
         let is_in_doubt = self.kind == Kind::Linearizable && error.maybe_applied;
+        // A denial holds on every node, so a further attempt would only be denied again.
         if !is_in_doubt || matches!(error.cause, Cause::Denied(_)) || time < PROLONGATION_MIN {
             return false;
         }
@@ -215,7 +229,10 @@ impl Driver {
     pub fn record(&mut self, attempt: Attempt) -> Option<Outcome> {
         match attempt {
             Attempt::Overloaded | Attempt::NotReady => self.refused = self.refused.saturating_add(1),
+            // An update is not idempotent: a second attempt could apply an increment twice.
             Attempt::Unknown { .. } if self.kind == Kind::Update => self.pass.policy.stop(),
+            // A register gives all attempts of a request the same result. A failed condition therefore proves
+            // that the unconfirmed attempts have no effect either.
             _ if self.kind == Kind::Linearizable && attempt.is_decided() => {
                 self.pass.policy.exclude_earlier_attempts();
             }
@@ -246,6 +263,7 @@ impl Driver {
             Attempt::Done(_) => Ok(()),
             Attempt::Unknown { .. } => {
                 self.probe_patience = (self.probe_patience * 2).min(TIMEOUT_MAX);
+                // Only the probe was sent, so the update can still go to another node.
                 Err(Attempt::NotSent)
             }
             refusal => Err(refusal),

@@ -132,15 +132,22 @@ impl Register {
         requests: &[Request],
         paging: Paging<'_>,
     ) -> Step {
+        // A quorum's promise is void once this replica has promised a higher ballot, or has lost the
+        // register. The ballot must also be its own, or two proposers could give different proposals one ID.
         let is_prepared =
             !self.is_empty() && prepared == Some(self.promised) && self.promised.owner == proposer.owner;
         if !is_prepared && !self.is_owned_by(proposer.owner) {
             self.promised = Ballot { time: proposer.after(self.promised.time), owner: proposer.owner };
             return Step::Preparing(self.promised);
         }
+        // A proposal is the key's whole state, and extends the newest one that is known. Deciding it thus
+        // also completes that proposal's round, if its proposer has left it unfinished.
         let proposal = self.accepted.get_or_insert_default();
+        // An owner makes many proposals under one ballot, and the sequence number orders them.
         let seq = if proposal.id.ballot == self.promised { proposal.id.seq.saturating_add(1) } else { 0 };
         proposal.id = ProposalId { ballot: self.promised, seq };
+        // Changes that depend on the time are part of the proposal, so that all replicas agree on them
+        // whatever their clocks show.
         proposal.expire(proposer.clock.ms());
         let has_pending_upkeep = proposal.has_pending_upkeep();
         proposal.recent.evict_old(proposer.clock.ms(), has_pending_upkeep);
@@ -148,9 +155,12 @@ impl Register {
         let writer = proposal.first_writer();
         let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new() };
         let verdicts = requests.iter().map(|request| proposal.execute(&mut batch, request)).collect();
+        // A command that lacked a page has an invalid result, on which later requests may have built. The
+        // whole batch still ran, so that the caller can load its missing pages together.
         if !batch.faults.is_empty() {
             return Step::Faulted(batch.faults.into_iter().collect());
         }
+        // Eviction raises the horizons. During the batch, that could refuse its later requests as too old.
         proposal.recent.evict_excess();
         Step::Proposed(verdicts)
     }
@@ -181,6 +191,7 @@ impl Batch<'_> {
 
         let can_page = self.paging.sizes.is_some();
         let base = Backing::base(backing, self.paging.pages);
+        // Commands edit the value in place. Only a request that may have to be undone pays for a copy.
         let original = is_all_or_nothing(commands).then(|| (entry.clone(), *revision));
         let replies = run_request(commands, |command| {
             // Reads leave the revision unchanged, and would otherwise repeat their random choices.
@@ -214,20 +225,27 @@ impl Proposal {
     fn execute(&mut self, batch: &mut Batch<'_>, request: &Request) -> Verdict {
         let proposer = batch.proposer;
         let is_blocked = self.intent().is_some_and(|intent| request.waits_for(intent.claim.id));
+        // These requests can safely run twice, so they need neither a record nor a valid timestamp.
         if request.is_read() || request.is_cleanup() {
             return if is_blocked { Verdict::Blocked } else { Verdict::Replied(self.apply(batch, request)) };
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
+        // A request that was applied gets its recorded result, even if it would be refused or blocked now.
         if let Some(recorded) = self.recent.find(request) {
             let replies = recorded.map(|recorded| self.repeat(batch, request, recorded));
             return replies.map_or(Verdict::TooOld { after }, Verdict::Replied);
         }
+        // Up to this time, a missing record proves nothing: it may have been evicted, or collected with the
+        // key's tombstone.
         if request.issued <= after {
             return Verdict::TooOld { after };
         }
+        // Once evicted, such a timestamp would move the horizon into the future, and so refuse the retries of
+        // clients with correct clocks.
         if request.issued > proposer.issued_max {
             return Verdict::TooNew;
         }
+        // A request that must wait is not recorded, so it can be proposed again under the same ID.
         if is_blocked {
             return Verdict::Blocked;
         }

@@ -41,6 +41,8 @@ impl Request {
 
     /// Whether the request must wait while the transaction `holder` has an intent on the key.
     pub fn waits_for(&self, holder: TransactionId) -> bool {
+        // Plain reads wait too, since the holder may already have committed at its primary. A later step of
+        // another transaction does not wait: that transaction no longer holds the key.
         let is_ordinary = !self.is_under_lock() && self.page_command().is_none();
         is_ordinary || self.new_claim().is_some_and(|claim| claim.id != holder)
     }
@@ -96,6 +98,8 @@ impl Proposal {
         let now_ms = batch.proposer.clock.ms();
         let replies = match step {
             TransactionCommand::Stage { claim, is_first } => {
+                // A later step must find the intent. If that is gone, the key may have changed since the
+                // transaction read it, and `stage` replies `Aborted`.
                 if *is_first {
                     self.lock(claim, now_ms);
                 }
@@ -110,6 +114,8 @@ impl Proposal {
             TransactionCommand::Apply { guess } => self.apply_on_guess(batch, *guess, commands),
             TransactionCommand::Commit { id, secondaries } => self.commit(batch, *id, secondaries, commands),
             TransactionCommand::Release { id, commits } => {
+                // On a primary, one atomic step both aborts an undecided run and reports the outcome. Either
+                // the commit came first and left its record, or it will find no intent.
                 self.unlock(*id, *commits);
                 let has_record = self.records().iter().any(|record| record.id == *id);
                 skipping(if has_record { Reply::Committed } else { Reply::Done }, commands)
@@ -122,6 +128,8 @@ impl Proposal {
             }
         };
         self.pending.take_if(|pending| pending.is_empty());
+        // An intent suspends expiry. If it has just ended, later requests of the batch must not see a value
+        // that has expired meanwhile.
         self.expire(now_ms);
         replies
     }
@@ -140,11 +148,14 @@ impl Proposal {
                 self.stage(batch, claim.id, commands)
             }
             None | Some(TransactionCommand::Stage { .. }) => recorded,
+            // An empty record stands for a wrong guess. The key's value cannot change while the intent
+            // exists, so its image can be taken again.
             Some(TransactionCommand::Replace { claim, .. }) if recorded.is_empty() => {
                 let image = self.intent_of(claim.id).is_some().then(|| Box::new(self.image()));
                 skipping(image.map_or(Reply::Aborted, Reply::Image), commands)
             }
             Some(_) => {
+                // Only the step's own reply was kept, but the caller expects one reply per command.
                 recorded.resize(request.commands.len(), Reply::Skipped);
                 recorded
             }
@@ -161,6 +172,8 @@ impl Proposal {
     }
 
     fn lock(&mut self, claim: &Claim, time_ms: u64) {
+        // A claim that names no primary is the primary's own. Its commit may add a record, and no record can
+        // be evicted, so it gets no intent without room for one. The step then replies `Aborted`.
         if claim.primary.is_some() || self.pending.as_deref().is_none_or(Pending::has_room_for_record) {
             let intent = Intent { claim: claim.clone(), time_ms, draft: None };
             self.pending.get_or_insert_default().intent.get_or_insert(intent);
@@ -172,6 +185,8 @@ impl Proposal {
         let Some(intent) = intent.filter(|intent| intent.claim.id == id) else {
             return skipping(Reply::Aborted, commands);
         };
+        // The commands run on a draft, so that an abort has nothing to undo. They run at the time of the
+        // lock, so that the value cannot expire between two steps.
         let copy = || Draft { entry: self.entry.clone(), revision: self.revision };
         let mut draft = intent.draft.take().unwrap_or_else(copy);
         let mut replies = batch.run(
@@ -181,6 +196,7 @@ impl Proposal {
             self.backing.as_deref(),
             intent.time_ms,
         );
+        // An unchanged draft is dropped, or a locking read would store and replicate the value twice.
         intent.draft = (draft.revision != self.revision).then_some(draft);
         replies.insert(0, Reply::Done);
         replies
@@ -196,15 +212,19 @@ impl Proposal {
         if self.intent_of(id).is_none() {
             return skipping(Reply::Aborted, commands);
         }
+        // The caller has evaluated its writes against the key's value, not against an earlier draft.
         self.discard_draft(id);
         if let Some(guess) = guess {
             let image = self.image();
+            // The lock stays after a wrong guess, so the caller can evaluate again on a value that no longer
+            // changes.
             if image.digest() != guess {
                 return skipping(Reply::Image(Box::new(image)), commands);
             }
         }
         let replies = self.stage(batch, id, commands);
         let Some(rejection) = first_rejection(&replies) else { return replies };
+        // The draft has the writes that were not rejected, and those must not commit alone.
         self.discard_draft(id);
         skipping(rejection, commands)
     }
@@ -221,6 +241,7 @@ impl Proposal {
         guess: ImageDigest,
         commands: &[Command],
     ) -> Vec<Reply> {
+        // The check and the writes are in one proposal, so a single key needs no lock.
         if self.image().digest() != guess {
             let current = self.entry().map(|entry| entry.revision);
             return skipping(Reply::ConditionFailed { current }, commands);
@@ -244,6 +265,8 @@ impl Proposal {
         secondaries: &[Key],
         commands: &[Command],
     ) -> Vec<Reply> {
+        // Only the primary decides, and only while it has its intent. That intent vouches for all keys, since
+        // a node aborts the run at the primary before it discards a secondary's intent.
         if self.intent_of(id).is_none_or(|intent| intent.claim.primary.is_some()) {
             return skipping(Reply::Aborted, commands);
         }
@@ -252,6 +275,8 @@ impl Proposal {
             self.unlock(id, false);
             return skipping(rejection, commands);
         }
+        // This is the commit point. The record replaces the intent in the same proposal, since a primary with
+        // neither would make the secondaries discard their drafts.
         self.unlock(id, true);
         if !secondaries.is_empty() {
             let time_ms = batch.proposer.clock.ms();
