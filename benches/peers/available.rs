@@ -61,7 +61,7 @@ const CAPACITY_PROBE: Duration = Duration::from_secs(3);
 const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// A replica takes up to this multiple of its values on disk, during a compaction or a rewrite.
 const DISK_FACTOR: u64 = 2;
-/// The keys, the requests per turn, and the requests in flight under `cargo test`.
+/// The keys, the requests per turn, and the requests in flight under `cargo test-benches`.
 const TEST_SIZE: u64 = 4;
 
 /// Runs the rows that the filters select.

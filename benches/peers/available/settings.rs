@@ -10,7 +10,7 @@ const TURNS_DEFAULT: u64 = 5;
 
 /// The size and the participants of a run.
 pub struct Settings {
-    /// Whether this is `cargo test`, which runs every row at a minimal size.
+    /// Whether this is `cargo test-benches`, which runs every row at a minimal size.
     pub is_test: bool,
     pub turns: u64,
     /// Overrides the duration of every row's turns.

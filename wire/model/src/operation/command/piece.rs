@@ -99,7 +99,8 @@ impl Summary {
 }
 
 impl PieceCommand {
-    /// The command that reads everything at once. It replaces this one where no collection is paged.
+    /// The command that reads everything at once. It replaces `ReadUpTo` and `Scan` on a value that needs no
+    /// pieces, and always in an available keyspace.
     pub fn unpaged(&self) -> Command {
         match self {
             Self::ReadUpTo(_) | Self::Read(_) | Self::Image | Self::Peek | Self::Load(_) => {

@@ -129,7 +129,6 @@ impl Proposal {
             Some(Frozen { flush, time_ms, page_bytes: sizes.page_bytes, edits });
     }
 
-    /// A draft can be paged only if the value is, which does not change under an intent.
     /// Random choices in a paged value do not depend on the time, so each proposal needs its own seed.
     pub(super) fn first_writer(&self) -> u64 {
         let ballot = self.id.ballot;
@@ -139,6 +138,7 @@ impl Proposal {
         xxh3_64_with_seed([ballot.time.0, self.id.seq].map(u64::to_le_bytes).as_flattened(), ballot.owner)
     }
 
+    /// A draft can be paged only if the value is, which does not change under an intent.
     fn is_paged(&self) -> bool {
         self.entry.as_ref().is_some_and(|entry| entry.value.is_paged())
     }
