@@ -1,6 +1,6 @@
 //! Logins, TLS and grants at the gateway, also on open connections.
 
-use super::{Connection, Reply, encode};
+use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply, encode};
 use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, node_command, program, run, wait_for};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -68,6 +68,32 @@ fn loopback_client_is_named_default_and_follows_its_grants() {
     assert!(cluster.nodes[0].metric("anser_access_denied_total", &[("reason", "no_grant")]) >= 10.0);
     access(&cluster, "revoke default");
     assert!(is_shut_out(&mut redis) && is_shut_out(&mut Connection::open(cluster.nodes[0].quic)));
+}
+
+#[test]
+fn successful_scripts_of_a_reader_are_not_reported_as_denials() {
+    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let node = &gateways.cluster.nodes[0];
+    let denials = || node.metric("anser_access_denied_total", &[("reason", "no_grant")]);
+    access(&gateways.cluster, "grant default default read");
+    access(&gateways.cluster, &format!("grant default db{LINEARIZABLE} read"));
+    let script = "EVAL return(redis.call('EXISTS',KEYS[1])) 1 k";
+    for database in [AVAILABLE, LINEARIZABLE] {
+        let mut reader = gateways.connect(0, database);
+        reader.expect(script, "0");
+        reader.expect_pipeline(&[
+            ("MULTI", "OK"),
+            ("SUNION k other", "QUEUED"),
+            (script, "QUEUED"),
+            ("EXEC", "[[], 0]"),
+        ]);
+    }
+    assert_eq!(denials(), 0.0);
+    assert!(!node.log().contains("access denied"));
+
+    let mut reader = gateways.connect(0, LINEARIZABLE);
+    reader.run("EVAL redis.call('INCR',KEYS[1]) 1 k").is_error("NOPERM", "no write permission");
+    assert_eq!(denials(), 1.0);
 }
 
 #[test]

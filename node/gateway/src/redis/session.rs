@@ -236,6 +236,12 @@ impl Session {
         self.store().check_transaction(&self.caller()?, &self.keyspace()?)
     }
 
+    /// Like [`Session::check_transaction`], for a request that can also run without one. Reports no denial.
+    pub(crate) fn may_run_transactions(&self) -> bool {
+        let Ok(caller) = self.caller() else { return false };
+        self.keyspace().is_ok_and(|keyspace| self.store().may_run_transactions(&caller, &keyspace))
+    }
+
     pub(crate) fn is_linearizable(&self) -> bool {
         self.keyspace().is_ok_and(|keyspace| keyspace.is_linearizable)
     }

@@ -193,7 +193,7 @@ impl Transaction {
                 let mut keys = call::valid_keys(keys);
                 let first = keys.next();
                 // Where transactions are refused, a script may still declare keys that it does not use.
-                if session.check_transaction().is_ok() {
+                if session.may_run_transactions() {
                     self.spans_keys |=
                         keys.next().is_some() || session.store().config().multi == Multi::Atomic;
                 }

@@ -91,7 +91,7 @@ impl Store {
         Ok(())
     }
 
-    /// Checks that the caller has a permission for a keyspace.
+    /// Checks that the caller has a permission for a keyspace. Counts and logs a denial.
     pub fn authorize(
         &self,
         caller: &Caller,

@@ -26,7 +26,8 @@ impl Store {
             .map_err(|why| StoreError::Refused(Cause::Unsupported, why.to_string()))
     }
 
-    /// Whether a keyspace still exists, and the caller may read it.
+    /// Whether a keyspace still exists, and the caller may read it. Counts and logs a denial, since the
+    /// subscriber then loses its connection.
     pub(crate) fn may_read(&self, caller: &Caller, keyspace: KeyspaceId) -> bool {
         let name = self
             .catalogue()

@@ -56,6 +56,13 @@ impl Store {
         ))
     }
 
+    /// Whether [`Store::check_transaction`] would succeed. It neither counts nor logs a denial.
+    pub(crate) fn may_run_transactions(&self, caller: &Caller, keyspace: &Keyspace) -> bool {
+        keyspace.is_linearizable
+            && !self.is_revoked(caller)
+            && self.permission(caller, &keyspace.name).is_ok_and(|granted| granted >= Permission::Write)
+    }
+
     /// Begins a transaction. It waits for admission until `start_by`.
     pub(crate) async fn begin(
         &self,

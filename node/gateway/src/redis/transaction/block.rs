@@ -199,7 +199,7 @@ impl<'a> Block<'a> {
         let shares = Shares::new(self.session, &self.items, watched).await;
         let may_lock = self.stages.is_empty() && keys.len() <= KEYS_MAX;
         // Per key, `SUNION a b` could be refused for the size of `a`, while a later `DEL b` succeeds.
-        if may_lock && shares.writes_an_operand() && self.session.check_transaction().is_ok() {
+        if may_lock && shares.writes_an_operand() && self.session.may_run_transactions() {
             return self.commit_across_keys().await;
         }
         let mut later = Vec::with_capacity(self.stages.len());

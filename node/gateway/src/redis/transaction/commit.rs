@@ -32,7 +32,7 @@ pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
 }
 
 async fn on_copies(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
-    if plan.session.is_linearizable() && plan.session.check_transaction().is_ok() {
+    if plan.session.may_run_transactions() {
         return combined::commit(plan).await;
     }
     match revision::commit(plan, key).await {

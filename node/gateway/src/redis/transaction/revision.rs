@@ -108,7 +108,7 @@ async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
     let session = plan.session;
     let read = match session.keyspace()?.is_linearizable {
         false => Command::Key(KeyCommand::Read),
-        true if session.check_transaction().is_ok() => read_up_to(session.service.limits.copied_bytes_max),
+        true if session.may_run_transactions() => read_up_to(session.service.limits.copied_bytes_max),
         // A client without a write grant can only copy.
         true => read_up_to(COMMAND_BYTES_MAX),
     };
