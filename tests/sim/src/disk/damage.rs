@@ -240,9 +240,10 @@ impl Disk {
         }
         let written = &self.volumes.written;
         let table = open_table(written, entry);
-        let Some(number) = table.block_of(key).filter(|_| table.may_contain(key)) else {
+        if !table.may_contain(key) {
             return Found::Nothing;
-        };
+        }
+        let Some(number) = table.block_of(key) else { return Found::Nothing };
         let mut at = Block { table: table.id(), number };
         // The second round follows a head to its value.
         for _ in 0..2 {

@@ -76,12 +76,12 @@ fn find_bad_table(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
     if cluster.nodes[n].serving.get(&shard) != Some(&true) {
         cluster.oracle.holes[n].shards.entry(shard).or_default();
     }
-    match cluster.nodes[n].disk.random_block(rng).filter(|_| rng.chance(500_000)) {
-        Some((shard, group, block)) => {
+    match cluster.nodes[n].disk.random_block(rng) {
+        Some((shard, group, block)) if rng.chance(500_000) => {
             let damage = Damage { sstable: block.table, part: DamagedPart::Block(block.number) };
             cluster.report_damage(n, shard, group, vec![damage]);
         }
-        None => cluster.report_corrupt_group(n, shard, groups[rng.index(groups.len())]),
+        _ => cluster.report_corrupt_group(n, shard, groups[rng.index(groups.len())]),
     }
     // A sole replica stops on corruption, and needs a restart.
     cluster.undo_after(rng.wait(SECOND), Undo::Restart(n));
