@@ -123,7 +123,7 @@ def check_format(node: Node, expected: int) -> None:
 
 def check_failure(words: str, *command: str | Path) -> None:
     """Runs a command that must fail with these words."""
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=READY_WITHIN_S)
     if done.returncode == 0 or words not in done.stderr:
         raise Broken(f"{command}: exit {done.returncode} without {words!r}: {done.stderr.strip()}")
 
@@ -219,6 +219,10 @@ def refusal(builds: Builds, nodes: list[Node]) -> None:
     shutil.rmtree(first.data())
     first.start(builds.new)
     check_stays_out(first, "upgrade the older members")
+    first.stop()
+    check_failure("format 11-empty", builds.old, "node", "--config", first.folder / f"{first.name}.toml")
+    first.start(builds.new)
+    check_stays_out(first, "delete its empty data directory")
     check_format(second, retired_format)
     # With the remedy, the waiting node enters by itself.
     restart(last, builds.old)
@@ -237,6 +241,8 @@ def init(builds: Builds, nodes: list[Node]) -> None:
     last.stop()
     last.start(builds.new)
     last.wait_started()
+    if "format 11-empty" not in (last.data() / "identity").read_text():
+        raise Broken(f"the converted directory of {last.name} is not marked as empty")
     run(builds.retired, *rolling.init_words(nodes))
     for node in nodes:
         node.wait_ready()

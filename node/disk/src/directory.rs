@@ -121,6 +121,7 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
         node: config.node,
         shards: config.shards.max(1),
         required_version: Version::OLDEST,
+        is_empty: true,
     };
     identity.write_to(&dir.join(IDENTITY_NEW))?;
     sync_dir(dir)?;

@@ -106,9 +106,10 @@ impl RetiredDirectory {
     }
 
     /// Irreversibly raises the directory to format 11, which may contain all that the retired ones do.
-    pub fn convert(self) -> Result<(), OpenError> {
+    /// `is_empty` states that it has no ring slot.
+    pub fn convert(self, is_empty: bool) -> Result<(), OpenError> {
         let Directory { dir, identity, .. } = &self.0;
-        let converted = Identity { required_version: Version::OLDEST, ..*identity };
+        let converted = Identity { required_version: Version::OLDEST, is_empty, ..*identity };
         converted.replace_in(dir).map_err(|error| OpenError::io(dir, &error))
     }
 }

@@ -119,6 +119,18 @@ impl Store {
         identity.required_version
     }
 
+    /// Durably records that the directory is no longer empty, so that the previous release can open it.
+    pub fn clear_empty_mark(&self) -> Result<(), StoreError> {
+        let mut identity = lock(&self.identity);
+        if identity.is_empty {
+            let next = Identity { is_empty: false, ..*identity };
+            next.replace_in(&self.dir)
+                .map_err(|error| StoreError::Failed(format!("cannot replace the identity file: {error}")))?;
+            *identity = next;
+        }
+        Ok(())
+    }
+
     /// Updates the witness. Call it after the sync that it records.
     pub fn update_witness(&self, change: impl FnOnce(&mut SyncedPositions)) -> Result<(), StoreError> {
         let mut witness = lock(&self.witness);

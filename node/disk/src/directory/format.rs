@@ -1,7 +1,7 @@
 //! Data directory formats, and the protocol version that each requires.
 //!
-//! A new directory starts in the format of the previous release, which can then still open it. The format is
-//! raised once the whole cluster has been upgraded.
+//! A new directory starts in the format of the previous release, which can open it once the node has entered
+//! a cluster. The format is raised once the whole cluster has been upgraded.
 
 use anser_proto::Version;
 

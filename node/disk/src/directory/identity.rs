@@ -18,6 +18,8 @@ pub(crate) const IDENTITY_NEW: &str = "identity.new";
 const IDENTITY_NEXT: &str = "identity.next";
 /// First line of the file; part of the stored format.
 const TITLE: &str = "anser data folder";
+/// Follows the format of an empty directory, and makes it unknown to the releases before 0.6.0.
+const EMPTY_SUFFIX: &str = "-empty";
 
 /// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +29,10 @@ pub(crate) struct Identity {
     pub shards: u32,
     /// The protocol version that a build must support to open the directory.
     pub required_version: Version,
+    /// Whether the node has yet to enter a cluster. Release 0.5.0 must not open such a directory, since it
+    /// takes format 11 as proof that no member is older. An earlier format is no alternative, since 0.4.0
+    /// would write a table database beside the volumes.
+    pub is_empty: bool,
 }
 
 impl Identity {
@@ -39,7 +45,8 @@ impl Identity {
     /// Returns this identity raised to require `version`, or `None` if it already does.
     pub fn raised_to(self, version: Version) -> Option<Identity> {
         let known = FORMATS.iter().map(|(_, known)| *known).filter(|known| *known <= version).max()?;
-        (known > self.required_version).then_some(Identity { required_version: known, ..self })
+        let raised = Identity { required_version: known, is_empty: false, ..self };
+        (known > self.required_version).then_some(raised)
     }
 
     /// Writes and syncs the identity file at `path`.
@@ -64,8 +71,9 @@ impl Identity {
 
     fn to_text_in(self, format: u32) -> String {
         let Identity { directory, node, shards, .. } = self;
+        let suffix = if self.is_empty { EMPTY_SUFFIX } else { "" };
         let mut text =
-            format!("{TITLE}\nformat {format}\nfolder {directory}\nnode {node}\nshards {shards}\n");
+            format!("{TITLE}\nformat {format}{suffix}\nfolder {directory}\nnode {node}\nshards {shards}\n");
         let checksum = crc32c::crc32c(text.as_bytes());
         let _ = writeln!(text, "crc32c {checksum:08x}");
         text
@@ -76,7 +84,9 @@ impl Identity {
         let field =
             |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
         let known = field("format ");
-        let format = FORMATS.iter().find(|(format, _)| known == format.to_string());
+        let is_empty = known.ends_with(EMPTY_SUFFIX);
+        let number = known.trim_end_matches(EMPTY_SUFFIX);
+        let format = FORMATS.iter().find(|(format, _)| number == format.to_string());
         if text.starts_with(TITLE) && !known.is_empty() && format.is_none() {
             return Err(OpenError::UnknownFormat { dir: dir.to_path_buf(), found: known.into() });
         }
@@ -84,8 +94,8 @@ impl Identity {
             let directory = field("folder ").parse().ok()?;
             let node = field("node ").parse().ok()?;
             let (format, required_version) = *format?;
-            let identity =
-                Identity { directory, node, shards: field("shards ").parse().ok()?, required_version };
+            let shards = field("shards ").parse().ok()?;
+            let identity = Identity { directory, node, shards, required_version, is_empty };
             (identity.to_text_in(format) == text && identity.shards > 0).then_some(identity)
         };
         read().ok_or_else(|| OpenError::Corrupt {

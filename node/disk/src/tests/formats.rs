@@ -1,5 +1,6 @@
 //! Tests of raising the data directory's format after a cluster upgrade.
 
+use super::conformance::reported_damage;
 use super::*;
 use crate::directory::Identity;
 
@@ -19,6 +20,7 @@ fn raising_the_format_keeps_identity_and_data() {
     let required_version = node.opened.required_version;
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     assert_eq!(required_version, Version::FIVE);
+    node.save(SlotName::Ring, Bytes::from_static(b"ring"));
     assert_eq!(upgrade_format(&node, Version::THREE), Version::FIVE, "the format never decreases");
     assert!(text().contains("\nformat 11\n"), "release 0.5.0 can open it");
     assert_eq!(upgrade_format(&node, Version::SIX), Version::SIX);
@@ -28,6 +30,39 @@ fn raising_the_format_keeps_identity_and_data() {
     let node = open(&dir);
     assert_eq!((node.opened.directory, node.opened.required_version), (identity, Version::SIX));
     assert_eq!(node.load(SlotName::Peers).as_deref(), Some(&b"peers"[..]));
+    node.close();
+}
+
+#[test]
+fn older_releases_refuse_a_directory_until_its_ring_slot_is_saved() {
+    let (_guard, dir) = directory();
+    let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
+    let node = open(&dir);
+    let id = node.opened.directory;
+    node.save(SlotName::Peers, Bytes::from_static(b"peers"));
+    node.close();
+    assert_eq!(reported_damage(&dir), Vec::<String>::new());
+
+    let node = open(&dir);
+    assert_eq!(node.opened.directory, id);
+    assert!(text().contains("\nformat 11-empty\n"), "{}", text());
+    node.save(SlotName::Ring, Bytes::from_static(b"ring"));
+    assert!(text().contains("\nformat 11\n"), "{}", text());
+    node.close();
+}
+
+#[test]
+fn directory_that_stays_marked_as_empty_gets_no_ring_slot() {
+    let (_guard, dir) = directory();
+    let node = open(&dir);
+    // Block the temporary file with a directory of the same name.
+    std::fs::create_dir(dir.join("identity.next")).unwrap();
+    let save = DiskRequest::Save { slot: SlotName::Ring, bytes: Bytes::from_static(b"ring") };
+    node.handle.submit(DiskClient::Control, 1, vec![save]);
+    node.answers.wait(DiskClient::Control, |feedback| matches!(feedback, Feedback::DiskFailed).then_some(()));
+    node.close();
+    let node = open(&dir);
+    assert_eq!(node.load(SlotName::Ring), None);
     node.close();
 }
 
@@ -55,7 +90,7 @@ fn formats_before_11_are_retired_until_they_are_converted() {
     let find = || RetiredDirectory::find(&dir, current.node).unwrap();
     for required_version in [Version::ONE, Version::TWO, Version::THREE, Version::FOUR] {
         assert!(find().is_none());
-        let old = Identity { required_version, ..current };
+        let old = Identity { required_version, is_empty: false, ..current };
         old.replace_in(&dir).unwrap();
         // A crash has interrupted an earlier attempt.
         std::fs::create_dir(dir.join("slots.copy")).unwrap();
@@ -63,7 +98,7 @@ fn formats_before_11_are_retired_until_they_are_converted() {
         let retired = find().expect("the format is retired");
         assert_eq!(retired.membership_slots().unwrap(), [None, Some(Bytes::from_static(b"peers"))]);
         assert_eq!(text(), old.to_text());
-        retired.convert().unwrap();
+        retired.convert(true).unwrap();
         assert_eq!(text(), current.to_text());
     }
 }

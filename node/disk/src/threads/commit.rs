@@ -171,6 +171,11 @@ impl Group {
                 self.durable.insert(origin, record.lsn);
             }
             DiskRequest::Save { slot, bytes } => {
+                // The mark goes first, since operators may delete a directory that has it. A crash in between
+                // is harmless: a node saves its first record only once no member is older than 0.5.0.
+                if slot == SlotName::Ring {
+                    store.clear_empty_mark()?;
+                }
                 self.stale.push(cell_of(origin.client, slot).write(&store.trees, &bytes)?);
                 self.saves = true;
                 self.answers.entry(origin).or_default().push(Feedback::Saved { slot });

@@ -82,8 +82,8 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
         handle.send(polls);
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
-    directory.convert()?;
-    tracing::info!("every member runs 0.5.0 or later; converted the data directory to format 11");
+    directory.convert(ring.is_none())?;
+    tracing::info!("no known member runs a release before 0.5.0; converted the data directory to format 11");
     network.close().await;
     Ok(true)
 }
