@@ -3,13 +3,17 @@
 //! Invariant: the roll call ends only once every member has been seen at [`Version::OLDEST`] or later, by
 //! this node or by a member that reports such a cluster version. The network refuses older nodes, so a
 //! connection is the proof. It counts only while it lasts, since the peer may be rolled back.
+//!
+//! The saved record lacks the members that joined while this node was down. A peer therefore counts only once
+//! it has answered that it has no newer record. The nodes with the newest record decide, and then report.
 
 use crate::slots::{self, PeersSlot, RingSlot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::ring::{Record, RosterEntry};
-use anser_model::{ClusterId, NodeId};
-use anser_proto::Version;
+use anser_model::{ClusterId, NodeId, RingVersion};
+use anser_proto::gossip::Gossip;
+use anser_proto::{Body, Version};
 use core::net::SocketAddr;
 
 /// The other members in a data directory's ring record, and what is known of their releases.
@@ -19,8 +23,12 @@ pub struct RollCall {
     pub cluster: Option<ClusterId>,
     /// The saved addresses of the peers.
     pub addresses: Vec<(NodeId, SocketAddr)>,
+    /// The version of the saved record; 0 if the node belongs to no cluster.
+    pub ring_version: RingVersion,
     members: Vec<RosterEntry>,
     connected: BTreeSet<NodeId>,
+    /// The connected members whose last answer gives no reason to wait.
+    counted: BTreeSet<NodeId>,
     is_confirmed: bool,
 }
 
@@ -38,6 +46,7 @@ impl RollCall {
         Some(RollCall {
             cluster: Some(record.cluster),
             addresses: peers.addresses,
+            ring_version: record.ring_version,
             members: record.roster.iter().filter(|entry| entry.member.node != me).cloned().collect(),
             ..RollCall::default()
         })
@@ -56,20 +65,40 @@ impl RollCall {
     /// Records that a node's connection has ended.
     pub fn on_disconnected(&mut self, node: NodeId) {
         self.connected.remove(&node);
+        self.counted.remove(&node);
     }
 
-    /// Records the cluster version that a node has reported.
-    pub fn on_report(&mut self, node: NodeId, cluster: Version) {
-        let is_member = self.members().any(|member| member == node);
-        self.is_confirmed |= is_member && cluster >= Version::OLDEST;
+    /// Records a node's answer to a poll, which has the node's ring version. Ignores any other message.
+    pub fn on_message(&mut self, node: NodeId, ring_version: RingVersion, body: &Body) {
+        if !self.members().any(|member| member == node) {
+            return;
+        }
+        let is_ahead = ring_version > self.ring_version;
+        let counts = match body {
+            Body::Gossip(Gossip::QueryClockReply { cluster, .. }) => {
+                self.is_confirmed |= *cluster >= Version::OLDEST;
+                !is_ahead
+            }
+            // The peer is in a roll call too. Any other refusal repeats the poll's ring version, which is 0.
+            Body::Refused(_) if ring_version > RingVersion(0) => !is_ahead,
+            // The peer has removed this node, so it neither reports to it nor accepts its reports.
+            Body::Gossip(Gossip::Removed) => true,
+            _ => return,
+        };
+        if counts && self.connected.contains(&node) {
+            self.counted.insert(node);
+        } else {
+            self.counted.remove(&node);
+        }
     }
 
-    /// The names of the members that may run a retired release. Once there is none, the roll call is over.
+    /// The names of the members that may run a retired release, or may know a further member that does. Once
+    /// there is none, the roll call is over.
     pub fn missing(&self) -> Vec<&str> {
         if self.is_confirmed {
             return Vec::new();
         }
-        let missing = self.members.iter().filter(|entry| !self.connected.contains(&entry.member.node));
+        let missing = self.members.iter().filter(|entry| !self.counted.contains(&entry.member.node));
         missing.map(|entry| entry.name.as_str()).collect()
     }
 }

@@ -88,7 +88,7 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
     Ok(true)
 }
 
-/// Asks a member for its cluster protocol version, and so makes the network dial it.
+/// Asks a member for its cluster protocol version and its ring version, and so makes the network dial it.
 fn poll(me: NodeId, member: NodeId, now: Tick) -> Envelope {
     let membership = |node| Address { node, role: Role::Membership, slot: 0 };
     Envelope {
@@ -134,8 +134,8 @@ impl WaitingNode {
         }
         format!(
             "the data directory has the format of a release before 0.5.0, and stays unchanged until every \
-             member runs 0.5.0 or later; waiting for {missing}; upgrade or start them, or \
-             reinstall the previous release on this node"
+             member runs 0.5.0 or later; waiting for {missing}; upgrade or start them and any member that \
+             joined while this node was down, or reinstall the previous release on this node"
         )
     }
 }
@@ -147,12 +147,16 @@ impl InboundSink for WaitingNode {
 
     fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
         for envelope in batch {
-            if let Body::Gossip(Gossip::QueryClockReply { cluster, .. }) = envelope.body {
-                self.roll_call().on_report(envelope.from.node, cluster);
-            } else if envelope.body.is_request()
-                && let Some(network) = self.network.get()
-            {
-                network.send(vec![envelope.refusal(Refusal::NotServing)]);
+            self.roll_call().on_message(envelope.from.node, envelope.ring_version, &envelope.body);
+            let mut refusal = envelope.refusal(Refusal::NotServing);
+            if matches!(envelope.body, Body::Gossip(Gossip::QueryClock)) {
+                // Only another roll call reads this. A reply would make running nodes pull the record.
+                refusal.ring_version = self.roll_call().ring_version;
+            } else if !envelope.body.is_request() {
+                continue;
+            }
+            if let Some(network) = self.network.get() {
+                network.send(vec![refusal]);
             }
         }
     }
