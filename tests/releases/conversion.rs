@@ -89,3 +89,18 @@ fn node_without_space_for_the_migration_exits_before_the_roll_call() {
     run(command, b"").exits(2).reports(&["migrat"]);
     assert_eq!(checksums(&data), before);
 }
+
+#[test]
+fn node_that_runs_out_of_space_during_the_roll_call_does_not_convert() {
+    let cluster = restore_saved(&crate::directory().join("0.4.0/data.tar.gz"), Setup::default());
+    let [first, second, last] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
+    let data = first.directory.join("data");
+    let waiting = start(first);
+    // The file is sparse, so the migration needs 8 TiB but the test does not.
+    let tables = fs::File::options().write(true).open(data.join("store/tables/db")).unwrap();
+    tables.set_len(8 << 40).unwrap();
+    let _others = [start(second), start(last)];
+    wait_for("the node refuses to migrate", READY_WITHIN, || waiting.log().contains("to migrate its tables"));
+    tables.set_len(0).unwrap();
+    assert!(fs::read_to_string(data.join("identity")).unwrap().contains("\nformat 10\n"));
+}

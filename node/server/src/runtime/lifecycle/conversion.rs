@@ -39,8 +39,9 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
     let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
     let me = credentials.identity().node;
     let Some(directory) = RetiredDirectory::find(&config.data_dir, me)? else { return Ok(false) };
+    let reserve_bytes = data_directory::reserve(config, directory.shards());
     // The members count this node as upgraded once it connects, so it must be able to convert by then.
-    directory.check_space(data_directory::reserve(config, directory.shards()))?;
+    directory.check_space(reserve_bytes)?;
     let [ring, peers] = directory.membership_slots().context(UNREADABLE)?;
     let roll_call = RollCall::new(me, ring.as_deref(), peers.as_deref()).context(UNREADABLE)?;
     let mut listener = http::bind(config.http).await?;
@@ -82,6 +83,8 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
         handle.send(polls);
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
+    // The disk may have filled up during the wait.
+    directory.check_space(reserve_bytes)?;
     directory.convert(ring.is_none())?;
     tracing::info!("no known member runs a release before 0.5.0; converted the data directory to format 11");
     network.close().await;
