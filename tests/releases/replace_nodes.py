@@ -236,6 +236,7 @@ def init(builds: Builds, nodes: list[Node]) -> None:
         node.start(build)
         node.wait_started()
     check_failure("check that all nodes run the same version", builds.old, *rolling.init_words(nodes))
+    run(builds.new, *rolling.init_words(nodes), allowed=(3,))
     # This directory has a retired format, but no members to wait for.
     last = nodes[-1]
     last.stop()

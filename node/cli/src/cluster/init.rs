@@ -294,19 +294,27 @@ async fn dial(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnec
     while let Some(dialled) = dials.join_next().await {
         let dialled = dialled.map_err(|error| failed(Failure::bug(error)))?;
         is_starting |= matches!(dialled, Err(ConnectError::NotAccepting { .. }));
-        match dialled {
+        let next = match dialled {
             Ok(connection) => return Ok(connection),
-            Err(ConnectError::RefusedByPeer { address, why: Rejection::BadHello }) => {
-                failure = Failure::usage(format_args!(
-                    "{address} does not accept clients; use the node's [listen] quic address"
-                ));
-            }
-            Err(error) if error.is_not_allowed() => failure = Failure::new(FailureKind::NotAllowed, error),
-            Err(_) if failure.kind != FailureKind::Unreachable => {}
-            Err(error) => failure = Failure::new(FailureKind::Unreachable, error),
+            Err(error) => failure_of(&error),
+        };
+        if failure.kind == FailureKind::Unreachable || next.kind != FailureKind::Unreachable {
+            failure = next;
         }
     }
     Err(DialFailure { failure, is_starting })
+}
+
+/// Classifies a failed dial. Only an unreachable node is dialled again.
+fn failure_of(error: &ConnectError) -> Failure {
+    match error {
+        ConnectError::RefusedByPeer { address, why: Rejection::BadHello } => Failure::usage(format_args!(
+            "{address} does not accept clients; use the node's [listen] quic address"
+        )),
+        ConnectError::RetiredRelease { .. } => Failure::new(FailureKind::Unavailable, error),
+        _ if error.is_not_allowed() => Failure::new(FailureKind::NotAllowed, error),
+        _ => Failure::new(FailureKind::Unreachable, error),
+    }
 }
 
 /// Sends an admin request. `label` names the node in error messages.
@@ -399,4 +407,24 @@ fn new_genesis(cluster_name: String, initial_members: &[InitialMember], partitio
     let founding =
         ClusterSpec { cluster, cluster_name, roster, partitions, seed: u64::from_le_bytes(seed), mac_key };
     Ok(Record::genesis(founding)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failure::exit_code;
+    use anser_proto::Version;
+
+    #[test]
+    fn every_failed_dial_has_its_exit_status() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 7400));
+        for (error, expected) in [
+            (ConnectError::RefusedByPeer { address, why: Rejection::BadHello }, 2),
+            (ConnectError::RetiredRelease { address, version: Version::FOUR }, 3),
+            (ConnectError::RefusedByUs { address, why: Rejection::OtherAuthority }, 6),
+            (ConnectError::TimedOut { address }, 7),
+        ] {
+            assert_eq!(exit_code(&failure_of(&error)), expected, "{error}");
+        }
+    }
 }
