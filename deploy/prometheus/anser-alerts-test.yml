@@ -126,12 +126,11 @@ tests:
               summary: "the rebuild of 92 partitions on n1 is stalled"
               what_to_do: "this_node.waiting in GET /api/v1/cluster lists the members that it waits for. Start the nodes that are down. Members that lost the same partitions wait for each other; see deploy/docs/recovery.md."
 
-  - name: low disk space alerts before writes are refused, even if other programs fill the disk
+  - name: low disk space alerts before writes are refused
     interval: 1m
     input_series:
       - {series: 'anser_disk_reserve_bytes{job="anser", instance="n1"}', values: '1073741824x60'}
-      - {series: 'anser_disk_free_bytes{job="anser", instance="n1"}', values: '1073741824x20 268435456x40'}
-      - {series: 'anser_disk_vacant_bytes{job="anser", instance="n1"}', values: '2147483648x60'}
+      - {series: 'anser_disk_free_bytes{job="anser", instance="n1"}', values: '3221225472x20 1610612736x40'}
     alert_rule_test:
       - {eval_time: 20m, alertname: AnserDiskNearlyFull}
       - eval_time: 40m
@@ -139,7 +138,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1, job: anser}
             exp_annotations:
-              summary: "n1 has only 256MiB of disk space free"
+              summary: "n1 has only 1.5GiB of disk space free"
               what_to_do: "Below anser_disk_reserve_bytes, the node serves only reads and deletes. Free some space; writes resume automatically. At 0 the disk may be read-only; check the kernel log."
 
   - name: index memory that crowds out the block cache alerts

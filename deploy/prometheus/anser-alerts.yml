@@ -247,9 +247,7 @@ groups:
           what_to_do: "More is written than the link carries. Anti-entropy delivers the dropped writes once it has room. Add bandwidth, or replicate fewer keyspaces there. See deploy/docs/data-centres.md, \"Slow links\"."
 
       - alert: AnserDiskNearlyFull
-        expr: >-
-          anser_disk_free_bytes{job="anser"} + anser_disk_vacant_bytes < 2 * anser_disk_reserve_bytes
-          or anser_disk_free_bytes{job="anser"} < 0.5 * anser_disk_reserve_bytes
+        expr: anser_disk_free_bytes{job="anser"} < 2 * anser_disk_reserve_bytes
         for: 5m
         labels: {severity: page}
         annotations:

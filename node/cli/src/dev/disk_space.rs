@@ -17,7 +17,7 @@ pub(super) async fn warn_if_low(process: &NodeProcess) {
     }
 }
 
-/// The free space and the reserve from a metrics page, if the usable space is below the reserve.
+/// The free space and the reserve from a metrics page, if the free space is below the reserve.
 fn shortage(metrics: &str) -> Option<(ByteSize, ByteSize)> {
     let gauge = |name: &str| {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
@@ -25,8 +25,7 @@ fn shortage(metrics: &str) -> Option<(ByteSize, ByteSize)> {
     };
     let free = gauge("anser_disk_free_bytes")?;
     let reserve = gauge("anser_disk_reserve_bytes")?;
-    let usable = free.saturating_add(gauge("anser_disk_vacant_bytes").unwrap_or(0));
-    (usable < reserve).then_some((ByteSize(free), ByteSize(reserve)))
+    (free < reserve).then_some((ByteSize(free), ByteSize(reserve)))
 }
 
 #[cfg(test)]
@@ -35,15 +34,15 @@ mod tests {
 
     #[test]
     fn less_than_the_reserve_is_a_shortage() {
-        let page = |free: u64, vacant: u64| {
+        let page = |free: u64| {
             format!(
-                "# TYPE anser_disk_free_bytes gauge\nanser_disk_free_bytes {free}\nanser_disk_vacant_bytes {vacant}\n\
+                "# TYPE anser_disk_free_bytes gauge\nanser_disk_free_bytes {free}\n\
                  anser_disk_reserve_bytes 268435456\n"
             )
         };
-        assert_eq!(shortage(&page(100 << 20, 10)), Some((ByteSize(100 << 20), ByteSize(256 << 20))));
-        assert_eq!(shortage(&page(100 << 20, 156 << 20)), None);
-        assert_eq!(shortage(&page(1 << 30, 0)), None);
+        assert_eq!(shortage(&page(100 << 20)), Some((ByteSize(100 << 20), ByteSize(256 << 20))));
+        assert_eq!(shortage(&page(256 << 20)), None);
+        assert_eq!(shortage(&page(1 << 30)), None);
         assert_eq!(shortage(""), None);
     }
 }
