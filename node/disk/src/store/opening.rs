@@ -32,6 +32,10 @@ fn report_size(directory: &Directory, config: &DiskConfig) {
     );
 }
 
+fn writes_missing() -> StoreError {
+    StoreError::Corrupt("the newest synced writes are missing".into())
+}
+
 impl Store {
     /// Opens or initializes the store, starts its migration if it has no volumes, drops obsolete data and
     /// prepares the next log segment.
@@ -39,14 +43,21 @@ impl Store {
         if !directory.created {
             report_size(directory, config);
         }
+        let changes_min = Witness::peek(&directory.dir)?.changes;
         let tables = TableStoreConfig {
             volumes: directory.store.join(VOLUMES),
             cache_bytes: config.cache_bytes,
             open_volumes_max: config.open_volumes_max,
-            changes_min: Witness::peek(&directory.dir)?.changes,
+            changes_min,
             probes: port.probes.clone(),
         };
         let trees = StoreTrees::open(&directory.store, tables)?;
+        let manifest = trees.tables.manifest()?;
+        // If the volumes go missing during the migration, this is the table database's obsolete manifest. It
+        // must neither replace the catalogues, nor make the newer log segments obsolete.
+        if manifest.changes < changes_min {
+            return Err(writes_missing());
+        }
         trees.tables.repair_catalogues()?;
         if directory.created {
             trees.tables.activate()?;
@@ -54,7 +65,7 @@ impl Store {
             directory.finish_creation()?;
         }
         let mut last_logged = Instant::now();
-        let opened = recovery::open_with_progress(&trees, trees.tables.manifest()?, &mut |read, of| {
+        let opened = recovery::open_with_progress(&trees, manifest, &mut |read, of| {
             config.progress.enter(OpenStage::CommitLog { read, segments: of });
             if last_logged.elapsed() >= PROGRESS_EVERY {
                 last_logged = Instant::now();
@@ -64,7 +75,7 @@ impl Store {
         let witness = Witness::open(&directory.dir, directory.created)?;
         let positions = witness.positions();
         if !opened.has_reached(positions.changes, positions.segment, positions.pieces) {
-            return Err(StoreError::Corrupt("the newest synced writes are missing".into()));
+            return Err(writes_missing());
         }
         for (slot, saves) in positions.slots() {
             if slot.generation(&trees)? < saves {

@@ -140,6 +140,30 @@ fn catalogues_of_a_start_that_was_interrupted_are_ignored() {
 }
 
 #[test]
+fn start_that_misses_the_volumes_of_a_migration_keeps_the_catalogues_and_the_log() {
+    let (_guard, dir) = directory();
+    let tables = unmigrated(&dir);
+    let node = open_with(&dir, &DiskConfig { compaction_free_bytes_min: u64::MAX, ..config() }).unwrap();
+    node.wipe(node.recover(0).0[0].group);
+    let new = entries(2000, 10, 4000);
+    node.flush(0, &new, 0);
+    node.append(0, 1, noise(1, 100));
+    node.close();
+
+    let volumes = dir.join("store/volumes");
+    let elsewhere = dir.join("elsewhere");
+    std::fs::rename(&volumes, &elsewhere).unwrap();
+    assert!(matches!(open_with(&dir, &config()), Err(OpenError::Corrupt { .. })));
+    std::fs::rename(&elsewhere, &volumes).unwrap();
+
+    let node = open(&dir);
+    assert_eq!(node.recover(0).1.len(), 1);
+    assert_holds(&node, 0, &new);
+    assert_holds(&node, 1, &tables[1]);
+    node.close();
+}
+
+#[test]
 fn table_database_is_kept_until_its_damaged_table_is_dropped() {
     let (_guard, dir) = directory();
     let tables = unmigrated(&dir);
