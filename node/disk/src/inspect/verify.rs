@@ -5,14 +5,15 @@ use super::volumes;
 use crate::probes::Probes;
 use crate::sled_trees::errors::guarded;
 use crate::store_trees::StoreTrees;
+use crate::table_database::TableDatabase;
 use crate::table_store::TableStoreConfig;
 use crate::witness::SyncedPositions;
-use anser_storage::store::check::{Finding, check};
+use anser_storage::store::check::{Finding, Location, check};
 use anser_storage::store::recovery::RecoveredStore;
 use anser_storage::store::{StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tokio::sync::mpsc::Sender;
 
 /// sled's cache can be small, since each block is read once.
@@ -47,6 +48,12 @@ fn damage(description: String) -> InspectEvent {
     InspectEvent::Corruption(Corruption { place: STORE, description, meaning: UNREADABLE })
 }
 
+/// Whether the table database of a store opens, but does not yield its manifest.
+fn is_only_manifest_unreadable(store: &Path) -> bool {
+    let database = guarded(|| TableDatabase::open(store, CACHE_BYTES, Probes::default()));
+    database.is_ok_and(|database| guarded(move || database.manifest()).is_err())
+}
+
 fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
     let Subject { copy, volumes, shards, positions } = subject;
     let has_volumes = volumes.exists();
@@ -69,6 +76,10 @@ fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
             | StoreError::Unreadable(description)
             | StoreError::Corrupt(description),
         ) => {
+            if !has_volumes && is_only_manifest_unreadable(&copy) {
+                let finding = Finding::Corruption { place: Location::Manifest, description };
+                return report(InspectEvent::Store(finding));
+            }
             return report(damage(description));
         }
     };

@@ -4,6 +4,7 @@ use super::conformance::reported_damage;
 use super::reclaim::holds_deleted_file;
 use super::*;
 use crate::catalogue::Catalogues;
+use crate::table_database::{MANIFEST, TableDatabase};
 use crate::volumes::tests::flip;
 
 /// A node with one SSTable in each shard. Each is larger than a volume.
@@ -161,6 +162,19 @@ fn start_that_misses_the_volumes_of_a_migration_keeps_the_catalogues_and_the_log
     assert_holds(&node, 0, &new);
     assert_holds(&node, 1, &tables[1]);
     node.close();
+}
+
+#[test]
+fn check_names_the_corrupt_manifest_of_a_table_database() {
+    let (_guard, dir) = directory();
+    open(&dir).close();
+    old_layout::convert(&dir);
+    let trees = TableDatabase::open(&dir.join("store"), 4 << 20, Default::default()).unwrap().trees;
+    MANIFEST.write(&*trees, b"no manifest").unwrap().sweep(&*trees).unwrap();
+    trees.database().sync().unwrap();
+    drop(trees);
+    let expected = "the manifest: the manifest is malformed or has an unknown format version";
+    assert_eq!(reported_damage(&dir), [expected]);
 }
 
 #[test]
