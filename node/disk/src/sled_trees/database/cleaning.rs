@@ -71,7 +71,7 @@ impl Database {
 
     /// Starts a cleaning pass, to reclaim recently dropped data.
     pub fn cleaning(&self) -> Cleaning {
-        // A dropped SSTable can leave this many consecutive batches of leaves that no longer exist.
+        // A dropped tree can leave this many consecutive batches of leaves that no longer exist.
         let quiet_max = (self.segment_bytes / FILLER_BYTES / CLEANING_LEAVES).max(2) * PASS_FACTOR;
         Cleaning { left_bytes: self.bytes_on_disk(), quiet: 0, quiet_max, writes: 0 }
     }
