@@ -133,9 +133,9 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
 pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
     let within = |bytes_max: u64| move |candidate: &&[SortedRun]| bytes_of(candidate) <= bytes_max;
     let obsolete = is_obsolete_enough(runs, conditions);
-    let full = Some(runs)
-        .filter(|_| obsolete || needs_optional_merge(runs, conditions))
-        .filter(within(conditions.free_bytes / SPACE_SHARE));
+    let is_full_due = obsolete || needs_optional_merge(runs, conditions);
+    let has_space_for_full = bytes_of(runs) <= conditions.free_bytes / SPACE_SHARE;
+    let full = if is_full_due && has_space_for_full { Some(runs) } else { None };
     let crowded = || if is_crowded(runs) { smallest_neighbours(runs) } else { None };
     let partial =
         |bytes_max| same_tier(runs).filter(within(bytes_max)).or_else(|| crowded().filter(within(bytes_max)));
@@ -224,7 +224,10 @@ fn is_obsolete_enough(runs: &[SortedRun], conditions: Conditions) -> bool {
 
 /// Whether spare time should be used to speed up lookups or to refine Merkle trees.
 fn needs_optional_merge(runs: &[SortedRun], conditions: Conditions) -> bool {
-    let Some((oldest, newer)) = runs.split_last().filter(|_| !conditions.low_space) else { return false };
+    if conditions.low_space {
+        return false;
+    }
+    let Some((oldest, newer)) = runs.split_last() else { return false };
     let has_grown = bytes_of(newer).saturating_mul(GROWTH_SHARE) >= oldest.bytes;
     let has_many_runs = runs.len() > RUNS_QUIET;
     let is_coarse = runs.iter().any(|run| run.coarse);

@@ -187,7 +187,7 @@ impl Scan {
 
     /// The bound at which the next page starts.
     fn start(&self) -> &Bytes {
-        self.to.as_ref().filter(|_| self.is_reverse).unwrap_or(&self.from)
+        if self.is_reverse { self.to.as_ref().unwrap_or(&self.from) } else { &self.from }
     }
 
     /// A block that is held or cached.
@@ -219,7 +219,7 @@ impl Scan {
 
     /// Advances past a page, keeping only the blocks that the next page may need.
     fn advance_past(&mut self, last: &StoreKey, useful: &BTreeSet<(TableId, u32)>) {
-        let next = last.position().0.checked_add(1).filter(|_| self.has_whole_positions);
+        let next = if self.has_whole_positions { last.position().0.checked_add(1) } else { None };
         match next.zip(last.parts()) {
             _ if self.is_reverse => self.to = Some(last.as_bytes().clone()),
             Some((next, (partition, keyspace, _))) => {
@@ -280,7 +280,9 @@ impl Engine {
                 } else if page.more {
                     useful.extend(table_cursors(&sources).flat_map(TableCursor::next_blocks));
                 }
-                if let Some((last, _)) = page.entries.last().filter(|_| page.more) {
+                if page.more
+                    && let Some((last, _)) = page.entries.last()
+                {
                     scan.advance_past(last, &useful);
                 }
                 ScanStep::Page(page)

@@ -165,9 +165,11 @@ impl Tables {
         let added: Vec<(Group, OpenTable)> = added.into_iter().map(open).collect::<Result<_, _>>()?;
         let removed: BTreeSet<TableId> = removed.iter().copied().collect();
         let mut changed = BTreeSet::new();
-        for (group, tables) in self.groups.iter_mut().filter(|_| !removed.is_empty()) {
-            if tables.extract_if(.., |open| removed.contains(&open.table.id())).count() > 0 {
-                changed.insert(*group);
+        if !removed.is_empty() {
+            for (group, tables) in &mut self.groups {
+                if tables.extract_if(.., |open| removed.contains(&open.table.id())).count() > 0 {
+                    changed.insert(*group);
+                }
             }
         }
         for (group, open) in added {

@@ -294,7 +294,10 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut R
         }
     }
     // An unreadable segment implies gaps, and is already reported.
-    for (shard, positions) in positions.iter().filter(|_| intact) {
+    if !intact {
+        return Replaced::default();
+    }
+    for (shard, positions) in &positions {
         let expected = (manifest.flushed(*shard).0..).skip(1);
         let positions = positions.keys();
         if let Some((expected, _)) = expected.zip(positions).find(|(expected, found)| *expected != found.0) {
@@ -303,7 +306,7 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut R
         }
     }
     let mut replaced = Replaced::default();
-    for (shard, changes) in positions.into_iter().filter(|_| intact) {
+    for (shard, changes) in positions {
         changes.into_values().flatten().for_each(|change| replaced.follow(shard, change, report));
     }
     replaced

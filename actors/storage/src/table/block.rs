@@ -234,7 +234,10 @@ impl BlockCursor {
 
     /// The current key and state; `None` at the end.
     pub fn entry(&self) -> Option<(&[u8], StateRef<'_>)> {
-        let state = self.block.get(self.state.clone()).filter(|_| !self.ended)?;
+        if self.ended {
+            return None;
+        }
+        let state = self.block.get(self.state.clone())?;
         Some((self.key.as_slice(), StateRef { within: &self.block, state }))
     }
 

@@ -136,7 +136,8 @@ impl ExpiryIndex {
         for _ in 0..count {
             let step = u32::try_from(reader.varint()?).ok()?;
             let position = match blocks.last() {
-                Some(last) => last.position.checked_add(step).filter(|_| step > 0)?,
+                Some(_) if step == 0 => return None,
+                Some(last) => last.position.checked_add(step)?,
                 None => step,
             };
             let first_due_ms = reader.varint()?;

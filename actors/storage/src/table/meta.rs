@@ -98,8 +98,11 @@ impl TombstoneIndex {
         let mut positions: Vec<u32> = Vec::with_capacity(count);
         for _ in 0..count {
             let step = u32::try_from(reader.varint()?).ok()?;
-            let position =
-                positions.last().map_or(Some(step), |last| last.checked_add(step).filter(|_| step > 0))?;
+            let position = match positions.last() {
+                Some(_) if step == 0 => return None,
+                Some(last) => last.checked_add(step)?,
+                None => step,
+            };
             positions.push(position);
         }
         Some(TombstoneIndex { from_ms, positions })
@@ -231,8 +234,11 @@ impl Table {
     pub fn dead_from(&self, key: &[u8], at_ms: u64) -> Option<&[u8]> {
         let mut position = self.position_from(key)?;
         if let Some(TombstoneIndex { from_ms, positions }) = &self.tombstones {
+            if *from_ms > at_ms {
+                return None;
+            }
             let next = positions.partition_point(|at| usize::try_from(*at).is_ok_and(|at| at < position));
-            position = usize::try_from(*positions.get(next).filter(|_| *from_ms <= at_ms)?).ok()?;
+            position = usize::try_from(*positions.get(next)?).ok()?;
         }
         self.index.get(position).and_then(|entry| self.separator(entry))
     }

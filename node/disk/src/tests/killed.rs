@@ -199,7 +199,8 @@ impl Shard {
                 first => CompactionInputs::Adjacent(first.into_iter().chain(oldest).collect()),
             }
         });
-        if let Some(inputs) = self.relocation().filter(|_| alone).or(worth).or(some) {
+        let relocation = if alone { self.relocation() } else { None };
+        if let Some(inputs) = relocation.or(worth).or(some) {
             self.merging = true;
             self.ask(
                 DiskClient::Compactor,

@@ -49,7 +49,7 @@ fn send_tables(store: &Store, origin: Origin, shard: u32) -> Result<(), StoreErr
         }
         let metas = || tables.iter().map(|table| &table.meta);
         let is_awaited = metas().map(Bytes::len).sum::<usize>() >= AWAITED_BYTES_MIN;
-        unloaded = metas().max_by_key(|meta| meta.len()).filter(|_| is_awaited).cloned();
+        unloaded = if is_awaited { metas().max_by_key(|meta| meta.len()).cloned() } else { None };
         store.port.feed(origin, vec![Feedback::RecoveredTables { tables, corrupt }]);
     }
     Ok(())

@@ -147,7 +147,10 @@ impl Compaction {
     /// If a repair has Merkle deltas but no entry, an entry with which an SSTable can carry them. It is the
     /// purge marker of a key that cannot exist, since no keyspace has the ID 0.
     pub(super) fn carrier_entry(&self) -> Option<(Vec<u8>, Stored)> {
-        let repairing = self.repairing.as_ref().filter(|_| self.last.is_empty())?;
+        if !self.last.is_empty() {
+            return None;
+        }
+        let repairing = self.repairing.as_ref()?;
         let mut total = self.deltas.clone();
         repairing.sums.iter().for_each(|(tree, sum)| total.add(tree, sum.clone()));
         let partition = *repairing.request.partitions.start();

@@ -126,7 +126,9 @@ impl<'a, T: ChunkSource> Reader<'a, T> {
                 }
             }
         }
-        if let Some(description) = self.check_totals().err().filter(|_| !self.corrupt) {
+        if !self.corrupt
+            && let Err(description) = self.check_totals()
+        {
             let place = Location::Table { table: self.entry.id, shard: self.entry.shard };
             report(Finding::Corruption { place, description });
         }
