@@ -137,7 +137,7 @@ impl EffectSink for Switchboard {
 
     fn disk(&self, _: Role, _: u32, _: u32, _: Vec<DiskRequest>) {}
     fn publish(&self, _: Fact) {}
-    fn count(&self, _: Role, _: Count) {}
+    fn count(&self, _: Count) {}
 
     fn now(&self) -> Now {
         let us = self.started.elapsed().as_micros() as u64;

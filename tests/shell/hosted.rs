@@ -66,7 +66,7 @@ impl EffectSink for RecordingSink {
         self.note([Output::Publish(fact)].into_iter());
     }
 
-    fn count(&self, _: Role, count: Count) {
+    fn count(&self, count: Count) {
         self.note([Output::Count(count)].into_iter());
     }
 

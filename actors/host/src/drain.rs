@@ -163,7 +163,7 @@ impl Host {
                 }
                 Effect::Disk(request) => disk.push(request),
                 Effect::Publish(fact) => node.publish(fact),
-                Effect::Count(count) => node.count(config.role, count),
+                Effect::Count(count) => node.count(count),
             }
         }
         if !disk.is_empty() {

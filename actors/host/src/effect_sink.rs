@@ -23,7 +23,7 @@ pub trait EffectSink: Send + Sync + 'static {
     fn publish(&self, fact: Fact);
 
     /// Records a metric.
-    fn count(&self, role: Role, count: Count);
+    fn count(&self, count: Count);
 
     /// The current time. The tick must be monotonic.
     fn now(&self) -> Now;

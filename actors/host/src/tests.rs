@@ -215,7 +215,7 @@ impl EffectSink for RecordingSink {
         self.other_effects.fetch_add(1, SeqCst);
     }
 
-    fn count(&self, _: Role, _: Count) {
+    fn count(&self, _: Count) {
         self.other_effects.fetch_add(1, SeqCst);
     }
 

@@ -261,7 +261,7 @@ impl EffectSink for Switchboard {
         }
     }
 
-    fn count(&self, _role: Role, count: Count) {
+    fn count(&self, count: Count) {
         let Count::Timeline(timeline) = count else { return self.meter.count(count) };
         let keyspace = timeline.keyspace;
         let keyspace_name = || self.meter.keyspace_name(keyspace?);

@@ -48,12 +48,6 @@ pub enum Edit {
 }
 
 impl Edit {
-    /// Applies the edit to a plain value, which gets `revision`. For several edits, use
-    /// [`Edit::perform_all`].
-    pub fn perform(self, entry: &mut Option<Entry>, revision: Revision, environment: &Environment) {
-        Edit::perform_all([self], entry, revision, environment);
-    }
-
     /// Applies the edits of one command to a plain value, which gets `revision`. A collection that is empty
     /// between two of them keeps its expiry time.
     pub fn perform_all(

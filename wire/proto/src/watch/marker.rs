@@ -75,11 +75,6 @@ impl Marker {
         Marker { states, key_bytes }
     }
 
-    /// The number of keys.
-    pub fn key_count(&self) -> usize {
-        self.states.len()
-    }
-
     /// The approximate size in memory.
     pub fn memory_bytes(&self) -> usize {
         self.key_bytes + self.states.len() * KEY_OVERHEAD_BYTES
