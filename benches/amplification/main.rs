@@ -6,7 +6,7 @@
 //! burst writes 2 % of the keys at that rate, and is followed by 20 idle minutes.
 
 use anser_benches::mode::Mode;
-use anser_compactor::workload::{AMPLIFICATION_MAX, Amplification, Workload};
+use anser_compactor::workload::{AMPLIFICATION_MAX, Amplification, CompactionWorkload};
 
 /// A node with a memory target of 128 MiB has one shard, with memtables of this size.
 const MEMTABLE_BYTES: usize = (128 << 20) / 20;
@@ -18,9 +18,9 @@ const VALUE_BYTES: [usize; 3] = [1_000, 3_000, 10_000];
 const BURST_SHARE: u64 = 50;
 
 /// The workloads for one data set, with their names.
-fn workloads(stored_mb: u64, value_bytes: usize) -> [(&'static str, Workload); 4] {
+fn workloads(stored_mb: u64, value_bytes: usize) -> [(&'static str, CompactionWorkload); 4] {
     let keys = stored_mb * 1_000_000 / value_bytes as u64;
-    let at = |percent: u64| Workload {
+    let at = |percent: u64| CompactionWorkload {
         keys,
         value_bytes,
         partitions: PARTITIONS,
@@ -28,7 +28,7 @@ fn workloads(stored_mb: u64, value_bytes: usize) -> [(&'static str, Workload); 4
         bytes_per_second: CAPACITY_BYTES_PER_SECOND * percent / 100,
         burst_writes: None,
     };
-    let bursts = Workload { burst_writes: Some(keys / BURST_SHARE), ..at(100) };
+    let bursts = CompactionWorkload { burst_writes: Some(keys / BURST_SHARE), ..at(100) };
     [("1 %", at(1)), ("10 %", at(10)), ("100 %", at(100)), ("bursts", bursts)]
 }
 

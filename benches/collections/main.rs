@@ -24,7 +24,7 @@ enum Operation {
     Rank,
 }
 
-struct Row {
+struct OperationRow {
     operation: Operation,
     name: &'static str,
     /// The numbers of elements of the small and the large collection.
@@ -61,14 +61,24 @@ fn main() {
 
 async fn measure(servers: &Servers, scale: Scale) -> Result<()> {
     let rows = [
-        Row {
+        OperationRow {
             operation: Operation::PushAndPop,
             name: "push and pop",
             lengths: [0, scale.jobs],
             ratio_target: 3.0,
         },
-        Row { operation: Operation::Add, name: "`ZADD`", lengths: [10, scale.members], ratio_target: 10.0 },
-        Row { operation: Operation::Rank, name: "`ZRANK`", lengths: [10, scale.members], ratio_target: 10.0 },
+        OperationRow {
+            operation: Operation::Add,
+            name: "`ZADD`",
+            lengths: [10, scale.members],
+            ratio_target: 10.0,
+        },
+        OperationRow {
+            operation: Operation::Rank,
+            name: "`ZRANK`",
+            lengths: [10, scale.members],
+            ratio_target: 10.0,
+        },
     ];
     servers.create_linearizable("large");
     let client = servers.client().await;
@@ -88,7 +98,12 @@ async fn measure(servers: &Servers, scale: Scale) -> Result<()> {
     Ok(())
 }
 
-async fn compare(servers: &Servers, keys: &KeyspaceHandle, row: &Row, scale: Scale) -> Result<[Cost; 2]> {
+async fn compare(
+    servers: &Servers,
+    keys: &KeyspaceHandle,
+    row: &OperationRow,
+    scale: Scale,
+) -> Result<[Cost; 2]> {
     let started = Instant::now();
     for length in row.lengths {
         fill(keys, row.operation, length).await?;

@@ -158,7 +158,7 @@ fn put(n: u64) -> Bytes {
         rid: RequestId { writer: 1, seq: n },
         issued: Hlc(n),
         expires: None,
-        body: anser_model::Body::Value(Bytes::from(vec![b'v'; 100])),
+        body: anser_model::VersionBody::Value(Bytes::from(vec![b'v'; 100])),
         seen: anser_model::state::Supersedes::Present,
         retry: false,
     };

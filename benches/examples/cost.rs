@@ -4,7 +4,7 @@
 //! Run with `cargo run --release -p anser-benches --example cost`.
 
 use anser_host::runtime::{Arbiter, System};
-use anser_host::{EffectSink, Factory, Handle, HostConfig, spawn};
+use anser_host::{ActorHandle, EffectSink, Factory, HostConfig, spawn};
 use anser_machine::{Count, DiskRequest, Event, Fact, Machine, Now, Outbox};
 use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest};
@@ -102,7 +102,7 @@ fn coordinator() -> Coordinator {
 struct Switchboard {
     outstanding: u64,
     started: Instant,
-    actors: OnceLock<Vec<Handle>>,
+    actors: OnceLock<Vec<ActorHandle>>,
     answered: AtomicU64,
     sends: AtomicU64,
 }

@@ -2,7 +2,7 @@
 
 use crate::settings::{Settings, Size};
 use anser_benches::cpu::Cpu;
-use anser_benches::load::{self, Pace, Run, key};
+use anser_benches::load::{self, LoadResult, Pace, key};
 use anser_benches::servers;
 use anser_client::KeyspaceHandle;
 use anser_testkit::ledger::scatter;
@@ -117,7 +117,7 @@ impl Subject {
 
     /// Sends `count` requests, at full speed or at a rate, and waits for the background work that follows.
     /// Panics if one fails.
-    pub async fn run(&self, operation: Operation, count: u64, per_second: Option<f64>) -> Run {
+    pub async fn run(&self, operation: Operation, count: u64, per_second: Option<f64>) -> LoadResult {
         let client = self.cluster.client().await;
         let keyspace = client.keyspace("default").with_timeout(REQUEST_TIMEOUT);
         let Size { keys, value_bytes } = self.size;

@@ -10,7 +10,7 @@ mod anser;
 
 use anser::Anser;
 use anser_benches::cpu::Cpu;
-use anser_benches::load::{self, Run};
+use anser_benches::load::{self, LoadResult};
 use anser_benches::mode::Mode;
 use anser_benches::servers::Servers;
 use std::ops::Range;
@@ -65,13 +65,13 @@ fn main() {
 }
 
 /// Puts `count` new keys, numbered from `first`.
-async fn put(anser: &Anser, outstanding: u64, first: u64, count: u64) -> Run {
+async fn put(anser: &Anser, outstanding: u64, first: u64, count: u64) -> LoadResult {
     let anser = anser.clone();
     load::run(outstanding, move |n| n < count, async move |n| anser.put(first + n).await).await
 }
 
 /// Runs `count` gets over the range `keys`.
-async fn get(anser: &Anser, outstanding: u64, keys: Range<u64>, count: u64) -> Run {
+async fn get(anser: &Anser, outstanding: u64, keys: Range<u64>, count: u64) -> LoadResult {
     let anser = anser.clone();
     let first = keys.start;
     let many = keys.end - keys.start;
@@ -86,7 +86,7 @@ async fn measure(
     target_us: f64,
     servers: &Servers,
     anser: &Anser,
-    load: impl Future<Output = Run>,
+    load: impl Future<Output = LoadResult>,
 ) {
     let commits_before = servers.commits();
     let attempts_before = anser.attempts();

@@ -47,7 +47,7 @@ fn put() -> Envelope {
         rid: sample::rid(1),
         issued: sample::issued(1),
         expires: None,
-        body: anser_model::Body::Value(sample::value()),
+        body: anser_model::VersionBody::Value(sample::value()),
         context: ContextArg::Blind,
         level: None,
         retry: false,

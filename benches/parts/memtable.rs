@@ -5,7 +5,7 @@ use anser_machine::{Lsn, Outbox, Superseded};
 use anser_model::PartitionId;
 use anser_model::merkle::Fingerprint;
 use anser_model::ring::{KeyPosition, position_of};
-use anser_storage::{Engine, Limits, Lookup, Memtable, StoreKey, record};
+use anser_storage::{Engine, EngineLimits, Lookup, Memtable, StoreKey, record};
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput};
 use std::hint::black_box;
@@ -80,7 +80,7 @@ fn store_key(n: usize) -> StoreKey {
 
 /// An engine that holds `keys` and never freezes its memtable.
 fn engine(keys: &[StoreKey], state: &Bytes) -> Engine {
-    let mut engine = Engine::new(Limits { memtable_bytes: usize::MAX, ..Limits::default() });
+    let mut engine = Engine::new(EngineLimits { memtable_bytes: usize::MAX, ..EngineLimits::default() });
     keys.iter().for_each(|key| {
         engine.insert(key, state.clone(), Fingerprint(1), Lsn(1), Superseded::NOTHING);
     });

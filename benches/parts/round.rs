@@ -13,7 +13,7 @@ use anser_model::{InstanceId, KeyspaceName, Level, NodeId, RequestId, RingVersio
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
-use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
+use anser_replica::{EngineLimits, Replica, ReplicaConfig, ShardLimits};
 use criterion::{Criterion, Throughput};
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -134,7 +134,7 @@ impl Cluster {
             rid,
             issued: sample::issued(n),
             expires: None,
-            body: anser_model::Body::Value(sample::value()),
+            body: anser_model::VersionBody::Value(sample::value()),
             context: ContextArg::Blind,
             level: Some(Level::Count(2)),
             retry: false,
@@ -228,7 +228,7 @@ impl Node {
                 generation: 1,
                 instance_id: InstanceId(u64::from(n) + 1),
                 token_key: [0; 32],
-                limits: Limits { engine, ..Limits::default() },
+                limits: ShardLimits { engine, ..ShardLimits::default() },
             }),
         }
     }

@@ -1,7 +1,7 @@
 //! Sample data for the microbenchmarks, with 16-byte keys and 100-byte values.
 
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
-use anser_model::state::{Body, Supersedes, Write};
+use anser_model::state::{Supersedes, VersionBody, Write};
 use anser_model::{
     ClusterId, DirectoryId, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, Member, NodeId, RequestId,
 };
@@ -58,7 +58,7 @@ pub fn write(n: u64) -> Write {
         rid: rid(n),
         issued: issued(n),
         expires: None,
-        body: Body::Value(value()),
+        body: VersionBody::Value(value()),
         seen: Supersedes::Present,
         retry: false,
     }

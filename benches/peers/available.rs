@@ -45,7 +45,7 @@ use anser_benches::mode::Mode;
 use anser_benches::servers::{NODES, Servers};
 use anser_testkit::memory;
 use report::Line;
-use rows::{DATA_SETS, DataSet, Row};
+use rows::{DATA_SETS, DataSet, WorkloadRow};
 use settings::Settings;
 use std::time::Duration;
 use subject::{Clients, Driver, Length, Subject};
@@ -66,7 +66,7 @@ const TEST_SIZE: u64 = 4;
 
 /// Runs the rows that the filters select.
 pub async fn compare() {
-    let mode_of = |row: &Row| Mode::of(&format!("peers/available/{}", row.name));
+    let mode_of = |row: &WorkloadRow| Mode::of(&format!("peers/available/{}", row.name));
     let mut modes = DATA_SETS.iter().flat_map(|data| data.rows).map(mode_of);
     let Some(mode) = modes.find(|mode| *mode != Mode::Skip) else { return };
     let settings = Settings::from_environment(mode == Mode::Test);
@@ -77,7 +77,8 @@ pub async fn compare() {
     let outside = RedisBenchmark::find();
     let mut results = Vec::new();
     for data in &DATA_SETS {
-        let rows: Vec<Row> = data.rows.iter().filter(|row| mode_of(row) != Mode::Skip).copied().collect();
+        let rows: Vec<WorkloadRow> =
+            data.rows.iter().filter(|row| mode_of(row) != Mode::Skip).copied().collect();
         if rows.is_empty() {
             continue;
         }
@@ -146,7 +147,7 @@ fn check_space(cluster_bytes: u64, stores: u64, in_memory: u64) {
 }
 
 /// The client strategies of a store: a suffix for its name, and whether all requests share one client.
-fn strategies(cluster: &Cluster, data: &DataSet, row: &Row) -> &'static [(&'static str, bool)] {
+fn strategies(cluster: &Cluster, data: &DataSet, row: &WorkloadRow) -> &'static [(&'static str, bool)] {
     const BOTH: &[(&str, bool)] = &[(", pipelined", true), ("", false)];
     match cluster {
         Cluster::Redis(_) | Cluster::Dynomite(_) if row.is_evicted => &[],
@@ -160,7 +161,7 @@ fn strategies(cluster: &Cluster, data: &DataSet, row: &Row) -> &'static [(&'stat
 /// Runs the turns of one row. Each store has a line for each of its drivers.
 async fn measure(
     data: &DataSet,
-    row: &Row,
+    row: &WorkloadRow,
     subjects: &[Subject],
     outside: Option<&RedisBenchmark>,
     settings: &Settings,
@@ -209,7 +210,7 @@ async fn measure(
 }
 
 /// Runs the unmeasured start of a line. Returns the length of its turns, which may depend on the throughput.
-async fn warm_up(subject: &Subject, driver: &Driver<'_>, length: Length, row: &Row) -> Length {
+async fn warm_up(subject: &Subject, driver: &Driver<'_>, length: Length, row: &WorkloadRow) -> Length {
     let is_outside = matches!(driver, Driver::Outside(_));
     let time = if row.capacity_share.is_some() { CAPACITY_PROBE } else { WARM_UP };
     let requests =

@@ -4,7 +4,7 @@
 //! Commands start at a fixed rate, since a closed loop would send few of them during the pauses.
 
 use crate::resp::Connection;
-use anser_benches::load::{self, Pace, Run};
+use anser_benches::load::{self, LoadResult, Pace};
 use anser_benches::servers::Servers;
 use futures_util::future::join_all;
 use std::cell::RefCell;
@@ -114,13 +114,13 @@ async fn stutter(servers: &Servers) {
 }
 
 /// Runs all workloads together, and returns their results of the measured part.
-async fn phase(workloads: &[Rc<Workload>], unmeasured: Duration, measured: Duration) -> Vec<Run> {
+async fn phase(workloads: &[Rc<Workload>], unmeasured: Duration, measured: Duration) -> Vec<LoadResult> {
     join_all(workloads.iter().map(|workload| workload.clone().run(unmeasured))).await;
     join_all(workloads.iter().map(|workload| workload.clone().run(measured))).await
 }
 
 impl Workload {
-    async fn run(self: Rc<Workload>, time: Duration) -> Run {
+    async fn run(self: Rc<Workload>, time: Duration) -> LoadResult {
         let count = (time.as_secs_f64() * PER_SECOND) as u64;
         let send = async move |n| self.send(n).await;
         load::run_at(Some(Pace::start(PER_SECOND)), CONNECTIONS, move |n| n < count, send).await
@@ -138,7 +138,7 @@ impl Workload {
 }
 
 /// The median over the rounds of one workload's p99.
-fn median_p99_ms(rounds: &[Vec<Run>], workload: usize) -> f64 {
+fn median_p99_ms(rounds: &[Vec<LoadResult>], workload: usize) -> f64 {
     let mut p99_us: Vec<u64> =
         rounds.iter().map(|runs| runs[workload].latency_us.value_at_quantile(0.99)).collect();
     p99_us.sort_unstable();

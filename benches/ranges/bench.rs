@@ -1,6 +1,6 @@
 //! The cluster of one part, and the comparison of two operations on it.
 
-use anser_benches::load::{self, Run};
+use anser_benches::load::{self, LoadResult};
 use anser_benches::mode::Mode;
 use anser_benches::servers::Servers;
 use anser_client::{Client, KeyspaceHandle};
@@ -105,9 +105,9 @@ impl Bench {
         .await
     }
 
-    async fn cost(&self, run: impl Future<Output = Run>) -> Cost {
+    async fn cost(&self, run: impl Future<Output = LoadResult>) -> Cost {
         let before = self.servers.cpu();
-        let Run { elapsed, latency_us, failure, .. } = run.await;
+        let LoadResult { elapsed, latency_us, failure, .. } = run.await;
         assert_eq!(failure, None);
         let count = latency_us.len() as f64;
         Cost {

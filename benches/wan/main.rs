@@ -42,10 +42,10 @@ mod scenarios;
 
 use anser_benches::mode::Mode;
 use cluster::{Cluster, NODES, SITES};
-use scenarios::{Run, Sizes};
+use scenarios::{ScenarioRun, Sizes};
 use std::time::Duration;
 
-type Scenario = fn(&Run<'_>);
+type Scenario = fn(&ScenarioRun<'_>);
 
 /// `join` is first, since it starts from one site and leaves a cluster of two.
 const SCENARIOS: [(&str, Scenario); 7] = [
@@ -101,7 +101,7 @@ fn main() {
                 return println!("wan: skipped, since it needs root, unshare, ip and /dev/net/tun: {error}");
             }
         };
-        scenario(&Run { name, cluster: &cluster, sizes });
+        scenario(&ScenarioRun { name, cluster: &cluster, sizes });
         reused = (mode == Mode::Test).then_some(cluster);
     }
 }

@@ -35,7 +35,7 @@ pub struct Sizes {
 }
 
 /// One scenario on a running cluster.
-pub struct Run<'a> {
+pub struct ScenarioRun<'a> {
     pub name: &'a str,
     pub cluster: &'a Cluster,
     pub sizes: &'a Sizes,
@@ -48,7 +48,7 @@ struct Start {
     records: Vec<f64>,
 }
 
-impl Run<'_> {
+impl ScenarioRun<'_> {
     /// The second site joins a first one that holds data.
     pub fn join(&self) {
         let ledger = self.load(0).write("stored", self.sizes.stored_keys, 1_000, None);

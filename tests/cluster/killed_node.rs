@@ -1,6 +1,6 @@
 //! One killed node: stored data reads back unchanged, and no request fails that the other nodes can serve.
 
-use crate::sample_data::{self, Rows};
+use crate::sample_data::{self, SampleRows};
 use anser_client::{Client, GetOptions, Level, PutOptions};
 use anser_testkit::ledger::{Load, Plan, first, keyspace, name, read_all};
 use anser_testkit::{READY_WITHIN, SOON, TestCluster, block_on, wait_for};
@@ -16,7 +16,7 @@ async fn fill(cluster: &TestCluster, client: &Client) -> BTreeMap<String, Vec<u8
     let words = ["load", table.to_str().unwrap(), "--key-field", "code", "--json"];
     let report = cluster.anser(&words).exits(0).json();
     assert_eq!((&report["loaded"], &report["failed"]), (&rows.len().into(), &0.into()), "{report}");
-    let files: Rows = sample_data::files();
+    let files: SampleRows = sample_data::files();
     let options = PutOptions { timeout: SOON, ..PutOptions::default() };
     for (path, content) in &files {
         client.put(&keyspace(), &name(path), content.clone(), options.clone()).await.unwrap();

@@ -7,7 +7,7 @@ use anser_model::{DirectoryId, Hlc, Member, NodeId, RequestId, RingVersion};
 use anser_proto::client::{ContextArg, PutRequest};
 use anser_proto::hello::Hello;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
-use anser_quic::{Credentials, Identity, InboundSink, Limits, NetworkConfig, NodeNetwork, Source};
+use anser_quic::{Credentials, Identity, InboundOrigin, InboundSink, Limits, NetworkConfig, NodeNetwork};
 use anser_testkit::ledger::{keyspace, name};
 use anser_testkit::{SOON, TestCluster, block_on};
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 struct Replies(mpsc::Sender<Body>);
 
 impl InboundSink for Replies {
-    fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
+    fn deliver(&self, _from: InboundOrigin, batch: Vec<Envelope>) {
         for envelope in batch.into_iter().filter(|envelope| envelope.to.role == Role::Coordinator) {
             let _ = self.0.try_send(envelope.body);
         }
@@ -60,7 +60,7 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
         rid: RequestId { writer: 1, seq: 1 },
         issued: Hlc::from_ms(UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()),
         expires: None,
-        body: anser_model::Body::Value("v".into()),
+        body: anser_model::VersionBody::Value("v".into()),
         context: ContextArg::Blind,
         level: None,
         retry: false,

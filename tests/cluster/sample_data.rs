@@ -19,10 +19,10 @@ const NAMES: [&str; 8] = [
 ];
 
 /// Keys and values.
-pub type Rows = Vec<(String, Vec<u8>)>;
+pub type SampleRows = Vec<(String, Vec<u8>)>;
 
 /// Writes the table as a JSON document, and returns each row's key and exact text.
-pub fn write_table(path: &Path) -> Rows {
+pub fn write_table(path: &Path) -> SampleRows {
     let rows: Vec<(String, String)> = (0..ROWS)
         .map(|i| {
             let code = format!("x-{i:05}");
@@ -40,13 +40,13 @@ pub fn write_table(path: &Path) -> Rows {
 }
 
 /// Files of this project, by their paths.
-pub fn files() -> Rows {
+pub fn files() -> SampleRows {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let names =
         ["Cargo.lock", "Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT", "tests/tidy.rs", "rustfmt.toml"];
     let read =
         |name: &str| (format!("files/{name}"), fs::read(root.join(name)).expect("a file of the project"));
-    let rows: Rows = names.into_iter().map(read).collect();
+    let rows: SampleRows = names.into_iter().map(read).collect();
     assert!(
         rows.iter().any(|(_, content)| content.len() > 64 * 1024),
         "one is longer than a commit log record"

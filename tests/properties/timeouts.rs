@@ -14,14 +14,14 @@ use anser_membership::{Membership, Probing};
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::state::Write;
 use anser_model::{
-    Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
-    KeyspaceId, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion,
+    ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, KeyspaceId,
+    KeyspaceName, Level, Member, NodeId, RequestId, RingVersion, VersionBody,
 };
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
 use anser_proto::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
-use anser_replica::{Limits, Replica, ReplicaConfig};
+use anser_replica::{Replica, ReplicaConfig, ShardLimits};
 use anser_sim::twin::Twin;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -189,8 +189,8 @@ fn rumours<M: Machine + 'static>(pair: &mut Pair<M>) -> Vec<Rumour> {
     (0..count).map(|_| rumour(pair)).collect()
 }
 
-fn config(random_seed: u64) -> anser_membership::Config {
-    anser_membership::Config {
+fn config(random_seed: u64) -> anser_membership::MemberConfig {
+    anser_membership::MemberConfig {
         member: member(1),
         shards: 1,
         name: NodeName::new("n1").unwrap(),
@@ -301,7 +301,7 @@ fn write(seq: u64) -> Write {
         rid: RequestId { writer: 5, seq },
         issued: Hlc::from_ms(WALL_MS),
         expires: None,
-        body: Value::Value(Bytes::from_static(b"v")),
+        body: VersionBody::Value(Bytes::from_static(b"v")),
         seen: anser_model::state::Supersedes::Nothing,
         retry: false,
     }
@@ -398,7 +398,7 @@ fn replica(seed: u64) -> u32 {
         generation: 2,
         instance_id: InstanceId(seed),
         token_key: [0; 32],
-        limits: Limits::default(),
+        limits: ShardLimits::default(),
     };
     let mut pair = Pair::new(seed, || Replica::new(config()));
     let ring = ring();

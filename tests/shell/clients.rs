@@ -1,7 +1,7 @@
 //! Simulated clients. Each reads and writes its own key sequentially, and checks the results of its reads.
 
 use crate::runtime::now_at;
-use anser_model::{Body as Value, Hlc, Key, KeyspaceName, Level, RequestId};
+use anser_model::{Hlc, Key, KeyspaceName, Level, RequestId, VersionBody};
 use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutRequest,
 };
@@ -99,7 +99,7 @@ impl Client {
             rid: RequestId { writer: self.number as u128, seq: self.written },
             issued: Hlc::from_ms(now_at(now).wall_ms),
             expires: None,
-            body: Value::Value(value.into()),
+            body: VersionBody::Value(value.into()),
             context: self.context.clone().map_or(ContextArg::Blind, ContextArg::Token),
             level: None,
             retry: false,

@@ -14,7 +14,7 @@ use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
-use anser_sim::{CrashKeeps, Disk, DiskTask, FIRST_SHARD, Health, Outcome, SimRng, genesis, roster};
+use anser_sim::{CrashKeeps, Disk, DiskEffects, DiskTask, FIRST_SHARD, Health, SimRng, genesis, roster};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -350,7 +350,7 @@ impl<S: Runtime> Cluster<S> {
         }
     }
 
-    fn follow_disk(&mut self, node: usize, ms: u64, outcome: Outcome) {
+    fn follow_disk(&mut self, node: usize, ms: u64, outcome: DiskEffects) {
         let boot = self.nodes[node].boot;
         for ((actor, generation), feedback) in outcome.answers {
             let entry = Input::Feed(generation, vec![feedback]);

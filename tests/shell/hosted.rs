@@ -2,7 +2,7 @@
 
 use crate::runtime::{ActorId, Emitted, Input, Output, Runtime, now_at, take_before};
 use anser_host::runtime::{Arbiter, System};
-use anser_host::{EffectSink, Factory, Handle, HostConfig, spawn};
+use anser_host::{ActorHandle, EffectSink, Factory, HostConfig, spawn};
 use anser_machine::{Count, DiskRequest, Fact, Now};
 use anser_proto::{Envelope, Role};
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ impl EffectSink for RecordingSink {
 pub struct Hosted {
     started: Instant,
     log: Arc<Log>,
-    actors: BTreeMap<ActorId, (Handle, Arc<RecordingSink>)>,
+    actors: BTreeMap<ActorId, (ActorHandle, Arc<RecordingSink>)>,
 }
 
 impl Hosted {

@@ -9,7 +9,7 @@ use anser_membership::{Membership, Probing};
 use anser_model::InstanceId;
 use anser_model::ring::RosterEntry;
 use anser_proto::{Role, Tick, Version};
-use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
+use anser_replica::{EngineLimits, Replica, ReplicaConfig, ShardLimits};
 use anser_sim::{FIRST_SHARD, SimRng};
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
@@ -129,7 +129,7 @@ impl Boot {
     fn machine(&self, actor: usize, generation: u32, rng: &mut SimRng) -> Box<dyn Machine> {
         let member = self.entry.member;
         match actor {
-            MEMBERSHIP => Box::new(Membership::new(anser_membership::Config {
+            MEMBERSHIP => Box::new(Membership::new(anser_membership::MemberConfig {
                 member,
                 shards: SHARDS,
                 name: self.entry.name.clone(),
@@ -169,7 +169,7 @@ impl Boot {
                     generation,
                     instance_id: InstanceId(rng.u64()),
                     token_key: [0; 32],
-                    limits: Limits { engine, ..Limits::default() },
+                    limits: ShardLimits { engine, ..ShardLimits::default() },
                 }))
             }
         }

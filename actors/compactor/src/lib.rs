@@ -24,14 +24,15 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    CompactionInputs, Count, DiskRequest, DiskSpace, Event, Fact, Feedback, Group, Machine, Now, Outbox,
-    Repair, SlotName, SpaceLevel, TableId, TableSummary, Ticket, UncompressedKeyspaces, compactions_max,
+    CompactionInputs, Count, DiskRequest, DiskSpace, Event, Fact, Feedback, FetchId, Machine, Now, Outbox,
+    PartitionGroup, Repair, SlotName, SpaceLevel, TableId, TableSummary, UncompressedKeyspaces,
+    compactions_max,
 };
 use anser_model::backoff;
 use anser_proto::Tick;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Activity, Conditions, PartitionMerge, SortedRun};
-use candidate::{Candidate, GroupState};
+use anser_storage::compaction::{PartitionMerge, ShardActivity, ShardConditions, SortedRun};
+use candidate::{CompactionCandidate, GroupState};
 use scrub::Scrub;
 use value_gc::ValueGc;
 
@@ -82,19 +83,19 @@ impl Shard {
         }
     }
 
-    fn activity(&self, now: Tick) -> Activity {
+    fn activity(&self, now: Tick) -> ShardActivity {
         if now < self.last_flush.plus_ms(QUIET_AFTER_MS) {
-            Activity::Busy
+            ShardActivity::Busy
         } else if now < self.last_write.plus_ms(IDLE_AFTER_MS) {
-            Activity::Quiet
+            ShardActivity::Quiet
         } else {
-            Activity::Idle
+            ShardActivity::Idle
         }
     }
 }
 
 /// A shard and one of its partition groups.
-type GroupId = (u32, Group);
+type GroupId = (u32, PartitionGroup);
 
 /// Backoff state of a group whose latest compactions failed.
 #[derive(Clone, Copy, Debug)]
@@ -109,10 +110,10 @@ struct Backoff {
 /// A compaction that the disk is running for one shard.
 #[derive(Clone, Debug)]
 enum Job {
-    /// A [`Candidate`] of this group, with its progress.
-    Group(Group, Option<PartitionMerge>),
+    /// A [`CompactionCandidate`] of this group, with its progress.
+    Group(PartitionGroup, Option<PartitionMerge>),
     /// The repair of this SSTable of a group, with the ticket of its request.
-    Repair(Group, TableId, Ticket),
+    Repair(PartitionGroup, TableId, FetchId),
     /// A relocation for the shard's [`ValueGc`].
     ValueGc,
     /// A compaction that a scrub has asked for.
@@ -153,7 +154,7 @@ fn newest(tables: &[TableSummary]) -> Option<u64> {
 /// The SSTables that await no repair. None of a damaged group counts as coarse, since only a merge with the
 /// oldest run refines Merkle trees.
 fn compactable(tables: &[TableSummary]) -> Arc<[TableSummary]> {
-    let damaged: BTreeSet<Group> =
+    let damaged: BTreeSet<PartitionGroup> =
         tables.iter().filter(|table| table.awaits_repair).map(|table| table.group).collect();
     let summary = |table: &TableSummary| TableSummary {
         coarse: table.coarse && !damaged.contains(&table.group),
@@ -317,7 +318,7 @@ impl Compactor {
         let duty = if self.is_space_low() || is_crowded { DUTY_URGENT } else { DUTY };
         let relocation = if is_crowded && self.has_relocated { None } else { self.start_relocation(now) };
         self.has_relocated = relocation.is_some();
-        let start_of = |Candidate { group_id: (shard, group), inputs, progress, .. }| {
+        let start_of = |CompactionCandidate { group_id: (shard, group), inputs, progress, .. }| {
             (shard, Job::Group(group, progress), inputs)
         };
         Some((relocation.or(best.map(start_of))?, duty))
@@ -359,20 +360,20 @@ impl Compactor {
     }
 
     /// The conditions under which to choose for a group with this many consecutive failures.
-    fn conditions(&self, activity: Activity, failures: usize) -> Conditions {
+    fn conditions(&self, activity: ShardActivity, failures: usize) -> ShardConditions {
         let low_space = self.is_space_low();
         // When space is low, each failure shrinks the space that the next attempt may use. Otherwise the
         // compactions that may run together share it.
         let share = if low_space { failures.saturating_add(1) } else { self.running_max() };
         let free_bytes = self.space.free_bytes / u64::try_from(share).unwrap_or(u64::MAX);
-        Conditions { activity, low_space, free_bytes }
+        ShardConditions { activity, low_space, free_bytes }
     }
 
     /// The highest-ranked compaction among all groups of the available shards.
-    fn best(&self, now: Now) -> Option<Candidate> {
-        let of_shard = |(number, shard): (u32, &Shard)| -> Vec<Candidate> {
+    fn best(&self, now: Now) -> Option<CompactionCandidate> {
+        let of_shard = |(number, shard): (u32, &Shard)| -> Vec<CompactionCandidate> {
             let activity = shard.activity(now.tick);
-            let candidate = |(group, runs): (Group, Vec<SortedRun>)| {
+            let candidate = |(group, runs): (PartitionGroup, Vec<SortedRun>)| {
                 let group_id = (number, group);
                 let failures = self.backoffs.get(&group_id).map_or(0, |backoff| backoff.failures);
                 let conditions = self.conditions(activity, failures);
@@ -386,7 +387,7 @@ impl Compactor {
                 .filter_map(candidate)
                 .collect()
         };
-        self.available_shards().flat_map(of_shard).max_by_key(Candidate::rank)
+        self.available_shards().flat_map(of_shard).max_by_key(CompactionCandidate::rank)
     }
 
     fn on_scrubbed(&mut self, now: Now, is_damaged: bool, out: &mut Outbox) {

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use anser_machine::{CompactionInputs, TableId, TableSummary};
 use anser_model::backoff;
 use anser_proto::Tick;
-use anser_storage::compaction::Conditions;
+use anser_storage::compaction::ShardConditions;
 use anser_storage::compaction::value_gc::choose_batch;
 
 /// The delay after a failed relocation, which doubles with each consecutive failure.
@@ -42,7 +42,7 @@ impl ValueGc {
         &mut self,
         now: Tick,
         sstables: &[TableSummary],
-        conditions: Conditions,
+        conditions: ShardConditions,
     ) -> Option<CompactionInputs> {
         if now < self.not_before {
             return None;

@@ -17,8 +17,8 @@ use anser_model::ring::KeyPosition;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use anser_proto::Tick;
 use anser_storage::conformance::shard::{fingerprint, whole_state};
-use anser_storage::conformance::table_store::{Replacement, TableStore};
-use anser_storage::{Engine, Limits, StoreKey};
+use anser_storage::conformance::table_store::{MemoryTables, TableReplacement};
+use anser_storage::{Engine, EngineLimits, StoreKey};
 
 /// The most bytes that compaction may write per byte of user data.
 pub const AMPLIFICATION_MAX: f64 = 5.0;
@@ -31,7 +31,7 @@ const PAUSE_MS: u64 = 2 * IDLE_AFTER_MS;
 
 /// A data set, and how it is written.
 #[derive(Clone, Copy, Debug)]
-pub struct Workload {
+pub struct CompactionWorkload {
     /// The number of keys.
     pub keys: u64,
     /// The size of each value.
@@ -61,7 +61,7 @@ pub struct Amplification {
     pub peak_tables: usize,
 }
 
-impl Workload {
+impl CompactionWorkload {
     /// Runs the workload. The result is deterministic.
     pub fn run(self) -> Amplification {
         let mut shard = VirtualShard::new(self);
@@ -93,13 +93,13 @@ fn scatter(number: u64) -> u64 {
 }
 
 struct VirtualShard {
-    workload: Workload,
+    workload: CompactionWorkload,
     engine: Engine,
-    store: TableStore,
+    store: MemoryTables,
     compactor: Compactor,
     now: Now,
     /// The compaction in progress, and when it ends.
-    running: Option<(Tick, Replacement)>,
+    running: Option<(Tick, TableReplacement)>,
     /// The current state of each key.
     states: Vec<Superseded>,
     writes: u64,
@@ -109,9 +109,10 @@ struct VirtualShard {
 }
 
 impl VirtualShard {
-    fn new(workload: Workload) -> VirtualShard {
+    fn new(workload: CompactionWorkload) -> VirtualShard {
         let compactor = Compactor { plain: Arc::new([KEYSPACE].into()), ..Compactor::new(None) };
-        let mut engine = Engine::new(Limits { memtable_bytes: workload.memtable_bytes, ..Limits::default() });
+        let mut engine =
+            Engine::new(EngineLimits { memtable_bytes: workload.memtable_bytes, ..EngineLimits::default() });
         engine.set_uncompressed(compactor.plain.clone());
         // The minimum shrinks with the memtables of a scaled-down workload.
         let table_bytes_min = Separation::default().table_bytes_min.min(workload.memtable_bytes / 2);
@@ -119,7 +120,7 @@ impl VirtualShard {
         VirtualShard {
             workload,
             engine,
-            store: TableStore::default(),
+            store: MemoryTables::default(),
             compactor,
             now: Now { tick: Tick(0), wall_ms: 0 },
             running: None,
@@ -203,7 +204,7 @@ impl VirtualShard {
         }
     }
 
-    fn finish_compaction(&mut self, replacement: Replacement) {
+    fn finish_compaction(&mut self, replacement: TableReplacement) {
         self.compacted_bytes += replacement.bytes;
         self.engine.replaced(&replacement.removed, replacement.added).unwrap();
         self.report_tables();
@@ -216,7 +217,7 @@ mod tests {
     use super::*;
 
     /// One partition group of 40 memtables, each of which takes 30 s to fill.
-    const TRICKLE: Workload = Workload {
+    const TRICKLE: CompactionWorkload = CompactionWorkload {
         keys: 4_000,
         value_bytes: 3_000,
         partitions: 16,
@@ -225,7 +226,7 @@ mod tests {
         burst_writes: None,
     };
 
-    fn check(workload: Workload) -> Amplification {
+    fn check(workload: CompactionWorkload) -> Amplification {
         let cost = workload.run();
         assert!(cost.load.max(cost.overwrites) <= AMPLIFICATION_MAX, "write amplification: {cost:?}");
         assert!((0.9..1.5).contains(&cost.final_space), "space amplification: {cost:?}");
@@ -239,7 +240,7 @@ mod tests {
 
     #[test]
     fn fast_writes_cause_proportional_compaction() {
-        check(Workload { bytes_per_second: 8_000_000, ..TRICKLE });
+        check(CompactionWorkload { bytes_per_second: 8_000_000, ..TRICKLE });
     }
 
     #[test]
@@ -257,20 +258,21 @@ mod tests {
 
     #[test]
     fn large_values_are_rewritten_only_to_collect_garbage() {
-        let cost = check(Workload { keys: 1_200, value_bytes: 10_000, ..TRICKLE });
+        let cost = check(CompactionWorkload { keys: 1_200, value_bytes: 10_000, ..TRICKLE });
         assert!(cost.load < 0.1 && cost.overwrites < 2.0, "{cost:?}");
     }
 
     #[test]
     fn inserts_do_not_accumulate_small_value_tables() {
         // Each write is flushed to a value table of its own.
-        let mut shard = VirtualShard::new(Workload { value_bytes: 5_000, memtable_bytes: 1, ..TRICKLE });
+        let mut shard =
+            VirtualShard::new(CompactionWorkload { value_bytes: 5_000, memtable_bytes: 1, ..TRICKLE });
         shard.write_all(0..1_000);
         assert!((500..600).contains(&shard.peak_tables), "{}", shard.peak_tables);
     }
 
     #[test]
     fn bursts_between_idle_periods_cause_proportional_compaction() {
-        check(Workload { burst_writes: Some(100), ..TRICKLE });
+        check(CompactionWorkload { burst_writes: Some(100), ..TRICKLE });
     }
 }

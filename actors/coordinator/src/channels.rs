@@ -16,10 +16,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{ChannelCount, Count};
 use anser_model::NodeId;
-use anser_proto::channel::{self, Broadcast, ChannelReply, ChannelRequest, Message, Position};
+use anser_proto::channel::{self, Broadcast, ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_proto::indirect::Content;
 use anser_proto::{Body, Refusal, Tick};
-use backlog::Backlog;
+use backlog::PubSubBacklog;
 use inbox::Inbox;
 
 /// Most senders whose positions are remembered. Each restart of a member adds one.
@@ -28,7 +28,7 @@ const SENDERS_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     /// `None` until the gateway publishes.
-    backlog: Option<Backlog>,
+    backlog: Option<PubSubBacklog>,
     /// `None` until the gateway collects. Messages are then acknowledged and dropped.
     inbox: Option<Inbox>,
     /// The next number of each sender, by node and incarnation.
@@ -37,7 +37,7 @@ pub(crate) struct Channels {
 
 impl Channels {
     pub fn backlog_bytes(&self) -> usize {
-        self.backlog.as_ref().map_or(0, Backlog::bytes)
+        self.backlog.as_ref().map_or(0, PubSubBacklog::bytes)
     }
 
     pub fn inbox_bytes(&self) -> usize {
@@ -46,7 +46,7 @@ impl Channels {
 
     pub fn next_timeout(&self) -> Option<Tick> {
         earlier(
-            self.backlog.as_ref().and_then(Backlog::next_timeout),
+            self.backlog.as_ref().and_then(PubSubBacklog::next_timeout),
             self.inbox.as_ref().and_then(Inbox::next_timeout),
         )
     }
@@ -98,11 +98,11 @@ impl Channels {
         requester.send(result.map_or_else(Body::Refused, Body::ChannelReply), cx.view, cx.out);
     }
 
-    fn publish(&mut self, messages: Vec<Message>, cx: &mut Cx<'_>) -> Result<ChannelReply, Refusal> {
+    fn publish(&mut self, messages: Vec<ChannelMessage>, cx: &mut Cx<'_>) -> Result<ChannelReply, Refusal> {
         self.check_room(cx.view)?;
         cx.out.count(Count::Channel(ChannelCount::Published(messages.len())));
         let end = self.inbox.as_mut().map(|inbox| inbox.extend(messages.iter().cloned(), cx));
-        self.backlog.get_or_insert_with(|| Backlog::new(cx)).extend(messages, cx);
+        self.backlog.get_or_insert_with(|| PubSubBacklog::new(cx)).extend(messages, cx);
         Ok(ChannelReply::Published(end))
     }
 

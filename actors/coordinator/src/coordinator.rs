@@ -15,10 +15,10 @@ mod snapshots;
 use crate::channels::Channels;
 use crate::commands::{kind, read_whole};
 use crate::config::Config;
-use crate::get::Get;
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::get::GetOperation;
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::precedence::Precedence;
-use crate::put::{Minters, Put, ValidatedPut};
+use crate::put::{Minters, PutOperation, ValidatedPut};
 use crate::read::{QuorumRead, Scope};
 use crate::register::Registers;
 use crate::register::request::Validated;
@@ -27,8 +27,8 @@ use crate::requester::Requester;
 use crate::scan::PageRequest;
 use crate::snapshot::release_uncounted;
 use crate::tickets::Tickets;
-use crate::timers::{OpNumber, Timers, earlier};
-use crate::update::{Update, Updates};
+use crate::timers::{OpNumber, OpTimers, earlier};
+use crate::update::{RoutedUpdate, Updates};
 use crate::validate::{expiry, refuse_pages, validate_get, validate_put};
 use crate::view::{Attempt, View, split_seq};
 use admission::{Admitted, Demand};
@@ -37,7 +37,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox};
 use anser_model::operation::Command;
-use anser_model::state::Body as ValueBody;
+use anser_model::state::VersionBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::pin::PinReply;
 use anser_proto::register::ExecuteRequest;
@@ -50,7 +50,7 @@ use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 pub struct Coordinator {
     view: View,
     operations: BTreeMap<OpNumber, InFlight>,
-    timers: Timers,
+    timers: OpTimers,
     registers: Registers,
     updates: Updates,
     tickets: Tickets,
@@ -64,9 +64,9 @@ pub struct Coordinator {
 #[derive(Debug)]
 struct InFlight {
     requester: Requester,
-    /// The time under which the operation is registered in [`Timers`].
+    /// The time under which the operation is registered in [`OpTimers`].
     wakes_at: Tick,
-    work: Box<dyn Operation>,
+    work: Box<dyn OpMachine>,
 }
 
 impl InFlight {
@@ -124,7 +124,7 @@ impl Coordinator {
         Coordinator {
             view: View::new(config),
             operations: BTreeMap::new(),
-            timers: Timers::default(),
+            timers: OpTimers::default(),
             registers: Registers::default(),
             updates: Updates::default(),
             tickets: Tickets::default(),
@@ -292,8 +292,8 @@ impl Coordinator {
         out: &mut Outbox,
     ) {
         let kind = match request.body {
-            ValueBody::Value(_) => Op::Put,
-            ValueBody::Tombstone => Op::Delete,
+            VersionBody::Value(_) => Op::Put,
+            VersionBody::Tombstone => Op::Delete,
         };
         let mut requester = Requester { kind, ..requester };
         self.view.learn_stamp(request.issued);
@@ -323,7 +323,7 @@ impl Coordinator {
         let op = self.view.next_number();
         let request = PutRequest { expires: expiry(&keyspace_info, &request, now.wall_ms), ..request };
         let validated = ValidatedPut { op, answer_by, keyspace_info, request, seen, plan, minters };
-        let (put, progress) = Put::start(validated, &mut Cx { view: &mut self.view, now, out });
+        let (put, progress) = PutOperation::start(validated, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, Box::new(put), progress, now, out);
     }
 
@@ -365,7 +365,7 @@ impl Coordinator {
         if commands.iter().flatten().any(Command::is_conditional) {
             read = read.without_fallbacks();
         }
-        let (get, progress) = Get::start(read, commands, &mut Cx { view: &mut self.view, now, out });
+        let (get, progress) = GetOperation::start(read, commands, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, Box::new(get), progress, now, out);
     }
 
@@ -405,7 +405,7 @@ impl Coordinator {
             return self.read(requester, admitted, get, Some(request.commands), now, out);
         }
         let mut cx = Cx { view: &mut self.view, now, out };
-        match Update::new(cx.view, keyspace_info, request, early_read, is_purge) {
+        match RoutedUpdate::new(cx.view, keyspace_info, request, early_read, is_purge) {
             Ok(update) => self.updates.start(requester, answer_by, update, &mut cx),
             Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
         }
@@ -431,7 +431,7 @@ impl Coordinator {
         &mut self,
         op: OpNumber,
         requester: Requester,
-        work: Box<dyn Operation>,
+        work: Box<dyn OpMachine>,
         progress: Progress,
         now: Now,
         out: &mut Outbox,

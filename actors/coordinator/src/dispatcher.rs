@@ -5,8 +5,8 @@
 
 use crate::failure::Setback;
 use crate::operation::Cx;
-use crate::queue::{KeyQueue, Queued, Returned};
-use crate::table::{NEVER, Table};
+use crate::queue::{KeyQueue, QueuedCall, Returned};
+use crate::table::{NEVER, OpTable};
 use crate::timers::{OpNumber, earlier};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(crate) struct KeyId {
 
 /// The result of one step of a call.
 #[derive(Debug)]
-pub(crate) enum Next<R> {
+pub(crate) enum CallStep<R> {
     /// The call awaits replies or a timer.
     Wait,
     /// The call goes to the local worker.
@@ -34,7 +34,7 @@ pub(crate) enum Next<R> {
 }
 
 /// A call: one request on its way to a worker on this node or another.
-pub(crate) trait Routed: Queued {
+pub(crate) trait Routed: QueuedCall {
     /// Chooses the node whose worker gets a call.
     type Router: Debug + Default;
 
@@ -50,7 +50,7 @@ pub(crate) trait Routed: Queued {
         result: Result<Self::Reply, Setback>,
         router: &mut Self::Router,
         cx: &mut Cx<'_>,
-    ) -> Next<Self::Reply>;
+    ) -> CallStep<Self::Reply>;
     /// Sends the result to the requester.
     fn answer(self, result: Result<Self::Reply, Failure>, router: &mut Self::Router, cx: &mut Cx<'_>);
 }
@@ -72,12 +72,13 @@ pub(crate) trait Worker<C: Routed> {
     fn report_lag(&mut self, router: &mut C::Router, cx: &mut Cx<'_>);
 }
 
-/// The calls in flight, and their workers. [`Dispatcher::resume_returned`] must follow any series of steps.
+/// The calls in flight, and their workers. [`CallDispatcher::resume_returned`] must follow any series of
+/// steps.
 #[derive(Debug)]
-pub(crate) struct Dispatcher<C: Routed, W> {
+pub(crate) struct CallDispatcher<C: Routed, W> {
     /// The calls that are not at a local worker.
-    pub calls: Table<C>,
-    pub workers: Table<W>,
+    pub calls: OpTable<C>,
+    pub workers: OpTable<W>,
     pub router: C::Router,
     by_key: BTreeMap<KeyId, OpNumber>,
     /// The keys of the calls that a local worker has taken over from a remote one, which may still answer.
@@ -87,11 +88,11 @@ pub(crate) struct Dispatcher<C: Routed, W> {
     inflight: usize,
 }
 
-impl<C: Routed, W> Default for Dispatcher<C, W> {
-    fn default() -> Dispatcher<C, W> {
-        Dispatcher {
-            calls: Table::default(),
-            workers: Table::default(),
+impl<C: Routed, W> Default for CallDispatcher<C, W> {
+    fn default() -> CallDispatcher<C, W> {
+        CallDispatcher {
+            calls: OpTable::default(),
+            workers: OpTable::default(),
             router: C::Router::default(),
             by_key: BTreeMap::new(),
             taken_over: BTreeMap::new(),
@@ -101,7 +102,7 @@ impl<C: Routed, W> Default for Dispatcher<C, W> {
     }
 }
 
-impl<C: Routed, W: Worker<C>> Dispatcher<C, W> {
+impl<C: Routed, W: Worker<C>> CallDispatcher<C, W> {
     /// The number of unanswered requests.
     pub fn inflight(&self) -> usize {
         self.inflight
@@ -121,7 +122,7 @@ impl<C: Routed, W: Worker<C>> Dispatcher<C, W> {
     }
 
     /// Adds a call, with the result of its first step.
-    pub fn start(&mut self, call: Box<C>, next: Next<C::Reply>, cx: &mut Cx<'_>) {
+    pub fn start(&mut self, call: Box<C>, next: CallStep<C::Reply>, cx: &mut Cx<'_>) {
         self.inflight += 1;
         self.advance(call, next, cx);
         self.resume_returned(cx);
@@ -131,11 +132,11 @@ impl<C: Routed, W: Worker<C>> Dispatcher<C, W> {
         &mut self,
         op: OpNumber,
         cx: &mut Cx<'_>,
-        step: impl FnOnce(&mut C, &mut C::Router, &mut Cx<'_>) -> Next<C::Reply>,
+        step: impl FnOnce(&mut C, &mut C::Router, &mut Cx<'_>) -> CallStep<C::Reply>,
     ) {
         let Some(call) = self.calls.get_mut(op) else { return };
         let next = step(call, &mut self.router, cx);
-        if matches!(next, Next::Wait) && call.number() == op {
+        if matches!(next, CallStep::Wait) && call.number() == op {
             let wakes_at = call.wakes_at();
             self.calls.wake_by(op, wakes_at, cx.now.tick);
         } else if let Some(call) = self.calls.remove(op) {
@@ -172,10 +173,10 @@ impl<C: Routed, W: Worker<C>> Dispatcher<C, W> {
     }
 
     /// Gives a call that is in no table to its next owner, or answers it.
-    fn advance(&mut self, call: Box<C>, next: Next<C::Reply>, cx: &mut Cx<'_>) {
+    fn advance(&mut self, call: Box<C>, next: CallStep<C::Reply>, cx: &mut Cx<'_>) {
         match next {
-            Next::Wait => self.calls.insert(call.number(), call.wakes_at(), cx.now.tick, call),
-            Next::Enqueue => {
+            CallStep::Wait => self.calls.insert(call.number(), call.wakes_at(), cx.now.tick, call),
+            CallStep::Enqueue => {
                 if call.awaits_forwards() {
                     self.taken_over.insert(call.number(), call.key_id());
                 }
@@ -189,7 +190,7 @@ impl<C: Routed, W: Worker<C>> Dispatcher<C, W> {
                     worker.resume(cx);
                 });
             }
-            Next::Done(result) => {
+            CallStep::Done(result) => {
                 self.inflight -= 1;
                 call.answer(result, &mut self.router, cx);
             }

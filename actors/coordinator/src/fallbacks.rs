@@ -16,16 +16,16 @@ struct Fallback {
 
 /// The fallback nodes of one operation.
 #[derive(Debug, Default)]
-pub(crate) struct Fallbacks(Vec<Fallback>);
+pub(crate) struct FallbackNodes(Vec<Fallback>);
 
-impl Fallbacks {
+impl FallbackNodes {
     /// Whether the nodes that answered meet `need`.
     pub fn meet(&self, need: &Requirement, answered: impl Fn(&NodeId) -> bool) -> bool {
         need.met_if(|replica| self.counts(replica, &answered))
     }
 
-    /// Like [`Fallbacks::meet`], for a write. The `excluded` replicas count only in a quorum without fallback
-    /// nodes (I-169): no move would find a write that is on less than a majority of the replicas.
+    /// Like [`FallbackNodes::meet`], for a write. The `excluded` replicas count only in a quorum without
+    /// fallback nodes (I-169): no move would find a write that is on less than a majority of the replicas.
     pub fn meet_for_write(
         &self,
         need: &Requirement,
@@ -38,7 +38,7 @@ impl Fallbacks {
         need.met_if(&answered) || self.meet(need, |node| answered(node) && !excluded.contains(node))
     }
 
-    /// Like [`Fallbacks::assign`], under the rule of [`Fallbacks::meet_for_write`].
+    /// Like [`FallbackNodes::assign`], under the rule of [`FallbackNodes::meet_for_write`].
     pub fn assign_for_write(
         &mut self,
         need: &Requirement,
@@ -130,8 +130,9 @@ mod tests {
         let (plan, sites) = plan();
         let need = |level: Level| level.need(&sites, &sites[0].dc).unwrap();
         let alive = |up: &'static [u8]| move |node: &NodeId| up.contains(&node.0[0]);
-        let assign =
-            |level, up: &'static [u8]| Fallbacks::default().assign(&need(level), &plan, alive(up), |_| true);
+        let assign = |level, up: &'static [u8]| {
+            FallbackNodes::default().assign(&need(level), &plan, alive(up), |_| true)
+        };
         assert_eq!(assign(Level::Quorum, &[1, 2, 4]), (vec![], true));
         assert_eq!(assign(Level::Quorum, &[1, 4]), (vec![node(5)], true));
         assert_eq!(assign(Level::LocalQuorum, &[4]), (vec![node(5), node(6)], true));
@@ -149,7 +150,7 @@ mod tests {
         let plan = plan.excluding(node(1));
         let need = Level::LocalQuorum.need(&sites, &sites[0].dc).unwrap();
         let among = |all: &'static [u8]| move |node: &NodeId| all.contains(&node.0[0]);
-        let mut fallbacks = Fallbacks::default();
+        let mut fallbacks = FallbackNodes::default();
         assert_eq!(fallbacks.assign_for_write(&need, &plan, among(&[1, 2]), |_| true), (vec![], true));
         assert_eq!(
             fallbacks.assign_for_write(&need, &plan, among(&[1]), among(&[1, 5])),
@@ -169,7 +170,7 @@ mod tests {
     fn fallback_and_its_replica_count_once() {
         let (plan, sites) = plan();
         let need = Level::Count(2).need(&sites, &sites[0].dc).unwrap();
-        let mut fallbacks = Fallbacks::default();
+        let mut fallbacks = FallbackNodes::default();
         fallbacks.join(node(5), &plan, |replica| *replica == node(2));
         let answered = |all: &'static [u8]| move |node: &NodeId| all.contains(&node.0[0]);
         assert!(fallbacks.meet(&need, answered(&[1, 5])) && !fallbacks.meet(&need, answered(&[2, 5])));

@@ -2,8 +2,8 @@
 
 use crate::commands::executed;
 use crate::failure::count_u32;
-use crate::operation::{Cx, Input, Operation, Progress};
-use crate::read::{QuorumRead, Read};
+use crate::operation::{Cx, Input, OpMachine, Progress};
+use crate::read::{QuorumRead, ReadResult};
 use alloc::vec::Vec;
 use anser_machine::Count;
 use anser_model::operation::Command;
@@ -13,22 +13,26 @@ use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, ShownVersion};
 
 /// A get in flight.
 #[derive(Debug)]
-pub(crate) struct Get {
+pub(crate) struct GetOperation {
     read: QuorumRead,
     /// The commands to evaluate on the state; `None` to return its versions.
     commands: Option<Vec<Command>>,
 }
 
-impl Get {
+impl GetOperation {
     /// Sends the first requests.
-    pub fn start(mut read: QuorumRead, commands: Option<Vec<Command>>, cx: &mut Cx<'_>) -> (Get, Progress) {
+    pub fn start(
+        mut read: QuorumRead,
+        commands: Option<Vec<Command>>,
+        cx: &mut Cx<'_>,
+    ) -> (GetOperation, Progress) {
         let progress = read.begin(cx);
-        let get = Get { read, commands };
+        let get = GetOperation { read, commands };
         let progress = progress.and_then(|read| get.reply(read, cx));
         (get, progress)
     }
 
-    fn reply(&self, Read { state, receipt, .. }: Read, cx: &mut Cx<'_>) -> Progress {
+    fn reply(&self, ReadResult { state, receipt, .. }: ReadResult, cx: &mut Cx<'_>) -> Progress {
         let now_ms = cx.now.wall_ms;
         // Fallback nodes hold only recent writes. They cannot prove that the key does not exist, and have
         // only a part of a counter or collection.
@@ -55,7 +59,7 @@ impl Get {
     }
 }
 
-impl Operation for Get {
+impl OpMachine for GetOperation {
     fn wakes_at(&self) -> Tick {
         self.read.wakes_at()
     }
@@ -67,7 +71,7 @@ impl Operation for Get {
 
 /// The versions that a get or a scan returns for a state. Counters and collections are rendered.
 pub(crate) fn shown(state: &KeyState, now_ms: u64) -> Vec<ShownVersion> {
-    let version = |shown: anser_model::state::Shown| ShownVersion {
+    let version = |shown: anser_model::state::ShownValue| ShownVersion {
         value: shown.value,
         dot: shown.dot,
         written_at_ms: shown.written_at_ms,

@@ -16,17 +16,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of coordinators in a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Group(u32);
+pub struct CoordinatorPool(u32);
 
-impl Group {
+impl CoordinatorPool {
     /// A single coordinator.
-    pub const ONE: Group = Group(1);
+    pub const ONE: CoordinatorPool = CoordinatorPool(1);
     /// Most coordinators. Their numbers then take four of a generation's 32 random bits.
     pub const SIZE_MAX: u32 = 16;
 
-    /// `None` unless `size` is between 1 and [`Group::SIZE_MAX`].
-    pub fn new(size: u32) -> Option<Group> {
-        (1..=Group::SIZE_MAX).contains(&size).then_some(Group(size))
+    /// `None` unless `size` is between 1 and [`CoordinatorPool::SIZE_MAX`].
+    pub fn new(size: u32) -> Option<CoordinatorPool> {
+        (1..=CoordinatorPool::SIZE_MAX).contains(&size).then_some(CoordinatorPool(size))
     }
 
     /// The number of coordinators.
@@ -89,8 +89,8 @@ mod tests {
     use anser_proto::update::{EarlyRead, ForwardUpdate};
     use anser_proto::{Address, OpId, Refusal, Role, Tick};
 
-    fn groups() -> impl Iterator<Item = Group> {
-        (0..=Group::SIZE_MAX + 1).filter_map(Group::new)
+    fn groups() -> impl Iterator<Item = CoordinatorPool> {
+        (0..=CoordinatorPool::SIZE_MAX + 1).filter_map(CoordinatorPool::new)
     }
 
     fn message(generation: u32, body: Body) -> Envelope {
@@ -109,7 +109,7 @@ mod tests {
             rid: RequestId { writer: 1, seq: 1 },
             issued: Hlc::default(),
             expires: None,
-            body: anser_model::Body::Tombstone,
+            body: anser_model::VersionBody::Tombstone,
             context: ContextArg::Blind,
             level: None,
             retry: false,
@@ -159,6 +159,6 @@ mod tests {
             let stray = |generation| group.receiver(&message(generation, Body::Refused(Refusal::Busy)));
             assert!((0..64).all(|generation| stray(generation) < group.size()), "{group:?}");
         }
-        assert_eq!(Group::ONE.generation(0, u32::MAX), u32::MAX);
+        assert_eq!(CoordinatorPool::ONE.generation(0, u32::MAX), u32::MAX);
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! [`Coordinator`] is a sans-I/O state machine. Any node's coordinator accepts any request. It implements
 //! consistency levels, sloppy quorums, hedged reads, read repair and the relay between data centres. In
-//! linearizable keyspaces it is the proposer of each key's consensus register. A node may run a [`Group`] of
-//! coordinators, which divide the keys among them.
+//! linearizable keyspaces it is the proposer of each key's consensus register. A node may run a
+//! [`CoordinatorPool`] of coordinators, which divide the keys among them.
 //!
 //! Invariants:
 //!
@@ -60,4 +60,4 @@ mod write;
 pub use config::ChannelLimits;
 pub use config::{Config, FOLLOW_UP_RESERVE};
 pub use coordinator::Coordinator;
-pub use group::Group;
+pub use group::CoordinatorPool;

@@ -8,7 +8,7 @@ use anser_proto::client::{Failure, Outcome};
 use anser_proto::{Address, Body, Tick};
 
 /// A state machine that ends with a `T` or a failure.
-pub(crate) trait Operation<T = Outcome>: core::fmt::Debug + Send {
+pub(crate) trait OpMachine<T = Outcome>: core::fmt::Debug + Send {
     /// The next time at which [`Input::Timeout`] has work to do.
     fn wakes_at(&self) -> Tick;
     /// Takes one step. It must not assume that it is called only when needed.

@@ -14,13 +14,13 @@ const INTERVAL_MS: u64 = 50;
 
 /// The probes in flight.
 #[derive(Debug, Default)]
-pub(crate) struct Probes {
+pub(crate) struct PeerProbes {
     /// The operation and send time of each replica's probe.
     out: BTreeMap<NodeId, (OpNumber, Tick)>,
     pauses_until: Tick,
 }
 
-impl Probes {
+impl PeerProbes {
     pub fn may_ask(&self, now: Tick) -> bool {
         self.pauses_until <= now
     }
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn late_answer_does_not_complete_the_newer_probe() {
-        let mut probes = Probes::default();
+        let mut probes = PeerProbes::default();
         let node = NodeId([1; 16]);
         assert_eq!(probes.ask(node, 1, Tick(10)), None);
         assert_eq!(probes.ask(node, 2, Tick(50)), Some(40), "the age of the unanswered probe");

@@ -8,11 +8,11 @@ mod outcome;
 
 use crate::config::MARGIN_US_MAX;
 use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::OpNumber;
 use crate::view::Attempt;
-use crate::write::{QuorumWrite, Source};
+use crate::write::{QuorumWrite, WriteOrigin};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::WriteTimes;
@@ -22,7 +22,7 @@ use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
 use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Refusal, Tick};
-use mint::{Minting, Next};
+use mint::{MintStep, Minting};
 
 /// The nodes that may mint a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) enum Minters {
 
 /// A put in flight.
 #[derive(Debug)]
-pub(crate) struct Put {
+pub(crate) struct PutOperation {
     answer_by: Tick,
     keyspace: KeyspaceId,
     request: PutRequest,
@@ -65,12 +65,12 @@ pub(crate) struct ValidatedPut {
     pub minters: Minters,
 }
 
-impl Put {
+impl PutOperation {
     /// Starts minting, unless the live nodes cannot meet the consistency level.
-    pub fn start(validated: ValidatedPut, cx: &mut Cx<'_>) -> (Put, Progress) {
+    pub fn start(validated: ValidatedPut, cx: &mut Cx<'_>) -> (PutOperation, Progress) {
         let ValidatedPut { op, answer_by, keyspace_info, request, seen, plan, minters } = validated;
-        let source = Source::Put { rid: request.rid, issued: request.issued, is_retry: request.retry };
-        let mut put = Put {
+        let source = WriteOrigin::Put { rid: request.rid, issued: request.issued, is_retry: request.retry };
+        let mut put = PutOperation {
             answer_by,
             keyspace: keyspace_info.id,
             write: QuorumWrite::new(op, answer_by, source, keyspace_info, plan, request.key.clone(), cx.view),
@@ -91,7 +91,7 @@ impl Put {
     }
 }
 
-impl Operation for Put {
+impl OpMachine for PutOperation {
     fn wakes_at(&self) -> Tick {
         match self.is_minted() {
             true => self.write.wakes_at(),
@@ -129,7 +129,7 @@ impl Operation for Put {
     }
 }
 
-impl Put {
+impl PutOperation {
     fn is_minted(&self) -> bool {
         self.write.state().is_some()
     }
@@ -233,16 +233,16 @@ impl Put {
             return Progress::Wait;
         }
         match self.minting.next(|node| cx.view.is_dead(node)) {
-            Next::Wait => Progress::Wait,
-            Next::Ask(node) => {
+            MintStep::Wait => Progress::Wait,
+            MintStep::Ask(node) => {
                 self.ask_minter(node, cx);
                 Progress::Wait
             }
-            Next::Pause => {
+            MintStep::Pause => {
                 self.minting.pause(cx.now.tick);
                 Progress::Wait
             }
-            Next::GiveUp => Progress::Failed(self.failure(cx.view)),
+            MintStep::GiveUp => Progress::Failed(self.failure(cx.view)),
         }
     }
 

@@ -19,7 +19,7 @@ use core::fmt::Debug;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// A call that can wait in a [`KeyQueue`].
-pub(crate) trait Queued: Debug {
+pub(crate) trait QueuedCall: Debug {
     type Reply: Debug;
     /// Most calls that wait for one key's next batches. The host's admission control bounds their bytes.
     const WAITING_MAX: usize;
@@ -29,7 +29,7 @@ pub(crate) trait Queued: Debug {
 }
 
 /// A call that has left its queue, with its result or the reason why it has none.
-pub(crate) type Returned<C> = (Box<C>, Result<<C as Queued>::Reply, Setback>);
+pub(crate) type Returned<C> = (Box<C>, Result<<C as QueuedCall>::Reply, Setback>);
 
 /// The totals of a batch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,7 +54,7 @@ impl BatchSize {
 }
 
 #[derive(Debug)]
-pub(crate) struct KeyQueue<C: Queued> {
+pub(crate) struct KeyQueue<C: QueuedCall> {
     /// In the order of execution, with `None` for a call that has left since the positions were assigned.
     batch: Vec<Option<Box<C>>>,
     waiting: VecDeque<Box<C>>,
@@ -63,7 +63,7 @@ pub(crate) struct KeyQueue<C: Queued> {
     returned: Vec<Returned<C>>,
 }
 
-impl<C: Queued> KeyQueue<C> {
+impl<C: QueuedCall> KeyQueue<C> {
     pub fn new() -> KeyQueue<C> {
         KeyQueue { batch: Vec::new(), waiting: VecDeque::new(), expires_at: NEVER, returned: Vec::new() }
     }

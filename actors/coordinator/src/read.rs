@@ -3,7 +3,7 @@
 //! A slow replica triggers a hedged read, and one that refuses is replaced. If too few replicas remain, a
 //! sloppy quorum asks fallback nodes ([`sloppy`]).
 //!
-//! Invariant: [`Answers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
+//! Invariant: [`ReadAnswers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
 
 mod answers;
 mod finish;
@@ -14,8 +14,8 @@ mod sloppy;
 
 use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN, RESTARTS_MAX, retry_delay_us};
 use crate::failure::{ReplicaRefusal, classify_refusal, count_u32, unmeetable};
-use crate::fallbacks::Fallbacks;
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::fallbacks::FallbackNodes;
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Attempt, RequestHeader, View};
@@ -26,10 +26,10 @@ use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, Requiremen
 use anser_proto::client::Failure;
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
-use answers::{Answers, ReadChoice};
-pub(crate) use finish::{Read, Stamps};
-use repair::Repair;
-use requests::Requests;
+use answers::{ReadAnswers, ReadChoice};
+pub(crate) use finish::{ReadResult, Stamps};
+use repair::ReadRepair;
+use requests::ReadRequests;
 use selection::{arrange_from, candidates, probe_target};
 
 /// The information that a read must obtain.
@@ -64,18 +64,18 @@ pub(crate) struct QuorumRead {
     candidates: Vec<NodeId>,
     /// Index of the next candidate to ask.
     next: usize,
-    requests: Requests,
-    answers: Answers,
+    requests: ReadRequests,
+    answers: ReadAnswers,
     hedge_at: Option<Tick>,
     /// From this time on, hedged reads ignore the budget.
     hedge_free_at: Tick,
     /// When fallback nodes are asked in place of silent replicas.
     fallback_at: Option<Tick>,
-    fallbacks: Fallbacks,
+    fallbacks: FallbackNodes,
     restart_at: Option<Tick>,
     restarts: u8,
     /// The blocking read repair of a strict read.
-    repair: Option<Repair>,
+    repair: Option<ReadRepair>,
 }
 
 impl QuorumRead {
@@ -103,12 +103,12 @@ impl QuorumRead {
             stamps: Stamps::default(),
             candidates: Vec::new(),
             next: 0,
-            requests: Requests::default(),
-            answers: Answers::default(),
+            requests: ReadRequests::default(),
+            answers: ReadAnswers::default(),
             hedge_at: None,
             hedge_free_at: now.plus_us(answer_by.since_us(now) / HEDGE_FREE_PARTS),
             fallback_at: None,
-            fallbacks: Fallbacks::default(),
+            fallbacks: FallbackNodes::default(),
             restart_at: None,
             restarts: 0,
             repair: None,
@@ -134,13 +134,13 @@ impl QuorumRead {
     }
 
     /// Sends the first requests: as many as the consistency level needs.
-    pub fn begin(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    pub fn begin(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         cx.view.hedges.earn();
         self.ask_first(cx)
     }
 }
 
-impl Operation<Read> for QuorumRead {
+impl OpMachine<ReadResult> for QuorumRead {
     fn wakes_at(&self) -> Tick {
         let repair = self.repair.as_ref().and_then(|repair| repair.replication.wakes_at());
         let asked = earlier(earlier(self.requests.wakes_at(), self.hedge_at), self.fallback_at);
@@ -148,7 +148,7 @@ impl Operation<Read> for QuorumRead {
         at.map_or(self.answer_by, |at| at.min(self.answer_by))
     }
 
-    fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         match input {
             Input::Answer(from, attempt, body) => self.on_answer(from, attempt, body, cx),
             Input::Timeout => self.on_timeout(cx),
@@ -161,7 +161,13 @@ impl Operation<Read> for QuorumRead {
 
 impl QuorumRead {
     /// Handles a reply. Replies to requests from before a restart are ignored.
-    fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on_answer(
+        &mut self,
+        from: Address,
+        attempt: Attempt,
+        body: Body,
+        cx: &mut Cx<'_>,
+    ) -> Progress<ReadResult> {
         if attempt != self.attempt || from.role != Role::Replica {
             return Progress::Wait;
         }
@@ -172,7 +178,7 @@ impl QuorumRead {
         }
     }
 
-    fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let now = cx.now.tick;
         if now >= self.answer_by {
             return Progress::Failed(self.failure(cx.view));
@@ -194,7 +200,7 @@ impl QuorumRead {
     }
 
     /// Immediately replaces the replicas that are now considered dead.
-    fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         if self.repair.is_some() {
             return self.judge_repair(cx);
         }
@@ -207,7 +213,7 @@ impl QuorumRead {
     }
 
     /// Restarts the read if the new ring record changed the key's epoch.
-    fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let epoch = self.keyspace_info.epoch(&self.plan);
         match self.route(cx.view) {
             Some((keyspace_info, plan)) if keyspace_info.epoch(&plan) == epoch => Progress::Wait,
@@ -217,7 +223,7 @@ impl QuorumRead {
 
     /// Restarts the read if the local replica lost its data: the state that it returned may exist nowhere
     /// else.
-    fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         if lost.contains(&self.plan.partition) { self.restart(cx) } else { Progress::Wait }
     }
 
@@ -225,7 +231,7 @@ impl QuorumRead {
         view.route(self.keyspace_info.id, &self.key, self.plan.level)
     }
 
-    fn ask_first(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn ask_first(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let plan = self.plan.clone();
         let need = match &plan.need {
             Ok(need) => need,
@@ -259,7 +265,7 @@ impl QuorumRead {
         Progress::Wait
     }
 
-    fn restart(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn restart(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let Some(route) = self.route(cx.view) else { return Progress::Failed(Failure::UnknownKeyspace) };
         if self.restarts >= RESTARTS_MAX {
             return Progress::Failed(self.failure(cx.view));
@@ -268,9 +274,9 @@ impl QuorumRead {
         self.restarts += 1;
         // No earlier answer may count, and the new attempt number also excludes those still in flight.
         self.attempt = self.attempt.next();
-        self.requests = Requests::default();
-        self.answers = Answers::default();
-        self.fallbacks = Fallbacks::default();
+        self.requests = ReadRequests::default();
+        self.answers = ReadAnswers::default();
+        self.fallbacks = FallbackNodes::default();
         self.hedge_at = None;
         self.restart_at = None;
         self.repair = None;
@@ -285,7 +291,7 @@ impl QuorumRead {
         cx.view.ask(node, self.header(), request, cx.out);
     }
 
-    fn on_reply(&mut self, node: NodeId, reply: ReplicaReply, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on_reply(&mut self, node: NodeId, reply: ReplicaReply, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let now = cx.now.tick;
         let (want, gc_generation) = match &reply {
             ReplicaReply::State { gc_generation, .. } => (ReadMode::Full, *gc_generation),
@@ -321,7 +327,7 @@ impl QuorumRead {
         self.decide(cx)
     }
 
-    fn decide(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn decide(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         // The result is fixed once its repair has begun, since only that state is being made durable.
         if self.repair.is_some() {
             return Progress::Wait;
@@ -353,7 +359,7 @@ impl QuorumRead {
         }
     }
 
-    fn on_refused(&mut self, node: NodeId, refusal: Refusal, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn on_refused(&mut self, node: NodeId, refusal: Refusal, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let now = cx.now.tick;
         match classify_refusal(refusal) {
             ReplicaRefusal::RingVersion => {
@@ -437,7 +443,7 @@ impl QuorumRead {
     }
 
     /// Fails the read if the consistency level cannot be met, even with retries and fallback nodes.
-    fn judge(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    fn judge(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         if self.is_possible(cx.view) {
             return Progress::Wait;
         }
@@ -467,7 +473,7 @@ impl QuorumRead {
         }
         let counted = (self.answers.len(), self.plan.needed());
         // For a strict read that awaits read repair, report the progress of the repair.
-        let (acked, needed) = self.repair.as_ref().map_or(counted, Repair::progress);
+        let (acked, needed) = self.repair.as_ref().map_or(counted, ReadRepair::progress);
         Failure::Unknown { acked: count_u32(acked), needed }
     }
 

@@ -23,7 +23,7 @@ mod runner;
 mod target;
 mod transactions;
 
-use crate::dispatcher::Dispatcher;
+use crate::dispatcher::CallDispatcher;
 use crate::indirect::Path;
 use crate::operation::Cx;
 use crate::requester::Requester;
@@ -33,7 +33,7 @@ use alloc::boxed::Box;
 use anser_proto::client::{ClientReply, Outcome};
 use anser_proto::{Address, Body, Refusal, Tick};
 use answer::Answer;
-use call::Call;
+use call::RegisterCall;
 use pages::upkeep::Upkeep;
 use proposer::Proposer;
 use request::Validated;
@@ -42,7 +42,7 @@ use transactions::cleanup::Cleanups;
 /// The requests in flight in linearizable keyspaces.
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
-    dispatcher: Dispatcher<Call, Proposer>,
+    dispatcher: CallDispatcher<RegisterCall, Proposer>,
     cleanups: Cleanups,
     upkeep: Upkeep,
 }
@@ -62,7 +62,7 @@ impl Registers {
 
     /// Begins a request that must be answered by `answer_by`.
     pub fn start(&mut self, requester: Requester, answer_by: Tick, request: Validated, cx: &mut Cx<'_>) {
-        let mut call = Box::new(Call::new(cx.view.next_number(), requester, answer_by, request));
+        let mut call = Box::new(RegisterCall::new(cx.view.next_number(), requester, answer_by, request));
         self.dispatcher.router.review_detours(&call.target, cx);
         // A fast read would wait for the write in flight, and then find that the replicas differ.
         let is_changing = || self.dispatcher.worker_of(&call.target.id()).is_some_and(Proposer::has_writes);
@@ -113,7 +113,7 @@ impl Registers {
 
     pub fn on_timeout(&mut self, cx: &mut Cx<'_>) {
         while let Some(op) = self.dispatcher.calls.pop_due(cx.now.tick) {
-            self.dispatcher.step_call(op, cx, Call::on_timeout);
+            self.dispatcher.step_call(op, cx, RegisterCall::on_timeout);
         }
         while let Some(op) = self.dispatcher.workers.pop_due(cx.now.tick) {
             self.dispatcher.step_worker(op, cx, |proposer, cx| {
@@ -133,7 +133,7 @@ impl Registers {
             self.dispatcher.step_worker(op, cx, Proposer::on_cluster_change);
         }
         for op in self.dispatcher.calls.numbers() {
-            self.dispatcher.step_call(op, cx, Call::on_cluster_change);
+            self.dispatcher.step_call(op, cx, RegisterCall::on_cluster_change);
         }
         self.dispatcher.resume_returned(cx);
     }

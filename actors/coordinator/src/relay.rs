@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::Outbox;
 use anser_model::RingVersion;
-use anser_proto::relay::{Origin, PEERS_MAX, Relay};
+use anser_proto::relay::{PEERS_MAX, Relay, RelayOrigin};
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Address, Body, Envelope, Role, Tick};
 
@@ -33,7 +33,7 @@ impl Relayed {
         let store = || ReplicaRequest::StoreState { place, key: key.clone(), state: state.clone() };
         let header =
             RequestHeader { op, attempt: Attempt::default(), epoch: self.epoch, deadline: self.deadline };
-        let Some(Origin { node, op: awaited }) = origin else {
+        let Some(RelayOrigin { node, op: awaited }) = origin else {
             let header = RequestHeader {
                 attempt: Attempt::RELAYED,
                 deadline: now.plus_ms(LOCAL_DELIVERY_MS),

@@ -5,7 +5,7 @@
 
 use crate::config::{RELOADS_MAX, TRIES_MAX, retry_delay_us};
 use crate::failure::{ReplicaRefusal, classify_refusal};
-use crate::fallbacks::Fallbacks;
+use crate::fallbacks::FallbackNodes;
 use crate::view::Attempt;
 use alloc::vec::Vec;
 use anser_model::{GcGeneration, NodeId, Requirement};
@@ -63,7 +63,7 @@ impl Acks {
     }
 
     /// Whether the acknowledgements meet `need`, counting fallback nodes for their replicas.
-    pub fn meet(&self, need: &Requirement, fallbacks: &Fallbacks, excluded: &[NodeId]) -> bool {
+    pub fn meet(&self, need: &Requirement, fallbacks: &FallbackNodes, excluded: &[NodeId]) -> bool {
         fallbacks.meet_for_write(need, excluded, |node| self.has(node))
     }
 
@@ -255,11 +255,11 @@ mod tests {
     const B: NodeId = NodeId([2; 16]);
     const C: NodeId = NodeId([3; 16]);
 
-    fn need(rows: &[&[NodeId]]) -> Requirement {
+    fn need(sets: &[&[NodeId]]) -> Requirement {
         let dc = DcName::new("dc1").unwrap();
         let site = |node: &NodeId| ReplicaSite { node: *node, dc: dc.clone() };
-        let rows: Vec<Vec<ReplicaSite>> = rows.iter().map(|nodes| nodes.iter().map(site).collect()).collect();
-        Level::Quorum.need_in_rows(&rows, &dc).unwrap()
+        let sets: Vec<Vec<ReplicaSite>> = sets.iter().map(|nodes| nodes.iter().map(site).collect()).collect();
+        Level::Quorum.need_in_rows(&sets, &dc).unwrap()
     }
 
     fn nodes(acks: &Acks) -> Vec<NodeId> {
@@ -275,13 +275,13 @@ mod tests {
         acks.add(A, Attempt(1), true);
         acks.add(B, Attempt(1), true);
         assert!(
-            !acks.meet(&need, &Fallbacks::default(), &[]),
+            !acks.meet(&need, &FallbackNodes::default(), &[]),
             "the new replica set has only one acknowledgement"
         );
         acks.add(B, Attempt(1), true);
         assert_eq!(nodes(&acks), [A, B]);
         acks.add(e, Attempt(1), true);
-        assert!(acks.meet(&need, &Fallbacks::default(), &[]));
+        assert!(acks.meet(&need, &FallbackNodes::default(), &[]));
     }
 
     #[test]

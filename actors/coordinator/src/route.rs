@@ -53,7 +53,7 @@ impl KeyspaceInfo {
 
 /// A replica of the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Replica {
+pub(crate) struct RoutedReplica {
     pub node: NodeId,
     /// Whether it is in the coordinator's data centre.
     pub local: bool,
@@ -84,7 +84,7 @@ pub(crate) struct Quorum {
     epoch: RingVersion,
     pub level: Level,
     /// The current replicas in preference order, followed by the incoming one.
-    pub replicas: Vec<Replica>,
+    pub replicas: Vec<RoutedReplica>,
     /// The replicas in each other data centre, sorted.
     pub remote_dcs: Vec<Vec<NodeId>>,
     /// The current replicas outside the data centre that has a majority of them, if one has.
@@ -111,7 +111,7 @@ impl core::ops::Deref for Plan {
 impl Plan {
     /// A plan without a quorum, for tests of replica selection.
     #[cfg(test)]
-    pub fn of_replicas(level: Level, replicas: Vec<Replica>, fallbacks: Vec<FallbackNode>) -> Plan {
+    pub fn of_replicas(level: Level, replicas: Vec<RoutedReplica>, fallbacks: Vec<FallbackNode>) -> Plan {
         let quorum = Quorum { replicas, fallbacks, ..Quorum::nowhere(RingVersion(1), level) };
         Plan { partition: PartitionId(0), quorum: Arc::new(quorum) }
     }
@@ -236,11 +236,11 @@ impl Ring {
     /// The route to a partition's pins. It follows the ring at their cut, and has no epoch that could end.
     pub fn pinned_plan(&self, partition: PartitionId, pins: &PinQuorum) -> Plan {
         let replica =
-            |pin: Pin| Replica { node: pin.node, local: self.is_local(&pin.node), is_incoming: false };
+            |pin: Pin| RoutedReplica { node: pin.node, local: self.is_local(&pin.node), is_incoming: false };
         // A majority does not depend on data centres.
         let site = |pin: &Pin| ReplicaSite { node: pin.node, dc: self.dc.clone() };
         let need = |set: &PinnedSet| {
-            Requirement::of_row(&set.pins.iter().map(site).collect::<Vec<_>>(), set.majority())
+            Requirement::of_set(&set.pins.iter().map(site).collect::<Vec<_>>(), set.majority())
         };
         let quorum = Quorum {
             epoch: RingVersion::default(),
@@ -294,28 +294,28 @@ impl Quorum {
         partition: PartitionId,
         level: Level,
     ) -> Quorum {
-        let rows: Vec<Vec<ReplicaSite>> = record.replica_sets(profile, partition).collect();
-        let mut replicas: Vec<Replica> = Vec::new();
+        let sets: Vec<Vec<ReplicaSite>> = record.replica_sets(profile, partition).collect();
+        let mut replicas: Vec<RoutedReplica> = Vec::new();
         for (nth, site) in
-            rows.iter().enumerate().flat_map(|(nth, row)| row.iter().map(move |site| (nth, site)))
+            sets.iter().enumerate().flat_map(|(nth, set)| set.iter().map(move |site| (nth, site)))
         {
             if replicas.iter().all(|replica| replica.node != site.node) {
-                replicas.push(Replica { node: site.node, local: site.dc == *dc, is_incoming: nth > 0 });
+                replicas.push(RoutedReplica { node: site.node, local: site.dc == *dc, is_incoming: nth > 0 });
             }
         }
-        let durable = |row: &Vec<ReplicaSite>| {
-            let read = level.need(row, dc).ok()?.total();
-            Some(Requirement::of_row(row, strict_replicas(row.len(), read)))
+        let durable = |set: &Vec<ReplicaSite>| {
+            let read = level.need(set, dc).ok()?.total();
+            Some(Requirement::of_set(set, strict_replicas(set.len(), read)))
         };
         Quorum {
             ring_version: record.ring_version,
             epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
-            remote_dcs: remote_dcs(&rows, dc),
-            minority: rows.first().map(|current| minority(current)).unwrap_or_default(),
-            need: level.need_in_rows(&rows, dc),
-            durable: rows.iter().map(durable).collect::<Option<Vec<Requirement>>>().map(Requirement::of_all),
-            fallbacks: fallbacks(record, profile, partition, &rows, &replicas),
+            remote_dcs: remote_dcs(&sets, dc),
+            minority: sets.first().map(|current| minority(current)).unwrap_or_default(),
+            need: level.need_in_rows(&sets, dc),
+            durable: sets.iter().map(durable).collect::<Option<Vec<Requirement>>>().map(Requirement::of_all),
+            fallbacks: fallbacks(record, profile, partition, &sets, &replicas),
             excluded: replicas
                 .iter()
                 .map(|replica| replica.node)
@@ -350,9 +350,9 @@ fn minority(replicas: &[ReplicaSite]) -> Vec<NodeId> {
 }
 
 /// Groups the current and incoming replicas outside the `local` data centre by their data centre.
-fn remote_dcs(rows: &[Vec<ReplicaSite>], local: &DcName) -> Vec<Vec<NodeId>> {
+fn remote_dcs(sets: &[Vec<ReplicaSite>], local: &DcName) -> Vec<Vec<NodeId>> {
     let mut dcs: BTreeMap<&DcName, BTreeSet<NodeId>> = BTreeMap::new();
-    for site in rows.iter().flatten().filter(|site| site.dc != *local) {
+    for site in sets.iter().flatten().filter(|site| site.dc != *local) {
         dcs.entry(&site.dc).or_default().insert(site.node);
     }
     dcs.into_values().map(Vec::from_iter).collect()
@@ -368,13 +368,13 @@ fn fallbacks(
     record: &Record,
     profile: &Replicas,
     partition: PartitionId,
-    rows: &[Vec<ReplicaSite>],
-    replicas: &[Replica],
+    sets: &[Vec<ReplicaSite>],
+    replicas: &[RoutedReplica],
 ) -> Vec<FallbackNode> {
     let fallback = |node: NodeId| {
         let dc = &record.entry(&node)?.dc;
         let is_near =
-            |replica: &NodeId| rows.iter().flatten().any(|site| site.node == *replica && site.dc == *dc);
+            |replica: &NodeId| sets.iter().flatten().any(|site| site.node == *replica && site.dc == *dc);
         Some(FallbackNode {
             node,
             replicas: replicas.iter().map(|replica| replica.node).filter(is_near).collect(),

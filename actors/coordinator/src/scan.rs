@@ -23,8 +23,8 @@ mod states;
 
 use crate::config::{RESTARTS_MAX, retry_delay_us};
 use crate::failure::{ReplicaRefusal, classify_refusal, count_u32};
-use crate::fallbacks::Fallbacks;
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::fallbacks::FallbackNodes;
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::read::selection::{arrange, candidates};
 use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::{OpNumber, take_due};
@@ -32,7 +32,7 @@ use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anchor::Phase;
+use anchor::ScanPhase;
 use anser_model::{GcGeneration, NodeId, PartitionId};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::pin::PinReply;
@@ -42,7 +42,7 @@ use anser_proto::scan::WantedStates;
 use anser_proto::snapshot::{KeyPage, Pin, SnapshotReply};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 pub(crate) use request::PageRequest;
-use states::{Listing, States};
+use states::{ReplicaListing, States};
 
 /// Most pages in flight, apart from foreground ones.
 pub(crate) const PAGES_MAX: usize = 64;
@@ -68,14 +68,14 @@ pub(crate) struct ScanPage {
     attempt: Attempt,
     gc_generation: GcGeneration,
     /// The live replicas, best first.
-    sources: Vec<Source>,
+    sources: Vec<ScannedReplica>,
     states: States,
-    phase: Phase,
+    phase: ScanPhase,
 }
 
 /// One replica in the current attempt.
 #[derive(Debug)]
-struct Source {
+struct ScannedReplica {
     node: NodeId,
     status: Status,
     retries: u8,
@@ -91,7 +91,7 @@ enum Status {
     },
     /// The replica was busy, and is asked again at this time.
     RetryAt(Tick),
-    Listed(Listing),
+    Listed(ReplicaListing),
     /// The replica is down, or not intact.
     Unusable,
     /// The pin has ended.
@@ -125,12 +125,12 @@ impl ScanPage {
             attempt: Attempt::default(),
             gc_generation: GcGeneration(0),
             sources: Vec::new(),
-            phase: Phase::Listing,
+            phase: ScanPhase::Listing,
         }
     }
 }
 
-impl Operation for ScanPage {
+impl OpMachine for ScanPage {
     fn wakes_at(&self) -> Tick {
         let sources = self.sources.iter().filter_map(|source| match source.status {
             Status::Asked { late_at, .. } => late_at,
@@ -138,7 +138,7 @@ impl Operation for ScanPage {
             Status::Unasked | Status::Listed(_) | Status::Unusable | Status::Gone => None,
         });
         let confirmed_by =
-            if let Phase::Confirming { late_at, .. } = self.phase { Some(late_at) } else { None };
+            if let ScanPhase::Confirming { late_at, .. } = self.phase { Some(late_at) } else { None };
         sources
             .chain(self.starts_at)
             .chain(self.awaits_all_until)
@@ -159,16 +159,17 @@ impl Operation for ScanPage {
 
 impl ScanPage {
     fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress {
-        let is_awaited =
-            |source: &Source| source.node == from.node && matches!(source.status, Status::Asked { .. });
+        let is_awaited = |source: &ScannedReplica| {
+            source.node == from.node && matches!(source.status, Status::Asked { .. })
+        };
         let is_current = attempt == self.attempt && from.role == Role::Replica;
         // Once the listings are complete, answers belong to the confirmation or to the reads of single keys.
         match &mut self.phase {
-            Phase::Reading(page) => return page.on_answer(attempt, body),
-            Phase::Confirming { anchor, .. } if is_current && *anchor == from.node => {
+            ScanPhase::Reading(page) => return page.on_answer(attempt, body),
+            ScanPhase::Confirming { anchor, .. } if is_current && *anchor == from.node => {
                 return self.on_confirmation(body, cx);
             }
-            Phase::Listing | Phase::Anchored { .. } | Phase::Confirming { .. } => {}
+            ScanPhase::Listing | ScanPhase::Anchored { .. } | ScanPhase::Confirming { .. } => {}
         }
         if !is_current {
             return Progress::Wait;
@@ -190,7 +191,7 @@ impl ScanPage {
         }
         take_due(&mut self.awaits_all_until, now);
         // No other replica can confirm for a silent anchor, so the whole attempt is repeated.
-        let is_unconfirmed = matches!(self.phase, Phase::Confirming { late_at, .. } if late_at <= now);
+        let is_unconfirmed = matches!(self.phase, ScanPhase::Confirming { late_at, .. } if late_at <= now);
         if take_due(&mut self.starts_at, now) || is_unconfirmed {
             return self.start(cx);
         }
@@ -213,7 +214,7 @@ impl ScanPage {
     }
 
     fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress {
-        if matches!(self.phase, Phase::Confirming { anchor, .. } if cx.view.is_dead(&anchor)) {
+        if matches!(self.phase, ScanPhase::Confirming { anchor, .. } if cx.view.is_dead(&anchor)) {
             return self.start(cx);
         }
         // A listing stays valid after the death of its replica, and an ended pin stays ended.
@@ -245,7 +246,7 @@ impl ScanPage {
     /// Starts an attempt with the current ring record and GC generation, and discards all earlier answers.
     fn start(&mut self, cx: &mut Cx<'_>) -> Progress {
         // The listings are confirmed, and the remaining reads restart themselves.
-        if matches!(self.phase, Phase::Reading(_)) {
+        if matches!(self.phase, ScanPhase::Reading(_)) {
             return Progress::Wait;
         }
         if self.attempt > Attempt(RESTARTS_MAX) {
@@ -257,26 +258,28 @@ impl ScanPage {
         };
         let mut nodes = candidates(cx.view, &self.plan);
         if let Ok(need) = &self.plan.need {
-            arrange(need, &Fallbacks::default(), &mut nodes);
+            arrange(need, &FallbackNodes::default(), &mut nodes);
         }
         if !self.plan.need.as_ref().is_ok_and(|need| need.met_by(&nodes)) {
             return self.without_quorum(cx.view.unavailable(&self.plan), cx);
         }
-        self.sources =
-            nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
+        self.sources = nodes
+            .into_iter()
+            .map(|node| ScannedReplica { node, status: Status::Unasked, retries: 0 })
+            .collect();
         // All requests of the attempt carry this generation, so a replica that has moved on refuses them.
         self.gc_generation = cx.view.place(self.keyspace_info.id, &self.plan).gc_generation;
         self.attempt = self.attempt.next();
         self.starts_at = None;
         self.states = States::new(self.request.form().order);
-        self.phase = Phase::Listing;
+        self.phase = ScanPhase::Listing;
         self.advance(cx)
     }
 
     /// Abandons the attempt, and starts another after a delay.
     fn restart_soon(&mut self, cx: &Cx<'_>) -> Progress {
         self.sources = Vec::new();
-        self.phase = Phase::Listing;
+        self.phase = ScanPhase::Listing;
         self.starts_at = Some(cx.now.tick.plus_us(retry_delay_us(self.attempt.0)));
         Progress::Wait
     }
@@ -303,7 +306,7 @@ impl ScanPage {
             Err(_) => source.status = Status::Unusable,
         }
         // Several replicas were asked if one was late. The first listing to arrive decides the anchor.
-        if awaits_anchor && let Some(&Listing { owner, .. }) = source.listing() {
+        if awaits_anchor && let Some(&ReplicaListing { owner, .. }) = source.listing() {
             let anchor = source.node;
             self.set_anchor(anchor, owner);
         }
@@ -333,20 +336,22 @@ impl ScanPage {
 
     /// Replies if the answers suffice. Otherwise sends the requests that are missing.
     fn advance(&mut self, cx: &mut Cx<'_>) -> Progress {
-        if self.starts_at.is_some() || matches!(self.phase, Phase::Confirming { .. } | Phase::Reading(_)) {
+        if self.starts_at.is_some()
+            || matches!(self.phase, ScanPhase::Confirming { .. } | ScanPhase::Reading(_))
+        {
             return Progress::Wait;
         }
         // Each new listing can move the end nearer, and only the keys before the end need their states.
         let end = self.end().cloned();
         let next = end.as_ref();
-        let is_finished = |source: &Source| self.is_read(source, next) || !source.is_usable();
+        let is_finished = |source: &ScannedReplica| self.is_read(source, next) || !source.is_usable();
         // A page that reads all reachable replicas waits beyond the level, but only for a limited time.
         let awaits_more = self.awaits_all_until.is_some() && !self.sources.iter().all(is_finished);
         if !awaits_more && self.meets_level(|source| self.is_read(source, next)) {
             return self.finish(next, cx);
         }
         // Even the late, busy and unasked replicas would not meet the level, so waiting cannot help.
-        if !self.meets_level(Source::is_usable) {
+        if !self.meets_level(ScannedReplica::is_usable) {
             let alive = count_u32(self.sources.iter().filter(|source| source.is_usable()).count());
             return self.without_quorum(Failure::Unavailable { needed: self.plan.needed(), alive }, cx);
         }
@@ -363,7 +368,7 @@ impl ScanPage {
         if self.awaits_anchor() {
             return self.next_anchor();
         }
-        let needs_more = self.request.scan.all_reachable || !self.meets_level(Source::is_expected);
+        let needs_more = self.request.scan.all_reachable || !self.meets_level(ScannedReplica::is_expected);
         let may_fetch = !self.expects_states();
         self.sources.iter().position(|source| match &source.status {
             Status::Unasked => needs_more,
@@ -395,7 +400,7 @@ impl ScanPage {
 
     fn finish(&mut self, next: Option<&Boundary>, cx: &mut Cx<'_>) -> Progress {
         // Equal listings prove a decision only if the anchor has kept its data until the last of them.
-        if let Phase::Anchored { anchor, owner } = self.phase {
+        if let ScanPhase::Anchored { anchor, owner } = self.phase {
             return self.confirm(anchor, owner, next, cx);
         }
         if self.request.pins().is_some() {
@@ -417,7 +422,7 @@ impl ScanPage {
     fn without_quorum(&self, failure: Failure, cx: &Cx<'_>) -> Progress {
         let is_gone = |pin: &Pin| {
             let has_ended =
-                |source: &Source| source.node == pin.node && matches!(source.status, Status::Gone);
+                |source: &ScannedReplica| source.node == pin.node && matches!(source.status, Status::Gone);
             cx.view.is_removed(&pin.node) || self.sources.iter().any(has_ended)
         };
         match self.request.pins() {
@@ -436,17 +441,18 @@ impl ScanPage {
     }
 
     /// Whether all of a replica's states before `next` are known.
-    fn is_read(&self, source: &Source, next: Option<&Boundary>) -> bool {
+    fn is_read(&self, source: &ScannedReplica, next: Option<&Boundary>) -> bool {
         source.listing().is_some_and(|listing| self.states.cover(listing, next))
     }
 
     fn expects_states(&self) -> bool {
-        let sends_states =
-            |source: &Source| matches!(source.status, Status::Asked { for_states: true, late_at: Some(_) });
+        let sends_states = |source: &ScannedReplica| {
+            matches!(source.status, Status::Asked { for_states: true, late_at: Some(_) })
+        };
         self.sources.iter().any(sends_states)
     }
 
-    fn meets_level(&self, counts: impl Fn(&Source) -> bool) -> bool {
+    fn meets_level(&self, counts: impl Fn(&ScannedReplica) -> bool) -> bool {
         let counts = |node: &NodeId| self.sources.iter().any(|source| source.node == *node && counts(source));
         self.plan.need.as_ref().is_ok_and(|need| need.met_if(counts))
     }
@@ -458,8 +464,8 @@ impl ScanPage {
     }
 }
 
-impl Source {
-    fn listing(&self) -> Option<&Listing> {
+impl ScannedReplica {
+    fn listing(&self) -> Option<&ReplicaListing> {
         if let Status::Listed(listing) = &self.status { Some(listing) } else { None }
     }
 

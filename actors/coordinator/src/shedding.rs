@@ -53,14 +53,14 @@ const LARGE_REQUESTS_MIN: u64 = 4;
 /// Requests with a common limit. Reads and writes are separate, as are local and global consistency levels,
 /// so that a slow disk does not limit reads, nor a slow link local requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Class {
+pub(crate) struct SheddingClass {
     is_read: bool,
     is_local: bool,
 }
 
-impl Class {
-    pub fn of(kind: Op, level: Level) -> Class {
-        Class {
+impl SheddingClass {
+    pub fn of(kind: Op, level: Level) -> SheddingClass {
+        SheddingClass {
             is_read: matches!(kind, Op::Get | Op::Range),
             is_local: matches!(level, Level::LocalOne | Level::LocalQuorum),
         }
@@ -70,7 +70,7 @@ impl Class {
 /// The capacity that an admitted request holds until it is answered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Permit {
-    class: Class,
+    class: SheddingClass,
     weight: u64,
 }
 
@@ -127,7 +127,7 @@ impl Shedder {
     }
 
     /// Admits a request with `bytes` of payload, unless its class is at the limit.
-    pub fn admit(&mut self, class: Class, bytes: usize, is_in_doubt: bool) -> Option<Permit> {
+    pub fn admit(&mut self, class: SheddingClass, bytes: usize, is_in_doubt: bool) -> Option<Permit> {
         let weight = (1 + (bytes / BYTES_PER_WEIGHT) as u64).min(self.limit_min.div_ceil(LARGE_REQUESTS_MIN));
         let limiter = self.limiter(class);
         let factor = if is_in_doubt { IN_DOUBT_FACTOR } else { 1 };
@@ -155,7 +155,7 @@ impl Shedder {
         self.limiters.iter().flatten().all(|limiter| limiter.load == 0)
     }
 
-    fn limiter(&mut self, class: Class) -> &mut Limiter {
+    fn limiter(&mut self, class: SheddingClass) -> &mut Limiter {
         let [writes, reads] = &mut self.limiters;
         let [global, local] = if class.is_read { reads } else { writes };
         if class.is_local { local } else { global }

@@ -1,6 +1,6 @@
 //! A set of state machines by operation number, each with one timer.
 
-use crate::timers::{OpNumber, Timers};
+use crate::timers::{OpNumber, OpTimers};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,20 +10,20 @@ use anser_proto::Tick;
 pub(crate) const NEVER: Tick = Tick(u64::MAX);
 
 #[derive(Debug)]
-pub(crate) struct Table<T> {
+pub(crate) struct OpTable<T> {
     /// Each entry with the time under which it is registered in `timers`.
     entries: BTreeMap<OpNumber, (Tick, Box<T>)>,
-    timers: Timers,
+    timers: OpTimers,
 }
 
-impl<T> Default for Table<T> {
-    fn default() -> Table<T> {
-        Table { entries: BTreeMap::new(), timers: Timers::default() }
+impl<T> Default for OpTable<T> {
+    fn default() -> OpTable<T> {
+        OpTable { entries: BTreeMap::new(), timers: OpTimers::default() }
     }
 }
 
-impl<T> Table<T> {
-    /// Adds an entry. As with [`Table::wake_by`], it wakes only after `now`.
+impl<T> OpTable<T> {
+    /// Adds an entry. As with [`OpTable::wake_by`], it wakes only after `now`.
     pub fn insert(&mut self, op: OpNumber, wakes_at: Tick, now: Tick, entry: Box<T>) {
         let wakes_at = wakes_at.max(now.plus_us(1));
         if wakes_at != NEVER {
@@ -64,7 +64,7 @@ impl<T> Table<T> {
         self.timers.next()
     }
 
-    /// The earliest entry that is due. It has no timer until [`Table::wake_by`] is called.
+    /// The earliest entry that is due. It has no timer until [`OpTable::wake_by`] is called.
     pub fn pop_due(&mut self, now: Tick) -> Option<OpNumber> {
         let op = self.timers.pop_due(now)?;
         if let Some((wakes_at, _)) = self.entries.get_mut(&op) {

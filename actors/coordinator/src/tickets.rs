@@ -16,7 +16,7 @@ use crate::failure::unmeetable;
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::route::{KeyspaceInfo, Plan};
-use crate::timers::{OpNumber, Timers};
+use crate::timers::{OpNumber, OpTimers};
 use crate::view::{Attempt, RequestHeader, View, answer_by};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -27,8 +27,8 @@ use anser_proto::client::{Failure, Outcome};
 use anser_proto::objection::Objection;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::watch::{
-    Arm, Follow, FollowRequest, Following, POLL_INTERVAL_MS, SELECTION_BYTES_MAX, Selection, TICKET_LIFE_MS,
-    TICKETS_MAX, Ticket, WaitRequest,
+    Arm, Follow, FollowRequest, Following, POLL_INTERVAL_MS, SELECTION_BYTES_MAX, TICKET_LIFE_MS,
+    TICKETS_MAX, Ticket, WaitRequest, WatchSelection,
 };
 use anser_proto::{Body, Refusal, Tick};
 use excerpts::Excerpts;
@@ -53,7 +53,7 @@ struct Armed {
     epoch: RingVersion,
     replicas: Vec<NodeId>,
     expires_at: Tick,
-    /// The time under which the ticket is registered in [`Timers`].
+    /// The time under which the ticket is registered in [`OpTimers`].
     wakes_at: Tick,
     stage: Stage,
     /// Whether a notice has arrived while the ticket collected excerpts.
@@ -74,7 +74,7 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(crate) struct Tickets {
     armed: BTreeMap<OpNumber, Box<Armed>>,
-    timers: Timers,
+    timers: OpTimers,
     selection_bytes: usize,
     excerpt_bytes: usize,
 }
@@ -91,7 +91,7 @@ impl Tickets {
     /// Like [`Tickets::on_wait`]. The new ticket names the changes if it is for a range.
     pub fn on_follow(&mut self, client: Requester, request: FollowRequest, cx: &mut Cx<'_>) {
         let FollowRequest { wait, following } = request;
-        let can_follow = matches!(wait.selection, Selection::Range(_));
+        let can_follow = matches!(wait.selection, WatchSelection::Range(_));
         self.on_wait(client, wait, can_follow.then_some(following), cx);
     }
 
@@ -286,7 +286,7 @@ impl Armed {
         excerpt_bytes
     }
 
-    fn wake_at_expiry(&mut self, number: OpNumber, timers: &mut Timers) {
+    fn wake_at_expiry(&mut self, number: OpNumber, timers: &mut OpTimers) {
         timers.remove(self.wakes_at, number);
         self.wakes_at = self.expires_at;
         timers.add(self.wakes_at, number);
@@ -306,7 +306,7 @@ fn ticket_of(view: &View, number: OpNumber) -> Ticket {
 /// Validates a wait, and returns the route of its reads.
 fn route(view: &mut View, request: &WaitRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
     let keyspace_info = view.keyspace(&request.keyspace)?;
-    if let Selection::Range(range) = &request.selection {
+    if let WatchSelection::Range(range) = &request.selection {
         range.check().map_err(|_| Objection::BoundTooLong)?;
         if !keyspace_info.is_grouped {
             return Err(Failure::NotGrouped);

@@ -10,9 +10,9 @@ pub(crate) type OpNumber = u64;
 
 /// One entry per operation.
 #[derive(Debug, Default)]
-pub(crate) struct Timers(BTreeSet<(Tick, OpNumber)>);
+pub(crate) struct OpTimers(BTreeSet<(Tick, OpNumber)>);
 
-impl Timers {
+impl OpTimers {
     pub fn add(&mut self, at: Tick, op: OpNumber) {
         self.0.insert((at, op));
     }
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn due_timers_fire_in_order_and_once() {
-        let mut timers = Timers::default();
+        let mut timers = OpTimers::default();
         timers.add(Tick(20), 1);
         timers.add(Tick(10), 2);
         timers.add(Tick(30), 3);

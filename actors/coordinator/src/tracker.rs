@@ -19,12 +19,12 @@ const AVOID_MS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct PeerTracker {
     /// At most one entry per ring member.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, TrackedPeer>,
     pub slow: SlowNodes,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Peer {
+pub(crate) struct TrackedPeer {
     /// When the node last answered any request.
     pub answered_at: Tick,
     /// When the last probe was sent.
@@ -40,11 +40,11 @@ pub(crate) struct Peer {
 }
 
 impl PeerTracker {
-    pub fn peer(&self, node: &NodeId) -> Peer {
+    pub fn peer(&self, node: &NodeId) -> TrackedPeer {
         self.peers.get(node).copied().unwrap_or_default()
     }
 
-    pub fn peer_mut(&mut self, node: NodeId) -> &mut Peer {
+    pub fn peer_mut(&mut self, node: NodeId) -> &mut TrackedPeer {
         self.peers.entry(node).or_default()
     }
 
@@ -79,7 +79,7 @@ impl PeerTracker {
     }
 }
 
-impl Peer {
+impl TrackedPeer {
     /// Records a probe, which is timed unless an earlier one is.
     pub fn probed(&mut self, op: OpNumber, now: Tick) {
         self.probed_at = now;

@@ -16,7 +16,7 @@ mod presence;
 mod request;
 mod set;
 
-use crate::dispatcher::Dispatcher;
+use crate::dispatcher::CallDispatcher;
 use crate::operation::{Cx, Input};
 use crate::requester::Requester;
 use crate::timers::OpNumber;
@@ -24,14 +24,14 @@ use crate::view::Attempt;
 use alloc::boxed::Box;
 use anser_model::NodeId;
 use anser_proto::{Address, Body, Tick};
-use call::Call;
-use executor::Executor;
-pub(crate) use request::Update;
+use call::UpdateCall;
+use executor::KeyExecutor;
+pub(crate) use request::RoutedUpdate;
 
 /// The updates in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
-    dispatcher: Dispatcher<Call, Executor>,
+    dispatcher: CallDispatcher<UpdateCall, KeyExecutor>,
 }
 
 impl Updates {
@@ -50,8 +50,8 @@ impl Updates {
     }
 
     /// Begins a request that must be answered by `answer_by`.
-    pub fn start(&mut self, requester: Requester, answer_by: Tick, update: Update, cx: &mut Cx<'_>) {
-        let mut call = Box::new(Call::new(requester, answer_by, update));
+    pub fn start(&mut self, requester: Requester, answer_by: Tick, update: RoutedUpdate, cx: &mut Cx<'_>) {
+        let mut call = Box::new(UpdateCall::new(requester, answer_by, update));
         let next = call.route(&mut self.dispatcher.router, cx);
         self.dispatcher.start(call, next, cx);
     }

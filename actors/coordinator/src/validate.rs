@@ -12,7 +12,7 @@ use anser_model::pages::{is_page_key, one_step};
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_model::token::BadToken;
-use anser_model::{Body, KeyspaceId, KeyspaceName, PartitionId, Token};
+use anser_model::{KeyspaceId, KeyspaceName, PartitionId, Token, VersionBody};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 use anser_proto::objection::Objection;
 use anser_proto::replace;
@@ -58,10 +58,10 @@ pub(crate) fn validate_put(
 /// attempt's timestamp, so that all retries agree, unless that had to follow one from a wrong clock.
 pub(crate) fn expiry(keyspace_info: &KeyspaceInfo, request: &PutRequest, now_ms: u64) -> Option<u64> {
     match request.body {
-        Body::Value(_) => request
+        VersionBody::Value(_) => request
             .expires
             .or_else(|| Some(request.issued.time_ms(now_ms).saturating_add(keyspace_info.ttl_ms?))),
-        Body::Tombstone => request.expires,
+        VersionBody::Tombstone => request.expires,
     }
 }
 

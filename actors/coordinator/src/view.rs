@@ -4,7 +4,7 @@ use crate::config::{Config, MARGIN_US_MAX, OPERATION_MS_MAX};
 use crate::failure::count_u32;
 use crate::latency::{HedgeBudget, Latency};
 use crate::page_cache::PageCache;
-use crate::probes::Probes;
+use crate::probes::PeerProbes;
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::shedding::Shedder;
 use crate::timers::OpNumber;
@@ -34,7 +34,7 @@ pub(crate) struct View {
     pub stuttering: Arc<BTreeSet<NodeId>>,
     pub latency: Latency,
     pub hedges: HedgeBudget,
-    pub probes: Probes,
+    pub probes: PeerProbes,
     pub shedder: Shedder,
     pub random: Random,
     pub page_cache: PageCache,
@@ -60,7 +60,7 @@ impl View {
             stuttering: Arc::default(),
             latency: Latency::default(),
             hedges: HedgeBudget::new(config.hedge_per_mille),
-            probes: Probes::default(),
+            probes: PeerProbes::default(),
             shedder: Shedder::new(config.shedding_limit_min),
             random: Random::new(config.seed),
             page_cache: PageCache::new(config.page_cache_bytes / config.coordinators.max(1)),

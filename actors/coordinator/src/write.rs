@@ -11,10 +11,10 @@ mod outcome;
 mod relays;
 
 use crate::failure::unmeetable;
-use crate::fallbacks::Fallbacks;
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::fallbacks::FallbackNodes;
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::replication::{Acks, Replication};
-use crate::route::{KeyspaceInfo, Plan, Replica};
+use crate::route::{KeyspaceInfo, Plan, RoutedReplica};
 use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Attempt, RequestHeader, View};
 use alloc::collections::BTreeSet;
@@ -28,7 +28,7 @@ use relays::Relays;
 
 /// The request that produced the state.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Source {
+pub(crate) enum WriteOrigin {
     Put {
         rid: RequestId,
         issued: Hlc,
@@ -47,7 +47,7 @@ pub(crate) struct QuorumWrite {
     op: OpNumber,
     answer_by: Tick,
     attempt: Attempt,
-    source: Source,
+    source: WriteOrigin,
     keyspace_info: KeyspaceInfo,
     key: Key,
     plan: Plan,
@@ -62,7 +62,7 @@ pub(crate) struct QuorumWrite {
     relays: Relays,
     /// Whether fallback nodes may substitute for replicas.
     is_sloppy: bool,
-    fallbacks: Fallbacks,
+    fallbacks: FallbackNodes,
     /// When silent replicas start to count as unreachable. `None` before the write begins, and later.
     fallback_at: Option<Tick>,
     awaits_silent: bool,
@@ -72,7 +72,7 @@ impl QuorumWrite {
     pub fn new(
         op: OpNumber,
         answer_by: Tick,
-        source: Source,
+        source: WriteOrigin,
         keyspace_info: KeyspaceInfo,
         plan: Plan,
         key: Key,
@@ -92,7 +92,7 @@ impl QuorumWrite {
             anchor: None,
             relays: Relays::default(),
             is_sloppy: false,
-            fallbacks: Fallbacks::default(),
+            fallbacks: FallbackNodes::default(),
             fallback_at: None,
             awaits_silent: true,
         };
@@ -168,7 +168,7 @@ impl QuorumWrite {
         self.attempt = self.attempt.next();
         // Acknowledgements in flight are void too: their replica may have left the set and returned empty.
         self.acks.begin_epoch(self.attempt);
-        self.fallbacks = Fallbacks::default();
+        self.fallbacks = FallbackNodes::default();
         self.relays = Relays::default();
         self.adopt_route(view);
         Ok(true)
@@ -196,7 +196,7 @@ impl QuorumWrite {
     fn adopt_route(&mut self, view: &mut View) {
         self.is_sloppy = self.keyspace_info.is_sloppy();
         self.read_need = None;
-        let Source::Update { read, allows_fallbacks } = self.source else { return };
+        let WriteOrigin::Update { read, allows_fallbacks } = self.source else { return };
         self.is_sloppy &= allows_fallbacks;
         // The replies reveal the state, as a strict read does. It must thus be as durable as such a read
         // leaves it, or a later read could return an older one (I-9).
@@ -218,7 +218,7 @@ impl QuorumWrite {
     }
 }
 
-impl Operation<()> for QuorumWrite {
+impl OpMachine<()> for QuorumWrite {
     fn wakes_at(&self) -> Tick {
         let replication = self.replication.as_ref().and_then(Replication::wakes_at);
         earlier(replication, earlier(self.relays.bypass_at, self.fallback_at))
@@ -359,7 +359,7 @@ impl QuorumWrite {
         }
         // Relays return only the acknowledgements that the write level needs.
         let uses_relays = !self.plan.remote_dcs.is_empty() && self.read_need.is_none();
-        for Replica { node, local, .. } in &self.plan.replicas {
+        for RoutedReplica { node, local, .. } in &self.plan.replicas {
             let holds = Some(*node) == holder || self.acks.has(node);
             if !holds && (*local || !uses_relays) && !cx.view.is_dead(node) {
                 self.store(*node, cx);
@@ -397,13 +397,13 @@ impl QuorumWrite {
     }
 }
 
-impl Source {
+impl WriteOrigin {
     /// Whether a reloaded state still contains the effect of the request, which produced the `sent` state.
     fn is_in(self, reloaded: &Bytes, sent: &Bytes) -> bool {
         let Ok(mut reloaded) = KeyState::decode_without_values(reloaded) else { return false };
         match self {
-            Source::Put { rid, issued, .. } => reloaded.has_seen(&rid, issued),
-            Source::Update { .. } => {
+            WriteOrigin::Put { rid, issued, .. } => reloaded.has_seen(&rid, issued),
+            WriteOrigin::Update { .. } => {
                 KeyState::decode_without_values(sent).is_ok_and(|sent| !reloaded.merge(&sent).changed)
             }
         }

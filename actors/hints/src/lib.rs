@@ -29,7 +29,7 @@ use anser_model::ring::{DcName, Record};
 use anser_model::{Hlc, NodeId, RingVersion, backoff};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
-use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
+use anser_proto::sync::{DROPS_MAX, MerkleTreeName, SyncReply, SyncRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use full_handoff::FullHandoff;
 use handoff::Handoff;
@@ -103,9 +103,9 @@ impl HintStore {
     fn replicas(&self, tree: TreeId) -> BTreeSet<NodeId> {
         let Some(record) = &self.record else { return BTreeSet::new() };
         let keyspace = record.keyspace_by_id(tree.keyspace);
-        let rows =
+        let sets =
             keyspace.into_iter().flat_map(|known| record.replica_sets(&known.replicas, tree.partition));
-        rows.flatten().map(|site| site.node).collect()
+        sets.flatten().map(|site| site.node).collect()
     }
 
     /// Updates the handoffs to match the hints that the shards hold.
@@ -372,7 +372,8 @@ impl HintStore {
                 // A write may reach the shard before this request does. The mark lets the shard notice that.
                 is_read.then(|| (name_of(*tree), handoff.mark()))
             };
-            let trees: Vec<(TreeName, u64)> = trees.keys().filter_map(is_read).take(DROPS_MAX).collect();
+            let trees: Vec<(MerkleTreeName, u64)> =
+                trees.keys().filter_map(is_read).take(DROPS_MAX).collect();
             if !trees.is_empty() {
                 // Slots are partition numbers, and partition `n` belongs to shard `n`.
                 let to = Address { node: self.me, role: Role::Replica, slot: shard };
@@ -425,8 +426,8 @@ fn replica_of(node: NodeId, tree: TreeId) -> Address {
     Address { node, role: Role::Replica, slot: u32::from(tree.partition.0) }
 }
 
-fn name_of(tree: TreeId) -> TreeName {
-    TreeName { partition: tree.partition, keyspace: tree.keyspace }
+fn name_of(tree: TreeId) -> MerkleTreeName {
+    MerkleTreeName { partition: tree.partition, keyspace: tree.keyspace }
 }
 
 impl Machine for HintStore {

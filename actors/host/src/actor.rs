@@ -7,11 +7,11 @@
 //! There is no future or timer per request, since actix would poll each of them at every wake-up.
 
 use crate::admission::Freed;
-use crate::batch::{Batch, Delivery};
+use crate::batch::{ActorDelivery, EventBatch};
 use crate::inflight::Inflight;
-use crate::meter::Meter;
-use crate::shared::Shared;
-use crate::supervision::{Cause, RecentPanics};
+use crate::meter::ActorMeter;
+use crate::shared::HostState;
+use crate::supervision::{PanicPhase, RecentPanics};
 use crate::unwind::guard;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle, Supervised};
@@ -31,12 +31,12 @@ const TIMER_CEILING_US: u64 = 3_600_000_000;
 pub type Factory = Arc<dyn Fn(u32) -> Box<dyn Machine> + Send + Sync>;
 
 /// Hosts one machine. `drain` runs its steps, and `restart` handles its panics.
-pub(crate) struct Host {
-    pub(crate) shared: Arc<Shared>,
+pub(crate) struct ActorHost {
+    pub(crate) shared: Arc<HostState>,
     pub(crate) factory: Factory,
     pub(crate) machine: Option<Box<dyn Machine>>,
     pub(crate) generation: u32,
-    pub(crate) batch: Batch,
+    pub(crate) batch: EventBatch,
     /// Events consumed but not yet subtracted from the mailbox depth.
     pub(crate) taken: u64,
     /// Events that may still be handled before yielding.
@@ -48,7 +48,7 @@ pub(crate) struct Host {
     /// The number of effects in `out` that belong to completed steps.
     pub(crate) done: usize,
     /// The cause to record if the current phase panics.
-    pub(crate) phase: Cause,
+    pub(crate) phase: PanicPhase,
     pub(crate) inflight: Inflight,
     pub(crate) freed: Freed,
     pub(crate) expire_at: Tick,
@@ -56,10 +56,10 @@ pub(crate) struct Host {
     pub(crate) timer: Option<(Tick, SpawnHandle)>,
     pub(crate) panics: RecentPanics,
     pub(crate) pause_ms: u64,
-    pub(crate) meter: Meter,
+    pub(crate) meter: ActorMeter,
 }
 
-impl Actor for Host {
+impl Actor for ActorHost {
     type Context = Context<Self>;
 
     /// Builds the machine at startup and after each restart, once the restart backoff has passed.
@@ -79,32 +79,34 @@ impl Actor for Host {
             }
         };
         // The mailbox is not polled meanwhile; admission control bounds it.
-        ctx.wait(wrap_future(paused).map(|(), host: &mut Host, ctx: &mut Context<Host>| host.build(ctx)));
+        ctx.wait(
+            wrap_future(paused).map(|(), host: &mut ActorHost, ctx: &mut Context<ActorHost>| host.build(ctx)),
+        );
     }
 }
 
-impl Supervised for Host {
+impl Supervised for ActorHost {
     /// actix cancels all futures at a restart, including the timer.
     fn restarting(&mut self, _: &mut Self::Context) {
         self.timer = None;
     }
 }
 
-impl Handler<Delivery> for Host {
+impl Handler<ActorDelivery> for ActorHost {
     type Result = ();
 
-    fn handle(&mut self, delivery: Delivery, ctx: &mut Self::Context) {
+    fn handle(&mut self, delivery: ActorDelivery, ctx: &mut Self::Context) {
         match delivery {
-            Delivery::Envelopes(batch) => self.batch = batch.take(),
-            Delivery::Later(batch) => {
+            ActorDelivery::Envelopes(batch) => self.batch = batch.take(),
+            ActorDelivery::Later(batch) => {
                 self.batch = batch.take();
-                return Host::yield_now(ctx);
+                return ActorHost::yield_now(ctx);
             }
-            Delivery::Feedback { generation, batch } if generation == self.generation => {
-                self.batch = Batch::Feedback(batch.into_iter());
+            ActorDelivery::Feedback { generation, batch } if generation == self.generation => {
+                self.batch = EventBatch::Feedback(batch.into_iter());
             }
-            Delivery::Feedback { batch, .. } => self.taken += batch.len() as u64,
-            Delivery::Facts => {
+            ActorDelivery::Feedback { batch, .. } => self.taken += batch.len() as u64,
+            ActorDelivery::Facts => {
                 let facts = std::mem::take(&mut *self.shared.pending_facts()).all();
                 for fact in &facts {
                     self.facts.learn(fact.clone());
@@ -113,28 +115,28 @@ impl Handler<Delivery> for Host {
                 // All pending facts were counted as one event in the mailbox depth.
                 self.shared.depth.fetch_sub(1, Relaxed);
                 self.shared.depth.fetch_add(facts.len() as u64, Relaxed);
-                self.batch = Batch::Facts(facts.into_iter());
+                self.batch = EventBatch::Facts(facts.into_iter());
             }
-            Delivery::Stop => {}
+            ActorDelivery::Stop => {}
             #[cfg(feature = "faults")]
-            Delivery::Nudge => self.nudged = true,
+            ActorDelivery::Nudge => self.nudged = true,
         }
         // Yield before a batch rather than within it: the replies to its halves would need separate packets.
         let fits = |budget: u32| self.batch.len() <= budget as usize;
         if !fits(self.budget) && fits(self.shared.config.yield_every) {
-            return Host::yield_now(ctx);
+            return ActorHost::yield_now(ctx);
         }
         self.run(ctx);
     }
 }
 
-impl Host {
+impl ActorHost {
     /// Builds the machine for the current generation, and replays the known facts to it.
     fn build(&mut self, ctx: &mut Context<Self>) {
         if self.shared.stopped.load(Relaxed) {
             return self.run(ctx);
         }
-        self.phase = Cause::Build;
+        self.phase = PanicPhase::Build;
         match guard(|| (self.factory)(self.generation)) {
             Ok(machine) => {
                 self.machine = Some(machine);
@@ -168,7 +170,7 @@ impl Host {
             let now = if is_membership { self.shared.node.system_now() } else { self.shared.node.now() };
             self.shared.begin(now.tick);
             let wake_at = self.run_steps(now, begun, replay);
-            self.phase = Cause::Effects;
+            self.phase = PanicPhase::Effects;
             self.carry_out();
             (now.tick, wake_at)
         });
@@ -181,7 +183,7 @@ impl Host {
             Ok((now, wake_at)) => {
                 self.arm(now, begun, wake_at, ctx);
                 if self.budget == 0 || self.batch.len() > 0 {
-                    Host::yield_now(ctx);
+                    ActorHost::yield_now(ctx);
                 }
             }
             Err(message) => self.crash(&message, ctx),
@@ -192,7 +194,7 @@ impl Host {
     /// meanwhile.
     fn yield_now(ctx: &mut Context<Self>) {
         let turn = tokio::task::yield_now();
-        ctx.wait(wrap_future(turn).map(|(), host: &mut Host, ctx: &mut Context<Host>| {
+        ctx.wait(wrap_future(turn).map(|(), host: &mut ActorHost, ctx: &mut Context<ActorHost>| {
             host.begin_turn();
             host.run(ctx);
         }));

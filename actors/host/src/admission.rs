@@ -40,7 +40,7 @@ pub(crate) enum Decision {
 
 /// The capacity in use by one actor's mailbox and unanswered requests.
 #[derive(Debug, Default)]
-pub(crate) struct Admission {
+pub(crate) struct MailboxAdmission {
     requests: AtomicUsize,
     request_bytes: AtomicUsize,
     urgent: AtomicUsize,
@@ -61,9 +61,9 @@ pub(crate) struct Freed {
     pub(crate) replies: usize,
 }
 
-impl Admission {
-    pub(crate) fn new(requests_max: usize, request_bytes_max: usize) -> Admission {
-        Admission { requests_max, request_bytes_max, ..Admission::default() }
+impl MailboxAdmission {
+    pub(crate) fn new(requests_max: usize, request_bytes_max: usize) -> MailboxAdmission {
+        MailboxAdmission { requests_max, request_bytes_max, ..MailboxAdmission::default() }
     }
 
     /// Refuses all further requests, so that the actor can finish the admitted ones and stop.

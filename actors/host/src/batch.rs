@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 /// One actix message.
-pub(crate) enum Delivery {
+pub(crate) enum ActorDelivery {
     /// Admitted messages.
     Envelopes(OpenBatch),
     /// Admitted messages to handle after the thread's other tasks have run.
@@ -27,7 +27,7 @@ pub(crate) enum Delivery {
     Nudge,
 }
 
-impl Message for Delivery {
+impl Message for ActorDelivery {
     type Result = ();
 }
 
@@ -60,45 +60,45 @@ impl OpenBatch {
     }
 
     /// Takes the messages, which closes the batch.
-    pub(crate) fn take(&self) -> Batch {
-        Batch::Envelopes(std::mem::take(&mut *self.lock()).into_iter(), Some(self.opened))
+    pub(crate) fn take(&self) -> EventBatch {
+        EventBatch::Envelopes(std::mem::take(&mut *self.lock()).into_iter(), Some(self.opened))
     }
 }
 
 /// The unhandled events of the current delivery. The mailbox is not polled until it is empty.
-pub(crate) enum Batch {
+pub(crate) enum EventBatch {
     /// Messages, and the time at which the first of them entered the mailbox.
     Envelopes(std::vec::IntoIter<Envelope>, Option<Instant>),
     Feedback(std::vec::IntoIter<Feedback>),
     Facts(std::vec::IntoIter<Fact>),
 }
 
-impl Batch {
-    pub(crate) fn empty() -> Batch {
-        Batch::Envelopes(Vec::new().into_iter(), None)
+impl EventBatch {
+    pub(crate) fn empty() -> EventBatch {
+        EventBatch::Envelopes(Vec::new().into_iter(), None)
     }
 
     pub(crate) fn len(&self) -> usize {
         match self {
-            Batch::Envelopes(rest, _) => rest.len(),
-            Batch::Feedback(rest) => rest.len(),
-            Batch::Facts(rest) => rest.len(),
+            EventBatch::Envelopes(rest, _) => rest.len(),
+            EventBatch::Feedback(rest) => rest.len(),
+            EventBatch::Facts(rest) => rest.len(),
         }
     }
 
     /// Up to `count` upcoming messages, for prefetching.
     pub(crate) fn ahead(&self, count: usize) -> &[Envelope] {
         match self {
-            Batch::Envelopes(rest, _) => rest.as_slice().get(..count).unwrap_or(rest.as_slice()),
-            Batch::Feedback(_) | Batch::Facts(_) => &[],
+            EventBatch::Envelopes(rest, _) => rest.as_slice().get(..count).unwrap_or(rest.as_slice()),
+            EventBatch::Feedback(_) | EventBatch::Facts(_) => &[],
         }
     }
 
     pub(crate) fn next(&mut self) -> Option<Event> {
         match self {
-            Batch::Envelopes(rest, _) => rest.next().map(Event::Message),
-            Batch::Feedback(rest) => rest.next().map(Event::Own),
-            Batch::Facts(rest) => rest.next().map(Event::Fact),
+            EventBatch::Envelopes(rest, _) => rest.next().map(Event::Message),
+            EventBatch::Feedback(rest) => rest.next().map(Event::Own),
+            EventBatch::Facts(rest) => rest.next().map(Event::Fact),
         }
     }
 }

@@ -3,12 +3,12 @@
 //!
 //! Invariant: whenever a step may panic, `done` marks the end of the completed steps' effects.
 
-use crate::actor::Host;
+use crate::actor::ActorHost;
 use crate::admission::{MessageKind, kind_of};
-use crate::batch::Batch;
+use crate::batch::EventBatch;
 use crate::meter;
-use crate::shared::Shared;
-use crate::supervision::Cause;
+use crate::shared::HostState;
+use crate::supervision::PanicPhase;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Now};
 use anser_proto::{Envelope, Refusal, Tick};
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,15 +24,15 @@ pub(crate) const INLINE_FETCHES_MAX: usize = 4;
 /// number of steps alone does not bound the wait of the thread's other tasks.
 const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
-impl Host {
+impl ActorHost {
     /// Runs steps up to the budget, with due timeouts before and after. Returns the next wake-up time.
     pub(crate) fn run_steps(&mut self, now: Now, begun: Instant, replay: Vec<Fact>) -> Option<Tick> {
-        self.phase = Cause::Panic;
+        self.phase = PanicPhase::Panic;
         for fact in replay {
             self.step(now, Event::Fact(fact));
         }
         self.time_out_if_due(now);
-        if let (Some(machine), Batch::Envelopes(_, Some(opened))) = (&mut self.machine, &self.batch) {
+        if let (Some(machine), EventBatch::Envelopes(_, Some(opened))) = (&mut self.machine, &self.batch) {
             machine.note_mailbox_wait(u64::try_from((begun - *opened).as_micros()).unwrap_or(u64::MAX));
         }
         let mut is_first = true;
@@ -152,7 +152,7 @@ impl Host {
     /// call.
     pub(crate) fn carry_out(&mut self) {
         self.done = 0;
-        let Shared { node, config, .. } = &*self.shared;
+        let HostState { node, config, .. } = &*self.shared;
         let mut sends: Vec<Envelope> = Vec::with_capacity(self.out.len());
         let mut disk: Vec<DiskRequest> = Vec::new();
         for effect in self.out.drain() {
@@ -182,7 +182,7 @@ impl Host {
 }
 
 /// Injects a requested panic at the worst moment: within a step, after it has produced its effects.
-fn inject_panic(shared: &Shared) {
+fn inject_panic(shared: &HostState) {
     #[cfg(feature = "faults")]
     if shared.panic_next.load(Relaxed) && shared.panic_next.swap(false, Relaxed) {
         std::panic::panic_any("a fault was injected");

@@ -5,12 +5,12 @@ use anser_proto::{Envelope, Role};
 
 /// Receives the effects of machines. Its methods run on arbiter threads, and must never block.
 pub trait EffectSink: Send + Sync + 'static {
-    /// Routes the messages of one drain. [`crate::Handle::deliver`] also calls it, on the caller's thread,
-    /// with the refusals of requests that were not admitted.
+    /// Routes the messages of one drain. [`crate::ActorHandle::deliver`] also calls it, on the caller's
+    /// thread, with the refusals of requests that were not admitted.
     fn send(&self, batch: Vec<Envelope>);
 
-    /// Submits the disk requests of one drain, in order. Completions return through [`crate::Handle::feed`]
-    /// with the same `generation`.
+    /// Submits the disk requests of one drain, in order. Completions return through
+    /// [`crate::ActorHandle::feed`] with the same `generation`.
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>);
 
     /// Completes a `Fetch` on the calling thread, if that takes no waiting. Otherwise the request is passed
@@ -19,7 +19,7 @@ pub trait EffectSink: Send + Sync + 'static {
         None
     }
 
-    /// Broadcasts a fact to the node's actors, through [`crate::Handle::publish_fact`].
+    /// Broadcasts a fact to the node's actors, through [`crate::ActorHandle::publish_fact`].
     fn publish(&self, fact: Fact);
 
     /// Records a metric.

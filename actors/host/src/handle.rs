@@ -2,10 +2,10 @@
 //!
 //! Invariant: each call queues at most one actix message, after admission control, and never blocks.
 
-use crate::actor::Host;
+use crate::actor::ActorHost;
 use crate::admission::Decision;
-use crate::batch::{Delivery, OpenBatch};
-use crate::shared::Shared;
+use crate::batch::{ActorDelivery, OpenBatch};
+use crate::shared::HostState;
 use actix::Addr;
 use anser_machine::{Fact, Feedback};
 use anser_proto::{Envelope, Refusal, Role};
@@ -14,13 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A handle to one actor. Cheap to clone, and usable from any thread.
 #[derive(Clone)]
-pub struct Handle {
+pub struct ActorHandle {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    shared: Arc<Shared>,
-    addr: Addr<Host>,
+    shared: Arc<HostState>,
+    addr: Addr<ActorHost>,
     /// The last delivery, if it consists of messages. Locked while sending, so that events keep their order.
     last: Mutex<Option<OpenBatch>>,
 }
@@ -40,12 +40,12 @@ pub struct ActorStatus {
     pub stuck: bool,
 }
 
-impl Handle {
-    pub(crate) fn new(shared: Arc<Shared>, addr: Addr<Host>) -> Handle {
-        Handle { inner: Arc::new(Inner { shared, addr, last: Mutex::default() }) }
+impl ActorHandle {
+    pub(crate) fn new(shared: Arc<HostState>, addr: Addr<ActorHost>) -> ActorHandle {
+        ActorHandle { inner: Arc::new(Inner { shared, addr, last: Mutex::default() }) }
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &HostState {
         &self.inner.shared
     }
 
@@ -67,15 +67,15 @@ impl Handle {
     /// Delivers messages in order, with one wake-up per batch. Requests over the admission limits are
     /// answered `Busy`, or `NotServing` if the actor is stopping, and have no effect.
     pub fn deliver(&self, batch: Vec<Envelope>) {
-        self.admit(batch, Delivery::Envelopes);
+        self.admit(batch, ActorDelivery::Envelopes);
     }
 
-    /// Like [`Handle::deliver`], but the thread's other tasks run before the batch is handled.
+    /// Like [`ActorHandle::deliver`], but the thread's other tasks run before the batch is handled.
     pub fn deliver_later(&self, batch: Vec<Envelope>) {
-        self.admit(batch, Delivery::Later);
+        self.admit(batch, ActorDelivery::Later);
     }
 
-    fn admit(&self, mut batch: Vec<Envelope>, delivery: fn(OpenBatch) -> Delivery) {
+    fn admit(&self, mut batch: Vec<Envelope>, delivery: fn(OpenBatch) -> ActorDelivery) {
         let shared = &*self.inner.shared;
         let open = self.is_open();
         let mut refused: Vec<Envelope> = Vec::new();
@@ -105,7 +105,7 @@ impl Handle {
     /// Delivers disk completions. They are dropped if the actor has restarted since `generation`.
     pub fn feed(&self, generation: u32, batch: Vec<Feedback>) {
         if !batch.is_empty() && generation == self.inner.shared.generation.load(Relaxed) && self.is_open() {
-            self.push(batch.len(), Delivery::Feedback { generation, batch });
+            self.push(batch.len(), ActorDelivery::Feedback { generation, batch });
         }
     }
 
@@ -117,7 +117,7 @@ impl Handle {
         // Under the lock: another publisher must not return, and send a message that relies on its fact,
         // before this is in the mailbox.
         if first {
-            self.push(1, Delivery::Facts);
+            self.push(1, ActorDelivery::Facts);
         }
     }
 
@@ -155,14 +155,14 @@ impl Handle {
     pub fn stop(&self) {
         self.inner.shared.stopped.store(true, Relaxed);
         self.inner.shared.stop_signal.notify_one();
-        self.push(0, Delivery::Stop);
+        self.push(0, ActorDelivery::Stop);
     }
 
     /// Makes the machine's next step panic, and forces a step if it is idle.
     #[cfg(feature = "faults")]
     pub fn inject_panic(&self) {
         self.inner.shared.panic_next.store(true, Relaxed);
-        self.push(0, Delivery::Nudge);
+        self.push(0, ActorDelivery::Nudge);
     }
 
     /// The number and bytes of admitted requests.
@@ -177,7 +177,7 @@ impl Handle {
     }
 
     /// Queues one actix message. `do_send` bypasses actix's bound, which admission control replaces.
-    fn push(&self, events: usize, delivery: Delivery) {
+    fn push(&self, events: usize, delivery: ActorDelivery) {
         self.inner.shared.depth.fetch_add(events as u64, Relaxed);
         let mut last = self.last();
         *last = None;
@@ -185,7 +185,7 @@ impl Handle {
     }
 
     /// Adds messages to the last delivery if possible, and otherwise queues a new one.
-    fn push_messages(&self, mut batch: Vec<Envelope>, delivery: fn(OpenBatch) -> Delivery) {
+    fn push_messages(&self, mut batch: Vec<Envelope>, delivery: fn(OpenBatch) -> ActorDelivery) {
         let Inner { shared, addr, .. } = &*self.inner;
         shared.depth.fetch_add(batch.len() as u64, Relaxed);
         let mut last = self.last();

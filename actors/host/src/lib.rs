@@ -29,9 +29,9 @@ mod watchdog;
 pub use actor::Factory;
 pub use config::{HostConfig, RestartPolicy};
 pub use effect_sink::EffectSink;
-pub use handle::{ActorStatus, Handle};
+pub use handle::{ActorHandle, ActorStatus};
 pub use start::{spawn, spawn_sibling};
-pub use watchdog::Watchdog;
+pub use watchdog::ActorWatchdog;
 
 /// The actix runtime types that a node needs to start its actors.
 pub mod runtime {

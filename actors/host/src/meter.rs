@@ -4,7 +4,7 @@
 //! instead of twice per event. One histogram records the drain's mean time per event, and another its total
 //! time, effects included.
 
-use crate::supervision::Cause;
+use crate::supervision::PanicPhase;
 use anser_machine::Event;
 use anser_proto::Body;
 use metrics::{Counter, Gauge, Histogram};
@@ -25,18 +25,18 @@ fn kinds() -> Vec<&'static str> {
 }
 
 /// An actor's counters and histograms.
-pub(crate) struct Meter {
+pub(crate) struct ActorMeter {
     messages: Vec<Counter>,
     tally: [u64; Body::NAMES.len() + OTHER_KINDS.len()],
     handled: u32,
     handle_seconds: Histogram,
     drain_seconds: Histogram,
-    restarts: [(Cause, Counter); Cause::ALL.len()],
+    restarts: [(PanicPhase, Counter); PanicPhase::ALL.len()],
 }
 
-impl Meter {
+impl ActorMeter {
     /// Registers the metrics. Actors with the same name share them.
-    pub(crate) fn new(actor: &str) -> Meter {
+    pub(crate) fn new(actor: &str) -> ActorMeter {
         let actor = actor.to_owned();
         let register = |kind: &str| {
             if GATEWAY_KINDS.contains(&kind) {
@@ -46,7 +46,7 @@ impl Meter {
             metrics::counter!("anser_actor_messages_total", &labels)
         };
         let messages: Vec<Counter> = kinds().into_iter().map(register).collect();
-        let restarts = Cause::ALL.map(|cause| {
+        let restarts = PanicPhase::ALL.map(|cause| {
             let labels = [("actor", actor.clone()), ("cause", cause.name().to_owned())];
             (cause, metrics::counter!("anser_actor_restarts_total", &labels))
         });
@@ -55,7 +55,7 @@ impl Meter {
         }
         let handle_seconds = metrics::histogram!("anser_actor_handle_seconds", "actor" => actor.clone());
         let drain_seconds = metrics::histogram!("anser_actor_drain_seconds", "actor" => actor);
-        Meter { messages, tally: [0; _], handled: 0, handle_seconds, drain_seconds, restarts }
+        ActorMeter { messages, tally: [0; _], handled: 0, handle_seconds, drain_seconds, restarts }
     }
 
     /// Counts an event of the current drain.
@@ -82,7 +82,7 @@ impl Meter {
         }
     }
 
-    pub(crate) fn restarted(&self, why: Cause) {
+    pub(crate) fn restarted(&self, why: PanicPhase) {
         for (cause, counter) in &self.restarts {
             if *cause == why {
                 counter.increment(1);
@@ -174,7 +174,7 @@ mod tests {
     fn every_label_exists_from_the_start() {
         let registry = Registry::default();
         metrics::with_local_recorder(&registry, || {
-            let _ = (Meter::new("replica"), Gauges::new("replica"));
+            let _ = (ActorMeter::new("replica"), Gauges::new("replica"));
         });
         let counted = kinds().into_iter().filter(|kind| !GATEWAY_KINDS.contains(kind));
         let mut expected: Vec<String> =

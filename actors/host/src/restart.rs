@@ -3,17 +3,17 @@
 //! Invariant: every request that the machine received and did not answer is answered here. A further panic
 //! during this cleanup is logged and does not interrupt it.
 
-use crate::actor::Host;
+use crate::actor::ActorHost;
 use crate::admission::{MessageKind, kind_of};
-use crate::batch::Batch;
-use crate::supervision::Cause;
+use crate::batch::EventBatch;
+use crate::supervision::PanicPhase;
 use crate::unwind::guard;
 use actix::{ActorContext, Context};
 use anser_machine::Event;
 use anser_proto::Refusal;
 use std::sync::atomic::Ordering::Relaxed;
 
-impl Host {
+impl ActorHost {
     /// Handles a panic: carries out the completed steps' effects, drops the machine, and restarts the actor.
     pub(crate) fn crash(&mut self, message: &str, ctx: &mut Context<Self>) {
         let cause = self.phase;
@@ -27,7 +27,7 @@ impl Host {
             "an actor panicked and is restarting"
         );
         self.shared.running.store(false, Relaxed);
-        self.out.truncate(if cause == Cause::Panic { self.done } else { 0 });
+        self.out.truncate(if cause == PanicPhase::Panic { self.done } else { 0 });
         let kept = guard(|| self.carry_out());
         self.out.truncate(0);
         let now = guard(|| self.shared.node.now());
@@ -47,9 +47,9 @@ impl Host {
         }
         self.pause_ms = plan.pause_ms.max(1);
         // The rest of a batch goes to the next machine, except disk completions for this one.
-        if matches!(self.batch, Batch::Feedback(_)) {
+        if matches!(self.batch, EventBatch::Feedback(_)) {
             self.taken += self.batch.len() as u64;
-            self.batch = Batch::empty();
+            self.batch = EventBatch::empty();
         }
         self.release();
         ctx.stop();

@@ -1,7 +1,7 @@
 //! State shared between an actor and its handles: admission counters, health and pending facts. It never
 //! includes the machine's state.
 
-use crate::admission::Admission;
+use crate::admission::MailboxAdmission;
 use crate::config::HostConfig;
 use crate::effect_sink::EffectSink;
 use anser_machine::Facts;
@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-pub(crate) struct Shared {
+pub(crate) struct HostState {
     pub(crate) config: HostConfig,
     pub(crate) node: Arc<dyn EffectSink>,
     /// Shared with the actor's siblings.
-    pub(crate) admission: Arc<Admission>,
+    pub(crate) admission: Arc<MailboxAdmission>,
     /// Events in the mailbox.
     pub(crate) depth: AtomicU64,
     /// The actor generation, which grows with each restart.
@@ -36,9 +36,13 @@ pub(crate) struct Shared {
     pub(crate) panic_next: AtomicBool,
 }
 
-impl Shared {
-    pub(crate) fn new(config: HostConfig, node: Arc<dyn EffectSink>, admission: Arc<Admission>) -> Shared {
-        Shared {
+impl HostState {
+    pub(crate) fn new(
+        config: HostConfig,
+        node: Arc<dyn EffectSink>,
+        admission: Arc<MailboxAdmission>,
+    ) -> HostState {
+        HostState {
             admission,
             depth: AtomicU64::new(0),
             generation: AtomicU32::new(config.first_generation),

@@ -1,15 +1,15 @@
 //! Starts a hosted actor under supervision, and returns its handle.
 
-use crate::actor::{Factory, Host};
-use crate::admission::{Admission, Freed};
-use crate::batch::Batch;
+use crate::actor::{ActorHost, Factory};
+use crate::admission::{Freed, MailboxAdmission};
+use crate::batch::EventBatch;
 use crate::config::HostConfig;
 use crate::effect_sink::EffectSink;
-use crate::handle::Handle;
+use crate::handle::ActorHandle;
 use crate::inflight::Inflight;
-use crate::meter::Meter;
-use crate::shared::Shared;
-use crate::supervision::{Cause, RecentPanics};
+use crate::meter::ActorMeter;
+use crate::shared::HostState;
+use crate::supervision::{PanicPhase, RecentPanics};
 use crate::unwind::install_hook;
 use actix::Supervisor;
 use actix_rt::ArbiterHandle;
@@ -25,35 +25,40 @@ pub fn spawn(
     config: HostConfig,
     factory: Factory,
     node: Arc<dyn EffectSink>,
-) -> Handle {
-    let admission = Arc::new(Admission::new(config.requests_max, config.request_bytes_max));
-    start(arbiter, Shared::new(config, node, admission), factory)
+) -> ActorHandle {
+    let admission = Arc::new(MailboxAdmission::new(config.requests_max, config.request_bytes_max));
+    start(arbiter, HostState::new(config, node, admission), factory)
 }
 
 /// Starts another actor with the settings of `first`, in another slot. Both draw on the same capacity, so the
-/// admission limits, [`Handle::requests`] and [`Handle::refuse_requests`] apply to them together.
-pub fn spawn_sibling(arbiter: &ArbiterHandle, first: &Handle, slot: u32, factory: Factory) -> Handle {
-    let Shared { config, node, admission, .. } = first.shared();
+/// admission limits, [`ActorHandle::requests`] and [`ActorHandle::refuse_requests`] apply to them together.
+pub fn spawn_sibling(
+    arbiter: &ArbiterHandle,
+    first: &ActorHandle,
+    slot: u32,
+    factory: Factory,
+) -> ActorHandle {
+    let HostState { config, node, admission, .. } = first.shared();
     let config = HostConfig { slot, ..config.clone() };
-    start(arbiter, Shared::new(config, Arc::clone(node), Arc::clone(admission)), factory)
+    start(arbiter, HostState::new(config, Arc::clone(node), Arc::clone(admission)), factory)
 }
 
-fn start(arbiter: &ArbiterHandle, shared: Shared, factory: Factory) -> Handle {
+fn start(arbiter: &ArbiterHandle, shared: HostState, factory: Factory) -> ActorHandle {
     install_hook();
-    let meter = Meter::new(&shared.config.name);
+    let meter = ActorMeter::new(&shared.config.name);
     let shared = Arc::new(shared);
-    let host = Host {
+    let host = ActorHost {
         factory,
         machine: None,
         generation: shared.config.first_generation,
-        batch: Batch::empty(),
+        batch: EventBatch::empty(),
         taken: 0,
         budget: shared.config.yield_every.max(1),
         turn_time: Duration::ZERO,
         nudged: false,
         out: Outbox::new(),
         done: 0,
-        phase: Cause::Build,
+        phase: PanicPhase::Build,
         inflight: Inflight::default(),
         freed: Freed::default(),
         expire_at: Tick::default(),
@@ -65,5 +70,5 @@ fn start(arbiter: &ArbiterHandle, shared: Shared, factory: Factory) -> Handle {
         shared: Arc::clone(&shared),
     };
     let addr = Supervisor::start_in_arbiter(arbiter, move |_| host);
-    Handle::new(shared, addr)
+    ActorHandle::new(shared, addr)
 }

@@ -10,7 +10,7 @@ const RECENT_MAX: usize = 64;
 
 /// The phase in which an actor panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum PanicPhase {
     /// A step panicked.
     Panic,
     /// The factory panicked.
@@ -19,15 +19,15 @@ pub(crate) enum Cause {
     Effects,
 }
 
-impl Cause {
-    pub(crate) const ALL: [Cause; 3] = [Cause::Panic, Cause::Build, Cause::Effects];
+impl PanicPhase {
+    pub(crate) const ALL: [PanicPhase; 3] = [PanicPhase::Panic, PanicPhase::Build, PanicPhase::Effects];
 
     /// The name in metrics and logs.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Cause::Panic => "panic",
-            Cause::Build => "build",
-            Cause::Effects => "effects",
+            PanicPhase::Panic => "panic",
+            PanicPhase::Build => "build",
+            PanicPhase::Effects => "effects",
         }
     }
 }

@@ -7,10 +7,10 @@ mod inline_fetches;
 mod restart;
 mod timing;
 
-use crate::{EffectSink, Factory, Handle, HostConfig, spawn};
+use crate::{ActorHandle, EffectSink, Factory, HostConfig, spawn};
 use actix_rt::{Arbiter, System};
 use anser_machine::{
-    Count, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName, TableId, Ticket,
+    Count, DiskRequest, Event, Fact, Feedback, FetchId, Machine, Now, Outbox, SlotName, TableId,
 };
 use anser_model::{GcGeneration, Key, KeyspaceName, NodeId, RingVersion};
 use anser_proto::admin::AdminReply;
@@ -29,10 +29,10 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The only SSTable whose blocks [`RecordingSink`] reads inline.
 const CACHED: TableId = TableId(1);
 /// [`Toy`] panics on receiving the block with this ticket.
-const POISONED: Ticket = Ticket(u64::MAX);
+const POISONED: FetchId = FetchId(u64::MAX);
 
 /// A block read. [`Toy`] follows it with as many more as its ticket says.
-fn fetch(table: TableId, ticket: Ticket) -> DiskRequest {
+fn fetch(table: TableId, ticket: FetchId) -> DiskRequest {
     DiskRequest::Fetch { ticket, table, block: 0, count: 1, chunks: 1 }
 }
 
@@ -101,7 +101,7 @@ impl Machine for Toy {
             Event::Own(Feedback::Fetched { ticket, .. }) => {
                 self.log.note(self.generation, "fetched", now);
                 if let Some(left) = ticket.0.checked_sub(1) {
-                    out.disk(fetch(CACHED, Ticket(left)));
+                    out.disk(fetch(CACHED, FetchId(left)));
                 }
                 assert_ne!(ticket, POISONED);
             }
@@ -171,8 +171,8 @@ impl Toy {
                 self.timeout = Some(now.tick.plus_ms(ms.parse().expect("milliseconds")));
                 answer(Body::AdminReply(AdminReply::Initialized));
             }
-            ("cached", more) => out.disk(fetch(CACHED, Ticket(more.parse().expect("a count")))),
-            ("uncached", _) => out.disk(fetch(TableId(2), Ticket(0))),
+            ("cached", more) => out.disk(fetch(CACHED, FetchId(more.parse().expect("a count")))),
+            ("uncached", _) => out.disk(fetch(TableId(2), FetchId(0))),
             ("poisoned-block", _) => out.disk(fetch(CACHED, POISONED)),
             ("save", _) => {
                 out.disk(DiskRequest::Load { slot: SlotName::Ring });
@@ -264,7 +264,7 @@ impl RecordingSink {
 struct Fixture {
     recorder: Arc<RecordingSink>,
     log: Arc<EventLog>,
-    actor: Handle,
+    actor: ActorHandle,
 }
 
 impl Fixture {
@@ -282,7 +282,12 @@ impl Fixture {
     }
 
     /// Spawns another actor on the same arbiter, with the same sink and event log.
-    fn spawn_neighbour(&self, config: HostConfig, every_ms: Option<u64>, faulty: fn(u32) -> bool) -> Handle {
+    fn spawn_neighbour(
+        &self,
+        config: HostConfig,
+        every_ms: Option<u64>,
+        faulty: fn(u32) -> bool,
+    ) -> ActorHandle {
         Fixture::spawn_toy(config, &self.recorder, &self.log, every_ms, faulty)
     }
 
@@ -292,7 +297,7 @@ impl Fixture {
         log: &Arc<EventLog>,
         every_ms: Option<u64>,
         faulty: fn(u32) -> bool,
-    ) -> Handle {
+    ) -> ActorHandle {
         let factory = Fixture::toy_factory(log, every_ms, faulty);
         spawn(&Arbiter::current(), config, factory, Arc::clone(recorder) as Arc<dyn EffectSink>)
     }

@@ -3,7 +3,7 @@
 //! It cannot run on an arbiter, since a stuck handler blocks that thread. The node decides what happens to a
 //! stuck actor.
 
-use crate::handle::Handle;
+use crate::handle::ActorHandle;
 use crate::meter::Gauges;
 use std::io;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -14,16 +14,19 @@ use std::time::Duration;
 const CHECK_INTERVAL_MS: u64 = 100;
 
 /// A running watchdog. Dropping it stops the thread.
-pub struct Watchdog {
+pub struct ActorWatchdog {
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Watchdog {
+impl ActorWatchdog {
     /// Starts watching `handles`. Calls `stuck` on the watchdog's thread whenever an actor becomes stuck.
-    pub fn start(handles: Vec<Handle>, stuck: impl Fn(&Handle) + Send + 'static) -> io::Result<Watchdog> {
+    pub fn start(
+        handles: Vec<ActorHandle>,
+        stuck: impl Fn(&ActorHandle) + Send + 'static,
+    ) -> io::Result<ActorWatchdog> {
         let (stop, stopped) = channel();
-        let mut watched: Vec<(Handle, Gauges, bool)> =
+        let mut watched: Vec<(ActorHandle, Gauges, bool)> =
             handles.into_iter().map(|handle| (handle.clone(), Gauges::new(handle.name()), false)).collect();
         let thread = Builder::new().name("watchdog".to_owned()).spawn(move || {
             while stopped.recv_timeout(Duration::from_millis(CHECK_INTERVAL_MS))
@@ -34,7 +37,7 @@ impl Watchdog {
                 }
             }
         })?;
-        Ok(Watchdog { stop: Some(stop), thread: Some(thread) })
+        Ok(ActorWatchdog { stop: Some(stop), thread: Some(thread) })
     }
 
     /// Whether the thread is still running.
@@ -43,7 +46,7 @@ impl Watchdog {
     }
 }
 
-impl Drop for Watchdog {
+impl Drop for ActorWatchdog {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take()
@@ -55,7 +58,7 @@ impl Drop for Watchdog {
 }
 
 /// Updates one actor's gauges, and reports it if it has become stuck.
-fn check(handle: &Handle, gauges: &mut Gauges, was_stuck: &mut bool, stuck: &impl Fn(&Handle)) {
+fn check(handle: &ActorHandle, gauges: &mut Gauges, was_stuck: &mut bool, stuck: &impl Fn(&ActorHandle)) {
     let status = handle.status();
     gauges.set(status.mailbox_depth, status.up && !status.stuck);
     if status.stuck && !*was_stuck {

@@ -1,7 +1,7 @@
 //! Descriptions of corrupt SSTables and of their repair, which shards, the compactor and the disk exchange.
 
-use crate::table::{Group, TableId};
-use crate::ticket::Ticket;
+use crate::table::{PartitionGroup, TableId};
+use crate::ticket::FetchId;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::PartitionId;
@@ -52,7 +52,7 @@ pub struct DamagedTable {
     /// The SSTable's ID.
     pub id: TableId,
     /// The partition group of its keys.
-    pub group: Group,
+    pub group: PartitionGroup,
     /// Its [age](crate::StoredTable::age).
     pub age: u64,
     /// Whether its index is lost, so that it may have held any key of its group.
@@ -66,11 +66,11 @@ pub struct DamagedTable {
 pub struct Repair {
     /// Identifies the shard's knowledge of its damage. If that has changed by the end, the repair is
     /// repeated.
-    pub ticket: Ticket,
+    pub ticket: FetchId,
     /// The damaged SSTable. If it no longer exists, only the Merkle trees are corrected.
     pub sstable: TableId,
     /// Its partition group.
-    pub group: Group,
+    pub group: PartitionGroup,
     /// The partitions whose Merkle trees are recomputed from their keys.
     pub partitions: RangeInclusive<PartitionId>,
     /// All damaged SSTables of the group.

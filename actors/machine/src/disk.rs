@@ -5,8 +5,8 @@ use crate::compaction::CompactionInputs;
 use crate::damage::{Damage, DamagedTable, Repair};
 use crate::lsn::Lsn;
 use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
-use crate::table::{Group, PinnedTables, StoredTable, TableId};
-use crate::ticket::Ticket;
+use crate::table::{PartitionGroup, PinnedTables, StoredTable, TableId};
+use crate::ticket::FetchId;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -64,7 +64,7 @@ pub enum DiskRequest {
     /// `BlockUnreadable` if the first block cannot be read.
     Fetch {
         /// Returned in the reply.
-        ticket: Ticket,
+        ticket: FetchId,
         /// The SSTable or value table.
         table: TableId,
         /// The number of the first block.
@@ -102,7 +102,7 @@ pub enum DiskRequest {
     /// Atomically drop all SSTables of a corrupt partition group of this shard. Reply: `Wiped`.
     Wipe {
         /// The partition group.
-        group: Group,
+        group: PartitionGroup,
     },
     /// Drop all data of the given Merkle trees of this shard: in the log, in SSTables and in flushes in
     /// progress. Reply: `TreesDropped`, once the drop is durable.
@@ -124,14 +124,14 @@ pub enum DiskRequest {
     /// effect at once, and is not persisted. The only reply is `TableGone`, if one was already dropped.
     PinTables {
         /// Names the pin. An earlier pin of that name is replaced.
-        ticket: Ticket,
+        ticket: FetchId,
         /// The tables.
         tables: PinnedTables,
     },
     /// End a pin, and drop the unlisted tables that only it has kept. There is no reply.
     UnpinTables {
         /// The name of the pin.
-        ticket: Ticket,
+        ticket: FetchId,
         /// Its memtables. The disk frees them, since that would stall the shard.
         memtables: Vec<Arc<FrozenMemtable>>,
     },
@@ -177,26 +177,26 @@ pub enum Feedback {
     /// Blocks, verified and decompressed.
     Fetched {
         /// The ticket of the fetch.
-        ticket: Ticket,
+        ticket: FetchId,
         /// A non-empty prefix of the requested blocks.
         blocks: Vec<Bytes>,
     },
     /// The first block of a fetch is corrupt.
     FetchFailed {
         /// The ticket of the fetch.
-        ticket: Ticket,
+        ticket: FetchId,
     },
     /// Reading a block failed repeatedly with an I/O error. This may be transient, and does not imply
     /// corruption.
     BlockUnreadable {
         /// The ticket of the fetch.
-        ticket: Ticket,
+        ticket: FetchId,
     },
     /// The table of a fetch or of a new pin was compacted away. The shard has already been notified of its
     /// replacement.
     TableGone {
         /// The ticket of the fetch or pin.
-        ticket: Ticket,
+        ticket: FetchId,
     },
     /// A flush has finished, and its SSTables are installed.
     Flushed {
@@ -215,14 +215,14 @@ pub enum Feedback {
     /// Notifies a shard that a compaction found a corrupt SSTable.
     GroupCorrupt {
         /// The SSTable's partition group.
-        group: Group,
+        group: PartitionGroup,
         /// The corrupt parts.
         damage: Vec<Damage>,
     },
     /// Notifies a shard that a compaction failed repeatedly to read an SSTable, with an I/O error.
     GroupUnreadable {
         /// The SSTable's partition group.
-        group: Group,
+        group: PartitionGroup,
         /// The unreadable part.
         damage: Damage,
     },
@@ -236,7 +236,7 @@ pub enum Feedback {
     /// All SSTables of a group were dropped, including those of flushes requested before the wipe.
     Wiped {
         /// The partition group.
-        group: Group,
+        group: PartitionGroup,
     },
     /// A drop is durable. Later writes to these trees are kept.
     TreesDropped {
@@ -280,7 +280,7 @@ pub enum Feedback {
 
 impl Damage {
     /// The disk request that reads the bad block again.
-    pub fn request(&self, ticket: Ticket) -> Option<DiskRequest> {
+    pub fn request(&self, ticket: FetchId) -> Option<DiskRequest> {
         self.block().map(|(table, block)| DiskRequest::Fetch { ticket, table, block, count: 1, chunks: 1 })
     }
 }

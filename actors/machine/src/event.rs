@@ -15,8 +15,8 @@ use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
 use anser_proto::join::JoinStatus;
-use anser_proto::risk::{CertificateRisks, Corruption, LostPage, RiskReport, ScrubStatus};
-use anser_proto::sync::Condition;
+use anser_proto::risk::{CertificateRisks, CorruptionReport, LostPage, RiskReport, ScrubStatus};
+use anser_proto::sync::MemberCondition;
 use anser_proto::{Envelope, Tick, Version};
 use core::net::SocketAddr;
 
@@ -122,7 +122,7 @@ pub enum Fact {
     /// transit.
     BacklogArriving(bool),
     /// The members that report problems, including this node.
-    ConditionsChanged(Arc<BTreeMap<NodeId, Arc<Condition>>>),
+    ConditionsChanged(Arc<BTreeMap<NodeId, Arc<MemberCondition>>>),
     /// The members' risk reports, including this node's.
     RisksChanged(Arc<BTreeMap<NodeId, Arc<RiskReport>>>),
     /// The members that are not dead, but to which this node cannot connect.
@@ -285,8 +285,8 @@ pub struct ReplicaSummary {
 
 impl ReplicaSummary {
     /// The counts of the shard's holes.
-    pub fn corruption(&self) -> Corruption {
-        Corruption {
+    pub fn corruption(&self) -> CorruptionReport {
+        CorruptionReport {
             holes: self.holes,
             stuck_partitions: u32::try_from(self.stuck_holes.len()).unwrap_or(u32::MAX),
             found: self.holes_found,

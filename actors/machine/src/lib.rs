@@ -46,8 +46,10 @@ pub use memtable::{
 };
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
-pub use table::{Group, GroupTrees, PinnedTables, StoredTable, TableId, TableSummary, ValueReference};
-pub use ticket::Ticket;
+pub use table::{
+    GroupTrees, PartitionGroup, PinnedTables, StoredTable, TableId, TableSummary, ValueReference,
+};
+pub use ticket::FetchId;
 
 /// Re-exported for [`DiskRequest::UpgradeFormat`], so that a disk need not depend on `anser-proto`.
 pub use anser_proto::Version;

@@ -16,7 +16,7 @@ pub type PinnedTables = Arc<BTreeMap<TableId, u64>>;
 
 /// A partition group: 16 adjacent partitions that share SSTables, and are compacted, dropped and rebuilt
 /// together.
-pub type Group = u16;
+pub type PartitionGroup = u16;
 
 /// A set of Merkle trees within one group: for each keyspace, a bitmap of partitions, with the first in the
 /// lowest bit.
@@ -28,7 +28,7 @@ pub struct StoredTable {
     /// The SSTable's ID.
     pub id: TableId,
     /// The partition group of its keys.
-    pub group: Group,
+    pub group: PartitionGroup,
     /// Orders the SSTables of a group: a *greater* age means newer data. SSTables of the same age have
     /// disjoint keys.
     pub age: u64,
@@ -63,7 +63,7 @@ pub struct TableSummary {
     /// The SSTable's ID.
     pub id: TableId,
     /// The partition group of its keys.
-    pub group: Group,
+    pub group: PartitionGroup,
     /// The first and the last partition for which it has keys or Merkle deltas.
     pub partitions: RangeInclusive<PartitionId>,
     /// Greater is newer; see [`StoredTable::age`].

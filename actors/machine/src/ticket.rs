@@ -2,4 +2,4 @@
 
 /// Matches a fetch with its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct FetchId(pub u64);

@@ -5,7 +5,7 @@
 //!
 //! Deliberately absent: founding a cluster. Nodes that reach only each other keep asking.
 
-use crate::context::{Context, Sender, Timer, earliest};
+use crate::context::{Context, ReplyTo, Timer, earliest};
 use crate::protocol_version::ProtocolVersions;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -74,7 +74,7 @@ impl Application {
         self.answered_at = now;
     }
 
-    pub fn on_status(&mut self, cx: &mut Context, from: Sender, status: JoinStatus) {
+    pub fn on_status(&mut self, cx: &mut Context, from: ReplyTo, status: JoinStatus) {
         self.on_redirect(cx.now, from.node());
         self.publish(cx, Some(status));
     }

@@ -11,7 +11,7 @@
 //! The same samples give the *confirmed time*, by which replicas free expired values (I-112). The corrected
 //! clock would not do, since it is the local one whenever no majority agrees.
 
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -128,12 +128,12 @@ impl ClockSkew {
     }
 
     /// Answers a poll.
-    pub fn on_poll(&self, cx: &mut Context, from: Sender, cluster: Version) {
+    pub fn on_poll(&self, cx: &mut Context, from: ReplyTo, cluster: Version) {
         cx.reply(from, Gossip::QueryClockReply { wall_ms: cx.wall_ms, cluster });
     }
 
     /// Records a peer's clock, and publishes a new assessment if the result has changed.
-    pub fn on_reply(&mut self, cx: &mut Context, from: Sender, wall_ms: u64) {
+    pub fn on_reply(&mut self, cx: &mut Context, from: ReplyTo, wall_ms: u64) {
         if !cx.is_current(from.op) {
             return;
         }
@@ -187,7 +187,7 @@ impl ClockSkew {
         })
     }
 
-    fn add_sample(&mut self, now: Tick, from: Sender, wall_ms: u64) {
+    fn add_sample(&mut self, now: Tick, from: ReplyTo, wall_ms: u64) {
         let Some(&(_, sent)) = self.requests.get(&from.node()).filter(|(op, _)| *op == from.op) else {
             return;
         };

@@ -12,7 +12,7 @@ const REMOVE_AFTER_MS_DEFAULT: u64 = 72 * 3_600_000;
 
 /// The settings of a [`Membership`](crate::Membership).
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct MemberConfig {
     /// The node's ID and data directory ID.
     pub member: Member,
     /// The number of shards in the data directory.

@@ -23,9 +23,9 @@ mod propagation;
 mod proposer;
 mod store;
 
-pub(crate) use proposer::Proposer;
+pub(crate) use proposer::RingProposer;
 
-use crate::context::{Context, Sender, Timer, earliest};
+use crate::context::{Context, ReplyTo, Timer, earliest};
 use crate::slots::BadSlot;
 use crate::stale_directory::PeerDirectories;
 use crate::swim::PeerTable;
@@ -57,7 +57,7 @@ pub(crate) struct Consensus {
     propagation: Propagation,
     first_record: FirstRecord,
     /// Operators that wait for the genesis record to become durable.
-    initializers: Vec<Sender>,
+    initializers: Vec<ReplyTo>,
     pull_not_before: Tick,
 }
 
@@ -79,8 +79,8 @@ impl Consensus {
         peers: &'a PeerTable,
         directories: &'a PeerDirectories,
         topology: &'a mut Topology,
-    ) -> Proposer<'a> {
-        Proposer { state: &mut self.proposals, store: &mut self.store, peers, directories, topology }
+    ) -> RingProposer<'a> {
+        RingProposer { state: &mut self.proposals, store: &mut self.store, peers, directories, topology }
     }
 
     /// Performs the action that waited for the oldest write of the ring slot.
@@ -99,7 +99,7 @@ impl Consensus {
     }
 
     /// Records the ring version in a peer's message.
-    pub fn on_contact(&mut self, cx: &Context, from: Sender) {
+    pub fn on_contact(&mut self, cx: &Context, from: ReplyTo) {
         self.propagation.on_contact(cx.now, from);
     }
 
@@ -116,7 +116,7 @@ impl Consensus {
         ])
     }
 
-    /// Repeats the queries for a first record. The proposer has its own [`Proposer::on_timeout`].
+    /// Repeats the queries for a first record. The proposer has its own [`RingProposer::on_timeout`].
     pub fn on_timeout(&mut self, cx: &mut Context) {
         if self.first_record.next_deadline().is_some_and(|at| at <= cx.now) {
             self.first_record.advance(cx, &mut self.store);
@@ -128,5 +128,5 @@ impl Consensus {
 #[cfg(test)]
 pub(crate) mod inspect {
     pub(crate) use super::distribution::recipients;
-    pub(crate) use super::learner::{Verdict, check_record};
+    pub(crate) use super::learner::{RecordVerdict, check_record};
 }

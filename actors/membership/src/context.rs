@@ -1,6 +1,6 @@
 //! The state and effects that all components share while the actor handles one event.
 
-use crate::config::Config;
+use crate::config::MemberConfig;
 use alloc::sync::Arc;
 use anser_machine::{ClockCorrection, DiskRequest, Fact, Now, Outbox, Random, SlotName};
 use anser_model::ring::Record;
@@ -23,7 +23,7 @@ pub(crate) fn earliest(timers: impl IntoIterator<Item = (Option<Tick>, &'static 
 
 /// The origin of a message, and the address for its reply.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sender {
+pub(crate) struct ReplyTo {
     pub address: Address,
     pub op: OpId,
     pub deadline: Tick,
@@ -31,7 +31,7 @@ pub(crate) struct Sender {
     pub ring_version: RingVersion,
 }
 
-impl Sender {
+impl ReplyTo {
     pub fn node(&self) -> NodeId {
         self.address.node
     }
@@ -39,8 +39,8 @@ impl Sender {
 
 /// The state of this node that belongs to no single component.
 #[derive(Debug)]
-pub(crate) struct LocalNode {
-    pub config: Config,
+pub(crate) struct LocalMember {
+    pub config: MemberConfig,
     pub random: Random,
     /// Once set, no further write can become durable.
     pub disk_failed: bool,
@@ -49,10 +49,10 @@ pub(crate) struct LocalNode {
     last_seq: u64,
 }
 
-impl LocalNode {
-    pub fn new(config: Config) -> LocalNode {
+impl LocalMember {
+    pub fn new(config: MemberConfig) -> LocalMember {
         let random = Random::new(config.random_seed);
-        LocalNode { config, random, disk_failed: false, record: None, last_seq: 0 }
+        LocalMember { config, random, disk_failed: false, record: None, last_seq: 0 }
     }
 
     /// The version of the adopted record; 0 without one.
@@ -70,7 +70,7 @@ pub(crate) struct Context<'a> {
     pub corrected_wall_ms: u64,
     /// The state of the local data directory, which every probe and acknowledgement carries.
     pub mark: DirectoryMark,
-    pub local: &'a mut LocalNode,
+    pub local: &'a mut LocalMember,
     pub out: &'a mut Outbox,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Context<'a> {
         now: Now,
         correction: ClockCorrection,
         mark: DirectoryMark,
-        local: &'a mut LocalNode,
+        local: &'a mut LocalMember,
         out: &'a mut Outbox,
     ) -> Context<'a> {
         let corrected_wall_ms = correction.apply(now).wall_ms;
@@ -141,20 +141,20 @@ impl<'a> Context<'a> {
     }
 
     /// Replies to a peer's gossip.
-    pub fn reply(&mut self, to: Sender, gossip: Gossip) {
+    pub fn reply(&mut self, to: ReplyTo, gossip: Gossip) {
         self.post(to.address, to.op, self.now.plus_ms(GOSSIP_DEADLINE_MS), Body::Gossip(gossip));
     }
 
     /// Responds to a client or an operator, under the request's deadline.
-    pub fn respond(&mut self, to: Sender, body: Body) {
+    pub fn respond(&mut self, to: ReplyTo, body: Body) {
         self.post(to.address, to.op, to.deadline, body);
     }
 
-    pub fn respond_admin(&mut self, to: Sender, reply: AdminReply) {
+    pub fn respond_admin(&mut self, to: ReplyTo, reply: AdminReply) {
         self.respond(to, Body::AdminReply(reply));
     }
 
-    pub fn refuse(&mut self, to: Sender, refusal: Refusal) {
+    pub fn refuse(&mut self, to: ReplyTo, refusal: Refusal) {
         self.respond(to, Body::Refused(refusal));
     }
 

@@ -44,7 +44,7 @@ mod stutter;
 mod swim;
 mod topology;
 
-pub use config::{Config, Probing, RemoveAfter};
+pub use config::{MemberConfig, Probing, RemoveAfter};
 pub use membership::Membership;
 pub use roll_call::RollCall;
 

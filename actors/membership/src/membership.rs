@@ -12,9 +12,9 @@ mod throttle;
 
 use crate::application::Application;
 use crate::clock_skew::ClockSkew;
-use crate::config::Config;
-use crate::consensus::{Adoption, Consensus, Proposer};
-use crate::context::{Context, LocalNode, Sender, Timer};
+use crate::config::MemberConfig;
+use crate::consensus::{Adoption, Consensus, RingProposer};
+use crate::context::{Context, LocalMember, ReplyTo, Timer};
 use crate::peer_store::PeerStore;
 use crate::protocol_version::ProtocolVersions;
 use crate::slots::{self, PeersSlot};
@@ -30,18 +30,19 @@ use anser_proto::{Body, Envelope, Refusal, Tick};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use initialization::HeldInit;
-use throttle::{Need, Throttle};
+use throttle::{Need, RefreshThrottle};
 
 const SLOTS: [SlotName; 3] = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers];
 
 /// The state machine of a node's membership actor: failure detection, gossip and consensus on the ring.
 #[derive(Debug)]
 pub struct Membership {
-    local: LocalNode,
+    local: LocalMember,
     components: Components,
 }
 
-/// Separate from [`LocalNode`], so that the components can be borrowed while a [`Context`] borrows the node.
+/// Separate from [`LocalMember`], so that the components can be borrowed while a [`Context`] borrows the
+/// node.
 #[derive(Debug)]
 struct Components {
     startup: Startup,
@@ -56,7 +57,7 @@ struct Components {
     versions: ProtocolVersions,
     clock_skew: ClockSkew,
     stutter: Stutter,
-    throttle: Throttle,
+    throttle: RefreshThrottle,
     /// The members' addresses from cluster initialization, held until the genesis record is adopted.
     genesis_addresses: Vec<(NodeId, SocketAddr)>,
     held_init: Option<HeldInit>,
@@ -75,7 +76,7 @@ enum Startup {
 
 impl Membership {
     /// Creates the machine. Its first timeout loads the saved state.
-    pub fn new(config: Config) -> Membership {
+    pub fn new(config: MemberConfig) -> Membership {
         let components = Components {
             startup: Startup::NotStarted,
             swim: Swim::new(config.member.node),
@@ -89,11 +90,11 @@ impl Membership {
             versions: ProtocolVersions::new(config.cluster_version),
             clock_skew: ClockSkew::default(),
             stutter: Stutter::default(),
-            throttle: Throttle::default(),
+            throttle: RefreshThrottle::default(),
             genesis_addresses: Vec::new(),
             held_init: None,
         };
-        Membership { local: LocalNode::new(config), components }
+        Membership { local: LocalMember::new(config), components }
     }
 
     /// The data directory and log record count that this node has durably recorded for a peer.
@@ -146,13 +147,13 @@ impl Components {
         self.swim.incarnation() > 0 && !self.consensus.is_removed()
     }
 
-    fn proposer(&mut self) -> Proposer<'_> {
+    fn proposer(&mut self) -> RingProposer<'_> {
         self.consensus.proposer(self.swim.peers(), &self.peer_directories, &mut self.topology)
     }
 
     fn on_message(&mut self, cx: &mut Context, envelope: Envelope) {
         let Envelope { from: address, op, ring_version, deadline, body, .. } = envelope;
-        let from = Sender { address, op, deadline, ring_version };
+        let from = ReplyTo { address, op, deadline, ring_version };
         match body {
             Body::Gossip(gossip) if self.is_active() => self.on_gossip(cx, from, gossip),
             Body::Admin(request) => self.on_admin_request(cx, from, request),

@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 use anser_model::{DirectoryId, NodeId};
-use anser_proto::gossip::Ballot;
+use anser_proto::gossip::RingBallot;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::de::DeserializeOwned;
@@ -27,9 +27,9 @@ pub(crate) struct RingSlot {
     pub genesis: Option<Bytes>,
     pub newest: Option<Bytes>,
     /// Lower ballots are rejected.
-    pub promised: Option<Ballot>,
+    pub promised: Option<RingBallot>,
     /// The proposal that this node accepted last.
-    pub accepted: Option<(Ballot, Bytes)>,
+    pub accepted: Option<(RingBallot, Bytes)>,
     /// Whether this node was permanently removed from the cluster.
     pub removed: bool,
 }
@@ -109,7 +109,7 @@ mod tests {
         let mut ring = RingSlot::with_genesis(Bytes::from_static(b"one"));
         assert_eq!(ring.encode()[..], *b"\x02\x01\x03one");
         assert_eq!(RingSlot::decode(&ring.encode()), Ok(ring.clone()));
-        let ballot = Ballot { number: 9, proposer: NodeId([7; 16]), draw: 300 };
+        let ballot = RingBallot { number: 9, proposer: NodeId([7; 16]), draw: 300 };
         ring.promised = Some(ballot);
         ring.accepted = Some((ballot, Bytes::from_static(b"two")));
         let encoded = [&[9][..], &[7; 16], &[0xac, 2]].concat();

@@ -25,7 +25,7 @@ use anser_model::NodeId;
 use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
 use core::net::SocketAddr;
-use detector::{Detector, Round};
+use detector::{Detector, ProbeRound};
 use incarnation::Incarnation;
 use rumours::RumourQueue;
 
@@ -48,8 +48,8 @@ pub(crate) struct Swim {
     peers: PeerTable,
     rumours: RumourQueue,
     detector: Detector,
-    round: Round,
-    dead_round: Round,
+    round: ProbeRound,
+    dead_round: ProbeRound,
     /// Senders of rumours that this node is refuting. They are the first to receive the refutation.
     accusers: BTreeSet<NodeId>,
     /// Peers that the current announcement has not reached yet.

@@ -19,9 +19,9 @@ mod shards;
 pub(crate) use admission::APPLICANTS_MAX;
 pub(crate) use shards::LocalShards;
 
-use crate::context::{Context, Sender, Timer, earliest};
+use crate::context::{Context, ReplyTo, Timer, earliest};
 use crate::swim::PeerTable;
-use admission::{Admission, Members};
+use admission::{JoinAdmission, Members};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,7 +30,7 @@ use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::gossip::Gossip;
 use anser_proto::join::JoinRequest;
 use anser_proto::risk::{ComingRemoval, RiskReport};
-use anser_proto::sync::Condition;
+use anser_proto::sync::MemberCondition;
 use anser_proto::{Tick, Version};
 use confirmations::PendingConfirmations;
 use cooldown::Cooldown;
@@ -58,7 +58,7 @@ struct RosterStates {
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
     downtime: Downtime,
-    admission: Admission,
+    admission: JoinAdmission,
     confirmations: PendingConfirmations,
     states: RosterStates,
     /// This node's last report, and the driver that it went to.
@@ -100,7 +100,7 @@ impl Topology {
     }
 
     /// Learns which members report a full disk.
-    pub fn on_conditions(&mut self, conditions: &BTreeMap<NodeId, Arc<Condition>>) {
+    pub fn on_conditions(&mut self, conditions: &BTreeMap<NodeId, Arc<MemberCondition>>) {
         let full = conditions.iter().filter(|(_, condition)| condition.is_disk_full);
         self.downtime.on_full_disks(full.map(|(node, _)| *node).collect());
     }
@@ -127,7 +127,7 @@ impl Topology {
         &mut self,
         cx: &mut Context,
         peers: &PeerTable,
-        from: Sender,
+        from: ReplyTo,
         request: JoinRequest,
     ) {
         let Some(record) = cx.record() else { return };

@@ -24,7 +24,7 @@ pub struct ReplicaConfig {
     /// repeat.
     pub token_key: [u8; 32],
     /// Memory and time limits.
-    pub limits: Limits,
+    pub limits: ShardLimits,
 }
 
 impl ReplicaConfig {
@@ -36,7 +36,7 @@ impl ReplicaConfig {
 
 /// The memory and time limits of one shard.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct ShardLimits {
     /// Maximum number of requests that wait for a log sync or a block read.
     pub pending_max: usize,
     /// Maximum total size of those requests and their replies.
@@ -54,16 +54,16 @@ pub struct Limits {
     /// The rate of rebalancing while the shard serves requests. It also scales that of rebuilds.
     pub rebalance_bytes_per_second: NonZeroU64,
     /// Limits of the memtables and the block cache.
-    pub engine: anser_storage::Limits,
+    pub engine: anser_storage::EngineLimits,
     /// Which states go to value tables.
     pub separation: Separation,
     /// When collections are paged.
     pub paging: PageSizes,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
+impl Default for ShardLimits {
+    fn default() -> ShardLimits {
+        ShardLimits {
             pending_max: 16 * 1024,
             pending_bytes_max: 64 << 20,
             max_drift_ms: 1000,
@@ -72,7 +72,7 @@ impl Default for Limits {
             page_bytes: 128 << 10,
             wan_bytes_per_second: None,
             rebalance_bytes_per_second: const { NonZeroU64::new(16_000_000).expect("a rate") },
-            engine: anser_storage::Limits::default(),
+            engine: anser_storage::EngineLimits::default(),
             separation: Separation::default(),
             paging: PageSizes::default(),
         }

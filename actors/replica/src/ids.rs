@@ -3,7 +3,7 @@
 //! Invariant: every ID contains the actor generation, so a late reply to a previous generation matches
 //! nothing.
 
-use anser_machine::Ticket;
+use anser_machine::FetchId;
 use anser_proto::OpId;
 
 /// The part of the replica that sent a request, and receives its replies.
@@ -46,8 +46,8 @@ impl Ids {
     }
 
     /// A new ticket for a block read.
-    pub fn ticket(&mut self) -> Ticket {
-        let ticket = Ticket(u64::from(self.generation) << 32 | u64::from(self.tickets));
+    pub fn ticket(&mut self) -> FetchId {
+        let ticket = FetchId(u64::from(self.generation) << 32 | u64::from(self.tickets));
         self.tickets = self.tickets.wrapping_add(1);
         ticket
     }

@@ -17,7 +17,7 @@
 //! config, ids, requester, span
 //! ```
 //!
-//! A lower module that must inform a higher one queues a `shard::Notice`, which the dispatcher delivers
+//! A lower module that must inform a higher one queues a `shard::ShardNotice`, which the dispatcher delivers
 //! before the step ends.
 //!
 //! Deliberately absent: quorums (coordinator), the timing of anti-entropy and tombstone GC (syncer), the
@@ -39,6 +39,6 @@ mod tests;
 mod tombstone_gc;
 mod transfer;
 
-pub use anser_storage::Limits as EngineLimits;
-pub use config::{Limits, ReplicaConfig};
+pub use anser_storage::EngineLimits;
+pub use config::{ReplicaConfig, ShardLimits};
 pub use replica::Replica;

@@ -10,7 +10,7 @@ mod discarded;
 mod holes;
 mod suspects;
 
-use crate::shard::{Notice, Phase, ReplicaStatus, Shard};
+use crate::shard::{ReplicaStatus, Shard, ShardNotice, ShardPhase};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{
@@ -19,7 +19,7 @@ use anser_machine::{
 };
 use anser_model::KeyState;
 use anser_proto::Refusal;
-use anser_storage::{Extent, StoreKey};
+use anser_storage::{DamageExtent, StoreKey};
 use bytes::Bytes;
 use discarded::DiscardedTables;
 pub(crate) use holes::{on_corruption, on_repaired, on_tables_removed};
@@ -41,8 +41,8 @@ pub(crate) struct Recovery {
 
 /// Starts recovery, unless it has started already.
 pub(crate) fn start(shard: &mut Shard, out: &mut Outbox) {
-    if shard.phase == Phase::New {
-        shard.phase = Phase::LoadingStatus;
+    if shard.phase == ShardPhase::New {
+        shard.phase = ShardPhase::LoadingStatus;
         shard.report_serving(out);
         out.disk(DiskRequest::Load { slot: SlotName::ReplicaStatus });
     }
@@ -50,12 +50,12 @@ pub(crate) fn start(shard: &mut Shard, out: &mut Outbox) {
 
 /// Restores the replica status, and requests the SSTables and the log.
 pub(crate) fn on_status_loaded(shard: &mut Shard, slot: Option<&[u8]>, out: &mut Outbox) {
-    if shard.phase != Phase::LoadingStatus {
+    if shard.phase != ShardPhase::LoadingStatus {
         return;
     }
     let Some(status) = ReplicaStatus::decode(slot) else { return shard.stop(Refusal::DiskFailed, out) };
     shard.status = status;
-    shard.phase = Phase::LoadingTables;
+    shard.phase = ShardPhase::LoadingTables;
     detect_lost_directory(shard);
     out.disk(DiskRequest::Recover);
 }
@@ -72,7 +72,7 @@ fn detect_lost_directory(shard: &mut Shard) {
         shard.status.bind_directory(shard.config.member.folder, directory, ring.partitions());
         shard.status.update_sole_replicas(ring);
     }
-    shard.notify(Notice::StatusChanged);
+    shard.notify(ShardNotice::StatusChanged);
 }
 
 impl Recovery {
@@ -84,7 +84,7 @@ impl Recovery {
         mut corrupt: Vec<DamagedTable>,
         out: &mut Outbox,
     ) {
-        if shard.phase != Phase::LoadingTables {
+        if shard.phase != ShardPhase::LoadingTables {
             return;
         }
         self.discarded.set_aside(shard, &mut tables, &mut corrupt);
@@ -99,14 +99,14 @@ impl Recovery {
     fn finish_tables(&mut self, shard: &mut Shard, out: &mut Outbox) {
         let loaded = core::mem::take(&mut self.loaded);
         shard.status.holes.forget_tables(|id| !loaded.contains(&id));
-        shard.phase = Phase::ReplayingLog;
+        shard.phase = ShardPhase::ReplayingLog;
         self.unreadable = core::mem::take(&mut self.corrupt);
         if !shard.status.holes.is_empty() {
             holes::apply_damage(shard, out);
         }
         self.record_unreadable(shard, out);
         shard.reports.storage(&shard.engine, out);
-        shard.notify(Notice::StatusChanged);
+        shard.notify(ShardNotice::StatusChanged);
     }
 
     /// Records the loss of the SSTables whose index is unreadable, once the ring is known.
@@ -115,7 +115,7 @@ impl Recovery {
             return;
         }
         for table in core::mem::take(&mut self.unreadable) {
-            if !holes::open(shard, alloc::vec![Extent { table, keys: None }], out) {
+            if !holes::open(shard, alloc::vec![DamageExtent { table, keys: None }], out) {
                 // Without the SSTable, reads would return the versions that it superseded.
                 return shard.stop(Refusal::DiskFailed, out);
             }
@@ -131,10 +131,10 @@ impl Recovery {
         next: Option<Lsn>,
         out: &mut Outbox,
     ) {
-        if shard.phase == Phase::LoadingTables {
+        if shard.phase == ShardPhase::LoadingTables {
             self.finish_tables(shard, out);
         }
-        if shard.phase != Phase::ReplayingLog {
+        if shard.phase != ShardPhase::ReplayingLog {
             return;
         }
         let index = |key: &StoreKey, state: &Bytes| {
@@ -146,7 +146,7 @@ impl Recovery {
         }
         let Some(next) = next else { return };
         shard.log.resume_at(next);
-        shard.phase = Phase::Recovered;
+        shard.phase = ShardPhase::Recovered;
         if !shard.status.holes.is_empty() {
             // The replayed records may predate the holes.
             holes::apply_damage(shard, out);
@@ -174,16 +174,16 @@ impl Recovery {
 
     /// Starts to serve, unless recovery still waits for something.
     pub fn serve_if_ready(&mut self, shard: &mut Shard, out: &mut Outbox) {
-        if shard.phase != Phase::Recovered || !self.is_directory_trusted || !self.unreadable.is_empty() {
+        if shard.phase != ShardPhase::Recovered || !self.is_directory_trusted || !self.unreadable.is_empty() {
             return;
         }
         if shard.status.has_unfinished_wipe() {
             return self.discarded.wipe(shard, out);
         }
-        shard.phase = Phase::Serving;
+        shard.phase = ShardPhase::Serving;
         shard.flush_if_due(out);
-        shard.notify(Notice::Reassigned);
-        shard.notify(Notice::StatusChanged);
+        shard.notify(ShardNotice::Reassigned);
+        shard.notify(ShardNotice::StatusChanged);
     }
 
     /// The shard has adopted a newer ring record.

@@ -3,16 +3,16 @@
 use crate::config::ReplicaConfig;
 use crate::ids::OpTag;
 use crate::recovery::{self, Recovery};
-use crate::request::{self, Requests};
-use crate::requester::{Requester, Response};
-use crate::shard::{Notice, Phase, Shard};
-use crate::tombstone_gc::{self, TombstoneGc};
+use crate::request::{self, ShardRequests};
+use crate::requester::{Requester, ShardResponse};
+use crate::shard::{Shard, ShardNotice, ShardPhase};
+use crate::tombstone_gc::{self, ShardGc};
 use crate::transfer::{RootsReport, Transfers};
 use alloc::vec::Vec;
 use anser_machine::{
-    DamagedTable, Event, Fact, Feedback, Machine, Now, Outbox, PinEnd, SlotName, SpaceLevel, Ticket,
+    DamagedTable, Event, Fact, Feedback, FetchId, Machine, Now, Outbox, PinEnd, SlotName, SpaceLevel,
 };
-use anser_model::merkle::{Tree, TreeId};
+use anser_model::merkle::{MerkleTree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::pin::PinToken;
 use anser_proto::sync::{SyncReply, SyncRequest};
@@ -23,11 +23,11 @@ use core::ops::Range;
 /// The replicas of one shard: every partition `p` of this node with `p % shards == shard`.
 pub struct Replica {
     pub(crate) shard: Shard,
-    pub(crate) requests: Requests,
+    pub(crate) requests: ShardRequests,
     recovery: Recovery,
     transfers: Transfers,
     roots: RootsReport,
-    gc: TombstoneGc,
+    gc: ShardGc,
 }
 
 impl Replica {
@@ -36,10 +36,10 @@ impl Replica {
         Replica {
             transfers: Transfers::new(&config.limits),
             shard: Shard::new(config),
-            requests: Requests::default(),
+            requests: ShardRequests::default(),
             recovery: Recovery::default(),
             roots: RootsReport::default(),
-            gc: TombstoneGc::default(),
+            gc: ShardGc::default(),
         }
     }
 
@@ -79,7 +79,7 @@ impl Replica {
     }
 
     /// The Merkle tree of a keyspace in a partition, or `None` if it never had a key.
-    pub fn leaves(&self, partition: PartitionId, keyspace: KeyspaceId) -> Option<&Tree> {
+    pub fn leaves(&self, partition: PartitionId, keyspace: KeyspaceId) -> Option<&MerkleTree> {
         self.shard.merkle_tree(TreeId { partition, keyspace })
     }
 
@@ -149,12 +149,12 @@ impl Replica {
                             shard,
                             requests,
                             now,
-                            Response { op, from: from.node, reply },
+                            ShardResponse { op, from: from.node, reply },
                             out,
                         );
                     }
                     Some(OpTag::GcRun) => {
-                        gc.on_reply(shard, now, Response { op, from: from.node, reply }, out)
+                        gc.on_reply(shard, now, ShardResponse { op, from: from.node, reply }, out)
                     }
                     Some(OpTag::TombstoneScan) => gc.scan.on_page(shard, now, op, addressed, reply),
                     Some(OpTag::ExpiryWalk) => gc.walk.on_reply(shard, now, op, reply),
@@ -211,14 +211,14 @@ impl Replica {
     }
 
     /// Delivers the result of a block read. `blocks` is empty if the SSTable no longer exists.
-    fn on_fetched(&mut self, now: Now, ticket: Ticket, blocks: Vec<Bytes>, out: &mut Outbox) {
+    fn on_fetched(&mut self, now: Now, ticket: FetchId, blocks: Vec<Bytes>, out: &mut Outbox) {
         self.recovery.suspects.on_fetched(ticket);
         self.requests.on_fetched(&mut self.shard, now, ticket, blocks, out);
     }
 
     /// A block is corrupt or unreadable. The read continues without it if recovery records the loss, and is
     /// refused otherwise.
-    fn on_fetch_failed(&mut self, now: Now, ticket: Ticket, is_corrupt: bool, out: &mut Outbox) {
+    fn on_fetch_failed(&mut self, now: Now, ticket: FetchId, is_corrupt: bool, out: &mut Outbox) {
         let Replica { shard, requests, recovery, .. } = self;
         requests.end_pin_of(shard, ticket, PinEnd::Corruption, out);
         let damage = requests.damage_of(ticket).or_else(|| recovery.suspects.damage_of(ticket));
@@ -284,14 +284,14 @@ impl Replica {
         let Replica { shard, requests, recovery, transfers, roots, gc } = self;
         while let Some(notice) = shard.next_notice() {
             match notice {
-                Notice::KeyRepaired(op) => transfers.on_key_repaired(op),
-                Notice::PeersVerified(keys) => recovery.suspects.on_verified(shard, now, &keys, out),
-                Notice::TreesRebuilt => roots.invalidate(),
-                Notice::Reassigned => {
+                ShardNotice::KeyRepaired(op) => transfers.on_key_repaired(op),
+                ShardNotice::PeersVerified(keys) => recovery.suspects.on_verified(shard, now, &keys, out),
+                ShardNotice::TreesRebuilt => roots.invalidate(),
+                ShardNotice::Reassigned => {
                     requests.hints.refresh(shard);
                     shard.drop_deleted_keyspaces(out);
                 }
-                Notice::StatusChanged => {
+                ShardNotice::StatusChanged => {
                     transfers.plan(shard, now, recovery.suspects.unverified());
                     // The summary comes first: a shard must not appear ready before its losses are known.
                     if transfers.summary(shard).is_some_and(|summary| shard.reports.status(summary, out)) {
@@ -300,8 +300,8 @@ impl Replica {
                     shard.report_serving(out);
                     transfers.schedule(shard, now, out);
                 }
-                Notice::HoldEnded => requests.release_held(shard, now, out),
-                Notice::Stopped(refusal) => {
+                ShardNotice::HoldEnded => requests.release_held(shard, now, out),
+                ShardNotice::Stopped(refusal) => {
                     let aborted = requests.abort(shard).chain(transfers.abort()).chain(gc.abort());
                     aborted.for_each(|requester| shard.refuse(&requester, refusal, out));
                     shard.reports.serving(false, out);
@@ -345,7 +345,7 @@ impl Machine for Replica {
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         let shard = &self.shard;
         if !shard.is_serving() {
-            return (shard.phase == Phase::New).then_some((Tick(0), "recover"));
+            return (shard.phase == ShardPhase::New).then_some((Tick(0), "recover"));
         }
         self.timers().into_iter().filter_map(|(at, reason)| Some((at?, reason))).min()
     }

@@ -31,28 +31,28 @@ mod update;
 
 use crate::recovery::on_corruption;
 use crate::requester::Requester;
-use crate::shard::{Notice, Shard, StoredState};
+use crate::shard::{Shard, ShardNotice, StoredState};
 use alloc::vec::Vec;
-use anser_machine::{Count, Damage, Now, Outbox, PinEnd, Ticket};
+use anser_machine::{Count, Damage, FetchId, Now, Outbox, PinEnd};
 use anser_proto::pin::{PinAction, PinReply};
 use anser_proto::register::RegisterAction;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal, Role};
-use anser_storage::{Lookup, Search, StoreKey, Stored};
+use anser_storage::{Lookup, PendingLookup, StoreKey, Stored};
 use bytes::Bytes;
 use fetches::Fetches;
 use held::HeldOperations;
 pub(crate) use hints::Hints;
 use operation::OperationError;
-pub(crate) use operation::{Action, Operation};
+pub(crate) use operation::{KeyAction, KeyOperation};
 pub(crate) use page::partition_end;
 use page::{PageFilter, PageRequest};
-use pinned_pages::{PagesRequest, PinnedPages};
+use pinned_pages::{PagesRequest, PinnedLookups};
 pub(crate) use scans::Scans;
 
 /// The requests in progress.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct ShardRequests {
     pub scans: Scans,
     /// Quorum scans have their own limits, so that they never crowd out transfers. Only they are throttled
     /// here: a transfer is throttled by its receiver.
@@ -62,14 +62,14 @@ pub(crate) struct Requests {
     pub hints: Hints,
     fetches: Fetches,
     held: HeldOperations,
-    pinned_pages: PinnedPages,
+    pinned_pages: PinnedLookups,
 }
 
 /// The outcome of one step of a key lookup.
 enum LookupStep {
     /// The entry of the key. If it is a head, the search continues to the complete state.
-    Found(StoredState, Option<Search>),
-    NeedsBlock(Search),
+    Found(StoredState, Option<PendingLookup>),
+    NeedsBlock(PendingLookup),
     /// An SSTable was corrupt. If the loss was recorded, a new lookup avoids the damage.
     Corrupt {
         is_recorded: bool,
@@ -129,7 +129,7 @@ pub(crate) fn prefetch(shard: &Shard, messages: &[Envelope]) {
     shard.engine.prefetch(&words);
 }
 
-impl Requests {
+impl ShardRequests {
     pub fn on_request(
         &mut self,
         shard: &mut Shard,
@@ -140,10 +140,10 @@ impl Requests {
     ) {
         // A request that needs the state of one key becomes an operation. All others return from their arm.
         let (place, key, action) = match request {
-            ReplicaRequest::MintVersion { place, key, write } => (place, key, Action::Mint(write)),
-            ReplicaRequest::StoreState { place, key, state } => (place, key, Action::Store(state)),
-            ReplicaRequest::ReadState { place, key, want } => (place, key, Action::Read(want)),
-            ReplicaRequest::PurgeState { place, key, state } => (place, key, Action::Erase(state)),
+            ReplicaRequest::MintVersion { place, key, write } => (place, key, KeyAction::Mint(write)),
+            ReplicaRequest::StoreState { place, key, state } => (place, key, KeyAction::Store(state)),
+            ReplicaRequest::ReadState { place, key, want } => (place, key, KeyAction::Read(want)),
+            ReplicaRequest::PurgeState { place, key, state } => (place, key, KeyAction::Erase(state)),
             ReplicaRequest::Register(request) => match request.action {
                 RegisterAction::Confirm { owner } => {
                     return register::confirm(shard, &requester, &request, owner, out);
@@ -152,11 +152,11 @@ impl Requests {
                 | RegisterAction::Read
                 | RegisterAction::Prepare { .. }
                 | RegisterAction::Accept { .. } => {
-                    (request.place, request.key.clone(), Action::Register(request))
+                    (request.place, request.key.clone(), KeyAction::Register(request))
                 }
             },
             ReplicaRequest::ApplyCommands(request) => {
-                (request.place, request.key.clone(), Action::Update(request))
+                (request.place, request.key.clone(), KeyAction::Update(request))
             }
             ReplicaRequest::ReadPage { gc_generation, after, .. } => {
                 let request = PageRequest::new(requester, gc_generation, PageFilter::After(after));
@@ -198,7 +198,7 @@ impl Requests {
         }
         // Admission refuses only older GC generations, so the shard must adopt a newer one first.
         shard.follow_gc_generation(&requester.from.node, place.gc_generation, out);
-        self.submit(shard, now, Operation { requester, place, key, action, is_handoff: false }, out);
+        self.submit(shard, now, KeyOperation { requester, place, key, action, is_handoff: false }, out);
     }
 
     fn list(&mut self, shard: &mut Shard, now: Now, request: PageRequest, out: &mut Outbox) {
@@ -275,7 +275,7 @@ impl Requests {
     }
 
     /// Admits an operation and executes it: immediately, after a hold, or once its key is read from disk.
-    pub fn submit(&mut self, shard: &mut Shard, now: Now, operation: Operation, out: &mut Outbox) {
+    pub fn submit(&mut self, shard: &mut Shard, now: Now, operation: KeyOperation, out: &mut Outbox) {
         if !self.admit(shard, now, &operation, out) {
             return;
         }
@@ -315,7 +315,7 @@ impl Requests {
     }
 
     /// Whether an operation may run now; refuses it if not. Repeated after a wait, since the ring may change.
-    fn admit(&self, shard: &Shard, now: Now, operation: &Operation, out: &mut Outbox) -> bool {
+    fn admit(&self, shard: &Shard, now: Now, operation: &KeyOperation, out: &mut Outbox) -> bool {
         !operation.requester.has_expired(now)
             && admission::admit_operation(shard, &self.hints, operation)
                 .inspect_err(|refusal| shard.refuse(&operation.requester, *refusal, out))
@@ -327,12 +327,12 @@ impl Requests {
         &mut self,
         shard: &mut Shard,
         now: Now,
-        operation: &Operation,
+        operation: &KeyOperation,
         key: &StoreKey,
         stored: &mut StoredState,
         out: &mut Outbox,
     ) -> Execution {
-        let Operation { requester, action, .. } = operation;
+        let KeyOperation { requester, action, .. } = operation;
         let old_lsn = stored.lsn;
         let is_head = matches!(stored.entry, Some(Stored::Head(_)));
         let result = operation.execute(shard, now, key, stored, out);
@@ -343,11 +343,11 @@ impl Requests {
             let tree = operation.tree();
             if shard.assignment.as_ref().is_some_and(|ring| ring.is_hinted(tree.keyspace, tree.partition)) {
                 // A handoff that began before this write may have missed it, and must not drop the tree.
-                self.hints.on_write(tree, lsn, matches!(action, Action::Mint(_) | Action::Update(_)));
+                self.hints.on_write(tree, lsn, matches!(action, KeyAction::Mint(_) | KeyAction::Update(_)));
             }
             if requester.from == requester.to {
                 // A transfer merges by requests to its own shard, and counts the keys that were stale.
-                shard.notify(Notice::KeyRepaired(requester.op));
+                shard.notify(ShardNotice::KeyRepaired(requester.op));
             }
         }
         match result {
@@ -374,21 +374,21 @@ impl Requests {
     }
 
     /// The damage, should the block that a lookup or scan reads with `ticket` be bad.
-    pub fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
+    pub fn damage_of(&self, ticket: FetchId) -> Option<Damage> {
         let scanned =
             || [&self.scans, &self.listings, &self.ranges].iter().find_map(|scans| scans.damage_of(ticket));
         self.fetches.damage_of(ticket).or_else(scanned).or_else(|| self.pinned_pages.damage_of(ticket))
     }
 
     /// Ends the pin for which a block was read with `ticket`, if any, since it cannot do without the block.
-    pub fn end_pin_of(&self, shard: &mut Shard, ticket: Ticket, cause: PinEnd, out: &mut Outbox) {
+    pub fn end_pin_of(&self, shard: &mut Shard, ticket: FetchId, cause: PinEnd, out: &mut Outbox) {
         if let Some(token) = self.listings.pin_of(ticket).or_else(|| self.pinned_pages.pin_of(ticket)) {
             shard.end_pin(token, cause, out);
         }
     }
 
     /// The scans among which one may have issued `ticket`.
-    fn scans_of(&mut self, ticket: Ticket) -> &mut Scans {
+    fn scans_of(&mut self, ticket: FetchId) -> &mut Scans {
         let others = [&mut self.listings, &mut self.ranges];
         others.into_iter().find(|scans| scans.has_issued(ticket)).unwrap_or(&mut self.scans)
     }
@@ -398,7 +398,7 @@ impl Requests {
         &mut self,
         shard: &mut Shard,
         now: Now,
-        ticket: Ticket,
+        ticket: FetchId,
         blocks: Vec<Bytes>,
         out: &mut Outbox,
     ) {
@@ -430,12 +430,12 @@ impl Requests {
         self.held.take_writes(shard, &mut operations, out);
         // The ring may have changed too, or a hole opened. Each operation that is still admitted updates
         // `stored`, so the next one builds on its result without another lookup.
-        let finishes = |operation: &Operation| {
+        let finishes = |operation: &KeyOperation| {
             !self.admit(shard, now, operation, out)
                 || self.execute(shard, now, operation, &key, &mut stored, out) == Execution::Finished
         };
         // The operations behind one that needs the values wait with it, which keeps their order.
-        let waiting: Vec<Operation> = operations.into_iter().skip_while(finishes).collect();
+        let waiting: Vec<KeyOperation> = operations.into_iter().skip_while(finishes).collect();
         if let Some(search) = rest
             && !waiting.is_empty()
         {
@@ -445,7 +445,7 @@ impl Requests {
     }
 
     /// Refuses the requests that waited for a block that cannot be read.
-    pub fn on_fetch_failed(&mut self, shard: &mut Shard, now: Now, ticket: Ticket, out: &mut Outbox) {
+    pub fn on_fetch_failed(&mut self, shard: &mut Shard, now: Now, ticket: FetchId, out: &mut Outbox) {
         match self.fetches.take_search(ticket) {
             Some(search) => self.fetches.fail(shard, search.key(), out),
             None if self.pinned_pages.pin_of(ticket).is_some() => {

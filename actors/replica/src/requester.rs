@@ -44,7 +44,7 @@ impl Requester {
 }
 
 /// A reply to one of the shard's own requests.
-pub(crate) struct Response {
+pub(crate) struct ShardResponse {
     pub op: OpId,
     pub from: NodeId,
     pub reply: Body,

@@ -33,28 +33,28 @@ use alloc::vec::Vec;
 use anser_machine::{
     DiskRequest, FrozenMemtable, Lsn, Now, Outbox, PinEnd, StoredTable, Superseded, TableId,
 };
-use anser_model::merkle::{Fingerprint, Tree, TreeId};
+use anser_model::merkle::{Fingerprint, MerkleTree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::{KeySpan, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use anser_storage::{Engine, StoreKey, Stored, record};
-use assignment::Assignment;
+use assignment::ShardAssignment;
 use bytes::Bytes;
-use disk_space::{DiskSpace, Footprint};
+use disk_space::{ShardSpace, SpaceEffect};
 use early_flush::EarlyFlush;
 use fence::Fence;
 use log_tail::LogTail;
-use pending::Budget;
-use pins::Pins;
-use reports::Reports;
+use pending::PendingBudget;
+use pins::ShardPins;
+use reports::ShardReports;
 pub(crate) use status::{HoleId, ReplicaStatus};
 use tombstones::TombstoneIndex;
 use waiters::Waiters;
 
 /// The life cycle of a shard, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ShardPhase {
     New,
     LoadingStatus,
     LoadingTables,
@@ -69,7 +69,7 @@ pub(crate) enum Phase {
 
 /// A change that other parts of the replica must react to before the step ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Notice {
+pub(crate) enum ShardNotice {
     /// A state that the shard submitted to itself under this operation ID changed a key.
     KeyRepaired(OpId),
     /// The other replicas of the keys of a suspect block were read in full.
@@ -130,25 +130,25 @@ impl Minter {
 /// The shared state of one shard.
 pub(crate) struct Shard {
     pub config: ReplicaConfig,
-    pub phase: Phase,
+    pub phase: ShardPhase,
     /// `None` until the node has adopted a ring record.
-    pub assignment: Option<Assignment>,
+    pub assignment: Option<ShardAssignment>,
     pub status: ReplicaStatus,
     pub engine: Engine,
     pub log: LogTail,
-    pub disk_space: DiskSpace,
+    pub disk_space: ShardSpace,
     pub tombstones: TombstoneIndex,
     /// See [`anser_machine::ClockOffsets::confirmed_base_ms`].
     pub confirmed_base_ms: Option<i64>,
     pub waiters: Waiters,
-    pub pins: Pins,
+    pub pins: ShardPins,
     pub minter: Minter,
     pub ids: Ids,
-    pub reports: Reports,
+    pub reports: ShardReports,
     /// The encoded state of a key that does not exist.
     pub empty_state: Bytes,
     early_flush: EarlyFlush,
-    notices: VecDeque<Notice>,
+    notices: VecDeque<ShardNotice>,
 }
 
 impl Shard {
@@ -157,19 +157,19 @@ impl Shard {
         let mut engine = Engine::new(config.limits.engine);
         engine.separate_values(config.limits.separation);
         Shard {
-            phase: Phase::New,
+            phase: ShardPhase::New,
             assignment: None,
             status: ReplicaStatus::intact(),
             engine,
-            log: LogTail::new(Budget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
-            disk_space: DiskSpace::ENOUGH,
+            log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
+            disk_space: ShardSpace::ENOUGH,
             tombstones: TombstoneIndex::default(),
             confirmed_base_ms: None,
             waiters: Waiters::default(),
-            pins: Pins::default(),
+            pins: ShardPins::default(),
             minter: Minter { author, counter: 0 },
             ids: Ids::new(config.generation),
-            reports: Reports::new(config.shard),
+            reports: ShardReports::new(config.shard),
             empty_state: KeyState::default().encode(),
             early_flush: EarlyFlush::default(),
             notices: VecDeque::new(),
@@ -182,36 +182,36 @@ impl Shard {
     }
 
     pub fn is_serving(&self) -> bool {
-        self.phase == Phase::Serving
+        self.phase == ShardPhase::Serving
     }
 
     pub fn has_stopped(&self) -> bool {
-        matches!(self.phase, Phase::Stopped(_))
+        matches!(self.phase, ShardPhase::Stopped(_))
     }
 
     /// Whether [`Shard::status`] has been read from disk, or never will be.
     pub fn has_status(&self) -> bool {
-        !matches!(self.phase, Phase::New | Phase::LoadingStatus)
+        !matches!(self.phase, ShardPhase::New | ShardPhase::LoadingStatus)
     }
 
     /// Whether the SSTables are loaded and the shard has not stopped. Earlier disk results belong to a
     /// previous actor generation, and recovery already reflects them.
     pub fn has_tables(&self) -> bool {
-        matches!(self.phase, Phase::ReplayingLog | Phase::Recovered | Phase::Serving)
+        matches!(self.phase, ShardPhase::ReplayingLog | ShardPhase::Recovered | ShardPhase::Serving)
     }
 
     /// The assignment if the shard is serving, or else the refusal for all requests.
-    pub fn serving(&self) -> Result<&Assignment, Refusal> {
+    pub fn serving(&self) -> Result<&ShardAssignment, Refusal> {
         match self.phase {
-            Phase::Serving => self.assignment.as_ref().ok_or(Refusal::NotServing),
-            Phase::Stopped(refusal) => Err(refusal),
+            ShardPhase::Serving => self.assignment.as_ref().ok_or(Refusal::NotServing),
+            ShardPhase::Stopped(refusal) => Err(refusal),
             _ => Err(Refusal::NotServing),
         }
     }
 
     /// The adopted ring version, or 0 without a ring.
     pub fn ring_version(&self) -> RingVersion {
-        self.assignment.as_ref().map_or(RingVersion(0), Assignment::ring_version)
+        self.assignment.as_ref().map_or(RingVersion(0), ShardAssignment::ring_version)
     }
 
     /// The epoch of a tree's keys, or 0 for an unknown keyspace.
@@ -236,15 +236,16 @@ impl Shard {
         self.status.fence().unwrap_or_default().gc_generation
     }
 
-    pub fn merkle_tree(&self, tree: TreeId) -> Option<&Tree> {
+    pub fn merkle_tree(&self, tree: TreeId) -> Option<&MerkleTree> {
         self.engine.leaves(tree.partition, tree.keyspace)
     }
 
-    /// Queues a notice for the dispatcher. [`Notice::StatusChanged`] is delivered once, after all others.
-    pub fn notify(&mut self, notice: Notice) {
-        if self.notices.back() != Some(&Notice::StatusChanged) {
+    /// Queues a notice for the dispatcher. [`ShardNotice::StatusChanged`] is delivered once, after all
+    /// others.
+    pub fn notify(&mut self, notice: ShardNotice) {
+        if self.notices.back() != Some(&ShardNotice::StatusChanged) {
             self.notices.push_back(notice);
-        } else if notice != Notice::StatusChanged {
+        } else if notice != ShardNotice::StatusChanged {
             self.notices.insert(self.notices.len() - 1, notice);
         }
     }
@@ -253,7 +254,7 @@ impl Shard {
         !self.notices.is_empty()
     }
 
-    pub fn next_notice(&mut self) -> Option<Notice> {
+    pub fn next_notice(&mut self) -> Option<ShardNotice> {
         self.notices.pop_front()
     }
 
@@ -284,14 +285,14 @@ impl Shard {
     /// Switches to a newer ring record.
     pub fn adopt_ring(&mut self, record: Arc<Record>) {
         self.engine.set_uncompressed(Arc::new(record.uncompressed_keyspaces()));
-        let assignment = Assignment::new(record, &self.config);
+        let assignment = ShardAssignment::new(record, &self.config);
         self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
         if let Some(previous) = &self.assignment {
             self.status.lose_new_sole_replicas(previous, &assignment);
             self.status.narrow_losses(|partition| previous.is_joining(partition), &assignment);
         }
         self.assignment = Some(assignment);
-        self.notify(Notice::Reassigned);
+        self.notify(ShardNotice::Reassigned);
     }
 
     /// Adopts a member's GC generation if it is newer. Not during recovery, which would overwrite it.
@@ -306,11 +307,11 @@ impl Shard {
 
     /// Checks that there is disk space and memory for one more write.
     pub fn check_capacity(&self, is_delete: impl FnOnce() -> bool) -> Result<(), Refusal> {
-        self.check_capacity_for(|| if is_delete() { Footprint::Removal } else { Footprint::Data })
+        self.check_capacity_for(|| if is_delete() { SpaceEffect::Removal } else { SpaceEffect::Data })
     }
 
     /// Like [`Shard::check_capacity`], for a write with any footprint.
-    pub fn check_capacity_for(&self, footprint: impl FnOnce() -> Footprint) -> Result<(), Refusal> {
+    pub fn check_capacity_for(&self, footprint: impl FnOnce() -> SpaceEffect) -> Result<(), Refusal> {
         if !self.disk_space.admits(footprint) {
             return Err(Refusal::DiskFull);
         }
@@ -392,7 +393,7 @@ impl Shard {
         }
         if !self.status.holes.is_empty() {
             // Their repairs may have waited for this flush.
-            self.notify(Notice::StatusChanged);
+            self.notify(ShardNotice::StatusChanged);
         }
         self.flush_if_due(out);
         self.reports.storage(&self.engine, out);
@@ -415,17 +416,17 @@ impl Shard {
             self.status.saved();
             self.status.save_if_due(out);
             self.flush_if_due(out);
-            self.notify(Notice::StatusChanged);
+            self.notify(ShardNotice::StatusChanged);
         }
     }
 
     /// The disk accepts no more writes. Durable data stays readable; requests that await a sync are refused.
     pub fn on_read_only(&mut self, out: &mut Outbox) {
-        if !matches!(self.phase, Phase::Recovered | Phase::Serving) {
+        if !matches!(self.phase, ShardPhase::Recovered | ShardPhase::Serving) {
             // Recovery cannot complete.
             return self.stop(Refusal::DiskFailed, out);
         }
-        self.disk_space = DiskSpace::NONE;
+        self.disk_space = ShardSpace::NONE;
         self.log.close(self.ring_version(), out);
         self.end_all_pins(PinEnd::LowDiskSpace, out);
     }
@@ -435,22 +436,22 @@ impl Shard {
         if self.has_stopped() {
             return;
         }
-        if !matches!(self.phase, Phase::Recovered | Phase::Serving) {
+        if !matches!(self.phase, ShardPhase::Recovered | ShardPhase::Serving) {
             self.reports.log_length_unknown(out);
         }
-        self.phase = Phase::Stopped(refusal);
+        self.phase = ShardPhase::Stopped(refusal);
         // Writes that await a sync have been applied, so their refusal must leave the outcome unknown.
         let unknown = if refusal == Refusal::DiskFailed { refusal } else { Refusal::Crashed };
         self.log.refuse(|_| true, unknown, self.ring_version(), out);
         // A stopped shard has no timer that would expire them.
         self.waiters = Waiters::default();
-        self.notify(Notice::Stopped(refusal));
+        self.notify(ShardNotice::Stopped(refusal));
         self.end_all_pins(PinEnd::ShardStopped, out);
     }
 
     /// Reports to the node whether the shard serves requests, once recovery has started.
     pub fn report_serving(&mut self, out: &mut Outbox) {
-        if self.phase != Phase::New {
+        if self.phase != ShardPhase::New {
             self.reports.serving(self.serving().is_ok(), out);
         }
     }

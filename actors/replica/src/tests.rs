@@ -34,7 +34,7 @@ mod waiters;
 mod wan;
 
 use crate::shard::fence::Fence;
-use crate::{Limits, Replica, ReplicaConfig};
+use crate::{Replica, ReplicaConfig, ShardLimits};
 use anser_machine::{
     Count, DirectoryTrust, DiskRequest, DiskSpace, Effect, Event, Fact, Feedback, Machine, Now, Outbox,
     ReplicaSummary, SlotName, SpaceLevel,
@@ -45,8 +45,8 @@ use anser_model::ring::{
 };
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
-    Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
-    KeyspaceId, Member, NodeId, RequestId, RingVersion, Token,
+    ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, KeyspaceId, Member,
+    NodeId, RequestId, RingVersion, Token, VersionBody,
 };
 use anser_proto::replicate::{
     DURABLE_ALL_MAX, KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest,
@@ -84,7 +84,7 @@ pub fn config(instance_id: u64) -> ReplicaConfig {
         generation: u32::try_from(instance_id).unwrap(),
         instance_id: InstanceId(instance_id),
         token_key: [0; 32],
-        limits: Limits::default(),
+        limits: ShardLimits::default(),
     }
 }
 
@@ -104,7 +104,7 @@ pub fn rid(seq: u64) -> RequestId {
 }
 
 pub fn write(seq: u64, value: &str, seen: Supersedes) -> Write {
-    let body = Value::Value(Bytes::copy_from_slice(value.as_bytes()));
+    let body = VersionBody::Value(Bytes::copy_from_slice(value.as_bytes()));
     Write {
         rid: rid(seq),
         issued: Hlc::from_ms(WALL_MS - 1000 + seq),
@@ -124,9 +124,9 @@ pub fn foreign(seq: u64, value: &str) -> KeyState {
 
 pub fn values(state: &[u8]) -> Vec<String> {
     let state = KeyState::decode(state).unwrap();
-    let text = |value: &Value| match value {
-        Value::Value(bytes) => String::from_utf8(bytes.to_vec()).unwrap(),
-        Value::Tombstone => "tombstone".into(),
+    let text = |value: &VersionBody| match value {
+        VersionBody::Value(bytes) => String::from_utf8(bytes.to_vec()).unwrap(),
+        VersionBody::Tombstone => "tombstone".into(),
     };
     state.live().iter().map(|(_, version)| text(&version.body)).collect()
 }

@@ -24,10 +24,10 @@ mod walk;
 
 use crate::ids::OpTag;
 use crate::request::{Hints, Scans};
-use crate::requester::{Requester, Response};
+use crate::requester::{Requester, ShardResponse};
 use crate::shard::fence::Fence;
 use crate::shard::tombstones::is_dead;
-use crate::shard::{Notice, Shard};
+use crate::shard::{Shard, ShardNotice};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
@@ -38,7 +38,7 @@ use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 use gauges::ExpiryGauges;
-use run::{Candidate, REPLY_TIMEOUT_MS, Run, Stage};
+use run::{Candidate, GcStage, REPLY_TIMEOUT_MS, ShardGcRun};
 use scan::TombstoneScan;
 use walk::ExpiryWalk;
 
@@ -47,11 +47,11 @@ const RUN_KEYS_MAX: usize = 4096;
 
 /// The tombstone GC state of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct TombstoneGc {
+pub(crate) struct ShardGc {
     pub scan: TombstoneScan,
     pub walk: ExpiryWalk,
     gauges: ExpiryGauges,
-    run: Run,
+    run: ShardGcRun,
     /// The end of the last pause of GC.
     resumed_at: Option<Tick>,
     /// Requesters that wait for the fence to become durable, each with the GC generation it asked for.
@@ -63,8 +63,8 @@ pub(crate) fn starts_run(request: &SyncRequest) -> bool {
     matches!(request, SyncRequest::Fence { gc_generation: GcGeneration(0), floor } if *floor > Hlc(0))
 }
 
-impl TombstoneGc {
-    /// Handles a request from the node's syncer. [`TombstoneGc::acknowledge_fence`] must follow.
+impl ShardGc {
+    /// Handles a request from the node's syncer. [`ShardGc::acknowledge_fence`] must follow.
     pub fn on_request(
         &mut self,
         shard: &mut Shard,
@@ -86,7 +86,7 @@ impl TombstoneGc {
                 shard.status.raise_fence(Fence { gc_generation, floor });
                 shard.status.save(out);
                 // Rebuilds and moves have waited for the fence.
-                shard.notify(Notice::StatusChanged);
+                shard.notify(ShardNotice::StatusChanged);
                 return self.fence_waiters.push((requester, GcGeneration(0)));
             }
             SyncRequest::Fence { gc_generation, floor } => {
@@ -161,7 +161,7 @@ impl TombstoneGc {
             && let Some((op, key, state)) = self.run.next_key(now.tick, || shard.ids.op(OpTag::GcRun))
         {
             match stage {
-                Stage::Replicate(_) => {
+                GcStage::Replicate(_) => {
                     // A run may end before its last candidate. The next continues from here, so that keys
                     // which a replica refuses cannot keep GC from the others.
                     shard.tombstones.set_cursor(&key.store_key);
@@ -172,7 +172,7 @@ impl TombstoneGc {
                         ReplicaRequest::ReadState { place, key: key.key.clone(), want: ReadMode::Full };
                     send(shard, now, op, key.tree, [me], &read, out);
                 }
-                Stage::Erase(gc_generation) => {
+                GcStage::Erase(gc_generation) => {
                     // The local replica erases last, unless it is the only one.
                     // Until then the key stays in this shard's index, so a later run can retry it.
                     let first =
@@ -184,22 +184,22 @@ impl TombstoneGc {
         }
         if let Some((requester, stage, keys)) = self.run.take_result() {
             let reply = match stage {
-                Stage::Replicate(_) => {
+                GcStage::Replicate(_) => {
                     SyncReply::TombstonesReplicated { keys, gc_generation: shard.gc_generation() }
                 }
-                Stage::Erase(_) => SyncReply::TombstonesPurged { keys },
+                GcStage::Erase(_) => SyncReply::TombstonesPurged { keys },
             };
             requester.respond(Body::Synced(reply), out);
         }
     }
 
     /// Handles a replica's reply to a request of the current run.
-    pub fn on_reply(&mut self, shard: &mut Shard, now: Now, response: Response, out: &mut Outbox) {
-        let Response { op, from, reply } = response;
+    pub fn on_reply(&mut self, shard: &mut Shard, now: Now, response: ShardResponse, out: &mut Outbox) {
+        let ShardResponse { op, from, reply } = response;
         match (reply, self.run.stage()) {
             (
                 Body::Replicated(ReplicaReply::State { state, gc_generation }),
-                Some(Stage::Replicate(floor)),
+                Some(GcStage::Replicate(floor)),
             ) => {
                 let Some(key) = self.run.key_being_read(op) else { return };
                 // The key may have been written since it was indexed, so its current state decides.
@@ -230,7 +230,7 @@ impl TombstoneGc {
             (Body::Replicated(ReplicaReply::Durable), stage) => {
                 // Once all other replicas have erased the key, it is the local replica's turn.
                 if let Some((key, state)) = self.run.on_ack(op, from, shard.node())
-                    && let Some(Stage::Erase(gc_generation)) = stage
+                    && let Some(GcStage::Erase(gc_generation)) = stage
                 {
                     send(shard, now, op, key.tree, [shard.node()], &key.erase(state, gc_generation), out);
                 }

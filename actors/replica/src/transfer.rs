@@ -23,18 +23,18 @@ mod roots;
 mod session;
 mod sources;
 
-use crate::config::Limits;
-use crate::request::Requests;
-use crate::requester::{Requester, Response};
-use crate::shard::{Notice, Shard};
+use crate::config::ShardLimits;
+use crate::request::ShardRequests;
+use crate::requester::{Requester, ShardResponse};
+use crate::shard::{Shard, ShardNotice};
 use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Now, Outbox, Peers, ReplicaSummary};
 use anser_model::NodeId;
 use anser_model::merkle::TreeId;
 use anser_proto::replicate::{KeySpan, ReplicaReply};
-use anser_proto::sync::{SyncReply, TreeName};
+use anser_proto::sync::{MerkleTreeName, SyncReply};
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
-use budget::{Budget, Link, Priority};
+use budget::{Link, Priority, TransferBudget};
 use jobs::{JobId, Jobs};
 pub(crate) use roots::RootsReport;
 use session::{Failure, Outcome, Scope, Session};
@@ -66,7 +66,7 @@ impl Owner {
 pub(crate) struct Transfers {
     sessions: Vec<(Owner, Session)>,
     jobs: Jobs,
-    budget: Budget,
+    budget: TransferBudget,
     /// A slow page keeps tombstone GC from starting a run until this time.
     gc_delayed_until: Tick,
     /// Since when replicated writes from another data centre have been arriving late.
@@ -83,8 +83,8 @@ fn link_to(shard: &Shard, node: &NodeId) -> Link {
 }
 
 impl Transfers {
-    pub fn new(limits: &Limits) -> Transfers {
-        let budget = Budget::new(limits);
+    pub fn new(limits: &ShardLimits) -> Transfers {
+        let budget = TransferBudget::new(limits);
         Transfers {
             sessions: Vec::new(),
             jobs: Jobs::default(),
@@ -204,7 +204,7 @@ impl Transfers {
                     && session.scope.is_grouped(shard)
                     && requester.from.role == Role::Syncer
                 {
-                    let tree = TreeName { partition, keyspace };
+                    let tree = MerkleTreeName { partition, keyspace };
                     let notice =
                         SyncReply::GroupsListed { tree, source: session.source, keys: session.listed_keys() };
                     requester.respond(Body::Synced(notice), out);
@@ -221,12 +221,12 @@ impl Transfers {
     pub fn on_reply(
         &mut self,
         shard: &mut Shard,
-        requests: &mut Requests,
+        requests: &mut ShardRequests,
         now: Now,
-        response: Response,
+        response: ShardResponse,
         out: &mut Outbox,
     ) {
-        let Response { op, from, reply } = response;
+        let ShardResponse { op, from, reply } = response;
         let Some(index) = self.sessions.iter().position(|(_, session)| session.awaits(op)) else { return };
         let (owner, mut session) = self.sessions.remove(index);
         if let Body::Replicated(
@@ -292,7 +292,7 @@ impl Transfers {
             && let Some(ring) = &shard.assignment
         {
             shard.status.accept_loss(&accepted.gone, ring);
-            shard.notify(Notice::StatusChanged);
+            shard.notify(ShardNotice::StatusChanged);
         }
     }
 

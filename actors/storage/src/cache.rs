@@ -53,7 +53,7 @@ impl RecentMisses {
 
 /// A block cache, keyed by SSTable and block number.
 #[derive(Debug, Default)]
-pub(crate) struct Cache {
+pub(crate) struct BlockCache {
     bytes_max: usize,
     /// The total weight of the blocks.
     bytes: usize,
@@ -67,10 +67,10 @@ fn weight(block: &Bytes) -> usize {
     block.len() + ENTRY_OVERHEAD_BYTES
 }
 
-impl Cache {
+impl BlockCache {
     /// Creates an empty cache with a capacity of `bytes_max`.
-    pub fn new(bytes_max: usize) -> Cache {
-        Cache { bytes_max, ..Cache::default() }
+    pub fn new(bytes_max: usize) -> BlockCache {
+        BlockCache { bytes_max, ..BlockCache::default() }
     }
 
     /// The capacity in bytes.
@@ -134,18 +134,18 @@ mod tests {
 
     const TABLE: TableId = TableId(1);
 
-    fn miss(cache: &mut Cache, number: u32) {
+    fn miss(cache: &mut BlockCache, number: u32) {
         cache.insert(TABLE, number, Bytes::from(alloc::vec![0; 1000 - ENTRY_OVERHEAD_BYTES]));
     }
 
-    fn admit(cache: &mut Cache, number: u32) {
+    fn admit(cache: &mut BlockCache, number: u32) {
         miss(cache, number);
         miss(cache, number);
     }
 
     #[test]
     fn block_is_cached_on_its_second_recent_miss() {
-        let mut cache = Cache::new(20_000);
+        let mut cache = BlockCache::new(20_000);
         (0..=20).for_each(|number| miss(&mut cache, number));
         assert_eq!(cache.bytes, 0);
         miss(&mut cache, 1);
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn cache_stays_within_its_capacity() {
-        let mut cache = Cache::new(20_000);
+        let mut cache = BlockCache::new(20_000);
         for number in 0..1000 {
             admit(&mut cache, number);
             assert!(cache.bytes <= 20_000);
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn shrinking_evicts_blocks_without_hits_first() {
-        let mut cache = Cache::new(20_000);
+        let mut cache = BlockCache::new(20_000);
         (0..20).for_each(|number| admit(&mut cache, number));
         cache.get(TABLE, 0);
         cache.resize(5_000);
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn scan_does_not_evict_hot_blocks() {
-        let mut cache = Cache::new(20_000);
+        let mut cache = BlockCache::new(20_000);
         (0..10).for_each(|number| admit(&mut cache, number));
         (100..1000).for_each(|number| miss(&mut cache, number));
         let kept = (0..10).filter(|number| cache.get(TABLE, *number).is_some()).count();

@@ -11,7 +11,7 @@ pub mod value_gc;
 #[cfg(test)]
 mod tests;
 
-pub use choice::{Activity, Choice, Conditions, SortedRun, choose};
+pub use choice::{CompactionChoice, ShardActivity, ShardConditions, SortedRun, choose};
 pub(crate) use merge::PURGED_STATE;
 pub use merge::{Compacted, Compaction, RemainingTables, replacement};
 pub use partition_merge::PartitionMerge;

@@ -6,7 +6,7 @@
 use crate::merkle_deltas::{end_of_tree, tree_of};
 use crate::store_key::{bit_of, partitions_of};
 use alloc::vec::Vec;
-use anser_machine::{Group, GroupTrees};
+use anser_machine::{GroupTrees, PartitionGroup};
 use anser_model::merkle::TreeId;
 
 /// The dropped trees of one SSTable, all in its partition group.
@@ -49,7 +49,7 @@ impl DroppedTrees {
     }
 
     /// Iterates over the trees, which belong to `group`.
-    pub fn iter(&self, group: Group) -> impl Iterator<Item = TreeId> + '_ {
+    pub fn iter(&self, group: PartitionGroup) -> impl Iterator<Item = TreeId> + '_ {
         self.0.iter().flat_map(move |(keyspace, bits)| {
             let dropped = partitions_of(group).filter(move |partition| bits & bit_of(*partition) != 0);
             dropped.map(|partition| TreeId { partition, keyspace: *keyspace })

@@ -17,30 +17,30 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
-use crate::cache::Cache;
+use crate::cache::BlockCache;
 use crate::memtable::Memtable;
 use crate::merkle_deltas::fingerprint_of;
-use crate::record::{self, BadRecord};
+use crate::record::{self, BadLogRecord};
 use crate::store_key::StoreKey;
 use crate::table::BadTable;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    DamagedTable, FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, MemtableKey, Separation, StoredTable,
-    Superseded, TableId, TableIndexes, TableSummary, UncompressedKeyspaces,
+    DamagedTable, FrozenMemtable, LogRecord, Lsn, MemtableEntry, MemtableKey, PartitionGroup, Separation,
+    StoredTable, Superseded, TableId, TableIndexes, TableSummary, UncompressedKeyspaces,
 };
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
-pub use batch::{BATCH_KEYS_MAX, Batch, BatchStep, Found};
+pub use batch::{BATCH_KEYS_MAX, BatchStep, FoundState, LookupBatch};
 pub use block_range::{BlockId, BlockRange};
 use bytes::Bytes;
-pub use damage::Extent;
+pub use damage::DamageExtent;
 use dropping::{DROPS_MAX, is_dropped, trees_in};
-pub use lookup::{Lookup, Search};
+pub use lookup::{Lookup, PendingLookup};
 use merkle::MerkleTrees;
 pub use pinned::PinnedData;
-pub use scan::{NeedsValues, Page, Scan, ScanStep};
+pub use scan::{EntryPage, NeedsValues, Scan, ScanStep};
 use tables::Tables;
 
 /// A memtable is frozen once it pins this multiple of its size limit in the commit log. Overwrites grow the
@@ -49,7 +49,7 @@ pub const LOG_PER_MEMTABLE: usize = 2;
 
 /// The memory limits of one shard's engine.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct EngineLimits {
     /// Size at which the active memtable is frozen.
     pub memtable_bytes: usize,
     /// Maximum number of frozen memtables that await a flush.
@@ -68,7 +68,7 @@ const CACHE_SHARE_MIN: usize = 8;
 /// cache's configured size.
 const DENSE_INDEXES_SHARE: usize = 8;
 
-impl Limits {
+impl EngineLimits {
     /// The size of the block cache when the metadata of the tables uses `metadata_bytes`.
     fn cache_bytes_given(&self, metadata_bytes: usize) -> usize {
         let over = metadata_bytes.saturating_sub(self.cache_bytes);
@@ -76,9 +76,9 @@ impl Limits {
     }
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits { memtable_bytes: 8 << 20, frozen_max: 2, cache_bytes: 16 << 20 }
+impl Default for EngineLimits {
+    fn default() -> EngineLimits {
+        EngineLimits { memtable_bytes: 8 << 20, frozen_max: 2, cache_bytes: 16 << 20 }
     }
 }
 
@@ -110,7 +110,7 @@ impl PendingFlush {
 /// One shard's memtables, SSTables, Merkle trees and block cache.
 #[derive(Debug)]
 pub struct Engine {
-    limits: Limits,
+    limits: EngineLimits,
     active: Memtable,
     /// Oldest first.
     flushing: VecDeque<PendingFlush>,
@@ -127,12 +127,12 @@ pub struct Engine {
     generation: u64,
     /// The total size of the keys and states ever inserted.
     inserted_bytes: u64,
-    cache: Cache,
+    cache: BlockCache,
 }
 
 impl Engine {
     /// Creates an empty engine.
-    pub fn new(limits: Limits) -> Engine {
+    pub fn new(limits: EngineLimits) -> Engine {
         Engine {
             limits,
             active: Memtable::new(),
@@ -146,7 +146,7 @@ impl Engine {
             separation: Separation::default(),
             generation: 0,
             inserted_bytes: 0,
-            cache: Cache::new(limits.cache_bytes),
+            cache: BlockCache::new(limits.cache_bytes),
         }
     }
 
@@ -166,12 +166,12 @@ impl Engine {
         &mut self,
         records: &[LogRecord],
         mut see: impl FnMut(&StoreKey, &Bytes),
-    ) -> Result<(), BadRecord> {
+    ) -> Result<(), BadLogRecord> {
         for log_record in records {
             let record = record::decode(&log_record.bytes)?;
             see(&record.key, &record.state);
             let fingerprint =
-                fingerprint_of(record.key.as_bytes(), &record.state).map_err(BadRecord::State)?;
+                fingerprint_of(record.key.as_bytes(), &record.state).map_err(BadLogRecord::State)?;
             let replaces = self.superseded(&record.key, record.replaces);
             self.insert(&record.key, record.state, fingerprint, log_record.lsn, replaces);
         }
@@ -288,7 +288,7 @@ impl Engine {
         &mut self,
         removed: &[TableId],
         added: Vec<StoredTable>,
-        reloaded: BTreeSet<Group>,
+        reloaded: BTreeSet<PartitionGroup>,
     ) -> Result<(), BadTable> {
         self.generation += 1;
         let groups = added.iter().map(|table| table.group).collect();
@@ -302,7 +302,7 @@ impl Engine {
     }
 
     /// The partition group of an SSTable, if the SSTable exists.
-    pub fn group_of_table(&self, table: TableId) -> Option<Group> {
+    pub fn group_of_table(&self, table: TableId) -> Option<PartitionGroup> {
         self.tables.get(table).map(|open| open.group())
     }
 

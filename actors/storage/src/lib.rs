@@ -29,10 +29,11 @@ pub mod table;
 pub mod volume;
 
 pub use engine::{
-    BATCH_KEYS_MAX, Batch, BatchStep, BlockId, BlockRange, Engine, Extent, Found, LOG_PER_MEMTABLE, Limits,
-    Lookup, NeedsValues, Page, PinnedData, Scan, ScanStep, Search,
+    BATCH_KEYS_MAX, BatchStep, BlockId, BlockRange, DamageExtent, Engine, EngineLimits, EntryPage,
+    FoundState, LOG_PER_MEMTABLE, Lookup, LookupBatch, NeedsValues, PendingLookup, PinnedData, Scan,
+    ScanStep,
 };
 pub use memtable::Memtable;
 pub use merkle_deltas::{MerkleDeltas, fingerprint_of};
 pub use store_key::{StoreKey, bounds_of, group_of, partitions_of};
-pub use table::{Expired, Stored};
+pub use table::{ExpiredData, Stored};

@@ -4,7 +4,7 @@
 //! or a memtable has it. Older SSTables are not consulted, since the lost entry may have been the marker with
 //! which tombstone GC purged theirs. Keys that the Bloom filter rules out are unaffected.
 
-use crate::table::{Stored, Table};
+use crate::table::{Stored, TableMeta};
 use anser_machine::{DamagedTable, TableId};
 
 /// One damaged SSTable.
@@ -12,13 +12,13 @@ use anser_machine::{DamagedTable, TableId};
 pub(crate) struct Mask<'a> {
     pub damaged: &'a DamagedTable,
     /// The SSTable's metadata, if it is open.
-    pub table: Option<&'a Table>,
+    pub table: Option<&'a TableMeta>,
 }
 
 impl Mask<'_> {
     /// Whether a key of the SSTable's group may have had an entry in a part that is lost.
     pub fn may_have_lost(&self, key: &[u8]) -> bool {
-        let is_in_bad_block = |table: &Table| {
+        let is_in_bad_block = |table: &TableMeta| {
             table.may_contain(key) && table.block_of(key).is_some_and(|block| self.is_bad(table.id(), block))
         };
         self.damaged.is_index_lost || self.table.is_some_and(is_in_bad_block)

@@ -14,7 +14,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::encoding::{ByteReader, put_length, put_varint};
-use anser_model::merkle::{Delta, Fingerprint, HashSum, TreeId, depth_for, keys_max_at};
+use anser_model::merkle::{Fingerprint, HashSum, MerkleDelta, TreeId, depth_for, keys_max_at};
 use anser_model::ring::KeyPosition;
 use anser_model::state::BadState;
 use anser_model::{KeyState, KeyspaceId, PartitionId};
@@ -70,37 +70,37 @@ pub(crate) fn count(keys: i64) -> u64 {
 
 /// The deltas of several Merkle trees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MerkleDeltas(BTreeMap<TreeId, Delta>);
+pub struct MerkleDeltas(BTreeMap<TreeId, MerkleDelta>);
 
 impl MerkleDeltas {
     /// Adds the change of one key. Keys must be in order; `depth` applies only to a tree's first key.
     pub fn push(&mut self, tree: TreeId, depth: u8, within: KeyPosition, by: HashSum) {
-        self.0.entry(tree).or_insert_with(|| Delta::new(depth)).push(within, by);
+        self.0.entry(tree).or_insert_with(|| MerkleDelta::new(depth)).push(within, by);
     }
 
     /// Adds a delta to that of its tree.
-    pub fn add(&mut self, tree: TreeId, delta: Delta) {
+    pub fn add(&mut self, tree: TreeId, delta: MerkleDelta) {
         self.0.entry(tree).and_modify(|sum| *sum = sum.plus(&delta)).or_insert(delta);
     }
 
     /// The delta of a tree, if it has one.
-    pub fn of(&self, tree: TreeId) -> Option<&Delta> {
+    pub fn of(&self, tree: TreeId) -> Option<&MerkleDelta> {
         self.0.get(&tree)
     }
 
     /// Iterates over the deltas in tree order.
-    pub fn iter(&self) -> impl Iterator<Item = (TreeId, &Delta)> {
+    pub fn iter(&self) -> impl Iterator<Item = (TreeId, &MerkleDelta)> {
         self.0.iter().map(|(tree, delta)| (*tree, delta))
     }
 
     /// The approximate memory usage.
     pub fn bytes(&self) -> usize {
-        let bytes = |delta: &Delta| size_of::<(TreeId, Delta)>() + size_of_val(delta.leaves());
+        let bytes = |delta: &MerkleDelta| size_of::<(TreeId, MerkleDelta)>() + size_of_val(delta.leaves());
         self.0.values().map(bytes).sum()
     }
 
     /// Keeps only the deltas for which `wanted` returns true.
-    pub fn retain(&mut self, mut wanted: impl FnMut(TreeId, &Delta) -> bool) {
+    pub fn retain(&mut self, mut wanted: impl FnMut(TreeId, &MerkleDelta) -> bool) {
         self.0.retain(|tree, delta| wanted(*tree, delta));
     }
 
@@ -154,7 +154,7 @@ impl MerkleDeltas {
     }
 }
 
-fn decode_delta(reader: &mut ByteReader<'_>) -> Option<Delta> {
+fn decode_delta(reader: &mut ByteReader<'_>) -> Option<MerkleDelta> {
     let depth = reader.byte()?;
     let count = usize::try_from(reader.varint()?).ok()?;
     if count > reader.rest().len() / LEAF_BYTES_MIN {
@@ -167,7 +167,7 @@ fn decode_delta(reader: &mut ByteReader<'_>) -> Option<Delta> {
         let hash = u128::from_le_bytes(reader.array()?);
         leaves.push((leaf, HashSum { hash, keys: unzigzag(reader.varint()?) }));
     }
-    Delta::from_parts(depth, leaves)
+    MerkleDelta::from_parts(depth, leaves)
 }
 
 /// Zigzag encoding: maps numbers of small magnitude to small unsigned numbers.

@@ -32,7 +32,7 @@ pub struct Encoded {
 
 /// A decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct DecodedRecord {
     /// The key that was written.
     pub key: StoreKey,
     /// The key's complete encoded state, sharing the input's allocation.
@@ -43,7 +43,7 @@ pub struct Record {
 
 /// Why a log record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadRecord {
+pub enum BadLogRecord {
     /// The checksum is wrong or missing.
     #[error("checksum mismatch in a log record")]
     Checksum,
@@ -78,25 +78,25 @@ pub fn encode(key: &StoreKey, state: &[u8], replaces: Superseded) -> Encoded {
 }
 
 /// Decodes and verifies a record. Never panics.
-pub fn decode(bytes: &Bytes) -> Result<Record, BadRecord> {
-    let mut reader = ByteReader::new(checked(bytes).ok_or(BadRecord::Checksum)?);
+pub fn decode(bytes: &Bytes) -> Result<DecodedRecord, BadLogRecord> {
+    let mut reader = ByteReader::new(checked(bytes).ok_or(BadLogRecord::Checksum)?);
     let first = match reader.byte() {
         Some(KIND_FIRST) => true,
         Some(KIND_NEXT) => false,
-        Some(kind) => return Err(BadRecord::UnknownKind(kind)),
-        None => return Err(BadRecord::Malformed),
+        Some(kind) => return Err(BadLogRecord::UnknownKind(kind)),
+        None => return Err(BadLogRecord::Malformed),
     };
     // Copy the key, so that the memtable's key does not pin the record of a state that was since overwritten.
-    let key = reader.length_prefixed().map(Bytes::copy_from_slice).ok_or(BadRecord::Malformed)?;
-    let key = StoreKey::parse(key).ok_or(BadRecord::Malformed)?;
+    let key = reader.length_prefixed().map(Bytes::copy_from_slice).ok_or(BadLogRecord::Malformed)?;
+    let key = StoreKey::parse(key).ok_or(BadLogRecord::Malformed)?;
     let replaces = match first {
         true => Superseded::NOTHING,
-        false => superseded(&mut reader).ok_or(BadRecord::Malformed)?,
+        false => superseded(&mut reader).ok_or(BadLogRecord::Malformed)?,
     };
     if !first && replaces.fingerprint == Fingerprint::NONE {
-        return Err(BadRecord::Malformed);
+        return Err(BadLogRecord::Malformed);
     }
-    Ok(Record { key, state: bytes.slice_ref(reader.rest()), replaces })
+    Ok(DecodedRecord { key, state: bytes.slice_ref(reader.rest()), replaces })
 }
 
 /// The Merkle tree of a record's key, without decoding or verifying the rest.
@@ -162,12 +162,15 @@ mod tests {
     fn record_round_trips_and_corruption_is_detected() {
         let replaces = Superseded { fingerprint: Fingerprint(5), bytes: 6 };
         let bytes = encode(&key(), b"state", replaces).bytes;
-        assert_eq!(decode(&bytes), Ok(Record { key: key(), state: Bytes::from_static(b"state"), replaces }));
+        assert_eq!(
+            decode(&bytes),
+            Ok(DecodedRecord { key: key(), state: Bytes::from_static(b"state"), replaces })
+        );
         for at in 0..bytes.len() {
             for bit in 0..8 {
                 let mut flipped = bytes.to_vec();
                 flipped[at] ^= 1 << bit;
-                assert_eq!(decode(&flipped.into()), Err(BadRecord::Checksum), "bit {bit} of byte {at}");
+                assert_eq!(decode(&flipped.into()), Err(BadLogRecord::Checksum), "bit {bit} of byte {at}");
             }
             assert!(decode(&bytes.slice(..at)).is_err(), "cut at {at}");
         }
@@ -180,13 +183,13 @@ mod tests {
             put_checksum(&mut out);
             decode(&out.into())
         };
-        assert_eq!(with_checksum(b"\x01anything"), Err(BadRecord::UnknownKind(1)));
-        assert_eq!(with_checksum(b""), Err(BadRecord::Malformed));
-        assert_eq!(with_checksum(b"\x02\x02ab"), Err(BadRecord::Malformed), "the store key is too short");
+        assert_eq!(with_checksum(b"\x01anything"), Err(BadLogRecord::UnknownKind(1)));
+        assert_eq!(with_checksum(b""), Err(BadLogRecord::Malformed));
+        assert_eq!(with_checksum(b"\x02\x02ab"), Err(BadLogRecord::Malformed), "the store key is too short");
         let nothing = [&b"\x03\x0b0123456789k"[..], &[0; 16], b"state"].concat();
         assert_eq!(
             with_checksum(&nothing),
-            Err(BadRecord::Malformed),
+            Err(BadLogRecord::Malformed),
             "kind 3 requires a previous fingerprint"
         );
     }

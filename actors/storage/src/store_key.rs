@@ -2,7 +2,7 @@
 //! therefore a contiguous range of an SSTable.
 
 use alloc::vec::Vec;
-use anser_machine::{Group, MemtableKey};
+use anser_machine::{MemtableKey, PartitionGroup};
 use anser_model::ring::{KeyPosition, Record};
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
@@ -14,12 +14,12 @@ const PREFIX_BYTES: usize = 2 + 4 + 4;
 const GROUP_PARTITIONS: u16 = 16;
 
 /// The partition group of a partition.
-pub fn group_of(partition: PartitionId) -> Group {
+pub fn group_of(partition: PartitionId) -> PartitionGroup {
     partition.0 / GROUP_PARTITIONS
 }
 
 /// The partitions of a group, whether or not the ring has that many.
-pub fn partitions_of(group: Group) -> impl Iterator<Item = PartitionId> {
+pub fn partitions_of(group: PartitionGroup) -> impl Iterator<Item = PartitionId> {
     let first = group.saturating_mul(GROUP_PARTITIONS);
     (first..=first.saturating_add(GROUP_PARTITIONS - 1)).map(PartitionId)
 }
@@ -36,7 +36,7 @@ pub(crate) fn bit_of(partition: PartitionId) -> u16 {
 }
 
 /// The partition group of an encoded key; `None` if the key is too short.
-pub(crate) fn group_of_key(key: &[u8]) -> Option<Group> {
+pub(crate) fn group_of_key(key: &[u8]) -> Option<PartitionGroup> {
     let (partition, _) = key.split_first_chunk()?;
     Some(group_of(PartitionId(u16::from_be_bytes(*partition))))
 }

@@ -1,8 +1,8 @@
 //! The SSTable format: an immutable, sorted map from keys to complete key states, or to their [`Head`]s.
 //!
 //! An SSTable consists of blocks ([`block`]) of about [`BLOCK_BYTES`] or four times that, followed by its
-//! metadata ([`Table`]): key range, counts, block index and Bloom filter. Each block, and the metadata, is
-//! stored as one or more chunks of at most [`chunk::CHUNK_BYTES`] ([`chunk`]). Chunks are numbered from 0
+//! metadata ([`TableMeta`]): key range, counts, block index and Bloom filter. Each block, and the metadata,
+//! is stored as one or more chunks of at most [`chunk::CHUNK_BYTES`] ([`chunk`]). Chunks are numbered from 0
 //! across the SSTable, and a block's number is that of its first chunk. Block addresses therefore stay small,
 //! and so do stored values.
 //!
@@ -21,8 +21,8 @@ mod writer;
 mod tests;
 
 pub use block::BLOCK_BYTES;
-pub use expiry_index::Expired;
+pub use expiry_index::ExpiredData;
 pub use head::{Head, Stored, ValueLocation};
-pub use meta::{BadTable, Table};
+pub use meta::{BadTable, TableMeta};
 pub(crate) use writer::compression_of;
-pub use writer::{Finished, Writer, write};
+pub use writer::{FinishedTable, TableEncoder, write};

@@ -20,7 +20,7 @@ mod window;
 
 pub use sharing::partners;
 
-use crate::context::{Context, Sender, syncer_of};
+use crate::context::{Context, SyncRequester, syncer_of};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -29,7 +29,7 @@ use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
 use anser_proto::client::{Failure, Outcome, RepairReply};
 use anser_proto::gossip::PeerState;
-use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
+use anser_proto::sync::{MerkleTreeName, SyncReply, SyncRequest};
 use anser_proto::{Body, Refusal, Tick};
 use peer::Peer;
 use wan::Wan;
@@ -191,17 +191,17 @@ impl AntiEntropy {
     }
 
     /// Answers a peer's comparison with the trees whose roots differ here.
-    pub fn on_compare(&self, cx: &mut Context, from: Sender, roots: Vec<(TreeName, u64)>) {
+    pub fn on_compare(&self, cx: &mut Context, from: SyncRequester, roots: Vec<(MerkleTreeName, u64)>) {
         if !cx.is_member(&from.address.node) {
             return cx.respond(from, Body::Refused(Refusal::NotServing));
         }
         let own_root = |tree| root_of(&self.roots, &id_of(tree));
-        let differs = |(tree, root): &(TreeName, u64)| own_root(*tree).is_some_and(|own| own != *root);
+        let differs = |(tree, root): &(MerkleTreeName, u64)| own_root(*tree).is_some_and(|own| own != *root);
         let trees = roots.into_iter().filter(differs).map(|(tree, _)| tree).collect();
         cx.respond(from, Body::Synced(SyncReply::DifferingTrees { trees }));
     }
 
-    pub fn on_reply(&mut self, cx: &mut Context, from: Sender, reply: SyncReply) {
+    pub fn on_reply(&mut self, cx: &mut Context, from: SyncRequester, reply: SyncReply) {
         let node = from.address.node;
         let seq = from.op.seq;
         if let SyncReply::DifferingTrees { trees } = reply {
@@ -259,7 +259,7 @@ impl AntiEntropy {
     }
 
     /// Handles a peer's refusal of a comparison, or a local replica's refusal of a repair.
-    pub fn on_refusal(&mut self, cx: &Context, from: Sender, refusal: Refusal) {
+    pub fn on_refusal(&mut self, cx: &Context, from: SyncRequester, refusal: Refusal) {
         if let Some(peer) = self.peers.get_mut(&from.address.node) {
             peer.on_refused(cx.now, from.op.seq);
         } else if from.address.node == cx.local.id
@@ -434,11 +434,11 @@ fn root_of(shards: &BTreeMap<u32, Arc<TreeRoots>>, tree: &TreeId) -> Option<u64>
     shards.values().find_map(|roots| roots.get(tree)).copied()
 }
 
-pub(crate) fn name_of(tree: TreeId) -> TreeName {
-    TreeName { partition: tree.partition, keyspace: tree.keyspace }
+pub(crate) fn name_of(tree: TreeId) -> MerkleTreeName {
+    MerkleTreeName { partition: tree.partition, keyspace: tree.keyspace }
 }
 
-fn id_of(tree: TreeName) -> TreeId {
+fn id_of(tree: MerkleTreeName) -> TreeId {
     TreeId { partition: tree.partition, keyspace: tree.keyspace }
 }
 

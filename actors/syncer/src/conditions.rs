@@ -24,13 +24,13 @@ use anser_proto::Tick;
 use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
 use anser_proto::risk::{RiskReport, RisksReply};
-use anser_proto::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
-use cuts::Cuts;
-use reports::{FIRST_REPORT_MS, Reports, interval_ms};
-use risks::Risks;
+use anser_proto::sync::{LISTED_PARTITIONS_MAX, MemberCondition, SyncReply};
+use cuts::CutTracker;
+use reports::{FIRST_REPORT_MS, MemberReports, interval_ms};
+use risks::RiskTracker;
 
 #[derive(Debug, Default)]
-pub(crate) struct Conditions {
+pub(crate) struct ConditionTracker {
     peers: Arc<Peers>,
     is_disk_full: bool,
     is_directory_stale: bool,
@@ -40,13 +40,13 @@ pub(crate) struct Conditions {
     report_at: Option<Tick>,
     has_reported_problems: bool,
     /// The members with problems.
-    reports: Reports<Condition>,
-    risks: Risks,
-    cuts: Cuts,
+    reports: MemberReports<MemberCondition>,
+    risks: RiskTracker,
+    cuts: CutTracker,
     held_healing: Arc<[HeldHealing]>,
 }
 
-impl Conditions {
+impl ConditionTracker {
     /// Whether the disk has too little space for writes.
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full
@@ -84,13 +84,13 @@ impl Conditions {
             }
             Event::Fact(_) | Event::Message(_) | Event::Own(_) => return,
         }
-        if self.report_at.is_none() && self.own() != Condition::default() {
+        if self.report_at.is_none() && self.own() != MemberCondition::default() {
             self.report_at = Some(cx.now.plus_ms(FIRST_REPORT_MS));
         }
     }
 
     /// Records the condition that a member has reported.
-    pub fn on_notice(&mut self, cx: &mut Context, from: NodeId, mut condition: Condition) {
+    pub fn on_notice(&mut self, cx: &mut Context, from: NodeId, mut condition: MemberCondition) {
         condition.rebuilding_partitions.truncate(LISTED_PARTITIONS_MAX);
         condition.rebuilding_partitions.shrink_to_fit();
         if self.reports.insert(cx, from, condition, interval_ms(cx)) {
@@ -149,7 +149,7 @@ impl Conditions {
 
     fn report(&mut self, cx: &mut Context) {
         let own = self.own();
-        let has_problems = own != Condition::default();
+        let has_problems = own != MemberCondition::default();
         if has_problems || self.has_reported_problems {
             cx.notify_members(&self.peers, |_| true, &SyncReply::Condition(Box::new(own.clone())));
         }
@@ -158,13 +158,13 @@ impl Conditions {
         self.on_notice(cx, cx.local.id, own);
     }
 
-    fn own(&self) -> Condition {
+    fn own(&self) -> MemberCondition {
         let shards = || self.replicas.values();
         let rebuilding: BTreeSet<PartitionId> = shards().flat_map(|shard| &shard.joining).copied().collect();
         let lost: BTreeSet<PartitionId> =
             shards().flat_map(|shard| &shard.gone).map(|tree| tree.partition).collect();
         let count = |partitions: &BTreeSet<PartitionId>| u32::try_from(partitions.len()).unwrap_or(u32::MAX);
-        Condition {
+        MemberCondition {
             is_disk_full: self.is_disk_full,
             is_not_serving: self.is_directory_stale || !self.stopped_shards.is_empty(),
             rebuilding: count(&rebuilding),

@@ -13,7 +13,7 @@ const NOTICE_TIMEOUT_MS: u64 = 2_000;
 
 /// The origin of a request, and the address for its reply.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sender {
+pub(crate) struct SyncRequester {
     pub address: Address,
     pub op: OpId,
     pub deadline: Tick,
@@ -86,7 +86,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    pub fn respond(&mut self, to: Sender, body: Body) {
+    pub fn respond(&mut self, to: SyncRequester, body: Body) {
         self.post(to.address, to.op, to.deadline, body);
     }
 

@@ -1,8 +1,8 @@
 //! The syncer machine: routes each event to the components that need it.
 
 use crate::anti_entropy::AntiEntropy;
-use crate::conditions::Conditions;
-use crate::context::{Context, LocalNode, Sender};
+use crate::conditions::ConditionTracker;
+use crate::context::{Context, LocalNode, SyncRequester};
 use crate::tombstone_gc::{GcSchedule, TombstoneGc};
 use alloc::boxed::Box;
 use anser_machine::{Event, Fact, Machine, Now, Outbox};
@@ -28,7 +28,7 @@ pub struct Syncer {
     local: LocalNode,
     anti_entropy: AntiEntropy,
     gc: TombstoneGc,
-    conditions: Conditions,
+    conditions: ConditionTracker,
 }
 
 impl Syncer {
@@ -38,7 +38,7 @@ impl Syncer {
             local: LocalNode { id: config.me, last_op: OpId { generation, seq: 0 }, record: None },
             anti_entropy: AntiEntropy::default(),
             gc: TombstoneGc::new(config.shards.max(1), config.gc_schedule),
-            conditions: Conditions::default(),
+            conditions: ConditionTracker::default(),
         }
     }
 
@@ -48,7 +48,7 @@ impl Syncer {
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from: address, op, deadline, body, .. } = envelope;
-        let from = Sender { address, op, deadline };
+        let from = SyncRequester { address, op, deadline };
         let is_current = op.generation == self.local.last_op.generation;
         let reply_with =
             |outcome| Body::ClientReply(ClientReply { clock: Hlc::from_ms(now.wall_ms), outcome });

@@ -17,7 +17,7 @@ mod pause;
 
 pub use collector::GcSchedule;
 
-use crate::context::{Context, Sender, syncer_of};
+use crate::context::{Context, SyncRequester, syncer_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -27,7 +27,7 @@ use anser_model::{GcGeneration, Hlc, NodeId};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Refusal, Tick};
-use collector::{Collector, LOST_DIRECTORY_JUMP, Requests, Target};
+use collector::{Collector, GcRequests, LOST_DIRECTORY_JUMP, Target};
 use fencing::FenceRequests;
 use hint_survey::HintSurvey;
 
@@ -166,7 +166,13 @@ impl TombstoneGc {
     }
 
     /// Passes a member's fence to all local shards.
-    pub fn on_fence(&mut self, cx: &mut Context, from: Sender, gc_generation: GcGeneration, floor: Hlc) {
+    pub fn on_fence(
+        &mut self,
+        cx: &mut Context,
+        from: SyncRequester,
+        gc_generation: GcGeneration,
+        floor: Hlc,
+    ) {
         let is_member = cx.is_member(&from.address.node);
         let id = if is_member { self.fence_requests.begin(cx.now, from, self.shards) } else { None };
         let Some(id) = id else {
@@ -179,12 +185,12 @@ impl TombstoneGc {
     }
 
     /// Whether a reply answers one of this component's requests.
-    pub fn awaits(&self, from: Sender) -> bool {
+    pub fn awaits(&self, from: SyncRequester) -> bool {
         self.pending.get(&from.op.seq).is_some_and(|request| request.node == from.address.node)
     }
 
     /// Handles an awaited reply or refusal.
-    pub fn on_reply(&mut self, cx: &mut Context, from: Sender, reply: Result<&SyncReply, Refusal>) {
+    pub fn on_reply(&mut self, cx: &mut Context, from: SyncRequester, reply: Result<&SyncReply, Refusal>) {
         let Some(request) = self.pending.remove(&from.op.seq) else { return };
         match (request.purpose, reply) {
             (Purpose::Collect(target), Ok(reply)) => {
@@ -257,7 +263,7 @@ impl TombstoneGc {
 
     /// Sends the requests of a new stage, if any. Replies to earlier stages and runs are ignored from then
     /// on: a late one would otherwise confirm a fence that its sender has not applied.
-    fn send_all(&mut self, cx: &mut Context, requests: Requests) {
+    fn send_all(&mut self, cx: &mut Context, requests: GcRequests) {
         if !requests.is_empty() {
             self.pending.retain(|_, request| !matches!(request.purpose, Purpose::Collect(_)));
         }

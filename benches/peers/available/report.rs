@@ -1,6 +1,6 @@
 //! Summarizes the turns of the comparison of available stores as Markdown tables.
 
-use super::rows::Row;
+use super::rows::WorkloadRow;
 use crate::table::{spread, with_range};
 use anser_benches::cpu::Cpu;
 use std::time::Duration;
@@ -83,7 +83,7 @@ impl Line {
     }
 
     /// Describes the failed operations, if there were any.
-    pub fn failures(&self, row: &Row) -> Option<String> {
+    pub fn failures(&self, row: &WorkloadRow) -> Option<String> {
         let first = self.turns.iter().find_map(|turn| turn.failure.as_ref())?;
         let failed: u64 = self.turns.iter().map(|turn| turn.failed).sum();
         Some(format!("{}, {}: {failed} operations failed, first with: {first}", row.name, self.name))
@@ -99,7 +99,7 @@ pub fn print_head() {
 }
 
 /// Prints the lines of one row.
-pub fn print(row: &Row, lines: &[Line]) {
+pub fn print(row: &WorkloadRow, lines: &[Line]) {
     for (place, line) in lines.iter().enumerate() {
         let [slowest, median, fastest] = line.spread(Turn::per_second).map(rounded);
         let figures = [
@@ -126,7 +126,7 @@ pub fn print(row: &Row, lines: &[Line]) {
 
 /// Prints the throughput of each line of Anser relative to each peer's best line, for the rows that have
 /// peers. Each turn gives one ratio.
-pub fn print_ratios(results: &[(Row, Vec<Line>)]) {
+pub fn print_ratios(results: &[(WorkloadRow, Vec<Line>)]) {
     let at_full_speed = results.iter().filter(|(row, _)| row.capacity_share.is_none());
     let mut compared =
         at_full_speed.filter(|(_, lines)| lines.iter().any(|line| line.store != "Anser")).peekable();

@@ -23,12 +23,12 @@ pub struct DataSet {
     pub memory_bytes: Option<u64>,
     /// The requests in flight while the keys are written.
     pub load_in_flight: u64,
-    pub rows: &'static [Row],
+    pub rows: &'static [WorkloadRow],
 }
 
 /// One workload.
 #[derive(Clone, Copy)]
-pub struct Row {
+pub struct WorkloadRow {
     /// The name for filters and in the table.
     pub name: &'static str,
     pub mix: Mix,
@@ -72,12 +72,12 @@ pub const DATA_SETS: [DataSet; 7] = [
         memory_bytes: None,
         load_in_flight: 512,
         rows: &[
-            Row::new("one_client/get", Mix::Get, 64, 1.0).target(1.6),
-            Row::new("many_clients/get", Mix::Get, 64, 1.0).many_clients().target(1.0),
-            Row::new("lone/get", Mix::Get, 1, 1.0).target(1.0),
-            Row::new("one_client/put", Mix::Insert, 64, 2.0).target(1.2),
-            Row::new("many_clients/put", Mix::Insert, 64, 2.0).many_clients().target(1.0),
-            Row::new("lone/put", Mix::Insert, 1, 1.0).target(0.75),
+            WorkloadRow::new("one_client/get", Mix::Get, 64, 1.0).target(1.6),
+            WorkloadRow::new("many_clients/get", Mix::Get, 64, 1.0).many_clients().target(1.0),
+            WorkloadRow::new("lone/get", Mix::Get, 1, 1.0).target(1.0),
+            WorkloadRow::new("one_client/put", Mix::Insert, 64, 2.0).target(1.2),
+            WorkloadRow::new("many_clients/put", Mix::Insert, 64, 2.0).many_clients().target(1.0),
+            WorkloadRow::new("lone/put", Mix::Insert, 1, 1.0).target(0.75),
         ],
     },
     DataSet {
@@ -85,7 +85,7 @@ pub const DATA_SETS: [DataSet; 7] = [
         keys: 100_000,
         memory_bytes: Some(MEMORY_BYTES_MIN),
         load_in_flight: 512,
-        rows: &[Row::new("flushing/put", Mix::Insert, 64, 3.0)],
+        rows: &[WorkloadRow::new("flushing/put", Mix::Insert, 64, 3.0)],
     },
     DataSet {
         value_bytes: 1_000_000,
@@ -93,8 +93,8 @@ pub const DATA_SETS: [DataSet; 7] = [
         memory_bytes: None,
         load_in_flight: 16,
         rows: &[
-            Row::new("large/get", Mix::Get, 16, 1.0),
-            Row::new("large/put", Mix::Overwrite, 16, 2.0).target(1.0),
+            WorkloadRow::new("large/get", Mix::Get, 16, 1.0),
+            WorkloadRow::new("large/put", Mix::Overwrite, 16, 2.0).target(1.0),
         ],
     },
     DataSet {
@@ -103,31 +103,37 @@ pub const DATA_SETS: [DataSet; 7] = [
         memory_bytes: Some(MEMORY_BYTES_MIN),
         load_in_flight: 512,
         rows: &[
-            Row::new("ycsb/a", Mix::Ycsb { get_percent: 50 }, 64, 2.0),
-            Row::new("ycsb/b", Mix::Ycsb { get_percent: 95 }, 64, 2.0),
-            Row { is_evicted: true, ..Row::new("ycsb/evicted", Mix::Ycsb { get_percent: 95 }, 64, 2.0) },
+            WorkloadRow::new("ycsb/a", Mix::Ycsb { get_percent: 50 }, 64, 2.0),
+            WorkloadRow::new("ycsb/b", Mix::Ycsb { get_percent: 95 }, 64, 2.0),
+            WorkloadRow {
+                is_evicted: true,
+                ..WorkloadRow::new("ycsb/evicted", Mix::Ycsb { get_percent: 95 }, 64, 2.0)
+            },
         ],
     },
     DataSet::on_disk(
         1_000,
         512,
         &[
-            Row::new("disk/1kb/get", Mix::Get, 64, 1.0),
-            Row::new("disk/1kb/mixed", Mix::Ycsb { get_percent: 50 }, 64, 3.0),
-            Row::new("disk/1kb/put", Mix::Overwrite, 64, 3.0),
-            Row { capacity_share: Some(0.1), ..Row::new("disk/tenth", Mix::Overwrite, 64, 20.0) },
+            WorkloadRow::new("disk/1kb/get", Mix::Get, 64, 1.0),
+            WorkloadRow::new("disk/1kb/mixed", Mix::Ycsb { get_percent: 50 }, 64, 3.0),
+            WorkloadRow::new("disk/1kb/put", Mix::Overwrite, 64, 3.0),
+            WorkloadRow {
+                capacity_share: Some(0.1),
+                ..WorkloadRow::new("disk/tenth", Mix::Overwrite, 64, 20.0)
+            },
         ],
     ),
     DataSet::on_disk(
         10_000,
         128,
         &[
-            Row::new("disk/10kb/get", Mix::Get, 64, 1.0),
-            Row::new("disk/10kb/mixed", Mix::Ycsb { get_percent: 50 }, 64, 3.0),
-            Row::new("disk/10kb/put", Mix::Overwrite, 64, 3.0),
+            WorkloadRow::new("disk/10kb/get", Mix::Get, 64, 1.0),
+            WorkloadRow::new("disk/10kb/mixed", Mix::Ycsb { get_percent: 50 }, 64, 3.0),
+            WorkloadRow::new("disk/10kb/put", Mix::Overwrite, 64, 3.0),
         ],
     ),
-    DataSet::on_disk(1_000_000, 8, &[Row::new("disk/1mb/put", Mix::Overwrite, 8, 3.0)]),
+    DataSet::on_disk(1_000_000, 8, &[WorkloadRow::new("disk/1mb/put", Mix::Overwrite, 8, 3.0)]),
 ];
 
 impl DataSet {
@@ -137,15 +143,15 @@ impl DataSet {
     }
 
     /// Five times as much data as the smallest memory limit.
-    const fn on_disk(value_bytes: usize, load_in_flight: u64, rows: &'static [Row]) -> DataSet {
+    const fn on_disk(value_bytes: usize, load_in_flight: u64, rows: &'static [WorkloadRow]) -> DataSet {
         let keys = (5 * MEMORY_BYTES_MIN).div_ceil(value_bytes as u64);
         DataSet { value_bytes, keys, memory_bytes: Some(MEMORY_BYTES_MIN), load_in_flight, rows }
     }
 }
 
-impl Row {
-    const fn new(name: &'static str, mix: Mix, in_flight: u64, seconds: f64) -> Row {
-        Row {
+impl WorkloadRow {
+    const fn new(name: &'static str, mix: Mix, in_flight: u64, seconds: f64) -> WorkloadRow {
+        WorkloadRow {
             name,
             mix,
             in_flight,
@@ -157,12 +163,12 @@ impl Row {
         }
     }
 
-    const fn many_clients(self) -> Row {
-        Row { has_many_clients: true, ..self }
+    const fn many_clients(self) -> WorkloadRow {
+        WorkloadRow { has_many_clients: true, ..self }
     }
 
-    const fn target(self, ratio: f64) -> Row {
-        Row { target: Some(ratio), ..self }
+    const fn target(self, ratio: f64) -> WorkloadRow {
+        WorkloadRow { target: Some(ratio), ..self }
     }
 }
 

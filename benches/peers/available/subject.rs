@@ -4,14 +4,14 @@
 //! their turns are read back.
 
 use super::report::{Background, Turn};
-use super::rows::{Mix, Request, Row};
+use super::rows::{Mix, Request, WorkloadRow};
 use crate::cluster::{Client, Cluster};
 use crate::ledger::Ledger;
 use crate::redis_benchmark::RedisBenchmark;
 use crate::{REPLY_TIMEOUT, redis};
 use anser_benches::cpu::Cpu;
 use anser_benches::disk;
-use anser_benches::load::{self, Pace, Run};
+use anser_benches::load::{self, LoadResult, Pace};
 use anser_testkit::memory;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -149,7 +149,7 @@ impl Subject {
     }
 
     /// Runs the next requests of a row.
-    pub async fn drive(&self, driver: &Driver<'_>, length: Length, row: &Row) -> Driven {
+    pub async fn drive(&self, driver: &Driver<'_>, length: Length, row: &WorkloadRow) -> Driven {
         match driver {
             Driver::Own(clients) => self.run_mix(clients, length, row.mix).await,
             Driver::Outside(program) => self.run_outside(program, length.requests, row),
@@ -167,7 +167,7 @@ impl Subject {
     }
 
     /// Its gets read the loaded keys, and its puts leave them alone.
-    fn run_outside(&self, program: &RedisBenchmark, requests: u64, row: &Row) -> Driven {
+    fn run_outside(&self, program: &RedisBenchmark, requests: u64, row: &WorkloadRow) -> Driven {
         let value = "v".repeat(self.ledger.value_bytes());
         let (keys, command) = match row.mix {
             Mix::Get => (self.keys, &["GET", "key:__rand_int__"][..]),
@@ -190,7 +190,7 @@ impl Subject {
     }
 
     /// Measures one turn. With `settles`, its CPU time includes the background work after the last reply.
-    pub async fn turn(&self, driver: &Driver<'_>, length: Length, row: &Row, settles: bool) -> Turn {
+    pub async fn turn(&self, driver: &Driver<'_>, length: Length, row: &WorkloadRow, settles: bool) -> Turn {
         if let Some(directory) = self.cluster.data_directory()
             && row.is_evicted
         {
@@ -244,7 +244,7 @@ impl Subject {
         eprintln!("{}: still busy after {SETTLE_TIMEOUT:?}, which disturbs the next turn", self.name);
     }
 
-    async fn read_back(&self, clients: &Clients, written: Vec<u64>) -> Run {
+    async fn read_back(&self, clients: &Clients, written: Vec<u64>) -> LoadResult {
         let count = READ_BACK_EACH * clients.in_flight as usize;
         let sample = written.iter().step_by(written.len() / count + 1);
         let keys: Rc<[u64]> = sample.chain(written.iter().rev().take(count)).copied().collect();
@@ -257,7 +257,7 @@ impl Subject {
         clients: &Clients,
         length: Length,
         request: impl Fn(u64) -> Request + Clone + 'static,
-    ) -> (Run, Vec<u64>) {
+    ) -> (LoadResult, Vec<u64>) {
         let started = Instant::now();
         let written = Rc::new(RefCell::new(Vec::new()));
         let more = move |n| n < length.requests && (n == 0 || started.elapsed() < length.time);

@@ -29,21 +29,21 @@ const AVAILABLE_ONLY: [&str; 2] = ["blind", "conflicts"];
 
 /// A keyspace, its mode and its grouping.
 #[derive(Clone, Debug)]
-pub struct Definition {
+pub struct KeyspaceSpec {
     pub keyspace: Keyspace,
     pub mode: Mode,
     pub is_grouped: bool,
 }
 
-impl Definition {
+impl KeyspaceSpec {
     /// Fetches all keyspaces.
-    pub async fn all(client: &Client) -> Result<Vec<Definition>, Failure> {
-        Ok(Definition::all_in(&explain(client, client.ring().await).await?))
+    pub async fn all(client: &Client) -> Result<Vec<KeyspaceSpec>, Failure> {
+        Ok(KeyspaceSpec::all_in(&explain(client, client.ring().await).await?))
     }
 
     /// All keyspaces of a ring.
-    pub fn all_in(ring: &Ring) -> Vec<Definition> {
-        let define = |(keyspace, mode): (Keyspace, Mode)| Definition {
+    pub fn all_in(ring: &Ring) -> Vec<KeyspaceSpec> {
+        let define = |(keyspace, mode): (Keyspace, Mode)| KeyspaceSpec {
             is_grouped: ring.is_grouped(&keyspace.name),
             keyspace,
             mode,
@@ -52,8 +52,8 @@ impl Definition {
     }
 
     /// Fetches one keyspace.
-    pub async fn find(client: &Client, name: &KeyspaceName) -> Result<Definition, Failure> {
-        let found = Definition::all(client).await?.into_iter().find(|one| one.keyspace.name == *name);
+    pub async fn find(client: &Client, name: &KeyspaceName) -> Result<KeyspaceSpec, Failure> {
+        let found = KeyspaceSpec::all(client).await?.into_iter().find(|one| one.keyspace.name == *name);
         found.ok_or_else(|| Failure::usage(ChangeError::UnknownKeyspace(name.clone())))
     }
 

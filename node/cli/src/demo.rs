@@ -5,11 +5,11 @@ mod files;
 mod linearizable;
 mod scenario;
 
-use crate::dev::{Cluster, DevArgs, free_base_port};
+use crate::dev::{DevArgs, DevCluster, free_base_port};
 use crate::{output, parse};
 use anser_client::Client;
 use anyhow::{Context, Result, bail, ensure};
-use files::Files;
+use files::DemoFiles;
 use scenario::{Measurements, Scenario};
 use std::path::PathBuf;
 use std::time::Instant;
@@ -58,7 +58,7 @@ pub async fn run(args: DemoArgs) -> Result<()> {
     let started = Instant::now();
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut cluster = Cluster::start(&dev).await?;
+    let mut cluster = DevCluster::start(&dev).await?;
     let result = tokio::select! {
         result = run_scenario(&mut cluster, files::collect(&directory)) => result,
         _ = interrupt.recv() => Err(anyhow::anyhow!("interrupted")),
@@ -84,7 +84,7 @@ pub async fn run(args: DemoArgs) -> Result<()> {
 }
 
 /// Runs the steps of the scenario in order.
-async fn run_scenario(cluster: &mut Cluster, files: Files) -> Result<Measurements> {
+async fn run_scenario(cluster: &mut DevCluster, files: DemoFiles) -> Result<Measurements> {
     let nodes = cluster.processes().len();
     eprintln!(
         "\n1. Starting a cluster of {nodes} nodes: separate processes, connected by QUIC with mutual TLS."

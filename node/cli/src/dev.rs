@@ -84,7 +84,7 @@ pub struct DevArgs {
 }
 
 /// A running development cluster. Dropping it closes the nodes' stdin, which stops them.
-pub struct Cluster {
+pub struct DevCluster {
     pub layout: Layout,
     processes: Vec<NodeProcess>,
     /// Removed nodes that are shutting down.
@@ -94,9 +94,9 @@ pub struct Cluster {
     _lock: File,
 }
 
-impl Cluster {
+impl DevCluster {
     /// Creates the cluster's files and starts every node. Call [`Self::ready`] to wait until they serve.
-    pub async fn start(args: &DevArgs) -> Result<Cluster> {
+    pub async fn start(args: &DevArgs) -> Result<DevCluster> {
         let layout = Layout::plan(&args.dir, args.dcs, args.nodes, args.port, args.fresh)?;
         let lock = lock(&layout.dir)?;
         wait_for_orphans(&layout.dir).await?;
@@ -104,7 +104,7 @@ impl Cluster {
         layout.make(args.fresh)?;
         let restart = !args.no_restart;
         let mut cluster =
-            Cluster { layout, processes: Vec::new(), leaving: Vec::new(), restart, _lock: lock };
+            DevCluster { layout, processes: Vec::new(), leaving: Vec::new(), restart, _lock: lock };
         for plan in &cluster.layout.nodes {
             cluster.processes.push(NodeProcess::start(plan.clone())?);
         }
@@ -325,7 +325,7 @@ pub async fn run(args: DevArgs) -> Result<()> {
     }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut cluster = Cluster::start(&args).await?;
+    let mut cluster = DevCluster::start(&args).await?;
     let starting = async {
         cluster.ready().await?;
         keyspaces::create(&cluster.layout, &args.linearizable).await

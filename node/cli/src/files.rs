@@ -5,7 +5,7 @@
 
 mod access;
 
-use access::Access;
+use access::FileAccess;
 use anser_quic::PemPair;
 use anyhow::{Context, Result, ensure};
 use std::fs::{self, File, Permissions};
@@ -62,7 +62,7 @@ pub fn replace_secret(path: &Path, content: &[u8]) -> Result<()> {
 /// Gives a new, private file the access that [`replace_secret`] would keep of the file at `path`.
 pub fn copy_secret_access(path: &Path, new: &File) -> Result<()> {
     check_not_planted(path)?;
-    Access::of(path)?.map_or(Ok(()), |old| old.limited_to(OWNER_AND_GROUP).give_to(new, None))
+    FileAccess::of(path)?.map_or(Ok(()), |old| old.limited_to(OWNER_AND_GROUP).give_to(new, None))
 }
 
 /// In a directory like `/tmp`, any user could create the file in advance, to become the owner of a secret.
@@ -104,7 +104,7 @@ fn replace_as(path: &Path, content: &[u8], policy: Policy) -> Result<()> {
 
 fn write_and_rename(path: &Path, content: &[u8], policy: Policy) -> Result<()> {
     let directory = directory_of(path);
-    let old = Access::of(path)?;
+    let old = FileAccess::of(path)?;
     let mode = Permissions::from_mode(if old.is_some() { PRIVATE_MODE } else { policy.new_mode });
     let mut new = tempfile::Builder::new().prefix(".anser-").permissions(mode).tempfile_in(directory)?;
     if let Some(old) = old {

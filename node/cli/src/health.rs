@@ -5,7 +5,7 @@
 
 use crate::failure::{Failure, FailureKind};
 use crate::{output, parse};
-use anser_node::config::Config;
+use anser_node::config::NodeConfig;
 use anser_quic::HostPort;
 use serde_json::Value;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -87,7 +87,7 @@ impl HealthArgs {
         if let Some(host) = &self.address {
             return Ok(host.clone());
         }
-        let config = Config::load(&self.config)
+        let config = NodeConfig::load(&self.config)
             .map_err(|error| Failure::usage(error).and("give the node's --config, or its HTTP address"))?;
         Ok(reachable(config.http).into())
     }

@@ -3,7 +3,7 @@
 mod replication;
 
 use crate::cluster::failover_advice;
-use crate::definition::{self, BLINDS, COMPRESSIONS, CONFLICTS, DURABILITIES, Definition, MODES, QUORUMS};
+use crate::definition::{self, BLINDS, COMPRESSIONS, CONFLICTS, DURABILITIES, KeyspaceSpec, MODES, QUORUMS};
 use crate::failure::Failure;
 use crate::output::warnings::PauseArgs;
 use crate::ring_error::explain;
@@ -161,22 +161,23 @@ impl KeyspaceCommand {
                 }
                 let alter = async |client: &Client, _: &_| {
                     explain(client, client.alter_keyspace(&name, properties).await).await?;
-                    Definition::find(client, &name).await
+                    KeyspaceSpec::find(client, &name).await
                 };
                 let altered = client.run_as_operator(alter).await;
                 altered.map_err(|failure| failure.at("keyspace alter"))?.print(client.json)
             }
             KeyspaceCommand::List(client) => {
-                let all = client.run(Definition::all).await.map_err(|failure| failure.at("keyspace list"))?;
+                let all =
+                    client.run(KeyspaceSpec::all).await.map_err(|failure| failure.at("keyspace list"))?;
                 match client.json {
-                    true => output::json(&all.iter().map(Definition::document).collect::<Vec<_>>()),
+                    true => output::json(&all.iter().map(KeyspaceSpec::document).collect::<Vec<_>>()),
                     false => {
-                        output::line(&all.iter().map(Definition::summary).collect::<Vec<_>>().join("\n"))
+                        output::line(&all.iter().map(KeyspaceSpec::summary).collect::<Vec<_>>().join("\n"))
                     }
                 }
             }
             KeyspaceCommand::Show { name, client } => {
-                let found = client.run(async |client| Definition::find(client, &name).await).await;
+                let found = client.run(async |client| KeyspaceSpec::find(client, &name).await).await;
                 found.map_err(|failure| failure.at("keyspace show"))?.print(client.json)
             }
             KeyspaceCommand::Drop { name, pause, client } => {
@@ -204,9 +205,9 @@ async fn create(
     mode: Mode,
     is_grouped: bool,
     properties: Properties,
-) -> Result<Definition, Failure> {
+) -> Result<KeyspaceSpec, Failure> {
     explain(client, definition::create(client, name, mode, is_grouped, properties).await).await?;
-    let created = Definition::find(client, name).await?;
+    let created = KeyspaceSpec::find(client, name).await?;
     failover_advice::print_about(client, std::slice::from_ref(&created)).await;
     Ok(created)
 }
@@ -214,7 +215,7 @@ async fn create(
 async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -> Result<(), Failure> {
     // Without a pause the warning would only repeat the command. The cluster refuses to drop `default`.
     if pause.pauses() && *name != KeyspaceName::default() {
-        let keyspace = Definition::find(client, name).await?.keyspace.name;
+        let keyspace = KeyspaceSpec::find(client, name).await?.keyspace.name;
         pause.warn(&[Warning::KeyspaceDropped { keyspace }]).await;
     }
     explain(client, client.drop_keyspace(name).await).await
@@ -287,7 +288,7 @@ mod tests {
     fn properties_are_printed_with_their_option_names_and_values() {
         let mut keyspace = Keyspace::first();
         assert_eq!(
-            Definition { keyspace: keyspace.clone(), mode: Mode::Available, is_grouped: false }.summary(),
+            KeyspaceSpec { keyspace: keyspace.clone(), mode: Mode::Available, is_grouped: false }.summary(),
             "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync mode=available \
              quorum=sloppy read=quorum replicas=3 write=quorum"
         );

@@ -16,7 +16,7 @@ use crate::interruption::interruptible;
 use crate::output;
 use anyhow::Result;
 use api::{AccountArgs, Api};
-use choice::{Choice, choose};
+use choice::{RolloutChoice, choose};
 use decommission::DecommissionArgs;
 use objects::{Pod, PodList, StatefulSet};
 use serde_json::json;
@@ -145,12 +145,12 @@ impl RollArgs {
             pods.extend(list.items);
         }
         let line = match choose(&self.revision, &sets, &pods) {
-            Choice::Wait(reason) => format!("waiting: {reason}"),
-            Choice::Evict(pod) => {
+            RolloutChoice::Wait(reason) => format!("waiting: {reason}"),
+            RolloutChoice::Evict(pod) => {
                 evict(api, pod).await?;
                 format!("replacing {}", pod.metadata.name)
             }
-            Choice::Delete(pod) => {
+            RolloutChoice::Delete(pod) => {
                 delete(api, pod).await?;
                 format!("replacing {}, which is not ready", pod.metadata.name)
             }

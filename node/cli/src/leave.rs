@@ -10,10 +10,10 @@ use crate::parse;
 use anser_client::RingError;
 use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeError, ChangeId, MemberChange, MemberChanges, NodeName};
-use anser_node::config::Config;
+use anser_node::config::NodeConfig;
 use anser_proto::admin::{AdminReply, AdminRequest, Departure, NotChanged};
 use anser_proto::{Body, Refusal, Role};
-use anser_quic::{ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
+use anser_quic::{ClientConnection, ClientEndpoint, Credentials, DialError, Rejection};
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -75,7 +75,7 @@ impl LeaveArgs {
     }
 
     async fn leave(&self) -> Result<(), Failure> {
-        let config = Config::load(&self.config).map_err(Failure::usage)?;
+        let config = NodeConfig::load(&self.config).map_err(Failure::usage)?;
         let credentials = Credentials::load(&config.ca, &config.cert, &config.key).map_err(Failure::usage)?;
         let name = NodeName::new(&credentials.identity().name).map_err(Failure::usage)?;
         let started = Instant::now();
@@ -222,7 +222,7 @@ impl LocalNode {
         let address = self.address;
         match self.endpoint.connect(address, REQUEST_TIMEOUT).await {
             Ok(connection) => Ok(connection),
-            Err(ConnectError::RefusedByPeer { why: Rejection::BadHello, .. }) => {
+            Err(DialError::RefusedByPeer { why: Rejection::BadHello, .. }) => {
                 let line = format!(
                     "the node at {address} has another key; give its own --config, or \
                      use `anser cluster remove`"
@@ -230,9 +230,9 @@ impl LocalNode {
                 Err(Failure::new(FailureKind::NotAllowed, line))
             }
             Err(
-                error @ (ConnectError::RefusedByPeer { .. }
-                | ConnectError::RefusedByUs { .. }
-                | ConnectError::RetiredRelease { .. }),
+                error @ (DialError::RefusedByPeer { .. }
+                | DialError::RefusedByUs { .. }
+                | DialError::RetiredRelease { .. }),
             ) => Err(Failure::new(FailureKind::NotAllowed, error)),
             Err(error) => Err(self.unreachable(error)),
         }

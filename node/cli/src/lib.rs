@@ -89,16 +89,16 @@ enum Cli {
     Counter(types::CounterCommand),
     /// Update or read a map of fields (a hash in Redis)
     #[command(subcommand)]
-    Map(types::MapCommand),
+    Map(types::MapSubcommand),
     /// Update or read a set
     #[command(subcommand, after_help = "To write a plain value, use `anser put KEY VALUE`.")]
-    Set(types::SetCommand),
+    Set(types::SetSubcommand),
     /// Update or read a set that is ordered by scores
     #[command(subcommand)]
-    SortedSet(types::SortedSetCommand),
+    SortedSet(types::SortedSetSubcommand),
     /// Update or read a list
     #[command(subcommand, after_help = "To list the keys of a keyspace, use `anser scan`.")]
-    List(types::ListCommand),
+    List(types::ListSubcommand),
     /// List or count the keys of a keyspace
     Scan(scan::ScanArgs),
     /// List the keys of a group, in order

@@ -4,7 +4,7 @@
 mod machine;
 
 use crate::{output, parse, version};
-use anser_node::config::Config;
+use anser_node::config::NodeConfig;
 use anyhow::{Result, bail};
 use machine::MachineArgs;
 use std::path::PathBuf;
@@ -43,7 +43,7 @@ pub struct NodeArgs {
 impl NodeArgs {
     pub fn run(self) -> Result<()> {
         let path = match (self.config, self.machine) {
-            (Some(path), _) if self.check => return check(&Config::load(&path)?),
+            (Some(path), _) if self.check => return check(&NodeConfig::load(&path)?),
             (Some(path), _) => path,
             (None, Some(machine)) if self.check => return check(&machine.config()?),
             (None, Some(machine)) => machine.write_config()?,
@@ -53,7 +53,7 @@ impl NodeArgs {
     }
 }
 
-fn check(config: &Config) -> Result<()> {
+fn check(config: &NodeConfig) -> Result<()> {
     for warning in anser_node::runtime::check(config)? {
         output::note(&format!("warning: {}", anser_issuer::redact(&warning)));
     }

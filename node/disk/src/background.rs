@@ -3,7 +3,7 @@
 use super::retry::retry_transient;
 use super::sled_trees::garbage;
 use super::store_trees::StoreTrees;
-use super::time_slice::TimeSlice;
+use super::time_slice::ThreadSlice;
 use super::volumes::VolumeWriter;
 use anser_machine::TableId;
 use anser_storage::store::{ChunkSource, ChunkStore, StoreError, TreeName, TreeStore, Visit};
@@ -14,12 +14,12 @@ use std::cell::RefCell;
 #[derive(Debug)]
 pub(super) struct BackgroundTrees<'a> {
     trees: &'a StoreTrees,
-    slice: TimeSlice,
+    slice: ThreadSlice,
 }
 
 impl<'a> BackgroundTrees<'a> {
     pub fn of(trees: &'a StoreTrees) -> BackgroundTrees<'a> {
-        BackgroundTrees { trees, slice: TimeSlice::begin() }
+        BackgroundTrees { trees, slice: ThreadSlice::begin() }
     }
 
     /// Adds a place for new tables.

@@ -4,8 +4,8 @@ mod database;
 #[cfg(test)]
 mod tests;
 
-use crate::probes::Probes;
-use crate::sled_trees::database::Database;
+use crate::probes::DiskProbes;
+use crate::sled_trees::database::SledDatabase;
 use crate::sled_trees::errors::failed;
 use anser_storage::catalogue::{CatalogueFault, CataloguePair};
 use anser_storage::store::{Manifest, StoreError};
@@ -25,7 +25,7 @@ pub(crate) struct Catalogues {
 
 impl Catalogues {
     /// The catalogues of a store without volumes. Does not access the disk.
-    pub fn new(store: &Path, manifest: &Manifest, probes: &Probes) -> Result<Catalogues, StoreError> {
+    pub fn new(store: &Path, manifest: &Manifest, probes: &DiskProbes) -> Result<Catalogues, StoreError> {
         Ok(Catalogues {
             pair: CataloguePair::new(manifest)?,
             databases: CatalogueDatabases::new(store, probes),
@@ -33,7 +33,7 @@ impl Catalogues {
     }
 
     /// Reads the newest valid catalogue that has at least `changes_min` commits.
-    pub fn open(store: &Path, changes_min: u64, probes: &Probes) -> Result<Catalogues, StoreError> {
+    pub fn open(store: &Path, changes_min: u64, probes: &DiskProbes) -> Result<Catalogues, StoreError> {
         let mut databases = CatalogueDatabases::new(store, probes);
         let pair = CataloguePair::open(&mut databases, changes_min)?;
         Ok(Catalogues { pair, databases })
@@ -57,7 +57,7 @@ impl Catalogues {
     }
 
     /// The sled databases of the open catalogues.
-    pub fn databases(&self) -> Vec<Arc<Database>> {
+    pub fn databases(&self) -> Vec<Arc<SledDatabase>> {
         self.databases.all()
     }
 }

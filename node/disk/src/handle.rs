@@ -3,7 +3,7 @@
 
 use super::commit_times::CommitSpan;
 use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
-use super::port::Port;
+use super::port::JobPort;
 use anser_machine::{DiskClient, DiskRequest, Feedback};
 use anser_storage::store::TablePins;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// A thread-safe handle to an open data directory.
 #[derive(Clone, Debug)]
 pub struct DiskHandle {
-    pub(super) port: Arc<Port>,
+    pub(super) port: Arc<JobPort>,
 }
 
 impl DiskHandle {

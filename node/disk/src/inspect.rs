@@ -12,7 +12,7 @@ mod report;
 mod verify;
 mod volumes;
 
-pub use report::{Corruption, DirectoryInfo, InspectError, InspectEvent};
+pub use report::{CorruptPart, DirectoryInfo, InspectError, InspectEvent};
 
 use copy::Scratch;
 use report::{STORE, UNREADABLE};
@@ -56,7 +56,8 @@ pub async fn inspect(
         options.timeout.unwrap_or(TIMEOUT_MIN + Duration::from_secs(store.bytes() / BYTES_A_SECOND_MIN));
     let (sender, mut found) = mpsc::channel(AHEAD_MAX);
     let shards = identity_info.map_or(u32::MAX, |identity_info| identity_info.shards);
-    let subject = verify::Subject { copy: copied.path.clone(), volumes: store.volumes(), shards, positions };
+    let subject =
+        verify::StoreToVerify { copy: copied.path.clone(), volumes: store.volumes(), shards, positions };
     verify::start(subject, sender)
         .map_err(|error| InspectError::Failed { path: dir.to_path_buf(), description: error.to_string() })?;
     loop {
@@ -65,7 +66,7 @@ pub async fn inspect(
             Ok(None) => return Ok(()),
             Err(_) => {
                 let description = format!("no response for {} s", timeout.as_secs());
-                report(InspectEvent::Corruption(Corruption {
+                report(InspectEvent::Corruption(CorruptPart {
                     place: STORE,
                     description,
                     meaning: UNREADABLE,

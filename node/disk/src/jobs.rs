@@ -2,12 +2,12 @@
 
 use crate::volumes::VolumeWriter;
 use anser_machine::{
-    CompactionInputs, DiskClient, DiskRequest, FrozenMemtable, Group, Lsn, TableId, Ticket,
+    CompactionInputs, DiskClient, DiskRequest, FetchId, FrozenMemtable, Lsn, PartitionGroup, TableId,
     UncompressedKeyspaces,
 };
 use anser_model::merkle::TreeId;
 use anser_storage::compaction::Compaction;
-use anser_storage::store::log::Entry;
+use anser_storage::store::log::LogEntry;
 use anser_storage::store::{CompactionError, StoreError};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +34,7 @@ pub(super) enum CommitJob {
     /// A request for the log or the slots.
     Request(Origin, DiskRequest),
     /// The live records of a segment, to be appended again so that the segment can be dropped.
-    Relocate { segment: u64, rest: Vec<Entry> },
+    Relocate { segment: u64, rest: Vec<LogEntry> },
     /// Writes are refused for lack of disk space: seal the open segment, then continue with
     /// [`TableJob::Reclaim`].
     Reclaim,
@@ -68,12 +68,12 @@ pub(super) enum TableJob {
     },
     Wipe {
         origin: Origin,
-        group: Group,
+        group: PartitionGroup,
     },
     /// Queued once the shard's log is synced up to the position that the drop covers.
     DropTrees {
         origin: Origin,
-        trees: DroppedTrees,
+        trees: TreeDrop,
     },
     /// Drop the unlisted tables whose pins have ended.
     DropReleased,
@@ -139,7 +139,7 @@ impl Cancellation {
 
 /// The fields of [`DiskRequest::DropTrees`].
 #[derive(Debug)]
-pub(super) struct DroppedTrees {
+pub(super) struct TreeDrop {
     pub trees: Arc<BTreeSet<TreeId>>,
     pub through: Lsn,
     pub is_log_done: bool,
@@ -149,7 +149,7 @@ pub(super) struct DroppedTrees {
 #[derive(Debug)]
 pub(super) struct FetchJob {
     pub origin: Origin,
-    pub ticket: Ticket,
+    pub ticket: FetchId,
     pub table: TableId,
     pub block: u32,
     pub count: u32,

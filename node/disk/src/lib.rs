@@ -79,7 +79,7 @@ pub use space::{Space, try_to_write};
 
 use anser_model::DirectoryId;
 use anser_proto::Version;
-use port::Port;
+use port::JobPort;
 use sled_trees::errors::guarded;
 use std::path::Path;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ pub struct OpenedDirectory {
 /// Owns the store, threads and lock of an open data directory.
 #[derive(Debug)]
 pub struct Disk {
-    port: Arc<Port>,
+    port: Arc<JobPort>,
     store: Option<Arc<Store>>,
     threads: Threads,
     // Declared last, so that the lock is released after everything else is dropped.
@@ -135,7 +135,7 @@ impl Disk {
     ) -> Result<OpenedDirectory, OpenError> {
         let directory = directory::open(dir, config)?;
         migration_space::check_space(dir, config)?;
-        let port = Arc::new(Port::new(sink));
+        let port = Arc::new(JobPort::new(sink));
         let store = guarded(|| Store::open(&directory, config, port.clone()))
             .map_err(|error| OpenError::of(dir, &error))?;
         let disk =

@@ -5,8 +5,8 @@ use super::affinity_queue::AffinityQueue;
 use super::commit_times::CommitTimes;
 use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, TableJob};
 use super::pins::SharedPins;
-use super::probes::Probes;
-use super::queue::Queue;
+use super::probes::DiskProbes;
+use super::queue::JobQueue;
 use super::volumes::Volumes;
 use anser_machine::{DiskClient, Feedback, TableId};
 use bytes::Bytes;
@@ -26,15 +26,15 @@ pub trait FeedbackSink: Send + Sync {
 }
 
 /// The job queues and the disk's status.
-pub(super) struct Port {
-    pub commit: Queue<CommitJob>,
-    pub tables: Queue<TableJob>,
+pub(super) struct JobPort {
+    pub commit: JobQueue<CommitJob>,
+    pub tables: JobQueue<TableJob>,
     /// Compactions that have begun, for the compaction threads.
-    pub compactions: Queue<Box<ActiveCompaction>>,
+    pub compactions: JobQueue<Box<ActiveCompaction>>,
     pub fetch: AffinityQueue<FetchJob>,
     /// Reads to retry after an I/O error.
-    pub retry: Queue<FetchJob>,
-    pub probes: Probes,
+    pub retry: JobQueue<FetchJob>,
+    pub probes: DiskProbes,
     pub commit_times: CommitTimes,
     /// The number of appends and block reads that the shards have requested.
     pub foreground_requests: AtomicU64,
@@ -51,15 +51,15 @@ pub(super) struct Port {
     pub generations: Mutex<BTreeMap<DiskClient, u32>>,
 }
 
-impl Port {
-    pub fn new(sink: Arc<dyn FeedbackSink>) -> Port {
-        Port {
-            commit: Queue::new(),
-            tables: Queue::new(),
-            compactions: Queue::new(),
+impl JobPort {
+    pub fn new(sink: Arc<dyn FeedbackSink>) -> JobPort {
+        JobPort {
+            commit: JobQueue::new(),
+            tables: JobQueue::new(),
+            compactions: JobQueue::new(),
             fetch: AffinityQueue::new(),
-            retry: Queue::new(),
-            probes: Probes::default(),
+            retry: JobQueue::new(),
+            probes: DiskProbes::default(),
             commit_times: CommitTimes::default(),
             foreground_requests: AtomicU64::new(0),
             pins: SharedPins::default(),
@@ -144,7 +144,7 @@ impl Port {
     }
 }
 
-impl fmt::Debug for Port {
+impl fmt::Debug for JobPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Port")
     }

@@ -21,7 +21,7 @@ thread_local! {
 
 /// The start times of the disk calls in flight, and the injected delay. Clones share both.
 #[derive(Clone, Debug)]
-pub(super) struct Probes {
+pub(super) struct DiskProbes {
     began: Instant,
     /// Per thread: milliseconds from `began` to the start of its call, or 0 if it has none.
     since_ms: Arc<[AtomicU64; SLOTS]>,
@@ -32,13 +32,13 @@ pub(super) struct Probes {
 /// Marks a disk call as in flight until dropped.
 pub(super) struct PendingCall<'a>(Option<&'a AtomicU64>);
 
-impl Default for Probes {
-    fn default() -> Probes {
-        Probes { began: Instant::now(), since_ms: Arc::default(), delay_ms: Arc::default() }
+impl Default for DiskProbes {
+    fn default() -> DiskProbes {
+        DiskProbes { began: Instant::now(), since_ms: Arc::default(), delay_ms: Arc::default() }
     }
 }
 
-impl Probes {
+impl DiskProbes {
     fn now_ms(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1)
     }
@@ -51,7 +51,7 @@ impl Probes {
         PendingCall(slot)
     }
 
-    /// Like [`Probes::begin`], and then sleeps for the injected delay.
+    /// Like [`DiskProbes::begin`], and then sleeps for the injected delay.
     pub fn begin_delayed(&self) -> PendingCall<'_> {
         let call = self.begin();
         self.delay();
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn oldest_call_is_reported_until_it_returns() {
-        let probes = Probes::default();
+        let probes = DiskProbes::default();
         assert_eq!(probes.oldest_call_age(), Duration::ZERO);
         let call = probes.begin();
         let begun = Instant::now();

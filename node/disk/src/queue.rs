@@ -6,7 +6,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Producers never block.
-pub struct Queue<T> {
+pub struct JobQueue<T> {
     state: Mutex<State<T>>,
     filled: Condvar,
 }
@@ -29,10 +29,10 @@ impl<T> State<T> {
     }
 }
 
-impl<T> Queue<T> {
-    pub fn new() -> Queue<T> {
+impl<T> JobQueue<T> {
+    pub fn new() -> JobQueue<T> {
         let state = State { items: VecDeque::new(), closed: false, waits: false, wake_threshold: 1 };
-        Queue { state: Mutex::new(state), filled: Condvar::new() }
+        JobQueue { state: Mutex::new(state), filled: Condvar::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<T>> {
@@ -81,7 +81,7 @@ impl<T> Queue<T> {
         self.take_batch(count, 1, Duration::ZERO)
     }
 
-    /// Like [`Queue::take`], but returns an empty batch after `within`.
+    /// Like [`JobQueue::take`], but returns an empty batch after `within`.
     pub fn take_within(&self, count: usize, within: Duration) -> Option<Vec<T>> {
         let mut state = self.wait_for(self.lock(), 1, Some(Instant::now() + within));
         let count = count.min(state.items.len());
@@ -89,7 +89,7 @@ impl<T> Queue<T> {
         (!ended).then(|| state.items.drain(..count).collect())
     }
 
-    /// Like [`Queue::take`], but first waits up to `within` for `enough` items to accumulate.
+    /// Like [`JobQueue::take`], but first waits up to `within` for `enough` items to accumulate.
     pub fn take_batch(&self, count: usize, enough: usize, within: Duration) -> Option<Vec<T>> {
         let mut state = self.lock();
         if !within.is_zero() {
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
     use std::time::Instant;
 
-    fn until<T>(queue: &Queue<T>, comes: impl Fn(&State<T>) -> bool) {
+    fn until<T>(queue: &JobQueue<T>, comes: impl Fn(&State<T>) -> bool) {
         let since = Instant::now();
         while !comes(&queue.lock()) {
             assert!(since.elapsed() < Duration::from_secs(10), "the reader did not start waiting");
@@ -131,7 +131,7 @@ mod tests {
     fn batch_waits_only_until_enough_items_are_queued() {
         let long = Duration::from_secs(60);
         let large = 4;
-        let queue = Queue::new();
+        let queue = JobQueue::new();
         let begun = Instant::now();
         std::thread::scope(|scope| {
             let grown = scope.spawn(|| queue.take_batch(16, large, long));
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn one_item_wakes_the_reader_after_the_batch_wait_times_out() {
-        let queue = Queue::new();
+        let queue = JobQueue::new();
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| queue.take_batch(16, 64, Duration::from_millis(1)));
             until(&queue, |state| state.waits && state.wake_threshold == 1);
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn notified_reader_is_not_woken_again() {
-        let queue = Queue::new();
+        let queue = JobQueue::new();
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| queue.take(16));
             until(&queue, |state| state.waits);

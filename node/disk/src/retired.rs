@@ -7,7 +7,7 @@
 use super::config::DiskConfig;
 use super::directory::{self, Directory, IDENTITY, Identity, OpenError};
 use super::migration_space;
-use super::probes::Probes;
+use super::probes::DiskProbes;
 use super::sled_trees::errors::guarded;
 use super::sled_trees::{LOG, SledConfig, SledTrees};
 use anser_machine::SlotName;
@@ -76,7 +76,7 @@ impl RetiredDirectory {
         let read = || {
             let config = SledConfig::log(&copy);
             config.read_ahead()?;
-            let trees = SledTrees::open(config, Probes::default())?;
+            let trees = SledTrees::open(config, DiskProbes::default())?;
             let ring = DurableCell::of(SlotName::Ring, 0).read(&trees)?;
             let peers = DurableCell::of(SlotName::Peers, 0).read(&trees)?;
             Ok([ring, peers])

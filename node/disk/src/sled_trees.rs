@@ -2,7 +2,7 @@
 //! or the table database of formats 6 to 10. The tables in that one are only read, and only by key.
 //!
 //! They are separate databases, because every commit would otherwise also sync the output of flushes, and
-//! sled would keep relocating long-lived data to reclaim the log. [`Database`] opens and syncs each one.
+//! sled would keep relocating long-lived data to reclaim the log. [`SledDatabase`] opens and syncs each one.
 
 pub(super) mod database;
 pub(super) mod errors;
@@ -12,13 +12,13 @@ pub(super) mod replacement;
 mod replay;
 pub(super) mod snapshots;
 
-use super::probes::Probes;
+use super::probes::DiskProbes;
 use super::retry::retry_transient;
 use anser_storage::store::{StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
 use bytes::Bytes;
-use database::Database;
+use database::SledDatabase;
 use errors::{failed, read_error};
-use pieces::Piece;
+use pieces::TreePiece;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -62,8 +62,8 @@ impl SledConfig {
 pub(super) struct SledTrees {
     config: SledConfig,
     /// Write-locked only to install a [`replacement`].
-    database: RwLock<Arc<Database>>,
-    probes: Probes,
+    database: RwLock<Arc<SledDatabase>>,
+    probes: DiskProbes,
 }
 
 /// Makes sled's cache evict other leaves, after `value` was read from `key`; see [`EXTRA_ACCESSES`].
@@ -78,20 +78,20 @@ fn access_again(tree: &sled::Tree, key: &[u8], value: &[u8]) -> sled::Result<()>
 
 impl SledTrees {
     /// Opens or creates the database. sled panics on some kinds of corruption.
-    pub fn open(config: SledConfig, probes: Probes) -> Result<SledTrees, StoreError> {
+    pub fn open(config: SledConfig, probes: DiskProbes) -> Result<SledTrees, StoreError> {
         replacement::remove_leftover(&config.dir).map_err(failed)?;
-        let database = Database::open(&config.dir, config.segment_bytes, config.cache_bytes)?;
+        let database = SledDatabase::open(&config.dir, config.segment_bytes, config.cache_bytes)?;
         Ok(SledTrees { config, database: RwLock::new(Arc::new(database)), probes })
     }
 
-    pub fn database(&self) -> Arc<Database> {
+    pub fn database(&self) -> Arc<SledDatabase> {
         self.database.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Reads a value without retrying I/O errors.
     fn get_once(&self, name: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let _call = self.probes.begin_delayed();
-        let Some(tree) = self.database().existing(Piece::of(name, key)) else { return Ok(None) };
+        let Some(tree) = self.database().existing(TreePiece::of(name, key)) else { return Ok(None) };
         let read_error = |error| read_error(name, error);
         let value = tree.get(key).map_err(read_error)?;
         if let Some(value) = &value {
@@ -121,17 +121,17 @@ impl TreeStore for SledTrees {
                 value.len()
             )));
         }
-        self.database().put(Piece::of(name, key), key, value)
+        self.database().put(TreePiece::of(name, key), key, value)
     }
 
     fn remove(&self, name: TreeName, key: &[u8]) -> Result<(), StoreError> {
         let _call = self.probes.begin_delayed();
-        self.database().remove(Piece::of(name, key), key)
+        self.database().remove(TreePiece::of(name, key), key)
     }
 
     fn walk(&self, name: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         self.probes.delay();
-        let Some(tree) = self.database().existing(Piece::of(name, &[])) else { return Ok(()) };
+        let Some(tree) = self.database().existing(TreePiece::of(name, &[])) else { return Ok(()) };
         let mut last = None;
         retry_transient(|| {
             let after = last.clone().map_or(Bound::Unbounded, Bound::Excluded);
@@ -156,7 +156,7 @@ impl TreeStore for SledTrees {
 
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
         self.probes.delay();
-        self.database().drop_piece(Piece::of(tree, &[]))?;
+        self.database().drop_piece(TreePiece::of(tree, &[]))?;
         // The tree's leaves stay in memory until they are collected.
         garbage::collect_all();
         Ok(())
@@ -177,7 +177,7 @@ mod tests {
     use std::time::Duration;
 
     fn open(store: &Path) -> SledTrees {
-        SledTrees::open(SledConfig::log(store), Probes::default()).unwrap()
+        SledTrees::open(SledConfig::log(store), DiskProbes::default()).unwrap()
     }
 
     #[test]

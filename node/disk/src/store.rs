@@ -12,7 +12,7 @@ pub(super) use tables::listed;
 use super::background::BackgroundTrees;
 use super::config::DiskConfig;
 use super::directory::Identity;
-use super::port::Port;
+use super::port::JobPort;
 use super::space::try_to_write;
 use super::store_trees::StoreTrees;
 use super::witness::{SyncedPositions, Witness};
@@ -32,7 +32,7 @@ const LOG_TARGET: &str = "anser_node::disk::store";
 /// An open store. Locks are acquired in field order.
 #[derive(Debug)]
 pub(super) struct Store {
-    pub port: Arc<Port>,
+    pub port: Arc<JobPort>,
     pub trees: StoreTrees,
     pub config: DiskConfig,
     /// The bytes appended to the log since the store was opened.

@@ -6,7 +6,7 @@
 //!
 //! Invariant: a crash preserves a prefix of the writes, across both backends.
 
-use super::probes::Probes;
+use super::probes::DiskProbes;
 use super::segment_files::SegmentFiles;
 use super::sled_trees::{SledConfig, SledTrees};
 use super::table_store::{TableStore, TableStoreConfig};
@@ -25,7 +25,7 @@ pub(super) struct StoreTrees {
     pub log: Arc<SledTrees>,
     pub segments: SegmentFiles,
     pub tables: TableStore,
-    probes: Probes,
+    probes: DiskProbes,
 }
 
 impl StoreTrees {

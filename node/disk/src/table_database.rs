@@ -11,7 +11,7 @@
 mod segment_size;
 
 use crate::durable::remove_dir_if_exists;
-use crate::probes::Probes;
+use crate::probes::DiskProbes;
 use crate::sled_trees::errors::{failed, guarded};
 use crate::sled_trees::{SledConfig, SledTrees, replacement};
 use anser_machine::TableId;
@@ -35,7 +35,7 @@ pub(crate) struct TableDatabase {
 
 impl TableDatabase {
     /// Opens the database. sled reads everything that was written since it was last opened.
-    pub fn open(store: &Path, cache_bytes: u64, probes: Probes) -> Result<TableDatabase, StoreError> {
+    pub fn open(store: &Path, cache_bytes: u64, probes: DiskProbes) -> Result<TableDatabase, StoreError> {
         let dir = store.join(TABLES);
         let segment_bytes = segment_size::segment_bytes(&dir).map_err(failed)?;
         let config = SledConfig { dir, segment_bytes, cache_bytes };

@@ -6,8 +6,8 @@
 
 use super::catalogue::Catalogues;
 use super::durable::sync_dir;
-use super::probes::Probes;
-use super::sled_trees::database::Database;
+use super::probes::DiskProbes;
+use super::sled_trees::database::SledDatabase;
 use super::sled_trees::errors::failed;
 use super::table_database::{TABLES, TableDatabase};
 use super::volumes::Volumes;
@@ -35,7 +35,7 @@ pub(super) struct TableStoreConfig {
     pub open_volumes_max: usize,
     /// The number of manifest changes that the witness has seen.
     pub changes_min: u64,
-    pub probes: Probes,
+    pub probes: DiskProbes,
 }
 
 /// The manifest and tables of a store.
@@ -172,7 +172,7 @@ impl TableStore {
     }
 
     /// The open sled databases: the catalogues and the table database.
-    pub fn databases(&self) -> Vec<Arc<Database>> {
+    pub fn databases(&self) -> Vec<Arc<SledDatabase>> {
         let mut databases = self.catalogues().databases();
         databases.extend(self.database().map(|database| database.trees.database()));
         databases

@@ -22,14 +22,14 @@ use super::store_trees::StoreTrees;
 use super::table_store::{TableStoreConfig, VOLUMES};
 use super::*;
 use anser_machine::{
-    DiskClient, DiskRequest, Feedback, FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, SlotName,
-    StoredTable, Superseded, TableId, Ticket,
+    DiskClient, DiskRequest, Feedback, FetchId, FrozenMemtable, LogRecord, Lsn, MemtableEntry,
+    PartitionGroup, SlotName, StoredTable, Superseded, TableId,
 };
 use anser_model::merkle::Fingerprint;
 use anser_model::ring::KeyPosition;
 use anser_model::{Key, KeyspaceId, NodeId, PartitionId};
 use anser_storage::conformance::shard::{noise, whole_state};
-use anser_storage::table::{Table, block};
+use anser_storage::table::{TableMeta, block};
 use anser_storage::{StoreKey, fingerprint_of};
 use bytes::Bytes;
 use std::fs::File;
@@ -126,7 +126,7 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 type Entries = Vec<(Bytes, Bytes)>;
 
 /// Keys of one partition group, in order, with incompressible values of this size.
-fn entries_in(group: Group, seed: u64, count: u32, bytes: usize) -> Entries {
+fn entries_in(group: PartitionGroup, seed: u64, count: u32, bytes: usize) -> Entries {
     let entry = |number: u32| {
         let name = Key::new(number.to_be_bytes().to_vec()).unwrap();
         let key = StoreKey::new(PartitionId(group * 16), KeyspaceId(1), KeyPosition(number), &name);
@@ -143,7 +143,7 @@ fn entries(seed: u64, count: u32, bytes: usize) -> Entries {
 /// Checks that a shard has one SSTable, with these entries.
 fn assert_holds(node: &Node, shard: u32, entries: &[(Bytes, Bytes)]) {
     let [stored] = node.recover(shard).0.try_into().unwrap();
-    let table = Table::open(stored.id, stored.meta).unwrap();
+    let table = TableMeta::open(stored.id, stored.meta).unwrap();
     for (key, state) in entries {
         assert!(node.lookup(&table, key).as_ref() == Some(state), "{key:?} of shard {shard}");
     }
@@ -244,7 +244,7 @@ impl Node {
     }
 
     /// Wipes a partition group of shard 0. Panics if the store has stopped.
-    fn wipe(&self, group: Group) {
+    fn wipe(&self, group: PartitionGroup) {
         let client = DiskClient::Shard(0);
         self.handle.submit(client, 2, vec![DiskRequest::Wipe { group }]);
         self.answers.wait(client, |feedback| match feedback {
@@ -255,7 +255,7 @@ impl Node {
     }
 
     fn fetch(&self, table: TableId, number: u32) -> Option<Bytes> {
-        let request = DiskRequest::Fetch { ticket: Ticket(9), table, block: number, count: 1, chunks: 1 };
+        let request = DiskRequest::Fetch { ticket: FetchId(9), table, block: number, count: 1, chunks: 1 };
         if let Some(Feedback::Fetched { blocks, .. }) = self.handle.fetch_inline(&request) {
             return blocks.first().cloned();
         }
@@ -267,7 +267,7 @@ impl Node {
         })
     }
 
-    fn lookup(&self, table: &Table, key: impl AsRef<[u8]>) -> Option<Bytes> {
+    fn lookup(&self, table: &TableMeta, key: impl AsRef<[u8]>) -> Option<Bytes> {
         let content = self.fetch(table.id(), table.block_of(key.as_ref())?)?;
         block::search(&content, key.as_ref()).unwrap()
     }

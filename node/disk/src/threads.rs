@@ -12,7 +12,7 @@ mod rewrites;
 mod scrubs;
 mod tables;
 
-use super::port::Port;
+use super::port::JobPort;
 use super::store::Store;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Threads {
     }
 
     /// Lets the threads finish their queued jobs, and joins them.
-    pub fn end(&mut self, port: &Port) {
+    pub fn end(&mut self, port: &JobPort) {
         // The order matters: commits queue jobs for the SSTable thread.
         port.commit.close();
         join(self.commit.take());

@@ -19,14 +19,14 @@ const SHARE: u32 = 5;
 
 /// A thread's current slice. The longer the thread waited for the CPU, the longer the slice.
 #[derive(Debug)]
-pub(super) struct TimeSlice {
+pub(super) struct ThreadSlice {
     since: Cell<Instant>,
     lasts: Cell<Duration>,
 }
 
-impl TimeSlice {
-    pub fn begin() -> TimeSlice {
-        TimeSlice { since: Cell::new(Instant::now()), lasts: Cell::new(SLICE) }
+impl ThreadSlice {
+    pub fn begin() -> ThreadSlice {
+        ThreadSlice { since: Cell::new(Instant::now()), lasts: Cell::new(SLICE) }
     }
 
     /// Yields the CPU if the slice is over, and returns whether it did.

@@ -19,7 +19,7 @@ mod writer;
 pub(crate) use database::verify_through_sled;
 pub(crate) use writer::VolumeWriter;
 
-use crate::probes::Probes;
+use crate::probes::DiskProbes;
 use crate::sled_trees::errors::failed;
 use anser_machine::TableId;
 use anser_storage::store::{ChunkSource, StoreError, recovery};
@@ -52,12 +52,12 @@ pub(crate) struct Volumes {
     /// Read-locked during each read, so that its volume is not deleted meanwhile.
     index: RwLock<VolumeIndex>,
     descriptors: Descriptors,
-    probes: Probes,
+    probes: DiskProbes,
 }
 
 impl Volumes {
     /// The volumes of an index, which are in `dir`. Does not access the disk.
-    pub fn new(dir: PathBuf, index: VolumeIndex, open_files_max: usize, probes: Probes) -> Volumes {
+    pub fn new(dir: PathBuf, index: VolumeIndex, open_files_max: usize, probes: DiskProbes) -> Volumes {
         let directory = Arc::new(VolumeDirectory::new(dir));
         index.usage().iter().for_each(|volume| directory.reserve(volume.id));
         Volumes {

@@ -18,7 +18,7 @@
 //!   order within a batch therefore agrees with real time. An unknown commit is unknown for all its calls,
 //!   and none of them runs again.
 //!
-//! The gateway and the simulator provide the effects, as a [`Host`]. Deliberately absent: keeping a lock
+//! The gateway and the simulator provide the effects, as a [`BatchHost`]. Deliberately absent: keeping a lock
 //! between batches, which would starve the other gateways.
 
 mod attempt;
@@ -32,5 +32,5 @@ mod queues;
 #[cfg(test)]
 mod tests;
 
-pub use host::{Call, ErrorClass, Evaluated, Failure, Host, Outcome};
+pub use host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated};
 pub use queues::{Queues, Turn, run_alone};

@@ -19,7 +19,7 @@ pub(crate) const DELETE: Command = Command::Key(KeyCommand::Delete);
 
 /// The result of an evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changes {
+pub struct WorkspaceChanges {
     /// The commands to apply. Those of one key fit one request, unless its value is too large for that.
     pub writes: Vec<(Key, Command)>,
     /// Whether a step has written. If not, `writes` only delete keys that the evaluation saw as expired.
@@ -27,7 +27,7 @@ pub struct Changes {
 }
 
 /// What a command has done to the copy of its key.
-pub(crate) struct Effect<'a> {
+pub(crate) struct CommandEffect<'a> {
     pub reply: &'a Reply,
     /// The key's expiry time before the command, if it had one.
     pub old_expiry_ms: Option<u64>,
@@ -36,7 +36,10 @@ pub(crate) struct Effect<'a> {
 }
 
 /// The writes that repeat the effect of a command, without its random choices and its readings of the clock.
-pub(crate) fn replayable(command: Command, effect: &Effect<'_>) -> impl Iterator<Item = Command> + use<> {
+pub(crate) fn replayable(
+    command: Command,
+    effect: &CommandEffect<'_>,
+) -> impl Iterator<Item = Command> + use<> {
     let new_expiry_ms = effect.entry.and_then(|entry| entry.expires_at_ms);
     let mut write = match (command, effect.reply) {
         (Command::Set(SetCommand::Pop(_)), Reply::Items(members)) => {

@@ -15,21 +15,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const CALLS_AFTER_FAULT_MAX: usize = 1024;
 
 /// The pages that commands have lacked, by collection.
-pub(crate) type Faults = BTreeMap<Key, BTreeSet<PageRef>>;
+pub(crate) type PageFaults = BTreeMap<Key, BTreeSet<PageRef>>;
 
-/// A handle to a call's [`Usage`].
+/// A handle to a call's [`CallUsage`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Footprint(Arc<Mutex<Usage>>);
+pub(crate) struct CallFootprint(Arc<Mutex<CallUsage>>);
 
 #[derive(Debug, Default)]
-pub(crate) struct Usage {
+pub(crate) struct CallUsage {
     pub keys: BTreeSet<Key>,
-    pub faults: Faults,
+    pub faults: PageFaults,
     key_bytes: usize,
     calls_after_fault: usize,
 }
 
-impl Footprint {
+impl CallFootprint {
     /// Adds a key, unless a transaction could not lock it too.
     pub(crate) fn add_key(&self, key: &Key) -> Result<(), Refusal> {
         let mut usage = self.usage();
@@ -63,11 +63,11 @@ impl Footprint {
         self.usage().keys.iter().find(|key| !known.contains(key)).cloned()
     }
 
-    pub(crate) fn take(&self) -> Usage {
+    pub(crate) fn take(&self) -> CallUsage {
         std::mem::take(&mut self.usage())
     }
 
-    fn usage(&self) -> MutexGuard<'_, Usage> {
+    fn usage(&self) -> MutexGuard<'_, CallUsage> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

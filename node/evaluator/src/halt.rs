@@ -1,7 +1,7 @@
 //! The reasons why an evaluation ends without changes.
 
 use anser_model::operation::Rejection;
-use anser_proto::transaction::Limit;
+use anser_proto::transaction::TransactionLimit;
 use anser_resp::ErrorReply;
 
 /// The size limit of the replies to one command or block.
@@ -35,7 +35,7 @@ pub enum Refusal {
     Writes,
     /// The keys exceed a limit of transactions.
     #[error("{0}; split it")]
-    Keys(Limit),
+    Keys(TransactionLimit),
 }
 
 impl From<Refusal> for Halt {

@@ -1,9 +1,9 @@
 //! Evaluates the commands of a `MULTI` block or a script on copies of their keys.
 //!
-//! 1. The caller loads keys into a [`Snapshot`].
-//! 2. A [`Workspace`] runs each [`Step`] on it. A script runs in a [fork](Workspace::fork).
-//! 3. The evaluation ends with its [`Changes`], which the caller commits if the keys are unchanged or locked.
-//!    Or it [halts](Halt) at a limit or at data that its snapshot lacks.
+//! 1. The caller loads keys into a [`LoadedKeys`].
+//! 2. A [`Workspace`] runs each [`KeyStep`] on it. A script runs in a [fork](Workspace::fork).
+//! 3. The evaluation ends with its [`WorkspaceChanges`], which the caller commits if the keys are unchanged
+//!    or locked. Or it [halts](Halt) at a limit or at data that its snapshot lacks.
 //!
 //! In a linearizable keyspace, a [`batch`] does all this for the calls that wait for one key together.
 //!
@@ -23,8 +23,8 @@ mod step;
 mod tests;
 mod workspace;
 
-pub use changes::Changes;
+pub use changes::WorkspaceChanges;
 pub use halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
-pub use snapshot::Snapshot;
-pub use step::Step;
-pub use workspace::{Limits, Workspace};
+pub use snapshot::LoadedKeys;
+pub use step::KeyStep;
+pub use workspace::{Workspace, WorkspaceLimits};

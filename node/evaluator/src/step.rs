@@ -6,7 +6,7 @@ use anser_resp::{Action, Combine, Compound, Pop, Render};
 
 /// A request on keys, inside a block or a script. It never blocks.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Step {
+pub enum KeyStep {
     /// See [`Action::Key`].
     Key {
         /// The key.
@@ -29,28 +29,28 @@ pub enum Step {
     Compound(Compound),
 }
 
-impl Step {
+impl KeyStep {
     /// The keys that the step may use. They may repeat.
     pub fn keys(&self) -> Vec<&Key> {
         match self {
-            Step::Key { key, .. } => vec![key],
-            Step::Keys { parts, .. } => parts.iter().map(|(key, _)| key).collect(),
-            Step::Pop(pop) => pop.keys.iter().collect(),
-            Step::Compound(compound) => compound.keys(),
+            KeyStep::Key { key, .. } => vec![key],
+            KeyStep::Keys { parts, .. } => parts.iter().map(|(key, _)| key).collect(),
+            KeyStep::Pop(pop) => pop.keys.iter().collect(),
+            KeyStep::Compound(compound) => compound.keys(),
         }
     }
 }
 
-impl TryFrom<Action> for Step {
+impl TryFrom<Action> for KeyStep {
     /// Any other action is returned.
     type Error = Action;
 
-    fn try_from(action: Action) -> Result<Step, Action> {
+    fn try_from(action: Action) -> Result<KeyStep, Action> {
         match action {
-            Action::Key { key, command, render } => Ok(Step::Key { key, command, render }),
-            Action::Keys { parts, combine } => Ok(Step::Keys { parts, combine }),
-            Action::Pop(pop) => Ok(Step::Pop(pop)),
-            Action::Compound { compound, .. } => Ok(Step::Compound(compound)),
+            Action::Key { key, command, render } => Ok(KeyStep::Key { key, command, render }),
+            Action::Keys { parts, combine } => Ok(KeyStep::Keys { parts, combine }),
+            Action::Pop(pop) => Ok(KeyStep::Pop(pop)),
+            Action::Compound { compound, .. } => Ok(KeyStep::Compound(compound)),
             other => Err(other),
         }
     }

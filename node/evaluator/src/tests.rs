@@ -1,6 +1,6 @@
 //! Tests of single evaluations.
 
-use crate::{Changes, Halt, Limits, Refusal, Snapshot, Step, Workspace};
+use crate::{Halt, KeyStep, LoadedKeys, Refusal, Workspace, WorkspaceChanges, WorkspaceLimits};
 use anser_model::Key;
 use anser_model::operation::{
     Command, Entry, Environment, Expiry, KeyCommand, Rejection, Revision, SetCommand, Value,
@@ -21,14 +21,14 @@ pub(crate) fn key(name: &str) -> Key {
     Key::new(name.to_owned()).unwrap()
 }
 
-pub(crate) fn step(line: &str) -> Step {
+pub(crate) fn step(line: &str) -> KeyStep {
     let arguments: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
     anser_resp::parse(&arguments, ENVIRONMENT.now_ms).unwrap().try_into().unwrap()
 }
 
 /// The key and the command of a request on one key.
 pub(crate) fn command(line: &str) -> (Key, Command) {
-    let Step::Key { key, command, .. } = step(line) else { panic!("{line}") };
+    let KeyStep::Key { key, command, .. } = step(line) else { panic!("{line}") };
     (key, command)
 }
 
@@ -37,8 +37,8 @@ fn string(text: &'static str, expires_at_ms: Option<u64>) -> Option<Entry> {
 }
 
 /// The string `text`, and the absent keys `a` and `b`.
-fn snapshot() -> Snapshot {
-    let mut snapshot = Snapshot::default();
+fn snapshot() -> LoadedKeys {
+    let mut snapshot = LoadedKeys::default();
     snapshot.add_copy(key("text"), string("0123456789", None));
     snapshot.add_copy(key("a"), None);
     snapshot.add_copy(key("b"), None);
@@ -46,17 +46,17 @@ fn snapshot() -> Snapshot {
 }
 
 fn evaluate_within(
-    limits: Limits,
-    snapshot: &Snapshot,
+    limits: WorkspaceLimits,
+    snapshot: &LoadedKeys,
     lines: &[&str],
-) -> Result<(Vec<Frame>, Changes), Halt> {
+) -> Result<(Vec<Frame>, WorkspaceChanges), Halt> {
     let mut workspace = Workspace::new(snapshot, ENVIRONMENT, limits);
     let frames = lines.iter().map(|line| workspace.run(&step(line))).collect::<Result<_, _>>()?;
     Ok((frames, workspace.finish()))
 }
 
-fn evaluate(snapshot: &Snapshot, lines: &[&str]) -> Result<(Vec<Frame>, Changes), Halt> {
-    evaluate_within(Limits::default(), snapshot, lines)
+fn evaluate(snapshot: &LoadedKeys, lines: &[&str]) -> Result<(Vec<Frame>, WorkspaceChanges), Halt> {
+    evaluate_within(WorkspaceLimits::default(), snapshot, lines)
 }
 
 fn writes(lines: &[&str]) -> Vec<(Key, Command)> {
@@ -72,7 +72,7 @@ fn steps_see_earlier_writes_and_only_changes_are_recorded() {
         frames,
         [Frame::Integer(1), Frame::bulk("1"), wrong_type, Frame::Integer(0), Frame::Integer(2)]
     );
-    assert_eq!(changes, Changes { writes: vec![command("INCR a"); 2], has_written: true });
+    assert_eq!(changes, WorkspaceChanges { writes: vec![command("INCR a"); 2], has_written: true });
     assert!(!evaluate(&snapshot(), &["GET text", "SREM b x"]).unwrap().1.has_written);
 }
 
@@ -94,8 +94,11 @@ fn limit_of_a_set_operation_refuses_the_evaluation() {
 
 #[test]
 fn replies_and_writes_are_bounded() {
-    let limits =
-        Limits { reply_bytes_max: 25, written_bytes_max: 2 * size_of::<Command>(), ..Limits::default() };
+    let limits = WorkspaceLimits {
+        reply_bytes_max: 25,
+        written_bytes_max: 2 * size_of::<Command>(),
+        ..WorkspaceLimits::default()
+    };
     let halt = |lines: &[&str]| evaluate_within(limits, &snapshot(), lines).err();
     assert_eq!(halt(&["MGET text text", "INCR a", "INCR b"]), None);
     assert_eq!(halt(&["MGET text text text"]), Some(Refusal::Replies.into()));
@@ -141,14 +144,15 @@ fn expired_value_is_absent_and_is_deleted_before_its_writes() {
     let mut snapshot = snapshot();
     snapshot.add_copy(key("a"), string("7", Some(ENVIRONMENT.now_ms)));
     let delete = (key("a"), Command::Key(KeyCommand::Delete));
-    let changes = Changes { writes: vec![delete.clone()], has_written: false };
+    let changes = WorkspaceChanges { writes: vec![delete.clone()], has_written: false };
     assert_eq!(evaluate(&snapshot, &["GET a"]), Ok((vec![Frame::Null], changes)));
     assert_eq!(evaluate(&snapshot, &["INCR a"]).unwrap().1.writes, [delete, command("INCR a")]);
 }
 
 #[test]
 fn fork_counts_only_once_it_is_joined() {
-    let limits = Limits { written_bytes_max: 2 * size_of::<Command>(), ..Limits::default() };
+    let limits =
+        WorkspaceLimits { written_bytes_max: 2 * size_of::<Command>(), ..WorkspaceLimits::default() };
     let mut workspace = Workspace::new(&snapshot(), ENVIRONMENT, limits);
     let increment = step("INCR a");
     workspace.run(&increment).unwrap();

@@ -2,11 +2,11 @@
 //!
 //! Invariant: no step sees the rejection of a limit.
 
-use crate::changes::{Changes, DELETE, Effect, overwrite, postpone_expiry, replayable};
-use crate::footprint::Footprint;
+use crate::changes::{CommandEffect, DELETE, WorkspaceChanges, overwrite, postpone_expiry, replayable};
+use crate::footprint::CallFootprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
-use crate::snapshot::Snapshot;
-use crate::step::Step;
+use crate::snapshot::LoadedKeys;
+use crate::step::KeyStep;
 use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, Environment, Reply, is_absent_delete};
 use anser_resp::{Frame, Pop};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The limits of one evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct WorkspaceLimits {
     /// The size of all replies, and separately of the values that one step reads.
     pub reply_bytes_max: usize,
     /// The memory of all writes.
@@ -25,9 +25,9 @@ pub struct Limits {
     pub key_writes_max: usize,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
+impl Default for WorkspaceLimits {
+    fn default() -> WorkspaceLimits {
+        WorkspaceLimits {
             reply_bytes_max: REPLY_BYTES_MAX,
             written_bytes_max: WRITTEN_BYTES_MAX,
             // Their request also holds a condition, or a step of a transaction.
@@ -40,10 +40,10 @@ impl Default for Limits {
 #[derive(Clone, Debug)]
 pub struct Workspace {
     /// The keys, with the effects of all steps so far.
-    state: Snapshot,
+    state: LoadedKeys,
     environment: Environment,
-    limits: Limits,
-    footprint: Footprint,
+    limits: WorkspaceLimits,
+    footprint: CallFootprint,
     /// The used keys that were loaded with an expired value.
     expired: Vec<Key>,
     writes: BTreeMap<Key, Vec<Command>>,
@@ -53,12 +53,12 @@ pub struct Workspace {
 
 impl Workspace {
     /// Begins an evaluation. Its time stands still, and its random choices follow from the environment.
-    pub fn new(snapshot: &Snapshot, environment: Environment, limits: Limits) -> Workspace {
+    pub fn new(snapshot: &LoadedKeys, environment: Environment, limits: WorkspaceLimits) -> Workspace {
         Workspace {
             state: snapshot.clone(),
             environment,
             limits,
-            footprint: Footprint::default(),
+            footprint: CallFootprint::default(),
             expired: Vec::new(),
             writes: BTreeMap::new(),
             reply_bytes: 0,
@@ -77,16 +77,16 @@ impl Workspace {
     }
 
     /// Runs a step whose reply may decide the later steps.
-    pub fn call(&mut self, step: &Step) -> Result<Frame, Halt> {
+    pub fn call(&mut self, step: &KeyStep) -> Result<Frame, Halt> {
         self.footprint.count_call()?;
         self.run(step)
     }
 
     /// Runs a step whose reply decides nothing.
-    pub fn run(&mut self, step: &Step) -> Result<Frame, Halt> {
+    pub fn run(&mut self, step: &KeyStep) -> Result<Frame, Halt> {
         let frame = match step {
-            Step::Key { key, command, render } => render.frame(self.execute(key, command.clone())?),
-            Step::Keys { parts, combine } => {
+            KeyStep::Key { key, command, render } => render.frame(self.execute(key, command.clone())?),
+            KeyStep::Keys { parts, combine } => {
                 let mut read_bytes = 0;
                 let mut replies = Vec::with_capacity(parts.len());
                 for (key, command) in parts {
@@ -94,8 +94,8 @@ impl Workspace {
                 }
                 combine.frame(replies)
             }
-            Step::Pop(pop) => self.pop(pop)?,
-            Step::Compound(compound) => {
+            KeyStep::Pop(pop) => self.pop(pop)?,
+            KeyStep::Compound(compound) => {
                 let mut read_bytes = 0;
                 compound.run(|key, command| self.execute_part(key, command, &mut read_bytes))?
             }
@@ -124,7 +124,7 @@ impl Workspace {
             self.footprint.add_faults(key, faults);
             let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&DELETE);
             if has_changed {
-                let effect = Effect { reply: &reply, old_expiry_ms, entry: content.entry.as_ref() };
+                let effect = CommandEffect { reply: &reply, old_expiry_ms, entry: content.entry.as_ref() };
                 replayable(command, &effect).try_for_each(|write| self.add_write(key, write))?;
             } else if needs_tombstone && !is_repeated {
                 self.add_write(key, DELETE)?;
@@ -172,8 +172,8 @@ impl Workspace {
     }
 
     /// A fork for another call, which has its own limits. Also returns the footprint of that call.
-    pub(crate) fn fork_call(&mut self) -> (Workspace, Footprint) {
-        let footprint = Footprint::default();
+    pub(crate) fn fork_call(&mut self) -> (Workspace, CallFootprint) {
+        let footprint = CallFootprint::default();
         let fork =
             Workspace { footprint: footprint.clone(), reply_bytes: 0, written_bytes: 0, ..self.fork() };
         (fork, footprint)
@@ -197,7 +197,7 @@ impl Workspace {
     }
 
     /// Ends the evaluation.
-    pub fn finish(mut self) -> Changes {
+    pub fn finish(mut self) -> WorkspaceChanges {
         let has_written = self.has_written();
         // A replica may still have the value: its clock may be behind, and a locked value does not age.
         for key in mem::take(&mut self.expired) {
@@ -208,7 +208,7 @@ impl Workspace {
             postpone_expiry(&mut commands, self.state.entry(&key));
             writes.extend(self.condense(&key, commands).into_iter().map(|command| (key.clone(), command)));
         }
-        Changes { writes, has_written }
+        WorkspaceChanges { writes, has_written }
     }
 
     /// Replaces writes that exceed one request with a write of their result. Not for a large collection,

@@ -12,7 +12,7 @@ pub(crate) use passwords::LoginError;
 
 use crate::config::Config;
 use crate::stalls::WatchedSocket;
-use crate::tls::{Certificates, ClientCertificate, Stream, Tls};
+use crate::tls::{Certificates, ClientCertificate, ClientStream, GatewayTls};
 use crate::watched_files::WatchedFiles;
 use passwords::{Account, Passwords};
 use std::io;
@@ -82,7 +82,7 @@ pub(crate) struct Authenticator {
     /// The caller of every new connection, if no login is required.
     anonymous: Option<Caller>,
     passwords: Option<Rc<Passwords>>,
-    tls: Option<Rc<Tls>>,
+    tls: Option<Rc<GatewayTls>>,
 }
 
 impl Authenticator {
@@ -95,7 +95,7 @@ impl Authenticator {
             passwords
         });
         let tls = secrets.certificates.map(|(files, certificates)| {
-            let tls = Rc::new(Tls::new(secrets.cluster, certificates));
+            let tls = Rc::new(GatewayTls::new(secrets.cluster, certificates));
             let target = Rc::clone(&tls);
             tokio::task::spawn_local(files.watch("certificates", async move |renewed| target.renew(renewed)));
             tls
@@ -105,8 +105,8 @@ impl Authenticator {
     }
 
     /// Performs the TLS handshake, if there is one. Returns the caller, unless it must send a password.
-    pub(crate) async fn accept(&self, socket: WatchedSocket) -> io::Result<(Stream, Option<Caller>)> {
-        let Some(tls) = &self.tls else { return Ok((Stream::Plain(socket), self.anonymous.clone())) };
+    pub(crate) async fn accept(&self, socket: WatchedSocket) -> io::Result<(ClientStream, Option<Caller>)> {
+        let Some(tls) = &self.tls else { return Ok((ClientStream::Plain(socket), self.anonymous.clone())) };
         // Boxed, since every connection's task would otherwise have room for a handshake.
         let (stream, certificate) = Box::pin(tls.accept(socket)).await?;
         Ok((stream, certificate.map(|certificate| Caller(Rc::new(Proof::Certificate(certificate))))))

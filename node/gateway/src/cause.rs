@@ -75,7 +75,7 @@ pub enum Cause {
 
 /// The forms in which a cause is reported.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Report {
+pub(crate) struct CauseForms {
     /// The end of the `type` of an HTTP problem.
     pub name: &'static str,
     /// The HTTP status.
@@ -87,7 +87,7 @@ pub(crate) struct Report {
 }
 
 impl Cause {
-    pub(crate) fn report(self) -> Report {
+    pub(crate) fn report(self) -> CauseForms {
         use ErrorClass as Class;
         let (name, status, code, class) = match self {
             Cause::InvalidRequest => ("invalid-request", 400, "ERR", Class::Other),
@@ -122,12 +122,12 @@ impl Cause {
             Cause::BadClock => ("bad-clock", 503, "ERR", Class::Other),
             Cause::UnknownOutcome => ("unknown-outcome", 504, "UNKNOWN", Class::Ordinary),
         };
-        Report { name, status, code, class }
+        CauseForms { name, status, code, class }
     }
 
     /// The Redis error with this cause. `message` has the details and the remedy.
     pub(crate) fn frame(self, message: impl Display) -> Frame {
-        let Report { code, class, .. } = self.report();
+        let CauseForms { code, class, .. } = self.report();
         Frame::error_of(class, format!("{code} {message}"))
     }
 }

@@ -19,7 +19,7 @@ pub struct Config {
     /// The listen address for Redis clients; `None` if they are not served.
     pub redis_address: Option<SocketAddr>,
     /// The answers to the discovery commands of Sentinel.
-    pub sentinel: Sentinel,
+    pub sentinel: SentinelConfig,
     /// The listen address of the HTTP API; `None` if it is off.
     pub api_address: Option<SocketAddr>,
     /// The keyspaces of the first `SELECT` indexes. A later index N means the keyspace `dbN`.
@@ -50,7 +50,7 @@ pub struct Config {
 
 /// How the gateway presents itself to the clients of Redis Sentinel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sentinel {
+pub struct SentinelConfig {
     /// The name of the master that clients ask for.
     pub name: String,
     /// The address at which clients reach this gateway.
@@ -59,10 +59,10 @@ pub struct Sentinel {
     pub is_shared: bool,
 }
 
-impl Default for Sentinel {
-    fn default() -> Sentinel {
+impl Default for SentinelConfig {
+    fn default() -> SentinelConfig {
         let address = RedisAddress { host: "127.0.0.1".to_owned(), port: 6379 };
-        Sentinel { name: "mymaster".to_owned(), address, is_shared: true }
+        SentinelConfig { name: "mymaster".to_owned(), address, is_shared: true }
     }
 }
 
@@ -102,7 +102,7 @@ impl Default for Config {
     fn default() -> Config {
         Config {
             redis_address: None,
-            sentinel: Sentinel::default(),
+            sentinel: SentinelConfig::default(),
             api_address: None,
             keyspaces: vec![KeyspaceName::default()],
             is_development: false,

@@ -51,9 +51,9 @@ pub(crate) fn register() {
 
 /// Limits the log to one schedule per reason.
 #[derive(Default)]
-pub(crate) struct Fallbacks(LogLimiter<&'static str>);
+pub(crate) struct FallbackLog(LogLimiter<&'static str>);
 
-impl Fallbacks {
+impl FallbackLog {
     pub(crate) fn report(&self, fallback: Fallback, keys: usize, address: SocketAddr, database: u32) {
         let reason = fallback.name();
         counter!(FALLBACKS, "reason" => reason).increment(1);

@@ -1,7 +1,7 @@
 //! Reads the process's use of resources from Linux's `/proc`. Other systems report none, and `INFO` and the
 //! metrics then leave those values out.
 
-use crate::process::Usage;
+use crate::process::ProcessUsage;
 use std::fs;
 use std::path::Path;
 
@@ -11,11 +11,11 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const FIELDS_BEFORE_TIMES: usize = 11;
 
 /// The resources that this process uses. `None` on a system without `/proc`.
-pub fn usage() -> Option<Usage> {
+pub fn usage() -> Option<ProcessUsage> {
     usage_in(Path::new("/proc/self"))
 }
 
-fn usage_in(directory: &Path) -> Option<Usage> {
+fn usage_in(directory: &Path) -> Option<ProcessUsage> {
     let status = fs::read_to_string(directory.join("status")).ok()?;
     let stat = fs::read_to_string(directory.join("stat")).ok()?;
     let field = |name| {
@@ -23,7 +23,7 @@ fn usage_in(directory: &Path) -> Option<Usage> {
     };
     let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(FIELDS_BEFORE_TIMES);
     let mut seconds = || Some(times.next()?.parse::<f64>().ok()? / TICKS_PER_SECOND);
-    Some(Usage {
+    Some(ProcessUsage {
         resident_kib: field("VmRSS:")?,
         peak_kib: field("VmHWM:")?,
         virtual_kib: field("VmSize:")?,

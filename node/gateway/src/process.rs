@@ -1,7 +1,7 @@
 //! The memory, CPU time and threads of the node's process, for `INFO` and the metrics.
 
 /// The resources that the process uses.
-pub struct Usage {
+pub struct ProcessUsage {
     /// Its resident memory.
     pub resident_kib: u64,
     /// The highest resident memory so far.
@@ -16,7 +16,7 @@ pub struct Usage {
     pub system_seconds: f64,
 }
 
-impl Usage {
+impl ProcessUsage {
     /// The fields of the section `Memory`. The allocator keeps no statistics, so all are resident memory.
     pub(crate) fn memory_fields(&self) -> String {
         let sizes = [
@@ -36,11 +36,11 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use super::Usage;
+    use super::ProcessUsage;
 
     #[test]
     fn fields_have_the_units_of_redis() {
-        let usage = Usage {
+        let usage = ProcessUsage {
             resident_kib: 1536,
             peak_kib: 3072,
             virtual_kib: 9000,

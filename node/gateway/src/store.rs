@@ -25,11 +25,11 @@ mod tests;
 mod transaction;
 mod walk;
 
-pub(crate) use access::Opened;
-pub use catalogue::{Keyspace, KeyspaceInfo};
+pub(crate) use access::OpenedConnection;
+pub use catalogue::{Keyspace, KeyspaceTraits};
 pub use error::StoreError;
 pub(crate) use large_reads::ListedElements;
-pub use mailbox::{Mailbox, Node, Standing};
+pub use mailbox::{GatewayHost, Mailbox, NodeHealth};
 pub(crate) use persistence::{PERSISTENCE, Persistence};
 pub(crate) use request::transfer_time;
 pub use scope::{Scope, WatchLoop, Write};
@@ -52,11 +52,11 @@ use anser_proto::{Body, Role, Tick};
 use anser_quic::LogLimiter;
 use bulk_writes::BulkWrites;
 pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
-use catalogue::Catalogue;
+use catalogue::KeyspaceCache;
 use exchange::Exchange;
 use identities::Identities;
-use large_reads::{LargeReads, Read};
-use request::Delivery;
+use large_reads::{KeyReads, LargeReads};
+use request::StoreDelivery;
 use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ struct Shared {
     authenticator: Authenticator,
     sockets: Rc<Sockets>,
     exchange: Rc<Exchange>,
-    catalogue: RefCell<Catalogue>,
+    catalogue: RefCell<KeyspaceCache>,
     identities: Identities,
     random: RefCell<fastrand::Rng>,
     admission: Semaphore,
@@ -116,7 +116,7 @@ impl Store {
     pub fn start(
         config: Config,
         secrets: Secrets,
-        node: Box<dyn Node>,
+        node: Box<dyn GatewayHost>,
         mailbox: Arc<Mailbox>,
         writer: u128,
     ) -> Store {
@@ -125,7 +125,7 @@ impl Store {
             authenticator: Authenticator::start(&config, secrets),
             sockets: Sockets::start(node.stalls()),
             exchange: Exchange::start(node, mailbox),
-            catalogue: RefCell::new(Catalogue::new(&config)),
+            catalogue: RefCell::new(KeyspaceCache::new(&config)),
             identities: Identities::new(writer),
             random: RefCell::new(fastrand::Rng::with_seed(writer as u64)),
             admission: Semaphore::new(config.requests_max),
@@ -288,7 +288,7 @@ impl Store {
     ) -> Result<Executed, StoreError> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
-        let delivery = Delivery {
+        let delivery = StoreDelivery {
             caller,
             keyspace,
             is_write,
@@ -309,19 +309,20 @@ impl Store {
     /// Applies the rules for large reads and for bulk writes.
     async fn deliver_to_collection(
         &self,
-        mut delivery: Delivery<'_>,
+        mut delivery: StoreDelivery<'_>,
         key: Key,
         commands: Vec<Command>,
         start_by: Instant,
     ) -> Result<Executed, StoreError> {
-        let Delivery { keyspace, bytes, .. } = delivery;
+        let StoreDelivery { keyspace, bytes, .. } = delivery;
         let is_scattered = commands.iter().any(is_scattered) && keyspace.is_linearizable;
         if is_scattered && self.is_being_filled(keyspace, &key) {
             delivery.timeout = Some(BULK_TIMEOUT);
         }
         let reads: Vec<Command> =
             commands.iter().filter(|command| large_reads::may_list(command)).cloned().collect();
-        let read = (!reads.is_empty()).then_some(Read { keyspace: keyspace.id, key: &key, commands: &reads });
+        let read =
+            (!reads.is_empty()).then_some(KeyReads { keyspace: keyspace.id, key: &key, commands: &reads });
         let _admitted = match read {
             Some(read) => self.admit_read(read, start_by).await?,
             None => None,
@@ -353,11 +354,11 @@ impl Store {
 
     async fn deliver(
         &self,
-        delivery: Delivery<'_>,
+        delivery: StoreDelivery<'_>,
         key: Key,
         commands: Vec<Command>,
     ) -> Result<Executed, StoreError> {
-        let Delivery { keyspace, is_write, .. } = delivery;
+        let StoreDelivery { keyspace, is_write, .. } = delivery;
         let request = |rid, issued, retry: bool| {
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: keyspace.name.clone(),
@@ -376,7 +377,7 @@ impl Store {
     }
 
     /// The catalogue, with the node's newest ring record.
-    fn catalogue(&self) -> RefMut<'_, Catalogue> {
+    fn catalogue(&self) -> RefMut<'_, KeyspaceCache> {
         let mut catalogue = self.0.catalogue.borrow_mut();
         catalogue.refresh(&self.0.exchange.mailbox);
         catalogue

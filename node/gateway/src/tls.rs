@@ -5,7 +5,7 @@
 
 mod stream;
 
-pub(crate) use stream::Stream;
+pub(crate) use stream::ClientStream;
 
 use crate::config::TlsFiles;
 use crate::stalls::WatchedSocket;
@@ -89,12 +89,12 @@ pub(crate) struct ClientCertificate {
     pub(crate) name: String,
     chain: Vec<CertificateDer<'static>>,
     expires_at_s: i64,
-    /// The [`Tls::renewals`] at the last verification.
+    /// The [`GatewayTls::renewals`] at the last verification.
     verified_at: Cell<u64>,
 }
 
 /// Accepts TLS connections with the current certificates.
-pub(crate) struct Tls {
+pub(crate) struct GatewayTls {
     cluster: String,
     certificates: RefCell<Certificates>,
     renewals: Cell<u64>,
@@ -102,11 +102,11 @@ pub(crate) struct Tls {
     paced_until: Cell<Instant>,
 }
 
-impl Tls {
-    pub(crate) fn new(cluster: String, certificates: Certificates) -> Tls {
+impl GatewayTls {
+    pub(crate) fn new(cluster: String, certificates: Certificates) -> GatewayTls {
         let certificates = RefCell::new(certificates);
         let paced_until = Cell::new(Instant::now());
-        Tls { cluster, certificates, renewals: Cell::new(0), paced_until }
+        GatewayTls { cluster, certificates, renewals: Cell::new(0), paced_until }
     }
 
     /// Uses these certificates for new connections.
@@ -119,7 +119,7 @@ impl Tls {
     pub(crate) async fn accept(
         &self,
         socket: WatchedSocket,
-    ) -> io::Result<(Stream, Option<ClientCertificate>)> {
+    ) -> io::Result<(ClientStream, Option<ClientCertificate>)> {
         let handshake = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
             let wait = reserve_turn(&self.paced_until, Instant::now());
@@ -132,7 +132,7 @@ impl Tls {
             let stream = hello.into_stream(config).await?;
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.map(|chain| self.identify(chain, renewals)).transpose()?;
-            Ok((Stream::Tls(Box::new(stream)), certificate))
+            Ok((ClientStream::Tls(Box::new(stream)), certificate))
         };
         tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
     }

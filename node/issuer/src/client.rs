@@ -8,7 +8,7 @@ pub(crate) mod exchange;
 
 use crate::files::{self, FileError, off_thread};
 use crate::protocol::{Issued, Proof, Refusal, Request};
-use crate::token::{BadToken, Digest, Token};
+use crate::token::{BadJoinToken, Digest, JoinToken};
 use crate::{signing_request, tls};
 use anser_quic::{Credentials, HostPort, Identity, Kind, generate_key, identity_of};
 use exchange::{ExchangeError, exchange};
@@ -39,7 +39,7 @@ pub enum EnrolmentError {
         /// The file.
         path: PathBuf,
         /// The problem.
-        why: BadToken,
+        why: BadJoinToken,
     },
     /// The node's own files, or the issued certificate, are unusable.
     #[error("{0}")]
@@ -87,7 +87,7 @@ struct Application {
 
 impl Enrolment {
     /// Reads a token's file.
-    pub fn read_token(path: &Path) -> Result<Token, EnrolmentError> {
+    pub fn read_token(path: &Path) -> Result<JoinToken, EnrolmentError> {
         files::read(path)?.parse().map_err(|why| EnrolmentError::Token { path: path.to_owned(), why })
     }
 

@@ -1,9 +1,9 @@
 //! Join tokens: the [`Issuer`] behind `anser certs serve`, and the [`Enrolment`] through which a node obtains
 //! and renews its certificate.
 //!
-//! A node creates its own key. It authenticates the issuer by the CA's fingerprint in its [`Token`], and only
-//! then sends the token's secret and a signing request. Later it renews with its certificate instead of the
-//! token, for as long as it is a member.
+//! A node creates its own key. It authenticates the issuer by the CA's fingerprint in its [`JoinToken`], and
+//! only then sends the token's secret and a signing request. Later it renews with its certificate instead of
+//! the token, for as long as it is a member.
 //!
 //! Invariants:
 //!
@@ -29,5 +29,5 @@ pub use client::{Enrolment, EnrolmentError};
 pub use files::FileError;
 pub use protocol::{Refusal, Request};
 pub use server::{Issuer, IssuerConfig, StartError, VALIDITY_MAX, VALIDITY_MIN};
-pub use token::{BadToken, Token, TokenId, redact};
+pub use token::{BadJoinToken, JoinToken, TokenId, redact};
 pub use token_store::{NamePrefix, TokenRecord, TokenSpec, TokenState, TokenStore, TokenStoreError};

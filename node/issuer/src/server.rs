@@ -9,9 +9,9 @@ mod roster;
 use crate::protocol::{self, REQUEST_BYTES_MAX, Refusal, Reply, Request};
 use crate::tls;
 use crate::token_store::TokenStore;
-use admission::{Admission, Overload};
+use admission::{IssuerAdmission, Overload};
 use anser_quic::{HostPort, LogLimiter, PemPair, cluster_of_ca};
-use authority::Authority;
+use authority::SigningCa;
 use roster::Roster;
 use std::collections::HashMap;
 use std::io;
@@ -59,7 +59,7 @@ pub enum StartError {
 /// Issues node certificates to the holders of tokens, and renews those of members.
 pub struct Issuer {
     acceptor: TlsAcceptor,
-    authority: Authority,
+    authority: SigningCa,
     broken_connections: LogLimiter<IpAddr>,
 }
 
@@ -72,7 +72,7 @@ impl Issuer {
         }
         let cluster = cluster_of_ca(&ca.certificate).map_err(|error| StartError::Ca(error.to_string()))?;
         let acceptor = tls::acceptor(&ca).map_err(|error| StartError::Ca(error.to_string()))?;
-        let authority = Authority { ca, cluster, valid_for, tokens, roster: Roster::new(seeds) };
+        let authority = SigningCa { ca, cluster, valid_for, tokens, roster: Roster::new(seeds) };
         Ok(Issuer { acceptor, authority, broken_connections: LogLimiter::default() })
     }
 
@@ -82,7 +82,7 @@ impl Issuer {
             tracing::info!(cluster = self.authority.cluster, %address, "issuer started");
         }
         let issuer = Arc::new(self);
-        let mut admission = Admission::default();
+        let mut admission = IssuerAdmission::default();
         let mut tasks = JoinSet::new();
         let mut open: HashMap<task::Id, IpAddr> = HashMap::new();
         let overloads: LogLimiter<Overload> = LogLimiter::default();

@@ -6,7 +6,7 @@ use crate::protocol::{self, Proof, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply};
 use crate::server::admission::PER_ADDRESS;
 use crate::token::Secret;
 use crate::{
-    Enrolment, EnrolmentError, Issuer, IssuerConfig, NamePrefix, Refusal, Request, Token, TokenSpec,
+    Enrolment, EnrolmentError, Issuer, IssuerConfig, JoinToken, NamePrefix, Refusal, Request, TokenSpec,
     TokenStore, signing_request, tls,
 };
 use anser_quic::{Identity, Kind, PemPair, create_ca, generate_key, identity_of, issue};
@@ -47,13 +47,13 @@ impl Site {
         Site { directory, ca, tokens, address, _log }
     }
 
-    fn token(&self, valid_for: Duration) -> Token {
+    fn token(&self, valid_for: Duration) -> JoinToken {
         let spec = TokenSpec { issuer: self.address.into(), prefix: NamePrefix::default(), valid_for };
         self.tokens.create(&self.ca, spec).unwrap()
     }
 
     /// The files of a machine that holds this token.
-    fn machine(&self, name: &str, token: &Token) -> Enrolment {
+    fn machine(&self, name: &str, token: &JoinToken) -> Enrolment {
         let token_file = self.directory.path().join(format!("{name}.token"));
         fs::write(&token_file, token.reveal()).unwrap();
         let path = |file| self.directory.path().join(name).join(file);
@@ -104,7 +104,7 @@ async fn token_yields_a_node_certificate_whose_name_follows_from_the_key() {
 #[tokio::test]
 async fn wrong_expired_and_revoked_tokens_are_refused_and_logged_without_their_secrets() {
     let site = Site::start().await;
-    let wrong = Token { secret: Secret([7; 32]), ..site.token(HOUR) };
+    let wrong = JoinToken { secret: Secret([7; 32]), ..site.token(HOUR) };
     let revoked = site.token(HOUR);
     site.machine("early", &revoked).enrol().await.unwrap();
     site.tokens.revoke(&revoked.id()).unwrap();
@@ -126,7 +126,7 @@ async fn wrong_expired_and_revoked_tokens_are_refused_and_logged_without_their_s
 async fn issuer_with_another_ca_never_receives_the_secret() {
     let ours = Site::start().await;
     let theirs = Site::start().await;
-    let token = Token { issuer: theirs.address.into(), ..ours.token(HOUR) };
+    let token = JoinToken { issuer: theirs.address.into(), ..ours.token(HOUR) };
     let error = ours.machine("m1", &token).enrol().await.unwrap_err();
     assert!(matches!(error, EnrolmentError::Untrusted(_)) && !error.is_temporary(), "{error}");
     // The issuer handles this request after the end of the previous connection.
@@ -146,7 +146,7 @@ async fn neither_a_node_nor_a_copy_of_the_ca_certificate_can_pose_as_the_issuer(
         let key = PrivatePkcs8KeyDer::from_pem_slice(impostor.key.as_bytes()).unwrap();
         let acceptor = tls::acceptor_with(chain, key).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let token = Token { issuer: listener.local_addr().unwrap().into(), ..site.token(HOUR) };
+        let token = JoinToken { issuer: listener.local_addr().unwrap().into(), ..site.token(HOUR) };
         let machine = site.machine("m1", &token);
         let handshake = async { acceptor.accept(listener.accept().await.unwrap().0).await.is_ok() };
         let (has_connected, enrolled) = tokio::join!(handshake, machine.enrol());
@@ -221,7 +221,7 @@ async fn oversized_and_malformed_requests_are_refused_and_logged() {
 #[tokio::test]
 async fn too_many_requests_are_refused_and_logged() {
     let site = Site::start().await;
-    let machine = site.machine("m1", &Token { secret: Secret([7; 32]), ..site.token(HOUR) });
+    let machine = site.machine("m1", &JoinToken { secret: Secret([7; 32]), ..site.token(HOUR) });
     for attempt in 0..100 * PER_ADDRESS.burst {
         if machine.enrol().await.unwrap_err().is_temporary() {
             assert!(attempt >= PER_ADDRESS.burst);

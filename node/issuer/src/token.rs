@@ -3,8 +3,8 @@
 //! The secret and the SHA-256 fingerprint of the CA's certificate are 32 bytes each, in URL-safe Base64. The
 //! address is the issuer's.
 //!
-//! Invariant: only [`Token::reveal`] and serialization expose the secret. Messages name a token by its ID,
-//! which is part of the secret's hash.
+//! Invariant: only [`JoinToken::reveal`] and serialization expose the secret. Messages name a token by its
+//! ID, which is part of the secret's hash.
 
 use anser_quic::HostPort;
 use base64::Engine as _;
@@ -21,7 +21,7 @@ const ID_BYTES: usize = 6;
 
 /// A credential with which a machine obtains a node certificate.
 #[derive(Clone, Debug)]
-pub struct Token {
+pub struct JoinToken {
     pub(crate) secret: Secret,
     pub(crate) ca: Digest,
     pub(crate) issuer: HostPort,
@@ -29,7 +29,7 @@ pub struct Token {
 
 /// Why a text is not a token. It never quotes the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadToken {
+pub enum BadJoinToken {
     /// It is something else, or damaged.
     #[error("it is not a complete join token; create one with `anser certs token create`")]
     Malformed,
@@ -38,7 +38,7 @@ pub enum BadToken {
     Version,
 }
 
-impl Token {
+impl JoinToken {
     /// The name of the token in logs and commands.
     pub fn id(&self) -> TokenId {
         self.secret.id()
@@ -55,19 +55,19 @@ impl Token {
     }
 }
 
-impl FromStr for Token {
-    type Err = BadToken;
+impl FromStr for JoinToken {
+    type Err = BadJoinToken;
 
-    fn from_str(text: &str) -> Result<Token, BadToken> {
-        let text = text.trim().strip_prefix(MARKER).ok_or(BadToken::Malformed)?;
-        let (version, text) = text.split_once('.').ok_or(BadToken::Malformed)?;
+    fn from_str(text: &str) -> Result<JoinToken, BadJoinToken> {
+        let text = text.trim().strip_prefix(MARKER).ok_or(BadJoinToken::Malformed)?;
+        let (version, text) = text.split_once('.').ok_or(BadJoinToken::Malformed)?;
         if version != VERSION {
-            return Err(BadToken::Version);
+            return Err(BadJoinToken::Version);
         }
-        let (secret, text) = text.split_once('.').ok_or(BadToken::Malformed)?;
-        let (ca, issuer) = text.split_once('.').ok_or(BadToken::Malformed)?;
-        let issuer = issuer.parse().map_err(|_| BadToken::Malformed)?;
-        Ok(Token { secret: Secret(decode(secret)?), ca: Digest(decode(ca)?), issuer })
+        let (secret, text) = text.split_once('.').ok_or(BadJoinToken::Malformed)?;
+        let (ca, issuer) = text.split_once('.').ok_or(BadJoinToken::Malformed)?;
+        let issuer = issuer.parse().map_err(|_| BadJoinToken::Malformed)?;
+        Ok(JoinToken { secret: Secret(decode(secret)?), ca: Digest(decode(ca)?), issuer })
     }
 }
 
@@ -114,9 +114,9 @@ impl fmt::Debug for Secret {
 }
 
 impl TryFrom<String> for Secret {
-    type Error = BadToken;
+    type Error = BadJoinToken;
 
-    fn try_from(text: String) -> Result<Secret, BadToken> {
+    fn try_from(text: String) -> Result<Secret, BadJoinToken> {
         decode(&text).map(Secret)
     }
 }
@@ -181,9 +181,9 @@ fn encode(bytes: &[u8; 32]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-fn decode(text: &str) -> Result<[u8; 32], BadToken> {
-    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadToken::Malformed)?;
-    bytes.try_into().map_err(|_| BadToken::Malformed)
+fn decode(text: &str) -> Result<[u8; 32], BadJoinToken> {
+    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadJoinToken::Malformed)?;
+    bytes.try_into().map_err(|_| BadJoinToken::Malformed)
 }
 
 #[cfg(test)]
@@ -196,19 +196,22 @@ mod tests {
     #[test]
     fn text_is_stable() {
         let issuer = "ca.example.com:7390".parse().unwrap();
-        let token = Token { secret: Secret([1; 32]), ca: Digest::of(b""), issuer };
+        let token = JoinToken { secret: Secret([1; 32]), ca: Digest::of(b""), issuer };
         assert_eq!(token.reveal(), GOLDEN);
         assert_eq!(token.id().to_string(), "72cd6e8422c4");
-        assert_eq!(format!(" {GOLDEN}\r\n").parse::<Token>().unwrap().reveal(), GOLDEN);
-        assert!(format!("{token:?}").starts_with("Token { secret: Secret(72cd6e8422c4), "));
+        assert_eq!(format!(" {GOLDEN}\r\n").parse::<JoinToken>().unwrap().reveal(), GOLDEN);
+        assert!(format!("{token:?}").starts_with("JoinToken { secret: Secret(72cd6e8422c4), "));
     }
 
     #[test]
     fn damaged_text_is_refused() {
         for end in 0..GOLDEN.len() - "7390".len() {
-            assert_eq!(GOLDEN[..end].parse::<Token>().err(), Some(BadToken::Malformed), "{end}");
+            assert_eq!(GOLDEN[..end].parse::<JoinToken>().err(), Some(BadJoinToken::Malformed), "{end}");
         }
-        assert_eq!(GOLDEN.replace("token-1", "token-2").parse::<Token>().err(), Some(BadToken::Version));
+        assert_eq!(
+            GOLDEN.replace("token-1", "token-2").parse::<JoinToken>().err(),
+            Some(BadJoinToken::Version)
+        );
     }
 
     #[test]

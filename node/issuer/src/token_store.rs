@@ -4,7 +4,7 @@
 //! revocation needs no restart.
 
 use crate::files::{self, FileError};
-use crate::token::{Digest, Secret, Token, TokenId};
+use crate::token::{Digest, JoinToken, Secret, TokenId};
 use anser_quic::{CertificateError, HostPort, PemPair, is_name, signing_ca};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
@@ -94,7 +94,7 @@ impl TokenStore {
     }
 
     /// Creates and records a token. Its secret cannot be recovered later.
-    pub fn create(&self, ca: &PemPair, spec: TokenSpec) -> Result<Token, TokenStoreError> {
+    pub fn create(&self, ca: &PemPair, spec: TokenSpec) -> Result<JoinToken, TokenStoreError> {
         if spec.valid_for > VALIDITY_MAX {
             return Err(TokenStoreError::Validity);
         }
@@ -109,7 +109,7 @@ impl TokenStore {
             is_revoked: false,
         };
         files::create(&self.path(&secret.id()), &record.encode(), files::PUBLIC)?;
-        Ok(Token { secret, ca: fingerprint, issuer: spec.issuer })
+        Ok(JoinToken { secret, ca: fingerprint, issuer: spec.issuer })
     }
 
     /// Revokes a token, and returns its record. The record stays, so that the log can name later attempts.

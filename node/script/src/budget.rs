@@ -16,7 +16,7 @@ pub(crate) const HOOK_INSTRUCTIONS: u32 = 32;
 
 /// The resources that one run may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct ScriptLimits {
     /// The size of the Lua heap, and separately of the reply.
     pub memory_bytes_max: usize,
     /// The number of Lua instructions and pattern matching steps.
@@ -29,9 +29,9 @@ pub struct Limits {
     pub short_time_max: Duration,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
+impl Default for ScriptLimits {
+    fn default() -> ScriptLimits {
+        ScriptLimits {
             memory_bytes_max: 32 << 20,
             instructions_max: 50_000_000,
             published_bytes_max: 4 << 20,
@@ -47,16 +47,16 @@ pub enum Stop {
     /// The script's text is too long.
     #[error("the script exceeds {} KiB; pass its data as arguments", SOURCE_BYTES_MAX >> 10)]
     Source,
-    /// See [`Limits::time_max`].
+    /// See [`ScriptLimits::time_max`].
     #[error("the script ran for more than {} ms; do less work per call", .0.as_millis())]
     Time(Duration),
-    /// See [`Limits::instructions_max`].
+    /// See [`ScriptLimits::instructions_max`].
     #[error("the script executed more than {0} instructions; do less work per call")]
     Instructions(u64),
-    /// See [`Limits::memory_bytes_max`].
+    /// See [`ScriptLimits::memory_bytes_max`].
     #[error("the script needs more than {} MiB of memory; process less data per call", .0 >> 20)]
     Memory(usize),
-    /// See [`Limits::published_bytes_max`].
+    /// See [`ScriptLimits::published_bytes_max`].
     #[error("the script publishes more than {} MiB; publish less per call", .0 >> 20)]
     Published(usize),
     /// A library function has met a limit that it lacks in Redis.
@@ -91,8 +91,8 @@ pub enum Stop {
 }
 
 /// The remaining resources of the current run.
-pub(crate) struct Budget {
-    limits: Limits,
+pub(crate) struct ScriptBudget {
+    limits: ScriptLimits,
     started: Instant,
     instructions: Cell<u64>,
     /// The size of the heap at which [`make_room`] collects its garbage.
@@ -102,9 +102,9 @@ pub(crate) struct Budget {
     may_continue: Box<dyn Fn() -> bool>,
 }
 
-impl Budget {
-    pub(crate) fn new(limits: Limits, may_continue: Box<dyn Fn() -> bool>) -> Budget {
-        Budget {
+impl ScriptBudget {
+    pub(crate) fn new(limits: ScriptLimits, may_continue: Box<dyn Fn() -> bool>) -> ScriptBudget {
+        ScriptBudget {
             limits,
             started: Instant::now(),
             instructions: Cell::new(0),
@@ -133,20 +133,21 @@ impl Budget {
 
 /// Accounts for work, and fails if the run must end.
 pub(crate) fn spend(lua: &Lua, instructions: u32) -> mlua::Result<()> {
-    let Some(budget) = lua.app_data_ref::<Budget>() else { return Ok(()) };
+    let Some(budget) = lua.app_data_ref::<ScriptBudget>() else { return Ok(()) };
     budget.instructions.set(budget.instructions.get() + u64::from(instructions));
     budget.stop.get().cloned().or_else(|| budget.exceeded()).map_or(Ok(()), |reason| Err(stop(lua, reason)))
 }
 
 /// Makes the run a long one before a step that cannot be interrupted, or fails.
 pub(crate) fn declare_long(lua: &Lua) -> mlua::Result<()> {
-    let may_continue = lua.app_data_ref::<Budget>().is_none_or(|budget| (budget.may_continue)());
+    let may_continue = lua.app_data_ref::<ScriptBudget>().is_none_or(|budget| (budget.may_continue)());
     if may_continue { Ok(()) } else { Err(stop(lua, Stop::Interrupted)) }
 }
 
 /// Fails if a buffer outside the Lua heap would be too large with this size.
 pub(crate) fn allow_bytes(lua: &Lua, bytes: usize) -> mlua::Result<()> {
-    let limit = lua.app_data_ref::<Budget>().map_or(usize::MAX, |budget| budget.limits.memory_bytes_max);
+    let limit =
+        lua.app_data_ref::<ScriptBudget>().map_or(usize::MAX, |budget| budget.limits.memory_bytes_max);
     if bytes > limit { Err(stop(lua, Stop::Memory(limit))) } else { Ok(()) }
 }
 
@@ -156,7 +157,7 @@ pub(crate) fn allow_bytes(lua: &Lua, bytes: usize) -> mlua::Result<()> {
 /// `mlua` leaves garbage for every value that it stores, a large result could otherwise use only a third of
 /// the limit.
 pub(crate) fn make_room(lua: &Lua, bytes: usize) -> mlua::Result<()> {
-    let Some(budget) = lua.app_data_ref::<Budget>() else { return Ok(()) };
+    let Some(budget) = lua.app_data_ref::<ScriptBudget>() else { return Ok(()) };
     if lua.used_memory() + bytes > budget.collect_at_bytes.get() {
         lua.gc_collect()?;
         budget.collect_at_bytes.set(next_collection_bytes(lua.used_memory(), budget.limits.memory_bytes_max));
@@ -172,7 +173,7 @@ fn next_collection_bytes(used_bytes: usize, limit_bytes: usize) -> usize {
 
 /// Ends the run. Returns the error to raise.
 pub(crate) fn stop(lua: &Lua, reason: Stop) -> mlua::Error {
-    if let Some(budget) = lua.app_data_ref::<Budget>() {
+    if let Some(budget) = lua.app_data_ref::<ScriptBudget>() {
         budget.stop.get_or_init(|| reason.clone());
     }
     mlua::Error::external(reason)

@@ -76,14 +76,14 @@ pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
 }
 
 #[derive(Default)]
-pub(crate) struct Cache {
+pub(crate) struct ScriptCache {
     /// Each script, with the value of `uses` at its last use.
     scripts: HashMap<Bytes, (Script, u64)>,
     uses: u64,
     bytes: usize,
 }
 
-impl Cache {
+impl ScriptCache {
     pub(crate) fn get(&mut self, sha: &[u8]) -> Option<Script> {
         let (script, last_use) = self.scripts.get_mut(sha)?;
         self.uses += 1;
@@ -116,7 +116,7 @@ mod tests {
             [(4, CACHED_MAX), (SOURCE_BYTES_MAX - 1, CACHED_BYTES_MAX / SOURCE_BYTES_MAX)]
         {
             let script = |index: usize| Script::new(format!("{index:padding$}").as_bytes()).unwrap();
-            let mut cache = Cache::default();
+            let mut cache = ScriptCache::default();
             (0..capacity).for_each(|index| cache.insert(script(index)));
             assert!(cache.get(&script(0).sha()).is_some());
             cache.insert(script(capacity));

@@ -38,7 +38,7 @@ pub trait ServerInfo: Debug + Send + Sync {
 
 /// The result of a run that was not stopped.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct ScriptOutcome {
     /// The reply for the client, once the writes have been applied.
     pub reply: Frame,
     /// The messages to publish, once the writes have been applied.

@@ -1,7 +1,7 @@
 //! Converts between Lua values and JSON text, by the rules of Redis' Lua CJSON 2.1.
 //!
-//! Invariant: with the same [`Settings`], the decoder reads everything that the encoder writes. Strings are
-//! bytes, and need not be UTF-8.
+//! Invariant: with the same [`JsonSettings`], the decoder reads everything that the encoder writes. Strings
+//! are bytes, and need not be UTF-8.
 //!
 //! Not `serde_json`, since it rejects such strings and the numbers that CJSON accepts, and its tree of values
 //! would take memory that the heap's limit does not count.
@@ -30,7 +30,7 @@ fn check_depth(lua: &mlua::Lua, depth: usize) -> mlua::Result<()> {
 
 /// The options that a script can change. The defaults are those of Redis.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Settings {
+pub(crate) struct JsonSettings {
     pub(crate) encode_depth_max: usize,
     pub(crate) decode_depth_max: usize,
     /// The significant digits of an encoded number, from 1 to [`DIGITS_MAX`].
@@ -57,9 +57,9 @@ pub(crate) enum NonFinite {
     Null,
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings {
+impl Default for JsonSettings {
+    fn default() -> JsonSettings {
+        JsonSettings {
             encode_depth_max: DEPTH_MAX,
             decode_depth_max: DEPTH_MAX,
             digits: DIGITS_MAX,

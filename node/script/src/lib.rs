@@ -4,7 +4,7 @@
 //! [`Workspace`](anser_evaluator::Workspace), and returns the reply and that fork. A run can therefore be
 //! stopped or repeated at any point.
 //!
-//! Invariant: every run ends within its [`Limits`], and leaves nothing that another run can observe.
+//! Invariant: every run ends within its [`ScriptLimits`], and leaves nothing that another run can observe.
 //! Deliberately absent: commands on all keys, coroutines, and any way to load code.
 
 mod budget;
@@ -17,19 +17,19 @@ mod pool;
 mod sandbox;
 mod session;
 
-pub use budget::{Limits, Stop};
+pub use budget::{ScriptLimits, Stop};
 pub use cache::{CACHED_BYTES_MAX, CACHED_MAX, SOURCE_BYTES_MAX, Script};
-pub use invocation::{Invocation, Outcome, ServerInfo};
+pub use invocation::{Invocation, ScriptOutcome, ServerInfo};
 
 use anser_resp::Frame;
 use bytes::Bytes;
-use cache::Cache;
+use cache::ScriptCache;
 use pool::Pool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Why a script was not cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LoadError {
+pub enum ScriptLoadError {
     /// Redis rejects the script too, with this reply.
     Invalid(Frame),
     /// It has met a limit.
@@ -39,28 +39,28 @@ pub enum LoadError {
 /// A node's script cache and script threads. Clones share both, and the threads end with the last clone.
 #[derive(Clone)]
 pub struct Scripts {
-    cache: Arc<Mutex<Cache>>,
+    cache: Arc<Mutex<ScriptCache>>,
     pool: Arc<Pool>,
 }
 
 impl Scripts {
     /// Starts no thread until a script needs one.
-    pub fn new(limits: Limits) -> Scripts {
+    pub fn new(limits: ScriptLimits) -> Scripts {
         Scripts { cache: Arc::default(), pool: Arc::new(Pool::new(limits)) }
     }
 
     /// Compiles and caches a script, unless it is cached.
-    pub async fn load(&self, source: Bytes) -> Result<Script, LoadError> {
+    pub async fn load(&self, source: Bytes) -> Result<Script, ScriptLoadError> {
         if source.len() > SOURCE_BYTES_MAX {
-            return Err(LoadError::Stopped(Stop::Source));
+            return Err(ScriptLoadError::Stopped(Stop::Source));
         }
-        let script = Script::new(&source).map_err(LoadError::Invalid)?;
+        let script = Script::new(&source).map_err(ScriptLoadError::Invalid)?;
         if let Ok(cached) = self.get(&script.sha()) {
             return Ok(cached);
         }
-        let reply = self.pool.compile(script.clone()).await.map_err(LoadError::Stopped)?;
+        let reply = self.pool.compile(script.clone()).await.map_err(ScriptLoadError::Stopped)?;
         if reply.is_error() {
-            return Err(LoadError::Invalid(reply));
+            return Err(ScriptLoadError::Invalid(reply));
         }
         self.cache().insert(script.clone());
         Ok(script)
@@ -78,15 +78,15 @@ impl Scripts {
 
     /// Empties the cache.
     pub fn flush(&self) {
-        *self.cache() = Cache::default();
+        *self.cache() = ScriptCache::default();
     }
 
     /// Runs a script on another thread. Dropping the future stops the run.
-    pub async fn run(&self, invocation: Invocation) -> Result<Outcome, Stop> {
+    pub async fn run(&self, invocation: Invocation) -> Result<ScriptOutcome, Stop> {
         self.pool.run(invocation).await
     }
 
-    fn cache(&self) -> MutexGuard<'_, Cache> {
+    fn cache(&self) -> MutexGuard<'_, ScriptCache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,7 +9,7 @@ mod redis;
 mod string;
 
 use crate::budget::{self, Stop};
-use crate::session::{Missing, Session};
+use crate::session::{MissingFeature, ScriptSession};
 use mlua::{AppDataRefMut, Error, Lua, Table};
 
 /// A table of libraries by name, which `sandbox.lua` completes.
@@ -37,7 +37,7 @@ fn refusals(lua: &Lua) -> mlua::Result<Table> {
 /// Raises an error that a script can catch only before its first write.
 fn refuse(lua: &Lua, reason: Stop) -> mlua::Result<()> {
     let has_written = session(lua)?.has_written;
-    Err(if has_written { budget::stop(lua, reason) } else { Error::external(Missing(reason)) })
+    Err(if has_written { budget::stop(lua, reason) } else { Error::external(MissingFeature(reason)) })
 }
 
 /// Not the native random numbers, since the whole process shares their state.
@@ -58,6 +58,6 @@ fn math(lua: &Lua) -> mlua::Result<Table> {
     lua.create_table_from([("random", random), ("randomseed", seed)])
 }
 
-pub(crate) fn session(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, Session>> {
+pub(crate) fn session(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, ScriptSession>> {
     lua.app_data_mut().ok_or_else(|| Error::runtime("no script is running"))
 }

@@ -4,9 +4,9 @@
 //! not hold up short ones. A run that turns out to be long while all those places are taken is interrupted,
 //! and starts again when one is free. Not time slices, since Lua 5.1 cannot suspend a run from a hook.
 
-use crate::budget::{Budget, Limits, Stop};
+use crate::budget::{ScriptBudget, ScriptLimits, Stop};
 use crate::cache::Script;
-use crate::invocation::{Invocation, Outcome};
+use crate::invocation::{Invocation, ScriptOutcome};
 use crate::sandbox::Sandbox;
 use anser_resp::Frame;
 use std::cell::Cell;
@@ -36,7 +36,7 @@ enum Task {
 /// The result of a [`Task`] of the same kind.
 enum Product {
     Compiled(Frame),
-    Ran(Box<Outcome>),
+    Ran(Box<ScriptOutcome>),
 }
 
 struct Job {
@@ -75,7 +75,7 @@ impl Queues {
 }
 
 struct Shared {
-    limits: Limits,
+    limits: ScriptLimits,
     queues: Mutex<Queues>,
     has_work: Condvar,
 }
@@ -83,7 +83,7 @@ struct Shared {
 pub(crate) struct Pool(Arc<Shared>);
 
 impl Pool {
-    pub(crate) fn new(limits: Limits) -> Pool {
+    pub(crate) fn new(limits: ScriptLimits) -> Pool {
         Pool(Arc::new(Shared { limits, queues: Mutex::default(), has_work: Condvar::new() }))
     }
 
@@ -95,7 +95,7 @@ impl Pool {
         }
     }
 
-    pub(crate) async fn run(&self, invocation: Invocation) -> Result<Outcome, Stop> {
+    pub(crate) async fn run(&self, invocation: Invocation) -> Result<ScriptOutcome, Stop> {
         match self.execute(Task::Run(Box::new(invocation))).await? {
             Product::Ran(outcome) => Ok(*outcome),
             Product::Compiled(_) => unreachable!("the script was run"),
@@ -201,7 +201,7 @@ impl Shared {
         });
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut current = sandbox.take().map_or_else(|| Sandbox::new(&self.limits), Ok)?;
-            let budget = Budget::new(self.limits, may_continue);
+            let budget = ScriptBudget::new(self.limits, may_continue);
             let result = match task {
                 Task::Compile(script) => current.check(script, budget).map(Product::Compiled),
                 Task::Run(invocation) => current.run(invocation, budget).map(Box::new).map(Product::Ran),

@@ -4,10 +4,10 @@
 //! through the read-only views of `sandbox.lua`. Not an interpreter per run, since that would cost many times
 //! as much as a typical script.
 
-use crate::budget::{self, Budget, HOOK_INSTRUCTIONS, Limits, Stop};
+use crate::budget::{self, HOOK_INSTRUCTIONS, ScriptBudget, ScriptLimits, Stop};
 use crate::cache::Script;
-use crate::invocation::{Invocation, Outcome};
-use crate::session::{CommandError, Missing, Session};
+use crate::invocation::{Invocation, ScriptOutcome};
+use crate::session::{CommandError, MissingFeature, ScriptSession};
 use crate::{convert, library};
 use anser_resp::{ErrorClass, Frame};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ struct ErrorLine(usize);
 
 pub(crate) struct Sandbox {
     lua: Lua,
-    limits: Limits,
+    limits: ScriptLimits,
     /// The read-only view of the globals.
     environment: Table,
     /// Calls a script with its keys and arguments. Returns whether it succeeded, and its result or error.
@@ -41,7 +41,7 @@ pub(crate) struct Sandbox {
 }
 
 impl Sandbox {
-    pub(crate) fn new(limits: &Limits) -> mlua::Result<Sandbox> {
+    pub(crate) fn new(limits: &ScriptLimits) -> mlua::Result<Sandbox> {
         let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
         let limit = limits.memory_bytes_max;
         let caught = lua.create_function(move |lua, error| caught(lua, error, limit))?;
@@ -63,30 +63,34 @@ impl Sandbox {
     }
 
     /// Compiles a script. The reply is `OK` or the compiler's error.
-    pub(crate) fn check(&mut self, script: &Script, budget: Budget) -> Result<Frame, Stop> {
+    pub(crate) fn check(&mut self, script: &Script, budget: ScriptBudget) -> Result<Frame, Stop> {
         self.within(budget, |sandbox| {
             let failed = |error| format!("ERR Error compiling script (new function): {}", describe(&error));
             Ok(sandbox.compile(script).map_or_else(|error| Frame::error(failed(error)), |_| Frame::OK))
         })
     }
 
-    pub(crate) fn run(&mut self, invocation: &Invocation, budget: Budget) -> Result<Outcome, Stop> {
-        self.lua.set_app_data(Session::new(invocation, &self.limits));
+    pub(crate) fn run(
+        &mut self,
+        invocation: &Invocation,
+        budget: ScriptBudget,
+    ) -> Result<ScriptOutcome, Stop> {
+        self.lua.set_app_data(ScriptSession::new(invocation, &self.limits));
         let reply = self.within(budget, |sandbox| sandbox.call(invocation));
         self.lua.remove_app_data::<ErrorLine>();
-        let session = self.lua.remove_app_data::<Session>();
+        let session = self.lua.remove_app_data::<ScriptSession>();
         let session = session.ok_or_else(|| Stop::Failed("the run has lost its state".to_owned()))?;
         Ok(session.finish(reply?))
     }
 
     fn within(
         &mut self,
-        budget: Budget,
+        budget: ScriptBudget,
         work: impl FnOnce(&mut Sandbox) -> mlua::Result<Frame>,
     ) -> Result<Frame, Stop> {
         self.lua.set_app_data(budget);
         let result = work(self);
-        match (self.lua.remove_app_data().and_then(Budget::into_stop), result) {
+        match (self.lua.remove_app_data().and_then(ScriptBudget::into_stop), result) {
             (Some(stop), _) => Err(stop),
             (None, Err(error)) if is_out_of_memory(&error) => Err(Stop::Memory(self.limits.memory_bytes_max)),
             (None, Err(error)) => Ok(Frame::error(format!("ERR {}", describe(&error)))),
@@ -105,7 +109,7 @@ impl Sandbox {
             return convert::to_frame(lua, &result, protocol);
         }
         if let Value::Error(error) = &result
-            && let Some(Missing(reason)) = error.downcast_ref()
+            && let Some(MissingFeature(reason)) = error.downcast_ref()
         {
             return Err(budget::stop(lua, reason.clone()));
         }

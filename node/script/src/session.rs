@@ -3,10 +3,10 @@
 //! Invariant (I-64): a script never sees an error that Redis lacks. The exception is a missing command or
 //! library before its first write, so that a script can detect features.
 
-use crate::budget::{Limits, Stop};
-use crate::invocation::{Invocation, Outcome, ServerInfo};
+use crate::budget::{ScriptLimits, Stop};
+use crate::invocation::{Invocation, ScriptOutcome, ServerInfo};
 use crate::json;
-use anser_evaluator::{Refusal, Step, Workspace};
+use anser_evaluator::{KeyStep, Refusal, Workspace};
 use anser_model::ring::Permission;
 use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, Protocol, Publication, Spec};
 use bytes::Bytes;
@@ -25,11 +25,11 @@ pub(crate) struct CommandError(pub(crate) ErrorReply);
 /// The error of a missing command or library, or of too many results of `unpack`. It stops the run, unless
 /// the script catches it.
 #[derive(Debug)]
-pub(crate) struct Missing(pub(crate) Stop);
+pub(crate) struct MissingFeature(pub(crate) Stop);
 
-impl std::error::Error for Missing {}
+impl std::error::Error for MissingFeature {}
 
-impl std::fmt::Display for Missing {
+impl std::fmt::Display for MissingFeature {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ERR {}", self.0)
     }
@@ -44,7 +44,7 @@ pub(crate) enum Called {
 }
 
 /// The state of a run outside the Lua heap.
-pub(crate) struct Session {
+pub(crate) struct ScriptSession {
     /// The form in which the script gets replies.
     pub(crate) protocol: Protocol,
     /// The source of `math.random`.
@@ -52,7 +52,7 @@ pub(crate) struct Session {
     /// The number of `redis.log` calls so far.
     pub(crate) logged: usize,
     /// The settings of `cjson`.
-    pub(crate) json: json::Settings,
+    pub(crate) json: json::JsonSettings,
     /// Whether a write command or `PUBLISH` has succeeded, even if it changed nothing.
     pub(crate) has_written: bool,
     /// The last refusal that the script could catch.
@@ -66,14 +66,14 @@ pub(crate) struct Session {
     is_read_only: bool,
 }
 
-impl Session {
-    pub(crate) fn new(invocation: &Invocation, limits: &Limits) -> Session {
-        Session {
+impl ScriptSession {
+    pub(crate) fn new(invocation: &Invocation, limits: &ScriptLimits) -> ScriptSession {
+        ScriptSession {
             protocol: Protocol::Resp2,
             // A run that is repeated with one more key must choose the same keys again.
             random: fastrand::Rng::with_seed(invocation.workspace.seed()),
             logged: 0,
-            json: json::Settings::default(),
+            json: json::JsonSettings::default(),
             has_written: false,
             last_refusal: None,
             publications: Vec::new(),
@@ -86,9 +86,9 @@ impl Session {
         }
     }
 
-    pub(crate) fn finish(self, reply: Frame) -> Outcome {
+    pub(crate) fn finish(self, reply: Frame) -> ScriptOutcome {
         let caught = if reply.is_refusal() { None } else { self.last_refusal };
-        Outcome { reply, publications: self.publications, caught, workspace: self.workspace }
+        ScriptOutcome { reply, publications: self.publications, caught, workspace: self.workspace }
     }
 
     /// Executes a request.
@@ -114,7 +114,7 @@ impl Session {
         if self.is_read_only && spec.needs_write_grant() {
             return Ok(Frame::error(READ_ONLY));
         }
-        let reply = match spec.parse(arguments, self.workspace.now_ms()).map(Step::try_from) {
+        let reply = match spec.parse(arguments, self.workspace.now_ms()).map(KeyStep::try_from) {
             Ok(Err(Action::Keyspace(_))) => return Err(Stop::AllKeys),
             _ if !spec.is_allowed_in_script() => Frame::error(NOT_ALLOWED),
             Ok(Ok(step)) => self.workspace.call(&step).map_err(Stop::Halted)?,

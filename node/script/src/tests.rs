@@ -6,8 +6,8 @@ mod limits;
 mod patterns;
 mod transcript;
 
-use crate::{Invocation, Limits, LoadError, Scripts, ServerInfo, Stop};
-use anser_evaluator::{Snapshot, Workspace};
+use crate::{Invocation, ScriptLimits, ScriptLoadError, Scripts, ServerInfo, Stop};
+use anser_evaluator::{LoadedKeys, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, Entry, Environment, Reply, Revision, execute};
 use anser_model::ring::Permission;
@@ -26,8 +26,8 @@ const ENVIRONMENT: Environment = Environment {
 };
 
 /// Limits that a busy machine does not reach by accident.
-fn patient() -> Limits {
-    Limits { time_max: Duration::from_secs(600), ..Limits::default() }
+fn patient() -> ScriptLimits {
+    ScriptLimits { time_max: Duration::from_secs(600), ..ScriptLimits::default() }
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -65,17 +65,17 @@ struct Client {
 }
 
 impl Client {
-    fn new(limits: Limits) -> Client {
+    fn new(limits: ScriptLimits) -> Client {
         Client { scripts: Scripts::new(limits), entry: None, environment: ENVIRONMENT }
     }
 
     fn workspace(&self) -> Workspace {
-        let mut snapshot = Snapshot::default();
+        let mut snapshot = LoadedKeys::default();
         snapshot.add_copy(Key::new("k").unwrap(), self.entry.clone());
-        Workspace::new(&snapshot, self.environment, anser_evaluator::Limits::default())
+        Workspace::new(&snapshot, self.environment, anser_evaluator::WorkspaceLimits::default())
     }
 
-    fn invocation(&self, source: &str, arguments: &[&str]) -> Result<Invocation, LoadError> {
+    fn invocation(&self, source: &str, arguments: &[&str]) -> Result<Invocation, ScriptLoadError> {
         Ok(Invocation {
             script: block_on(self.scripts.load(Bytes::copy_from_slice(source.as_bytes())))?,
             keys: vec!["k".into()],
@@ -91,8 +91,8 @@ impl Client {
     fn run(&mut self, source: &str, arguments: &[&str]) -> Result<Ran, Stop> {
         let outcome = match self.invocation(source, arguments) {
             Ok(invocation) => block_on(self.scripts.run(invocation))?,
-            Err(LoadError::Invalid(reply)) => return Ok(Ran { reply, writes: Vec::new() }),
-            Err(LoadError::Stopped(stop)) => return Err(stop),
+            Err(ScriptLoadError::Invalid(reply)) => return Ok(Ran { reply, writes: Vec::new() }),
+            Err(ScriptLoadError::Stopped(stop)) => return Err(stop),
         };
         let mut workspace = outcome.workspace;
         let read = |workspace: &mut Workspace| {

@@ -18,12 +18,12 @@ pub use anser_gateway::config::{Conditional, Config as GatewayConfig};
 pub use anser_gateway::http::ApiConfig;
 pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
-pub use timers::Timers;
+pub use timers::TestingTimers;
 
 use crate::disk::CommitLog;
 use crate::duration::OrOff;
 use crate::platform;
-use anser_coordinator::Group;
+use anser_coordinator::CoordinatorPool;
 use anser_gateway::http::AllowedHosts;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
@@ -53,7 +53,7 @@ const SLOW_REQUEST_DEFAULT: Duration = Duration::from_millis(500);
 
 /// A node's validated settings, with defaults applied.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct NodeConfig {
     /// The name that the node's certificate must have. `None` accepts any name.
     pub name: Option<NodeName>,
     /// The data centre.
@@ -96,7 +96,7 @@ pub struct Config {
     /// The maximum number of concurrent client requests.
     pub max_inflight: usize,
     /// The number of threads that serve connections, each with one coordinator.
-    pub request_threads: Group,
+    pub request_threads: CoordinatorPool,
     /// Writes are refused when less disk space than this is free.
     pub disk_reserve_bytes: u64,
     /// The period within which every table is read and verified. `None` disables scrubbing.
@@ -118,7 +118,7 @@ pub struct Config {
     /// Requests that take this long are logged. `None` disables that.
     pub slow_request: Option<Duration>,
     /// The timers that tests shorten.
-    pub timers: Timers,
+    pub timers: TestingTimers,
     /// Warnings about the settings, and about environment variables that only look like settings.
     pub warnings: Vec<String>,
 }
@@ -138,12 +138,12 @@ pub enum LogFormat {
 #[error("{0}")]
 pub struct ConfigError(String);
 
-impl Config {
+impl NodeConfig {
     /// Loads a configuration file and applies the environment's overrides.
-    pub fn load(path: &Path) -> Result<Config, ConfigError> {
+    pub fn load(path: &Path) -> Result<NodeConfig, ConfigError> {
         let text = std::fs::read_to_string(path)
             .map_err(|error| ConfigError(format!("cannot read {}: {error}", path.display())))?;
-        Config::parse(&text, path, std::env::vars_os())
+        NodeConfig::parse(&text, path, std::env::vars_os())
     }
 
     /// Parses `text` and applies the overrides in `environment`. Relative paths are resolved against the
@@ -152,7 +152,7 @@ impl Config {
         text: &str,
         path: &Path,
         environment: impl Iterator<Item = (OsString, OsString)>,
-    ) -> Result<Config, ConfigError> {
+    ) -> Result<NodeConfig, ConfigError> {
         let mut raw = Raw::from_text(text, path).map_err(ConfigError)?;
         let mut warnings = Vec::new();
         for (name, value) in environment {
@@ -176,19 +176,19 @@ impl Config {
         let listener = raw.listen.redis.and_then(|at| at.0);
         let api = api::ApiSettings::of(&raw);
         let section = std::mem::take(&mut raw.redis);
-        let config = Config::from_raw(raw, directory).and_then(|config| {
+        let config = NodeConfig::from_raw(raw, directory).and_then(|config| {
             let api = api.validate(config.http, &config.advertise, &mut warnings)?;
-            let config = Config { api, ..config };
+            let config = NodeConfig { api, ..config };
             let has_gateway = listener.is_some() || config.api.is_some();
             let gateway = has_gateway.then(|| redis::validate(listener, section, &config, directory));
-            Ok(Config { gateway: gateway.transpose()?, ..config })
+            Ok(NodeConfig { gateway: gateway.transpose()?, ..config })
         });
         let config = config.map_err(|error| ConfigError(format!("{}: {error}", path.display())))?;
         warnings.extend(config.timers.warning());
-        Ok(Config { warnings, ..config })
+        Ok(NodeConfig { warnings, ..config })
     }
 
-    fn from_raw(raw: Raw, directory: &Path) -> Result<Config, String> {
+    fn from_raw(raw: Raw, directory: &Path) -> Result<NodeConfig, String> {
         let need = |key: &str| format!("{key} is missing");
         let located = |key: &str, path: Option<PathBuf>| {
             locate(directory, &path.ok_or_else(|| need(key))?).map_err(|error| format!("{key}: {error}"))
@@ -223,7 +223,7 @@ impl Config {
         }
         let max_value_bytes = raw.limits.max_value.map_or(Ok(VALUE_BYTES_MAX), check_max_value)?;
         let token_file = raw.tls.token_file.map(|path| locate_token(directory, &path)).transpose()?;
-        Ok(Config {
+        Ok(NodeConfig {
             name: raw.node.name,
             dc: raw.node.dc.ok_or_else(|| need("[node] dc"))?,
             zone: raw.node.zone.ok_or_else(|| need("[node] zone"))?,
@@ -259,7 +259,7 @@ impl Config {
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
             slow_request: raw.log.slow_request.map_or(Some(SLOW_REQUEST_DEFAULT), |slow| slow.0),
-            timers: Timers::from_raw(raw.testing)?,
+            timers: TestingTimers::from_raw(raw.testing)?,
             warnings: Vec::new(),
         })
     }

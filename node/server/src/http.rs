@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 const NO_DATA_API: &str = "this is the console's port; the data API has the address in `[listen] api`\n";
 
 /// The node state behind the endpoints. A failed check returns its reason.
-pub trait View: Send + Sync + 'static {
+pub trait StatusSource: Send + Sync + 'static {
     /// Checks that the process can make progress.
     fn live(&self) -> Result<(), String>;
     /// Checks that the node answers requests.
@@ -61,7 +61,7 @@ pub trait View: Send + Sync + 'static {
 
 #[derive(Clone)]
 struct Pages {
-    view: Arc<dyn View>,
+    view: Arc<dyn StatusSource>,
     metrics: PrometheusHandle,
 }
 
@@ -113,7 +113,7 @@ pub(crate) async fn serve_probes(
 pub(crate) async fn serve(
     mut listener: TcpListener,
     hosts: AllowedHosts,
-    view: Arc<dyn View>,
+    view: Arc<dyn StatusSource>,
     metrics: PrometheusHandle,
     api: Option<SharedApi>,
 ) {

@@ -20,9 +20,9 @@ mod timeline;
 mod updates;
 mod wan;
 
-pub use meter::Meter;
+pub use meter::NodeMeter;
 pub(crate) use meter::PeerRepair;
-pub(crate) use rebalancing::Progress;
+pub(crate) use rebalancing::RebalancingProgress;
 pub(crate) use timeline::TimelineMeter;
 pub use wan::SAMPLE_INTERVAL as WAN_SAMPLE_INTERVAL;
 

@@ -28,7 +28,7 @@ async fn write_ahead(cluster: &TestCluster, keyspace: &str, key: &str) {
             rid: RequestId { writer: now.as_nanos(), seq: step },
             issued: Hlc::from_ms(u64::try_from(now.as_millis()).unwrap() + step * STEP_MS),
             expires: None,
-            body: anser_model::Body::Value("from the future".into()),
+            body: anser_model::VersionBody::Value("from the future".into()),
             context: ContextArg::Sibling,
             level: Some(Level::All),
             retry: false,

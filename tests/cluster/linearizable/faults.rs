@@ -8,7 +8,7 @@ use super::nodes::Nodes;
 use super::recorder::History;
 use super::workload::{Plan, Use, Workload};
 use anser_sim::SimRng;
-use anser_sim::linearizability::{Command, Condition, Outcome, Reply};
+use anser_sim::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Condition};
 use anser_testkit::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -184,8 +184,8 @@ fn assert_coverage(history: &History) {
     // No client deletes a lease, so a second acquisition proves an expiry.
     let mut acquired = BTreeSet::new();
     let acquisitions = history.events.iter().filter(|event| {
-        matches!(event.command, Command::Put { condition: Condition::Absent, expires: true, .. })
-            && matches!(event.outcome, Outcome::Replied { reply: Reply::Written { .. }, .. })
+        matches!(event.command, CheckedCommand::Put { condition: Condition::Absent, expires: true, .. })
+            && matches!(event.outcome, CheckedOutcome::Replied { reply: CheckedReply::Written { .. }, .. })
     });
     let expiries = acquisitions.filter(|event| !acquired.insert(event.key)).count();
     println!("{expiries} leases were acquired after an expiry");

@@ -3,7 +3,7 @@
 
 use super::nodes::Nodes;
 use super::recorder::{History, Interface, Recorder};
-use anser_sim::linearizability::{Command, Condition, Outcome, Reply};
+use anser_sim::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Condition};
 use anser_testkit::{SOON, Signal, block_on};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -14,15 +14,15 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Allowance for a busy machine, beyond the timeout.
 const LATE_MAX: Duration = Duration::from_secs(3);
 
-fn put(value: i64, condition: Condition) -> Command {
-    Command::Put { value, condition, expires: false }
+fn put(value: i64, condition: Condition) -> CheckedCommand {
+    CheckedCommand::Put { value, condition, expires: false }
 }
 
 /// Runs the operations concurrently, each with this timeout.
 async fn run_all(
     client: &Recorder,
     timeout: Duration,
-    operations: impl Iterator<Item = (u64, Command)>,
+    operations: impl Iterator<Item = (u64, CheckedCommand)>,
 ) -> History {
     let mut tasks = JoinSet::new();
     for (key, command) in operations {
@@ -39,7 +39,7 @@ async fn run_all(
 }
 
 /// Runs a command on every key, and asserts that each gets a reply.
-async fn on_every_key(client: &Recorder, command: Command) -> History {
+async fn on_every_key(client: &Recorder, command: CheckedCommand) -> History {
     let history = run_all(client, SOON, (0..KEYS).map(|key| (key, command))).await;
     assert!(history.errors.is_empty(), "{command:?}: {:?}", history.errors);
     history
@@ -56,14 +56,16 @@ fn former_owner_without_a_majority_answers_no_request() {
         // Each would get a reply from the first value alone: a stale read, a failed condition, or a write.
         let mut operations = Vec::new();
         for event in &history.events {
-            let Outcome::Replied { reply: Reply::Written { revision }, .. } = event.outcome else {
+            let CheckedOutcome::Replied { reply: CheckedReply::Written { revision }, .. } = event.outcome
+            else {
                 panic!("{event:?}");
             };
-            let commands = [Command::Get, put(3, Condition::Absent), put(4, Condition::Revision(revision))];
+            let commands =
+                [CheckedCommand::Get, put(3, Condition::Absent), put(4, Condition::Revision(revision))];
             operations.extend(commands.map(|command| (event.key, command)));
         }
         let plain_operations =
-            (0..KEYS).flat_map(|key| [(key, Command::Get), (key, put(5, Condition::None))]);
+            (0..KEYS).flat_map(|key| [(key, CheckedCommand::Get), (key, put(5, Condition::None))]);
 
         // A pause keeps the node's belief that it owns its keys, unless the new proposers' messages wait in
         // its socket. Nobody sends to a dead node.
@@ -80,7 +82,8 @@ fn former_owner_without_a_majority_answers_no_request() {
             run_all(&plain, TIMEOUT, plain_operations)
         );
         refused.merge(more);
-        let answered = refused.events.iter().find(|event| matches!(event.outcome, Outcome::Replied { .. }));
+        let answered =
+            refused.events.iter().find(|event| matches!(event.outcome, CheckedOutcome::Replied { .. }));
         assert_eq!(answered, None);
         assert!(nodes.metric("anser_quorum_shortfalls_total") > 0.0, "no request reached the remaining node");
         history.merge(refused);
@@ -89,7 +92,7 @@ fn former_owner_without_a_majority_answers_no_request() {
         // A client gives up early if the nodes still report too few replicas.
         nodes.wait_node_ready(2);
         (1..=2).for_each(|node| nodes.wait_state(node, "alive"));
-        history.merge(on_every_key(&client, Command::Get).await);
+        history.merge(on_every_key(&client, CheckedCommand::Get).await);
         history.assert_linearizable();
     });
     nodes.assert_no_panics();

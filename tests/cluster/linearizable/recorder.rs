@@ -3,7 +3,9 @@
 use super::KEYSPACE;
 use anser_client::linearizable as sdk;
 use anser_client::{Client, ErrorKind, KeyspaceHandle, Profile, Result, Revision, Version};
-use anser_sim::linearizability::{Command, Condition, Event, Outcome, Reply, Verdict, check};
+use anser_sim::linearizability::{
+    CheckedCommand, CheckedOutcome, CheckedReply, Condition, Event, Verdict, check,
+};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -58,15 +60,15 @@ impl Recorder {
     }
 
     /// Runs and records one operation. Panics on an error that no outage explains.
-    pub async fn run(&mut self, key: u64, command: Command) -> Outcome {
+    pub async fn run(&mut self, key: u64, command: CheckedCommand) -> CheckedOutcome {
         let invoked = now();
         let outcome = match self.send(format!("key-{key}"), command).await {
-            Ok(reply) => Outcome::Replied { at: now(), reply },
+            Ok(reply) => CheckedOutcome::Replied { at: now(), reply },
             Err(error) => {
                 let is_outage = error.is_unknown() || error.is_retryable();
                 assert!(is_outage && error.kind() != ErrorKind::Internal, "key {key}, {command:?}: {error}");
                 *self.history.errors.entry(format!("{:?}", error.kind())).or_default() += 1;
-                if error.is_unknown() { Outcome::Unknown } else { Outcome::Failed }
+                if error.is_unknown() { CheckedOutcome::Unknown } else { CheckedOutcome::Failed }
             }
         };
         self.history.events.push(Event { key, command, invoked, outcome });
@@ -74,38 +76,38 @@ impl Recorder {
     }
 
     /// Like [`Self::run`], for an operation that must get a reply.
-    pub async fn reply(&mut self, key: u64, command: Command) -> Reply {
+    pub async fn reply(&mut self, key: u64, command: CheckedCommand) -> CheckedReply {
         match self.run(key, command).await {
-            Outcome::Replied { reply, .. } => reply,
+            CheckedOutcome::Replied { reply, .. } => reply,
             outcome => panic!("key {key}, {command:?}: {outcome:?}, after {:?}", self.history.errors),
         }
     }
 
-    async fn send(&self, key: String, command: Command) -> Result<Reply> {
+    async fn send(&self, key: String, command: CheckedCommand) -> Result<CheckedReply> {
         match (self.interface, command) {
-            (Interface::Plain, Command::Get) => {
+            (Interface::Plain, CheckedCommand::Get) => {
                 let versions = self.keyspace.entry(key).await?.versions;
                 assert!(versions.len() <= 1, "siblings in a linearizable keyspace: {versions:?}");
                 Ok(found(versions.first()))
             }
-            (Interface::Plain, Command::Put { value, condition: Condition::None, expires: false }) => {
+            (Interface::Plain, CheckedCommand::Put { value, condition: Condition::None, expires: false }) => {
                 let stored = self.keyspace.put(key, value.to_string()).await?;
-                Ok(Reply::Written { revision: stored.revision.expect("a revision").get() })
+                Ok(CheckedReply::Written { revision: stored.revision.expect("a revision").get() })
             }
-            (Interface::Plain, Command::Delete { condition: Condition::None }) => {
-                self.keyspace.delete(key).await.map(|_| Reply::Deleted { existed: None })
+            (Interface::Plain, CheckedCommand::Delete { condition: Condition::None }) => {
+                self.keyspace.delete(key).await.map(|_| CheckedReply::Deleted { existed: None })
             }
             _ => Ok(from_sdk(&self.keyspace.execute(key, vec![to_sdk(command)]).await?[0])),
         }
     }
 }
 
-fn to_sdk(command: Command) -> sdk::Command {
+fn to_sdk(command: CheckedCommand) -> sdk::Command {
     let (command, condition) = match command {
-        Command::Get => (sdk::Command::get(), Condition::None),
-        Command::Increment { by, .. } => (sdk::Command::increment(by), Condition::None),
-        Command::Delete { condition } => (sdk::Command::delete(), condition),
-        Command::Put { value, condition, expires } => {
+        CheckedCommand::Get => (sdk::Command::get(), Condition::None),
+        CheckedCommand::Increment { by, .. } => (sdk::Command::increment(by), Condition::None),
+        CheckedCommand::Delete { condition } => (sdk::Command::delete(), condition),
+        CheckedCommand::Put { value, condition, expires } => {
             let put = sdk::Command::put(value.to_string());
             (if expires { put.ttl(TTL) } else { put }, condition)
         }
@@ -118,21 +120,21 @@ fn to_sdk(command: Command) -> sdk::Command {
     }
 }
 
-fn from_sdk(reply: &sdk::Reply) -> Reply {
+fn from_sdk(reply: &sdk::Reply) -> CheckedReply {
     match *reply {
         sdk::Reply::Found(ref version) => found(version.as_ref()),
-        sdk::Reply::Written { revision, .. } => Reply::Written { revision: revision.get() },
-        sdk::Reply::Deleted { existed, .. } => Reply::Deleted { existed: Some(existed) },
-        sdk::Reply::Number { value, revision, .. } => Reply::Value { value, revision: revision.get() },
+        sdk::Reply::Written { revision, .. } => CheckedReply::Written { revision: revision.get() },
+        sdk::Reply::Deleted { existed, .. } => CheckedReply::Deleted { existed: Some(existed) },
+        sdk::Reply::Number { value, revision, .. } => CheckedReply::Value { value, revision: revision.get() },
         sdk::Reply::ConditionFailed { current, .. } => {
-            Reply::ConditionFailed { current: current.map(Revision::get) }
+            CheckedReply::ConditionFailed { current: current.map(Revision::get) }
         }
         _ => panic!("unexpected reply: {reply:?}"),
     }
 }
 
-fn found(version: Option<&Version>) -> Reply {
-    version.map_or(Reply::Absent, |version| Reply::Value {
+fn found(version: Option<&Version>) -> CheckedReply {
+    version.map_or(CheckedReply::Absent, |version| CheckedReply::Value {
         value: String::from_utf8_lossy(&version.value).parse().expect("a number"),
         revision: version.revision().expect("a revision").get(),
     })
@@ -152,18 +154,20 @@ impl History {
         let mut counts = BTreeMap::new();
         for event in &self.events {
             let command = match event.command {
-                Command::Get => "get",
-                Command::Put { expires: true, .. } => "put with TTL",
-                Command::Put { condition: Condition::Revision(_), .. } => "compare-and-set",
-                Command::Put { .. } => "put",
-                Command::Delete { .. } => "delete",
-                Command::Increment { .. } => "increment",
+                CheckedCommand::Get => "get",
+                CheckedCommand::Put { expires: true, .. } => "put with TTL",
+                CheckedCommand::Put { condition: Condition::Revision(_), .. } => "compare-and-set",
+                CheckedCommand::Put { .. } => "put",
+                CheckedCommand::Delete { .. } => "delete",
+                CheckedCommand::Increment { .. } => "increment",
             };
             let outcome = match event.outcome {
-                Outcome::Replied { reply: Reply::ConditionFailed { .. }, .. } => "condition failed",
-                Outcome::Replied { .. } => "ok",
-                Outcome::Failed => "failed",
-                Outcome::Unknown => "unknown",
+                CheckedOutcome::Replied { reply: CheckedReply::ConditionFailed { .. }, .. } => {
+                    "condition failed"
+                }
+                CheckedOutcome::Replied { .. } => "ok",
+                CheckedOutcome::Failed => "failed",
+                CheckedOutcome::Unknown => "unknown",
             };
             *counts.entry((command, outcome)).or_default() += 1;
         }

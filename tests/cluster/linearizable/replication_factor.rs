@@ -3,7 +3,7 @@
 use super::KEYSPACE;
 use super::nodes::Nodes;
 use super::workload::{Plan, Use, Workload};
-use anser_sim::linearizability::{Command, Outcome, Reply};
+use anser_sim::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply};
 use anser_testkit::SOON;
 use std::collections::BTreeMap;
 
@@ -31,9 +31,12 @@ fn no_increment_is_lost_while_the_replication_factor_changes() {
     for event in &history.events {
         let (acknowledged, unknown, total) = counters.entry(event.key).or_default();
         match (event.command, event.outcome) {
-            (Command::Get, Outcome::Replied { reply: Reply::Value { value, .. }, .. }) => *total = value,
-            (Command::Increment { .. }, Outcome::Replied { .. }) => *acknowledged += 1,
-            (Command::Increment { .. }, Outcome::Unknown) => *unknown += 1,
+            (
+                CheckedCommand::Get,
+                CheckedOutcome::Replied { reply: CheckedReply::Value { value, .. }, .. },
+            ) => *total = value,
+            (CheckedCommand::Increment { .. }, CheckedOutcome::Replied { .. }) => *acknowledged += 1,
+            (CheckedCommand::Increment { .. }, CheckedOutcome::Unknown) => *unknown += 1,
             _ => {}
         }
     }

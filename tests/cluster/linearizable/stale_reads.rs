@@ -3,24 +3,31 @@
 use super::nodes::Nodes;
 use super::recorder::now;
 use anser_client::{Client, KeyspaceHandle, Level};
-use anser_sim::linearizability::{Command, Condition, Event, Outcome, Reply, Verdict, check};
+use anser_sim::linearizability::{
+    CheckedCommand, CheckedOutcome, CheckedReply, Condition, Event, Verdict, check,
+};
 use anser_testkit::{SOON, block_on};
 
 /// An available keyspace has no revisions. With one sequential writer, ascending values can stand for them.
 async fn put(keyspace: &KeyspaceHandle, value: i64, level: Level) -> Event {
-    let command = Command::Put { value, condition: Condition::None, expires: false };
+    let command = CheckedCommand::Put { value, condition: Condition::None, expires: false };
     let invoked = now();
     keyspace.put("key", value.to_string()).level(level).await.unwrap();
-    let reply = Reply::Written { revision: value.unsigned_abs() };
-    Event { key: 0, command, invoked, outcome: Outcome::Replied { at: now(), reply } }
+    let reply = CheckedReply::Written { revision: value.unsigned_abs() };
+    Event { key: 0, command, invoked, outcome: CheckedOutcome::Replied { at: now(), reply } }
 }
 
 async fn get(keyspace: &KeyspaceHandle) -> Event {
     let invoked = now();
     let text = keyspace.get("key").level(Level::Count(1)).await.unwrap().unwrap();
     let value: i64 = String::from_utf8_lossy(&text).parse().unwrap();
-    let reply = Reply::Value { value, revision: value.unsigned_abs() };
-    Event { key: 0, command: Command::Get, invoked, outcome: Outcome::Replied { at: now(), reply } }
+    let reply = CheckedReply::Value { value, revision: value.unsigned_abs() };
+    Event {
+        key: 0,
+        command: CheckedCommand::Get,
+        invoked,
+        outcome: CheckedOutcome::Replied { at: now(), reply },
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::nodes::Nodes;
 use super::recorder::{Interface, Recorder};
-use anser_sim::linearizability::{Command, Condition, Reply};
+use anser_sim::linearizability::{CheckedCommand, CheckedReply, Condition};
 use anser_testkit::{SOON, block_on};
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[ignore = "takes minutes: tombstones are kept while clients may still retry"]
 fn deleted_and_expired_registers_are_collected() {
     let mut nodes = Nodes::start(3, 0);
-    let put = |condition, expires| Command::Put { value: 1, condition, expires };
+    let put = |condition, expires| CheckedCommand::Put { value: 1, condition, expires };
     let [live, deleted, expired, refused] = [0, 1, 2, 3].map(|kind| kind * KEYS..(kind + 1) * KEYS);
     block_on(async {
         let mut client = Recorder::connect(nodes.profile(), Interface::Execute, SOON).await;
@@ -32,7 +32,7 @@ fn deleted_and_expired_registers_are_collected() {
         }
         nodes.kill(3);
         for key in deleted {
-            client.reply(key, Command::Delete { condition: Condition::None }).await;
+            client.reply(key, CheckedCommand::Delete { condition: Condition::None }).await;
         }
         nodes.run(3);
         nodes.wait_ready();
@@ -52,7 +52,7 @@ fn deleted_and_expired_registers_are_collected() {
         println!("{most} tombstones were collected in {:.0?}", begun.elapsed());
         for key in 0..4 * KEYS {
             let reply = client.reply(key, put(Condition::Absent, false)).await;
-            assert_eq!(matches!(reply, Reply::Written { .. }), key >= KEYS, "key {key}: {reply:?}");
+            assert_eq!(matches!(reply, CheckedReply::Written { .. }), key >= KEYS, "key {key}: {reply:?}");
         }
         client.history.assert_linearizable();
     });

@@ -3,7 +3,7 @@
 use super::recorder::{History, Interface, Recorder};
 use anser_client::Profile;
 use anser_sim::SimRng;
-use anser_sim::linearizability::{Command, Condition, Outcome, Reply};
+use anser_sim::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Condition};
 use anser_testkit::{READY_WITHIN, SOON, block_on, wait_for};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ async fn run_clients(profile: Profile, plan: Plan, progress: Arc<Progress>) -> H
     for (keys, mut reader) in keys.chunks(keys.len().div_ceil(readers.len())).map(Vec::from).zip(readers) {
         final_reads.spawn(async move {
             for key in keys {
-                reader.reply(key, Command::Get).await;
+                reader.reply(key, CheckedCommand::Get).await;
             }
             reader.history
         });
@@ -142,34 +142,36 @@ impl Worker {
             let key_use = self.plan.uses[key as usize % self.plan.uses.len()];
             let condition = match (self.rng.below(10), key_use) {
                 (0..3, _) => {
-                    self.send(key, Command::Get).await;
+                    self.send(key, CheckedCommand::Get).await;
                     continue;
                 }
                 (_, Use::Counter) | (3..5, Use::Register) => Condition::None,
                 (5, Use::Register) => Condition::Present,
                 (6, Use::Register) | (3..9, Use::Lease) => Condition::Absent,
-                (_, Use::Register | Use::Lease) => match self.send(key, Command::Get).await {
-                    Some(Reply::Value { revision, .. }) => Condition::Revision(revision),
+                (_, Use::Register | Use::Lease) => match self.send(key, CheckedCommand::Get).await {
+                    Some(CheckedReply::Value { revision, .. }) => Condition::Revision(revision),
                     _ => Condition::Absent,
                 },
             };
             let value = (self.recorder.history.events.len() as u64 * self.plan.clients + self.number) as i64;
             let write = match key_use {
-                Use::Counter => Command::Increment { by: 1, expires: false },
-                Use::Register if self.rng.chance(200_000) => Command::Delete { condition },
+                Use::Counter => CheckedCommand::Increment { by: 1, expires: false },
+                Use::Register if self.rng.chance(200_000) => CheckedCommand::Delete { condition },
                 Use::Register | Use::Lease => {
-                    Command::Put { value, condition, expires: key_use == Use::Lease }
+                    CheckedCommand::Put { value, condition, expires: key_use == Use::Lease }
                 }
             };
-            if let Some(Reply::Written { .. } | Reply::Value { .. }) = self.send(key, write).await {
+            if let Some(CheckedReply::Written { .. } | CheckedReply::Value { .. }) =
+                self.send(key, write).await
+            {
                 self.progress.writes.fetch_add(1, Ordering::Relaxed);
             }
         }
         self.recorder
     }
 
-    async fn send(&mut self, key: u64, command: Command) -> Option<Reply> {
-        if let Outcome::Replied { reply, .. } = self.recorder.run(key, command).await {
+    async fn send(&mut self, key: u64, command: CheckedCommand) -> Option<CheckedReply> {
+        if let CheckedOutcome::Replied { reply, .. } = self.recorder.run(key, command).await {
             return Some(reply);
         }
         tokio::time::sleep(PAUSE_AFTER_ERROR).await;

@@ -2,7 +2,7 @@
 
 use super::{check_ring, configure_new_node, ring, start_new_node};
 use anser_model::ring::{Change, ChangeId, MemberChange, MemberChanges, NodeName};
-use anser_node::config::Config;
+use anser_node::config::NodeConfig;
 use anser_proto::admin::AdminRequest;
 use anser_proto::{Body, Refusal, Role};
 use anser_quic::{ClientEndpoint, Credentials};
@@ -125,7 +125,7 @@ fn machines_outside_the_policy_are_refused() {
 
 /// Asks `node` to decommission the member `name`, with the node's own certificate.
 async fn request_removal(node: &TestNode, name: &str) -> Body {
-    let config = Config::load(&node.directory.join("node.toml")).unwrap();
+    let config = NodeConfig::load(&node.directory.join("node.toml")).unwrap();
     let endpoint = ClientEndpoint::new(Credentials::load(&config.ca, &config.cert, &config.key).unwrap());
     let connection = endpoint.connect(node.quic, SOON).await.unwrap();
     let changes = vec![(NodeName::new(name).unwrap(), MemberChange::Remove)];

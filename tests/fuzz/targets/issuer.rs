@@ -2,15 +2,15 @@
 //! survives a round trip, and is redacted.
 #![no_main]
 
-use anser_issuer::{Request, Token, TokenRecord, redact};
+use anser_issuer::{JoinToken, Request, TokenRecord, redact};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let _ = Request::decode(input);
     let text = String::from_utf8_lossy(input);
     let _ = TokenRecord::decode(&text);
     let _ = redact(&text);
-    if let Ok(token) = text.parse::<Token>() {
-        assert_eq!(token.reveal().parse::<Token>().unwrap().id(), token.id());
+    if let Ok(token) = text.parse::<JoinToken>() {
+        assert_eq!(token.reveal().parse::<JoinToken>().unwrap().id(), token.id());
         assert!(redact(&token.reveal()).starts_with("***"));
     }
 });

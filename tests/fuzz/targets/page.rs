@@ -1,5 +1,5 @@
-//! Fuzzes pages, images, and the layers of paged registers. Decoding does not check their rows, so every
-//! read, edit and flush must end without a panic, whatever the rows are.
+//! Fuzzes pages, images, and the layers of paged registers. Decoding does not check their tuples, so every
+//! read, edit and flush must end without a panic, whatever the tuples are.
 #![no_main]
 
 use anser_model::operation::{
@@ -7,7 +7,7 @@ use anser_model::operation::{
     SortedSetCommand,
 };
 use anser_model::pages::{Flush, FlushId, FlushStep, Page, Pages};
-use anser_model::state::register::{Paging, Proposer, Register, Request};
+use anser_model::state::register::{Paging, ProposingReplica, Register, Request};
 use anser_model::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
 
@@ -63,7 +63,7 @@ fn exercise(mut register: Register) {
 fn propose(register: &mut Register, commands: Vec<Command>, pages: &Pages) {
     let ballot = register.promised();
     let issued = Hlc(u64::MAX);
-    let proposer = Proposer {
+    let proposer = ProposingReplica {
         owner: ballot.owner,
         clock: Hlc(1),
         floor: Hlc(0),

@@ -3,7 +3,7 @@
 #![no_main]
 
 use anser_machine::TableId;
-use anser_storage::table::{Head, Stored, Table, block};
+use anser_storage::table::{Head, Stored, TableMeta, block};
 use bytes::Bytes;
 
 /// Reads a block in descending order. Even a malformed one must end.
@@ -21,7 +21,7 @@ fn descend(input: &[u8], below: &[u8]) -> Result<(), block::BadBlock> {
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let with_checksum = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
-    if let Ok(table) = Table::open(TableId(1), with_checksum.into()) {
+    if let Ok(table) = TableMeta::open(TableId(1), with_checksum.into()) {
         assert!(table.blocks().is_sorted_by(|a, b| a < b));
         let expired = table.expired(1 << 40);
         assert!(expired.bytes <= table.expired(u64::MAX).bytes);

@@ -4,7 +4,7 @@
 
 use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Key, KeyspaceId, Token};
-use anser_proto::watch::Marker;
+use anser_proto::watch::WatchMarker;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use xxhash_rust::xxh3::xxh3_64;
@@ -24,8 +24,8 @@ fn seal(version: u8, content: &[u8]) -> String {
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let with_checksum = [input, &xxh3_64(input).to_le_bytes()].concat();
-    for marker in [input, &with_checksum].into_iter().filter_map(Marker::decode) {
-        assert_eq!(Marker::decode(&marker.encode()), Some(marker));
+    for marker in [input, &with_checksum].into_iter().filter_map(WatchMarker::decode) {
+        assert_eq!(WatchMarker::decode(&marker.encode()), Some(marker));
     }
 
     let key = Key::new(KEY).unwrap();

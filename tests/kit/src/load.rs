@@ -14,7 +14,7 @@ const LATENCY_US_MAX: u64 = 60_000_000;
 const BURST_MAX: u32 = 256;
 
 /// The result of a load run.
-pub struct Run {
+pub struct LoadResult {
     pub elapsed: Duration,
     /// One sample per operation.
     pub latency_us: Histogram<u64>,
@@ -28,7 +28,7 @@ pub async fn run(
     outstanding: u64,
     more: impl Fn(u64) -> bool + Clone + 'static,
     operation: impl AsyncFn(u64) -> Result<(), String> + Clone + 'static,
-) -> Run {
+) -> LoadResult {
     run_at(None, outstanding, more, operation).await
 }
 
@@ -38,7 +38,7 @@ pub async fn run_at(
     outstanding: u64,
     more: impl Fn(u64) -> bool + Clone + 'static,
     operation: impl AsyncFn(u64) -> Result<(), String> + Clone + 'static,
-) -> Run {
+) -> LoadResult {
     let next = Rc::new(Cell::new(0));
     let latency_us = Rc::new(RefCell::new(Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).unwrap()));
     let mut failures = Vec::new();
@@ -72,7 +72,7 @@ pub async fn run_at(
     while let Some(worker) = workers.join_next().await {
         failures.append(&mut worker.unwrap());
     }
-    Run {
+    LoadResult {
         elapsed: started.elapsed(),
         latency_us: Rc::into_inner(latency_us).unwrap().into_inner(),
         failed: u64::try_from(failures.len()).unwrap(),

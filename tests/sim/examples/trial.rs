@@ -3,7 +3,7 @@
 //! The first failure is printed as `check: details`, with exit status 1. Not `cargo sim` itself, since that
 //! repeats a failing run to write its log.
 
-use anser_sim::args::Command;
+use anser_sim::args::SimArgs;
 use anser_sim::scenario::run_script;
 use clap::Parser;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> std::io::Result<ExitCode> {
     let failure = match std::env::args().nth(1).filter(|argument| argument.ends_with(".txt")) {
         Some(path) => first_mismatch(&std::fs::read_to_string(path)?),
-        None => first_violation(&Command::parse()),
+        None => first_violation(&SimArgs::parse()),
     };
     let Some(failure) = failure else { return Ok(ExitCode::SUCCESS) };
     println!("{failure}");
@@ -27,7 +27,7 @@ fn first_mismatch(script: &str) -> Option<String> {
     Some(format!("output: line {}, `{}`: {}", run.line, run.command, unexpected.unwrap_or("missing lines")))
 }
 
-fn first_violation(command: &Command) -> Option<String> {
+fn first_violation(command: &SimArgs) -> Option<String> {
     let violation = command.seeds().find_map(|seed| {
         command.profiles().find_map(|profile| anser_sim::run(seed, &profile, &command.options).violation)
     })?;

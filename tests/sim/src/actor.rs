@@ -86,7 +86,7 @@ struct PendingRequest {
 
 /// One hosted actor.
 #[derive(Default)]
-pub(crate) struct ActorHost {
+pub(crate) struct SimActor {
     /// `None` during the backoff after a panic.
     pub actor: Option<Actor>,
     /// The machine's twin, with `--eager-timers`.
@@ -107,7 +107,7 @@ pub(crate) struct ActorHost {
     facts: Facts,
 }
 
-impl ActorHost {
+impl SimActor {
     /// Stores a fact, replacing the previous one of its kind.
     pub fn learn(&mut self, fact: &Fact) {
         self.facts.learn(fact.clone());

@@ -2,7 +2,7 @@
 
 use crate::Options;
 use crate::profile::{PROFILES, Profile};
-use anser_coordinator::Group;
+use anser_coordinator::CoordinatorPool;
 use clap::Parser;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use std::path::PathBuf;
 /// Simulates Anser clusters in virtual time, injects faults and checks invariants.
 #[derive(Clone, Debug, Parser)]
 #[command(bin_name = "cargo sim", args_override_self = true)]
-pub struct Command {
+pub struct SimArgs {
     /// The seed to run.
     #[arg(required_unless_present_any = ["seeds", "minutes"], conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -52,7 +52,7 @@ pub struct Command {
     pub options: Options,
 }
 
-impl Command {
+impl SimArgs {
     /// The seeds to run. With `--minutes`, a single seed starts an open-ended range.
     pub fn seeds(&self) -> Range<u64> {
         let first = self.seed.unwrap_or(0);
@@ -78,9 +78,9 @@ fn parse_range(text: &str) -> Result<Range<u64>, &'static str> {
     range.filter(|range: &Range<u64>| !range.is_empty()).ok_or("expected a non-empty range such as 0..100")
 }
 
-pub(crate) fn parse_coordinators(text: &str) -> Result<Group, String> {
-    let group = text.parse().ok().and_then(Group::new);
-    group.ok_or_else(|| format!("expected a number from 1 to {}", Group::SIZE_MAX))
+pub(crate) fn parse_coordinators(text: &str) -> Result<CoordinatorPool, String> {
+    let group = text.parse().ok().and_then(CoordinatorPool::new);
+    group.ok_or_else(|| format!("expected a number from 1 to {}", CoordinatorPool::SIZE_MAX))
 }
 
 /// Parses a comma-separated list of numbers, which may be empty.
@@ -92,8 +92,8 @@ pub(crate) fn parse_numbers(text: &str) -> Result<BTreeSet<u64>, ParseIntError> 
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<Command, clap::Error> {
-        Command::try_parse_from(["sim"].into_iter().chain(line.split_whitespace()))
+    fn parsed(line: &str) -> Result<SimArgs, clap::Error> {
+        SimArgs::try_parse_from(["sim"].into_iter().chain(line.split_whitespace()))
     }
 
     #[test]

@@ -10,7 +10,7 @@ mod requests;
 mod script;
 
 pub(crate) use process::Process;
-pub(crate) use program::Program;
+pub(crate) use program::CallProgram;
 
 use crate::oracle::ledgers::{CallHistory, Ledgers};
 use crate::rng::SimRng;

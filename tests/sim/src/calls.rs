@@ -2,7 +2,7 @@
 //! replies and timers.
 
 use crate::actor::{Mail, coordinator_actor};
-use crate::callers::{Process, Program};
+use crate::callers::{CallProgram, Process};
 use crate::cluster::Cluster;
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
@@ -39,10 +39,11 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
     let hot = (cluster.now() / FOCUS_US) as usize % LEDGERS;
     run(cluster, n, |process| {
         for _ in 0..rng.between(1, CALLS_PER_TURN_MAX) {
-            process.submit(Program::random(hot, &mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
+            process.submit(CallProgram::random(hot, &mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
         }
         for _ in 0..rng.below(SCRIPTS_PER_TURN_MAX + 1) {
-            process.submit(Program::on_expiring_keys(&mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
+            process
+                .submit(CallProgram::on_expiring_keys(&mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
         }
     });
 }

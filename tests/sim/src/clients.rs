@@ -21,14 +21,14 @@ use anser_model::{Context, Level};
 use anser_proto::client::ClientRequest;
 pub(crate) use clock::{Clocks, SamplingRound};
 pub(crate) use collections::{CollectionClient, CollectionRequest};
-pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
-pub(crate) use groups::{KeyRange, RangeProgress, Round, WatchClient, Watching};
+pub(crate) use delivery::{Awaited, Delivery, DeliveryPlan, Workload};
+pub(crate) use groups::{KeyRange, RangeProgress, WatchClient, WatchRound, Watching};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
 };
 pub(crate) use snapshots::{Reading, SnapshotClient};
 use std::collections::VecDeque;
-pub(crate) use transactions::{Program, Transaction};
+pub(crate) use transactions::{Transaction, TransactionProgram};
 pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};
 pub(crate) use workload::owner;
 
@@ -76,7 +76,7 @@ pub(crate) struct Intent {
 
 /// An operation in flight.
 #[derive(Debug)]
-pub(crate) struct Operation {
+pub(crate) struct ClientOperation {
     pub intent: Intent,
     pub level: Level,
     pub request: ClientRequest,
@@ -113,7 +113,7 @@ pub(crate) struct Client {
     pub clocks: Clocks,
     /// Indexed by slot.
     pub sessions: Vec<Session>,
-    pub current: Option<Operation>,
+    pub current: Option<ClientOperation>,
     /// The attempts of the request in flight, in any workload.
     pub delivery: Option<Delivery>,
     /// Scripted operations, which run before any random ones.
@@ -138,7 +138,7 @@ pub(crate) struct Client {
     pub typed: Option<TypedClient>,
     /// The transaction in flight, and a scripted one that runs next.
     pub transaction: Option<Transaction>,
-    pub program: Option<Program>,
+    pub program: Option<TransactionProgram>,
     /// Set if the client watches a key or a range.
     pub watch: Option<WatchClient>,
     /// Set if the client takes snapshots.

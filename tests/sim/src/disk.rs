@@ -28,7 +28,7 @@ use anser_storage::store::{Manifest, Segments, StoreError, TableEntry, TablePins
 use anser_storage::volume::VolumeChange;
 use catalogues::{CataloguesImage, SimCatalogues};
 use commit::Batch;
-pub(crate) use damage::{Block, Damage, Found, Position, RotSite, Span, position_of, span_of, span_of_range};
+pub(crate) use damage::{Block, Damage, Found, KeyStart, RotSite, Span, position_of, span_of, span_of_range};
 use report::Reporter;
 use std::collections::{BTreeMap, VecDeque};
 use tables::TableJob;
@@ -37,7 +37,7 @@ use trees::{Image, SimTrees};
 use volumes::{SimVolumes, VolumesImage};
 
 /// The sender of a request: the actor's index in its node, and its generation.
-pub type Origin = (usize, u32);
+pub type DiskRequester = (usize, u32);
 
 /// Disk work that takes virtual time to complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,9 +52,9 @@ pub enum DiskTask {
 
 /// The effects of submitting a request or completing a task.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct DiskEffects {
     /// Completions for the requesting actors, in order.
-    pub answers: Vec<(Origin, Feedback)>,
+    pub answers: Vec<(DiskRequester, Feedback)>,
     /// Newly started tasks, with their durations in microseconds.
     pub tasks: Vec<(u64, DiskTask)>,
 }
@@ -89,7 +89,7 @@ pub(crate) fn shard_of(actor: usize) -> u32 {
     u32::try_from(actor - FIRST_SHARD).expect("few shards")
 }
 
-fn cell_of(origin: Origin, slot: SlotName) -> DurableCell {
+fn cell_of(origin: DiskRequester, slot: SlotName) -> DurableCell {
     match slot {
         SlotName::ReplicaStatus => DurableCell::of(slot, shard_of(origin.0)),
         SlotName::Ring | SlotName::Incarnation | SlotName::Peers | SlotName::Scrub => {
@@ -100,7 +100,7 @@ fn cell_of(origin: Origin, slot: SlotName) -> DurableCell {
 
 /// A snapshot of a data directory.
 #[derive(Debug)]
-pub(crate) struct Backup {
+pub(crate) struct DirectoryBackup {
     trees: Image,
     catalogues: CataloguesImage,
     volumes: VolumesImage,
@@ -129,13 +129,13 @@ pub struct Disk {
     unflushed: Unflushed,
     /// The log segment that receives appends.
     tail: Option<log::SegmentWriter>,
-    waiting: VecDeque<(Origin, DiskRequest)>,
+    waiting: VecDeque<(DiskRequester, DiskRequest)>,
     batch: Option<Batch>,
     table_jobs: VecDeque<TableJob>,
     at_tables: Option<tables::TableStep>,
     compaction: Option<tables::ActiveCompaction>,
     next_table: u64,
-    fetches: VecDeque<(Origin, DiskRequest)>,
+    fetches: VecDeque<(DiskRequester, DiskRequest)>,
     requesters: BTreeMap<usize, u32>,
     /// Set when the disk is full: writes are refused, and blocks are still read.
     read_only: bool,
@@ -220,8 +220,8 @@ impl Disk {
     }
 
     /// Takes a snapshot of the data that would survive a power loss now.
-    pub(crate) fn back_up(&self) -> Backup {
-        Backup {
+    pub(crate) fn back_up(&self) -> DirectoryBackup {
+        DirectoryBackup {
             trees: self.trees.image(),
             catalogues: self.catalogues.image(),
             volumes: self.volumes.image(),
@@ -230,7 +230,7 @@ impl Disk {
     }
 
     /// Restores a snapshot.
-    pub(crate) fn restore(&mut self, backup: Backup) {
+    pub(crate) fn restore(&mut self, backup: DirectoryBackup) {
         self.trees.restore(backup.trees);
         self.catalogues.restore(backup.catalogues);
         self.volumes.restore(backup.volumes);
@@ -269,12 +269,16 @@ impl Disk {
     }
 
     /// The partition group of each of a shard's SSTables.
-    pub fn groups(&self, shard: u32) -> Vec<anser_machine::Group> {
+    pub fn groups(&self, shard: u32) -> Vec<anser_machine::PartitionGroup> {
         self.manifest.tables_of(shard).map(|entry| entry.group).collect()
     }
 
     /// The newest SSTable of a shard's partition group.
-    pub fn newest_table(&self, shard: u32, group: anser_machine::Group) -> Option<anser_machine::TableId> {
+    pub fn newest_table(
+        &self,
+        shard: u32,
+        group: anser_machine::PartitionGroup,
+    ) -> Option<anser_machine::TableId> {
         let of_group = self.manifest.tables_of(shard).filter(|entry| entry.group == group);
         of_group.max_by_key(|entry| entry.age).map(|entry| anser_machine::TableId(entry.id))
     }
@@ -295,8 +299,8 @@ impl Disk {
     }
 
     /// Queues a request, and starts a task for it if the disk is idle.
-    pub fn submit(&mut self, origin: Origin, request: DiskRequest) -> Outcome {
-        let mut outcome = Outcome::default();
+    pub fn submit(&mut self, origin: DiskRequester, request: DiskRequest) -> DiskEffects {
+        let mut outcome = DiskEffects::default();
         let is_write = !matches!(
             request,
             DiskRequest::Fetch { .. } | DiskRequest::PinTables { .. } | DiskRequest::UnpinTables { .. }
@@ -363,8 +367,8 @@ impl Disk {
     }
 
     /// Completes a task whose duration has elapsed.
-    pub fn finish(&mut self, task: DiskTask) -> Outcome {
-        let mut outcome = Outcome::default();
+    pub fn finish(&mut self, task: DiskTask) -> DiskEffects {
+        let mut outcome = DiskEffects::default();
         if self.failed || (self.read_only && task != DiskTask::Fetch) {
             return outcome;
         }
@@ -389,7 +393,7 @@ impl Disk {
     }
 
     /// Handles a failed write. A full disk becomes read-only; any other error stops the store.
-    fn write_failed(&mut self, outcome: &mut Outcome) {
+    fn write_failed(&mut self, outcome: &mut DiskEffects) {
         if self.trees.has_space() {
             return self.fail(outcome);
         }
@@ -400,12 +404,12 @@ impl Disk {
     }
 
     /// Stops the store until the process restarts, and notifies every actor that has used it.
-    fn fail(&mut self, outcome: &mut Outcome) {
+    fn fail(&mut self, outcome: &mut DiskEffects) {
         self.failed = true;
         self.notify_all(outcome);
     }
 
-    fn notify_all(&self, outcome: &mut Outcome) {
+    fn notify_all(&self, outcome: &mut DiskEffects) {
         let origins = self.requesters.iter().map(|(client, generation)| (*client, *generation));
         outcome.answers.extend(origins.map(|origin| (origin, self.refusal(origin.0))));
     }
@@ -423,7 +427,7 @@ impl Disk {
         20 + self.rng.wait(self.health.sync_us / 4 + 1)
     }
 
-    fn end_fetch(&mut self, outcome: &mut Outcome) {
+    fn end_fetch(&mut self, outcome: &mut DiskEffects) {
         if let Some((origin, DiskRequest::Fetch { ticket, table, block, count, .. })) =
             self.fetches.pop_front()
         {

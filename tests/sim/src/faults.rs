@@ -31,7 +31,7 @@ use crate::profile::Kind;
 use crate::recorder::{Injected, Situation};
 use crate::rng::SimRng;
 use anser_proto::Version;
-use attrition::Attrition;
+use attrition::AttritionFaults;
 use holds::HoldFault;
 use long_cut::LongCut;
 use relays::RelayFault;
@@ -63,7 +63,7 @@ pub(crate) struct Faults {
     pub hold: HoldFault,
     pub update: UpdateFault,
     slowdowns: Slowdowns,
-    attrition: Attrition,
+    attrition: AttritionFaults,
     long_cut: LongCut,
 }
 

@@ -13,7 +13,7 @@ use crate::recorder::{Invariant, Situation};
 use crate::rng::SimRng;
 use crate::subscribers::{Gateway, Gateways, Sender, Subscriber};
 use anser_model::{KeyspaceId, RingVersion};
-use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
+use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
@@ -80,7 +80,11 @@ pub(crate) fn publish(cluster: &mut Cluster, n: usize) {
     let message = |id: u64| {
         let mut payload = id.to_be_bytes().to_vec();
         payload.resize(rng.between(8, PAYLOAD_BYTES_MAX) as usize, 0);
-        Message { keyspace: KeyspaceId(1), channel: Bytes::from_static(b"news"), payload: payload.into() }
+        ChannelMessage {
+            keyspace: KeyspaceId(1),
+            channel: Bytes::from_static(b"news"),
+            payload: payload.into(),
+        }
     };
     let request = ChannelRequest::Publish(ids.clone().map(message).collect());
     let seq = send(cluster, n, request);
@@ -155,7 +159,7 @@ pub(crate) fn on_collected(cluster: &mut Cluster, n: usize, reply: Envelope) {
     collect(cluster, n);
 }
 
-fn deliver(cluster: &mut Cluster, n: usize, next: Position, messages: Vec<Message>) {
+fn deliver(cluster: &mut Cluster, n: usize, next: Position, messages: Vec<ChannelMessage>) {
     for mut message in messages {
         let origin = cluster.gateways.origins.get(&message.payload.get_u64()).copied();
         let result = messages_are_consecutive::check(subscriber(cluster, n), origin);

@@ -4,7 +4,7 @@ pub(crate) mod startup;
 
 use crate::actor::{Actor, MEMBERSHIP, Mail, is_coordinator};
 use crate::cluster::{Cluster, SYNC_US};
-use crate::disk::{FIRST_SHARD, Outcome, shard_of};
+use crate::disk::{DiskEffects, FIRST_SHARD, shard_of};
 use crate::faults::{Faults, attrition};
 use crate::job::{Job, Undo};
 use crate::kernel::{MS, Timer, true_wall_ms};
@@ -261,7 +261,13 @@ impl Host {
     }
 
     /// Delivers a disk's completions, and schedules its new tasks.
-    pub fn follow_disk(&mut self, cluster: &mut Cluster, faults: &mut Faults, n: usize, outcome: Outcome) {
+    pub fn follow_disk(
+        &mut self,
+        cluster: &mut Cluster,
+        faults: &mut Faults,
+        n: usize,
+        outcome: DiskEffects,
+    ) {
         startup::verify_disk_reads(cluster, n);
         for ((actor, generation), feedback) in outcome.answers {
             self.observers.observe_feedback(&mut cluster.view(), n, actor, &feedback);

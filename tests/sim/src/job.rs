@@ -1,9 +1,9 @@
 //! The events of a run, as they wait in the kernel's queue.
 
 use crate::actor::Mail;
-use crate::disk::{Backup as DirectoryBackup, DiskTask};
+use crate::disk::{DirectoryBackup, DiskTask};
 use crate::network::wan::LinkId;
-use crate::oracle::Backup;
+use crate::oracle::BackedUpStates;
 use crate::profile::Kind;
 use anser_model::ring::ChangeId;
 use anser_proto::Envelope;
@@ -133,7 +133,7 @@ impl Job {
 #[derive(Debug)]
 pub(crate) struct StaleDirectory {
     pub directory: DirectoryBackup,
-    pub backup: Backup,
+    pub backup: BackedUpStates,
     /// The number of records in its logs, synced or not.
     pub records: u64,
 }

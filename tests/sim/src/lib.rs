@@ -42,7 +42,7 @@ pub mod twin;
 mod workloads;
 mod world;
 
-pub use disk::{CrashKeeps, Disk, DiskTask, FIRST_SHARD, Health, Origin, Outcome};
+pub use disk::{CrashKeeps, Disk, DiskEffects, DiskRequester, DiskTask, FIRST_SHARD, Health};
 pub use phases::{run, situations};
 pub use profile::{PROFILES, Profile, profile};
 pub use recorder::Violation;
@@ -68,7 +68,7 @@ pub struct Options {
     pub eager_timers: bool,
     /// Run N coordinators in each node, instead of one.
     #[arg(long, value_name = "N", value_parser = args::parse_coordinators)]
-    pub coordinators: Option<anser_coordinator::Group>,
+    pub coordinators: Option<anser_coordinator::CoordinatorPool>,
     /// Override the profile's number of clients.
     #[arg(long, value_name = "N")]
     pub clients: Option<usize>,

@@ -20,9 +20,9 @@ mod search;
 #[cfg(test)]
 mod tests;
 
-pub use event::{Command, Condition, Event, Outcome, Reply};
+pub use event::{CheckedCommand, CheckedOutcome, CheckedReply, Condition, Event};
 
-use key_history::KeyHistory;
+use key_history::IndexedHistory;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -69,7 +69,7 @@ fn check_within(history: &[Event], budget: impl Fn(usize) -> usize) -> Verdict {
     }
     let mut verdict = Verdict::Linearizable;
     for (key, events) in keys {
-        let history = KeyHistory::new(&events);
+        let history = IndexedHistory::new(&events);
         if let Some((reason, events)) = revisions::contradiction(&history.operations) {
             return Verdict::NotLinearizable(Finding { key, reason: reason.into(), events: events.into() });
         }
@@ -83,7 +83,7 @@ fn check_within(history: &[Event], budget: impl Fn(usize) -> usize) -> Verdict {
 }
 
 /// Describes where a search was stuck, with the pending operations that ended first.
-fn finding(key: u64, history: &KeyHistory, stuck: &search::Stuck) -> Finding {
+fn finding(key: u64, history: &IndexedHistory, stuck: &search::Stuck) -> Finding {
     let from = match stuck.position.state {
         Some(entry) => format!("value {} of revision {}", entry.value, entry.revision.unwrap_or_default()),
         None => "an absent key".to_owned(),

@@ -7,5 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    anser_sim::runner::run(&anser_sim::args::Command::parse())
+    anser_sim::runner::run(&anser_sim::args::SimArgs::parse())
 }

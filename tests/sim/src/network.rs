@@ -22,7 +22,7 @@ const FRAMES_BYTES: usize = 16 * 1024;
 
 /// The fate of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Delivery {
+pub(crate) enum MessageFate {
     /// It arrives after `us` microseconds, and a duplicate after `again_us`.
     Arrives { us: u64, again_us: Option<u64>, late: bool },
     /// It never arrives.
@@ -111,19 +111,19 @@ impl Network {
     /// Decides the fate of a message. A stream loses messages only when its connection ends. It never
     /// duplicates them, but a reply or a request other than a mint may be sent twice, which `may_duplicate`
     /// allows.
-    pub fn pass(&mut self, from: usize, to: usize, class: TrafficClass, may_duplicate: bool) -> Delivery {
+    pub fn pass(&mut self, from: usize, to: usize, class: TrafficClass, may_duplicate: bool) -> MessageFate {
         let loss = match class {
             TrafficClass::Datagram => self.loss,
             TrafficClass::Control | TrafficClass::Data | TrafficClass::Backlog => self.loss / 8,
         };
         if self.is_cut(from, to) || self.rng.chance(loss) {
-            return Delivery::Lost;
+            return MessageFate::Lost;
         }
         let late = self.rng.chance(self.late);
         let us = self.delay_us(from, to, late);
         let again = may_duplicate && self.rng.chance(self.loss / 4);
         let again_us = again.then(|| us + self.rng.wait(20 * MS));
-        Delivery::Arrives { us, again_us, late }
+        MessageFate::Arrives { us, again_us, late }
     }
 
     fn delay_us(&mut self, from: usize, to: usize, late: bool) -> u64 {

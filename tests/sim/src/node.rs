@@ -1,7 +1,7 @@
 //! A simulated node: its identity, clocks, actors and disk.
 
 use crate::actor::{
-    Actor, ActorHost, COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SHARDS, SYNCER,
+    Actor, COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SHARDS, SYNCER, SimActor,
     coordinator_actor,
 };
 use crate::disk::{Disk, FIRST_SHARD};
@@ -9,14 +9,14 @@ use crate::job::Job;
 use crate::kernel::true_wall_ms;
 use crate::rng::SimRng;
 use anser_compactor::Compactor;
-use anser_coordinator::{ChannelLimits, Coordinator, Group};
+use anser_coordinator::{ChannelLimits, Coordinator, CoordinatorPool};
 use anser_hints::HintStore;
 use anser_machine::{ClockOffsets, Now, Peers, ReplicaSummary};
 use anser_membership::{Membership, Probing, RemoveAfter};
 use anser_model::ring::{Record, RosterEntry};
 use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
 use anser_proto::{Tick, Version};
-use anser_replica::{Limits, Replica, ReplicaConfig};
+use anser_replica::{Replica, ReplicaConfig, ShardLimits};
 use anser_storage::LOG_PER_MEMTABLE;
 use anser_syncer::{GcSchedule, Syncer, SyncerConfig};
 use std::collections::BTreeMap;
@@ -32,8 +32,8 @@ const SLOT_REQUESTS: usize = 12;
 
 /// The limits of a node's actors.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
-    pub replica: Limits,
+pub(crate) struct ActorLimits {
+    pub replica: ShardLimits,
     pub inflight: usize,
     /// The size of each node's cache of pages, and how long replaced pages remain.
     pub page_cache_bytes: usize,
@@ -51,7 +51,7 @@ pub(crate) struct Bounds {
     pub probing: Probing,
 }
 
-impl Bounds {
+impl ActorLimits {
     /// Bound on the bytes in a shard's memtables, if no state exceeds `largest` bytes. Recovery replays their
     /// entire log at once.
     pub fn memtables(&self, largest: usize) -> usize {
@@ -87,8 +87,8 @@ pub(crate) enum Presence {
 pub(crate) struct Node {
     pub entry: RosterEntry,
     pub address: SocketAddr,
-    pub bounds: Bounds,
-    pub coordinators: Group,
+    pub bounds: ActorLimits,
+    pub coordinators: CoordinatorPool,
     pub rng: SimRng,
     /// A fixed seed for the machines, instead of one drawn from `rng`.
     pub machine_seed: Option<u64>,
@@ -103,7 +103,7 @@ pub(crate) struct Node {
     pub down_until: u64,
     /// Jobs deferred while the process is paused.
     pub held: Vec<Job>,
-    pub hosts: Vec<ActorHost>,
+    pub hosts: Vec<SimActor>,
     pub instances: Vec<InstanceId>,
     pub disk: Disk,
     /// Extra latency of every event, during a grey failure.
@@ -139,14 +139,14 @@ pub(crate) struct Node {
 
 impl Node {
     /// Creates a node that has never run.
-    pub fn new(number: usize, entry: RosterEntry, bounds: Bounds, mut rng: SimRng, disk: Disk) -> Node {
+    pub fn new(number: usize, entry: RosterEntry, bounds: ActorLimits, mut rng: SimRng, disk: Disk) -> Node {
         let port = 7400 + u16::try_from(number).expect("few nodes");
         let drift_ppm = i64::try_from(rng.below(401)).unwrap_or(0) - 200;
         Node {
             entry,
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
             bounds,
-            coordinators: Group::ONE,
+            coordinators: CoordinatorPool::ONE,
             machine_seed: None,
             boot: 0,
             presence: Presence::InService,
@@ -200,7 +200,7 @@ impl Node {
         self.last_local = at;
         self.instances = vec![InstanceId(0); SHARDS as usize];
         let actors = SECOND_COORDINATOR + self.coordinators.size() as usize - 1;
-        self.hosts = (0..actors).map(|_| ActorHost::default()).collect();
+        self.hosts = (0..actors).map(|_| SimActor::default()).collect();
         for host in &mut self.hosts {
             host.generation = self.rng.u64() as u32;
         }
@@ -291,7 +291,7 @@ impl Node {
         let member = self.entry.member;
         let generation = self.hosts[actor].generation;
         match actor {
-            MEMBERSHIP => Actor::Membership(Box::new(Membership::new(anser_membership::Config {
+            MEMBERSHIP => Actor::Membership(Box::new(Membership::new(anser_membership::MemberConfig {
                 member,
                 shards: SHARDS,
                 name: self.entry.name.clone(),

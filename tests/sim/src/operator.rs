@@ -13,7 +13,7 @@ use anser_model::ring::{
 };
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
-use anser_proto::sync::TreeName;
+use anser_proto::sync::MerkleTreeName;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -166,8 +166,8 @@ pub(crate) fn start_machines(cluster: &mut Cluster, restores_size: bool) {
 pub(crate) fn accept_losses(cluster: &mut Cluster) {
     for n in 0..cluster.nodes.len() {
         let gone = cluster.nodes[n].summaries.values().flat_map(|summary| summary.gone.iter());
-        let name = |tree: &TreeId| TreeName { partition: tree.partition, keyspace: tree.keyspace };
-        let gone: Vec<TreeName> = gone.map(name).collect();
+        let name = |tree: &TreeId| MerkleTreeName { partition: tree.partition, keyspace: tree.keyspace };
+        let gone: Vec<MerkleTreeName> = gone.map(name).collect();
         if !gone.is_empty() {
             send_admin(cluster, n, TIMEOUT_MS.1, AdminRequest::AcceptLoss { whole: Vec::new(), gone });
         }

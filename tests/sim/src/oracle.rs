@@ -38,17 +38,17 @@ pub(crate) use gaps::{Cause, Gap};
 pub(crate) use guarantees::{Guarantee, min_required};
 pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
 pub(crate) use registers::{
-    Lineage, Phase, ProposalHistory, Registers, RequestHistory, Round, RunHistory, Subject,
+    Lineage, OpenRound, Phase, ProposalHistory, Registers, RequestHistory, RunHistory, Subject,
 };
 pub(crate) use ring_history::{Removal, RingHistory};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-pub(crate) use store::{Backup, NodeStore, Stored};
+pub(crate) use store::{BackedUpStates, NodeStore, Stored};
 pub(crate) use types::{
-    Bounds, Change, Execution, Expected, Fate, Likelihood, Mark, Replay, Step, TYPED_KEYSPACE, TypedHistory,
-    TypedRequest, Types, WriterHistory, comparable, comparable_replies, is_refused,
+    Change, ChangeFate, Execution, Expected, Likelihood, Mark, Replay, Step, TYPED_KEYSPACE, TypedHistory,
+    TypedRequest, Types, WatermarkBounds, WriterHistory, comparable, comparable_replies, is_refused,
 };
 
 /// The size of a replica set with the default replication factor and one data centre.

@@ -18,7 +18,7 @@ use clap::Parser;
 use clients::End;
 use scenario::{Mechanism, SCENARIOS, Scenario};
 use std::process::ExitCode;
-use world::{Load, World};
+use world::{Load, OverloadWorld};
 
 /// The capacity is the highest throughput with one of these numbers of requests in flight.
 const IN_FLIGHT: [u64; 3] = [16, 48, 128];
@@ -28,7 +28,7 @@ const RECOVERY_US: u64 = 6 * SECOND;
 /// Prints the goodput under overload, with all mechanisms and without each. Fails if a target is missed.
 #[derive(Clone, Debug, Parser)]
 #[command(bin_name = "cargo overload")]
-pub struct Command {
+pub struct OverloadArgs {
     /// The seed of all random choices.
     #[arg(long, value_name = "N", default_value_t = 0)]
     seed: u64,
@@ -59,7 +59,7 @@ impl std::fmt::Display for Outcome {
 }
 
 /// Runs the command, and returns its exit status.
-pub fn run(command: &Command) -> ExitCode {
+pub fn run(command: &OverloadArgs) -> ExitCode {
     let omissions: String =
         Mechanism::ALL.iter().map(|mechanism| format!(" without {mechanism:?} |")).collect();
     println!("| scenario | capacity per second | goodput |{omissions}");
@@ -67,8 +67,9 @@ pub fn run(command: &Command) -> ExitCode {
     let mut status = ExitCode::SUCCESS;
     for scenario in SCENARIOS {
         let capacity = capacity(scenario, command.seed);
-        let measure =
-            |omitted| overload(World::new(scenario, omitted, command.seed), capacity, command.seconds);
+        let measure = |omitted| {
+            overload(OverloadWorld::new(scenario, omitted, command.seed), capacity, command.seconds)
+        };
         let complete = measure(None);
         let others: String =
             Mechanism::ALL.iter().map(|omitted| format!(" {} |", measure(Some(*omitted)))).collect();
@@ -84,13 +85,13 @@ pub fn run(command: &Command) -> ExitCode {
 /// The most requests per second that the cluster acknowledges in a closed loop.
 fn capacity(scenario: Scenario, seed: u64) -> u64 {
     let throughput = |in_flight| {
-        let ended = World::new(scenario, None, seed).run(Load::Closed { in_flight }, 2 * SECOND);
+        let ended = OverloadWorld::new(scenario, None, seed).run(Load::Closed { in_flight }, 2 * SECOND);
         acknowledged(&ended) / 2
     };
     IN_FLIGHT.into_iter().map(throughput).max().unwrap_or(0)
 }
 
-fn overload(mut world: World, capacity: u64, seconds: u64) -> Outcome {
+fn overload(mut world: OverloadWorld, capacity: u64, seconds: u64) -> Outcome {
     let normal = Load::Open { per_second: capacity / 2 };
     world.run(normal, SECOND);
     let ended = world.run(Load::Open { per_second: 2 * capacity }, seconds * SECOND);
@@ -111,7 +112,7 @@ mod tests {
     fn throttle_multiplies_the_goodput_of_a_brief_overload() {
         let scenario = SCENARIOS.into_iter().find(|scenario| scenario.name == "put/500ms").unwrap();
         let capacity = capacity(scenario, 0);
-        let measure = |omitted| overload(World::new(scenario, omitted, 0), capacity, 3);
+        let measure = |omitted| overload(OverloadWorld::new(scenario, omitted, 0), capacity, 3);
         let [complete, unthrottled] = [None, Some(Mechanism::Throttle)].map(measure);
         assert!(complete.has_recovered);
         assert!(complete.goodput_percent > 10 * unthrottled.goodput_percent, "{complete}; {unthrottled}");

@@ -1,6 +1,6 @@
 //! Runs seeds in parallel, and reports the results.
 
-use crate::args::Command;
+use crate::args::SimArgs;
 use crate::profile::Profile;
 use crate::shrink::shrink;
 use crate::{Options, Report, Violation, situations};
@@ -48,7 +48,7 @@ impl Total {
 }
 
 /// Runs the requested seeds, prints the results, and returns the exit status.
-pub fn run(command: &Command) -> ExitCode {
+pub fn run(command: &SimArgs) -> ExitCode {
     // A machine's panic is reported as a violation, with its seed.
     std::panic::set_hook(Box::new(|_| {}));
     let started = Instant::now();
@@ -78,7 +78,7 @@ pub fn run(command: &Command) -> ExitCode {
     conclude(command, &total, started.elapsed().as_secs_f64())
 }
 
-fn run_seed(command: &Command, seed: u64, profile: &Profile, total: &Mutex<Total>) {
+fn run_seed(command: &SimArgs, seed: u64, profile: &Profile, total: &Mutex<Total>) {
     let mut report = crate::run(seed, profile, &command.options);
     for _ in 1..command.repeat {
         let again = crate::run(seed, profile, &Options { log: false, ..command.options.clone() });
@@ -128,7 +128,7 @@ fn write_log(dir: &Path, seed: u64, profile: &Profile, options: &Options) -> std
     Ok(path)
 }
 
-fn conclude(command: &Command, total: &Total, seconds: f64) -> ExitCode {
+fn conclude(command: &SimArgs, total: &Total, seconds: f64) -> ExitCode {
     let never: Vec<&str> =
         situations().filter(|name| total.situations.get(name).copied().unwrap_or(0) == 0).collect();
     let virtual_seconds = total.virtual_us as f64 / 1e6;

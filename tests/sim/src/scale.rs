@@ -39,7 +39,7 @@ mod wire;
 use crate::idle_sync::{self, IdleSync};
 use clap::Parser;
 use clap::builder::RangedU64ValueParser;
-use cluster::Cluster;
+use cluster::ScaleCluster;
 use failures::{Detection, Provoked, Steady};
 use movement::Movement;
 use ring_changes::Cost;
@@ -59,7 +59,7 @@ const FULL_SAMPLE_MEMBERS_MAX: usize = 100;
 /// Simulates the membership of large clusters, and prints the scale table. Fails if a target is missed.
 #[derive(Clone, Debug, Parser)]
 #[command(bin_name = "cargo scale")]
-pub struct Command {
+pub struct ScaleArgs {
     /// The cluster sizes.
     #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "10,100,1000")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(5..=4000))]
@@ -103,7 +103,7 @@ struct Measurements {
 }
 
 /// Runs the experiments, a thread per size, and prints the table. Progress goes to standard error.
-pub fn run(command: &Command) -> ExitCode {
+pub fn run(command: &ScaleArgs) -> ExitCode {
     let column = |members: usize| {
         let started = ThreadTime::now();
         measure(command, members, |stage| {
@@ -127,14 +127,14 @@ pub fn run(command: &Command) -> ExitCode {
 }
 
 /// Runs all experiments, in turn on one cluster.
-fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measurements {
+fn measure(command: &ScaleArgs, members: usize, on_stage: impl Fn(&str)) -> Measurements {
     on_stage("placement");
     let movement = movement::measure(command.seed, members);
     on_stage("anti-entropy");
     let genesis = Arc::new(layout::genesis(command.seed, members));
     let sync = idle_sync::measure(&genesis, wire::stream_bytes);
     on_stage("start");
-    let cluster = &mut Cluster::start(command.seed, &genesis, command.round_trip_ms * 1000);
+    let cluster = &mut ScaleCluster::start(command.seed, &genesis, command.round_trip_ms * 1000);
     cluster.run_ms(START_MS.saturating_sub(cluster.now_us() / 1000));
     let start_bytes = cluster.network.sent_bytes.iter().sum::<u64>() / members as u64;
     on_stage("idle");

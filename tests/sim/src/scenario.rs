@@ -31,7 +31,7 @@ use anser_machine::{DiskRequest, Fact, Feedback, Peers};
 use anser_model::ring::Properties;
 use anser_model::{KeyState, RequestId};
 use anser_proto::{Body, Envelope, Role};
-use anser_replica::{EngineLimits, Limits};
+use anser_replica::{EngineLimits, ShardLimits};
 use anser_storage::record;
 use bytes::Bytes;
 use client::ScriptedClient;
@@ -150,8 +150,8 @@ impl Scenario {
             // Fixed, so that traces do not change when other code draws more or fewer random numbers.
             node.machine_seed = Some(seed);
             node.disk.health = Health { sync_us: 0, bad_blocks: 0, fails: false };
-            node.bounds.replica =
-                Limits { engine, retry_window_ms: node.bounds.replica.retry_window_ms, ..Limits::default() };
+            let retry_window_ms = node.bounds.replica.retry_window_ms;
+            node.bounds.replica = ShardLimits { engine, retry_window_ms, ..ShardLimits::default() };
             node.bounds.inflight = 4096;
             node.bounds.requests = 4096;
         }

@@ -1,6 +1,6 @@
 //! The initial configuration of a simulated cluster: members, first ring record, keyspaces and actor limits.
 
-use crate::node::Bounds;
+use crate::node::ActorLimits;
 use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_membership::Probing;
@@ -10,7 +10,7 @@ use anser_model::ring::{
     RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member, NodeId};
-use anser_replica::{EngineLimits, Limits};
+use anser_replica::{EngineLimits, ShardLimits};
 use anser_syncer::GcSchedule;
 use std::sync::Arc;
 
@@ -97,9 +97,9 @@ pub fn genesis(rng: &mut SimRng, roster: &[RosterEntry], partitions: u16) -> Arc
 }
 
 /// The limits of a real node, without tombstone GC.
-fn real_bounds() -> Bounds {
-    Bounds {
-        replica: Limits::default(),
+fn real_bounds() -> ActorLimits {
+    ActorLimits {
+        replica: ShardLimits::default(),
         replace_after_ms: None,
         remove_after_ms: None,
         probing: Probing::default(),
@@ -113,15 +113,15 @@ fn real_bounds() -> Bounds {
 }
 
 /// Draws the actors' limits: usually generous, sometimes so tight that requests are refused.
-pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
+pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> ActorLimits {
     if profile.has_slowdowns() {
         return real_bounds();
     }
     let has_gc = profile.has_gc;
     let narrow = rng.chance(300_000);
-    let usual = Limits::default();
-    Bounds {
-        replica: Limits {
+    let usual = ShardLimits::default();
+    ActorLimits {
+        replica: ShardLimits {
             // The smallest pages hold one key each.
             page_bytes: usize::try_from(rng.between(1, 4)).unwrap_or(1).pow(6),
             pending_max: if narrow { 8 } else { 4096 },
@@ -150,7 +150,7 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
 
 /// Draws thresholds at which a few dozen elements need several levels of pages. Without a cache or a delay,
 /// readers often meet deleted pages.
-pub(crate) fn shrink_pages(bounds: &mut Bounds, rng: &mut SimRng) {
+pub(crate) fn shrink_pages(bounds: &mut ActorLimits, rng: &mut SimRng) {
     bounds.replica.paging = PageSizes {
         unpaged_bytes: 80,
         edits_bytes: 60 + rng.index(120),
@@ -162,7 +162,7 @@ pub(crate) fn shrink_pages(bounds: &mut Bounds, rng: &mut SimRng) {
 }
 
 /// Draws the settings of an unattended run, in which damage is found and dead members are replaced quickly.
-pub(crate) fn prepare_attrition(bounds: &mut Bounds, record: &mut Arc<Record>, rng: &mut SimRng) {
+pub(crate) fn prepare_attrition(bounds: &mut ActorLimits, record: &mut Arc<Record>, rng: &mut SimRng) {
     bounds.replace_after_ms = Some(REPLACE_AFTER_MS);
     bounds.probing.join_probation_ms = JOIN_PROBATION_MS;
     bounds.remove_after_ms = rng.chance(600_000).then_some(REMOVE_AFTER_MS);

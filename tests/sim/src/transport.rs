@@ -15,7 +15,7 @@ use crate::faults::Faults;
 use crate::gateways::{self, GATEWAY};
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
-use crate::network::Delivery;
+use crate::network::MessageFate;
 use crate::node::Node;
 use crate::operator::{self, OPERATOR};
 use crate::recorder::{Injected, Situation, TraceEvent};
@@ -162,7 +162,8 @@ pub(crate) fn propagate(
         return false;
     }
     let delivery = cluster.network.pass(from, to, envelope.body.class(), may_duplicate(&envelope.body));
-    let Delivery::Arrives { us, again_us, late } = faults.write.delay(cluster, from, to, envelope, delivery)
+    let MessageFate::Arrives { us, again_us, late } =
+        faults.write.delay(cluster, from, to, envelope, delivery)
     else {
         cluster.recorder.count_fault(Injected::Lost);
         return false;
@@ -223,7 +224,7 @@ fn send_to_session(cluster: &mut Cluster, n: usize, envelope: &Envelope) {
     }
     let client = envelope.to.slot as usize;
     let end = cluster.nodes.len() + client;
-    let Delivery::Arrives { us, .. } = cluster.network.pass(n, end, envelope.body.class(), false) else {
+    let MessageFate::Arrives { us, .. } = cluster.network.pass(n, end, envelope.body.class(), false) else {
         return cluster.recorder.count_fault(Injected::Lost);
     };
     let now = cluster.nodes[n].tick(cluster.now());

@@ -22,7 +22,7 @@ mod transactions;
 mod types;
 mod watches;
 
-use crate::clients::{Awaited, Delivery, Plan, Workload};
+use crate::clients::{Awaited, Delivery, DeliveryPlan, Workload};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::job::Job;
@@ -31,7 +31,7 @@ use crate::recorder::Situation;
 use crate::transport;
 use anser_model::RingVersion;
 use anser_proto::client::Outcome;
-use anser_proto::retry::{Attempt, OpError, Patience, Step};
+use anser_proto::retry::{Attempt, AttemptLimits, OpError, RetryStep};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, frame};
 use env::Env;
 use ranges::Ranges;
@@ -71,33 +71,35 @@ impl Workloads {
         let delivery = in_flight(cluster, c);
         let single_attempt = single_attempt || delivery.plan.workload == Workload::ParkedWait;
         match delivery.driver.next(delivery.elapsed(at), jitter) {
-            Step::Try { .. } | Step::Wait(_) if single_attempt && delivery.attempts > 0 => {
+            RetryStep::Try { .. } | RetryStep::Wait(_) if single_attempt && delivery.attempts > 0 => {
                 let error = delivery.driver.error().clone();
                 self.end_request(cluster, c, Err(error));
             }
-            Step::Try { candidate, slice, retry } => {
+            RetryStep::Try { candidate, slice, retry } => {
                 self.send_attempt(cluster, faults, c, candidate, slice, retry)
             }
-            Step::Wait(pause) | Step::AwaitOverdue(pause) => await_event(cluster, c, Awaited::Pause, pause),
-            Step::Reroute(pause) => await_event(cluster, c, Awaited::Reroute, pause),
-            Step::Reissue { node_ms } if delivery.plan.workload == Workload::Registers => {
+            RetryStep::Wait(pause) | RetryStep::AwaitOverdue(pause) => {
+                await_event(cluster, c, Awaited::Pause, pause)
+            }
+            RetryStep::Reroute(pause) => await_event(cluster, c, Awaited::Reroute, pause),
+            RetryStep::Reissue { node_ms } if delivery.plan.workload == Workload::Registers => {
                 registers::restamp(&mut Env::of(cluster, c), node_ms);
                 self.proceed(cluster, faults, c);
             }
-            Step::Reissue { node_ms } if delivery.plan.workload == Workload::Transactions => {
+            RetryStep::Reissue { node_ms } if delivery.plan.workload == Workload::Transactions => {
                 transactions::restamp(&mut Env::of(cluster, c), node_ms);
                 self.proceed(cluster, faults, c);
             }
-            Step::Reissue { node_ms } if delivery.plan.workload == Workload::Collections => {
+            RetryStep::Reissue { node_ms } if delivery.plan.workload == Workload::Collections => {
                 collections::restamp(&mut Env::of(cluster, c), node_ms);
                 self.proceed(cluster, faults, c);
             }
-            Step::Reissue { node_ms } => {
+            RetryStep::Reissue { node_ms } => {
                 let delay = plain::abandon_write(&mut Env::of(cluster, c), node_ms);
                 in_flight(cluster, c).driver.delay_reissue(delay);
                 self.proceed(cluster, faults, c);
             }
-            Step::GiveUp(error) => self.end_request(cluster, c, Err(error)),
+            RetryStep::GiveUp(error) => self.end_request(cluster, c, Err(error)),
         }
     }
 
@@ -270,7 +272,7 @@ impl Workloads {
     }
 
     /// Asks a client's workload for its next request.
-    fn next_plan(&mut self, cluster: &mut Cluster, c: usize) -> Option<Plan> {
+    fn next_plan(&mut self, cluster: &mut Cluster, c: usize) -> Option<DeliveryPlan> {
         let env = &mut Env::of(cluster, c);
         if c == env.profile.clients {
             return Some(self.scanner.begin(env));
@@ -316,7 +318,7 @@ fn await_reply(cluster: &mut Cluster, c: usize, reply: Awaited, slice: Duration)
         Some(registers) if registers.gateway.is_some() => (left, left),
         Some(registers) if is_transaction || !registers.is_released => {
             delivery.keeps_open = true;
-            let patience = Patience::new(delivery.plan.bytes, slice, left);
+            let patience = AttemptLimits::new(delivery.plan.bytes, slice, left);
             (patience.left(Duration::ZERO, Duration::MAX), patience.timeout)
         }
         None if delivery.plan.workload == Workload::ParkedWait => (left, left),

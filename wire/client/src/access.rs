@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::error::RingError;
 use crate::operations::changes;
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::ring::{AccessAction, AccessChange, Change, NodeName};
 pub use anser_model::ring::{AccessError, AccessList, CertificateName, Permission, Rights};
 use anser_model::{KeyspaceName, NodeId, RingVersion};
@@ -117,7 +117,7 @@ impl Client {
 }
 
 /// The newest list among the members that reach `ring_version` in time.
-async fn access_at(shared: &Arc<Shared>, ring_version: RingVersion) -> Result<Access, RingError> {
+async fn access_at(shared: &Arc<ClientCore>, ring_version: RingVersion) -> Result<Access, RingError> {
     let reports = collect(shared, ring_version).await?;
     let newest = newest(&reports).ok_or(RingError::Unreachable)?;
     let is_current = |node: &NodeId| reports.get(node).is_some_and(|report| report.list == newest.list);
@@ -126,7 +126,7 @@ async fn access_at(shared: &Arc<Shared>, ring_version: RingVersion) -> Result<Ac
 
 /// Commits a change in the name of the client's certificate, and returns a ring version that includes it.
 async fn commit(
-    shared: &Shared,
+    shared: &ClientCore,
     name: &CertificateName,
     action: AccessAction,
 ) -> Result<RingVersion, RingError> {
@@ -137,7 +137,7 @@ async fn commit(
 }
 
 async fn change(
-    shared: &Arc<Shared>,
+    shared: &Arc<ClientCore>,
     name: &CertificateName,
     action: AccessAction,
 ) -> Result<AccessChanged, RingError> {
@@ -150,7 +150,7 @@ async fn change(
 
 /// The reports of all members that reach `ring_version` in time.
 async fn collect(
-    shared: &Arc<Shared>,
+    shared: &Arc<ClientCore>,
     ring_version: RingVersion,
 ) -> Result<BTreeMap<NodeId, AccessDescription>, RingError> {
     let mut requests = JoinSet::new();
@@ -168,7 +168,7 @@ async fn collect(
 
 /// Polls one member until it has reached `ring_version`. The caller bounds the time.
 async fn poll(
-    shared: Arc<Shared>,
+    shared: Arc<ClientCore>,
     peer: Arc<Peer>,
     ring_version: RingVersion,
 ) -> Result<(NodeId, AccessDescription), RingError> {
@@ -182,7 +182,7 @@ async fn poll(
     }
 }
 
-async fn describe(shared: &Shared, peer: &Arc<Peer>) -> Result<Option<AccessDescription>, RingError> {
+async fn describe(shared: &ClientCore, peer: &Arc<Peer>) -> Result<Option<AccessDescription>, RingError> {
     match peer.version(&shared.endpoint).await {
         None if peer.has_refused_certificate() => Err(RingError::NotAllowed),
         None => Ok(None),
@@ -201,7 +201,7 @@ fn newest(reports: &BTreeMap<NodeId, AccessDescription>) -> Option<&AccessDescri
     reports.values().max_by_key(|report| report.ring_version)
 }
 
-fn known_members(shared: &Shared) -> Vec<(NodeId, NodeName)> {
+fn known_members(shared: &ClientCore) -> Vec<(NodeId, NodeName)> {
     shared.view().record.roster.iter().map(|entry| (entry.member.node, entry.name.clone())).collect()
 }
 

@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::TIMEOUT_DEFAULT;
 use crate::profile::{HostProfile, Profile};
-use crate::transport::settings::{Settings, Tls};
+use crate::transport::settings::{ClientSettings, Tls};
 use anser_quic::HostPort;
 use std::fmt;
 use std::path::PathBuf;
@@ -119,7 +119,7 @@ impl ClientBuilder {
         Ok(Client::start(self.settings()?).await?)
     }
 
-    fn settings(self) -> Result<Settings> {
+    fn settings(self) -> Result<ClientSettings> {
         let config = |message: &dyn fmt::Display| Error::new(ErrorKind::Config, message);
         // The default profile never completes partial settings: it may belong to another cluster.
         let profile = match (&self.profile, &self.hosts, &self.tls) {
@@ -127,7 +127,8 @@ impl ClientBuilder {
             (None, None, None) => Some(HostProfile::load()?),
             (None, _, _) => None,
         };
-        let (hosts, tls) = profile.map(Settings::from).map(|profile| (profile.hosts, profile.tls)).unzip();
+        let (hosts, tls) =
+            profile.map(ClientSettings::from).map(|profile| (profile.hosts, profile.tls)).unzip();
         let hosts = match self.hosts {
             Some(hosts) => {
                 let parse = |host: &String| host.parse::<HostPort>().map_err(|error| config(&error));
@@ -137,7 +138,7 @@ impl ClientBuilder {
         };
         let no_tls = || config(&"no credentials are set; call `tls_files`, `tls_pem` or `profile`");
         let tls = self.tls.or(tls).ok_or_else(no_tls)?;
-        Ok(Settings { hosts, tls, timeout: self.timeout.unwrap_or(TIMEOUT_DEFAULT) })
+        Ok(ClientSettings { hosts, tls, timeout: self.timeout.unwrap_or(TIMEOUT_DEFAULT) })
     }
 }
 

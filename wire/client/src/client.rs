@@ -7,8 +7,8 @@ use crate::operations::delivery::{Delivery, Subject};
 use crate::profile::{HostProfile, Profile};
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
-use crate::transport::settings::Settings;
-use crate::transport::shared::Shared;
+use crate::transport::settings::ClientSettings;
+use crate::transport::shared::ClientCore;
 use crate::transport::{CLOSE_TIMEOUT, bootstrap, monitor, renewal, witnesses};
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use std::fmt;
@@ -28,7 +28,7 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// structs and an error enum each.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ClientCore>,
 }
 
 impl fmt::Debug for Client {
@@ -72,10 +72,10 @@ impl Client {
     }
 
     /// Makes the first connection, and spawns the background tasks.
-    pub(crate) async fn start(settings: Settings) -> Result<Client, HostError> {
+    pub(crate) async fn start(settings: ClientSettings) -> Result<Client, HostError> {
         let writer = random_writer().map_err(|why| HostError::new(ConnectError::Credentials(why)))?;
         let found = bootstrap::connect(&settings.hosts, &settings.tls).await?;
-        let shared = Arc::new(Shared::new(found.endpoint, settings, found.view, writer));
+        let shared = Arc::new(ClientCore::new(found.endpoint, settings, found.view, writer));
         if let Some(sample) = found.sample {
             witnesses::check_clock(&shared, found.node, sample).await;
         }

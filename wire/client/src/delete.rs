@@ -6,13 +6,13 @@
 
 use crate::codec::Codec;
 use crate::error::{Error, ErrorKind, Result, unexpected};
-use crate::handle::{KeyspaceHandle, Target};
+use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::options::Options;
 use crate::request::{awaitable, common_options};
 use crate::scan::{Range, Scan};
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_model::ring::{Blind, Conflicts};
-use anser_model::{Body, Key, backoff};
+use anser_model::{Key, VersionBody, backoff};
 use anser_proto::replace;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The level applies to the listing and to the deletes. The timeout applies to each attempt to delete a key.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct DeleteKeys<'a> {
-    target: Arc<Target>,
+    target: Arc<HandleCore>,
     listing: Result<Listing>,
     options: Options,
     is_dry_run: bool,
@@ -127,7 +127,7 @@ impl<C: Codec> KeyspaceHandle<C> {
 }
 
 impl<'a> DeleteKeys<'a> {
-    fn new(target: &Arc<Target>, listing: Result<Listing>) -> DeleteKeys<'a> {
+    fn new(target: &Arc<HandleCore>, listing: Result<Listing>) -> DeleteKeys<'a> {
         DeleteKeys {
             target: Arc::clone(target),
             listing,
@@ -224,7 +224,7 @@ impl Listing {
 
 impl Method {
     /// The method for a keyspace. If that does not exist, the listing reports it.
-    async fn of(target: &Target) -> Result<Method> {
+    async fn of(target: &HandleCore) -> Result<Method> {
         let name = target.name()?;
         let record = target.client.ring().await?.record;
         let forbids_commands = record.keyspace(name).is_some_and(|keyspace| {
@@ -243,7 +243,12 @@ impl Method {
     }
 
     /// Also repeats a delete whose outcome is unknown, so that the failure of a node does not end the series.
-    async fn delete_persistently(self, target: &Target, key: Key, options: Options) -> Result<(), Failed> {
+    async fn delete_persistently(
+        self,
+        target: &HandleCore,
+        key: Key,
+        options: Options,
+    ) -> Result<(), Failed> {
         let mut is_unknown = false;
         let mut attempts = 0;
         loop {
@@ -258,7 +263,7 @@ impl Method {
         }
     }
 
-    async fn delete(self, target: &Target, key: &Key, options: Options) -> Result<()> {
+    async fn delete(self, target: &HandleCore, key: &Key, options: Options) -> Result<()> {
         let shared = &target.client.shared;
         let name = target.name()?;
         match self {
@@ -274,7 +279,7 @@ impl Method {
                 let of_read = |last| Error::of_read(last, name);
                 let token = shared.read(name, key, options.level, options.timeout, of_read).await?.context;
                 let context = replace::context(Some(&token));
-                let written = shared.write(name, key, Body::Tombstone, &context, options).await;
+                let written = shared.write(name, key, VersionBody::Tombstone, &context, options).await;
                 written.map(drop).map_err(|failed| Error::of_write(failed.error, name))
             }
         }

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::codec::{Codec, Json, Raw, Text};
 use crate::entry::Version;
 use crate::error::{Error, Result};
-use crate::options::{Expiry, Options};
+use crate::options::{Options, WriteExpiry};
 use anser_model::key::BadKeyspaceName;
 use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::client::ShownVersion;
@@ -32,7 +32,7 @@ use std::time::Duration;
 /// # Ok(()) }
 /// ```
 pub struct KeyspaceHandle<C: Codec = Raw> {
-    pub(crate) target: Arc<Target>,
+    pub(crate) target: Arc<HandleCore>,
     resolver: Option<Arc<Resolver<C::Value>>>,
 }
 
@@ -40,13 +40,13 @@ type Resolver<V> = dyn Fn(V, V) -> V + Send + Sync;
 
 /// The part of a handle that does not depend on its value type.
 #[derive(Clone)]
-pub(crate) struct Target {
+pub(crate) struct HandleCore {
     pub client: Client,
     name: Result<KeyspaceName, BadKeyspaceName>,
     pub options: Options,
 }
 
-impl Target {
+impl HandleCore {
     /// The keyspace's name, or the error of every call if it is invalid.
     pub fn name(&self) -> Result<&KeyspaceName> {
         self.name.as_ref().map_err(|error| error.clone().into())
@@ -60,7 +60,7 @@ impl Client {
     /// return the error.
     pub fn keyspace(&self, name: impl Into<String>) -> KeyspaceHandle {
         let options = Options { level: None, timeout: self.shared.timeout, expiry: None };
-        let target = Target { client: self.clone(), name: KeyspaceName::new(name), options };
+        let target = HandleCore { client: self.clone(), name: KeyspaceName::new(name), options };
         KeyspaceHandle { target: Arc::new(target), resolver: None }
     }
 }
@@ -146,7 +146,7 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// one; an [`update`](Self::update) then keeps the value's expiry time.
     #[must_use]
     pub fn with_ttl(mut self, ttl: impl Into<Option<Duration>>) -> Self {
-        Arc::make_mut(&mut self.target).options.expiry = ttl.into().map(Expiry::After);
+        Arc::make_mut(&mut self.target).options.expiry = ttl.into().map(WriteExpiry::After);
         self
     }
 
@@ -202,7 +202,7 @@ impl<C: Codec> Clone for KeyspaceHandle<C> {
 
 impl<C: Codec> fmt::Debug for KeyspaceHandle<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Target { name, options, .. } = &*self.target;
+        let HandleCore { name, options, .. } = &*self.target;
         let name = name.as_ref().map_or_else(|BadKeyspaceName(name)| name.as_str(), KeyspaceName::as_str);
         f.debug_struct("KeyspaceHandle")
             .field("name", &name)

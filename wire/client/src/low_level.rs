@@ -5,7 +5,7 @@
 use crate::client::Client;
 use crate::error::{GetError, PutError};
 use crate::options::{Found, GetOptions, PutOptions, Written};
-use anser_model::{Body as Value, Key, KeyspaceName};
+use anser_model::{Key, KeyspaceName, VersionBody};
 use bytes::Bytes;
 
 impl Client {
@@ -26,7 +26,7 @@ impl Client {
         options: PutOptions,
     ) -> Result<Written, PutError> {
         self.shared
-            .write(keyspace, key, Value::Value(value.into()), &options.context, (&options).into())
+            .write(keyspace, key, VersionBody::Value(value.into()), &options.context, (&options).into())
             .await
             .map_err(|failed| failed.error)
     }
@@ -44,7 +44,7 @@ impl Client {
         options: PutOptions,
     ) -> Result<Written, PutError> {
         self.shared
-            .write(keyspace, key, Value::Tombstone, &options.context, (&options).into())
+            .write(keyspace, key, VersionBody::Tombstone, &options.context, (&options).into())
             .await
             .map_err(|failed| failed.error)
     }

@@ -16,30 +16,34 @@ pub const TIMEOUT_MAX: Duration = anser_proto::retry::TIMEOUT_MAX;
 pub(crate) struct Options {
     pub level: Option<Level>,
     pub timeout: Duration,
-    pub expiry: Option<Expiry>,
+    pub expiry: Option<WriteExpiry>,
 }
 
 /// The time at which a written value expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Expiry {
+pub(crate) enum WriteExpiry {
     /// This long after the write.
     After(Duration),
     /// At this time, in milliseconds since the Unix epoch.
     AtMs(u64),
 }
 
-impl From<Expiry> for operation::Expiry {
-    fn from(expiry: Expiry) -> operation::Expiry {
+impl From<WriteExpiry> for operation::Expiry {
+    fn from(expiry: WriteExpiry) -> operation::Expiry {
         match expiry {
-            Expiry::After(ttl) => operation::Expiry::AfterMs(millis(ttl)),
-            Expiry::AtMs(ms) => operation::Expiry::AtMs(ms),
+            WriteExpiry::After(ttl) => operation::Expiry::AfterMs(millis(ttl)),
+            WriteExpiry::AtMs(ms) => operation::Expiry::AtMs(ms),
         }
     }
 }
 
 impl From<&PutOptions> for Options {
     fn from(options: &PutOptions) -> Options {
-        Options { level: options.level, timeout: options.timeout, expiry: options.ttl.map(Expiry::After) }
+        Options {
+            level: options.level,
+            timeout: options.timeout,
+            expiry: options.ttl.map(WriteExpiry::After),
+        }
     }
 }
 

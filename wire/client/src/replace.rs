@@ -7,9 +7,9 @@
 use crate::codec::IntoBytes;
 use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
-use crate::handle::{KeyspaceHandle, Target};
-use crate::options::{Expiry, Options};
-use anser_model::{Body, Key, Level, Token};
+use crate::handle::{HandleCore, KeyspaceHandle};
+use crate::options::{Options, WriteExpiry};
+use anser_model::{Key, Level, Token, VersionBody};
 use anser_proto::client::ContextArg;
 use anser_proto::replace::{self, EXPIRES_NEVER};
 use bytes::Bytes;
@@ -72,7 +72,7 @@ impl KeyspaceHandle {
     }
 }
 
-async fn run(target: &Target, key: &Key, versions: &[StoredValue], reads: bool) -> Result<()> {
+async fn run(target: &HandleCore, key: &Key, versions: &[StoredValue], reads: bool) -> Result<()> {
     let shared = &target.client.shared;
     let name = target.name()?;
     let options = target.options;
@@ -107,11 +107,11 @@ async fn run(target: &Target, key: &Key, versions: &[StoredValue], reads: bool) 
     Ok(())
 }
 
-async fn write(target: &Target, key: &Key, version: &StoredValue, context: &ContextArg) -> Result<()> {
+async fn write(target: &HandleCore, key: &Key, version: &StoredValue, context: &ContextArg) -> Result<()> {
     let name = target.name()?;
-    let value = Body::Value(version.value.clone());
-    let expiry = version.expires_at_ms.map(Expiry::AtMs).or(target.options.expiry);
-    let options = Options { expiry: expiry.or(Some(Expiry::AtMs(EXPIRES_NEVER))), ..target.options };
+    let value = VersionBody::Value(version.value.clone());
+    let expiry = version.expires_at_ms.map(WriteExpiry::AtMs).or(target.options.expiry);
+    let options = Options { expiry: expiry.or(Some(WriteExpiry::AtMs(EXPIRES_NEVER))), ..target.options };
     let written = target.client.shared.write(name, key, value, context, options).await;
     written.map(drop).map_err(|failed| Error::of_write(failed.error, name))
 }

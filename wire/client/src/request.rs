@@ -37,21 +37,22 @@ macro_rules! expiry_options {
     () => {
         /// Makes the value expire after `ttl`. `None` clears a TTL that the handle has set.
         pub fn ttl(mut self, ttl: impl Into<Option<std::time::Duration>>) -> Self {
-            self.options.expiry = ttl.into().map(crate::options::Expiry::After);
+            self.options.expiry = ttl.into().map(crate::options::WriteExpiry::After);
             self
         }
 
         /// Makes the value expire at `time`, by the nodes' clocks.
         pub fn expires_at(mut self, time: std::time::SystemTime) -> Self {
             let since_epoch = time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-            self.options.expiry = Some(crate::options::Expiry::AtMs(crate::options::millis(since_epoch)));
+            self.options.expiry =
+                Some(crate::options::WriteExpiry::AtMs(crate::options::millis(since_epoch)));
             self
         }
     };
 }
 
 /// Makes a request with the method `send` awaitable, and adds `wait` for blocking clients. `$target` is the
-/// path from the request to its `Target`.
+/// path from the request to its `HandleCore`.
 macro_rules! awaitable {
     ([$($generics:tt)*] $request:ty, $lifetime:lifetime, $output:ty, $($target:ident).+) => {
         impl<$($generics)*> IntoFuture for $request {

@@ -21,8 +21,8 @@ pub use cursor::Cursor;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 pub use range::Range;
-use reader::Reader;
-use source::{PageOptions, Source};
+use reader::ScanReader;
+use source::{FetchOptions, ScannedKeyspace};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -62,13 +62,13 @@ pub struct UnreadReplica {
 pub struct Scan<C: Codec = Raw> {
     keyspace: KeyspaceHandle<C>,
     allows_large: bool,
-    options: PageOptions,
+    options: FetchOptions,
     after: Cursor,
     part: (u32, u32),
     limit: u64,
     returned: u64,
-    opening: Option<BoxFuture<'static, Result<Reader>>>,
-    reader: Option<Reader>,
+    opening: Option<BoxFuture<'static, Result<ScanReader>>>,
+    reader: Option<ScanReader>,
     has_ended: bool,
 }
 
@@ -84,7 +84,7 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// # Ok(()) }
     /// ```
     pub fn scan(&self) -> Scan<C> {
-        let options = PageOptions {
+        let options = FetchOptions {
             prefix: Bytes::new(),
             has_values: true,
             is_typed: false,
@@ -204,29 +204,29 @@ impl<C: Codec> Scan<C> {
     /// one only if this scan was abandoned between two keys with the same hash, never after a limit or an
     /// error that ended it. In a grouped keyspace, it repeats the current group after an error too.
     pub fn cursor(&self) -> Cursor {
-        self.reader.as_ref().map_or(self.after, Reader::cursor)
+        self.reader.as_ref().map_or(self.after, ScanReader::cursor)
     }
 
     /// Whether the scan has reached the end of the keyspace, or of its part.
     pub fn is_complete(&self) -> bool {
-        self.reader.as_ref().is_some_and(Reader::is_complete)
+        self.reader.as_ref().is_some_and(ScanReader::is_complete)
     }
 
     /// The fraction of the hash space, or of the scan's part, that lies before the cursor: from 0 to 1.
     pub fn progress(&self) -> f64 {
-        self.reader.as_ref().map_or(0.0, Reader::progress)
+        self.reader.as_ref().map_or(0.0, ScanReader::progress)
     }
 
     /// With [`Scan::all_reachable`], the nodes that were not read for some of the keys so far, sorted by
     /// name.
     pub fn unread(&self) -> Vec<UnreadReplica> {
-        self.reader.as_ref().map_or_else(Vec::new, Reader::unread)
+        self.reader.as_ref().map_or_else(Vec::new, ScanReader::unread)
     }
 
     /// Polls for the next key and its stored versions, and stops the fetches at the end.
     fn poll_stored(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<StoredKey>>> {
         let is_at_limit =
-            self.returned >= self.limit && !self.reader.as_ref().is_some_and(Reader::is_within_hash);
+            self.returned >= self.limit && !self.reader.as_ref().is_some_and(ScanReader::is_within_hash);
         let next = match self.has_ended || is_at_limit {
             true => None,
             false => match ready!(self.poll_reader(cx)) {
@@ -238,14 +238,14 @@ impl<C: Codec> Scan<C> {
             self.returned += 1;
         } else {
             self.has_ended = true;
-            self.reader.iter_mut().for_each(Reader::stop);
+            self.reader.iter_mut().for_each(ScanReader::stop);
         }
-        let is_linearizable = self.reader.as_ref().is_some_and(Reader::is_linearizable);
+        let is_linearizable = self.reader.as_ref().is_some_and(ScanReader::is_linearizable);
         Poll::Ready(next.map(|entry| entry.map(|entry| StoredKey::new(entry, is_linearizable))))
     }
 
     /// Opens the scan on first use.
-    fn poll_reader(&mut self, cx: &mut Context<'_>) -> Poll<Result<&mut Reader>> {
+    fn poll_reader(&mut self, cx: &mut Context<'_>) -> Poll<Result<&mut ScanReader>> {
         let Scan { keyspace, options, after, part, opening, reader, .. } = self;
         let reader = match reader {
             Some(reader) => return Poll::Ready(Ok(reader)),
@@ -262,7 +262,12 @@ impl<C: Codec> Scan<C> {
                     Key::new(options.prefix.clone())?;
                 }
                 let (index, count) = part;
-                Reader::new(Arc::new(Source::open(client, name?, options).await?), index, count, after)
+                ScanReader::new(
+                    Arc::new(ScannedKeyspace::open(client, name?, options).await?),
+                    index,
+                    count,
+                    after,
+                )
             })
         });
         let opened = ready!(open.as_mut().poll(cx));

@@ -58,7 +58,7 @@ macro_rules! key_calls {
         /// key's expiry time, and a new key gets the keyspace's TTL.
         #[must_use]
         pub fn with_ttl(mut self, ttl: impl Into<Option<std::time::Duration>>) -> Self {
-            self.place.options().expiry = ttl.into().map(crate::options::Expiry::After);
+            self.place.options().expiry = ttl.into().map(crate::options::WriteExpiry::After);
             self
         }
 

@@ -100,14 +100,14 @@ impl Level {
         }
     }
 
-    /// The responses that meet the level in each replica set separately. While a replica moves, `rows` has
+    /// The responses that meet the level in each replica set separately. While a replica moves, `sets` has
     /// the current and the next replica set.
     pub fn need_in_rows(
         self,
-        rows: &[Vec<ReplicaSite>],
+        sets: &[Vec<ReplicaSite>],
         local: &DcName,
     ) -> Result<Requirement, UnsatisfiableLevel> {
-        let needs = rows.iter().map(|row| self.need(row, local));
+        let needs = sets.iter().map(|set| self.need(set, local));
         Ok(Requirement::of_all(needs.collect::<Result<Vec<Requirement>, UnsatisfiableLevel>>()?))
     }
 }
@@ -149,8 +149,8 @@ impl Requirement {
     }
 
     /// Requires `count` responses from a replica set.
-    pub fn of_row(row: &[ReplicaSite], count: usize) -> Requirement {
-        Requirement::of(alloc::vec![(nodes(row.iter()), count)])
+    pub fn of_set(set: &[ReplicaSite], count: usize) -> Requirement {
+        Requirement::of(alloc::vec![(nodes(set.iter()), count)])
     }
 
     /// Requires all of `needs`. One response may count towards several of them.
@@ -288,8 +288,8 @@ mod tests {
     #[test]
     fn both_replica_sets_of_a_move_must_meet_the_level() {
         // Node 4 replaces node 3.
-        let rows = [sites("aaa"), [sites("aa"), sites("aaaa").split_off(3)].concat()];
-        let need = Level::Quorum.need_in_rows(&rows, &dc("a")).unwrap();
+        let sets = [sites("aaa"), [sites("aa"), sites("aaaa").split_off(3)].concat()];
+        let need = Level::Quorum.need_in_rows(&sets, &dc("a")).unwrap();
         assert_eq!(need.total(), 2);
         for (answered, met) in [(&[1, 2][..], true), (&[1, 3], false), (&[1, 4], false), (&[1, 3, 4], true)] {
             assert_eq!(need.met_by(&ids(answered)), met, "{answered:?}");

@@ -35,5 +35,5 @@ pub use id::{
 pub use key::{Key, KeyspaceName};
 pub use level::{Level, Requirement};
 pub use minter::{minter_order, minter_rank, proposer_rank};
-pub use state::{Body, KeyState, Version};
+pub use state::{KeyState, Version, VersionBody};
 pub use token::Token;

@@ -1,11 +1,11 @@
-//! Merkle trees for anti-entropy. A replica has one [`Tree`] per partition and keyspace.
+//! Merkle trees for anti-entropy. A replica has one [`MerkleTree`] per partition and keyspace.
 //!
 //! A leaf covers a range of key positions ([`KeyPosition`](crate::ring::KeyPosition)). Its hash is the sum
 //! ([`HashSum`]) of the [`Fingerprint`]s of its keys, and an inner node's hash is the sum of its leaves. Sums
 //! form a commutative group, so:
 //!
 //! - a write updates its leaf without reading the other keys;
-//! - changes can be accumulated in a [`Delta`] before they are applied;
+//! - changes can be accumulated in a [`MerkleDelta`] before they are applied;
 //! - trees of different depths can be compared down to the smaller depth.
 //!
 //! Hashing the children instead would need the whole leaf on every write, and would fix the depth. An
@@ -24,8 +24,8 @@ mod tests;
 use crate::id::{KeyspaceId, PartitionId};
 use crate::state::KeyState;
 use core::ops::{Add, AddAssign, Neg, Sub};
-pub use delta::Delta;
-pub use tree::Tree;
+pub use delta::MerkleDelta;
+pub use tree::MerkleTree;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The format version of a fingerprint's input, hashed with it.

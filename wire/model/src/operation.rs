@@ -33,7 +33,7 @@ pub use command::{
     PieceCommand, Presence, SetCommand, SortedSetCommand, StringCommand, Summary, TransactionCommand,
     TransactionId,
 };
-pub use content::Content;
+pub use content::DecodedImage;
 pub use edit::{Edit, Edits};
 pub use environment::Environment;
 pub use execution::{REQUEST_REPLY_BYTES_MAX, count_commands, execute, run_request};

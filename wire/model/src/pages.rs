@@ -1,4 +1,4 @@
-//! The storage of large collections: an ordered map of rows, as layers of edits over a counted B-tree.
+//! The storage of large collections: an ordered map of tuples, as layers of edits over a counted B-tree.
 //!
 //! The tree's pages are immutable, and each is an ordinary key. The layers are in the collection's register,
 //! so an update takes one round of consensus. A [`Flush`] later builds the next tree, and a [`Sweep`] finds
@@ -13,19 +13,19 @@ mod layer;
 mod loaded;
 mod name;
 mod page;
-mod rows;
 mod run;
 mod sweep;
+mod tuples;
 
-pub use flush::{Flush, FlushStep, Frozen};
+pub use flush::{Flush, FlushStep, FrozenEdits};
 pub use layer::Layer;
-pub(crate) use layer::RowChange;
+pub(crate) use layer::TupleChange;
 pub use loaded::{PageMap, Pages};
 pub use name::{FlushId, PAGE_KEY_PREFIX, PageId, PageKeys, PageRef, is_page_key, page_partition};
 pub use page::Page;
-pub use rows::Base;
-pub(crate) use rows::Rows;
 pub use sweep::{Sweep, SweepStep};
+pub use tuples::BaseLayers;
+pub(crate) use tuples::VisibleTuples;
 
 /// Most pages that one step of a flush or a sweep loads, writes or deletes.
 pub const STEP_PAGES_MAX: usize = 100;

@@ -45,7 +45,7 @@ pub use join_policy::{JoinPolicy, JoinPolicyChange, JoinRefusal};
 pub use live_replicas::LiveReplicas;
 pub use name_pattern::{BadNamePattern, NamePattern};
 pub use placement::{Placement, PlacementError};
-pub use record::{BadRecord, ChangeId, Move, MoveProgress, Record};
+pub use record::{BadRingRecord, ChangeId, Move, MoveProgress, Record};
 pub use roster::{MemberState, RosterEntry, Weight};
 pub use sources::intersects_majorities;
 pub use standings::Confirmations;

@@ -41,7 +41,7 @@ pub const SIBLINGS_MAX: usize = 64;
 /// A merge is never refused, since both sides may have been acknowledged. It can exceed this limit and
 /// [`SIBLINGS_MAX`] by a factor of the number of nodes that minted without seeing each other's writes.
 pub const SIBLING_BYTES_MAX: usize = 63 << 20;
-pub use cells::{Batch, CellBody, CellInfo, Executor, Shown, Updated};
+pub use cells::{BatchStamp, CellBody, CellInfo, ExecutingReplica, ShownValue, Updated};
 pub use superseded::SUPERSEDED_MAX;
 pub use watermark::Stamp;
 /// The format version of a digest's input, hashed with it.
@@ -51,7 +51,7 @@ const HASH_HAS_CELLS: u8 = 0x80;
 
 /// The content of a version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Body {
+pub enum VersionBody {
     /// A value of arbitrary bytes.
     Value(Bytes),
     /// A delete. It is replicated like any other version, but reads do not return it.
@@ -60,10 +60,10 @@ pub enum Body {
 
 /// The size of a body's value; 0 for a tombstone.
 #[inline]
-pub fn body_bytes(body: &Body) -> usize {
+pub fn body_bytes(body: &VersionBody) -> usize {
     match body {
-        Body::Value(value) => value.len(),
-        Body::Tombstone => 0,
+        VersionBody::Value(value) => value.len(),
+        VersionBody::Tombstone => 0,
     }
 }
 
@@ -81,9 +81,9 @@ pub struct Version {
     /// The expiry time, as Unix time in milliseconds.
     pub expires: Option<u64>,
     /// The value or tombstone. A stub's value is empty.
-    pub body: Body,
-    /// Whether [shrinking](KeyState::shrink) has removed the value's bytes. Not a variant of [`Body`], since
-    /// clients send that.
+    pub body: VersionBody,
+    /// Whether [shrinking](KeyState::shrink) has removed the value's bytes. Not a variant of [`VersionBody`],
+    /// since clients send that.
     pub is_stub: bool,
 }
 
@@ -91,14 +91,14 @@ impl Version {
     /// The bytes of a value, expired or not; `None` for a tombstone or a stub.
     pub fn value(&self) -> Option<&Bytes> {
         match &self.body {
-            Body::Value(value) if !self.is_stub => Some(value),
-            Body::Value(_) | Body::Tombstone => None,
+            VersionBody::Value(value) if !self.is_stub => Some(value),
+            VersionBody::Value(_) | VersionBody::Tombstone => None,
         }
     }
 
     /// Distinguishes values, tombstones and stubs in the input of a hash. It must never change.
     fn hash_tag(&self) -> u8 {
-        if self.is_stub { 2 } else { u8::from(self.body == Body::Tombstone) }
+        if self.is_stub { 2 } else { u8::from(self.body == VersionBody::Tombstone) }
     }
 }
 
@@ -159,7 +159,7 @@ pub struct Write {
     /// The expiry time, as Unix time in milliseconds.
     pub expires: Option<u64>,
     /// The value or tombstone.
-    pub body: Body,
+    pub body: VersionBody,
     /// The versions that the write supersedes.
     pub seen: Supersedes,
     /// Whether an earlier attempt may have been minted. Not serialized: mint requests never leave the node.

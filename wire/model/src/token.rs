@@ -280,7 +280,7 @@ fn same_mac(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
 mod tests {
     use super::*;
     use crate::id::{DotAuthor, InstanceId, NodeId};
-    use crate::state::{Body, Write};
+    use crate::state::{VersionBody, Write};
     use bytes::Bytes;
 
     const KEYSPACE: KeyspaceId = KeyspaceId(1);
@@ -298,7 +298,7 @@ mod tests {
                 rid: RequestId { writer: 9, seq: counter },
                 issued: Hlc(counter),
                 expires: None,
-                body: Body::Value(Bytes::from_static(b"v")),
+                body: VersionBody::Value(Bytes::from_static(b"v")),
                 seen: Supersedes::Present,
                 retry: false,
             };
@@ -325,7 +325,7 @@ mod tests {
             rid: RequestId { writer: 9, seq },
             issued: Hlc(seq),
             expires: None,
-            body: Body::Value(Bytes::from_static(b"v")),
+            body: VersionBody::Value(Bytes::from_static(b"v")),
             seen,
             retry: false,
         };

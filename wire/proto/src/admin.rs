@@ -1,7 +1,7 @@
 //! The administration protocol between an operator and a node: cluster initialization, ring changes and
 //! recovery.
 
-use crate::sync::TreeName;
+use crate::sync::MerkleTreeName;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -39,7 +39,7 @@ pub enum AdminRequest {
         /// replica counts as complete.
         whole: Vec<(PartitionId, Vec<NodeId>)>,
         /// The trees that have no replica left. They continue empty.
-        gone: Vec<TreeName>,
+        gone: Vec<MerkleTreeName>,
     },
     /// Asks for the size of the keys and values in the node's SSTables.
     DescribeStored,
@@ -129,7 +129,7 @@ pub struct ReplicasDescription {
     /// The partitions whose replicas on this node are incomplete: lost, or with a hole that lacks sources.
     pub lost: Vec<PartitionId>,
     /// The trees whose only replica was on this node, and was lost.
-    pub gone: Vec<TreeName>,
+    pub gone: Vec<MerkleTreeName>,
 }
 
 /// Why a ring change was not decided. Except for `Unknown`, nothing changed.

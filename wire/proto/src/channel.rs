@@ -16,7 +16,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
 /// A published message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Message {
+pub struct ChannelMessage {
     /// The keyspace that the channel belongs to.
     pub keyspace: KeyspaceId,
     /// The channel's name.
@@ -25,7 +25,7 @@ pub struct Message {
     pub payload: Bytes,
 }
 
-impl Message {
+impl ChannelMessage {
     /// The size that counts towards the limits of queues and batches.
     pub fn bytes(&self) -> usize {
         MESSAGE_OVERHEAD_BYTES + self.channel.len() + self.payload.len()
@@ -49,7 +49,7 @@ pub struct Broadcast {
     /// Whether the sender has dropped earlier messages that the receiver had not acknowledged.
     pub follows_gap: bool,
     /// Empty if the batch only reports a gap.
-    pub messages: Vec<Message>,
+    pub messages: Vec<ChannelMessage>,
 }
 
 /// A request to a coordinator. Only `Broadcast` crosses the network.
@@ -58,7 +58,7 @@ pub enum ChannelRequest {
     /// Messages that another member has published. Reply: `Received`.
     Broadcast(Broadcast),
     /// Messages of the node's own gateway. Reply: `Published`.
-    Publish(Vec<Message>),
+    Publish(Vec<ChannelMessage>),
     /// Removes the messages before a position from the inbox, and waits for further ones. Reply: `Collected`,
     /// or `Opened` unless the position belongs to the current inbox.
     Collect(Option<Position>),
@@ -78,7 +78,7 @@ pub enum ChannelReply {
         /// The position after them.
         next: Position,
         /// The messages, in the order of their arrival.
-        messages: Vec<Message>,
+        messages: Vec<ChannelMessage>,
     },
 }
 
@@ -87,7 +87,7 @@ impl ChannelRequest {
     pub fn payload_bytes(&self) -> usize {
         match self {
             ChannelRequest::Broadcast(Broadcast { messages, .. }) | ChannelRequest::Publish(messages) => {
-                messages.iter().map(Message::bytes).sum()
+                messages.iter().map(ChannelMessage::bytes).sum()
             }
             ChannelRequest::Collect(_) => 0,
         }
@@ -98,7 +98,7 @@ impl ChannelReply {
     /// The approximate heap size.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            ChannelReply::Collected { messages, .. } => messages.iter().map(Message::bytes).sum(),
+            ChannelReply::Collected { messages, .. } => messages.iter().map(ChannelMessage::bytes).sum(),
             _ => 0,
         }
     }

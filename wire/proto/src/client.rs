@@ -20,7 +20,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::{DcName, JoinPolicy, Keyspace, NodeName, ZoneName};
 pub use anser_model::state::body_bytes;
-use anser_model::{Body, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RequestId, RingVersion};
+use anser_model::{Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RequestId, RingVersion, VersionBody};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
@@ -100,7 +100,7 @@ pub struct PutRequest {
     /// The expiry time, as Unix time in milliseconds. It is the same in all retries.
     pub expires: Option<u64>,
     /// The value, or a tombstone for a delete.
-    pub body: Body,
+    pub body: VersionBody,
     /// The versions that the write supersedes.
     pub context: ContextArg,
     /// The consistency level; `None` for the keyspace's default.

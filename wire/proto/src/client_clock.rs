@@ -4,9 +4,9 @@
 //! Invariant (I-165): the local clock is corrected only by an error that no delay can explain. If all clocks
 //! are exact, the correction is zero, so a blind write has a later timestamp than those acknowledged before.
 //!
-//! The caller regularly takes a [`Sample`] of one node's clock. If [`ClientClock::needs_witnesses`], it also
-//! samples [`WITNESSES`] other nodes. It then passes all the samples to [`ClientClock::adopt`]. If no witness
-//! answers, it calls [`ClientClock::adopt_unwitnessed`] instead.
+//! The caller regularly takes a [`ClockSample`] of one node's clock. If [`ClientClock::needs_witnesses`], it
+//! also samples [`WITNESSES`] other nodes. It then passes all the samples to [`ClientClock::adopt`]. If no
+//! witness answers, it calls [`ClientClock::adopt_unwitnessed`] instead.
 //!
 //! Deliberately absent: I/O and the reading of clocks.
 
@@ -15,13 +15,13 @@ mod local;
 #[cfg(test)]
 mod tests;
 
-pub use bounds::Sample;
+pub use bounds::ClockSample;
 pub use local::Reading;
 
 use crate::client::Failure;
 use crate::retry::Attempt;
 use anser_model::Hlc;
-use bounds::{Bounds, TOLERANCE_MS};
+use bounds::{OffsetBounds, TOLERANCE_MS};
 use core::time::Duration;
 use local::LocalClock;
 
@@ -62,7 +62,7 @@ impl Timestamp {
 pub struct ClientClock {
     local: LocalClock,
     /// What was known about the nodes' time at the local time `bounded_at_ms`.
-    bounds: Bounds,
+    bounds: OffsetBounds,
     bounded_at_ms: u64,
     /// The latest correction that came from several nodes, or zero. A sample is compared with this, not with
     /// the current correction, since a wrong node would otherwise confirm its own time.
@@ -83,7 +83,7 @@ impl ClientClock {
     pub fn new(now: Reading) -> ClientClock {
         ClientClock {
             local: LocalClock::new(now),
-            bounds: Bounds::UNKNOWN,
+            bounds: OffsetBounds::UNKNOWN,
             bounded_at_ms: 0,
             confirmed_ms: 0,
             is_in_doubt: false,
@@ -103,7 +103,7 @@ impl ClientClock {
         self.is_in_doubt || self.correction_ms().abs_diff(self.confirmed_ms) >= TOLERANCE_MS
     }
 
-    /// The uncorrected local time, in milliseconds since the Unix epoch. A [`Sample`] is measured in it.
+    /// The uncorrected local time, in milliseconds since the Unix epoch. A [`ClockSample`] is measured in it.
     pub fn local_ms(&mut self, now: Reading) -> u64 {
         if self.local.advance(now) {
             self.doubt();
@@ -175,19 +175,19 @@ impl ClientClock {
     }
 
     /// Whether other nodes must be sampled before this sample is adopted.
-    pub fn needs_witnesses(&self, sample: Sample) -> bool {
+    pub fn needs_witnesses(&self, sample: ClockSample) -> bool {
         let correction_ms = self.refined_by(sample).correction_ms();
         self.is_in_doubt || correction_ms.abs_diff(self.confirmed_ms) >= TOLERANCE_MS
     }
 
     /// Updates the correction from samples of different nodes: a first one, and those of the witnesses that
     /// have answered.
-    pub fn adopt(&mut self, samples: &[Sample], now: Reading) {
+    pub fn adopt(&mut self, samples: &[ClockSample], now: Reading) {
         let bounds = match *samples {
             [] => return,
             [sample] if !self.is_in_doubt => self.refined_by(sample),
             // The earlier bounds get no vote, since they may come from a wrong clock or predate a step.
-            _ => Bounds::of_majority(samples),
+            _ => OffsetBounds::of_majority(samples),
         };
         self.is_in_doubt = false;
         self.is_sample_due = false;
@@ -200,7 +200,7 @@ impl ClientClock {
         if ignored_ms != 0 && bounds.allows(ignored_ms) {
             // The backward jump has set the system clock right, so it needs no correction any more.
             self.local = LocalClock::new(now);
-            self.bounds = Bounds::UNKNOWN;
+            self.bounds = OffsetBounds::UNKNOWN;
             self.confirmed_ms = 0;
         }
         self.bounded_at_ms = self.local.time_ms(now);
@@ -213,10 +213,10 @@ impl ClientClock {
 
     /// Handles a sample whose witnesses have not answered. One node may set a clock about which nothing is
     /// known. Otherwise it may only move the correction back towards the confirmed one.
-    pub fn adopt_unwitnessed(&mut self, sample: Sample, now: Reading) {
-        let distance_ms = |bounds: Bounds| bounds.correction_ms().abs_diff(self.confirmed_ms);
+    pub fn adopt_unwitnessed(&mut self, sample: ClockSample, now: Reading) {
+        let distance_ms = |bounds: OffsetBounds| bounds.correction_ms().abs_diff(self.confirmed_ms);
         let is_returning = distance_ms(self.refined_by(sample)) <= distance_ms(self.bounds);
-        if is_returning || self.is_in_doubt || self.bounds == Bounds::UNKNOWN {
+        if is_returning || self.is_in_doubt || self.bounds == OffsetBounds::UNKNOWN {
             self.adopt(&[sample], now);
         }
     }
@@ -226,19 +226,19 @@ impl ClientClock {
     fn catch_up(&mut self, seen: Hlc, now: Reading) {
         if is_far_ahead(seen, self.now_ms(now)) {
             let local_ms = self.local_ms(now);
-            self.adopt_unconfirmed(Sample::new(local_ms, seen.ms(), local_ms));
+            self.adopt_unconfirmed(ClockSample::new(local_ms, seen.ms(), local_ms));
         }
     }
 
     /// Sets the clock back after a node has rejected a timestamp for being ahead of `node_ms`.
     fn fall_back(&mut self, refused: Timestamp, node_ms: u64, now: Reading) {
         let received_ms = self.local_ms(now);
-        self.adopt_unconfirmed(Sample::new(refused.local_ms, node_ms, received_ms));
+        self.adopt_unconfirmed(ClockSample::new(refused.local_ms, node_ms, received_ms));
         self.last = Hlc::from_ms(node_ms);
     }
 
     /// Adopts one node's time at once, since the next request needs it. Witnesses must confirm it later.
-    fn adopt_unconfirmed(&mut self, sample: Sample) {
+    fn adopt_unconfirmed(&mut self, sample: ClockSample) {
         let bounds = self.refined_by(sample);
         if bounds.correction_ms() != self.correction_ms() {
             self.doubt();
@@ -248,7 +248,7 @@ impl ClientClock {
     }
 
     /// The bounds after one more sample. A slow sample thus does not undo what a fast one has shown.
-    fn refined_by(&self, sample: Sample) -> Bounds {
+    fn refined_by(&self, sample: ClockSample) -> OffsetBounds {
         let known = self.bounds.after_ms(sample.received_ms().saturating_sub(self.bounded_at_ms));
         known.intersection(sample.bounds()).unwrap_or(sample.bounds())
     }

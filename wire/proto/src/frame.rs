@@ -156,7 +156,7 @@ pub(crate) fn decode_versioned<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Resul
 /// The fields of a frame that decide whether its body is worth receiving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Header {
+pub struct FrameHeader {
     /// The receiving actor.
     pub to: Role,
     /// The operation that the message belongs to.
@@ -166,10 +166,10 @@ pub struct Header {
 }
 
 /// The header in the first bytes of a frame's content; `None` if they are too few or malformed.
-pub fn peek(content: &[u8]) -> Option<Header> {
+pub fn peek(content: &[u8]) -> Option<FrameHeader> {
     let header = content.strip_prefix(&[FRAME_VERSION])?;
     let (wire, _) = postcard::take_from_bytes::<WireEnvelope<()>>(header).ok()?;
-    Some(Header { to: wire.to.0, op: wire.op, left_us: wire.left_us })
+    Some(FrameHeader { to: wire.to.0, op: wire.op, left_us: wire.left_us })
 }
 
 /// Lets postcard append to a buffer that already holds other frames.

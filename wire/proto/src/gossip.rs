@@ -83,31 +83,31 @@ pub enum Gossip {
         /// The ring version to decide.
         ring_version: RingVersion,
         /// The proposer's ballot.
-        ballot: Ballot,
+        ballot: RingBallot,
     },
     /// Paxos phase 1b. Like every vote, the promise is durable before it is sent.
     Promised {
         /// The ballot of the `Prepare`.
-        ballot: Ballot,
+        ballot: RingBallot,
         /// The last ballot and encoded record that the sender accepted for this ring version.
-        accepted: Option<(Ballot, Bytes)>,
+        accepted: Option<(RingBallot, Bytes)>,
     },
     /// Paxos phase 2a: asks a voter to accept a record.
     Accept {
         /// The proposer's ballot.
-        ballot: Ballot,
+        ballot: RingBallot,
         /// The encoded record.
         record: Bytes,
     },
     /// Paxos phase 2b: the sender has accepted the record.
     Accepted {
         /// The ballot of the `Accept`.
-        ballot: Ballot,
+        ballot: RingBallot,
     },
     /// Rejects a `Prepare` or `Accept`, because the sender has promised a higher ballot.
     BallotRejected {
         /// The higher ballot.
-        by: Ballot,
+        by: RingBallot,
     },
     /// Reports the progress of the moves in which the sender takes part. Sent to the proposer of the next
     /// record.
@@ -160,7 +160,7 @@ pub enum Gossip {
 
 /// A Paxos ballot: one attempt to decide a ring record. The higher ballot wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Ballot {
+pub struct RingBallot {
     /// Higher than every ballot number that the proposer had seen.
     pub number: u64,
     /// The proposing node.

@@ -3,7 +3,7 @@
 //! The relay keeps no state, and each reply returns through the relay of its request. Deliberately absent:
 //! retries, and a second relay.
 
-use crate::channel::{Broadcast, Message, Position};
+use crate::channel::{Broadcast, ChannelMessage, Position};
 use crate::op_id::OpId;
 use anser_model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ impl Indirect {
     /// The approximate heap size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match &self.content {
-            Content::Broadcast(batch) => batch.messages.iter().map(Message::bytes).sum(),
+            Content::Broadcast(batch) => batch.messages.iter().map(ChannelMessage::bytes).sum(),
             Content::Probe | Content::ProbeAck | Content::Received(_) => 0,
         }
     }

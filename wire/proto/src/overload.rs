@@ -1,14 +1,15 @@
 //! The decisions with which nodes and clients keep an overload from wasting the nodes' CPU time, without I/O
 //! or clocks. The transport, the SDK and the overload simulation run the same code.
 //!
-//! A node [refuses](early_refusal) the requests that it reads too late, and a client [throttles](Throttle)
-//! itself after a refusal. Queues behind a request's admission belong to the coordinator's load shedding.
+//! A node [refuses](early_refusal) the requests that it reads too late, and a client
+//! [throttles](AdaptiveThrottle) itself after a refusal. Queues behind a request's admission belong to the
+//! coordinator's load shedding.
 
 pub mod early_refusal;
 mod throttle;
 
 use core::time::Duration;
-pub use throttle::{Refused, Throttle};
+pub use throttle::{AdaptiveThrottle, RefusedAttempt};
 
 /// The time for which both ends of a client's connection expect an acknowledgement to be delayed, before QUIC
 /// sends probes. It exceeds the wait in a node's socket until the first refusals have throttled the clients,

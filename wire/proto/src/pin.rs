@@ -64,7 +64,7 @@ pub enum PinReply {
     /// The number of shards. Partition `p` belongs to shard `p % shards`.
     Shards(u16),
     /// The shard holds the keyspaces, and has pinned its data.
-    Held(Box<Held>),
+    Held(Box<PinContents>),
     /// The shard holds and pins nothing.
     Declined(PinObstacle),
     /// The pin is valid.
@@ -77,7 +77,7 @@ pub enum PinReply {
 
 /// The contents of a new pin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct PinContents {
     /// Names the pin.
     pub token: PinToken,
     /// The shard's ring version, which determines the epochs of its replicas.

@@ -32,12 +32,12 @@ pub struct Relay {
     pub peers: Vec<NodeId>,
     /// The put that the replicas answer. `None` for asynchronous replication, which is not acknowledged
     /// across data centres.
-    pub origin: Option<Origin>,
+    pub origin: Option<RelayOrigin>,
 }
 
 /// A put that awaits the acknowledgements of relayed writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct RelayOrigin {
     /// The node of its coordinator.
     pub node: NodeId,
     /// Its ID there.

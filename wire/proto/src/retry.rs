@@ -1,7 +1,7 @@
 //! The request driver: every decision between a request's start and its result, without I/O or clocks.
 //!
-//! The SDK, the Redis gateway and the simulator run the same [`Driver`] for every [`Kind`] of request. They
-//! perform its [`Step`]s, and report each reply as an [`Attempt`].
+//! The SDK, the Redis gateway and the simulator run the same [`RetryDriver`] for every [`RetryKind`] of
+//! request. They perform its [`RetryStep`]s, and report each reply as an [`Attempt`].
 
 mod attempt;
 mod driver;
@@ -11,7 +11,7 @@ mod policy;
 mod step;
 
 pub use attempt::Attempt;
-pub use driver::{Driver, Kind, Route, TIMEOUT_MAX};
+pub use driver::{RetryDriver, RetryKind, RetryRoute, TIMEOUT_MAX};
 pub use error::{Cause, OpError};
-pub use patience::Patience;
-pub use step::Step;
+pub use patience::AttemptLimits;
+pub use step::RetryStep;

@@ -18,7 +18,7 @@ pub struct RiskReport {
     /// replaced only if the survivors have space.
     pub disk: Option<DiskUsage>,
     /// The corruption in its tables.
-    pub corruption: Corruption,
+    pub corruption: CorruptionReport,
     /// `None` if scrubbing is off, or the member has no SSTable.
     pub scrub: Option<ScrubStatus>,
     /// The last request since it started that needed a lost page.
@@ -42,7 +42,7 @@ pub struct CertificateRisks {
 
 /// The holes in a member's replicas: key ranges that corruption has made unreadable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Corruption {
+pub struct CorruptionReport {
     /// The holes that are not repaired yet.
     pub holes: u32,
     /// The partitions with a hole that lacks enough intact sources.
@@ -53,9 +53,9 @@ pub struct Corruption {
     pub repaired: u64,
 }
 
-impl core::iter::Sum for Corruption {
-    fn sum<I: Iterator<Item = Corruption>>(parts: I) -> Corruption {
-        parts.fold(Corruption::default(), |total, part| Corruption {
+impl core::iter::Sum for CorruptionReport {
+    fn sum<I: Iterator<Item = CorruptionReport>>(parts: I) -> CorruptionReport {
+        parts.fold(CorruptionReport::default(), |total, part| CorruptionReport {
             holes: total.holes.saturating_add(part.holes),
             stuck_partitions: total.stuck_partitions.saturating_add(part.stuck_partitions),
             found: total.found.saturating_add(part.found),

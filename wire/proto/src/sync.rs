@@ -16,14 +16,15 @@ use serde::{Deserialize, Serialize};
 pub const ROOTS_MAX: usize = 4096;
 /// Maximum number of trees dropped in one request, since the shard serves nothing else meanwhile.
 pub const DROPS_MAX: usize = 512;
-/// Maximum number of partitions listed in a [`Condition`], which keeps it small enough for the control lane.
+/// Maximum number of partitions listed in a [`MemberCondition`], which keeps it small enough for the control
+/// lane.
 pub const LISTED_PARTITIONS_MAX: usize = 4096;
 /// Minimum interval between two [`SyncReply::PageInTransit`] notices for one page.
 pub const PAGE_NOTICE_INTERVAL_MS: u64 = 500;
 
 /// Identifies the Merkle tree of one keyspace in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct TreeName {
+pub struct MerkleTreeName {
     /// The partition.
     pub partition: PartitionId,
     /// The keyspace.
@@ -36,14 +37,14 @@ pub enum SyncRequest {
     /// Asks which of these trees differ on the receiver. Reply: `DifferingTrees`.
     CompareRoots {
         /// Trees that both nodes hold, each with the low 64 bits of its root hash; at most [`ROOTS_MAX`].
-        roots: Vec<(TreeName, u64)>,
+        roots: Vec<(MerkleTreeName, u64)>,
     },
     /// Instructs a replica to repair one tree from another node's replica. A syncer sends it only to replicas
     /// on its own node. A hint store sends it to other nodes, naming its own node as the source. Reply:
     /// `TreeRepaired`.
     RepairTree {
         /// The tree to repair.
-        tree: TreeName,
+        tree: MerkleTreeName,
         /// The node to read from.
         with: NodeId,
     },
@@ -80,7 +81,7 @@ pub enum SyncRequest {
     DropHints {
         /// The trees, each with the log position of its last change when it was handed off; at most
         /// [`DROPS_MAX`]. Trees that have changed since are kept.
-        trees: Vec<(TreeName, u64)>,
+        trees: Vec<(MerkleTreeName, u64)>,
     },
 }
 
@@ -90,7 +91,7 @@ pub enum SyncReply {
     /// The result of a comparison of roots.
     DifferingTrees {
         /// The requested trees that differ.
-        trees: Vec<TreeName>,
+        trees: Vec<MerkleTreeName>,
     },
     /// The repair is complete, and durable on this replica.
     TreeRepaired {
@@ -135,13 +136,13 @@ pub enum SyncReply {
     /// while that lasts. This and the next two go to syncers.
     FetchingTree {
         /// The tree.
-        tree: TreeName,
+        tree: MerkleTreeName,
     },
     /// A replica in the receiver's data centre has fetched missing keys from another one. Sent by its syncer,
     /// or by the hint store that it read from.
     TreeFetched {
         /// The tree to repair.
-        tree: TreeName,
+        tree: MerkleTreeName,
         /// The node to repair it from.
         by: NodeId,
     },
@@ -149,11 +150,11 @@ pub enum SyncReply {
     BacklogArriving,
     /// The sender's problems, repeated while it has any and sent once more when they end. Goes to every
     /// member's syncer.
-    Condition(Box<Condition>),
+    Condition(Box<MemberCondition>),
     /// A repair has listed keys of a grouped keyspace. Sent only to the syncer of the replica's own node.
     GroupsListed {
         /// The tree that was repaired.
-        tree: TreeName,
+        tree: MerkleTreeName,
         /// The node that it was repaired from.
         source: NodeId,
         /// The number of local keys that were compared.
@@ -169,7 +170,7 @@ pub enum SyncReply {
 /// The problems of a running member, which failure detection does not reveal. The default has none. Only
 /// one decision depends on it: a full disk holds back the replacement of dead members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Condition {
+pub struct MemberCondition {
     /// Whether it refuses writes for lack of disk space.
     pub is_disk_full: bool,
     /// Whether a shard is starting or has failed, or the data directory is stale.

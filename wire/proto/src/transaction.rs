@@ -1,9 +1,9 @@
 //! The transaction driver: every decision between a transaction's first command and its outcome, without I/O
 //! or clocks. The SDK, the Redis gateway and the simulator run it.
 //!
-//! The caller [stages](Driver::stage) commands or [replaces](Driver::replace) drafts any number of times, and
-//! then [commits](Driver::commit) or [cancels](Driver::cancel). After each of these it performs [`Step`]s
-//! until one is not a `Send`.
+//! The caller [stages](TransactionDriver::stage) commands or [replaces](TransactionDriver::replace) drafts
+//! any number of times, and then [commits](TransactionDriver::commit) or
+//! [cancels](TransactionDriver::cancel). After each of these it performs [`Step`]s until one is not a `Send`.
 //!
 //! Invariants (I-60, I-61):
 //!
@@ -19,8 +19,8 @@ mod step;
 mod tests;
 
 pub use step::{
-    COMMAND_BYTES_MAX, Ending, KEY_BYTES_MAX, KEYS_MAX, Limit, Part, PartError, REPLY_BYTES_MAX, Replacement,
-    Step, check_keys,
+    COMMAND_BYTES_MAX, DraftReplacement, KEY_BYTES_MAX, KEYS_MAX, Part, PartError, REPLY_BYTES_MAX,
+    RunEnding, Step, TransactionLimit, check_keys,
 };
 
 use alloc::collections::VecDeque;
@@ -30,10 +30,10 @@ use anser_model::operation::{
     Age, Claim, Command, LEASE_MS_FIRST, LEASE_MS_MAX, Reply, TransactionCommand, TransactionId,
 };
 use anser_model::{Hlc, Key, RequestId, backoff};
-use batch::Batch;
+use batch::StagingBatch;
 use core::time::Duration;
 use core::{iter, mem};
-use run::Run;
+use run::TransactionRun;
 
 /// Most requests of one step.
 const PARTS_MAX: usize = 128;
@@ -47,14 +47,14 @@ const PAUSE_MS_MAX: u64 = 100;
 
 /// The state of one transaction, over all its runs. `E` is the caller's error of a request.
 #[derive(Debug)]
-pub struct Driver<E> {
+pub struct TransactionDriver<E> {
     origin: RequestId,
     age: Age,
     request_bytes_max: usize,
     restarts: u32,
     /// The greatest number of keys that a run has had, or is expected to have.
     keys: usize,
-    run: Run,
+    run: TransactionRun,
     phase: Phase<E>,
 }
 
@@ -63,30 +63,30 @@ enum Phase<E> {
     /// Every request so far has succeeded.
     Open,
     /// If the primary's last writes are set, the commit follows.
-    Staging(Batch, Option<Vec<Command>>),
+    Staging(StagingBatch, Option<Vec<Command>>),
     /// The unsent replacements, and the verdicts so far.
-    Replacing(VecDeque<Replacement>, Vec<Reply>),
+    Replacing(VecDeque<DraftReplacement>, Vec<Reply>),
     /// With the primary's last writes.
     Committing(Vec<Command>),
     /// The run can no longer commit, and releases its keys.
-    Discarding(Ending<E>),
-    Ended(Ending<E>),
+    Discarding(RunEnding<E>),
+    Ended(RunEnding<E>),
 }
 
 type Results<E> = Vec<Result<Vec<Reply>, PartError<E>>>;
 
-impl<E: Clone> Driver<E> {
+impl<E: Clone> TransactionDriver<E> {
     /// Begins a transaction. No other one may have the same `origin`. The commands of a key are split into
     /// requests of at most `request_bytes_max`.
-    pub fn new(origin: RequestId, began: Hlc, request_bytes_max: usize) -> Driver<E> {
-        Driver {
+    pub fn new(origin: RequestId, began: Hlc, request_bytes_max: usize) -> TransactionDriver<E> {
+        TransactionDriver {
             origin,
             // All runs share this age, so a transaction keeps its priority in conflicts when it restarts.
             age: Age { began, tiebreak: origin.hash64() },
             request_bytes_max,
             restarts: 0,
             keys: 1,
-            run: Run::default(),
+            run: TransactionRun::default(),
             phase: Phase::Open,
         }
     }
@@ -114,11 +114,11 @@ impl<E: Clone> Driver<E> {
 
     /// Locks distinct secondaries, and replaces their drafts. The run must have its primary. Leads to
     /// [`Step::Staged`] with the reply of each [`Replace`](TransactionCommand::Replace), unless the run ends.
-    pub fn replace(&mut self, replacements: Vec<Replacement>) {
+    pub fn replace(&mut self, replacements: Vec<DraftReplacement>) {
         self.run.has_writes |= replacements.iter().any(|replacement| !replacement.writes.is_empty());
         let phase = match self.admit(replacements.iter().map(|replacement| &replacement.key)) {
             Ok(()) => Phase::Replacing(replacements.into(), Vec::new()),
-            Err(limit) => Phase::Discarding(Ending::TooLarge(limit)),
+            Err(limit) => Phase::Discarding(RunEnding::TooLarge(limit)),
         };
         self.enter(phase);
     }
@@ -139,7 +139,7 @@ impl<E: Clone> Driver<E> {
 
     /// Ends the run without effect. Its replies remain unconfirmed.
     pub fn cancel(&mut self) {
-        self.enter(Phase::Discarding(Ending::Cancelled));
+        self.enter(Phase::Discarding(RunEnding::Cancelled));
     }
 
     /// Begins another run if the last one ended in a conflict or an unconfirmed request, or was cancelled.
@@ -149,7 +149,7 @@ impl<E: Clone> Driver<E> {
         // A run with an unconfirmed stage has sent no commit, so it has no effect even if that request
         // arrives later.
         let is_repeatable =
-            matches!(ending, Ending::Conflict | Ending::Cancelled) || self.run.has_unconfirmed_stage;
+            matches!(ending, RunEnding::Conflict | RunEnding::Cancelled) || self.run.has_unconfirmed_stage;
         if !is_repeatable || self.restarts >= RESTARTS_MAX {
             return None;
         }
@@ -157,12 +157,12 @@ impl<E: Clone> Driver<E> {
         // This changes the ID, so that a late request of the old run cannot use or release the intents of the
         // new one.
         self.restarts += 1;
-        self.run = Run::default();
+        self.run = TransactionRun::default();
         self.phase = Phase::Open;
         Some(pause.mul_f64(jitter.clamp(0.0, 1.0)))
     }
 
-    /// Decides the next step. After a `Send`, [`Driver::record`] must be called first.
+    /// Decides the next step. After a `Send`, [`TransactionDriver::record`] must be called first.
     pub fn step(&mut self) -> Step<E> {
         let id = self.id();
         match &mut self.phase {
@@ -187,7 +187,7 @@ impl<E: Clone> Driver<E> {
                 self.open(verdicts)
             }
             Phase::Replacing(unsent, _) => {
-                let wave: Vec<Replacement> = unsent.drain(..unsent.len().min(PARTS_MAX)).collect();
+                let wave: Vec<DraftReplacement> = unsent.drain(..unsent.len().min(PARTS_MAX)).collect();
                 Step::Send(wave.into_iter().map(|replacement| self.replacing(replacement)).collect())
             }
             Phase::Committing(last_writes) => match &self.run.primary {
@@ -199,7 +199,7 @@ impl<E: Clone> Driver<E> {
                     Step::Send(vec![Part::of_step(primary.clone(), commit, last_writes.clone())])
                 }
                 // The run has used no key, so there is nothing to decide.
-                None => self.end(Ending::Committed),
+                None => self.end(RunEnding::Committed),
             },
             Phase::Discarding(_) if self.run.primary.is_some() || !self.run.secondaries.is_empty() => {
                 // Releasing only saves other requests the wait for the lease. The run cannot commit either
@@ -258,16 +258,16 @@ impl<E: Clone> Driver<E> {
 
     fn begin_staging(&mut self, commands: Vec<(Key, Command)>, last_writes: Option<Vec<Command>>) {
         commands.iter().for_each(|(_, command)| self.run.count(command));
-        let batch = Batch::new(commands);
+        let batch = StagingBatch::new(commands);
         let phase = match self.admit(batch.keys()) {
             Ok(()) => Phase::Staging(batch, last_writes),
-            Err(limit) => Phase::Discarding(Ending::TooLarge(limit)),
+            Err(limit) => Phase::Discarding(RunEnding::TooLarge(limit)),
         };
         self.enter(phase);
     }
 
     /// Checks the limits of the run with some distinct keys.
-    fn admit<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) -> Result<(), Limit> {
+    fn admit<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) -> Result<(), TransactionLimit> {
         let count = self.run.check(keys)?;
         self.expect_keys(count);
         Ok(())
@@ -277,7 +277,7 @@ impl<E: Clone> Driver<E> {
         match self.phase {
             Phase::Open => self.phase = phase,
             // The caller has abandoned requests, which may or may not take effect.
-            Phase::Staging(..) | Phase::Replacing(..) => self.phase = Phase::Discarding(Ending::Conflict),
+            Phase::Staging(..) | Phase::Replacing(..) => self.phase = Phase::Discarding(RunEnding::Conflict),
             // A commit may already be in flight, so even a cancellation must not release the keys. A run that
             // is ending keeps its first reason.
             Phase::Committing(_) | Phase::Discarding(_) | Phase::Ended(_) => {}
@@ -289,7 +289,7 @@ impl<E: Clone> Driver<E> {
         Step::Staged(replies)
     }
 
-    fn end(&mut self, ending: Ending<E>) -> Step<E> {
+    fn end(&mut self, ending: RunEnding<E>) -> Step<E> {
         self.phase = Phase::Ended(ending.clone());
         Step::Ended(ending)
     }
@@ -308,31 +308,31 @@ impl<E: Clone> Driver<E> {
         Part::of_step(key, TransactionCommand::Stage { claim, is_first }, commands)
     }
 
-    fn replacing(&mut self, Replacement { key, guess, writes }: Replacement) -> Part {
+    fn replacing(&mut self, DraftReplacement { key, guess, writes }: DraftReplacement) -> Part {
         let (claim, is_first) = self.claim(&key);
         assert!(claim.primary.is_some(), "only the draft of a secondary is replaced");
         Part::of_step(key, TransactionCommand::Replace { claim, guess: is_first.then_some(guess) }, writes)
     }
 
     /// The replies of requests that lock or use their keys, unless one of them ends the run.
-    fn replies_of(&mut self, results: Results<E>) -> Result<Vec<Vec<Reply>>, Ending<E>> {
+    fn replies_of(&mut self, results: Results<E>) -> Result<Vec<Vec<Reply>>, RunEnding<E>> {
         let mut all = Vec::with_capacity(results.len());
         for result in results {
             // Even if the request takes effect, its intent is never committed.
             let replies = result.map_err(|PartError { error, maybe_applied }| {
                 self.run.has_unconfirmed_stage = maybe_applied;
-                Ending::Failed(error)
+                RunEnding::Failed(error)
             })?;
             // A wrong guess (`Image`) and a rejected write keep the lock, and the caller decides how to
             // continue. After any other reply except `Done`, the run does not hold the key.
             if !matches!(replies.first(), Some(Reply::Done | Reply::Image(_) | Reply::Rejected(_))) {
-                return Err(Ending::Conflict);
+                return Err(RunEnding::Conflict);
             }
             self.run.reply_bytes += replies.iter().map(Reply::payload_bytes).sum::<usize>();
             all.push(replies);
         }
         if self.run.reply_bytes > REPLY_BYTES_MAX {
-            Err(Ending::TooLarge(Limit::ReplyBytes))
+            Err(RunEnding::TooLarge(TransactionLimit::ReplyBytes))
         } else {
             Ok(all)
         }
@@ -340,23 +340,23 @@ impl<E: Clone> Driver<E> {
 
     fn after_commit(&self, result: Result<Vec<Reply>, PartError<E>>) -> Phase<E> {
         match result {
-            Ok(replies) if replies.first() == Some(&Reply::Committed) => Phase::Ended(Ending::Committed),
+            Ok(replies) if replies.first() == Some(&Reply::Committed) => Phase::Ended(RunEnding::Committed),
             // The primary has lost its intent or rejected a write, so the run can never commit.
-            Ok(replies) => Phase::Discarding(rejection(&replies).unwrap_or(Ending::Conflict)),
-            Err(PartError { error, maybe_applied: false }) => Phase::Discarding(Ending::Failed(error)),
+            Ok(replies) => Phase::Discarding(rejection(&replies).unwrap_or(RunEnding::Conflict)),
+            Err(PartError { error, maybe_applied: false }) => Phase::Discarding(RunEnding::Failed(error)),
             // Releasing a secondary now could discard a part of a committed transaction. The nodes resolve
             // the intents by asking the primary.
-            Err(PartError { error, .. }) if self.run.has_writes => Phase::Ended(Ending::Unknown(error)),
+            Err(PartError { error, .. }) if self.run.has_writes => Phase::Ended(RunEnding::Unknown(error)),
             // Without writes, both outcomes leave the same data.
-            Err(PartError { error, .. }) => Phase::Ended(Ending::Failed(error)),
+            Err(PartError { error, .. }) => Phase::Ended(RunEnding::Failed(error)),
         }
     }
 }
 
 /// The ending of a run in which one of these replies is a rejection.
-fn rejection<E>(replies: &[Reply]) -> Option<Ending<E>> {
+fn rejection<E>(replies: &[Reply]) -> Option<RunEnding<E>> {
     replies.iter().find_map(|reply| match reply {
-        Reply::Rejected(why) => Some(Ending::Rejected(*why)),
+        Reply::Rejected(why) => Some(RunEnding::Rejected(*why)),
         _ => None,
     })
 }

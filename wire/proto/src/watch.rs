@@ -18,7 +18,7 @@ pub use journal::{
     ChangesReply, Follow, FollowRequest, Following, JOURNAL_KEY_BYTES_MAX, JOURNAL_KEYS_MAX, JOURNAL_LIFE_MS,
     JournalExcerpt, JournalPosition,
 };
-pub use marker::{Difference, Marker, earliest_expiry_ms};
+pub use marker::{KeyDifference, WatchMarker, earliest_expiry_ms};
 pub use range::{ComparedPage, RangeWatcher, ReadBy};
 use serde::{Deserialize, Serialize};
 pub use watcher::{WaitReply, WatchStep, WatchSteps, Watcher};
@@ -36,7 +36,7 @@ pub const SELECTION_BYTES_MAX: usize = 16 << 20;
 
 /// The keys that a watch covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Selection {
+pub enum WatchSelection {
     /// One key.
     Key(Key),
     /// A range within one group.
@@ -60,7 +60,7 @@ pub struct WaitRequest {
     /// The keyspace.
     pub keyspace: KeyspaceName,
     /// The watched keys.
-    pub selection: Selection,
+    pub selection: WatchSelection,
     /// The consistency level of the reads; `None` for the keyspace's default.
     pub level: Option<Level>,
     /// The ticket that preceded the last read. A missing or unknown one counts as fired.
@@ -78,31 +78,31 @@ pub struct Arm {
     /// The partition of the keys.
     pub partition: PartitionId,
     /// The watched keys.
-    pub selection: Selection,
+    pub selection: WatchSelection,
 }
 
-impl Selection {
+impl WatchSelection {
     /// The key, or the group of the range. It has the position of all selected keys.
     pub fn routing_key(&self) -> &Key {
         match self {
-            Selection::Key(key) => key,
-            Selection::Range(range) => range.group().as_key(),
+            WatchSelection::Key(key) => key,
+            WatchSelection::Range(range) => range.group().as_key(),
         }
     }
 
     /// Whether a key is selected.
     pub fn contains(&self, key: &Key) -> bool {
         match self {
-            Selection::Key(selected) => selected == key,
-            Selection::Range(range) => range.contains(key.as_bytes()),
+            WatchSelection::Key(selected) => selected == key,
+            WatchSelection::Range(range) => range.contains(key.as_bytes()),
         }
     }
 
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            Selection::Key(key) => key.as_bytes().len(),
-            Selection::Range(range) => range.payload_bytes(),
+            WatchSelection::Key(key) => key.as_bytes().len(),
+            WatchSelection::Range(range) => range.payload_bytes(),
         }
     }
 }

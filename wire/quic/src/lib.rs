@@ -51,18 +51,18 @@ pub use client::endpoint::{ClientConnection, ClientEndpoint};
 pub use connection::settings::SOCKET_BUFFER_BYTES;
 pub use host_port::{BadHostPort, HostPort, Unresolved};
 pub use log_limiter::LogLimiter;
-pub use rejection::{ConnectError, Rejection, upgrade_advice};
+pub use rejection::{DialError, Rejection, upgrade_advice};
 #[cfg(feature = "server")]
 pub use server::{
     backlog::Backlog,
     cluster_cell::ClusterCell,
-    config::{BindError, Clock, Limits, NetworkConfig},
-    inbound_sink::{InboundSink, Source},
+    config::{BindError, Limits, NetworkConfig, TickSource},
+    inbound_sink::{InboundOrigin, InboundSink},
     network::{NetworkHandle, NodeNetwork},
     peer_bytes::{ByteCounts, PeerBytes},
     placeholder::Placeholder,
     shared::sessions::LOCAL_SESSION,
-    stats::{Direction, Stats, Traffic},
+    stats::{Direction, NetworkStats, Traffic},
 };
 #[cfg(feature = "server")]
 pub use tls::certificates::{

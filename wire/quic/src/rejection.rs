@@ -113,7 +113,7 @@ impl Rejection {
 
 /// Why a connection attempt failed. No request was sent.
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
+pub enum DialError {
     /// The remote side rejected this side.
     #[error("{address} rejected the connection: {why}")]
     RefusedByPeer {
@@ -168,16 +168,16 @@ pub enum ConnectError {
     },
 }
 
-impl ConnectError {
+impl DialError {
     /// The reason, if one side rejected the other.
     pub fn rejection(&self) -> Option<Rejection> {
         match self {
-            ConnectError::RefusedByPeer { why, .. } | ConnectError::RefusedByUs { why, .. } => Some(*why),
-            ConnectError::RetiredRelease { .. } => Some(Rejection::OtherProtocol),
-            ConnectError::TimedOut { .. }
-            | ConnectError::NotAccepting { .. }
-            | ConnectError::Closed { .. }
-            | ConnectError::Socket { .. } => None,
+            DialError::RefusedByPeer { why, .. } | DialError::RefusedByUs { why, .. } => Some(*why),
+            DialError::RetiredRelease { .. } => Some(Rejection::OtherProtocol),
+            DialError::TimedOut { .. }
+            | DialError::NotAccepting { .. }
+            | DialError::Closed { .. }
+            | DialError::Socket { .. } => None,
         }
     }
 
@@ -187,11 +187,11 @@ impl ConnectError {
     }
 
     /// Classifies the failure of a connection during its handshake.
-    pub(crate) fn of_connection(address: SocketAddr, error: &ConnectionError) -> ConnectError {
-        let by_peer = |why| ConnectError::RefusedByPeer { address, why };
-        let by_us = |why| ConnectError::RefusedByUs { address, why };
+    pub(crate) fn of_connection(address: SocketAddr, error: &ConnectionError) -> DialError {
+        let by_peer = |why| DialError::RefusedByPeer { address, why };
+        let by_us = |why| DialError::RefusedByUs { address, why };
         let classified = match error {
-            ConnectionError::TimedOut => Some(ConnectError::TimedOut { address }),
+            ConnectionError::TimedOut => Some(DialError::TimedOut { address }),
             ConnectionError::VersionMismatch => Some(by_peer(Rejection::OtherProtocol)),
             ConnectionError::TransportError(error) => {
                 Rejection::of_tls_error(error.code.into(), error.reason.as_bytes()).map(by_us)
@@ -199,7 +199,7 @@ impl ConnectError {
             ConnectionError::ConnectionClosed(close)
                 if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED =>
             {
-                Some(ConnectError::NotAccepting { address })
+                Some(DialError::NotAccepting { address })
             }
             ConnectionError::ConnectionClosed(close) => {
                 Rejection::of_tls_error(close.error_code.into(), &close.reason).map(by_peer)
@@ -212,7 +212,7 @@ impl ConnectError {
             | ConnectionError::LocallyClosed
             | ConnectionError::CidsExhausted => None,
         };
-        classified.unwrap_or_else(|| ConnectError::Closed { address, why: error.to_string() })
+        classified.unwrap_or_else(|| DialError::Closed { address, why: error.to_string() })
     }
 }
 
@@ -231,7 +231,7 @@ pub fn upgrade_advice(version: Version) -> &'static str {
 /// The reason, for logs and metrics, why an incoming connection failed its handshake.
 pub(crate) fn reason_of(error: &ConnectionError) -> &'static str {
     let address = SocketAddr::from(([0, 0, 0, 0], 0));
-    ConnectError::of_connection(address, error).rejection().map_or("handshake failed", Rejection::words)
+    DialError::of_connection(address, error).rejection().map_or("handshake failed", Rejection::words)
 }
 
 /// The process or client is shutting down.

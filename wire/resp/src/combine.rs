@@ -37,7 +37,7 @@ pub(crate) struct Algebra {
     /// The factor of each operand's scores; empty if all are 1.
     pub weights: Vec<f64>,
     pub aggregate: Aggregate,
-    pub output: Output,
+    pub output: CombineOutput,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(crate) enum Aggregate {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Output {
+pub(crate) enum CombineOutput {
     Set,
     /// The members in the order of their scores.
     Members,
@@ -139,7 +139,7 @@ fn count_members(operands: &[Reply]) -> usize {
 type Operand = (Vec<(Bytes, Score)>, f64);
 
 impl Algebra {
-    pub fn new(operator: Operator, output: Output) -> Algebra {
+    pub fn new(operator: Operator, output: CombineOutput) -> Algebra {
         Algebra { operator, weights: Vec::new(), aggregate: Aggregate::Sum, output }
     }
 
@@ -159,7 +159,7 @@ impl Algebra {
 
     fn collection(&self, replies: Vec<Reply>) -> Option<Collection> {
         let result = self.result(replies)?;
-        if self.output == Output::Set {
+        if self.output == CombineOutput::Set {
             return Some(Collection::set(result.into_keys()));
         }
         let scored = result.into_iter().map(|(member, score)| Some((member, Score::new(score)?)));
@@ -169,10 +169,10 @@ impl Algebra {
     fn frame(&self, replies: Vec<Reply>) -> Option<Frame> {
         let result = self.result(replies)?;
         let shape = match self.output {
-            Output::Count(limit) => return Some(Frame::count(limit.min(result.len() as u64))),
-            Output::Set => return Some(Frame::Set(result.into_keys().map(Frame::Bulk).collect())),
-            Output::Members => Shape::Names,
-            Output::MembersWithScores => Shape::Plain,
+            CombineOutput::Count(limit) => return Some(Frame::count(limit.min(result.len() as u64))),
+            CombineOutput::Set => return Some(Frame::Set(result.into_keys().map(Frame::Bulk).collect())),
+            CombineOutput::Members => Shape::Names,
+            CombineOutput::MembersWithScores => Shape::Plain,
         };
         let scored = result.into_iter().map(|(member, score)| Some((member, Score::new(score)?)));
         let mut scored: Vec<_> = scored.collect::<Option<_>>()?;

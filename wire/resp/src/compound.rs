@@ -19,13 +19,13 @@ pub struct Compound(pub(crate) Box<Operation>);
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Operation {
     /// `LMOVE` and its variants.
-    MoveItem { route: Route, from: End, to: End },
+    MoveItem { route: MoveKeys, from: End, to: End },
     /// `SMOVE`.
-    MoveMember { route: Route, member: Bytes },
+    MoveMember { route: MoveKeys, member: Bytes },
     /// `RENAME` and `RENAMENX`.
-    Rename { route: Route, replaces: bool },
+    Rename { route: MoveKeys, replaces: bool },
     /// `COPY`.
-    Copy { route: Route, replaces: bool },
+    Copy { route: MoveKeys, replaces: bool },
     /// `MSETNX`, with its writes.
     SetIfAllAbsent(Vec<(Key, Command)>),
     /// Stores the combined result of some reads.
@@ -34,7 +34,7 @@ pub(crate) enum Operation {
 
 /// The two keys of a move or copy, which may be equal.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Route {
+pub(crate) struct MoveKeys {
     pub source: Key,
     pub destination: Key,
 }
@@ -94,7 +94,7 @@ impl Compound {
     }
 }
 
-impl Route {
+impl MoveKeys {
     fn move_item<E>(&self, from: End, to: End, execute: Execute<'_, E>) -> Result<Frame, Halt<E>> {
         let index = if from == End::Front { 0 } else { -1 };
         let item = match execute(&self.source, Command::List(ListCommand::Get(index)))? {

@@ -44,7 +44,7 @@ impl ErrorClass {
         !matches!(self, ErrorClass::Ordinary | ErrorClass::Arity)
     }
 
-    /// Whether the command table has no row for the command.
+    /// Whether the command table has no entry for the command.
     pub fn is_unknown_command(self) -> bool {
         matches!(self, ErrorClass::UnknownCommand | ErrorClass::UnknownProbe)
     }

@@ -8,7 +8,7 @@
 
 mod encoder;
 
-pub use encoder::Encoder;
+pub use encoder::FrameEncoder;
 
 use crate::error_reply::{ErrorClass, ErrorReply};
 use anser_model::operation::Score;

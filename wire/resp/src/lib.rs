@@ -35,7 +35,7 @@ pub use combine::Combine;
 pub use compound::Compound;
 pub use decoder::{DecodeError, Decoder, Limits};
 pub use error_reply::{ErrorClass, ErrorReply};
-pub use frame::{Encoder, Frame, Protocol, Scripted};
+pub use frame::{Frame, FrameEncoder, Protocol, Scripted};
 pub use pattern::Pattern;
 pub use pubsub::{PubSubQuery, Publication, SubscriptionAction, TopicKind};
 pub use render::{Render, type_name};

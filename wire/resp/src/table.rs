@@ -1,7 +1,7 @@
 //! The command table, and dispatch.
 //!
 //! Invariant: dispatch, the replies of `COMMAND` and the manual's list of commands all derive from the same
-//! rows, so they cannot disagree.
+//! entries, so they cannot disagree.
 
 mod commands;
 #[cfg(test)]
@@ -10,7 +10,7 @@ mod refusals;
 mod spec;
 
 #[cfg(test)]
-pub(crate) use spec::Class;
+pub(crate) use spec::CommandClass;
 pub use spec::Spec;
 
 use crate::action::Action;
@@ -19,7 +19,7 @@ use crate::errors::{self, EXCERPT_BYTES_MAX, error_of, excerpt};
 use crate::frame::Frame;
 use bytes::Bytes;
 use commands::GROUPS;
-use refusals::{REFUSALS, Refusal};
+use refusals::{REFUSALS, RefusedCommands};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -27,14 +27,14 @@ use std::sync::LazyLock;
 const NAME_BYTES_MAX: usize = 32;
 
 #[derive(Clone, Copy, Default)]
-struct Row {
+struct CommandEntry {
     spec: Option<&'static Spec>,
-    refusal: Option<&'static Refusal>,
+    refusal: Option<&'static RefusedCommands>,
     has_subcommands: bool,
 }
 
-static INDEX: LazyLock<HashMap<&[u8], Row>> = LazyLock::new(|| {
-    let mut index = HashMap::<&[u8], Row>::new();
+static INDEX: LazyLock<HashMap<&[u8], CommandEntry>> = LazyLock::new(|| {
+    let mut index = HashMap::<&[u8], CommandEntry>::new();
     for spec in specs() {
         index.entry(spec.name.as_bytes()).or_default().spec = Some(spec);
         if let Some(container) = spec.container() {
@@ -52,8 +52,8 @@ pub(crate) fn specs() -> impl Iterator<Item = &'static Spec> {
     GROUPS.iter().flat_map(|group| group.specs)
 }
 
-/// Finds the row whose name is the concatenation of `parts`, in any case, without allocating.
-fn row(parts: &[&[u8]]) -> Option<Row> {
+/// Finds the entry whose name is the concatenation of `parts`, in any case, without allocating.
+fn entry(parts: &[&[u8]]) -> Option<CommandEntry> {
     let mut name = [0; NAME_BYTES_MAX];
     let mut length = 0;
     for byte in parts.iter().copied().flatten() {
@@ -69,10 +69,10 @@ pub fn find(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
     if name.contains(&b'|') {
         return Err(unknown(name, rest));
     }
-    let mut found = row(&[name]).ok_or_else(|| unknown(name, rest))?;
+    let mut found = entry(&[name]).ok_or_else(|| unknown(name, rest))?;
     let subcommand = if found.has_subcommands { rest.first() } else { None };
     if let Some(subcommand) = subcommand {
-        found = row(&[name, b"|", subcommand]).ok_or_else(|| {
+        found = entry(&[name, b"|", subcommand]).ok_or_else(|| {
             let name = excerpt(name).to_ascii_uppercase();
             let subcommand = excerpt(subcommand);
             let class = if name == "CLIENT" { ErrorClass::UnknownProbe } else { ErrorClass::UnknownCommand };

@@ -6,7 +6,7 @@ use anser_machine::ValueReference;
 const MIB: u64 = 1 << 20;
 
 /// An SSTable that references `bytes` of each of four value tables of 20 MiB, numbered from 0.
-fn with_heads(group: Group, bytes: u64) -> TableSummary {
+fn with_heads(group: PartitionGroup, bytes: u64) -> TableSummary {
     let id = 100 + u64::from(group);
     let values =
         (0..4).map(|id| ValueReference { table: TableId(id), table_bytes: 20 * MIB, bytes }).collect();

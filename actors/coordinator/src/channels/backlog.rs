@@ -14,7 +14,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{ChannelCount, Count};
 use anser_model::{NodeId, backoff};
-use anser_proto::channel::{Broadcast, ChannelRequest, Message, Position};
+use anser_proto::channel::{Broadcast, ChannelMessage, ChannelRequest, Position};
 use anser_proto::indirect::Content;
 use anser_proto::{Body, Tick};
 
@@ -27,7 +27,7 @@ const RESEND_US_PER_BYTE: u64 = 1;
 const DIRECT_TRIES: u32 = 2;
 
 #[derive(Debug)]
-pub(super) struct Backlog {
+pub(super) struct PubSubBacklog {
     queue: MessageQueue,
     /// The other members.
     receivers: BTreeMap<NodeId, Receiver>,
@@ -46,11 +46,14 @@ struct Receiver {
     relay: Option<NodeId>,
 }
 
-impl Backlog {
-    pub fn new(cx: &mut Cx<'_>) -> Backlog {
+impl PubSubBacklog {
+    pub fn new(cx: &mut Cx<'_>) -> PubSubBacklog {
         let incarnation = cx.view.random.u64();
-        let mut backlog =
-            Backlog { queue: MessageQueue::new(incarnation), receivers: BTreeMap::new(), wakes_at: None };
+        let mut backlog = PubSubBacklog {
+            queue: MessageQueue::new(incarnation),
+            receivers: BTreeMap::new(),
+            wakes_at: None,
+        };
         backlog.follow_ring(cx);
         backlog
     }
@@ -78,7 +81,7 @@ impl Backlog {
         self.advance(cx);
     }
 
-    pub fn extend(&mut self, messages: Vec<Message>, cx: &mut Cx<'_>) {
+    pub fn extend(&mut self, messages: Vec<ChannelMessage>, cx: &mut Cx<'_>) {
         self.queue.extend(messages, cx.now.tick);
         self.advance(cx);
     }
@@ -157,7 +160,7 @@ impl Receiver {
             follows_gap: self.next < oldest.number,
             messages: queue.batch(first.number, cx.view.config.channels.batch_bytes),
         };
-        let bytes: usize = batch.messages.iter().map(Message::bytes).sum();
+        let bytes: usize = batch.messages.iter().map(ChannelMessage::bytes).sum();
         let hops = if relay.is_some() { 2 } else { 1 };
         let wait_us = backoff(hops * RESEND_US_FIRST, RESEND_US_MAX, self.tries);
         let deadline = cx.now.tick.plus_us(wait_us + hops * bytes as u64 * RESEND_US_PER_BYTE);

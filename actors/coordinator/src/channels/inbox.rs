@@ -6,7 +6,7 @@ use super::queue::MessageQueue;
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::view::answer_by;
-use anser_proto::channel::{ChannelReply, Message, Position};
+use anser_proto::channel::{ChannelMessage, ChannelReply, Position};
 use anser_proto::{Body, Tick};
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Inbox {
     }
 
     /// Adds messages, and returns the position after them.
-    pub fn extend(&mut self, messages: impl Iterator<Item = Message>, cx: &mut Cx<'_>) -> Position {
+    pub fn extend(&mut self, messages: impl Iterator<Item = ChannelMessage>, cx: &mut Cx<'_>) -> Position {
         self.queue.extend(messages, cx.now.tick);
         self.answer_if_due(cx);
         self.queue.end()

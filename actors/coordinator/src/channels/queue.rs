@@ -3,7 +3,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use anser_proto::Tick;
-use anser_proto::channel::{Message, Position};
+use anser_proto::channel::{ChannelMessage, Position};
 
 /// The number of messages for which an empty queue keeps memory allocated.
 const IDLE_CAPACITY: usize = 64;
@@ -12,7 +12,7 @@ const IDLE_CAPACITY: usize = 64;
 pub(super) struct MessageQueue {
     first: Position,
     /// With the times of their arrival.
-    messages: VecDeque<(Message, Tick)>,
+    messages: VecDeque<(ChannelMessage, Tick)>,
     bytes: usize,
 }
 
@@ -39,7 +39,7 @@ impl MessageQueue {
         self.messages.front().map(|(_, arrival)| *arrival)
     }
 
-    pub fn extend(&mut self, messages: impl IntoIterator<Item = Message>, now: Tick) {
+    pub fn extend(&mut self, messages: impl IntoIterator<Item = ChannelMessage>, now: Tick) {
         for message in messages {
             self.bytes += message.bytes();
             self.messages.push_back((message, now));
@@ -62,7 +62,7 @@ impl MessageQueue {
     }
 
     /// The messages from a number on: as many as fit `bytes_max`, or one larger message.
-    pub fn batch(&self, from: u64, bytes_max: usize) -> Vec<Message> {
+    pub fn batch(&self, from: u64, bytes_max: usize) -> Vec<ChannelMessage> {
         let skipped = usize::try_from(from.saturating_sub(self.first.number)).unwrap_or(usize::MAX);
         let mut batch = Vec::new();
         let mut bytes = 0;

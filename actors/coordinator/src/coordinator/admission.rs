@@ -7,7 +7,7 @@ use super::Coordinator;
 use crate::precedence::Precedence;
 use crate::requester::Requester;
 use crate::route::KeyspaceInfo;
-use crate::shedding::Class;
+use crate::shedding::SheddingClass;
 use crate::view::answer_by;
 use anser_machine::{Now, Op, Outbox};
 use anser_model::{KeyspaceName, Level};
@@ -81,7 +81,10 @@ impl Coordinator {
     }
 }
 
-fn class(kind: Op, level: Option<Level>, keyspace_info: &KeyspaceInfo) -> Class {
+fn class(kind: Op, level: Option<Level>, keyspace_info: &KeyspaceInfo) -> SheddingClass {
     let default = if matches!(kind, Op::Get | Op::Range) { keyspace_info.read } else { keyspace_info.write };
-    Class::of(kind, if keyspace_info.is_linearizable { Level::Quorum } else { level.unwrap_or(default) })
+    SheddingClass::of(
+        kind,
+        if keyspace_info.is_linearizable { Level::Quorum } else { level.unwrap_or(default) },
+    )
 }

@@ -4,7 +4,7 @@
 
 use super::Coordinator;
 use super::admission::Demand;
-use crate::operation::{Cx, Input, Operation};
+use crate::operation::{Cx, Input, OpMachine};
 use crate::precedence::Precedence;
 use crate::requester::Requester;
 use crate::scan::{PAGES_MAX, PageRequest, ScanPage};

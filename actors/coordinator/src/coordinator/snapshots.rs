@@ -7,7 +7,7 @@ use super::Coordinator;
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::scan::PageRequest;
-use crate::snapshot::pages::PinnedPages;
+use crate::snapshot::pages::PinnedPageRead;
 use crate::snapshot::pass_on;
 use crate::snapshot::take::Take;
 use crate::validate::{validate_cut, validate_pinned_pages};
@@ -74,7 +74,7 @@ impl Coordinator {
         requester.keyspace = Some(request.keyspace_id);
         let op = self.admit_background_page()?;
         let mut cx = Cx { view: &mut self.view, now, out };
-        let (read, progress) = PinnedPages::start(op, answer_by, request, &plan, &mut cx);
+        let (read, progress) = PinnedPageRead::start(op, answer_by, request, &plan, &mut cx);
         self.add(op, *requester, Box::new(read), progress, now, out);
         Ok(())
     }

@@ -34,7 +34,7 @@ struct MintAttempt {
 
 /// The next action in minting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum MintStep {
     /// Wait for a reply or the deadline.
     Wait,
     /// Ask this node to mint.
@@ -111,11 +111,11 @@ impl Minting {
         }
     }
 
-    pub fn next(&mut self, is_dead: impl Fn(&NodeId) -> bool) -> Next {
+    pub fn next(&mut self, is_dead: impl Fn(&NodeId) -> bool) -> MintStep {
         let may_retry = self.attempts.len() < MINT_ATTEMPTS_MAX && !self.is_final;
         let needs_backoff = core::mem::take(&mut self.needs_backoff);
         if may_retry && needs_backoff {
-            return Next::Pause;
+            return MintStep::Pause;
         }
         let replicas = self.order.len() - self.fallbacks;
         let last = if self.is_overloaded() { replicas } else { self.order.len() };
@@ -125,15 +125,15 @@ impl Minting {
         {
             self.next += 1;
             if !is_dead(node) {
-                return Next::Ask(*node);
+                return MintStep::Ask(*node);
             }
         }
         if self.attempts.iter().any(|attempt| attempt.status == MintStatus::Waiting) {
-            Next::Wait
+            MintStep::Wait
         } else if may_retry && self.may_have_minted() {
-            Next::Pause
+            MintStep::Pause
         } else {
-            Next::GiveUp
+            MintStep::GiveUp
         }
     }
 
@@ -229,7 +229,7 @@ impl Minting {
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::route::Replica;
+    use crate::route::RoutedReplica;
     use anser_model::ring::DcName;
 
     const A: NodeId = NodeId([1; 16]);
@@ -241,7 +241,7 @@ mod tests {
 
     fn asked(order: &[NodeId]) -> Minting {
         let mut minting = Minting::new(order.to_vec(), 300_000);
-        let Next::Ask(first) = minting.next(alive) else { panic!("no minter was asked") };
+        let MintStep::Ask(first) = minting.next(alive) else { panic!("no minter was asked") };
         minting.asked(first, Attempt(1), Tick(0));
         minting
     }
@@ -250,8 +250,8 @@ mod tests {
     fn local_replicas_mint_first_and_alone_for_local_levels() {
         let view = View::new(Config::new(NodeId([9; 16]), DcName::new("dc1").unwrap(), 1, 1));
         let node = |n: u8| NodeId([n; 16]);
-        let replica = |n| Replica { node: node(n), local: n % 2 == 0, is_incoming: false };
-        let replicas: Vec<Replica> = (1..=6).map(replica).collect();
+        let replica = |n| RoutedReplica { node: node(n), local: n % 2 == 0, is_incoming: false };
+        let replicas: Vec<RoutedReplica> = (1..=6).map(replica).collect();
         for seq in 0..50 {
             let plan = |level| Plan::of_replicas(level, replicas.clone(), Vec::new());
             let order = |level| minters(&view, &plan(level), RequestId { writer: 1, seq }, true).replicas;
@@ -266,10 +266,10 @@ mod tests {
     fn refusals_lead_to_the_next_minter_and_then_to_the_failure() {
         let mut minting = asked(&[A, B]);
         assert!(minting.answered(A, Attempt(1), Setback::Elsewhere(Failure::Overloaded)));
-        assert_eq!(minting.next(alive), Next::Ask(B));
+        assert_eq!(minting.next(alive), MintStep::Ask(B));
         minting.asked(B, Attempt(2), Tick(0));
         assert!(minting.answered(B, Attempt(2), Setback::Elsewhere(Failure::NotReady)));
-        assert_eq!(minting.next(alive), Next::GiveUp);
+        assert_eq!(minting.next(alive), MintStep::GiveUp);
         assert_eq!((minting.may_have_minted(), minting.failure()), (false, Some(Failure::NotReady)));
     }
 
@@ -280,13 +280,13 @@ mod tests {
         assert!(
             !minting.is_due(Tick(74_999)) && minting.is_due(Tick(75_000)) && !minting.is_due(Tick(75_000))
         );
-        assert_eq!(minting.next(alive), Next::Ask(B));
+        assert_eq!(minting.next(alive), MintStep::Ask(B));
         minting.asked(B, Attempt(2), Tick(100_000));
         assert!(minting.answered(B, Attempt(2), Setback::Final(Failure::TooManySiblings)));
-        assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::Wait, true));
+        assert_eq!((minting.next(alive), minting.may_have_minted()), (MintStep::Wait, true));
         assert!(minting.answered(A, Attempt(1), Setback::Elsewhere(Failure::Overloaded)));
         assert!(!minting.answered(A, Attempt(1), Setback::Open), "a duplicate reply");
-        assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::GiveUp, false));
+        assert_eq!((minting.next(alive), minting.may_have_minted()), (MintStep::GiveUp, false));
     }
 
     #[test]
@@ -295,11 +295,11 @@ mod tests {
         let mut attempt = 1;
         while minting.answered(A, Attempt(attempt), Setback::Open) {
             match minting.next(alive) {
-                Next::Pause => minting.pause(Tick(0)),
-                Next::GiveUp => break,
-                Next::Wait | Next::Ask(_) => panic!("no pause"),
+                MintStep::Pause => minting.pause(Tick(0)),
+                MintStep::GiveUp => break,
+                MintStep::Wait | MintStep::Ask(_) => panic!("no pause"),
             }
-            let Next::Ask(node) = minting.next(alive) else { panic!("no minter was asked") };
+            let MintStep::Ask(node) = minting.next(alive) else { panic!("no minter was asked") };
             attempt += 1;
             minting.asked(node, Attempt(attempt), Tick(0));
         }
@@ -309,15 +309,15 @@ mod tests {
     #[test]
     fn dead_minters_are_skipped_and_a_newer_ring_ends_the_backoff() {
         let mut minting = Minting::new(vec![A, B], 0);
-        assert_eq!(minting.next(|node| *node == A), Next::Ask(B));
+        assert_eq!(minting.next(|node| *node == A), MintStep::Ask(B));
         minting.asked(B, Attempt(1), Tick(0));
         assert!(minting.waits_for(|node| *node == B));
         minting.answered(B, Attempt(1), Setback::Again);
-        assert_eq!(minting.next(alive), Next::Pause);
+        assert_eq!(minting.next(alive), MintStep::Pause);
         minting.pause(Tick(0));
         assert_eq!(minting.wakes_at(), Some(Tick(4_000)));
         minting.reroute(MintOrder { replicas: vec![B], fallbacks: Vec::new() }, Tick(7));
         assert!(minting.is_due(Tick(7)));
-        assert_eq!(minting.next(alive), Next::Ask(B));
+        assert_eq!(minting.next(alive), MintStep::Ask(B));
     }
 }

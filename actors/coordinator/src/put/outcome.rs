@@ -3,7 +3,7 @@
 //! Invariant (I-7): a put is *failed* only if no attempt may have minted.
 
 use super::mint::{MintOrder, minters};
-use super::{Minters, Put};
+use super::{Minters, PutOperation};
 use crate::failure::is_definite_for_retries;
 use crate::operation::Progress;
 use crate::view::View;
@@ -14,7 +14,7 @@ use anser_model::{KeyState, Token};
 use anser_proto::client::{Failure, Outcome, PutReply};
 use anser_proto::update::executor_rank;
 
-impl Put {
+impl PutOperation {
     /// Ends the put if its quorum write has ended.
     pub(super) fn after_write(&self, progress: Progress<()>, view: &mut View) -> Progress {
         progress.and_then(|()| match self.context(view) {

@@ -3,7 +3,7 @@
 //! Invariant (I-8): the result is merged from answers that meet the consistency level, each of which is a
 //! full state or a digest that matches one.
 
-use crate::fallbacks::Fallbacks;
+use crate::fallbacks::FallbackNodes;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{GcGeneration, KeyState, NodeId, Requirement};
@@ -30,7 +30,7 @@ pub(crate) enum ReadChoice {
 
 /// The answers to one read, at most one per replica.
 #[derive(Debug, Default)]
-pub(crate) struct Answers(Vec<Answer>);
+pub(crate) struct ReadAnswers(Vec<Answer>);
 
 /// The merge of all full states.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(crate) struct Merged {
     pub gc_generation: GcGeneration,
 }
 
-impl Answers {
+impl ReadAnswers {
     /// Records a digest, unless the replica has already sent its full state.
     pub fn add_digest(&mut self, node: NodeId, digest: u64, gc_generation: GcGeneration) {
         match self.find(&node) {
@@ -97,7 +97,7 @@ impl Answers {
     }
 
     /// Decides whether the answers meet `need`, counting fallback nodes for their replicas.
-    pub fn choose(&self, need: &Requirement, fallbacks: &Fallbacks) -> ReadChoice {
+    pub fn choose(&self, need: &Requirement, fallbacks: &FallbackNodes) -> ReadChoice {
         let known =
             |digest: u64| self.0.iter().any(|answer| answer.full.is_some() && answer.digest == digest);
         let is_covered = |answer: &Answer| answer.full.is_some() || known(answer.digest);
@@ -154,7 +154,7 @@ pub(super) mod tests {
     use anser_model::level::ReplicaSite;
     use anser_model::ring::DcName;
     use anser_model::state::{Supersedes, Write};
-    use anser_model::{Body, DotAuthor, Hlc, InstanceId, Level, RequestId};
+    use anser_model::{DotAuthor, Hlc, InstanceId, Level, RequestId, VersionBody};
     use bytes::Bytes;
 
     pub fn node(n: u8) -> NodeId {
@@ -172,8 +172,8 @@ pub(super) mod tests {
         level.need(&sites(&[("dc1", &[1, 2, 3])]), &DcName::new("dc1").unwrap()).unwrap()
     }
 
-    fn choose(answers: &Answers) -> ReadChoice {
-        answers.choose(&need(Level::Quorum), &Fallbacks::default())
+    fn choose(answers: &ReadAnswers) -> ReadChoice {
+        answers.choose(&need(Level::Quorum), &FallbackNodes::default())
     }
 
     fn state(writer: u8, value: &'static str) -> KeyState {
@@ -182,7 +182,7 @@ pub(super) mod tests {
             rid: RequestId { writer: u128::from(writer), seq: 1 },
             issued: Hlc::from_ms(1),
             expires: None,
-            body: Body::Value(Bytes::from_static(value.as_bytes())),
+            body: VersionBody::Value(Bytes::from_static(value.as_bytes())),
             seen: Supersedes::Present,
             retry: false,
         };
@@ -194,13 +194,13 @@ pub(super) mod tests {
     fn matching_digests_finish_and_mismatches_fetch_full_states() {
         let old = state(1, "old");
         let new = state(2, "new");
-        let mut answers = Answers::default();
+        let mut answers = ReadAnswers::default();
         answers.add_digest(node(2), old.digest(), GcGeneration(0));
         assert_eq!(choose(&answers), ReadChoice::Wait);
         answers.add_full(node(1), &old.encode(), GcGeneration(0)).unwrap();
         assert_eq!(choose(&answers), ReadChoice::Finish);
 
-        let mut answers = Answers::default();
+        let mut answers = ReadAnswers::default();
         answers.add_full(node(1), &old.encode(), GcGeneration(2)).unwrap();
         answers.add_digest(node(2), new.digest(), GcGeneration(1));
         assert_eq!(choose(&answers), ReadChoice::FetchFull(vec![node(2)]));
@@ -215,7 +215,7 @@ pub(super) mod tests {
 
     #[test]
     fn digests_alone_are_never_enough() {
-        let mut answers = Answers::default();
+        let mut answers = ReadAnswers::default();
         answers.add_digest(node(1), 7, GcGeneration(0));
         answers.add_digest(node(2), 7, GcGeneration(0));
         assert_eq!(choose(&answers), ReadChoice::FetchFull(vec![node(1), node(2)]));

@@ -1,7 +1,7 @@
 //! The last phase of a quorum read: merges the answers, sends read repairs and builds the result.
 
 use super::answers::Merged;
-use super::repair::Repair;
+use super::repair::ReadRepair;
 use super::{QuorumRead, Scope};
 use crate::failure::count_u8;
 use crate::operation::{Cx, Progress};
@@ -15,7 +15,7 @@ use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 
 /// The result of a quorum read.
 #[derive(Debug)]
-pub(crate) struct Read {
+pub(crate) struct ReadResult {
     /// The merged state; empty if the [`Scope`] did not need it.
     pub state: KeyState,
     /// The digest of the merged state, even if that was not fetched.
@@ -46,7 +46,7 @@ impl Stamps {
 
 impl QuorumRead {
     /// The result, if the scope needs no state beyond the stamps or digests that have arrived.
-    pub(super) fn finish_without_states(&self, need: &Requirement, view: &View) -> Option<Read> {
+    pub(super) fn finish_without_states(&self, need: &Requirement, view: &View) -> Option<ReadResult> {
         let has_answered = |node: &NodeId| self.answers.has(node);
         let is_durable = || self.plan.durable.as_ref().is_some_and(|need| need.met_if(has_answered));
         let is_enough = match self.scope {
@@ -62,7 +62,7 @@ impl QuorumRead {
     }
 
     /// Merges the answers and repairs stale replicas. A strict read replies only once the result is durable.
-    pub(super) fn finish(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    pub(super) fn finish(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let Some(merged) = self.answers.merge() else { return Progress::Wait };
         let stale: Vec<NodeId> = self.answers.with_digest(merged.digest, false).collect();
         let never_written = merged.state.context().is_empty() && !merged.state.has_cells();
@@ -72,7 +72,7 @@ impl QuorumRead {
         let plan = self.plan.clone();
         let Some(durable) = plan.durable.clone() else { return Progress::Wait };
         let holders: Vec<NodeId> = self.answers.with_digest(merged.digest, true).collect();
-        let repair = Repair::new(merged, holders, durable);
+        let repair = ReadRepair::new(merged, holders, durable);
         let waits = self.is_strict() && !repair.is_durable();
         let to = plan.replicas.iter().map(|replica| &replica.node).filter(|node| {
             let waited_for = waits && !repair.is_held_by(node) && !cx.view.is_dead(node);
@@ -91,7 +91,7 @@ impl QuorumRead {
         self.judge_repair(cx)
     }
 
-    fn store(&self, repair: &Repair, node: NodeId, cx: &mut Cx<'_>) {
+    fn store(&self, repair: &ReadRepair, node: NodeId, cx: &mut Cx<'_>) {
         let place = KeyLocation {
             gc_generation: repair.replication.gc_generation(),
             ..cx.view.place(self.keyspace_info.id, &self.plan)
@@ -110,7 +110,7 @@ impl QuorumRead {
         self.repair = Some(repair);
     }
 
-    pub(super) fn on_durable(&mut self, node: NodeId, cx: &mut Cx<'_>) -> Progress<Read> {
+    pub(super) fn on_durable(&mut self, node: NodeId, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let Some(repair) = &mut self.repair else { return Progress::Wait };
         repair.acked(node);
         self.judge_repair(cx)
@@ -121,7 +121,7 @@ impl QuorumRead {
         node: NodeId,
         refusal: Refusal,
         cx: &mut Cx<'_>,
-    ) -> Progress<Read> {
+    ) -> Progress<ReadResult> {
         let Some(repair) = &mut self.repair else { return Progress::Wait };
         match repair.replication.refused(node, refusal, cx.now.tick) {
             // Tombstone GC may have run since the read, so its result must not be written back.
@@ -130,7 +130,7 @@ impl QuorumRead {
         }
     }
 
-    pub(super) fn judge_repair(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+    pub(super) fn judge_repair(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         if let Some(repair) = self.repair.take_if(|repair| repair.is_durable()) {
             return Progress::Done(self.result(repair.merged, cx.view));
         }
@@ -140,7 +140,7 @@ impl QuorumRead {
         if repair.is_possible(&dead) { Progress::Wait } else { Progress::Failed(self.failure(cx.view)) }
     }
 
-    fn result(&self, Merged { state, digest, gc_generation }: Merged, view: &View) -> Read {
+    fn result(&self, Merged { state, digest, gc_generation }: Merged, view: &View) -> ReadResult {
         let receipt = GetReceipt {
             replicas: count_u8(self.plan.current_replicas().count()),
             answered: count_u8(
@@ -151,7 +151,7 @@ impl QuorumRead {
             level: self.plan.level,
         };
         let is_held_locally = self.answers.with_digest(digest, true).any(|node| node == view.config.me);
-        Read {
+        ReadResult {
             state,
             digest,
             gc_generation,

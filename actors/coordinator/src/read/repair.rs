@@ -11,7 +11,7 @@ use anser_model::{NodeId, Requirement};
 
 /// A merged state that is being written back.
 #[derive(Debug)]
-pub(crate) struct Repair {
+pub(crate) struct ReadRepair {
     pub merged: Merged,
     pub replication: Replication,
     holders: Vec<NodeId>,
@@ -19,11 +19,11 @@ pub(crate) struct Repair {
     need: Requirement,
 }
 
-impl Repair {
+impl ReadRepair {
     /// `holders` are the replicas that already store the merged state.
-    pub fn new(merged: Merged, holders: Vec<NodeId>, need: Requirement) -> Repair {
+    pub fn new(merged: Merged, holders: Vec<NodeId>, need: Requirement) -> ReadRepair {
         let replication = Replication::new(merged.state.encode(), merged.gc_generation);
-        Repair { merged, replication, holders, need }
+        ReadRepair { merged, replication, holders, need }
     }
 
     pub fn is_durable(&self) -> bool {
@@ -65,8 +65,8 @@ mod tests {
     #[test]
     fn repair_completes_when_enough_replicas_hold_the_state() {
         let merged = Merged { state: KeyState::default(), digest: 0, gc_generation: GcGeneration(0) };
-        let need = Requirement::of_row(&sites(&[("dc1", &[1, 2, 3])]), 2);
-        let mut repair = Repair::new(merged, vec![node(1)], need);
+        let need = Requirement::of_set(&sites(&[("dc1", &[1, 2, 3])]), 2);
+        let mut repair = ReadRepair::new(merged, vec![node(1)], need);
         assert!(!repair.is_durable() && repair.is_possible(&[node(2)]));
         assert!(!repair.is_possible(&[node(2), node(3)]));
         assert!(repair.is_possible(&[node(1), node(2)]), "node 1 already holds the state");

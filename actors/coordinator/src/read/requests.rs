@@ -39,9 +39,9 @@ impl Request {
 
 /// At most one request per replica.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Vec<Request>);
+pub(super) struct ReadRequests(Vec<Request>);
 
-impl Requests {
+impl ReadRequests {
     /// Records a request or a retry.
     pub fn asked(&mut self, node: NodeId, want: ReadMode, now: Tick) {
         match self.0.iter_mut().find(|request| request.node == node) {
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn an_answer_counts_once_and_only_if_asked_for() {
-        let mut requests = Requests::default();
+        let mut requests = ReadRequests::default();
         requests.asked(A, ReadMode::Digest, Tick(5));
         assert_eq!(requests.answered(B, ReadMode::Digest), None);
         assert_eq!(requests.answered(A, ReadMode::Full), None);
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn refused_read_is_retried_a_bounded_number_of_times() {
-        let mut requests = Requests::default();
+        let mut requests = ReadRequests::default();
         requests.asked(A, ReadMode::Full, Tick(0));
         let mut tries = 1;
         loop {
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn dead_replica_is_given_up_once() {
-        let mut requests = Requests::default();
+        let mut requests = ReadRequests::default();
         requests.asked(A, ReadMode::Full, Tick(0));
         requests.asked(B, ReadMode::Digest, Tick(0));
         assert_eq!(requests.answered(B, ReadMode::Digest), Some(Tick(0)));

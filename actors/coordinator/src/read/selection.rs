@@ -1,6 +1,6 @@
 //! Chooses the replicas that a read asks, and their order.
 
-use crate::fallbacks::Fallbacks;
+use crate::fallbacks::FallbackNodes;
 use crate::route::Plan;
 use crate::view::View;
 use alloc::vec::Vec;
@@ -52,7 +52,7 @@ pub(crate) fn probe_target(
 pub(crate) fn arrange_from(
     first: Option<NodeId>,
     need: &Requirement,
-    fallbacks: &Fallbacks,
+    fallbacks: &FallbackNodes,
     candidates: &mut Vec<NodeId>,
 ) -> usize {
     let Some(first) = first else { return arrange(need, fallbacks, candidates) };
@@ -62,7 +62,7 @@ pub(crate) fn arrange_from(
 }
 
 /// Moves a minimal set of candidates that meets `need` to the front, and returns its size.
-pub(crate) fn arrange(need: &Requirement, fallbacks: &Fallbacks, candidates: &mut Vec<NodeId>) -> usize {
+pub(crate) fn arrange(need: &Requirement, fallbacks: &FallbackNodes, candidates: &mut Vec<NodeId>) -> usize {
     let meets = |nodes: &[NodeId]| fallbacks.meet(need, |node| nodes.contains(node));
     let Some(mut count) =
         (need.total()..=candidates.len()).find(|count| candidates.get(..*count).is_some_and(meets))
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::read::answers::tests::{need, node, sites};
-    use crate::route::Replica;
+    use crate::route::RoutedReplica;
     use anser_machine::PeerView;
     use anser_model::Level;
     use anser_model::ring::DcName;
@@ -114,8 +114,10 @@ mod tests {
         for (n, us) in [(2, 10), (3, 900), (4, 20), (6, 100)] {
             view.latency.sample(node(n), us);
         }
-        let replicas =
-            (1..=6).rev().map(|n| Replica { node: node(n), local: n != 2, is_incoming: false }).collect();
+        let replicas = (1..=6)
+            .rev()
+            .map(|n| RoutedReplica { node: node(n), local: n != 2, is_incoming: false })
+            .collect();
         let plan = Plan::of_replicas(Level::Quorum, replicas, Vec::new());
         assert_eq!(candidates(&view, &plan), [1, 6, 3, 2, 4].map(node));
     }
@@ -139,7 +141,7 @@ mod tests {
 
     #[test]
     fn asks_the_fewest_replicas_that_meet_the_level() {
-        let no_fallbacks = Fallbacks::default();
+        let no_fallbacks = FallbackNodes::default();
         let mut candidates: Vec<NodeId> = (1..=3).map(node).collect();
         assert_eq!(arrange(&need(Level::Count(1)), &no_fallbacks, &mut candidates), 1);
         assert_eq!(arrange(&need(Level::Quorum), &no_fallbacks, &mut candidates), 2);

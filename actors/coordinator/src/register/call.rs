@@ -8,15 +8,15 @@ mod forwarding;
 mod outcome;
 
 use super::answer::Answer;
-use super::preference::{Preference, Route};
+use super::preference::{Preference, ProposerRoute};
 use super::read::{FastRead, ReadStep};
-use super::request::{Form, Validated};
+use super::request::{RequestForm, Validated};
 use super::target::Target;
 use crate::config::{MARGIN_US_MAX, RESTARTS_MAX};
 use crate::dispatcher::{self, KeyId, Routed};
 use crate::failure::Setback;
 use crate::operation::Cx;
-use crate::queue::Queued;
+use crate::queue::QueuedCall;
 use crate::requester::Requester;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
@@ -26,31 +26,31 @@ use anser_model::operation::Reply;
 use anser_model::state::register::Request;
 use anser_proto::client::Failure;
 use anser_proto::{Address, Role, Tick};
-use evaluation::Evaluation;
-use forwarding::{Forward, Patience};
+use evaluation::ReadEvaluation;
+use forwarding::{Forward, ForwardWait};
 
 /// Most fast reads and proposals that one call asks for.
 const ATTEMPTS_MAX: Attempt = Attempt(64);
 
-type Next = dispatcher::Next<Vec<Reply>>;
+type Next = dispatcher::CallStep<Vec<Reply>>;
 
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct RegisterCall {
     pub op: OpNumber,
     pub requester: Requester,
     pub answer_by: Tick,
-    pub form: Form,
+    pub form: RequestForm,
     pub target: Target,
     /// The request as it arrived.
     pub request: Request,
     attempt: Attempt,
     read: Option<FastRead>,
     /// Set while a fast read loads pages.
-    evaluation: Option<Box<Evaluation>>,
+    evaluation: Option<Box<ReadEvaluation>>,
     /// The routes that were taken in the key's current epoch.
-    tried: Vec<Route>,
+    tried: Vec<ProposerRoute>,
     forwards: Vec<Forward>,
-    patience: Option<Patience>,
+    patience: Option<ForwardWait>,
     /// Whether an attempt that is not in `forwards` may have been proposed.
     is_proposed: bool,
     /// When the requester last learned that the key is locked, or else when the call arrived.
@@ -59,7 +59,7 @@ pub(super) struct Call {
     failure: Option<Failure>,
 }
 
-impl Queued for Call {
+impl QueuedCall for RegisterCall {
     type Reply = Vec<Reply>;
     const WAITING_MAX: usize = 1024;
 
@@ -72,7 +72,7 @@ impl Queued for Call {
     }
 }
 
-impl Routed for Call {
+impl Routed for RegisterCall {
     type Router = Preference;
 
     fn number(&self) -> OpNumber {
@@ -104,7 +104,7 @@ impl Routed for Call {
                 // The failures of forwards were dropped while the proposer had the call.
                 self.is_proposed = self.may_be_proposed();
                 self.forwards.clear();
-                self.tried.push(Route::direct(cx.view.config.me));
+                self.tried.push(ProposerRoute::direct(cx.view.config.me));
                 self.on_undecided(setback, preference, cx)
             }
         }
@@ -115,10 +115,10 @@ impl Routed for Call {
     }
 }
 
-impl Call {
-    pub fn new(op: OpNumber, requester: Requester, answer_by: Tick, validated: Validated) -> Call {
+impl RegisterCall {
+    pub fn new(op: OpNumber, requester: Requester, answer_by: Tick, validated: Validated) -> RegisterCall {
         let Validated { form, target, request } = validated;
-        Call {
+        RegisterCall {
             op,
             requester: Requester { keyspace: Some(target.keyspace), ..requester },
             answer_by,
@@ -150,7 +150,7 @@ impl Call {
     /// Starts a fast read, or looks for a proposer if this node cannot make one.
     pub fn read(&mut self, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         let is_possible = self.target.plan.is_current_replica(&cx.view.config.me)
-            && self.form != Form::GcRead
+            && self.form != RequestForm::GcRead
             && self.attempt <= Attempt(RESTARTS_MAX)
             && !preference.steps_aside(&self.target, cx.view, cx.now.tick)
             && self.target.check_available(cx.view).is_ok();
@@ -176,13 +176,13 @@ impl Call {
         let may_detour = !self.requester.is_peer(cx.view);
         let is_forwarded = !may_detour && !self.requester.is_detour;
         // Another proposer might find a quorum without the replica whose state GC needs decided.
-        let may_forward = !is_forwarded && self.form != Form::GcRead;
+        let may_forward = !is_forwarded && self.form != RequestForm::GcRead;
         // A proposer that runs out of time says so within the margin. A rival could then only disrupt it.
         let margin_us = if self.tried.is_empty() { 0 } else { MARGIN_US_MAX };
         let has_attempts = self.attempt < ATTEMPTS_MAX && now.plus_us(margin_us) < self.answer_by;
         // The sender of a declined request turns to the next proposer.
         let declines = is_forwarded && preference.steps_aside(&self.target, cx.view, now);
-        let is_eligible = |route: &Route| {
+        let is_eligible = |route: &ProposerRoute| {
             let may_ask = if route.proposer == me { !declines } else { may_forward };
             may_ask && !self.tried.contains(route)
         };
@@ -262,7 +262,7 @@ impl Call {
     fn after_read(&mut self, step: ReadStep, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         match step {
             ReadStep::Wait => Next::Wait,
-            ReadStep::Decided(register) => self.evaluate(Evaluation::new(register, cx), preference, cx),
+            ReadStep::Decided(register) => self.evaluate(ReadEvaluation::new(register, cx), preference, cx),
             ReadStep::Restart => self.read(preference, cx),
             ReadStep::Slow => self.route(preference, cx),
         }

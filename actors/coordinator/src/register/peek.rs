@@ -10,7 +10,7 @@ use super::request::Validated;
 use super::target::Target;
 use crate::commands::{Receipt, executed};
 use crate::config::HEDGE_US_MIN;
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::page_cache::verified;
 use crate::read::selection::candidates;
 use crate::timers::OpNumber;
@@ -166,7 +166,7 @@ impl Peek {
     }
 }
 
-impl Operation for Peek {
+impl OpMachine for Peek {
     fn wakes_at(&self) -> Tick {
         self.hedge_at.min(self.answer_by)
     }

@@ -12,7 +12,7 @@ use super::detours::Detours;
 use super::target::Target;
 use crate::latency::Latency;
 use crate::operation::Cx;
-use crate::probes::Probes;
+use crate::probes::PeerProbes;
 use crate::timers::OpNumber;
 use crate::tracker::{PeerTracker, ROUND_TRIP_US_MAX};
 use crate::view::{Attempt, RequestHeader, View};
@@ -40,15 +40,15 @@ const PATIENCE_LATENCIES: u64 = 4;
 
 /// A proposer, and the way to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Route {
+pub(super) struct ProposerRoute {
     pub proposer: NodeId,
     /// The node that gets the request instead, and routes it itself.
     pub via: Option<NodeId>,
 }
 
-impl Route {
-    pub fn direct(proposer: NodeId) -> Route {
-        Route { proposer, via: None }
+impl ProposerRoute {
+    pub fn direct(proposer: NodeId) -> ProposerRoute {
+        ProposerRoute { proposer, via: None }
     }
 
     /// The node that gets the request, and answers it.
@@ -64,7 +64,7 @@ pub(super) struct Preference {
     latency: Latency,
     /// The last request that each proposer did not answer in time. Without a late sample, the estimate for a
     /// slow proposer would never grow.
-    overdue: Probes,
+    overdue: PeerProbes,
     pub tracker: PeerTracker,
     pub detours: Detours,
 }
@@ -77,8 +77,8 @@ impl Preference {
         view: &View,
         now: Tick,
         may_detour: bool,
-        is_eligible: impl Fn(&Route) -> bool,
-    ) -> Option<Route> {
+        is_eligible: impl Fn(&ProposerRoute) -> bool,
+    ) -> Option<ProposerRoute> {
         let rank = ranking(target);
         let is_avoided = |node: &NodeId| match *node == view.config.me {
             true => self.steps_aside(target, view, now),
@@ -86,7 +86,7 @@ impl Preference {
         };
         let is_usable = |via: &NodeId| may_detour && !is_avoided(via) && !view.is_dead(via);
         let route_to =
-            |node: &NodeId| Route { proposer: *node, via: self.detours.via(node).filter(is_usable) };
+            |node: &NodeId| ProposerRoute { proposer: *node, via: self.detours.via(node).filter(is_usable) };
         let routes = target.plan.current_replicas().filter(|node| !view.is_dead(node)).map(route_to);
         // A page has a single writer, so a forward would only add a hop.
         let is_page = is_page_key(target.key.as_bytes());

@@ -16,8 +16,8 @@ mod faults;
 mod setbacks;
 
 use super::answer::Answer;
-use super::call::Call;
-use super::pages::upkeep::{Due, Upkeep};
+use super::call::RegisterCall;
+use super::pages::upkeep::{DueUpkeep, Upkeep};
 use super::preference::Preference;
 use super::round::{RESEND_US_MIN, Round};
 use super::target::Target;
@@ -42,7 +42,7 @@ use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::register::{RegisterAction, RegisterReply};
 use bytes::Bytes;
-use faults::Faults;
+use faults::BatchFaults;
 
 /// Most requests in a batch. A register remembers twice as many, so that a repeated batch finds its results.
 const BATCH_MAX: usize = 64;
@@ -83,13 +83,13 @@ pub(super) struct Proposer {
     /// Numbers each `Propose` and its round, and each `Confirm`. Answers to earlier ones are ignored.
     header: RequestHeader,
     target: Target,
-    queue: KeyQueue<Call>,
+    queue: KeyQueue<RegisterCall>,
     stage: Stage,
     parking: Parking,
-    faults: Faults,
+    faults: BatchFaults,
     /// The flush and the sweep in the proposal that is being decided, and in the one that was just decided.
-    proposed_upkeep: Option<Box<Due>>,
-    decided_upkeep: Option<Box<Due>>,
+    proposed_upkeep: Option<Box<DueUpkeep>>,
+    decided_upkeep: Option<Box<DueUpkeep>>,
     /// Whether the local replica has synced the result of the last `Propose`.
     is_durable: bool,
     /// The state to merge with the next `Propose`, and the GC generation in which it was learned.
@@ -105,8 +105,8 @@ pub(super) struct Proposer {
     decided_at: Tick,
 }
 
-impl Worker<Call> for Proposer {
-    fn new(op: OpNumber, call: &Call) -> Proposer {
+impl Worker<RegisterCall> for Proposer {
+    fn new(op: OpNumber, call: &RegisterCall) -> Proposer {
         let target = call.target.clone();
         Proposer {
             header: RequestHeader { op, attempt: Attempt::default(), epoch: target.epoch, deadline: Tick(0) },
@@ -114,7 +114,7 @@ impl Worker<Call> for Proposer {
             queue: KeyQueue::new(),
             stage: Stage::Idle,
             parking: Parking::new(),
-            faults: Faults::default(),
+            faults: BatchFaults::default(),
             proposed_upkeep: None,
             decided_upkeep: None,
             is_durable: false,
@@ -154,7 +154,7 @@ impl Worker<Call> for Proposer {
             .min(self.parking.review_at())
     }
 
-    fn queue(&mut self) -> &mut KeyQueue<Call> {
+    fn queue(&mut self) -> &mut KeyQueue<RegisterCall> {
         &mut self.queue
     }
 
@@ -290,7 +290,7 @@ impl Proposer {
         let requests = if self.faults.needs_root {
             Vec::new()
         } else {
-            self.queue.batched().map(Call::next_attempt).collect()
+            self.queue.batched().map(RegisterCall::next_attempt).collect()
         };
         // Only an empty batch has no deadline. Calls that still wait were held back by `Parking::fill`.
         let Some(deadline) = self.queue.answer_by() else {
@@ -345,7 +345,7 @@ impl Proposer {
                 self.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));
                 self.parking.on_proposed(&state);
                 // A flush or a sweep must wait for the decision, since a rival may replace this proposal.
-                self.proposed_upkeep = Due::of(&state, cx.now.wall_ms);
+                self.proposed_upkeep = DueUpkeep::of(&state, cx.now.wall_ms);
                 let round =
                     self.begin_round(id.ballot, gc_generation, RegisterAction::Accept { state }, now, cx);
                 self.stage = Stage::Accepting(round, verdicts);
@@ -442,7 +442,7 @@ impl Proposer {
 }
 
 /// The result of a call in a decided batch.
-fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, Setback> {
+fn result(call: &RegisterCall, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, Setback> {
     match verdict {
         Verdict::Replied(replies) => {
             if call.request.is_read() {

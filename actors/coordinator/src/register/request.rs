@@ -12,7 +12,7 @@ use alloc::vec;
 use anser_model::operation::{Command, Condition, Expiry, TransactionCommand, Value};
 use anser_model::state::register::Request;
 use anser_model::token::{BadToken, RevisionToken};
-use anser_model::{Body, Hlc, Key, KeyspaceId, RequestId};
+use anser_model::{Hlc, Key, KeyspaceId, RequestId, VersionBody};
 use anser_proto::Role;
 use anser_proto::client::{ContextArg, Failure, PutRequest};
 use anser_proto::objection::Objection;
@@ -22,7 +22,7 @@ use anser_proto::transaction::check_keys;
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum RequestForm {
     Execute,
     Put,
     Get,
@@ -32,7 +32,7 @@ pub(super) enum Form {
 
 /// A valid request with its route.
 pub(crate) struct Validated {
-    pub(super) form: Form,
+    pub(super) form: RequestForm,
     pub(super) target: Target,
     pub(super) request: Request,
 }
@@ -47,7 +47,7 @@ impl Validated {
     ) -> Result<Validated, Failure> {
         check_transaction(&execute.request)?;
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        let form = if from == Role::Replica { Form::GcRead } else { Form::Execute };
+        let form = if from == Role::Replica { RequestForm::GcRead } else { RequestForm::Execute };
         Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }
             .within_limits(view)
     }
@@ -61,17 +61,21 @@ impl Validated {
             Some(at_ms) => Expiry::AtMs(at_ms),
         };
         let command = match put.body {
-            Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
-            Body::Tombstone => Command::Delete { condition },
+            VersionBody::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
+            VersionBody::Tombstone => Command::Delete { condition },
         };
         let request = Request { rid: put.rid, issued: put.issued, retry: put.retry, commands: vec![command] };
-        Validated { form: Form::Put, target: Target::new(ring, keyspace_info, put.key)?, request }
+        Validated { form: RequestForm::Put, target: Target::new(ring, keyspace_info, put.key)?, request }
             .within_limits(view)
     }
 
     pub fn get(view: &mut View, keyspace_info: &KeyspaceInfo, key: Key) -> Result<Validated, Failure> {
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        Ok(Validated { form: Form::Get, target: Target::new(ring, keyspace_info, key)?, request: read() })
+        Ok(Validated {
+            form: RequestForm::Get,
+            target: Target::new(ring, keyspace_info, key)?,
+            request: read(),
+        })
     }
 
     fn within_limits(self, view: &mut View) -> Result<Validated, Failure> {

@@ -8,7 +8,7 @@
 use super::answer::Answer;
 use super::target::transfer_us;
 use crate::operation::Cx;
-use crate::table::Table;
+use crate::table::OpTable;
 use crate::timers::OpNumber;
 use crate::view::Attempt;
 use alloc::boxed::Box;
@@ -28,7 +28,7 @@ const TIMEOUT_US_MAX: u64 = 10_000_000;
 
 /// The limits of one kind of task.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct TaskBudget {
     /// Most tasks of a coordinator.
     pub tasks_max: usize,
     /// Once the tasks hold this many bytes, only those that hold none are admitted.
@@ -62,7 +62,7 @@ pub(super) enum WaveEnd {
 pub(super) trait Task: Debug {
     /// Equal for tasks that do the same work.
     type Id: Debug + Ord;
-    const BUDGET: Budget;
+    const BUDGET: TaskBudget;
 
     fn id(&self) -> Self::Id;
     /// The size of the data that the task keeps in memory. It never changes.
@@ -78,7 +78,7 @@ pub(super) trait Task: Debug {
 
 /// An admitted task.
 #[derive(Debug)]
-struct Run<T> {
+struct AdmittedTask<T> {
     task: T,
     is_sending: bool,
     setbacks: u32,
@@ -88,9 +88,9 @@ struct Run<T> {
 #[derive(Debug)]
 pub(super) struct Runner<T: Task> {
     /// The tasks that await answers or a timer.
-    table: Table<Run<T>>,
+    table: OpTable<AdmittedTask<T>>,
     /// The tasks that await their turn to send.
-    ready: VecDeque<Box<Run<T>>>,
+    ready: VecDeque<Box<AdmittedTask<T>>>,
     running: BTreeSet<T::Id>,
     sending: usize,
     held_bytes: usize,
@@ -99,7 +99,7 @@ pub(super) struct Runner<T: Task> {
 impl<T: Task> Default for Runner<T> {
     fn default() -> Runner<T> {
         Runner {
-            table: Table::default(),
+            table: OpTable::default(),
             ready: VecDeque::new(),
             running: BTreeSet::new(),
             sending: 0,
@@ -137,7 +137,11 @@ impl<T: Task> Runner<T> {
         self.held_bytes += task.held_bytes();
         let rounds_us = round_us.saturating_mul(TIMEOUT_ROUNDS).clamp(TIMEOUT_US_MIN, TIMEOUT_US_MAX);
         let timeout_us = rounds_us + transfer_us(T::BUDGET.wave_bytes_max);
-        self.resume_after(delay_ms, Box::new(Run { task, is_sending: false, setbacks: 0, timeout_us }), cx);
+        self.resume_after(
+            delay_ms,
+            Box::new(AdmittedTask { task, is_sending: false, setbacks: 0, timeout_us }),
+            cx,
+        );
         self.send_ready(cx);
         true
     }
@@ -167,7 +171,7 @@ impl<T: Task> Runner<T> {
         self.send_ready(cx);
     }
 
-    fn resume_after(&mut self, pause_ms: u64, run: Box<Run<T>>, cx: &mut Cx<'_>) {
+    fn resume_after(&mut self, pause_ms: u64, run: Box<AdmittedTask<T>>, cx: &mut Cx<'_>) {
         if pause_ms == 0 {
             self.ready.push_back(run);
         } else {
@@ -198,7 +202,7 @@ impl<T: Task> Runner<T> {
     }
 }
 
-impl<T: Task> Run<T> {
+impl<T: Task> AdmittedTask<T> {
     /// Returns the pause before the next wave, unless the task ends.
     fn end_wave(&mut self, cx: &mut Cx<'_>) -> Option<u64> {
         self.setbacks = match self.task.end_wave() {

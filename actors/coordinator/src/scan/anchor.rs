@@ -7,8 +7,8 @@
 //! other than the anchor is lost, its rebuild reads the anchor.
 
 use super::registers::RegisterPage;
-use super::states::Listing;
-use super::{ScanPage, Source, Status};
+use super::states::ReplicaListing;
+use super::{ScanPage, ScannedReplica, Status};
 use crate::operation::{Cx, Progress};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ use anser_proto::{Body, Tick};
 
 /// The progress of an attempt. A page of an available keyspace only lists.
 #[derive(Debug, Default)]
-pub(super) enum Phase {
+pub(super) enum ScanPhase {
     /// Replicas are being listed, and none is the anchor yet.
     #[default]
     Listing,
@@ -38,15 +38,15 @@ impl ScanPage {
         // Pins need no anchor, since they all show one instant.
         self.keyspace_info.is_linearizable
             && self.request.pins().is_none()
-            && matches!(self.phase, Phase::Listing)
+            && matches!(self.phase, ScanPhase::Listing)
     }
 
     /// The next replica to ask as the anchor, if those asked so far are late or have refused.
     pub(super) fn next_anchor(&self) -> Option<usize> {
-        if self.sources.iter().any(Source::is_expected) {
+        if self.sources.iter().any(ScannedReplica::is_expected) {
             return None;
         }
-        let is_candidate = |source: &Source| {
+        let is_candidate = |source: &ScannedReplica| {
             matches!(source.status, Status::Unasked) && self.plan.is_current_replica(&source.node)
         };
         self.sources.iter().position(is_candidate)
@@ -55,9 +55,10 @@ impl ScanPage {
     /// Makes a listed replica the anchor. The replies still awaited from others may have been read before its
     /// listing, so they no longer count.
     pub(super) fn set_anchor(&mut self, anchor: NodeId, owner: u64) {
-        self.phase = Phase::Anchored { anchor, owner };
-        let is_asked = |source: &Source| matches!(source.status, Status::Asked { .. });
-        let was_asked = |source: &Source| source.node != anchor && !matches!(source.status, Status::Unasked);
+        self.phase = ScanPhase::Anchored { anchor, owner };
+        let is_asked = |source: &ScannedReplica| matches!(source.status, Status::Asked { .. });
+        let was_asked =
+            |source: &ScannedReplica| source.node != anchor && !matches!(source.status, Status::Unasked);
         if self.sources.iter().any(was_asked) {
             self.attempt = self.attempt.next();
             self.sources.sort_by_key(is_asked);
@@ -80,13 +81,13 @@ impl ScanPage {
         let Ok(key) = Key::new("-") else { unreachable!("a key may have one byte") };
         let sources = core::mem::take(&mut self.sources);
         let states = &mut self.states;
-        let listings: Vec<&Listing> = sources
+        let listings: Vec<&ReplicaListing> = sources
             .iter()
-            .filter_map(Source::listing)
+            .filter_map(ScannedReplica::listing)
             .filter(|listing| states.cover(listing, next))
             .collect();
         let page = RegisterPage::new(states, &listings, next, self.request.form(), cx.now.wall_ms);
-        self.phase = Phase::Confirming { anchor, late_at: cx.now.tick.plus_us(self.late_after_us), page };
+        self.phase = ScanPhase::Confirming { anchor, late_at: cx.now.tick.plus_us(self.late_after_us), page };
         let place = cx.view.place(self.keyspace_info.id, &self.plan);
         let request = RegisterRequest { place, key, action: RegisterAction::Confirm { owner } };
         cx.view.ask(anchor, self.header(), ReplicaRequest::Register(Box::new(request)), cx.out);
@@ -102,11 +103,11 @@ impl ScanPage {
         if !matches!(body, Body::Replicated(ReplicaReply::Register(RegisterReply::Confirmed))) {
             return Progress::Wait;
         }
-        let Phase::Confirming { mut page, .. } = core::mem::take(&mut self.phase) else {
+        let ScanPhase::Confirming { mut page, .. } = core::mem::take(&mut self.phase) else {
             return Progress::Wait;
         };
         let progress = page.start_reads(&self.request.scan.keyspace, self.header(), cx);
-        self.phase = Phase::Reading(page);
+        self.phase = ScanPhase::Reading(page);
         progress
     }
 }

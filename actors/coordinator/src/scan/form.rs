@@ -10,7 +10,7 @@ use anser_proto::range::{PageOrder, RangeReply};
 use anser_proto::scan::KeyContent;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Form {
+pub(super) struct ScanForm {
     pub has_values: bool,
     pub is_typed: bool,
     pub order: PageOrder,
@@ -18,7 +18,7 @@ pub(super) struct Form {
     pub limit: usize,
 }
 
-impl Form {
+impl ScanForm {
     /// The reply with a page. If the limit cuts the page, it ends at the last returned key.
     pub fn reply(self, mut page: RangeReply) -> Outcome {
         if page.entries.len() > self.limit {

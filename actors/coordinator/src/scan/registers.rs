@@ -3,8 +3,8 @@
 //! Invariant: a key is returned or omitted only on the evidence that a get needs. Either every listing of the
 //! page has the same state, which allows a fast read, or the key is read on its own through consensus.
 
-use super::form::Form;
-use super::states::{Listing, States};
+use super::form::ScanForm;
+use super::states::{ReplicaListing, States};
 use crate::operation::{Cx, Progress};
 use crate::register::request::read;
 use crate::view::{Attempt, RequestHeader};
@@ -28,7 +28,7 @@ const FIRST_READ: u8 = 128;
 /// A page whose listings are complete.
 #[derive(Debug)]
 pub(super) struct RegisterPage {
-    form: Form,
+    form: ScanForm,
     /// The keys that are known to exist, in any order.
     entries: Vec<ScannedKey>,
     /// The position and key of each read, until it is answered.
@@ -40,9 +40,9 @@ impl RegisterPage {
     /// Sorts the keys before `next` into decided and undecided ones. `listings` must be those of a quorum.
     pub fn new(
         states: &mut States,
-        listings: &[&Listing],
+        listings: &[&ReplicaListing],
         next: Option<&Boundary>,
-        form: Form,
+        form: ScanForm,
         now_ms: u64,
     ) -> RegisterPage {
         let mut page = RegisterPage { form, entries: Vec::new(), reads: Vec::new(), next: next.cloned() };

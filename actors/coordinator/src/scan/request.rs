@@ -1,6 +1,6 @@
 //! The four requests for a page, in the one form that the page's state machine runs.
 
-use super::form::Form;
+use super::form::ScanForm;
 use crate::route::{KeyspaceInfo, Plan};
 use crate::validate::{validate_pins, validate_scan};
 use crate::view::View;
@@ -115,8 +115,8 @@ impl PageRequest {
         self.bounds.as_ref().is_some_and(|bounds| bounds.is_foreground)
     }
 
-    pub(super) fn form(&self) -> Form {
-        Form {
+    pub(super) fn form(&self) -> ScanForm {
+        ScanForm {
             has_values: self.scan.keys.has_values,
             is_typed: self.scan.is_typed,
             order: KeyBounds::order(self.bounds.as_ref()),

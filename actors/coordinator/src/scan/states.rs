@@ -1,6 +1,6 @@
 //! Collects the key states of a page from its replicas, and merges them.
 
-use super::form::Form;
+use super::form::ScanForm;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{Key, KeyState};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 /// The fingerprints that one replica has listed.
 #[derive(Debug)]
-pub(super) struct Listing {
+pub(super) struct ReplicaListing {
     /// Sorted. Each has its key, which is empty if the page can end only between positions.
     fingerprints: Vec<(KeyFingerprint, Bytes)>,
     /// The end of the listing; `None` if it reached the end of the requested range.
@@ -20,7 +20,7 @@ pub(super) struct Listing {
     pub owner: u64,
 }
 
-impl Listing {
+impl ReplicaListing {
     fn contains(&self, fingerprint: &KeyFingerprint) -> bool {
         self.fingerprints.binary_search_by_key(fingerprint, |(listed, _)| *listed).is_ok()
     }
@@ -50,20 +50,23 @@ impl States {
     }
 
     /// Keeps the states of a replica's reply, and returns the rest of it.
-    pub fn add_keys(&mut self, KeyListing { entries, next, owner }: KeyListing) -> Result<Listing, BadState> {
+    pub fn add_keys(
+        &mut self,
+        KeyListing { entries, next, owner }: KeyListing,
+    ) -> Result<ReplicaListing, BadState> {
         let entries = entries.into_iter().map(|listed| (listed, Bytes::new()));
-        Ok(Listing { fingerprints: self.add(entries)?, next: next.map(Boundary::start_of), owner })
+        Ok(ReplicaListing { fingerprints: self.add(entries)?, next: next.map(Boundary::start_of), owner })
     }
 
     /// Like [`States::add_keys`], in a grouped keyspace.
     pub fn add_range(
         &mut self,
         RangeListing { entries, next, owner }: RangeListing,
-    ) -> Result<Listing, BadState> {
+    ) -> Result<ReplicaListing, BadState> {
         let listed = |RangeEntry { fingerprint, key, state }| {
             (ListedKey { fingerprint, state: state.map(|state| (key.clone(), state)) }, key.into())
         };
-        Ok(Listing { fingerprints: self.add(entries.into_iter().map(listed))?, next, owner })
+        Ok(ReplicaListing { fingerprints: self.add(entries.into_iter().map(listed))?, next, owner })
     }
 
     fn add(
@@ -99,7 +102,7 @@ impl States {
     }
 
     /// Whether every listed key up to `end` has a known state.
-    pub fn cover(&self, listing: &Listing, end: Option<&Boundary>) -> bool {
+    pub fn cover(&self, listing: &ReplicaListing, end: Option<&Boundary>) -> bool {
         listing
             .fingerprints
             .iter()
@@ -125,7 +128,7 @@ impl States {
     /// the same one.
     pub fn unanimous(
         &mut self,
-        listings: &[&Listing],
+        listings: &[&ReplicaListing],
         end: Option<&Boundary>,
     ) -> Vec<(u32, Key, Option<KeyState>)> {
         let mut keys: Vec<(u32, Key, Option<KeyState>)> = Vec::new();
@@ -161,7 +164,7 @@ impl States {
     }
 
     /// Takes and merges the states of each key up to `end`. Returns the keys that have a value at `now_ms`.
-    pub fn merge(&mut self, end: Option<&Boundary>, form: Form, now_ms: u64) -> Vec<ScannedKey> {
+    pub fn merge(&mut self, end: Option<&Boundary>, form: ScanForm, now_ms: u64) -> Vec<ScannedKey> {
         let states = self.take_merged(end);
         let scanned = |Received { fingerprint, key, state }| {
             Some(ScannedKey { position: fingerprint.position, key, content: form.of_state(&state, now_ms)? })

@@ -3,7 +3,7 @@
 use super::*;
 use std::collections::VecDeque;
 
-const WRITES: Class = Class { is_read: false, is_local: false };
+const WRITES: SheddingClass = SheddingClass { is_read: false, is_local: false };
 const TIME_LIMIT_MS: u64 = 800;
 const LIMIT_MIN: u32 = 32;
 
@@ -175,8 +175,9 @@ fn few_requests_are_never_refused_even_if_all_time_out() {
 fn other_classes_are_not_limited() {
     let mut model = Model::new();
     model.run(Load { delay_ms: 60_000, ..HALF }, 10);
-    let mut admitted =
-        |kind, level| (0..1000).filter_map(|_| model.shedder.admit(Class::of(kind, level), 0, false)).count();
+    let mut admitted = |kind, level| {
+        (0..1000).filter_map(|_| model.shedder.admit(SheddingClass::of(kind, level), 0, false)).count()
+    };
     assert!(admitted(Op::Delete, Level::EachQuorum) <= LIMIT_MIN as usize);
     assert_eq!(admitted(Op::Put, Level::LocalQuorum), 1000);
     assert_eq!(admitted(Op::Get, Level::Quorum), 1000);

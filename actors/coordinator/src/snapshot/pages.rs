@@ -6,7 +6,7 @@
 
 use super::{Request, outcome};
 use crate::failure::count_u32;
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::page_cache::verified;
 use crate::read::selection::candidates;
 use crate::route::Plan;
@@ -38,26 +38,26 @@ enum Status {
 }
 
 #[derive(Debug)]
-struct Source {
+struct PinnedReplica {
     pin: Pin,
     status: Status,
 }
 
 #[derive(Debug)]
-pub(crate) struct PinnedPages {
+pub(crate) struct PinnedPageRead {
     header: Request,
     request: ReadPages,
     /// The content of each requested page, once a pin has sent it.
     found: Vec<Option<Bytes>>,
     /// The pins on live nodes, best first.
-    sources: Vec<Source>,
+    sources: Vec<PinnedReplica>,
     late_after_us: u64,
     /// The node that was asked last, and the time at which the next one is asked too.
     latest: Option<NodeId>,
     late_at: Option<Tick>,
 }
 
-impl PinnedPages {
+impl PinnedPageRead {
     /// `plan` must be that of the request's quorum.
     pub fn start(
         op: OpNumber,
@@ -65,12 +65,12 @@ impl PinnedPages {
         request: ReadPages,
         plan: &Plan,
         cx: &mut Cx<'_>,
-    ) -> (PinnedPages, Progress) {
+    ) -> (PinnedPageRead, Progress) {
         let pins = request.quorum.pins();
         let source = |node: NodeId| {
-            Some(Source { pin: *pins.iter().find(|pin| pin.node == node)?, status: Status::Unasked })
+            Some(PinnedReplica { pin: *pins.iter().find(|pin| pin.node == node)?, status: Status::Unasked })
         };
-        let mut read = PinnedPages {
+        let mut read = PinnedPageRead {
             header: Request { op, attempt: Attempt::default(), deadline: answer_by },
             found: vec![None; request.pages.len()],
             request,
@@ -84,7 +84,7 @@ impl PinnedPages {
     }
 }
 
-impl Operation for PinnedPages {
+impl OpMachine for PinnedPageRead {
     fn wakes_at(&self) -> Tick {
         self.late_at.map_or(self.header.deadline, |late_at| late_at.min(self.header.deadline))
     }
@@ -104,7 +104,7 @@ impl Operation for PinnedPages {
     }
 }
 
-impl PinnedPages {
+impl PinnedPageRead {
     fn on_answer(&mut self, from: NodeId, body: Body) {
         let Some(source) = self.sources.iter_mut().find(|source| source.pin.node == from) else { return };
         let Status::Asked(asked) = &source.status else { return };
@@ -137,8 +137,8 @@ impl PinnedPages {
             let pages = core::mem::take(&mut self.found).into_iter().flatten().collect();
             return Progress::Done(outcome(SnapshotReply::Pages(pages)));
         }
-        let is_asked = |source: &Source| matches!(source.status, Status::Asked(_));
-        let is_latest = |source: &Source| Some(source.pin.node) == self.latest;
+        let is_asked = |source: &PinnedReplica| matches!(source.status, Status::Asked(_));
+        let is_latest = |source: &PinnedReplica| Some(source.pin.node) == self.latest;
         if self.late_at.is_some() && self.sources.iter().any(|source| is_latest(source) && is_asked(source)) {
             return Progress::Wait;
         }

@@ -6,22 +6,22 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::{NodeId, PartitionId};
 use anser_proto::Address;
-use anser_proto::pin::Held;
+use anser_proto::pin::PinContents;
 use anser_proto::snapshot::Pin;
 use core::ops::Range;
 
 #[derive(Debug)]
-pub(super) struct Shard {
+pub(super) struct PinnedShard {
     pub node: NodeId,
     /// The first partition of the shard, by which it is addressed.
     pub partition: PartitionId,
     /// The shard's answer, if it came before the cut.
-    pub held: Option<Box<Held>>,
+    pub held: Option<Box<PinContents>>,
     /// Whether the shard has confirmed that its hold lasted until after the cut.
     pub is_confirmed: bool,
 }
 
-impl Shard {
+impl PinnedShard {
     pub fn pin(&self) -> Option<Pin> {
         Some(Pin { node: self.node, partition: self.partition, token: self.held.as_ref()?.token })
     }
@@ -29,7 +29,7 @@ impl Shard {
 
 #[derive(Debug, Default)]
 pub(super) struct Shards {
-    all: Vec<Shard>,
+    all: Vec<PinnedShard>,
     /// The indices of each node's shards.
     of_node: BTreeMap<NodeId, Range<usize>>,
     /// The indices of the shards that have yet to answer the current request.
@@ -41,7 +41,7 @@ impl Shards {
     pub fn add(&mut self, node: NodeId, count: u16) {
         let first = self.all.len();
         let partitions = (0..count).take(SHARDS_MAX).map(PartitionId);
-        self.all.extend(partitions.map(|partition| Shard {
+        self.all.extend(partitions.map(|partition| PinnedShard {
             node,
             partition,
             held: None,
@@ -55,24 +55,24 @@ impl Shards {
         self.of_node.contains_key(node)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Shard> {
+    pub fn iter(&self) -> impl Iterator<Item = &PinnedShard> {
         self.all.iter()
     }
 
     /// The index of a node's shard for a partition, and that shard.
-    pub fn of(&self, node: &NodeId, partition: PartitionId) -> Option<(usize, &Shard)> {
+    pub fn of(&self, node: &NodeId, partition: PartitionId) -> Option<(usize, &PinnedShard)> {
         let indices = self.of_node.get(node)?;
         let index = indices.start + usize::from(partition.0).checked_rem(indices.len())?;
         Some((index, self.all.get(index)?))
     }
 
     /// The shard that has sent a reply.
-    pub fn sender(&self, from: Address) -> Option<(usize, &Shard)> {
+    pub fn sender(&self, from: Address) -> Option<(usize, &PinnedShard)> {
         self.of(&from.node, PartitionId(u16::try_from(from.slot).ok()?))
     }
 
     /// Stops waiting for the sender of a reply. `None` if it was not awaited.
-    pub fn take_awaited(&mut self, from: Address) -> Option<&mut Shard> {
+    pub fn take_awaited(&mut self, from: Address) -> Option<&mut PinnedShard> {
         let (index, _) = self.sender(from)?;
         self.awaited.take(&index).and_then(|index| self.all.get_mut(index))
     }

@@ -7,10 +7,10 @@
 //! Deliberately absent: retries. A request that is refused or lost leaves one shard out, and the client
 //! repeats an attempt that fails.
 
-use super::shards::{Shard, Shards};
-use super::tally::Tally;
+use super::shards::{PinnedShard, Shards};
+use super::tally::PinTally;
 use super::{Request, notify, outcome, release_uncounted};
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::timers::OpNumber;
 use crate::view::{Attempt, View};
 use alloc::boxed::Box;
@@ -19,7 +19,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::{KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::client::Failure;
-use anser_proto::pin::{HOLD_US_MAX, Held, PinAction, PinObstacle, PinReply};
+use anser_proto::pin::{HOLD_US_MAX, PinAction, PinContents, PinObstacle, PinReply};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::snapshot::{NoCut, SnapshotReply};
 use anser_proto::{Address, Body, Tick};
@@ -66,7 +66,7 @@ pub(crate) struct Take {
     phase_ends: Tick,
     shards: Shards,
     /// The first is by the ring record at the start. Another is added when a shard has a later record.
-    tallies: Vec<Tally>,
+    tallies: Vec<PinTally>,
     /// The latest ring version of any pin.
     pinned_version: RingVersion,
     /// The longest round trip to a node in another data centre.
@@ -83,7 +83,7 @@ impl Take {
         cx: &mut Cx<'_>,
     ) -> Result<(Take, Progress), Failure> {
         let record = cx.view.ring.as_ref().ok_or(Failure::NotReady)?.record();
-        let tally = Tally::new(record, &keyspaces).ok_or(Failure::UnknownKeyspace)?;
+        let tally = PinTally::new(record, &keyspaces).ok_or(Failure::UnknownKeyspace)?;
         let mut awaited = tally.nodes();
         awaited.retain(|node| !cx.view.is_dead(node));
         let now = cx.now.tick;
@@ -110,7 +110,7 @@ impl Take {
     }
 }
 
-impl Operation for Take {
+impl OpMachine for Take {
     fn wakes_at(&self) -> Tick {
         self.phase_ends
     }
@@ -169,7 +169,7 @@ impl Take {
         }
     }
 
-    fn on_held(&mut self, from: Address, held: Box<Held>, cx: &mut Cx<'_>) {
+    fn on_held(&mut self, from: Address, held: Box<PinContents>, cx: &mut Cx<'_>) {
         let known = self.shards.sender(from).and_then(|(_, shard)| shard.pin());
         if known.is_some_and(|pin| pin.token == held.token) {
             return;
@@ -245,13 +245,13 @@ impl Take {
         if !is_new || !self.is_behind_a_pin() || self.tallies.len() >= TALLIES_MAX {
             return;
         }
-        let Some(mut tally) = Tally::new(record, &self.keyspaces) else { return };
+        let Some(mut tally) = PinTally::new(record, &self.keyspaces) else { return };
         self.shards.iter().filter_map(|shard| shard.held.as_ref()).for_each(|held| tally.distinguish(held));
         self.tallies.push(tally);
     }
 
     /// The index of the latest tally in which every partition has a quorum.
-    fn complete_tally(&mut self, is_eligible: fn(&Shard) -> bool) -> Option<usize> {
+    fn complete_tally(&mut self, is_eligible: fn(&PinnedShard) -> bool) -> Option<usize> {
         self.tallies.iter_mut().rposition(|tally| tally.is_complete(&self.shards, is_eligible))
     }
 
@@ -260,10 +260,10 @@ impl Take {
         self.phase = Phase::Confirming { time_ms: cx.now.wall_ms };
         self.phase_began = cx.now.tick;
         self.phase_ends = self.answer_by;
-        self.tallies.iter_mut().for_each(Tally::recount);
+        self.tallies.iter_mut().for_each(PinTally::recount);
         self.shards.await_holders();
         let request = Request { op: self.op, attempt: RESUME, deadline: self.answer_by };
-        for pin in self.shards.iter().filter_map(Shard::pin) {
+        for pin in self.shards.iter().filter_map(PinnedShard::pin) {
             request.send(pin.node, pin.partition, PinAction::Resume(pin.token), cx);
         }
         Progress::Wait
@@ -291,8 +291,8 @@ impl Take {
         Progress::Done(outcome(SnapshotReply::NotTaken(why)))
     }
 
-    fn release(&self, is_released: fn(&Shard) -> bool, cx: &mut Cx<'_>) {
-        for pin in self.shards.iter().filter(|shard| is_released(shard)).filter_map(Shard::pin) {
+    fn release(&self, is_released: fn(&PinnedShard) -> bool, cx: &mut Cx<'_>) {
+        for pin in self.shards.iter().filter(|shard| is_released(shard)).filter_map(PinnedShard::pin) {
             notify(pin, PinAction::Release, cx);
         }
     }

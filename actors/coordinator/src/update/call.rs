@@ -6,13 +6,13 @@
 
 use super::overlap::Overlap;
 use super::presence::Presence;
-use super::request::Update;
+use super::request::RoutedUpdate;
 use super::set::{BlindSet, SetEnd, SetProgress, is_lone_set};
 use crate::config::{TRIES_MAX, retry_delay_us};
 use crate::dispatcher::{self, KeyId, Routed};
 use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::operation::{Cx, Input, Progress};
-use crate::queue::Queued;
+use crate::queue::QueuedCall;
 use crate::requester::Requester;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
@@ -26,7 +26,7 @@ use anser_proto::register::ExecuteReply;
 use anser_proto::update::ForwardUpdate;
 use anser_proto::{Body, Refusal, Tick};
 
-type Next = dispatcher::Next<ExecuteReply>;
+type Next = dispatcher::CallStep<ExecuteReply>;
 
 #[derive(Debug)]
 enum Stage {
@@ -43,12 +43,12 @@ enum Stage {
 }
 
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct UpdateCall {
     /// The operation number of the awaited answer. Each stage has its own, so late answers find no call.
     op: OpNumber,
     requester: Requester,
     pub answer_by: Tick,
-    pub update: Update,
+    pub update: RoutedUpdate,
     stage: Stage,
     overlap: Overlap,
     /// Whether the update runs as a [`BlindSet`], and not in a batch.
@@ -64,7 +64,7 @@ pub(super) struct Call {
     failure: Option<Failure>,
 }
 
-impl Queued for Call {
+impl QueuedCall for UpdateCall {
     type Reply = ExecuteReply;
     const WAITING_MAX: usize = 4096;
 
@@ -77,7 +77,7 @@ impl Queued for Call {
     }
 }
 
-impl Routed for Call {
+impl Routed for UpdateCall {
     type Router = Presence;
 
     fn number(&self) -> OpNumber {
@@ -117,9 +117,9 @@ impl Routed for Call {
     }
 }
 
-impl Call {
-    pub fn new(requester: Requester, answer_by: Tick, update: Update) -> Call {
-        Call {
+impl UpdateCall {
+    pub fn new(requester: Requester, answer_by: Tick, update: RoutedUpdate) -> UpdateCall {
+        UpdateCall {
             op: 0,
             requester: Requester { keyspace: Some(update.keyspace_info.id), ..requester },
             answer_by,

@@ -11,7 +11,7 @@
 //! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only
 //! after `Applied`, so it is durable here first (I-45).
 
-use super::call::Call;
+use super::call::UpdateCall;
 use super::overlap::take_merged;
 use super::presence::Presence;
 use super::request::unexecuted;
@@ -19,13 +19,13 @@ use crate::commands::{COSTLY_PER_BATCH_MAX, Receipt, executed, stores_value};
 use crate::config::{LAG_ROUNDS, LAG_US_MIN, RESTARTS_MAX, retry_delay_us};
 use crate::dispatcher::{KeyId, Routed, Worker};
 use crate::failure::{Setback, count_u32};
-use crate::operation::{Cx, Input, Operation, Progress};
+use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::queue::{BatchSize, KeyQueue};
-use crate::read::{QuorumRead, Read, Scope};
+use crate::read::{QuorumRead, ReadResult, Scope};
 use crate::table::NEVER;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, View};
-use crate::write::{QuorumWrite, Source};
+use crate::write::{QuorumWrite, WriteOrigin};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, UpdateCount};
@@ -64,11 +64,11 @@ struct Basis {
 }
 
 #[derive(Debug)]
-pub(super) struct Executor {
+pub(super) struct KeyExecutor {
     /// Each read and each write has its own, so that an acknowledged read repair never counts for the write.
     op: OpNumber,
     key_id: KeyId,
-    queue: KeyQueue<Call>,
+    queue: KeyQueue<UpdateCall>,
     stage: Stage,
     /// The number of backoffs since the replica last executed a batch.
     setbacks: u8,
@@ -78,9 +78,9 @@ pub(super) struct Executor {
     has_lagged: bool,
 }
 
-impl Worker<Call> for Executor {
-    fn new(op: OpNumber, call: &Call) -> Executor {
-        Executor {
+impl Worker<UpdateCall> for KeyExecutor {
+    fn new(op: OpNumber, call: &UpdateCall) -> KeyExecutor {
+        KeyExecutor {
             op,
             key_id: call.key_id(),
             queue: KeyQueue::new(),
@@ -114,7 +114,7 @@ impl Worker<Call> for Executor {
         stage.min(self.queue.expires_at())
     }
 
-    fn queue(&mut self) -> &mut KeyQueue<Call> {
+    fn queue(&mut self) -> &mut KeyQueue<UpdateCall> {
         &mut self.queue
     }
 
@@ -162,7 +162,7 @@ impl Worker<Call> for Executor {
     }
 }
 
-impl Executor {
+impl KeyExecutor {
     pub fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) {
         let me = cx.view.config.me;
         let now = cx.now.tick;
@@ -191,7 +191,7 @@ impl Executor {
         self.resume(cx);
     }
 
-    fn after_read(&mut self, progress: Progress<Read>, cx: &mut Cx<'_>) {
+    fn after_read(&mut self, progress: Progress<ReadResult>, cx: &mut Cx<'_>) {
         let result = match progress {
             Progress::Wait => Ok(()),
             // Fallback nodes bridge an outage. If a replica is up without its data, they would restart the
@@ -209,7 +209,7 @@ impl Executor {
     }
 
     /// Sends the batch to the local replica, in the epoch and the lowest GC generation of its read.
-    fn apply(&mut self, read: &Read, cx: &mut Cx<'_>) -> Result<(), Failure> {
+    fn apply(&mut self, read: &ReadResult, cx: &mut Cx<'_>) -> Result<(), Failure> {
         let me = cx.view.config.me;
         let answer_by = self.queue.answer_by().ok_or(Failure::NotReady)?;
         let update = &mut self.queue.leader().ok_or(Failure::NotReady)?.update;
@@ -218,7 +218,7 @@ impl Executor {
         let class = update.class;
         let is_replica = update.write.is_current_replica(&me);
         self.op = cx.view.next_number();
-        let source = Source::Update { read: class.read, allows_fallbacks: class.allows_fallbacks };
+        let source = WriteOrigin::Update { read: class.read, allows_fallbacks: class.allows_fallbacks };
         let plan = update.write.clone();
         let mut write = Box::new(QuorumWrite::new(
             self.op,
@@ -308,7 +308,7 @@ impl Executor {
         if let Refusal::StaleGcGeneration(gc_generation) = refusal {
             cx.view.learn_gc_generation(gc_generation);
         }
-        let stores = |call: &Call| stores_value(&call.update.request);
+        let stores = |call: &UpdateCall| stores_value(&call.update.request);
         match refusal {
             Refusal::Crashed | Refusal::DiskFailed => self.give_up(&Setback::Open),
             Refusal::Busy

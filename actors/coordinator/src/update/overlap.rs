@@ -4,10 +4,10 @@
 //! (I-41). The executor's replica adds the batches since then (I-49), and refuses a state that was read
 //! before a later GC generation (I-44).
 
-use super::request::Update;
+use super::request::RoutedUpdate;
 use crate::failure::count_u8;
-use crate::operation::{Cx, Input, Operation, Progress};
-use crate::read::{QuorumRead, Read, Scope, Stamps};
+use crate::operation::{Cx, Input, OpMachine, Progress};
+use crate::read::{QuorumRead, ReadResult, Scope, Stamps};
 use crate::table::NEVER;
 use crate::timers::OpNumber;
 use alloc::boxed::Box;
@@ -37,7 +37,7 @@ pub(super) enum Overlap {
 impl Overlap {
     /// Begins the read as operation `op`, if the executor's own would cross the WAN.
     pub fn begin(
-        update: &Update,
+        update: &RoutedUpdate,
         executor: &NodeId,
         op: OpNumber,
         answer_by: Tick,
@@ -72,7 +72,7 @@ impl Overlap {
         matches!(self, Overlap::Reading { .. })
     }
 
-    pub fn on(&mut self, input: &Input<'_>, update: &Update, cx: &mut Cx<'_>) {
+    pub fn on(&mut self, input: &Input<'_>, update: &RoutedUpdate, cx: &mut Cx<'_>) {
         let Overlap::Reading { read, .. } = self else { return };
         *self = match read.on(input.clone(), cx) {
             Progress::Wait => return,
@@ -88,7 +88,7 @@ impl Overlap {
 }
 
 /// The result for the executor, unless it is large or the read has restarted with another ring record.
-fn forwardable(result: &Read, update: &Update) -> Option<EarlyRead> {
+fn forwardable(result: &ReadResult, update: &RoutedUpdate) -> Option<EarlyRead> {
     let state = result.state.encode();
     let is_usable = state.len() <= STATE_BYTES_MAX && result.receipt.step == update.read.ring_version;
     is_usable.then(|| EarlyRead {
@@ -101,7 +101,7 @@ fn forwardable(result: &Read, update: &Update) -> Option<EarlyRead> {
 
 /// Takes the reads of a batch, whose first update has a current route. Returns their merge if every update
 /// has one, and all are of the current epoch and of one GC generation.
-pub(super) fn take_merged<'a>(mut batch: impl Iterator<Item = &'a mut Update>) -> Option<Read> {
+pub(super) fn take_merged<'a>(mut batch: impl Iterator<Item = &'a mut RoutedUpdate>) -> Option<ReadResult> {
     let leader = batch.next()?;
     let first = leader.early_read.take()?;
     let epoch = leader.keyspace_info.epoch(&leader.read);
@@ -123,7 +123,7 @@ pub(super) fn take_merged<'a>(mut batch: impl Iterator<Item = &'a mut Update>) -
         step: leader.read.ring_version,
         level: leader.read.level,
     };
-    Some(Read {
+    Some(ReadResult {
         state,
         digest,
         gc_generation: first.gc_generation,

@@ -3,7 +3,7 @@
 //! An update cannot be sent twice, so a crashed executor must be noticed before it is sent, and long before
 //! gossip suspects the node. [`needs_probe`] has the rule. Safety never depends on the choice.
 
-use super::request::Update;
+use super::request::RoutedUpdate;
 use crate::operation::Cx;
 use crate::route::FallbackNode;
 use crate::timers::OpNumber;
@@ -33,7 +33,7 @@ impl Presence {
     /// replicas, and avoided nodes come last.
     pub fn choose(
         &self,
-        update: &Update,
+        update: &RoutedUpdate,
         view: &View,
         now: Tick,
         is_eligible: impl Fn(&NodeId) -> bool,
@@ -71,7 +71,7 @@ impl Presence {
     }
 
     /// Sends a probe as operation `op`. Returns the time at which the node counts as silent.
-    pub fn probe(&mut self, node: NodeId, op: OpNumber, update: &Update, cx: &mut Cx<'_>) -> Tick {
+    pub fn probe(&mut self, node: NodeId, op: OpNumber, update: &RoutedUpdate, cx: &mut Cx<'_>) -> Tick {
         let now = cx.now.tick;
         let peer = self.tracker.peer_mut(node);
         peer.forget_expired_probe(now);
@@ -98,7 +98,7 @@ impl Presence {
     }
 
     /// Probes the key's avoided replicas, so that no update has to wait to find out when they are back.
-    pub fn reprobe(&mut self, update: &Update, cx: &mut Cx<'_>) {
+    pub fn reprobe(&mut self, update: &RoutedUpdate, cx: &mut Cx<'_>) {
         let now = cx.now.tick;
         for node in update.write.current_replicas() {
             let is_due = self.tracker.peer(node).probed_at.plus_ms(REPROBE_MS) <= now;

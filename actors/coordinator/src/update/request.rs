@@ -19,12 +19,12 @@ use anser_proto::update::EarlyRead;
 
 /// A valid update with its route.
 #[derive(Debug)]
-pub(crate) struct Update {
+pub(crate) struct RoutedUpdate {
     pub(super) keyspace: KeyspaceName,
     pub(super) keyspace_info: KeyspaceInfo,
     pub(super) key: Key,
     pub(super) request: Request,
-    pub(super) class: Class,
+    pub(super) class: UpdateClass,
     pub(super) read: Plan,
     pub(super) write: Plan,
     /// The quorum read that the forwarding coordinator has made, until a batch takes it.
@@ -33,7 +33,7 @@ pub(crate) struct Update {
 
 /// The properties that all updates of a batch share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Class {
+pub(super) struct UpdateClass {
     pub read: Level,
     pub write: Level,
     /// False for conditional commands, since a fallback node's answer says nothing about the condition.
@@ -41,7 +41,7 @@ pub(super) struct Class {
     pub is_purge: bool,
 }
 
-impl Update {
+impl RoutedUpdate {
     /// `is_purge` is true for the request of a local replica, which tombstone GC sends.
     pub fn new(
         view: &mut View,
@@ -49,7 +49,7 @@ impl Update {
         execute: ExecuteRequest,
         early_read: Option<Box<EarlyRead>>,
         is_purge: bool,
-    ) -> Result<Update, Failure> {
+    ) -> Result<RoutedUpdate, Failure> {
         let ExecuteRequest { keyspace, key, request, read_level, write_level } = execute;
         // The sender of a retry takes the keyspace for linearizable, and relies on it to detect duplicates.
         if request.retry {
@@ -62,8 +62,8 @@ impl Update {
             return Err(Failure::SupersedeNeeded);
         }
         let class = match is_purge {
-            true => Class { read: Level::All, write: Level::All, allows_fallbacks: false, is_purge },
-            false => Class {
+            true => UpdateClass { read: Level::All, write: Level::All, allows_fallbacks: false, is_purge },
+            false => UpdateClass {
                 read: read_level.unwrap_or(keyspace_info.read),
                 write: write_level.unwrap_or(keyspace_info.write),
                 allows_fallbacks: !request.commands.iter().any(Command::is_conditional),
@@ -72,7 +72,7 @@ impl Update {
         };
         let (read, write) = plans(view, &keyspace_info, &key, class)?;
         view.learn_stamp(request.issued);
-        Ok(Update { keyspace, keyspace_info, key, request, class, read, write, early_read })
+        Ok(RoutedUpdate { keyspace, keyspace_info, key, request, class, read, write, early_read })
     }
 
     /// Follows the adopted ring record.
@@ -153,7 +153,7 @@ fn plans(
     view: &mut View,
     keyspace_info: &KeyspaceInfo,
     key: &Key,
-    class: Class,
+    class: UpdateClass,
 ) -> Result<(Plan, Plan), Failure> {
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let read = ring.plan(keyspace_info, key, class.read);

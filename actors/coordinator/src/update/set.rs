@@ -11,11 +11,11 @@
 //! cells takes the path of other updates, which keeps its causal context from growing.
 
 use super::presence::Presence;
-use super::request::{Update, unexecuted};
+use super::request::{RoutedUpdate, unexecuted};
 use crate::commands::executed;
-use crate::operation::{Cx, Input, Operation, Progress};
-use crate::put::{Minters, Put, ValidatedPut};
-use crate::read::{QuorumRead, Read, Scope};
+use crate::operation::{Cx, Input, OpMachine, Progress};
+use crate::put::{Minters, PutOperation, ValidatedPut};
+use crate::read::{QuorumRead, ReadResult, Scope};
 use crate::timers::OpNumber;
 use crate::validate::expiry;
 use alloc::boxed::Box;
@@ -83,15 +83,15 @@ enum Stage {
     /// The read has met its level.
     Read,
     /// The put, and the time at which it began.
-    Putting(Box<Put>, Tick),
+    Putting(Box<PutOperation>, Tick),
 }
 
 /// Whether the update is one unconditional `Set`.
-pub(super) fn is_lone_set(update: &Update) -> bool {
+pub(super) fn is_lone_set(update: &RoutedUpdate) -> bool {
     lone_set(update).is_some()
 }
 
-fn lone_set(update: &Update) -> Option<(&Bytes, Expiry)> {
+fn lone_set(update: &RoutedUpdate) -> Option<(&Bytes, Expiry)> {
     match update.request.commands.as_slice() {
         [
             Command::String(StringCommand::Set {
@@ -108,7 +108,7 @@ fn lone_set(update: &Update) -> Option<(&Bytes, Expiry)> {
 impl BlindSet {
     /// Sends the first requests of a [lone set](is_lone_set).
     pub fn start(
-        update: &mut Update,
+        update: &mut RoutedUpdate,
         executor: Option<NodeId>,
         answer_by: Tick,
         presence: &Presence,
@@ -151,7 +151,7 @@ impl BlindSet {
     pub fn on(
         &mut self,
         input: Input<'_>,
-        update: &mut Update,
+        update: &mut RoutedUpdate,
         presence: &mut Presence,
         cx: &mut Cx<'_>,
     ) -> SetProgress {
@@ -187,8 +187,8 @@ impl BlindSet {
 
     fn after_read(
         &mut self,
-        progress: Progress<Read>,
-        update: &mut Update,
+        progress: Progress<ReadResult>,
+        update: &mut RoutedUpdate,
         presence: &Presence,
         cx: &mut Cx<'_>,
     ) -> SetProgress {
@@ -209,7 +209,7 @@ impl BlindSet {
     }
 
     /// Starts a put with a stamp above `newest`.
-    fn put(&mut self, update: &mut Update, cx: &mut Cx<'_>) -> SetProgress {
+    fn put(&mut self, update: &mut RoutedUpdate, cx: &mut Cx<'_>) -> SetProgress {
         if let Err(failure) = update.refresh(cx.view) {
             return Progress::Failed(failure);
         }
@@ -231,7 +231,7 @@ impl BlindSet {
                 Expiry::AtMs(at_ms) => Some(at_ms),
                 Expiry::AfterMs(ms) => Some(issued.ms().saturating_add(ms)),
             },
-            body: anser_model::Body::Value(value.clone()),
+            body: anser_model::VersionBody::Value(value.clone()),
             context,
             level: Some(update.class.write),
             retry: false,
@@ -251,12 +251,12 @@ impl BlindSet {
             plan: update.write.clone(),
             minters,
         };
-        let (put, progress) = Put::start(validated, cx);
+        let (put, progress) = PutOperation::start(validated, cx);
         self.stage = Stage::Putting(Box::new(put), cx.now.tick);
         self.after_put(progress, update, cx)
     }
 
-    fn after_put(&mut self, progress: Progress, update: &mut Update, cx: &mut Cx<'_>) -> SetProgress {
+    fn after_put(&mut self, progress: Progress, update: &mut RoutedUpdate, cx: &mut Cx<'_>) -> SetProgress {
         match (progress, &self.stage) {
             (Progress::Failed(Failure::BadClock { .. }), Stage::Putting(_, began))
                 if self.executor.is_some() && self.puts < PUTS_MAX =>

@@ -5,7 +5,7 @@
 
 use super::QuorumWrite;
 use crate::failure::{count_u8, count_u32};
-use crate::fallbacks::Fallbacks;
+use crate::fallbacks::FallbackNodes;
 use crate::operation::{Cx, Progress};
 use crate::replication::Replication;
 use crate::view::View;
@@ -61,7 +61,7 @@ impl QuorumWrite {
     pub fn can_begin(&self, view: &View) -> bool {
         let is_up = |node: &NodeId| !view.is_dead(node);
         self.need().is_some_and(|need| match self.is_sloppy {
-            true => Fallbacks::default().assign_for_write(need, &self.plan, is_up, is_up).1,
+            true => FallbackNodes::default().assign_for_write(need, &self.plan, is_up, is_up).1,
             false => need.met_if(is_up) && self.meets_read_need(is_up),
         })
     }

@@ -5,7 +5,7 @@
 //! replace a relay only for replicas whose acknowledgements the write still needs. Anti-entropy covers the
 //! rest.
 
-use super::{QuorumWrite, Source};
+use super::{QuorumWrite, WriteOrigin};
 use crate::operation::Cx;
 use crate::replication::Replication;
 use crate::view::View;
@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use anser_machine::Count;
 use anser_model::{Level, NodeId, PartitionId};
 use anser_proto::gossip::PeerState;
-use anser_proto::relay::{BACKLOG_MS_MAX, Origin, Relay};
+use anser_proto::relay::{BACKLOG_MS_MAX, Relay, RelayOrigin};
 use anser_proto::replicate::KeyLocation;
 use anser_proto::{Body, Tick};
 
@@ -74,7 +74,7 @@ impl QuorumWrite {
         for alone in dcs.extract_if(.., |dc| is_awaited && dc.peers.is_empty()) {
             self.store(alone.relay, cx);
         }
-        let is_retry = matches!(self.source, Source::Put { is_retry: true, .. });
+        let is_retry = matches!(self.source, WriteOrigin::Put { is_retry: true, .. });
         let is_large = |replication: &Replication| replication.state().len() > RETRY_STATE_BYTES_MAX;
         if is_awaited || !(is_retry && self.replication.as_ref().is_some_and(is_large)) {
             dcs.iter().for_each(|dc| self.send_relay(dc, is_awaited, cx));
@@ -114,7 +114,7 @@ impl QuorumWrite {
             key: self.key.clone(),
             state: replication.state().clone(),
             peers: dc.peers.clone(),
-            origin: is_awaited.then(|| Origin { node: cx.view.config.me, op: cx.view.op_id(header) }),
+            origin: is_awaited.then(|| RelayOrigin { node: cx.view.config.me, op: cx.view.op_id(header) }),
         };
         cx.view.forward(dc.relay, header, Body::Relay(Box::new(relay)), cx.out);
     }

@@ -2,12 +2,12 @@
 
 use crate::rig::*;
 use anser_model::KeyspaceId;
-use anser_proto::channel::{Broadcast, ChannelReply, ChannelRequest, Message, Position};
+use anser_proto::channel::{Broadcast, ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_proto::indirect::{Content, Indirect};
 use anser_proto::{Body, Envelope, OpId, Refusal};
 
 fn publish(rig: &mut Rig, sizes: &[usize]) -> Vec<Envelope> {
-    let message = |size: &usize| Message {
+    let message = |size: &usize| ChannelMessage {
         keyspace: KeyspaceId(1),
         channel: "c".into(),
         payload: vec![0; *size].into(),
@@ -118,7 +118,7 @@ fn silent_member_gets_its_batches_through_another_until_it_answers_directly() {
 #[test]
 fn relayed_batch_counts_under_the_name_of_its_origin() {
     let mut rig = Rig::new();
-    let message = Message { keyspace: KeyspaceId(1), channel: "c".into(), payload: "p".into() };
+    let message = ChannelMessage { keyspace: KeyspaceId(1), channel: "c".into(), payload: "p".into() };
     let first = Position { incarnation: 7, number: 0 };
     let sent = Broadcast { first, follows_gap: false, messages: vec![message.clone()] };
     rig.ask(session(), Body::Channel(ChannelRequest::Collect(None)));

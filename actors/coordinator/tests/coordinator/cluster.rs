@@ -293,7 +293,7 @@ impl World {
                 keyspace,
                 key: key.clone(),
                 context: if blind { ContextArg::Blind } else { ContextArg::Sibling },
-                body: anser_model::Body::Value(Bytes::copy_from_slice(&number.to_be_bytes())),
+                body: anser_model::VersionBody::Value(Bytes::copy_from_slice(&number.to_be_bytes())),
                 ..put(number, "")
             }))
         };
@@ -479,7 +479,7 @@ impl World {
             }
             // Each request has at most one version, however often it was retried.
             let shown = all.visible(0).map(|(_, version)| version.body.clone());
-            let values: Vec<anser_model::Body> = shown.collect();
+            let values: Vec<anser_model::VersionBody> = shown.collect();
             assert!((1..values.len()).all(|at| !values[at..].contains(&values[at - 1])), "{values:?}");
         }
     }

@@ -7,7 +7,7 @@ use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::watch::{
-    ChangesReply, Following, JournalExcerpt, JournalPosition, Selection, Ticket, WaitRequest,
+    ChangesReply, Following, JournalExcerpt, JournalPosition, Ticket, WaitRequest, WatchSelection,
 };
 use anser_proto::{Body, Envelope, Refusal};
 
@@ -23,7 +23,7 @@ fn position(number: u64) -> JournalPosition {
 
 /// Sends a wait, and returns the resulting messages in the order of their receivers.
 fn follow(rig: &mut Rig, ticket: Option<Ticket>, following: Following) -> Vec<Envelope> {
-    let selection = Selection::Range(GroupRange::whole(KeyGroup::named(b"g").unwrap()));
+    let selection = WatchSelection::Range(GroupRange::whole(KeyGroup::named(b"g").unwrap()));
     let wait =
         WaitRequest { keyspace: name_of("default"), selection, level: None, ticket, expires_at_ms: None };
     let mut sent =

@@ -8,7 +8,7 @@ use crate::rig::*;
 use anser_machine::{Count, Event, Fact, Machine, Op, OutcomeKind, ReplicaSummary};
 use anser_model::state::Supersedes;
 use anser_model::{
-    Body as Value, GcGeneration, Hlc, KeyspaceId, Level, NodeId, RingVersion, Token, minter_order,
+    GcGeneration, Hlc, KeyspaceId, Level, NodeId, RingVersion, Token, VersionBody, minter_order,
 };
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, Outcome, PutReply, PutRequest};
 use anser_proto::gossip::PeerState;
@@ -109,7 +109,7 @@ fn invalid_put_is_refused_before_any_replica_is_asked() {
         assert_eq!((sent.len(), rig.machine.inflight()), (1, 0));
         outcome(&sent)
     };
-    let long = Value::Value(bytes::Bytes::from_static(&[0; 11]));
+    let long = VersionBody::Value(bytes::Bytes::from_static(&[0; 11]));
     let table = [
         (PutRequest { keyspace: name_of("other"), ..put(1, "v") }, Failure::UnknownKeyspace),
         (PutRequest { body: long, ..put(1, "v") }, Failure::ValueTooLarge { limit: 10 }),

@@ -14,7 +14,7 @@ use crate::rig::*;
 use anser_machine::{Count, Machine, RegisterCount};
 use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_model::ring::{Keyspace, QuorumKind, Record};
-use anser_model::state::register::{Ballot, Proposer, Register, Request, Step};
+use anser_model::state::register::{Ballot, ProposeStep, ProposingReplica, Register, Request};
 use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, RequestId, RingVersion, proposer_rank};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -207,12 +207,14 @@ impl Bank {
                 let step = register.propose(&proposer, *prepared, requests);
                 let id = register.accepted_id();
                 match step {
-                    Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
-                    Step::Faulted(pages) => {
+                    ProposeStep::Preparing(ballot) => {
+                        RegisterReply::Preparing { ballot, known: id, gc_generation }
+                    }
+                    ProposeStep::Faulted(pages) => {
                         *register = stored;
                         RegisterReply::Faulted(pages)
                     }
-                    Step::Proposed(verdicts) => {
+                    ProposeStep::Proposed(verdicts) => {
                         RegisterReply::Proposed { state: encode(register), id, verdicts, gc_generation }
                     }
                 }
@@ -222,10 +224,10 @@ impl Bank {
         [ReplicaReply::Register(reply)].into_iter().chain(durable).map(Body::Replicated).collect()
     }
 
-    fn proposer(&self, owner: u64) -> Proposer {
+    fn proposer(&self, owner: u64) -> ProposingReplica {
         let clock = Hlc::from_ms(WALL_MS);
         let issued_max = Hlc::from_ms(WALL_MS + 1_000);
-        Proposer {
+        ProposingReplica {
             owner,
             clock,
             floor: self.floor,
@@ -240,7 +242,7 @@ impl Bank {
         let mut register = self.merged(replicas);
         let rival = self.proposer(99);
         let requests = [self.request(command).request];
-        if let Step::Preparing(ballot) = register.propose(&rival, None, &requests) {
+        if let ProposeStep::Preparing(ballot) = register.propose(&rival, None, &requests) {
             register.propose(&rival, Some(ballot), &requests);
         }
         self.merge_into(replicas, &register);

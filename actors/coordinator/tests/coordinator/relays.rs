@@ -5,7 +5,7 @@ use anser_machine::{Count, Event};
 use anser_model::{GcGeneration, Level, RingVersion};
 use anser_proto::client::{Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
-use anser_proto::relay::{BACKLOG_MS_MAX, Origin, Relay};
+use anser_proto::relay::{BACKLOG_MS_MAX, Relay, RelayOrigin};
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::{Body, Envelope, OpId, Refusal, TrafficClass};
 
@@ -72,7 +72,7 @@ fn each_remote_replica_counts_only_by_its_own_acknowledgement() {
     let put = mint(&mut rig, Level::All);
     let (envelope, relay) = put.relay();
     assert_eq!(envelope.body.class(), TrafficClass::Data);
-    assert_eq!(relay.origin, Some(Origin { node: node(1), op: envelope.op }));
+    assert_eq!(relay.origin, Some(RelayOrigin { node: node(1), op: envelope.op }));
     assert_eq!(brief(&put.ack_locally(&mut rig)), []);
     assert_eq!(brief(&put.ack_of(envelope.to.node.0[0], &mut rig)), []);
     assert_eq!(brief(&put.ack_of(relay.peers[0].0[0], &mut rig)), []);
@@ -140,7 +140,7 @@ fn retry_relays_a_large_state_again_only_if_it_is_awaited() {
 }
 
 /// A write that node 4 asks node 1 to relay, in an epoch and GC generation that node 1 does not know.
-fn relayed(rig: &mut Rig, origin: Option<Origin>) -> (Envelope, Vec<Envelope>) {
+fn relayed(rig: &mut Rig, origin: Option<RelayOrigin>) -> (Envelope, Vec<Envelope>) {
     let put = mint(&mut Rig::two_data_centres(), Level::Quorum);
     let (envelope, relay) = put.relay();
     let place = KeyLocation { gc_generation: GcGeneration(8), ..relay.place };
@@ -169,7 +169,7 @@ fn relayed(rig: &mut Rig, origin: Option<Origin>) -> (Envelope, Vec<Envelope>) {
 fn relay_directs_acknowledgements_to_the_origin() {
     let mut rig = Rig::two_data_centres();
     let op = OpId { generation: 4, seq: 0x700 };
-    let (request, sent) = relayed(&mut rig, Some(Origin { node: node(4), op }));
+    let (request, sent) = relayed(&mut rig, Some(RelayOrigin { node: node(4), op }));
     assert_eq!(brief(&sent), [(2, "relay"), (3, "relay"), (1, "store")]);
     assert_eq!((sent[2].from, sent[2].op), (request.from, op));
     assert_ne!(sent[0].op, op, "a peer's refusal must not reach an operation of the relay");

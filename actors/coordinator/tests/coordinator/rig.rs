@@ -8,8 +8,8 @@ use anser_model::ring::{
 };
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
-    Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
-    KeyspaceId, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion,
+    ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, KeyspaceId,
+    KeyspaceName, Level, Member, NodeId, RequestId, RingVersion, VersionBody,
 };
 use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, GetRequest, Outcome, PutReceipt, PutRequest,
@@ -80,7 +80,7 @@ pub fn put(seq: u64, value: &'static str) -> PutRequest {
         rid: RequestId { writer: 7, seq },
         issued: Hlc::from_ms(WALL_MS),
         expires: None,
-        body: Value::Value(Bytes::from_static(value.as_bytes())),
+        body: VersionBody::Value(Bytes::from_static(value.as_bytes())),
         context: ContextArg::Blind,
         level: None,
         retry: false,
@@ -106,7 +106,7 @@ pub fn state(writes: &[(u8, &'static str)]) -> KeyState {
             rid: RequestId { writer: u128::from(*n), seq: 1 },
             issued: Hlc::from_ms(WALL_MS),
             expires: None,
-            body: Value::Value(Bytes::from_static(value.as_bytes())),
+            body: VersionBody::Value(Bytes::from_static(value.as_bytes())),
             seen: Supersedes::Nothing,
             retry: false,
         };

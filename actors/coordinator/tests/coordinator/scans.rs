@@ -7,8 +7,8 @@ use crate::rig::*;
 use anser_machine::{Event, Fact, ReplicaSummary};
 use anser_model::state::Write;
 use anser_model::{
-    Body as Value, DotAuthor, GcGeneration, Hlc, InstanceId, KeyState, KeyspaceId, PartitionId, RequestId,
-    RingVersion, Token,
+    DotAuthor, GcGeneration, Hlc, InstanceId, KeyState, KeyspaceId, PartitionId, RequestId, RingVersion,
+    Token, VersionBody,
 };
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -107,7 +107,7 @@ fn old() -> KeyState {
 }
 
 /// [`old`], superseded by another write.
-fn superseded(body: Value, expires: Option<u64>) -> KeyState {
+fn superseded(body: VersionBody, expires: Option<u64>) -> KeyState {
     let mut state = old();
     let rid = RequestId { writer: 9, seq: 1 };
     let issued = Hlc::from_ms(WALL_MS + 1);
@@ -129,13 +129,13 @@ fn equal_replicas_need_one_round_trip() {
 #[test]
 fn differing_keys_are_fetched_and_merged() {
     let (mut rig, [states, fingerprints]) = scanning();
-    let new = || Value::Value(Bytes::from_static(b"new"));
+    let new = || VersionBody::Value(Bytes::from_static(b"new"));
     let stale = [(1, "same", old()), (2, "updated", old()), (3, "deleted", old()), (3, "conflict", old())];
     let newer = [
         (1, "same", old()),
         (2, "updated", superseded(new(), None)),
         (3, "conflict", state(&[(2, "sibling")])),
-        (3, "deleted", superseded(Value::Tombstone, None)),
+        (3, "deleted", superseded(VersionBody::Tombstone, None)),
         (5, "missed", old()),
         (6, "expired", superseded(new(), Some(WALL_MS))),
     ];

@@ -8,7 +8,7 @@ use anser_model::{KeyspaceId, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::objection::Objection;
-use anser_proto::pin::{Held, PinAction, PinObstacle, PinReply, PinToken};
+use anser_proto::pin::{PinAction, PinContents, PinObstacle, PinReply, PinToken};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::snapshot::{Cut, NoCut, Pin, SnapshotReply, SnapshotRequest};
 use anser_proto::{Body, Envelope};
@@ -71,12 +71,12 @@ fn counted(rig: &mut Rig) -> Vec<Envelope> {
 }
 
 /// The answer of a shard whose replicas are all intact.
-fn held(hold: &Envelope, ring_version: u64) -> Held {
+fn held(hold: &Envelope, ring_version: u64) -> PinContents {
     let all: Vec<PartitionId> = (0..16).map(PartitionId).collect();
-    Held { token: token(number(hold)), ring_version: RingVersion(ring_version), intact: vec![all; 2] }
+    PinContents { token: token(number(hold)), ring_version: RingVersion(ring_version), intact: vec![all; 2] }
 }
 
-fn hold_with(rig: &mut Rig, holds: &[Envelope], held: impl Fn(&Envelope) -> Held) -> Vec<Envelope> {
+fn hold_with(rig: &mut Rig, holds: &[Envelope], held: impl Fn(&Envelope) -> PinContents) -> Vec<Envelope> {
     holds.iter().flat_map(|hold| answer(rig, hold, PinReply::Held(Box::new(held(hold))))).collect()
 }
 
@@ -124,7 +124,7 @@ fn each_partition_is_read_from_the_pin_of_its_own_shard() {
     assert_eq!(holds.len(), 9);
     let resumes = hold_with(&mut rig, &holds, |hold| {
         let own: Vec<PartitionId> = (hold.to.slot as u16..16).step_by(3).map(PartitionId).collect();
-        Held { token: token(hold.to.slot as u8), intact: vec![own; 2], ..held(hold, 1) }
+        PinContents { token: token(hold.to.slot as u8), intact: vec![own; 2], ..held(hold, 1) }
     });
     let pins = confirm(&mut rig, &resumes).quorum(BANK, PartitionId(14)).unwrap().pins();
     assert_eq!(pins.iter().map(|pin| pin.token).collect::<Vec<_>>(), [token(2); 3]);

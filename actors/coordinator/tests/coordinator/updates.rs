@@ -13,7 +13,7 @@ use crate::rig::*;
 use anser_machine::{Count, UpdateCount};
 use anser_model::operation::{Command, Expiry, Presence, Reply, SetCommand, StringCommand};
 use anser_model::ring::Record;
-use anser_model::state::Executor;
+use anser_model::state::ExecutingReplica;
 use anser_model::state::register::Request;
 use anser_model::{DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, RequestId, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -214,8 +214,8 @@ fn author(n: u8) -> DotAuthor {
     DotAuthor { node: node(n), life: InstanceId(1) }
 }
 
-fn executor(n: u8, counter: u64, clock: Hlc) -> Executor {
-    Executor {
+fn executor(n: u8, counter: u64, clock: Hlc) -> ExecutingReplica {
+    ExecutingReplica {
         writer: n.into(),
         author: author(n),
         counter,

@@ -8,7 +8,7 @@ use anser_model::{Key, Level, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::watch::{Selection, TICKETS_MAX, Ticket, WaitRequest};
+use anser_proto::watch::{TICKETS_MAX, Ticket, WaitRequest, WatchSelection};
 use anser_proto::{Body, Envelope, OpId, Refusal};
 
 const ARMED: Body = Body::Replicated(ReplicaReply::Armed);
@@ -17,7 +17,7 @@ const CHANGED: Body = Body::Replicated(ReplicaReply::Changed);
 fn request(ticket: Option<Ticket>) -> WaitRequest {
     WaitRequest {
         keyspace: name_of("default"),
-        selection: Selection::Key(key("k")),
+        selection: WatchSelection::Key(key("k")),
         level: None,
         ticket,
         expires_at_ms: None,
@@ -117,7 +117,7 @@ fn ticket_counts_as_fired_for_another_coordinator_keyspace_selection_or_level() 
         request(Some(Ticket { node: node(2), ..ticket })),
         request(Some(Ticket { generation: ticket.generation - 1, ..ticket })),
         WaitRequest { keyspace: name_of("strict"), ..own.clone() },
-        WaitRequest { selection: Selection::Key(key("other")), ..own.clone() },
+        WaitRequest { selection: WatchSelection::Key(key("other")), ..own.clone() },
         WaitRequest { level: LEVEL_ALL, ..own.clone() },
     ];
     for other in others {
@@ -185,7 +185,7 @@ fn tickets_are_bounded_in_number_and_size() {
     rig.adopt(record(3));
     rig.peers(&[(2, PeerState::Alive), (3, PeerState::Alive)]);
     for (key_bytes, admitted) in [(1, 16), (512, 8)] {
-        let selection = Selection::Key(Key::new(vec![b'k'; key_bytes]).unwrap());
+        let selection = WatchSelection::Key(Key::new(vec![b'k'; key_bytes]).unwrap());
         let request = WaitRequest { selection, ..request(None) };
         for _ in 0..admitted {
             assert_eq!(armed_nodes(&wait(&mut rig, request.clone())), [1, 2, 3]);
@@ -197,7 +197,7 @@ fn tickets_are_bounded_in_number_and_size() {
 
 #[test]
 fn watch_of_a_range_needs_a_grouped_keyspace() {
-    let selection = Selection::Range(GroupRange::whole(KeyGroup::named(b"g").unwrap()));
+    let selection = WatchSelection::Range(GroupRange::whole(KeyGroup::named(b"g").unwrap()));
     let sent = wait(&mut Rig::new(), WaitRequest { selection, ..request(None) });
     assert_eq!(outcome(&sent), Outcome::Failed(Failure::NotGrouped));
 }

@@ -1,13 +1,13 @@
 //! Tests of admission control: a full mailbox rejects requests immediately and stays bounded.
 
 use super::*;
-use crate::admission::{Admission, Decision, GOSSIP_QUEUED_MAX, URGENT_QUEUED_MAX};
+use crate::admission::{Decision, GOSSIP_QUEUED_MAX, MailboxAdmission, URGENT_QUEUED_MAX};
 use anser_model::{KeyspaceId, PartitionId};
 use anser_proto::gossip::Gossip;
 use anser_proto::pin::{PinAction, PinRequest, PinToken};
 use anser_proto::relay::Relay;
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
-use anser_proto::watch::{Selection, WaitRequest};
+use anser_proto::watch::{WaitRequest, WatchSelection};
 
 #[test]
 fn full_mailbox_rejects_requests_as_busy_and_stays_bounded() {
@@ -158,7 +158,7 @@ fn parked_wait_holds_no_capacity() {
         let fixture = Fixture::new(HostConfig { requests_max: 1, ..config() });
         let wait = WaitRequest {
             keyspace: KeyspaceName::default(),
-            selection: Selection::Key(Key::new("k").expect("a key")),
+            selection: WatchSelection::Key(Key::new("k").expect("a key")),
             level: None,
             ticket: None,
             expires_at_ms: None,
@@ -191,7 +191,7 @@ fn siblings_share_their_capacity_and_close_together() {
 
 #[test]
 fn request_that_ends_a_hold_is_admitted_at_capacity() {
-    let admission = Admission::new(1, usize::MAX);
+    let admission = MailboxAdmission::new(1, usize::MAX);
     let action = PinAction::Resume(PinToken([1; 16]));
     let request = ReplicaRequest::Pin(Box::new(PinRequest { partition: PartitionId(0), action }));
     let resume = message(3, Body::Replicate(request));

@@ -1,7 +1,7 @@
 //! Tests of effect batching, fairness under load, the watchdog, and actor shutdown.
 
 use super::*;
-use crate::Watchdog;
+use crate::ActorWatchdog;
 use std::sync::mpsc::channel;
 
 #[test]
@@ -157,7 +157,7 @@ fn watchdog_reports_a_stuck_step_once_and_clears_it() {
         let config = HostConfig { watchdog_after_ms: 200, ..config() };
         let actor = spawn(&arbiter.handle(), config, factory, Arc::clone(&recorder) as Arc<dyn EffectSink>);
         let (report, reports) = channel();
-        let watchdog = Watchdog::start(vec![actor.clone()], move |stuck| {
+        let watchdog = ActorWatchdog::start(vec![actor.clone()], move |stuck| {
             report.send(stuck.name().to_owned()).expect("a listener");
         })
         .expect("a thread");

@@ -5,10 +5,10 @@
 //! directory is not *trusted*: a stale copy has forgotten its promises.
 
 use super::Consensus;
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use anser_model::RingVersion;
 use anser_model::ring::Record;
-use anser_proto::gossip::{Ballot, Gossip};
+use anser_proto::gossip::{Gossip, RingBallot};
 use bytes::Bytes;
 
 impl Consensus {
@@ -16,9 +16,9 @@ impl Consensus {
     pub fn on_prepare(
         &mut self,
         cx: &mut Context,
-        from: Sender,
+        from: ReplyTo,
         version: RingVersion,
-        ballot: Ballot,
+        ballot: RingBallot,
         trusted: bool,
     ) {
         if self.can_vote(cx, from, version, trusted) && self.check_ballot(cx, from, ballot) {
@@ -27,7 +27,14 @@ impl Consensus {
     }
 
     /// Handles phase 2 of a ballot.
-    pub fn on_accept(&mut self, cx: &mut Context, from: Sender, ballot: Ballot, bytes: Bytes, trusted: bool) {
+    pub fn on_accept(
+        &mut self,
+        cx: &mut Context,
+        from: ReplyTo,
+        ballot: RingBallot,
+        bytes: Bytes,
+        trusted: bool,
+    ) {
         if let Ok(record) = Record::decode(&bytes)
             && self.can_vote(cx, from, record.ring_version, trusted)
             && self.check_ballot(cx, from, ballot)
@@ -38,7 +45,7 @@ impl Consensus {
     }
 
     /// Whether this node has a vote on `version`. A proposer of a decided version is sent the newest record.
-    fn can_vote(&self, cx: &mut Context, from: Sender, version: RingVersion, trusted: bool) -> bool {
+    fn can_vote(&self, cx: &mut Context, from: ReplyTo, version: RingVersion, trusted: bool) -> bool {
         let Some(latest) = self.store.latest() else { return false };
         if version <= latest.ring_version {
             self.push_record(cx, from, RingVersion(version.0.saturating_sub(1)));
@@ -51,7 +58,7 @@ impl Consensus {
     }
 
     /// Returns false, and informs the proposer, if this node has promised a higher ballot.
-    fn check_ballot(&self, cx: &mut Context, from: Sender, ballot: Ballot) -> bool {
+    fn check_ballot(&self, cx: &mut Context, from: ReplyTo, ballot: RingBallot) -> bool {
         let Some(by) = self.store.slot().promised.filter(|promised| *promised > ballot) else { return true };
         cx.reply(from, Gossip::BallotRejected { by });
         false

@@ -4,8 +4,8 @@
 //! Deliberately absent: authorization, which the session has checked.
 
 use super::Consensus;
-use super::learner::{Verdict, check_record};
-use crate::context::{Context, Sender};
+use super::learner::{RecordVerdict, check_record};
+use crate::context::{Context, ReplyTo};
 use anser_model::ring::Record;
 use anser_proto::admin::AdminReply;
 use anser_proto::{Body, Refusal};
@@ -21,10 +21,11 @@ impl Consensus {
     }
 
     /// Validates a genesis record. Refuses the operator, and returns `None`, if it cannot be saved.
-    pub fn admit_genesis(&self, cx: &mut Context, from: Sender, bytes: &[u8]) -> Option<Record> {
+    pub fn admit_genesis(&self, cx: &mut Context, from: ReplyTo, bytes: &[u8]) -> Option<Record> {
         let me = cx.local.config.member;
         let cluster_name = &cx.local.config.cluster_name;
-        let is_valid = |record: &Record| check_record(None, record, &me.node, cluster_name) == Verdict::Adopt;
+        let is_valid =
+            |record: &Record| check_record(None, record, &me.node, cluster_name) == RecordVerdict::Adopt;
         let refusal = match (Record::decode(bytes).ok().filter(is_valid), self.store.latest()) {
             (None, _) => Body::AdminReply(AdminReply::BadGenesis),
             (Some(record), Some(own)) if own.cluster != record.cluster => {
@@ -44,7 +45,7 @@ impl Consensus {
     }
 
     /// Saves an admitted genesis record, unless the request is a repetition. Queues the operator for a reply.
-    pub fn save_genesis(&mut self, cx: &mut Context, operator: Sender, bytes: Bytes, record: Record) {
+    pub fn save_genesis(&mut self, cx: &mut Context, operator: ReplyTo, bytes: Bytes, record: Record) {
         self.initializers.push(operator);
         if self.store.latest().is_none() {
             self.store.save_record(cx, bytes, record, None);

@@ -11,7 +11,7 @@
 
 use super::Consensus;
 use super::distribution::{DIRECT_MEMBERS_MAX, recipients};
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use crate::swim::PeerTable;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -27,7 +27,7 @@ const PULL_GAP_MS: u64 = 500;
 
 /// The decision about a received record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RecordVerdict {
     /// The record is not newer than this node's.
     Nothing,
     Adopt,
@@ -42,21 +42,21 @@ pub(crate) fn check_record(
     record: &Record,
     me: &NodeId,
     cluster_name: &str,
-) -> Verdict {
+) -> RecordVerdict {
     let Some(own) = own else {
         let is_for_me = record.entry(me).is_some() && record.cluster_name == cluster_name;
-        return if is_for_me { Verdict::Adopt } else { Verdict::Refuse };
+        return if is_for_me { RecordVerdict::Adopt } else { RecordVerdict::Refuse };
     };
     let is_same_cluster = record.cluster == own.cluster && record.cluster_name == own.cluster_name;
     let is_fork = || record.ring_version == own.ring_version.next() && record.prev != own.hash();
     if !is_same_cluster || !record.shares_secret_with(own) {
-        Verdict::Refuse
+        RecordVerdict::Refuse
     } else if record.ring_version <= own.ring_version {
-        Verdict::Nothing
+        RecordVerdict::Nothing
     } else if is_fork() {
-        Verdict::Refuse
+        RecordVerdict::Refuse
     } else {
-        Verdict::Adopt
+        RecordVerdict::Adopt
     }
 }
 
@@ -71,7 +71,7 @@ fn is_plausible(own: &Record, record: &Record, sender: &NodeId) -> bool {
 
 impl Consensus {
     /// Requests the record of a member that is at a higher ring version.
-    pub fn pull_if_behind(&mut self, cx: &mut Context, from: Sender) {
+    pub fn pull_if_behind(&mut self, cx: &mut Context, from: ReplyTo) {
         let have = cx.local.ring_version();
         if from.ring_version > have && !self.store.is_saving() && cx.now >= self.pull_not_before {
             self.pull_not_before = cx.now.plus_ms(PULL_GAP_MS);
@@ -80,7 +80,7 @@ impl Consensus {
     }
 
     /// Sends the adopted record if it is newer than `have`. Only members receive it, since it contains keys.
-    pub fn push_record(&self, cx: &mut Context, to: Sender, have: RingVersion) {
+    pub fn push_record(&self, cx: &mut Context, to: ReplyTo, have: RingVersion) {
         let records = match self.store.adopted() {
             Some(bytes) if cx.local.ring_version() > have && cx.is_member(&to.node()) => vec![bytes.clone()],
             // A node that seeks its first record needs to know that this node has none either.
@@ -91,7 +91,7 @@ impl Consensus {
     }
 
     /// Answers a pull with a delta if there is one for the sender's record, and else with the adopted record.
-    pub fn on_pull(&self, cx: &mut Context, from: Sender, have: RingVersion) {
+    pub fn on_pull(&self, cx: &mut Context, from: ReplyTo, have: RingVersion) {
         let is_member = cx.is_member(&from.node());
         if is_member
             && self.store.delta_base() == Some(have)
@@ -148,18 +148,18 @@ impl Consensus {
             let Ok(record) = Record::decode(&bytes) else { return };
             let own = self.store.latest().map(|own| &**own);
             match check_record(own, &record, &cx.me(), &cx.local.config.cluster_name) {
-                Verdict::Nothing => {}
-                Verdict::Refuse => return,
-                Verdict::Adopt if own.is_none() => {
+                RecordVerdict::Nothing => {}
+                RecordVerdict::Refuse => return,
+                RecordVerdict::Adopt if own.is_none() => {
                     return self.first_record.on_answer(cx, &mut self.store, from, Some((record, bytes)));
                 }
-                Verdict::Adopt => return self.store.save_record(cx, bytes, record, Some(from)),
+                RecordVerdict::Adopt => return self.store.save_record(cx, bytes, record, Some(from)),
             }
         }
     }
 
     /// Handles a message from a node that the adopted record does not list.
-    pub fn on_non_member(&mut self, cx: &mut Context, peers: &PeerTable, from: Sender, gossip: Gossip) {
+    pub fn on_non_member(&mut self, cx: &mut Context, peers: &PeerTable, from: ReplyTo, gossip: Gossip) {
         let Some(own) = cx.record() else { return };
         if own.removed.contains(&from.node()) {
             // Two nodes that have removed each other must not answer each other for ever.

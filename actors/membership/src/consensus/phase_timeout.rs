@@ -5,7 +5,7 @@
 
 use alloc::collections::VecDeque;
 use anser_proto::Tick;
-use anser_proto::gossip::Ballot;
+use anser_proto::gossip::RingBallot;
 
 /// The timeout while votes are quick.
 const TIMEOUT_US_MIN: u64 = 1_000_000;
@@ -21,7 +21,7 @@ pub(super) struct PhaseTimeout {
     /// The duration of the last complete phase, or of a slower vote since.
     vote_us: u64,
     /// The ballots that timed out since that phase, oldest first, each with the start of its last phase.
-    expired: VecDeque<(Ballot, Tick)>,
+    expired: VecDeque<(RingBallot, Tick)>,
 }
 
 impl PhaseTimeout {
@@ -37,7 +37,7 @@ impl PhaseTimeout {
     }
 
     /// Records that a phase has timed out.
-    pub fn on_expired(&mut self, ballot: Ballot, began: Tick) {
+    pub fn on_expired(&mut self, ballot: RingBallot, began: Tick) {
         if self.expired.len() >= EXPIRED_MAX {
             self.expired.pop_front();
         }
@@ -45,7 +45,7 @@ impl PhaseTimeout {
     }
 
     /// Measures a vote, if its ballot has timed out.
-    pub fn on_vote(&mut self, ballot: Ballot, now: Tick) {
+    pub fn on_vote(&mut self, ballot: RingBallot, now: Tick) {
         if let Some((_, began)) = self.expired.iter().find(|(expired, _)| *expired == ballot) {
             self.vote_us = self.vote_us.max(now.since_us(*began));
         }
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn only_a_late_vote_lengthens_the_timeout_and_a_quick_quorum_restores_it() {
-        let ballot = |number| Ballot { number, proposer: NodeId([1; 16]), draw: 0 };
+        let ballot = |number| RingBallot { number, proposer: NodeId([1; 16]), draw: 0 };
         let mut timeout = PhaseTimeout::default();
         timeout.on_expired(ballot(1), Tick(0));
         timeout.on_expired(ballot(2), Tick(1_000_000));

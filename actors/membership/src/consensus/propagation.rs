@@ -6,7 +6,7 @@
 //! to the member that forwarded it, and pings would make them all pull it from this node.
 
 use super::distribution::DIRECT_MEMBERS_MAX;
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use crate::swim::{PeerTable, is_alive};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,14 +24,14 @@ const PING_INTERVAL_MS: u64 = SILENT_WAIT_MS / 2;
 const REPLY_MARGIN_MS: u64 = 100;
 
 /// The latest time for the reply to an operator.
-pub(super) fn reply_deadline(operator: Sender) -> Tick {
+pub(super) fn reply_deadline(operator: ReplyTo) -> Tick {
     Tick(operator.deadline.0.saturating_sub(REPLY_MARGIN_MS * 1000))
 }
 
 /// An operator whose change is decided.
 #[derive(Debug)]
 struct Waiter {
-    operator: Sender,
+    operator: ReplyTo,
     /// The ring version that contains the change.
     version: RingVersion,
     adopted_at: Tick,
@@ -49,7 +49,7 @@ pub(super) struct Propagation {
 }
 
 impl Propagation {
-    pub fn on_contact(&mut self, now: Tick, from: Sender) {
+    pub fn on_contact(&mut self, now: Tick, from: ReplyTo) {
         self.contacts.insert(from.node(), (from.ring_version, now));
     }
 
@@ -59,7 +59,7 @@ impl Propagation {
     }
 
     /// Starts the wait for the `operators` whose changes are in the record that was just adopted.
-    pub fn on_adopted(&mut self, cx: &Context, operators: Vec<Sender>) {
+    pub fn on_adopted(&mut self, cx: &Context, operators: Vec<ReplyTo>) {
         self.contacts.retain(|node, _| cx.is_member(node));
         let is_small = cx.record().is_some_and(|record| record.roster.len() <= DIRECT_MEMBERS_MAX);
         let wait_ms = if is_small { WAIT_MS_MAX } else { SILENT_WAIT_MS };

@@ -9,7 +9,7 @@ use super::election::Eligibility;
 use super::phase_timeout::PhaseTimeout;
 use super::propagation::reply_deadline;
 use super::store::RingStore;
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use crate::stale_directory::PeerDirectories;
 use crate::swim::PeerTable;
 use crate::topology::{Topology, first_live_voter};
@@ -21,7 +21,7 @@ use anser_machine::{Count, MemberRefusal};
 use anser_model::NodeId;
 use anser_model::ring::{Change, ChangeError, ChangeId, Electorate, Record};
 use anser_proto::admin::{AdminReply, NotChanged};
-use anser_proto::gossip::{Ballot, Gossip};
+use anser_proto::gossip::{Gossip, RingBallot};
 use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 
@@ -34,7 +34,7 @@ const RETRY_JITTER_MS: u64 = 150;
 #[derive(Debug)]
 struct ChangeRequest {
     /// `None` for this node's own request.
-    operator: Option<Sender>,
+    operator: Option<ReplyTo>,
     id: ChangeId,
     change: Change,
     /// Whether the change has been put to the vote, and may therefore be decided.
@@ -44,7 +44,7 @@ struct ChangeRequest {
 #[derive(Debug)]
 enum Phase {
     /// Holds the accepted proposal with the highest ballot among the promises.
-    Prepare(Option<(Ballot, Bytes)>),
+    Prepare(Option<(RingBallot, Bytes)>),
     /// Holds the proposed record.
     Accept(Bytes),
 }
@@ -52,7 +52,7 @@ enum Phase {
 /// A ballot in progress.
 #[derive(Debug)]
 struct Attempt {
-    ballot: Ballot,
+    ballot: RingBallot,
     /// The record whose successor is being decided.
     base: Arc<Record>,
     electorate: Electorate,
@@ -86,7 +86,7 @@ impl Proposals {
     }
 
     /// Abandons a ballot that `record` has overtaken. Returns the operators whose changes are in the record.
-    pub fn on_adopted(&mut self, now: Tick, record: &Record) -> Vec<Sender> {
+    pub fn on_adopted(&mut self, now: Tick, record: &Record) -> Vec<ReplyTo> {
         self.attempt.take_if(|attempt| attempt.base.ring_version < record.ring_version);
         self.not_before = now;
         self.needs_ballot = false;
@@ -107,7 +107,7 @@ impl Proposals {
 }
 
 /// The proposer's state, together with the components that inform its proposals.
-pub(crate) struct Proposer<'a> {
+pub(crate) struct RingProposer<'a> {
     pub(super) state: &'a mut Proposals,
     pub(super) store: &'a mut RingStore,
     pub(super) peers: &'a PeerTable,
@@ -115,9 +115,9 @@ pub(crate) struct Proposer<'a> {
     pub(super) topology: &'a mut Topology,
 }
 
-impl Proposer<'_> {
+impl RingProposer<'_> {
     /// Queues an operator's change, or refuses it.
-    pub fn request_change(&mut self, cx: &mut Context, operator: Sender, id: ChangeId, change: Change) {
+    pub fn request_change(&mut self, cx: &mut Context, operator: ReplyTo, id: ChangeId, change: Change) {
         // Only a node itself knows when its replicas are complete, so no operator may rejoin it.
         if matches!(change, Change::Rejoin { .. }) {
             cx.refuse(operator, Refusal::NotAllowed);
@@ -200,7 +200,7 @@ impl Proposer<'_> {
         let number = self.state.highest_ballot.saturating_add(1);
         self.state.highest_ballot = number;
         // The number is not stored. The draw keeps a restarted proposer from using the same ballot twice.
-        let ballot = Ballot { number, proposer: cx.me(), draw: cx.local.random.below(u64::MAX) };
+        let ballot = RingBallot { number, proposer: cx.me(), draw: cx.local.random.below(u64::MAX) };
         voters.iter().for_each(|voter| cx.send(*voter, Gossip::Prepare { ring_version, ballot }));
         let phase = Phase::Prepare(None);
         let votes = BTreeSet::new();
@@ -209,7 +209,7 @@ impl Proposer<'_> {
     }
 
     /// Handles `Promised`, `Accepted` and `BallotRejected`.
-    pub fn on_vote(&mut self, cx: &mut Context, from: Sender, vote: Gossip) {
+    pub fn on_vote(&mut self, cx: &mut Context, from: ReplyTo, vote: Gossip) {
         // A vote for an expired ballot still shows how long votes take, so that the next ballot waits longer.
         if let Gossip::Promised { ballot, .. } | Gossip::Accepted { ballot } = &vote {
             self.state.timeout.on_vote(*ballot, cx.now);

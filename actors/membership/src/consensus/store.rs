@@ -3,14 +3,14 @@
 //! Invariants: a record is durable before it is adopted or passed on (I-13), and a vote is durable before it
 //! is sent. Deliberately absent: the rules for accepting records and ballots.
 
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use crate::slots::{BadSlot, RingSlot};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use anser_machine::SlotName;
 use anser_model::ring::{Record, RecordDelta};
 use anser_model::{NodeId, RingVersion};
-use anser_proto::gossip::{Ballot, Gossip};
+use anser_proto::gossip::{Gossip, RingBallot};
 use bytes::Bytes;
 use core::cell::OnceCell;
 
@@ -23,7 +23,7 @@ const DELTA_RECORD_BYTES_MIN: usize = 16 * 1024;
 #[derive(Debug)]
 pub(super) enum AfterSave {
     Adopt { record: Arc<Record>, bytes: Bytes, source: Option<NodeId> },
-    Vote { to: Sender, vote: Gossip },
+    Vote { to: ReplyTo, vote: Gossip },
     Leave,
 }
 
@@ -104,14 +104,14 @@ impl RingStore {
     }
 
     /// Saves a promise to reject lower ballots, and sends it with the proposal that was accepted last.
-    pub fn promise(&mut self, cx: &mut Context, to: Sender, ballot: Ballot) {
+    pub fn promise(&mut self, cx: &mut Context, to: ReplyTo, ballot: RingBallot) {
         self.slot.promised = Some(ballot);
         let vote = Gossip::Promised { ballot, accepted: self.slot.accepted.clone() };
         self.save(cx, AfterSave::Vote { to, vote });
     }
 
     /// Saves an accepted proposal, and sends the vote.
-    pub fn accept(&mut self, cx: &mut Context, to: Sender, ballot: Ballot, record: Bytes) {
+    pub fn accept(&mut self, cx: &mut Context, to: ReplyTo, ballot: RingBallot, record: Bytes) {
         self.slot.promised = Some(ballot);
         self.slot.accepted = Some((ballot, record));
         self.save(cx, AfterSave::Vote { to, vote: Gossip::Accepted { ballot } });

@@ -1,7 +1,7 @@
 //! Routes the messages of other nodes' membership actors to the components.
 
 use super::Components;
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use anser_machine::Fact;
 use anser_model::{Member, RingVersion};
 use anser_proto::gossip::{DirectoryMark, Gossip, RememberedMark};
@@ -9,7 +9,7 @@ use anser_proto::join::JoinReply;
 use anser_proto::{Role, Version};
 
 impl Components {
-    pub(super) fn on_gossip(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
+    pub(super) fn on_gossip(&mut self, cx: &mut Context, from: ReplyTo, gossip: Gossip) {
         if from.address.role != Role::Membership {
             return;
         }
@@ -42,7 +42,7 @@ impl Components {
     }
 
     /// Handles a message from a member, or from any node while this one has no record.
-    fn route(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
+    fn route(&mut self, cx: &mut Context, from: ReplyTo, gossip: Gossip) {
         let node = from.node();
         let trusted = self.own_directory.is_trusted();
         match gossip {
@@ -114,7 +114,7 @@ impl Components {
     fn on_mark(
         &mut self,
         cx: &Context,
-        from: Sender,
+        from: ReplyTo,
         mark: &DirectoryMark,
         remembered: Option<RememberedMark>,
     ) -> RememberedMark {

@@ -5,7 +5,7 @@
 //! so its request waits until this node has connected to the members.
 
 use super::Components;
-use crate::context::{Context, Sender, Timer};
+use crate::context::{Context, ReplyTo, Timer};
 use alloc::vec::Vec;
 use anser_machine::Fact;
 use anser_model::NodeId;
@@ -23,7 +23,7 @@ const PING_INTERVAL_MS: u64 = 200;
 /// An operator's request to initialize the cluster.
 #[derive(Debug)]
 pub(super) struct InitRequest {
-    pub operator: Sender,
+    pub operator: ReplyTo,
     /// The encoded genesis record.
     pub bytes: Bytes,
     pub addresses: Vec<(NodeId, SocketAddr)>,

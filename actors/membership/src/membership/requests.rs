@@ -5,8 +5,8 @@
 
 use super::initialization::InitRequest;
 use super::{Components, Startup};
-use crate::config::Config;
-use crate::context::{Context, Sender};
+use crate::config::MemberConfig;
+use crate::context::{Context, ReplyTo};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
@@ -23,11 +23,11 @@ use anser_proto::client::{
     ClientReply, ClientRequest, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
 };
 use anser_proto::gossip::PeerState;
-use anser_proto::sync::TreeName;
+use anser_proto::sync::MerkleTreeName;
 use anser_proto::{Body, Refusal, Version};
 
 impl Components {
-    pub(super) fn on_admin_request(&mut self, cx: &mut Context, from: Sender, request: AdminRequest) {
+    pub(super) fn on_admin_request(&mut self, cx: &mut Context, from: ReplyTo, request: AdminRequest) {
         // `join` asks a removed node for its identity, to explain why it cannot return. `leave` waits for
         // the removal.
         let is_about_removal =
@@ -50,8 +50,9 @@ impl Components {
             AdminRequest::AcceptLoss { whole, gone } => {
                 let whole =
                     whole.into_iter().map(|(partition, nodes)| (partition, nodes.into_iter().collect()));
-                let gone =
-                    gone.into_iter().map(|TreeName { partition, keyspace }| TreeId { partition, keyspace });
+                let gone = gone
+                    .into_iter()
+                    .map(|MerkleTreeName { partition, keyspace }| TreeId { partition, keyspace });
                 let loss = AcceptedLoss { whole: whole.collect(), gone: gone.collect() };
                 cx.out.publish(Fact::LossAccepted(Arc::new(loss)));
                 AdminReply::LossAccepted
@@ -68,7 +69,7 @@ impl Components {
         cx.respond_admin(from, reply);
     }
 
-    pub(super) fn on_client_request(&self, cx: &mut Context, from: Sender, request: &ClientRequest) {
+    pub(super) fn on_client_request(&self, cx: &mut Context, from: ReplyTo, request: &ClientRequest) {
         // A removed node receives no more records, so its last one is permanently stale.
         let record = if self.consensus.is_removed() { None } else { cx.record() };
         let outcome = match (request, record) {
@@ -127,7 +128,7 @@ impl Components {
     }
 
     fn describe_node(&self, cx: &Context) -> NodeDescription {
-        let Config { member, name, dc, zone, weight, address, .. } = cx.local.config.clone();
+        let MemberConfig { member, name, dc, zone, weight, address, .. } = cx.local.config.clone();
         NodeDescription { member, name, dc, zone, weight, address, genesis: self.consensus.genesis() }
     }
 
@@ -151,7 +152,7 @@ impl Components {
             .replicas()
             .flat_map(|replicas| replicas.joining.union(&replicas.stuck_holes).copied());
         let gone = self.shards.replicas().flat_map(|replicas| &replicas.gone);
-        let gone = gone.map(|&TreeId { partition, keyspace }| TreeName { partition, keyspace });
+        let gone = gone.map(|&TreeId { partition, keyspace }| MerkleTreeName { partition, keyspace });
         ReplicasDescription { member: cx.local.config.member, lost: lost.collect(), gone: gone.collect() }
     }
 

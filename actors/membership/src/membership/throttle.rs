@@ -21,12 +21,12 @@ pub(super) enum Need {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
+pub(super) struct RefreshThrottle {
     not_before: Tick,
     is_deferred: bool,
 }
 
-impl Throttle {
+impl RefreshThrottle {
     /// Whether to do the work now. If it is needed but must wait, the timer is set.
     pub fn admit(&mut self, now: Tick, peers: usize, need: Need) -> bool {
         let gap_ms = (peers / PEERS_PER_STEP) as u64 * STEP_MS;
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn work_waits_only_in_large_clusters_and_only_if_it_is_not_urgent() {
-        let mut throttle = Throttle::default();
+        let mut throttle = RefreshThrottle::default();
         let now = Tick(5000);
         assert!((0..3).all(|_| throttle.admit(now, 31, Need::Soon)));
         assert!(throttle.admit(now, 999, Need::Soon) && throttle.next_timer().is_none());

@@ -3,7 +3,7 @@
 //! A node that receives nothing from any peer lengthens its timeouts, because the fault may be its own.
 
 use crate::config::Probing;
-use crate::context::Sender;
+use crate::context::ReplyTo;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::Random;
@@ -26,18 +26,18 @@ pub(super) struct Probe {
     /// The target's incarnation when the probe started.
     pub incarnation: u64,
     pub sent: Tick,
-    pub stage: Stage,
+    pub stage: ProbeStage,
     /// The end of the current stage.
     pub deadline: Tick,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Stage {
+pub(super) enum ProbeStage {
     Direct,
     /// Other peers have been asked to probe the target, in this number of rounds.
     Indirect(u64),
     /// This node probes on behalf of another.
-    Relayed(Sender),
+    Relayed(ReplyTo),
 }
 
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ impl Detector {
     }
 
     /// Removes the probe that an acknowledgement from `target` completes, and returns its stage.
-    pub fn complete(&mut self, op: OpId, target: &NodeId) -> Option<Stage> {
+    pub fn complete(&mut self, op: OpId, target: &NodeId) -> Option<ProbeStage> {
         self.probes.get(&op).filter(|probe| probe.target == *target)?;
         self.probes.remove(&op).map(|probe| probe.stage)
     }
@@ -111,11 +111,11 @@ impl Detector {
 
 /// The peers that remain in a round of probes, which visits each candidate once, in random order.
 #[derive(Debug, Default)]
-pub(super) struct Round {
+pub(super) struct ProbeRound {
     remaining: Vec<NodeId>,
 }
 
-impl Round {
+impl ProbeRound {
     /// The next peer that is still a candidate. Starts a new round when none is left.
     pub fn next(
         &mut self,

@@ -10,7 +10,7 @@
 use super::peers::Peer;
 use super::rumours::INCARNATION_MAX;
 use super::{Swim, is_up};
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use alloc::vec::Vec;
 use anser_model::NodeId;
 use anser_proto::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
@@ -37,7 +37,7 @@ const QUEUED_INTRODUCTIONS_MAX: usize = 32;
 
 impl Swim {
     /// Merges the sender's complete state, and replies with this node's.
-    pub fn on_push_pull(&mut self, cx: &mut Context, from: Sender, rumours: &[Rumour]) {
+    pub fn on_push_pull(&mut self, cx: &mut Context, from: ReplyTo, rumours: &[Rumour]) {
         self.on_push_pull_reply(cx, from.node(), rumours);
         let rumours = self.all_rumours(cx);
         cx.reply(from, Gossip::PushPullReply { rumours });

@@ -2,9 +2,9 @@
 //!
 //! Invariant: every peer is probed indefinitely. Dead peers are probed at a lower rate.
 
-use super::detector::{Probe, Stage};
+use super::detector::{Probe, ProbeStage};
 use super::{Swim, is_dead};
-use crate::context::{Context, Sender};
+use crate::context::{Context, ReplyTo};
 use anser_model::NodeId;
 use anser_proto::OpId;
 use anser_proto::gossip::{Gossip, PeerState, RememberedMark, Rumour};
@@ -28,7 +28,7 @@ impl Swim {
     pub fn on_probe(
         &mut self,
         cx: &mut Context,
-        from: Sender,
+        from: ReplyTo,
         rumours: &[Rumour],
         remembered: RememberedMark,
     ) {
@@ -38,20 +38,20 @@ impl Swim {
     }
 
     /// Probes `target` on behalf of the sender.
-    pub fn on_probe_request(&mut self, cx: &mut Context, from: Sender, target: NodeId, rumours: &[Rumour]) {
+    pub fn on_probe_request(&mut self, cx: &mut Context, from: ReplyTo, target: NodeId, rumours: &[Rumour]) {
         self.merge_rumours(cx, from.node(), rumours);
-        self.start_probe(cx, target, Stage::Relayed(from), cx.local.config.probing.direct_timeout_ms);
+        self.start_probe(cx, target, ProbeStage::Relayed(from), cx.local.config.probing.direct_timeout_ms);
     }
 
     /// Completes a probe of `target`, whose acknowledgement has arrived directly or through a relay.
-    pub fn on_ack(&mut self, cx: &mut Context, from: Sender, target: NodeId, rumours: &[Rumour]) {
+    pub fn on_ack(&mut self, cx: &mut Context, from: ReplyTo, target: NodeId, rumours: &[Rumour]) {
         self.merge_rumours(cx, from.node(), rumours);
         if !cx.is_current(from.op) {
             return;
         }
         match self.detector.complete(from.op, &target) {
-            Some(Stage::Direct | Stage::Indirect(_)) => self.detector.improve_health(),
-            Some(Stage::Relayed(origin)) => {
+            Some(ProbeStage::Direct | ProbeStage::Indirect(_)) => self.detector.improve_health(),
+            Some(ProbeStage::Relayed(origin)) => {
                 let rumours = self.piggyback(cx, &origin.node());
                 cx.reply(origin, Gossip::IndirectProbeAck { target, rumours });
             }
@@ -69,7 +69,7 @@ impl Swim {
         let is_up = |node: &NodeId| self.peers.is_up(node);
         if let Some(target) = self.round.next(&mut cx.local.random, self.peers.nodes(), is_up) {
             let timeout_ms = self.detector.scaled_ms(cx.local.config.probing.direct_timeout_ms);
-            self.start_probe(cx, target, Stage::Direct, timeout_ms);
+            self.start_probe(cx, target, ProbeStage::Direct, timeout_ms);
         }
     }
 
@@ -86,15 +86,15 @@ impl Swim {
     pub(super) fn expire_probes(&mut self, cx: &mut Context) {
         for (op, probe) in self.detector.take_expired(cx.now) {
             match probe.stage {
-                Stage::Direct => self.probe_indirectly(cx, op, probe, 1),
-                Stage::Indirect(INDIRECT_ROUNDS..) => self.suspect(cx, &probe),
-                Stage::Indirect(round) => self.probe_indirectly(cx, op, probe, round + 1),
-                Stage::Relayed(_) => {}
+                ProbeStage::Direct => self.probe_indirectly(cx, op, probe, 1),
+                ProbeStage::Indirect(INDIRECT_ROUNDS..) => self.suspect(cx, &probe),
+                ProbeStage::Indirect(round) => self.probe_indirectly(cx, op, probe, round + 1),
+                ProbeStage::Relayed(_) => {}
             }
         }
     }
 
-    fn start_probe(&mut self, cx: &mut Context, target: NodeId, stage: Stage, timeout_ms: u64) {
+    fn start_probe(&mut self, cx: &mut Context, target: NodeId, stage: ProbeStage, timeout_ms: u64) {
         let Some(incarnation) = self.peers.get(&target).map(|peer| peer.incarnation) else { return };
         let op = cx.next_op();
         let deadline = cx.now.plus_ms(timeout_ms);
@@ -108,7 +108,7 @@ impl Swim {
         let target = probe.target;
         let timeout_ms = self.detector.scaled_ms(cx.local.config.probing.indirect_timeout_ms);
         let deadline = cx.now.plus_ms(timeout_ms.div_ceil(INDIRECT_ROUNDS));
-        if !self.detector.track(op, Probe { stage: Stage::Indirect(round), deadline, ..probe }) {
+        if !self.detector.track(op, Probe { stage: ProbeStage::Indirect(round), deadline, ..probe }) {
             return;
         }
         let can_relay = |node: &NodeId| *node != target && self.peers.is_alive(node);

@@ -3,7 +3,7 @@
 use super::harness::{Cluster, address, config, genesis, member};
 use super::single_node::{SingleNode, sent_gossip};
 use crate::topology::APPLICANTS_MAX;
-use crate::{Config, Membership};
+use crate::{MemberConfig, Membership};
 use anser_machine::{Event, Fact, MemberRefusal};
 use anser_model::ring::{
     Change, ChangeError, ChangeId, JoinPolicy, JoinPolicyChange, JoinRefusal, MemberChange, MemberChanges,
@@ -19,7 +19,7 @@ use std::sync::Arc;
 const HOUR_MS: u64 = 3_600_000;
 
 pub(super) fn request(n: usize) -> Gossip {
-    let Config { member, name, dc, zone, weight, .. } = config(n, 1);
+    let MemberConfig { member, name, dc, zone, weight, .. } = config(n, 1);
     Gossip::Join(Box::new(JoinRequest { name, directory: member.folder, dc, zone, weight }))
 }
 
@@ -37,7 +37,7 @@ fn change_of(n: usize, change: MemberChange) -> Change {
 fn cluster(members: usize, replace_after_ms: Option<u64>) -> Cluster {
     let mut cluster = Cluster::new(8, 1);
     for n in 0..8 {
-        cluster.host(n).machine = Membership::new(Config { replace_after_ms, ..config(n, 1) });
+        cluster.host(n).machine = Membership::new(MemberConfig { replace_after_ms, ..config(n, 1) });
         cluster.grow(n, 0);
     }
     cluster.run_ms(50);
@@ -195,7 +195,7 @@ fn operators_join_replaces_only_a_member_that_has_been_dead_for_a_minute() {
         let mut cluster = cluster(3, Some(HOUR_MS));
         cluster.stop(cluster.ids[2]);
         cluster.run_ms(dead_ms);
-        let Config { member, dc, zone, weight, .. } = config(3, 1);
+        let MemberConfig { member, dc, zone, weight, .. } = config(3, 1);
         cluster.request_change(0, 100, change_of(3, MemberChange::Join { member, dc, zone, weight }));
         cluster.run_ms(500);
         assert_eq!(cluster.admission_of(3).entry(&cluster.ids[2]).unwrap().state, expected);

@@ -2,14 +2,14 @@
 
 use super::harness::{WALL_MS, config, genesis, genesis_of, member};
 use super::single_node::{SingleNode, rumour, sent_gossip};
-use crate::{Config, RemoveAfter};
+use crate::{MemberConfig, RemoveAfter};
 use anser_machine::{Effect, Event, Fact};
 use anser_model::ring::{DiskUsage, Guard, MemberState, MoveProgress, Record};
 use anser_model::{ClusterId, DirectoryId, NodeId, RingVersion};
 use anser_proto::Version;
 use anser_proto::gossip::{Gossip, PeerState};
 use anser_proto::risk::RiskReport;
-use anser_proto::sync::Condition;
+use anser_proto::sync::MemberCondition;
 use std::sync::Arc;
 
 const REPLACE_AFTER_MS: u64 = 10_000;
@@ -30,7 +30,8 @@ impl Driver {
         record.voters = vec![member(0)];
         let replace_after_ms = Some(REPLACE_AFTER_MS);
         let protocol = cluster_version;
-        let config = Config { replace_after_ms, remove_after, protocol, cluster_version, ..config(0, 1) };
+        let config =
+            MemberConfig { replace_after_ms, remove_after, protocol, cluster_version, ..config(0, 1) };
         Driver {
             node: SingleNode::configured(config).join(members, Some(&record)),
             guards: Vec::new(),
@@ -235,7 +236,7 @@ fn only_new_clusters_remove_members_by_default() {
 #[test]
 fn full_disk_of_a_survivor_holds_the_replacement_back_until_it_has_space() {
     let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FIVE);
-    let full = Arc::new(Condition { is_disk_full: true, ..Condition::default() });
+    let full = Arc::new(MemberCondition { is_disk_full: true, ..MemberCondition::default() });
     driver.node.event(Event::Fact(Fact::ConditionsChanged(Arc::new([(member(2).node, full)].into()))));
     assert_eq!(driver.proposal_within(30), None);
     assert_eq!(driver.guards, [Guard::DiskSpace]);

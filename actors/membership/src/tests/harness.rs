@@ -3,7 +3,7 @@
 //! Every datagram is encoded, to assert that it fits the size limit.
 
 use crate::slots::{PeersSlot, encode};
-use crate::{Config, Membership, Probing};
+use crate::{MemberConfig, Membership, Probing};
 use anser_machine::{
     ClockOffsets, Count, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, MemberRefusal,
     Now, Outbox, Peers, Random, SlotName,
@@ -69,8 +69,8 @@ pub fn ack(rumours: Vec<Rumour>) -> Gossip {
     Gossip::ProbeAck { rumours, mark: DirectoryMark::default(), remembered: RememberedMark::Nothing }
 }
 
-pub fn config(n: usize, seed: u64) -> Config {
-    Config {
+pub fn config(n: usize, seed: u64) -> MemberConfig {
+    MemberConfig {
         shards: 1,
         member: member(n),
         name: NodeName::new(format!("n{n}")).unwrap(),
@@ -289,9 +289,8 @@ impl Cluster {
         let gone = |delivery: &Delivery| matches!(delivery, Delivery::Feedback(of, _) if *of == node);
         self.queue.retain(|_, delivery| !gone(delivery));
         let host = self.hosts.get_mut(&node).unwrap();
-        let config = Config { cluster_version: host.protocol, ..config(n, self.seed + self.now_us) };
-        let machine = Membership::new(config);
-        host.machine = machine;
+        let config = MemberConfig { cluster_version: host.protocol, ..config(n, self.seed + self.now_us) };
+        host.machine = Membership::new(config);
         host.running = true;
         host.due = Some(0);
         host.trust = None;

@@ -2,7 +2,7 @@
 //! harness asserts that each ring version has one record.
 
 use super::harness::{Cluster, config, member};
-use crate::{Config, Membership};
+use crate::{MemberConfig, Membership};
 use anser_machine::{Event, Fact, Random};
 use anser_model::ring::{
     AccessAction, AccessChange, CertificateName, Change, ChangeError, ChangeId, MemberChange, MemberChanges,
@@ -198,7 +198,7 @@ fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
     cluster.restart(n);
     let host = cluster.host(n);
     let member = Member { folder: directory, ..member(n) };
-    host.machine = Membership::new(Config { member, cluster_version: host.protocol, ..config(n, 77) });
+    host.machine = Membership::new(MemberConfig { member, cluster_version: host.protocol, ..config(n, 77) });
     host.ring = None;
     host.records = 0;
     cluster.grow(n, 0);

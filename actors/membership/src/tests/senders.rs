@@ -7,7 +7,7 @@ use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId, ClusterSpec, Record, RecordDelta};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
-use anser_proto::gossip::{Ballot, Gossip, PeerState};
+use anser_proto::gossip::{Gossip, PeerState, RingBallot};
 use anser_proto::join::JoinReply;
 use anser_proto::{Body, Refusal, Version};
 
@@ -59,7 +59,7 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
     let rumours = || vec![rumour(1, 50, PeerState::Dead), rumour(0, 50, PeerState::Dead)];
     let target = member(1).node;
     let ring_version = RingVersion(6);
-    let ballot = Ballot { number: 99, proposer: target, draw: 0 };
+    let ballot = RingBallot { number: 99, proposer: target, draw: 0 };
     let next = |previous: &Gossip| {
         Some(match previous {
             Gossip::Probe { .. } => ack(rumours()),

@@ -2,7 +2,7 @@
 
 use super::harness::{WALL_MS, address, addresses_slot, config, genesis, member, membership, session};
 use crate::slots::RingSlot;
-use crate::{Config, Membership};
+use crate::{MemberConfig, Membership};
 use anser_machine::{Effect, Event, Feedback, Machine, Now, Outbox, SlotName};
 use anser_model::ring::{MemberState, Record};
 use anser_model::{NodeId, RingVersion};
@@ -24,7 +24,7 @@ impl SingleNode {
     }
 
     /// A node with these settings that has not read its slots yet.
-    pub fn configured(config: Config) -> SingleNode {
+    pub fn configured(config: MemberConfig) -> SingleNode {
         let mut alone = SingleNode { machine: Membership::new(config), now_ms: 1000 };
         assert_eq!(alone.machine.next_timeout(), Some((Tick(0), "start")));
         alone.timeout();
@@ -39,7 +39,7 @@ impl SingleNode {
     /// An active node that is the only voter, and replaces members that have been dead for `after_ms`.
     pub fn replacing(after_ms: u64, mut record: Record) -> SingleNode {
         record.voters = vec![member(0)];
-        let config = Config { replace_after_ms: Some(after_ms), ..config(0, 1) };
+        let config = MemberConfig { replace_after_ms: Some(after_ms), ..config(0, 1) };
         SingleNode::configured(config).join(record.roster.len(), Some(&record))
     }
 

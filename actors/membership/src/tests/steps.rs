@@ -6,7 +6,7 @@ use super::harness::{
 };
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use crate::Membership;
-use crate::consensus::inspect::{Verdict, check_record};
+use crate::consensus::inspect::{RecordVerdict, check_record};
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, Machine, SlotName};
 use anser_model::ring::{NodeName, Record};
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
@@ -265,17 +265,17 @@ fn only_newer_records_of_the_own_cluster_are_adopted() {
     let named_otherwise = genesis_of(own.cluster, "others", 3);
     let other_directory = Member { folder: DirectoryId([8; 16]), ..me };
     let table = [
-        (None, &own, me, Verdict::Adopt),
-        (None, &named_otherwise, me, Verdict::Refuse),
-        (None, &own, other_directory, Verdict::Adopt),
-        (None, &own, member(3), Verdict::Refuse),
-        (Some(&own), &own, me, Verdict::Nothing),
-        (Some(&own), &other, me, Verdict::Refuse),
-        (Some(&own), &named_otherwise, me, Verdict::Refuse),
-        (Some(&own), &next, me, Verdict::Adopt),
-        (Some(&own), &leap, me, Verdict::Adopt),
-        (Some(&own), &fork, me, Verdict::Refuse),
-        (Some(&next), &own, me, Verdict::Nothing),
+        (None, &own, me, RecordVerdict::Adopt),
+        (None, &named_otherwise, me, RecordVerdict::Refuse),
+        (None, &own, other_directory, RecordVerdict::Adopt),
+        (None, &own, member(3), RecordVerdict::Refuse),
+        (Some(&own), &own, me, RecordVerdict::Nothing),
+        (Some(&own), &other, me, RecordVerdict::Refuse),
+        (Some(&own), &named_otherwise, me, RecordVerdict::Refuse),
+        (Some(&own), &next, me, RecordVerdict::Adopt),
+        (Some(&own), &leap, me, RecordVerdict::Adopt),
+        (Some(&own), &fork, me, RecordVerdict::Refuse),
+        (Some(&next), &own, me, RecordVerdict::Nothing),
     ];
     for (i, (own, record, me, verdict)) in table.into_iter().enumerate() {
         assert_eq!(check_record(own, record, &me.node, "tests"), verdict, "line {i}");

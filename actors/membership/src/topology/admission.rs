@@ -37,7 +37,7 @@ struct Applicant {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Admission {
+pub(super) struct JoinAdmission {
     applicants: BTreeMap<NodeId, Applicant>,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Members<'a> {
     pub downtime: &'a Downtime,
 }
 
-impl Admission {
+impl JoinAdmission {
     /// Handles the request of a non-member. Returns the reply, if there is one.
     pub fn on_request(
         &mut self,

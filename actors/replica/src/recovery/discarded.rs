@@ -9,7 +9,7 @@
 use crate::shard::Shard;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{DamagedTable, DiskRequest, Group, Outbox, StoredTable};
+use anser_machine::{DamagedTable, DiskRequest, Outbox, PartitionGroup, StoredTable};
 use anser_model::merkle::TreeId;
 use anser_proto::Refusal;
 use anser_storage::{Engine, group_of};
@@ -19,7 +19,7 @@ use anser_storage::{Engine, group_of};
 pub(super) struct DiscardedTables {
     readable: Vec<StoredTable>,
     /// The groups with an SSTable whose contents are unknown.
-    unreadable: BTreeSet<Group>,
+    unreadable: BTreeSet<PartitionGroup>,
     is_wipe_requested: bool,
 }
 

@@ -7,14 +7,14 @@
 //! Invariant: no hole opens in a sole replica, since nothing could fill it. The requests that hit the
 //! corruption are refused instead.
 
-use crate::shard::{Notice, Shard};
+use crate::shard::{Shard, ShardNotice};
 use crate::span;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{Damage, DamagedTable, Outbox, Repair, StoredTable, TableId};
 use anser_proto::Refusal;
 use anser_proto::replicate::KeySpan;
-use anser_storage::{Extent, partitions_of};
+use anser_storage::{DamageExtent, partitions_of};
 
 /// An SSTable with more bad blocks counts as lost entirely, which bounds the status slot.
 const BAD_BLOCKS_MAX: usize = 256;
@@ -30,7 +30,7 @@ pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outb
 ///
 /// The keys of one hole have the same sources. Otherwise a keyspace that lacks sources would keep the hole of
 /// another open, and could thereby fail the move that brings those sources.
-pub(super) fn spans_of(shard: &Shard, extent: &Extent) -> Option<Vec<KeySpan>> {
+pub(super) fn spans_of(shard: &Shard, extent: &DamageExtent) -> Option<Vec<KeySpan>> {
     if !shard.has_tables() || shard.log.is_closed() {
         return None;
     }
@@ -52,7 +52,7 @@ pub(super) fn spans_of(shard: &Shard, extent: &Extent) -> Option<Vec<KeySpan>> {
 }
 
 /// Opens the holes of some damage. Returns whether all of it is recorded now.
-pub(super) fn open(shard: &mut Shard, extents: Vec<Extent>, out: &mut Outbox) -> bool {
+pub(super) fn open(shard: &mut Shard, extents: Vec<DamageExtent>, out: &mut Outbox) -> bool {
     let mut is_recorded = true;
     let mut partitions = BTreeSet::new();
     for mut extent in extents {
@@ -62,7 +62,7 @@ pub(super) fn open(shard: &mut Shard, extents: Vec<Extent>, out: &mut Outbox) ->
         }
         if known.is_some_and(|known| known.blocks.len() >= BAD_BLOCKS_MAX) {
             let table = DamagedTable { is_index_lost: true, blocks: BTreeSet::new(), ..extent.table };
-            extent = Extent { table, keys: None };
+            extent = DamageExtent { table, keys: None };
         }
         match spans_of(shard, &extent) {
             Some(spans) => {
@@ -89,7 +89,7 @@ pub(super) fn apply_damage(shard: &mut Shard, out: &mut Outbox) {
     shard.status.holes.ticket = Some(shard.ids.ticket());
     shard.flush_if_due(out);
     shard.reports.storage(&shard.engine, out);
-    shard.notify(Notice::StatusChanged);
+    shard.notify(ShardNotice::StatusChanged);
 }
 
 /// A compaction has replaced some SSTables. If one was damaged, the compaction had read its bad blocks before
@@ -115,6 +115,6 @@ pub(crate) fn on_repaired(shard: &mut Shard, repair: &Repair, tables: Vec<Stored
         on_tables_removed(shard, &[repair.sstable], out);
     }
     shard.reports.storage(&shard.engine, out);
-    shard.notify(Notice::TreesRebuilt);
-    shard.notify(Notice::StatusChanged);
+    shard.notify(ShardNotice::TreesRebuilt);
+    shard.notify(ShardNotice::StatusChanged);
 }

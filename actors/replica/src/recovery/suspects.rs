@@ -9,9 +9,9 @@
 //! Deliberately absent: persistence. A restart clears all suspicions.
 
 use super::holes::{on_corruption, spans_of};
-use crate::shard::{Notice, Shard};
+use crate::shard::{Shard, ShardNotice};
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{Damage, Now, Outbox, Ticket};
+use anser_machine::{Damage, FetchId, Now, Outbox};
 use anser_proto::Tick;
 use anser_proto::replicate::KeySpan;
 
@@ -27,7 +27,7 @@ struct Suspect {
     /// When the last of them were verified.
     verified_at: Tick,
     /// The ticket of the final attempt to read the part.
-    retry: Option<Ticket>,
+    retry: Option<FetchId>,
 }
 
 /// The suspects of a shard.
@@ -54,7 +54,7 @@ impl Suspects {
             verified_at: now.tick,
             retry: None,
         });
-        shard.notify(Notice::StatusChanged);
+        shard.notify(ShardNotice::StatusChanged);
         if !suspect.unverified.is_empty() {
             return false;
         }
@@ -79,12 +79,12 @@ impl Suspects {
     }
 
     /// The part that `ticket` reads, if it is a retry.
-    pub fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
+    pub fn damage_of(&self, ticket: FetchId) -> Option<Damage> {
         self.0.iter().find(|(_, suspect)| suspect.retry == Some(ticket)).map(|(damage, _)| damage.clone())
     }
 
     /// A block read has ended. If it was a retry, its block is no longer suspect.
-    pub fn on_fetched(&mut self, ticket: Ticket) {
+    pub fn on_fetched(&mut self, ticket: FetchId) {
         self.0.retain(|_, suspect| suspect.retry != Some(ticket));
     }
 }

@@ -5,10 +5,10 @@
 //! refusal.
 
 use super::hints::Hints;
-use super::operation::{Action, Operation};
+use super::operation::{KeyAction, KeyOperation};
 use crate::requester::Requester;
 use crate::shard::Shard;
-use crate::shard::assignment::Assignment;
+use crate::shard::assignment::ShardAssignment;
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, KeyspaceId, PartitionId, RingVersion};
 use anser_proto::register::{RegisterAction, RegisterRequest};
@@ -17,7 +17,7 @@ use anser_proto::{Refusal, Role};
 use core::cmp::Ordering;
 
 /// Checks an operation on a key. A lost replica accepts replicated writes only, and so does a hole.
-pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operation) -> Result<(), Refusal> {
+pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &KeyOperation) -> Result<(), Refusal> {
     let ring = shard.serving()?;
     let KeyLocation { partition, keyspace, gc_generation } = operation.place;
     let tree = TreeId { partition, keyspace };
@@ -30,16 +30,16 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
     let is_fallback = || shard.config.owns(partition) && ring.accepts_hints(keyspace, partition);
     let is_local = || operation.requester.from.node == shard.node();
     let is_responsible = match &operation.action {
-        Action::Mint(_) | Action::Update(_) if !is_local() || ring.is_linearizable(keyspace) => {
+        KeyAction::Mint(_) | KeyAction::Update(_) if !is_local() || ring.is_linearizable(keyspace) => {
             return Err(Refusal::NotAllowed);
         }
-        Action::Register(request) => takes_part(shard, ring, &operation.requester, request)?,
-        Action::Mint(_) | Action::Update(_) => {
+        KeyAction::Register(request) => takes_part(shard, ring, &operation.requester, request)?,
+        KeyAction::Mint(_) | KeyAction::Update(_) => {
             (is_intact() && ring.is_current_replica(keyspace, partition)) || is_fallback()
         }
-        Action::Read(_) => (is_intact() && ring.accepts_writes(keyspace, partition)) || is_fallback(),
-        Action::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
-        Action::Erase(_) => ring.accepts_writes(keyspace, partition),
+        KeyAction::Read(_) => (is_intact() && ring.accepts_writes(keyspace, partition)) || is_fallback(),
+        KeyAction::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
+        KeyAction::Erase(_) => ring.accepts_writes(keyspace, partition),
     };
     // A key stored under the wrong partition would never be found again.
     if !is_responsible || ring.partition_of(keyspace, &operation.key) != partition {
@@ -50,16 +50,16 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
 }
 
 /// Refuses an operation that depends on the stored state of a key in a hole (I-140).
-fn check_holes(shard: &Shard, ring: &Assignment, operation: &Operation) -> Result<(), Refusal> {
+fn check_holes(shard: &Shard, ring: &ShardAssignment, operation: &KeyOperation) -> Result<(), Refusal> {
     let KeyLocation { partition, keyspace, .. } = operation.place;
     let holes = &shard.status.holes;
     if holes.is_empty() || !holes.lacks_key(partition, &ring.store_key(partition, keyspace, &operation.key)) {
         return Ok(());
     }
     match operation.action {
-        Action::Store(_) | Action::Erase(_) => Ok(()),
-        Action::Register(_) => Err(Refusal::Lost),
-        Action::Mint(_) | Action::Update(_) | Action::Read(_) => Err(Refusal::NotServing),
+        KeyAction::Store(_) | KeyAction::Erase(_) => Ok(()),
+        KeyAction::Register(_) => Err(Refusal::Lost),
+        KeyAction::Mint(_) | KeyAction::Update(_) | KeyAction::Read(_) => Err(Refusal::NotServing),
     }
 }
 
@@ -78,7 +78,7 @@ pub(super) fn admit_confirm(
 /// Whether the shard has the role that a step of consensus needs. A fallback node has none.
 fn takes_part(
     shard: &Shard,
-    ring: &Assignment,
+    ring: &ShardAssignment,
     requester: &Requester,
     request: &RegisterRequest,
 ) -> Result<bool, Refusal> {
@@ -140,7 +140,7 @@ pub(super) fn check_intact(
 
 /// The refusal of a replica that is not intact. Rebuilds of linearizable keyspaces must tell a lost source
 /// from one that is starting or stopping. `Lost` is not sent elsewhere, since it restarts a rebuild's reads.
-fn refusal_of_lost(shard: &Shard, ring: &Assignment, partition: PartitionId) -> Refusal {
+fn refusal_of_lost(shard: &Shard, ring: &ShardAssignment, partition: PartitionId) -> Refusal {
     let is_lost = !shard.status.serves(partition) && ring.holds_registers(partition);
     if is_lost { Refusal::Lost } else { Refusal::NotServing }
 }
@@ -168,7 +168,11 @@ pub(super) fn admit_transfer(
 }
 
 /// Checks that the sender is a member and uses the data's `epoch`, which is `None` for an unknown keyspace.
-fn check_sender(requester: &Requester, epoch: Option<RingVersion>, ring: &Assignment) -> Result<(), Refusal> {
+fn check_sender(
+    requester: &Requester,
+    epoch: Option<RingVersion>,
+    ring: &ShardAssignment,
+) -> Result<(), Refusal> {
     let own = ring.ring_version();
     match epoch.map(|epoch| requester.ring_version.cmp(&epoch)) {
         Some(Ordering::Less) => Err(Refusal::StaleStep(own)),

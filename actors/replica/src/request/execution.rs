@@ -9,20 +9,20 @@
 use super::footprint;
 use super::merge::merge;
 use super::mint::mint;
-use super::operation::{Action, Operation, OperationError, complete, decode_metadata, encoded};
+use super::operation::{KeyAction, KeyOperation, OperationError, complete, decode_metadata, encoded};
 use super::register::RegisterStep;
 use super::update::UpdateStep;
-use crate::shard::disk_space::Footprint;
+use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::{is_covered, is_dead};
 use crate::shard::{Shard, StoredState};
 use anser_machine::{Count, Now, Outbox};
-use anser_model::{Body, KeyState};
+use anser_model::{KeyState, VersionBody};
 use anser_proto::replicate::{ReadMode, ReplicaReply};
 use anser_proto::{Refusal, Role};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
-impl Operation {
+impl KeyOperation {
     /// Applies the operation to `stored`, and replies.
     pub(super) fn execute(
         &self,
@@ -34,8 +34,8 @@ impl Operation {
     ) -> Result<(), OperationError> {
         let gc_generation = shard.gc_generation();
         match &self.action {
-            Action::Mint(write) => {
-                shard.check_capacity(|| write.body == Body::Tombstone)?;
+            KeyAction::Mint(write) => {
+                shard.check_capacity(|| write.body == VersionBody::Tombstone)?;
                 match mint(shard, now, stored, write)? {
                     Some(state) => shard.append(key, &state, &state.encode(), stored, out),
                     None => out.count(Count::RetryKnown),
@@ -48,7 +48,7 @@ impl Operation {
                 // Sent before the sync, so that replication runs in parallel with it.
                 self.requester.reply(minted, out);
             }
-            Action::Store(sent) => {
+            KeyAction::Store(sent) => {
                 // The footprint is computed only while space is low.
                 let needs_stored = !shard.disk_space.is_enough() && !footprint::has_only_stubs(sent);
                 let known = if needs_stored { complete(stored)? } else { None };
@@ -60,18 +60,18 @@ impl Operation {
                 }
             }
             // A purge needs memory like any write. It skips `check_capacity`, to work on a full disk too.
-            Action::Erase(_) if shard.are_memtables_full() || !shard.log.budget.admits(0) => {
+            KeyAction::Erase(_) if shard.are_memtables_full() || !shard.log.budget.admits(0) => {
                 return Err(Refusal::Busy.into());
             }
-            Action::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
-            Action::Register(request) => {
+            KeyAction::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
+            KeyAction::Register(request) => {
                 return RegisterStep { shard, operation: self, key, stored, out }.execute(now, request);
             }
-            Action::Update(request) => {
+            KeyAction::Update(request) => {
                 return UpdateStep { shard, requester: &self.requester, key, stored, out }
                     .execute(now, request);
             }
-            Action::Read(want) => return self.read(shard, now, *want, stored, out),
+            KeyAction::Read(want) => return self.read(shard, now, *want, stored, out),
         }
         if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
             self.requester.reply(ReplicaReply::InMemory, out);
@@ -82,9 +82,9 @@ impl Operation {
     }
 
     /// The footprint of storing `sent`. Tombstone GC waits for all hints, so their data is a prerequisite.
-    fn footprint(&self, stored: Option<&Bytes>, sent: &Bytes, now: Now) -> Footprint {
+    fn footprint(&self, stored: Option<&Bytes>, sent: &Bytes, now: Now) -> SpaceEffect {
         match footprint::of_state(stored, sent, now.wall_ms) {
-            Footprint::Data if self.is_handoff => Footprint::GcPrerequisite,
+            SpaceEffect::Data if self.is_handoff => SpaceEffect::GcPrerequisite,
             footprint => footprint,
         }
     }

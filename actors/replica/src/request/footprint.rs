@@ -4,27 +4,27 @@
 //! replica before it erases the key, so a replica that refused it could never free that space. A stub is no
 //! value.
 
-use crate::shard::disk_space::Footprint;
+use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::is_dead;
 use anser_model::KeyState;
 use anser_model::state::register::{Proposal, Register};
 use bytes::Bytes;
 
 /// The footprint of merging `sent` into `stored`. A state does not tell which commands produced it.
-pub(super) fn of_state(stored: Option<&Bytes>, sent: &Bytes, now_ms: u64) -> Footprint {
+pub(super) fn of_state(stored: Option<&Bytes>, sent: &Bytes, now_ms: u64) -> SpaceEffect {
     if KeyState::encoded_has_cells(sent) {
-        return if enlarges_value(stored, sent, now_ms) { Footprint::Data } else { Footprint::Removal };
+        return if enlarges_value(stored, sent, now_ms) { SpaceEffect::Data } else { SpaceEffect::Removal };
     }
-    let Ok(sent_state) = KeyState::decode_without_values(sent) else { return Footprint::Data };
+    let Ok(sent_state) = KeyState::decode_without_values(sent) else { return SpaceEffect::Data };
     let stored_state = stored.and_then(|stored| KeyState::decode_without_values(stored).ok());
     if !adds_value(&stored_state.unwrap_or_default(), &sent_state) {
-        Footprint::Removal
+        SpaceEffect::Removal
     } else if !is_dead(&sent_state, now_ms) {
-        Footprint::Data
+        SpaceEffect::Data
     } else if stored.is_some_and(|stored| sent.len() <= stored.len()) {
-        Footprint::Removal
+        SpaceEffect::Removal
     } else {
-        Footprint::GcPrerequisite
+        SpaceEffect::GcPrerequisite
     }
 }
 

@@ -5,8 +5,8 @@
 //! The queue has its own budget, so that it never makes the shard refuse requests for other keyspaces. If it
 //! fills up, the holds are broken. Not a refusal as busy, since that makes proposers step aside.
 
-use super::operation::Operation;
-use crate::config::Limits;
+use super::operation::KeyOperation;
+use crate::config::ShardLimits;
 use crate::shard::Shard;
 use alloc::vec::Vec;
 use anser_machine::{Outbox, PinEnd, charged_bytes};
@@ -18,13 +18,13 @@ const PENDING_SHARE: usize = 2;
 /// The held operations, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct HeldOperations {
-    operations: Vec<Operation>,
+    operations: Vec<KeyOperation>,
     bytes: usize,
 }
 
 impl HeldOperations {
     /// Whether an operation must wait for a hold.
-    pub fn must_wait(shard: &Shard, operation: &Operation) -> bool {
+    pub fn must_wait(shard: &Shard, operation: &KeyOperation) -> bool {
         shard.pins.holds(operation.place.keyspace) && operation.may_write()
     }
 
@@ -33,13 +33,13 @@ impl HeldOperations {
     }
 
     /// Queues an operation that has just arrived.
-    pub fn push(&mut self, shard: &mut Shard, operation: Operation, out: &mut Outbox) {
+    pub fn push(&mut self, shard: &mut Shard, operation: KeyOperation, out: &mut Outbox) {
         self.insert(shard, self.operations.len(), [operation], out);
     }
 
     /// Takes over the writes among some operations that have waited for a block since before the hold.
-    pub fn take_writes(&mut self, shard: &mut Shard, operations: &mut Vec<Operation>, out: &mut Outbox) {
-        let writes: Vec<Operation> =
+    pub fn take_writes(&mut self, shard: &mut Shard, operations: &mut Vec<KeyOperation>, out: &mut Outbox) {
+        let writes: Vec<KeyOperation> =
             operations.extract_if(.., |operation| HeldOperations::must_wait(shard, operation)).collect();
         if !writes.is_empty() {
             self.insert(shard, 0, writes, out);
@@ -50,10 +50,10 @@ impl HeldOperations {
         &mut self,
         shard: &mut Shard,
         position: usize,
-        operations: impl IntoIterator<Item = Operation>,
+        operations: impl IntoIterator<Item = KeyOperation>,
         out: &mut Outbox,
     ) {
-        let Limits { pending_max, pending_bytes_max, .. } = shard.config.limits;
+        let ShardLimits { pending_max, pending_bytes_max, .. } = shard.config.limits;
         let bytes_max = pending_bytes_max / PENDING_SHARE;
         let charged = operations.into_iter().inspect(|operation| {
             self.bytes += charged_bytes(operation.payload_bytes(), bytes_max);
@@ -65,7 +65,7 @@ impl HeldOperations {
     }
 
     /// Empties the queue.
-    pub fn take(&mut self) -> Vec<Operation> {
+    pub fn take(&mut self) -> Vec<KeyOperation> {
         core::mem::take(self).operations
     }
 }

@@ -15,7 +15,7 @@ use alloc::sync::Arc;
 use anser_machine::{Fact, HintedTrees, Lsn, Now, Outbox};
 use anser_model::GcGeneration;
 use anser_model::merkle::TreeId;
-use anser_proto::sync::{DROPS_MAX, SyncReply, TreeName};
+use anser_proto::sync::{DROPS_MAX, MerkleTreeName, SyncReply};
 use anser_proto::{Body, Refusal, Role, Tick};
 
 /// Minimum interval between two reports to the hints actor.
@@ -76,7 +76,7 @@ impl Hints {
         &mut self,
         shard: &mut Shard,
         requester: Requester,
-        delivered: &[(TreeName, u64)],
+        delivered: &[(MerkleTreeName, u64)],
         out: &mut Outbox,
     ) {
         if requester.from.node != shard.node() || requester.from.role != Role::Hints {

@@ -10,13 +10,13 @@ use anser_model::state::BadState;
 use anser_model::{Key, KeyState};
 use anser_proto::range::{PageOrder, RangeEntry, RangeListing};
 use anser_proto::scan::{KeyFingerprint, LARGE_STATE_BYTES, ListKeys, WantedStates};
-use anser_storage::{Page, StoreKey, Stored};
+use anser_storage::{EntryPage, StoreKey, Stored};
 
 /// Lists the selected keys of a stored page, which must end where its `order` allows.
 pub(super) fn list(
     request: &ListKeys,
     order: PageOrder,
-    page: Page<Stored>,
+    page: EntryPage<Stored>,
     owner: u64,
 ) -> Result<RangeListing, BadState> {
     let keys = &request.keys;

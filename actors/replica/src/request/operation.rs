@@ -15,19 +15,19 @@ use bytes::Bytes;
 
 /// A request for one key.
 #[derive(Debug)]
-pub(crate) struct Operation {
+pub(crate) struct KeyOperation {
     pub requester: Requester,
     /// The key's keyspace and partition, and the requester's GC generation.
     pub place: KeyLocation,
     pub key: Key,
-    pub action: Action,
+    pub action: KeyAction,
     /// Whether the state comes from a hint that is being handed off.
     pub is_handoff: bool,
 }
 
 /// The effect of an operation on its key.
 #[derive(Debug)]
-pub(crate) enum Action {
+pub(crate) enum KeyAction {
     /// Mint a version, unless the write is a retry of a known one.
     Mint(Box<Write>),
     /// Merge an encoded state from another replica.
@@ -61,27 +61,27 @@ impl From<Refusal> for OperationError {
     }
 }
 
-impl Operation {
+impl KeyOperation {
     pub(super) fn tree(&self) -> TreeId {
         TreeId { partition: self.place.partition, keyspace: self.place.keyspace }
     }
 
     pub(super) fn may_write(&self) -> bool {
         match &self.action {
-            Action::Read(_) => false,
-            Action::Register(request) => !matches!(request.action, RegisterAction::Read),
-            Action::Mint(_) | Action::Store(_) | Action::Erase(_) | Action::Update(_) => true,
+            KeyAction::Read(_) => false,
+            KeyAction::Register(request) => !matches!(request.action, RegisterAction::Read),
+            KeyAction::Mint(_) | KeyAction::Store(_) | KeyAction::Erase(_) | KeyAction::Update(_) => true,
         }
     }
 
     /// The approximate memory that the operation occupies while it waits.
     pub(super) fn payload_bytes(&self) -> usize {
         let action = match &self.action {
-            Action::Mint(write) => anser_proto::client::body_bytes(&write.body),
-            Action::Store(state) | Action::Erase(state) => state.len(),
-            Action::Read(_) => 0,
-            Action::Register(request) => return request.payload_bytes(),
-            Action::Update(request) => return request.payload_bytes(),
+            KeyAction::Mint(write) => anser_proto::client::body_bytes(&write.body),
+            KeyAction::Store(state) | KeyAction::Erase(state) => state.len(),
+            KeyAction::Read(_) => 0,
+            KeyAction::Register(request) => return request.payload_bytes(),
+            KeyAction::Update(request) => return request.payload_bytes(),
         };
         self.key.as_bytes().len() + action
     }

@@ -2,10 +2,10 @@
 
 use super::admission::{admit_listing, admit_transfer, check_intact};
 use super::listing;
-use super::pins::{Unreadable, admit_read};
+use super::pins::{UnreadablePin, admit_read};
 use crate::requester::Requester;
 use crate::shard::Shard;
-use crate::shard::assignment::Assignment;
+use crate::shard::assignment::ShardAssignment;
 use crate::span;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -20,10 +20,10 @@ use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
 use anser_proto::replicate::{KeySpan, PageEntry, PageKey, ReplicaReply};
 use anser_proto::scan::{KeySelection, ListKeys};
 use anser_proto::sync::KeyRange;
-use anser_storage::{Page, Scan, StoreKey, Stored};
+use anser_storage::{EntryPage, Scan, StoreKey, Stored};
 use bytes::Bytes;
 
-/// Maximum number of keys in a page. [`crate::Limits::page_bytes`] limits its size.
+/// Maximum number of keys in a page. [`crate::ShardLimits::page_bytes`] limits its size.
 const PAGE_ENTRIES_MAX: usize = LISTED_KEYS_MAX as usize;
 
 /// A request for a page of the requester's partition.
@@ -96,13 +96,13 @@ impl PageRequest {
         if keys.is_foreground { scan.in_foreground() } else { scan }
     }
 
-    pub fn admit(&self, shard: &Shard) -> Result<(), Unreadable> {
+    pub fn admit(&self, shard: &Shard) -> Result<(), UnreadablePin> {
         let (Some(token), PageFilter::Listing(request, _)) = (self.pin, &self.filter) else {
-            return self.admit_current(shard).map_err(Unreadable::Refused);
+            return self.admit_current(shard).map_err(UnreadablePin::Refused);
         };
         let KeySelection { keyspace, partition, .. } = request.keys;
         if partition != self.requester.partition {
-            return Err(Unreadable::Refused(Refusal::NotAllowed));
+            return Err(UnreadablePin::Refused(Refusal::NotAllowed));
         }
         admit_read(shard, token, TreeId { partition, keyspace })
     }
@@ -122,7 +122,7 @@ impl PageRequest {
         admit_transfer(shard, &self.requester, keyspace, self.gc_generation)
     }
 
-    pub fn bounds(&self, ring: &Assignment) -> Bounds {
+    pub fn bounds(&self, ring: &ShardAssignment) -> Bounds {
         let partition = self.requester.partition;
         let at = |keyspace, within| StoreKey::before(partition, keyspace, KeyPosition(within));
         let behind = |keyspace, key: &Key| ring.store_key(partition, keyspace, key).behind();
@@ -208,7 +208,7 @@ impl PageRequest {
     /// The reply with a page. `has_hole` tells whether some keys in its range are lost.
     pub fn reply(
         &self,
-        page: Page<Stored>,
+        page: EntryPage<Stored>,
         has_hole: bool,
         shard: &Shard,
         due_by_ms: Option<u64>,
@@ -224,7 +224,7 @@ impl PageRequest {
     /// Sends what lies outside the holes, in a form that the requester cannot take for everything (I-143).
     fn partial_reply(
         &self,
-        page: Page<Stored>,
+        page: EntryPage<Stored>,
         shard: &Shard,
         due_by_ms: Option<u64>,
     ) -> Result<ReplicaReply, BadState> {
@@ -245,7 +245,7 @@ impl PageRequest {
 
     fn complete_reply(
         &self,
-        page: Page<Stored>,
+        page: EntryPage<Stored>,
         shard: &Shard,
         due_by_ms: Option<u64>,
     ) -> Result<ReplicaReply, BadState> {

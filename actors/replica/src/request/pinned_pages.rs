@@ -3,19 +3,19 @@
 //! Invariant: states are sent only once they are durable. The number of lookups, their keys and the size of
 //! their replies are bounded.
 
-use super::pins::{Unreadable, admit_read};
+use super::pins::{UnreadablePin, admit_read};
 use crate::requester::Requester;
 use crate::shard::Shard;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::{Damage, DamagedPart, Now, Outbox, PinEnd, Ticket};
+use anser_machine::{Damage, DamagedPart, FetchId, Now, Outbox, PinEnd};
 use anser_model::merkle::TreeId;
 use anser_model::pages::{STEP_BYTES_MAX, STEP_PAGES_MAX, is_page_key};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::Refusal;
 use anser_proto::pin::{PinReply, PinToken};
 use anser_proto::replicate::ReplicaReply;
-use anser_storage::{Batch, BatchStep, BlockRange, Found};
+use anser_storage::{BatchStep, BlockRange, FoundState, LookupBatch};
 use bytes::Bytes;
 
 /// Maximum number of lookups that wait for blocks.
@@ -34,24 +34,24 @@ pub(super) struct PagesRequest {
 #[derive(Debug)]
 struct Lookup {
     request: PagesRequest,
-    batch: Batch,
+    batch: LookupBatch,
     /// The block reads in flight.
-    reads: BTreeMap<Ticket, BlockRange>,
+    reads: BTreeMap<FetchId, BlockRange>,
 }
 
 /// The lookups that wait for blocks.
 #[derive(Debug, Default)]
-pub(super) struct PinnedPages {
+pub(super) struct PinnedLookups {
     lookups: Vec<Lookup>,
 }
 
 impl PagesRequest {
-    fn admit(&self, shard: &Shard) -> Result<(), Unreadable> {
+    fn admit(&self, shard: &Shard) -> Result<(), UnreadablePin> {
         admit_read(shard, self.token, TreeId { partition: self.requester.partition, keyspace: self.keyspace })
     }
 
     /// The lookup of the keys, which must be one step of the pages of the partition.
-    fn batch(&self, shard: &Shard, keys: &[Key]) -> Option<Batch> {
+    fn batch(&self, shard: &Shard, keys: &[Key]) -> Option<LookupBatch> {
         let ring = shard.assignment.as_ref()?;
         let partition = self.requester.partition;
         let is_page =
@@ -59,13 +59,13 @@ impl PagesRequest {
         if keys.len() > STEP_PAGES_MAX || !keys.iter().all(is_page) {
             return None;
         }
-        Batch::new(keys.iter().map(|key| ring.store_key(partition, self.keyspace, key)).collect())
+        LookupBatch::new(keys.iter().map(|key| ring.store_key(partition, self.keyspace, key)).collect())
     }
 
-    fn reply(&self, shard: &mut Shard, found: Vec<Found>, out: &mut Outbox) {
+    fn reply(&self, shard: &mut Shard, found: Vec<FoundState>, out: &mut Outbox) {
         let lsn = found.iter().filter_map(|found| found.lsn).max();
         // A key that tombstone GC has erased is the same as an absent key.
-        let present = |found: Found| found.state.filter(|state| *state != shard.empty_state);
+        let present = |found: FoundState| found.state.filter(|state| *state != shard.empty_state);
         let states: Vec<Option<Bytes>> = found.into_iter().map(present).collect();
         let sizes = || states.iter().flatten().map(Bytes::len);
         if sizes().sum::<usize>() - sizes().max().unwrap_or(0) > REPLY_BYTES_MAX {
@@ -75,7 +75,7 @@ impl PagesRequest {
     }
 }
 
-impl PinnedPages {
+impl PinnedLookups {
     pub fn on_request(&mut self, shard: &mut Shard, request: PagesRequest, keys: &[Key], out: &mut Outbox) {
         if let Err(unreadable) = request.admit(shard) {
             return unreadable.answer(shard, &request.requester, out);
@@ -107,13 +107,13 @@ impl PinnedPages {
             }
             Some(BatchStep::Corrupt { .. }) | None => {
                 shard.end_pin(token, PinEnd::Corruption, out);
-                Unreadable::Gone.answer(shard, &requester, out);
+                UnreadablePin::Gone.answer(shard, &requester, out);
             }
         }
     }
 
     /// The pin for which a block is read with `ticket`.
-    pub fn pin_of(&self, ticket: Ticket) -> Option<PinToken> {
+    pub fn pin_of(&self, ticket: FetchId) -> Option<PinToken> {
         self.lookups
             .iter()
             .find(|lookup| lookup.reads.contains_key(&ticket))
@@ -121,7 +121,7 @@ impl PinnedPages {
     }
 
     /// The damage, should the first block that is read with `ticket` be bad. No page is in a value table.
-    pub fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
+    pub fn damage_of(&self, ticket: FetchId) -> Option<Damage> {
         let block = self.lookups.iter().find_map(|lookup| lookup.reads.get(&ticket))?.first();
         Some(Damage { sstable: block.sstable, part: DamagedPart::Block(block.number) })
     }
@@ -131,7 +131,7 @@ impl PinnedPages {
         &mut self,
         shard: &mut Shard,
         now: Now,
-        ticket: Ticket,
+        ticket: FetchId,
         blocks: Vec<Bytes>,
         out: &mut Outbox,
     ) {

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
-use anser_proto::pin::{Held, PinReply, PinToken};
+use anser_proto::pin::{PinContents, PinReply, PinToken};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Refusal, Role};
 
@@ -24,29 +24,29 @@ pub(super) fn admit(shard: &Shard, requester: &Requester) -> Result<(), Refusal>
 
 /// Why a pin cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unreadable {
+pub(super) enum UnreadablePin {
     /// The pin has ended, or the keyspace was dropped.
     Gone,
     Refused(Refusal),
 }
 
-impl Unreadable {
+impl UnreadablePin {
     pub fn answer(self, shard: &Shard, requester: &Requester, out: &mut Outbox) {
         match self {
-            Unreadable::Gone => requester.reply(ReplicaReply::Pin(PinReply::Gone), out),
-            Unreadable::Refused(refusal) => shard.refuse(requester, refusal, out),
+            UnreadablePin::Gone => requester.reply(ReplicaReply::Pin(PinReply::Gone), out),
+            UnreadablePin::Refused(refusal) => shard.refuse(requester, refusal, out),
         }
     }
 }
 
 /// Checks that a pin includes a replica. Repeated after every wait.
-pub(super) fn admit_read(shard: &Shard, token: PinToken, tree: TreeId) -> Result<(), Unreadable> {
-    let ring = shard.serving().map_err(Unreadable::Refused)?;
-    let trees = shard.pins.trees(token).ok_or(Unreadable::Gone)?;
+pub(super) fn admit_read(shard: &Shard, token: PinToken, tree: TreeId) -> Result<(), UnreadablePin> {
+    let ring = shard.serving().map_err(UnreadablePin::Refused)?;
+    let trees = shard.pins.trees(token).ok_or(UnreadablePin::Gone)?;
     if !trees.contains(&tree) {
-        return Err(Unreadable::Refused(Refusal::NotAllowed));
+        return Err(UnreadablePin::Refused(Refusal::NotAllowed));
     }
-    if ring.has_keyspace(tree.keyspace) { Ok(()) } else { Err(Unreadable::Gone) }
+    if ring.has_keyspace(tree.keyspace) { Ok(()) } else { Err(UnreadablePin::Gone) }
 }
 
 /// Holds the linearizable ones of some keyspaces, and pins their intact replicas.
@@ -79,7 +79,7 @@ pub(super) fn hold(
     }
     let ring_version = ring.ring_version();
     Ok(match shard.hold(now, requester, held, trees, out) {
-        Ok(token) => PinReply::Held(Box::new(Held { token, ring_version, intact })),
+        Ok(token) => PinReply::Held(Box::new(PinContents { token, ring_version, intact })),
         Err(obstacle) => PinReply::Declined(obstacle),
     })
 }

@@ -10,14 +10,16 @@
 
 use super::admission::admit_confirm;
 use super::merge::fits_mode;
-use super::operation::{Operation, OperationError, decode, encoded};
+use super::operation::{KeyOperation, OperationError, decode, encoded};
 use crate::requester::Requester;
 use crate::shard::{Shard, StoredState};
 use anser_machine::{LargeCollection, Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::operation::{Command, Entry, Kind, PAGED_BYTES_MAX};
 use anser_model::pages::{Pages, is_page_key};
-use anser_model::state::register::{Ballot, Paging, Proposal, ProposalId, Proposer, Register, Request, Step};
+use anser_model::state::register::{
+    Ballot, Paging, Proposal, ProposalId, ProposeStep, ProposingReplica, Register, Request,
+};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
@@ -46,7 +48,7 @@ pub(super) fn confirm(
 /// An admitted operation on a register whose stored state has been looked up.
 pub(super) struct RegisterStep<'a> {
     pub shard: &'a mut Shard,
-    pub operation: &'a Operation,
+    pub operation: &'a KeyOperation,
     pub key: &'a StoreKey,
     pub stored: &'a mut StoredState,
     pub out: &'a mut Outbox,
@@ -93,17 +95,17 @@ impl RegisterStep<'_> {
         let id = register.accepted_id();
         let gc_generation = self.shard.gc_generation();
         let reply = match step {
-            Step::Faulted(pages) => {
+            ProposeStep::Faulted(pages) => {
                 self.operation
                     .requester
                     .reply(ReplicaReply::Register(RegisterReply::Faulted(pages)), self.out);
                 return Ok(());
             }
-            Step::Preparing(ballot) => {
+            ProposeStep::Preparing(ballot) => {
                 self.append(register, None);
                 RegisterReply::Preparing { ballot, known: id, gc_generation }
             }
-            Step::Proposed(verdicts) => {
+            ProposeStep::Proposed(verdicts) => {
                 self.warn_if_large(&register);
                 self.append(register, None);
                 let state = encoded(self.shard, self.stored)?;
@@ -127,14 +129,14 @@ impl RegisterStep<'_> {
         }
     }
 
-    fn proposer(&self, now: Now, register: &Register) -> Proposer {
+    fn proposer(&self, now: Now, register: &Register) -> ProposingReplica {
         let shard = &*self.shard;
         let tree = self.operation.tree();
         let floor = shard.status.fence().unwrap_or_default().floor;
         let clock = Hlc::from_ms(now.wall_ms);
         // A key that was written while a clock ran ahead must remain writable, with a later timestamp.
         let latest = clock.max(register.latest_clock()).max(floor);
-        Proposer {
+        ProposingReplica {
             owner: shard.owner(tree),
             clock,
             floor,

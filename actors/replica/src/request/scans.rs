@@ -7,15 +7,15 @@
 //! is sent only once all of it is durable. The numbers of active, idle and waiting scans are bounded.
 
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
-use super::pins::Unreadable;
-use super::throttle::Throttle;
+use super::pins::UnreadablePin;
+use super::throttle::ScanThrottle;
 use crate::recovery::on_corruption;
 use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::span;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use anser_machine::{Damage, Now, Outbox, PinEnd, Ticket};
+use anser_machine::{Damage, FetchId, Now, Outbox, PinEnd};
 use anser_proto::pin::PinToken;
 use anser_proto::replicate::KeySpan;
 use anser_proto::{Refusal, Tick};
@@ -26,7 +26,7 @@ use bytes::Bytes;
 const ACTIVE_MAX: usize = 8;
 /// The same for foreground pages, which hold few blocks.
 const FOREGROUND_MAX: usize = 64;
-/// Maximum number of requests that wait for the [`Throttle`].
+/// Maximum number of requests that wait for the [`ScanThrottle`].
 const WAITING_MAX: usize = 32;
 /// Maximum number of open scans, including idle ones.
 const OPEN_MAX: usize = 12;
@@ -69,7 +69,7 @@ fn step(shard: &mut Shard, open: &mut OpenScan, request: &PageRequest) -> Option
 fn fail(shard: &mut Shard, request: &PageRequest, refusal: Refusal, out: &mut Outbox) {
     let Some(token) = request.pin else { return shard.refuse(&request.requester, refusal, out) };
     shard.end_pin(token, PinEnd::Corruption, out);
-    Unreadable::Gone.answer(shard, &request.requester, out);
+    UnreadablePin::Gone.answer(shard, &request.requester, out);
 }
 
 /// The keys that a page covers, given those that remained before it, and after it unless it is the last.
@@ -85,9 +85,9 @@ fn covered(before: KeySpan, after: Option<KeySpan>) -> KeySpan {
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
     open: BTreeMap<u64, OpenScan>,
-    reads: BTreeMap<Ticket, BlockRead>,
+    reads: BTreeMap<FetchId, BlockRead>,
     last_id: u64,
-    pub(super) throttle: Throttle,
+    pub(super) throttle: ScanThrottle,
     /// The requests that the throttle delays, oldest first.
     waiting: VecDeque<PageRequest>,
 }
@@ -194,7 +194,7 @@ impl Scans {
         let before = (request.pin.is_none() && !shard.status.holes.is_empty()).then(|| remaining(&open.scan));
         let stays_open = loop {
             let Some(step) = step(shard, &mut open, &request) else {
-                return Unreadable::Gone.answer(shard, &requester, out);
+                return UnreadablePin::Gone.answer(shard, &requester, out);
             };
             match step {
                 ScanStep::Page(page) => {
@@ -235,17 +235,17 @@ impl Scans {
         }
     }
 
-    pub(super) fn has_issued(&self, ticket: Ticket) -> bool {
+    pub(super) fn has_issued(&self, ticket: FetchId) -> bool {
         self.reads.contains_key(&ticket)
     }
 
     /// The pin for which a block is read with `ticket`.
-    pub(super) fn pin_of(&self, ticket: Ticket) -> Option<PinToken> {
+    pub(super) fn pin_of(&self, ticket: FetchId) -> Option<PinToken> {
         self.reads.get(&ticket)?.pin
     }
 
     /// The damage, should the first block that a scan reads with `ticket` be bad.
-    pub(super) fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
+    pub(super) fn damage_of(&self, ticket: FetchId) -> Option<Damage> {
         let read = self.reads.get(&ticket)?;
         self.open.get(&read.scan)?.scan.damage_in(&read.range)
     }
@@ -254,7 +254,7 @@ impl Scans {
         &mut self,
         shard: &mut Shard,
         now: Now,
-        ticket: Ticket,
+        ticket: FetchId,
         blocks: Vec<Bytes>,
         out: &mut Outbox,
     ) {
@@ -266,7 +266,7 @@ impl Scans {
         }
     }
 
-    pub(super) fn on_fetch_failed(&mut self, shard: &mut Shard, ticket: Ticket, out: &mut Outbox) {
+    pub(super) fn on_fetch_failed(&mut self, shard: &mut Shard, ticket: FetchId, out: &mut Outbox) {
         if let Some(request) =
             self.reads.remove(&ticket).and_then(|read| self.open.remove(&read.scan)?.request)
         {

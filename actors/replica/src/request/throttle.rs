@@ -8,7 +8,7 @@
 //! pages of other coordinators.
 
 use anser_proto::Tick;
-use anser_storage::{Page, Stored};
+use anser_storage::{EntryPage, Stored};
 
 /// Each put or get extends the throttling by this time, so that rare requests barely slow a scan.
 const YIELD_US: u64 = 20_000;
@@ -25,12 +25,12 @@ const PAUSE_US_MAX: u64 = 50_000;
 
 /// The throttle of a shard's scan pages.
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
+pub(super) struct ScanThrottle {
     yields_until: Tick,
     paused_until: Tick,
 }
 
-impl Throttle {
+impl ScanThrottle {
     pub fn on_foreground_request(&mut self, now: Tick) {
         self.yields_until = self.yields_until.max(now).plus_us(YIELD_US).min(now.plus_us(YIELD_US_MAX));
     }
@@ -49,7 +49,7 @@ impl Throttle {
         self.paused_until = now.plus_us(PAUSE_US_MAX);
     }
 
-    pub fn on_page_read(&mut self, now: Tick, page: &Page<Stored>) {
+    pub fn on_page_read(&mut self, now: Tick, page: &EntryPage<Stored>) {
         let bytes: usize = page.entries.iter().filter_map(|(_, entry)| Some(entry.state()?.len())).sum();
         let pause_us =
             PAUSE_US + page.entries.len() as u64 * KEY_PAUSE_US + bytes as u64 / BYTES_PER_PAUSE_US;

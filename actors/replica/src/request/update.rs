@@ -16,7 +16,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{LargeCollection, Now, Outbox};
 use anser_model::operation::{COLLECTION_BYTES_MAX, Command};
-use anser_model::state::Executor;
+use anser_model::state::ExecutingReplica;
 use anser_proto::Refusal;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::update::{Applied, ApplyCommands, Batch};
@@ -97,9 +97,9 @@ fn commands(batch: &Batch) -> impl Iterator<Item = &Command> {
     }
 }
 
-fn executor(shard: &Shard, now: Now, request: &ApplyCommands) -> Executor {
+fn executor(shard: &Shard, now: Now, request: &ApplyCommands) -> ExecutingReplica {
     let Minter { author, counter } = shard.minter;
-    Executor {
+    ExecutingReplica {
         writer: shard.status.writers.get_or_new(request.place.partition, author),
         author,
         counter,

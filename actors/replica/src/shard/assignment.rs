@@ -21,7 +21,7 @@ use anser_storage::StoreKey;
 
 /// One shard's view of a ring record, precomputed so that admitting a request takes only lookups.
 #[derive(Debug)]
-pub(crate) struct Assignment {
+pub(crate) struct ShardAssignment {
     record: Arc<Record>,
     nodes: BTreeSet<NodeId>,
     keyspaces: BTreeMap<KeyspaceId, KeyspaceAssignment>,
@@ -119,8 +119,8 @@ impl PartitionSet {
     }
 }
 
-impl Assignment {
-    pub fn new(record: Arc<Record>, config: &ReplicaConfig) -> Assignment {
+impl ShardAssignment {
+    pub fn new(record: Arc<Record>, config: &ReplicaConfig) -> ShardAssignment {
         let me = config.member.node;
         let none = || PartitionSet::none(&record);
         let mut held = none();
@@ -157,7 +157,7 @@ impl Assignment {
         let nodes = record.roster.iter().map(|entry| entry.member.node).collect();
         let incoming = IncomingMove::all(&record, config);
         let is_staying = record.entry(&me).is_some_and(|entry| entry.state != MemberState::Leaving);
-        Assignment { record, nodes, keyspaces, me, held, replicated, incoming, is_staying }
+        ShardAssignment { record, nodes, keyspaces, me, held, replicated, incoming, is_staying }
     }
 
     pub fn incoming(&self) -> &[IncomingMove] {
@@ -415,7 +415,7 @@ mod tests {
             [(set[0], true, true), (set[1], true, true), (joins, true, false), (member(7), false, false)]
         {
             let assignment =
-                Assignment::new(Arc::new(record.clone()), &ReplicaConfig { member, ..config(1) });
+                ShardAssignment::new(Arc::new(record.clone()), &ReplicaConfig { member, ..config(1) });
             assert_eq!(assignment.accepts_writes(KEYSPACE, partition), writes, "{member:?}");
             assert_eq!(assignment.is_current_replica(KEYSPACE, partition), reads, "{member:?}");
             assert_eq!(assignment.incoming().len(), usize::from(member == joins), "{member:?}");

@@ -5,12 +5,12 @@ use anser_proto::Tick;
 
 /// Interval between memtable flushes while disk space is low.
 const FLUSH_INTERVAL_MS: u64 = 5_000;
-/// While space is low, [`Footprint::GcPrerequisite`] leaves compaction this much: the largest SSTable.
+/// While space is low, [`SpaceEffect::GcPrerequisite`] leaves compaction this much: the largest SSTable.
 const COMPACTION_BYTES_MIN: u64 = 64 << 20;
 
 /// The effect of a write on disk space, which decides whether it is accepted while space is low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Footprint {
+pub(crate) enum SpaceEffect {
     /// It removes data, or adds none.
     Removal,
     /// It adds data that tombstone GC needs on this replica before it frees any space: a hint, or an expired
@@ -22,7 +22,7 @@ pub(crate) enum Footprint {
 
 /// The level of free disk space.
 #[derive(Debug)]
-pub(crate) struct DiskSpace {
+pub(crate) struct ShardSpace {
     level: SpaceLevel,
     /// The bytes that compaction may use.
     free_bytes: u64,
@@ -31,12 +31,12 @@ pub(crate) struct DiskSpace {
     flush_due_at: Option<Tick>,
 }
 
-impl DiskSpace {
+impl ShardSpace {
     /// The initial assumption.
-    pub const ENOUGH: DiskSpace =
-        DiskSpace { level: SpaceLevel::Enough, free_bytes: u64::MAX, flush_due_at: None };
+    pub const ENOUGH: ShardSpace =
+        ShardSpace { level: SpaceLevel::Enough, free_bytes: u64::MAX, flush_due_at: None };
     /// For a disk that has become read-only.
-    pub const NONE: DiskSpace = DiskSpace { level: SpaceLevel::Full, free_bytes: 0, flush_due_at: None };
+    pub const NONE: ShardSpace = ShardSpace { level: SpaceLevel::Full, free_bytes: 0, flush_due_at: None };
 
     pub fn set(&mut self, now: Now, space: anser_machine::DiskSpace) {
         if space.level != self.level {
@@ -61,13 +61,13 @@ impl DiskSpace {
     }
 
     /// Whether a write is accepted. Its footprint is computed only while space is low.
-    pub fn admits(&self, footprint: impl FnOnce() -> Footprint) -> bool {
+    pub fn admits(&self, footprint: impl FnOnce() -> SpaceEffect) -> bool {
         match self.level {
             SpaceLevel::Enough => true,
             SpaceLevel::Low => match footprint() {
-                Footprint::Removal => true,
-                Footprint::GcPrerequisite => self.free_bytes >= COMPACTION_BYTES_MIN,
-                Footprint::Data => false,
+                SpaceEffect::Removal => true,
+                SpaceEffect::GcPrerequisite => self.free_bytes >= COMPACTION_BYTES_MIN,
+                SpaceEffect::Data => false,
             },
             SpaceLevel::Full => false,
         }

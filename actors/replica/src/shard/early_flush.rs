@@ -9,7 +9,7 @@
 use super::Shard;
 use anser_machine::{Now, Outbox};
 use anser_proto::Tick;
-use anser_storage::{Engine, LOG_PER_MEMTABLE, Limits};
+use anser_storage::{Engine, EngineLimits, LOG_PER_MEMTABLE};
 
 /// Interval between checks, and over which the write rate is measured.
 const CHECK_INTERVAL_MS: u64 = 10_000;
@@ -30,13 +30,13 @@ pub(super) struct EarlyFlush {
 
 impl EarlyFlush {
     /// The time of the next check, if the memtable pins enough data to need one.
-    fn check_at(&self, engine: &Engine, limits: &Limits) -> Option<Tick> {
+    fn check_at(&self, engine: &Engine, limits: &EngineLimits) -> Option<Tick> {
         let bytes_min = limits.memtable_bytes.saturating_mul(LOG_PER_MEMTABLE).min(PINNED_BYTES_MIN) as u64;
         (engine.pinned_bytes() >= bytes_min).then_some(self.next_check)
     }
 
     /// Runs the check if it is due, and returns whether to flush.
-    fn check(&mut self, now: Now, engine: &Engine, limits: &Limits) -> bool {
+    fn check(&mut self, now: Now, engine: &Engine, limits: &EngineLimits) -> bool {
         if self.check_at(engine, limits).is_none_or(|at| now.tick < at) {
             return false;
         }

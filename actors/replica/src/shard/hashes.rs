@@ -6,7 +6,7 @@
 use super::Shard;
 use crate::span;
 use alloc::vec::Vec;
-use anser_model::merkle::{FAN_OUT, Tree, TreeId, short};
+use anser_model::merkle::{FAN_OUT, MerkleTree, TreeId, short};
 
 /// The hash of a node whose keys are not known to match it.
 pub(crate) const UNKNOWN_HASH: u64 = u64::MAX;
@@ -22,7 +22,7 @@ impl Shard {
         };
         if !self.status.holes.is_empty() {
             for (hash, child) in hashes.iter_mut().zip(children_of(node)) {
-                let keys = span::of_positions(tree, Tree::positions(level.saturating_add(1), child));
+                let keys = span::of_positions(tree, MerkleTree::positions(level.saturating_add(1), child));
                 if self.status.holes.distorts_hash_of(&keys) {
                     *hash = UNKNOWN_HASH;
                 }

@@ -4,7 +4,7 @@
 //! the state that it reports.
 
 use super::acks::AckBatch;
-use super::pending::{Budget, PendingReplies, PendingReply};
+use super::pending::{PendingBudget, PendingReplies, PendingReply};
 use crate::requester::Requester;
 use anser_machine::{DiskRequest, LogRecord, Lsn, Now, Outbox};
 use anser_model::RingVersion;
@@ -23,11 +23,11 @@ pub(crate) struct LogTail {
     is_closed: bool,
     pending: PendingReplies,
     /// Shared by the replies that wait for a sync and the operations that wait for a block.
-    pub budget: Budget,
+    pub budget: PendingBudget,
 }
 
 impl LogTail {
-    pub fn new(budget: Budget) -> LogTail {
+    pub fn new(budget: PendingBudget) -> LogTail {
         LogTail { next: Lsn(0), durable: None, is_closed: false, pending: PendingReplies::default(), budget }
     }
 

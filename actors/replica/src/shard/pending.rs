@@ -15,16 +15,16 @@ pub(crate) struct PendingReply {
 
 /// Limits the number and total size of pending requests.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct PendingBudget {
     count: usize,
     bytes: usize,
     count_max: usize,
     bytes_max: usize,
 }
 
-impl Budget {
-    pub fn new(count_max: usize, bytes_max: usize) -> Budget {
-        Budget { count: 0, bytes: 0, count_max, bytes_max }
+impl PendingBudget {
+    pub fn new(count_max: usize, bytes_max: usize) -> PendingBudget {
+        PendingBudget { count: 0, bytes: 0, count_max, bytes_max }
     }
 
     /// Whether another request of this size may wait. A single request always may, however large.
@@ -70,7 +70,7 @@ pub(crate) struct PendingReplies {
 
 impl PendingReplies {
     /// Queues a reply until the log is synced through `lsn`. The caller has checked the budget.
-    pub fn push(&mut self, lsn: Lsn, waiter: PendingReply, budget: &mut Budget) {
+    pub fn push(&mut self, lsn: Lsn, waiter: PendingReply, budget: &mut PendingBudget) {
         budget.acquire(waiter.reply.payload_bytes());
         if self.in_order.back().is_none_or(|(last, _)| *last <= lsn) {
             self.in_order.push_back((lsn, waiter));
@@ -84,7 +84,7 @@ impl PendingReplies {
     pub fn remove_matching(
         &mut self,
         matches: impl Fn(&Requester) -> bool,
-        budget: &mut Budget,
+        budget: &mut PendingBudget,
     ) -> Vec<PendingReply> {
         let mut removed = Vec::new();
         for (lsn, waiter) in core::mem::take(&mut self.in_order) {
@@ -108,7 +108,7 @@ impl PendingReplies {
     }
 
     /// Removes one reply whose position is at most `through`.
-    pub fn pop_synced(&mut self, through: Lsn, budget: &mut Budget) -> Option<PendingReply> {
+    pub fn pop_synced(&mut self, through: Lsn, budget: &mut PendingBudget) -> Option<PendingReply> {
         let waiter = match self.in_order.front() {
             Some((lsn, _)) if *lsn <= through => self.in_order.pop_front().map(|(_, waiter)| waiter),
             Some(_) | None => match self.earlier.first_key_value() {
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_reply_is_released_by_the_sync_that_covers_it() {
         let mut pending = PendingReplies::default();
-        let mut budget = Budget::new(10, 10);
+        let mut budget = PendingBudget::new(10, 10);
         for (seq, lsn) in [(0, 5), (1, 7), (2, 6), (3, 7), (4, 6)] {
             pending.push(Lsn(lsn), waiter(seq), &mut budget);
         }
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn removing_some_replies_keeps_the_order_of_the_rest() {
         let mut pending = PendingReplies::default();
-        let mut budget = Budget::new(10, 10);
+        let mut budget = PendingBudget::new(10, 10);
         for (seq, lsn) in [(0, 5), (1, 7), (2, 6), (3, 7), (4, 6)] {
             pending.push(Lsn(lsn), waiter(seq), &mut budget);
         }
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_budget_limits_count_and_bytes_but_admits_a_single_request() {
-        let mut budget = Budget::new(2, 10);
+        let mut budget = PendingBudget::new(2, 10);
         assert!(budget.admits(1000));
         budget.acquire(6);
         assert!(budget.admits(4) && !budget.admits(5));
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn one_oversized_state_waits_beside_small_operations() {
-        let mut budget = Budget::new(10, 100);
+        let mut budget = PendingBudget::new(10, 100);
         budget.acquire(5);
         assert!(budget.admits(1000));
         budget.acquire(1000);

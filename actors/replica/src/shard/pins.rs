@@ -9,12 +9,12 @@
 
 mod pauses;
 
-use super::{Notice, Shard};
+use super::{Shard, ShardNotice};
 use crate::requester::Requester;
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Count, DiskRequest, Now, Outbox, PinEnd, Ticket};
+use anser_machine::{Count, DiskRequest, FetchId, Now, Outbox, PinEnd};
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, RingVersion};
 use anser_proto::pin::{PIN_LEASE_US, PinObstacle, PinToken};
@@ -34,7 +34,7 @@ struct Pin {
     /// The sender and the ID of the request that created the pin.
     request: (Address, OpId),
     /// Names the pin at the disk.
-    ticket: Ticket,
+    ticket: FetchId,
     /// The replicas that may be read.
     trees: BTreeSet<TreeId>,
     data: PinnedData,
@@ -52,13 +52,13 @@ struct Hold {
 
 /// The pins of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct Pins {
+pub(crate) struct ShardPins {
     pins: BTreeMap<PinToken, Pin>,
     pauses: Pauses,
     tokens_issued: u64,
 }
 
-impl Pins {
+impl ShardPins {
     pub fn tokens(&self) -> impl Iterator<Item = PinToken> {
         self.pins.keys().copied()
     }
@@ -187,7 +187,7 @@ impl Shard {
     pub fn resume(&mut self, token: PinToken) -> bool {
         let Some(pin) = self.pins.pins.get_mut(&token) else { return false };
         if pin.hold.take().is_some() {
-            self.notify(Notice::HoldEnded);
+            self.notify(ShardNotice::HoldEnded);
         }
         true
     }
@@ -198,7 +198,7 @@ impl Shard {
         out.disk(DiskRequest::UnpinTables { ticket: pin.ticket, memtables: pin.data.into_memtables() });
         out.count(Count::PinEnded { shard: self.config.shard, cause });
         if pin.hold.is_some() {
-            self.notify(Notice::HoldEnded);
+            self.notify(ShardNotice::HoldEnded);
         }
     }
 
@@ -261,7 +261,7 @@ impl Shard {
 
     /// If `ticket` names a pin, a compaction had dropped one of its tables before the disk learned of it.
     /// During the hold, the tables that replaced it have the same data.
-    pub fn on_pinned_table_gone(&mut self, ticket: Ticket, out: &mut Outbox) {
+    pub fn on_pinned_table_gone(&mut self, ticket: FetchId, out: &mut Outbox) {
         let Some((&token, pin)) = self.pins.pins.iter_mut().find(|(_, pin)| pin.ticket == ticket) else {
             return;
         };

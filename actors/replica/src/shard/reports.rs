@@ -10,7 +10,7 @@ const LOG_LENGTH_INTERVAL_MS: u64 = 250;
 
 /// The values reported last.
 #[derive(Debug, Default)]
-pub(crate) struct Reports {
+pub(crate) struct ShardReports {
     shard: u32,
     serving: Option<bool>,
     summary: Option<ReplicaSummary>,
@@ -21,9 +21,9 @@ pub(crate) struct Reports {
     tables: Option<u64>,
 }
 
-impl Reports {
-    pub fn new(shard: u32) -> Reports {
-        Reports { shard, ..Reports::default() }
+impl ShardReports {
+    pub fn new(shard: u32) -> ShardReports {
+        ShardReports { shard, ..ShardReports::default() }
     }
 
     /// Reports whether the shard serves requests.

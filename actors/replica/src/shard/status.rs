@@ -10,12 +10,12 @@ mod slot;
 mod sole_replicas;
 mod writers;
 
-use super::assignment::{Assignment, IncomingMove};
+use super::assignment::{IncomingMove, ShardAssignment};
 use super::fence::Fence;
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{DamagedTable, DiskRequest, Group, Outbox, ReplicaSummary, SlotName};
+use anser_machine::{DamagedTable, DiskRequest, Outbox, PartitionGroup, ReplicaSummary, SlotName};
 use anser_model::merkle::TreeId;
 use anser_model::ring::MoveProgress;
 use anser_model::{DirectoryId, PartitionId};
@@ -51,7 +51,7 @@ pub(crate) struct ReplicaStatus {
     /// Whether `lost_sole` has unsaved trees that a restart could not derive from the ring.
     has_unsaved_loss: bool,
     /// The groups that an older release has discarded, and whose SSTables are not wiped yet.
-    discarded: BTreeSet<Group>,
+    discarded: BTreeSet<PartitionGroup>,
     /// The number of the save that records the last wipe.
     wipe_save: u64,
     pub holes: Holes,
@@ -142,7 +142,7 @@ impl ReplicaStatus {
     ///
     /// Repeated for every record until the fence is known: the first records may be outdated, so keyspaces
     /// that appear later may also predate the loss.
-    pub fn update_sole_replicas(&mut self, ring: &Assignment) {
+    pub fn update_sole_replicas(&mut self, ring: &ShardAssignment) {
         for TreeId { partition, keyspace } in self.lost_sole.release(|tree| ring.is_sole_replica(tree)) {
             if ring.is_current_replica(keyspace, partition) {
                 self.lose(partition);
@@ -155,7 +155,7 @@ impl ReplicaStatus {
 
     /// Marks the replicas as lost that became the only ones before their rebuild could finish, or their holes
     /// were filled. A transfer without sources for them would otherwise let them serve without their data.
-    pub fn lose_new_sole_replicas(&mut self, previous: &Assignment, ring: &Assignment) {
+    pub fn lose_new_sole_replicas(&mut self, previous: &ShardAssignment, ring: &ShardAssignment) {
         let unfinished: BTreeSet<PartitionId> = self.needing_rebuild().collect();
         let is_new_loss = |tree: &TreeId| {
             (unfinished.contains(&tree.partition) || self.holes.lacks_part_of(&span::of_tree(*tree)))
@@ -168,7 +168,7 @@ impl ReplicaStatus {
     }
 
     /// Accepts the loss of some sole replicas, on an operator's command.
-    pub fn accept_loss(&mut self, trees: &BTreeSet<TreeId>, ring: &Assignment) {
+    pub fn accept_loss(&mut self, trees: &BTreeSet<TreeId>, ring: &ShardAssignment) {
         for tree in trees {
             if !self.serves_tree(*tree) {
                 self.writers.discard(tree.partition);
@@ -183,7 +183,7 @@ impl ReplicaStatus {
 
     /// Narrows the loss of a partition to its sole replicas, once the ring has abandoned the move for which
     /// the shard `was_joining`. No rebuild clears such a partition, so every later move to it would fail too.
-    pub fn narrow_losses(&mut self, was_joining: impl Fn(PartitionId) -> bool, ring: &Assignment) {
+    pub fn narrow_losses(&mut self, was_joining: impl Fn(PartitionId) -> bool, ring: &ShardAssignment) {
         let narrowed: BTreeSet<PartitionId> =
             self.needing_rebuild().filter(|at| ring.is_unreplicated(*at) && was_joining(*at)).collect();
         if !narrowed.is_empty() {
@@ -240,7 +240,7 @@ impl ReplicaStatus {
         self.writers.discard(partition);
     }
 
-    pub fn discarded_groups(&self) -> &BTreeSet<Group> {
+    pub fn discarded_groups(&self) -> &BTreeSet<PartitionGroup> {
         &self.discarded
     }
 
@@ -250,7 +250,7 @@ impl ReplicaStatus {
     }
 
     /// The SSTables of a discarded group have been deleted.
-    pub fn on_wiped(&mut self, group: Group, out: &mut Outbox) {
+    pub fn on_wiped(&mut self, group: PartitionGroup, out: &mut Outbox) {
         if self.discarded.remove(&group) {
             self.save(out);
             self.wipe_save = self.saves_started;
@@ -336,7 +336,7 @@ impl ReplicaStatus {
     }
 
     /// Summarises the status of the assigned replicas. Of the moves, it lists only those that have lost data.
-    pub fn summary(&self, ring: &Assignment) -> ReplicaSummary {
+    pub fn summary(&self, ring: &ShardAssignment) -> ReplicaSummary {
         let is_unfenced = self.fence.is_none();
         let mut summary = ReplicaSummary {
             is_unfenced,

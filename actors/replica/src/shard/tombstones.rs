@@ -26,7 +26,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 72;
 /// Candidates for tombstone GC, in key order.
 #[derive(Debug, Default)]
 pub(crate) struct TombstoneIndex {
-    entries: BTreeMap<Bytes, Entry>,
+    entries: BTreeMap<Bytes, TombstoneEntry>,
     bytes: usize,
     expiring_bytes: usize,
     next_revision: u64,
@@ -38,7 +38,7 @@ pub(crate) struct TombstoneIndex {
 
 /// The index entry of one key.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct TombstoneEntry {
     /// The Unix time from which the key has no visible value.
     pub dead_from_ms: u64,
     /// Changes with every write to the key.
@@ -75,7 +75,7 @@ impl TombstoneIndex {
         // Keys are copied, because a slice would keep its whole buffer alive.
         let key = key.as_bytes();
         if self.bytes + bytes <= BYTES_MAX && expiring_bytes <= EXPIRING_BYTES_MAX {
-            let entry = Entry { dead_from_ms, is_expiring, revision: self.next_revision };
+            let entry = TombstoneEntry { dead_from_ms, is_expiring, revision: self.next_revision };
             self.entries.insert(Bytes::copy_from_slice(key), entry);
             self.bytes += bytes;
             self.expiring_bytes = expiring_bytes;
@@ -92,7 +92,7 @@ impl TombstoneIndex {
         }
     }
 
-    pub fn get(&self, key: &StoreKey) -> Option<Entry> {
+    pub fn get(&self, key: &StoreKey) -> Option<TombstoneEntry> {
         self.entries.get(key.as_bytes()).copied()
     }
 

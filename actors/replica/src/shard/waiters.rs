@@ -20,7 +20,7 @@ use anser_model::merkle::TreeId;
 use anser_model::state::register::Proposal;
 use anser_model::{Key, KeyState};
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::watch::{Arm, Follow, SELECTION_BYTES_MAX, Selection, TICKET_LIFE_MS, TICKETS_MAX};
+use anser_proto::watch::{Arm, Follow, SELECTION_BYTES_MAX, TICKET_LIFE_MS, TICKETS_MAX, WatchSelection};
 use anser_proto::{Refusal, Tick};
 use anser_storage::StoreKey;
 use journals::Journals;
@@ -31,7 +31,7 @@ const SWEEP_DELAY_MS: u64 = 100;
 #[derive(Debug)]
 struct Waiter {
     requester: Requester,
-    selection: Selection,
+    selection: WatchSelection,
     /// The watched key, or the group of the watched range.
     indexed_by: StoreKey,
     expires_at: Tick,
@@ -157,7 +157,7 @@ impl Shard {
     pub fn follow(&mut self, now: Now, requester: Requester, follow: Follow, out: &mut Outbox) {
         let Follow { arm, since } = follow;
         let excerpt = self.index_key(&requester, &arm).and_then(|group| {
-            let Selection::Range(range) = &arm.selection else { return Err(Refusal::NotAllowed) };
+            let WatchSelection::Range(range) = &arm.selection else { return Err(Refusal::NotAllowed) };
             let owner = self.owner(TreeId { partition: arm.partition, keyspace: arm.keyspace });
             self.waiters.journals.read(now.tick, &group, range, owner, since)
         });

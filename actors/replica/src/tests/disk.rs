@@ -5,7 +5,7 @@ use anser_machine::{
     StoredTable, TableId,
 };
 use anser_model::merkle::TreeId;
-use anser_storage::conformance::table_store::TableStore;
+use anser_storage::conformance::table_store::MemoryTables;
 use anser_storage::record;
 use anser_storage::store::recovery;
 use anser_storage::table::{self, block, chunk};
@@ -44,7 +44,7 @@ pub struct FakeDisk {
     tables: Vec<Table>,
     tables_ever: u64,
     /// If set, it holds the SSTables instead of `tables`, in the real formats.
-    pub store: Option<Rc<RefCell<TableStore>>>,
+    pub store: Option<Rc<RefCell<MemoryTables>>>,
     /// The slot with the replica status.
     pub status_slot: Option<Bytes>,
     /// Makes SSTable metadata corrupt.
@@ -138,7 +138,7 @@ impl FakeDisk {
                 assert!(!frozen.entries.is_empty());
                 self.tables_ever += 1;
                 let id = TableId(self.tables_ever);
-                let mut writer = table::Writer::new(id, frozen.indexes, Default::default());
+                let mut writer = table::TableEncoder::new(id, frozen.indexes, Default::default());
                 for (key, stored) in frozen.entries.iter() {
                     writer.push(key.as_bytes(), &stored.state);
                 }

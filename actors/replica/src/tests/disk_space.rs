@@ -3,7 +3,7 @@
 
 use super::repair::{next_range_request, range};
 use super::*;
-use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
+use anser_proto::sync::{MerkleTreeName, SyncReply, SyncRequest};
 
 const HOUR_MS: u64 = 3_600_000;
 /// Free space that leaves room for more than compaction.
@@ -25,7 +25,7 @@ fn expired(seq: u64, value: &str) -> Write {
 }
 
 fn delete(seq: u64, seen: Supersedes) -> Write {
-    Write { body: Value::Tombstone, ..write(seq, "", seen) }
+    Write { body: VersionBody::Tombstone, ..write(seq, "", seen) }
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn low_disk_space_admits_hints_while_there_is_room_but_no_other_repair() {
         let mut bench = Bench::new();
         set_low_space(&mut bench, free_bytes);
         let partition = bench.place(&key("k")).partition;
-        let tree = TreeName { partition, keyspace: KEYSPACE };
+        let tree = MerkleTreeName { partition, keyspace: KEYSPACE };
         bench.step(Event::Message(Envelope {
             from: Address { node: member(node).node, role, slot: 0 },
             to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },

@@ -7,14 +7,15 @@ use anser_machine::{LogRecord, Lsn, TableId, UncompressedKeyspaces};
 use anser_model::KeyspaceName;
 use anser_model::ring::Keyspace;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Activity, Choice, Compaction, Conditions, choose};
+use anser_storage::compaction::{Compaction, CompactionChoice, ShardActivity, ShardConditions, choose};
 use anser_storage::conformance::table_store::MemoryChunks;
 use anser_storage::store::{Manifest, install, recovery};
 use anser_storage::{Lookup, StoreKey};
 
 const SECOND: KeyspaceId = KeyspaceId(2);
 const KEYS: u64 = 80;
-const IDLE: Conditions = Conditions { activity: Activity::Idle, low_space: false, free_bytes: u64::MAX };
+const IDLE: ShardConditions =
+    ShardConditions { activity: ShardActivity::Idle, low_space: false, free_bytes: u64::MAX };
 
 #[derive(Default)]
 struct Store {
@@ -94,7 +95,8 @@ impl Store {
     fn merge(&mut self, bench: &mut Bench) {
         loop {
             let groups = runs(&bench.replica.shard.engine.tables());
-            let Some(Choice::Compaction { inputs, .. }) = groups.get(&0).map(|runs| choose(runs, IDLE))
+            let Some(CompactionChoice::Compaction { inputs, .. }) =
+                groups.get(&0).map(|runs| choose(runs, IDLE))
             else {
                 return;
             };

@@ -68,7 +68,7 @@ fn operations_on_a_key_run_in_order_and_do_not_block_other_keys() {
 #[test]
 fn waiting_for_a_block_is_bounded_and_ends_with_the_deadline() {
     let mut bench = in_a_table();
-    bench.replica.shard.log.budget = crate::shard::pending::Budget::new(2, 1 << 20);
+    bench.replica.shard.log.budget = crate::shard::pending::PendingBudget::new(2, 1 << 20);
     let (first, _) = bench.read("k", ReadMode::Full);
     let place = bench.place(&key("k"));
     let request = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
@@ -100,7 +100,7 @@ fn a_corrupt_block_fails_its_read_and_the_unsynced_writes_of_its_partition() {
     let neighbour = names.find(|name| partition_of(name) == partition_of("k")).unwrap();
     let (other, _) = bench.mint(&neighbour, write(2, "b", Supersedes::Present));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
-    let stray = anser_machine::Ticket(ticket.0 + 1);
+    let stray = anser_machine::FetchId(ticket.0 + 1);
     assert_eq!(bench.own(Feedback::FetchFailed { ticket: stray }), [], "an unknown ticket");
     // The write's outcome is unknown, and the read's key is lost.
     let answers = [(other, refused(Refusal::Crashed)), (read, refused(Refusal::NotServing))];

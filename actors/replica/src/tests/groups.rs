@@ -5,7 +5,7 @@ use super::repair::{next_range_request, range, request_repair, request_repair_fr
 use super::*;
 use anser_model::merkle::short;
 use anser_proto::range::{Boundary, KeyBounds, ListRange, RangeListing};
-use anser_proto::sync::{SyncReply, TreeName};
+use anser_proto::sync::{MerkleTreeName, SyncReply};
 
 /// A shard of a grouped keyspace, with this many keys in the group `g`.
 pub fn with_group(config: ReplicaConfig, keys: usize) -> Bench {
@@ -49,8 +49,8 @@ fn list(bench: &mut Bench, bounds: KeyBounds) -> RangeListing {
     }
 }
 
-fn tree(bench: &Bench) -> TreeName {
-    TreeName { partition: bench.place(&key("{g}")).partition, keyspace: KEYSPACE }
+fn tree(bench: &Bench) -> MerkleTreeName {
+    MerkleTreeName { partition: bench.place(&key("{g}")).partition, keyspace: KEYSPACE }
 }
 
 /// Answers a session's requests for Merkle nodes as a source that differs only in the group's leaf.
@@ -69,7 +69,7 @@ fn descend_to_the_group(bench: &mut Bench) {
 #[test]
 fn listing_has_the_requested_direction_and_size_and_includes_tombstones() {
     let mut bench = with_group(config(1), 10);
-    bench.mint("{g}0003", Write { body: Value::Tombstone, ..write(2, "", Supersedes::Present) });
+    bench.mint("{g}0003", Write { body: VersionBody::Tombstone, ..write(2, "", Supersedes::Present) });
     bench.sync();
     let cases = [
         (false, 2, vec!["{g}0002", "{g}0003"], Some("{g}0003\0")),

@@ -3,7 +3,7 @@
 use super::slow_pages::accepts_fence;
 use super::*;
 use anser_machine::Lsn;
-use anser_proto::sync::TreeName;
+use anser_proto::sync::MerkleTreeName;
 
 /// A fallback node that stores a hint, and the hint's key.
 fn with_hint() -> (Bench, String) {
@@ -19,7 +19,7 @@ fn with_hint() -> (Bench, String) {
 /// Asks the shard to drop a hint that was delivered up to a log position.
 fn request_drop(bench: &mut Bench, name: &str, delivered: Lsn) {
     let KeyLocation { keyspace, partition, .. } = bench.place(&key(name));
-    let trees = vec![(TreeName { partition, keyspace }, delivered.0)];
+    let trees = vec![(MerkleTreeName { partition, keyspace }, delivered.0)];
     bench.step(Event::Message(bench.sync_request(Role::Hints, SyncRequest::DropHints { trees })));
     bench.serve_disk();
 }

@@ -10,11 +10,11 @@ use super::*;
 use crate::span;
 use anser_machine::{CompactionInputs, Damage, Separation, TableId};
 use anser_model::PartitionId;
-use anser_model::merkle::{Fingerprint, HashSum, Tree};
+use anser_model::merkle::{Fingerprint, HashSum, MerkleTree};
 use anser_proto::replicate::KeySpan;
 use anser_storage::StoreKey;
 use anser_storage::conformance::shard::noise;
-use anser_storage::conformance::table_store::TableStore;
+use anser_storage::conformance::table_store::MemoryTables;
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 
@@ -32,11 +32,11 @@ fn name(number: u64) -> String {
 
 /// A state of node 2 with one incompressible value, whose dot has this counter.
 fn version(counter: u64, bytes: usize) -> KeyState {
-    successor(&KeyState::default(), counter, Value::Value(noise(counter, bytes)))
+    successor(&KeyState::default(), counter, VersionBody::Value(noise(counter, bytes)))
 }
 
 /// A state in which a write of node 2 has superseded `state`.
-fn successor(state: &KeyState, counter: u64, body: Value) -> KeyState {
+fn successor(state: &KeyState, counter: u64, body: VersionBody) -> KeyState {
     let issued = Hlc::from_ms(1000 + counter);
     let write = Write { body, issued, ..write(counter, "", Token::of(state).into_supersedes()) };
     let mut state = state.clone();
@@ -73,7 +73,7 @@ impl Node {
         node
     }
 
-    fn store(&self) -> RefMut<'_, TableStore> {
+    fn store(&self) -> RefMut<'_, MemoryTables> {
         self.bench.disk.store.as_deref().unwrap().borrow_mut()
     }
 
@@ -116,7 +116,8 @@ impl Node {
 
     /// Deletes a key and purges it, as tombstone GC does, without a flush in between.
     fn purge(&mut self, name: &str, counter: u64) {
-        let tombstone = successor(&self.peers.remove(name).unwrap_or_default(), counter, Value::Tombstone);
+        let tombstone =
+            successor(&self.peers.remove(name).unwrap_or_default(), counter, VersionBody::Tombstone);
         self.put_locally(name, &tombstone);
         let place = self.bench.place(&key(name));
         let request = ReplicaRequest::PurgeState { place, key: key(name), state: tombstone.encode() };
@@ -269,8 +270,8 @@ impl Node {
     fn assert_healed(&mut self) {
         assert_eq!((self.refused_keys(), self.bench.summary.holes), (vec![], 0));
         for partition in (0..8).map(PartitionId) {
-            let tree = self.bench.replica.leaves(partition, KEYSPACE).cloned().unwrap_or(Tree::new(0));
-            let mut expected = Tree::new(tree.depth());
+            let tree = self.bench.replica.leaves(partition, KEYSPACE).cloned().unwrap_or(MerkleTree::new(0));
+            let mut expected = MerkleTree::new(tree.depth());
             for (name, state) in self.peers.iter().filter(|(name, _)| self.partition(name) == partition) {
                 let stored = self.stored_key(name);
                 expected.change(stored.position(), HashSum::of(Fingerprint::of(stored.as_bytes(), state)));

@@ -1,7 +1,7 @@
 //! Durability `interval`: requests are answered from memory, and never reported as durable too early.
 
 use super::*;
-use crate::Limits;
+use crate::ShardLimits;
 
 fn bench() -> Bench {
     Bench::interval(config(1), FakeDisk::default())
@@ -63,7 +63,7 @@ fn transfers_read_and_acknowledge_only_durable_data() {
 
 #[test]
 fn unsynced_writes_are_bounded_too() {
-    let limits = Limits { pending_max: 2, ..Limits::default() };
+    let limits = ShardLimits { pending_max: 2, ..ShardLimits::default() };
     let mut bench = Bench::interval(ReplicaConfig { limits, ..config(1) }, FakeDisk::default());
     for seq in 1..=2 {
         assert_eq!(bench.mint("k", write(seq, "a", Supersedes::Present)).1.last(), Some(&(seq, HELD)));

@@ -5,7 +5,7 @@ use super::*;
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_proto::watch::{
     Arm, Follow, JOURNAL_KEY_BYTES_MAX, JOURNAL_KEYS_MAX, JOURNAL_LIFE_MS, JournalExcerpt, JournalPosition,
-    Selection,
+    WatchSelection,
 };
 
 pub fn whole() -> GroupRange {
@@ -15,7 +15,7 @@ pub fn whole() -> GroupRange {
 pub fn follow(bench: &mut Bench, range: GroupRange, since: Option<JournalPosition>) -> JournalExcerpt {
     let partition = bench.place(range.group().as_key()).partition;
     let header = Header { deadline: bench.now.tick.plus_ms(5_000), ..Header::default() };
-    let arm = Arm { keyspace: KEYSPACE, partition, selection: Selection::Range(range) };
+    let arm = Arm { keyspace: KEYSPACE, partition, selection: WatchSelection::Range(range) };
     match bench.ask(header, ReplicaRequest::Follow(Box::new(Follow { arm, since }))).1.remove(0) {
         (_, Body::Replicated(ReplicaReply::Journal(excerpt))) => *excerpt,
         other => panic!("{other:?}"),

@@ -88,7 +88,7 @@ fn keys_with_one_position_stay_on_one_page() {
 #[test]
 fn tombstones_are_listed_once_durable_and_states_only_if_wanted() {
     let mut bench = Bench::new();
-    bench.mint("k", Write { body: Value::Tombstone, ..write(1, "", Supersedes::Present) });
+    bench.mint("k", Write { body: VersionBody::Tombstone, ..write(1, "", Supersedes::Present) });
     let mut request = all_of(&bench, "k");
     assert_eq!(ask(&mut bench, &request), [], "the tombstone is not durable yet");
     assert_eq!(bench.sync().len(), 2);
@@ -123,7 +123,8 @@ fn a_large_value_is_omitted_or_deferred_on_request() {
 #[test]
 fn a_listing_leaves_the_block_cache_alone() {
     let mut config = config(1);
-    config.limits.engine = anser_storage::Limits { memtable_bytes: 1, frozen_max: 2, cache_bytes: 1 << 20 };
+    config.limits.engine =
+        anser_storage::EngineLimits { memtable_bytes: 1, frozen_max: 2, cache_bytes: 1 << 20 };
     let mut bench = Bench::warm(config, FakeDisk::default());
     bench.store("k", &foreign(1, "v"));
     bench.sync();

@@ -195,8 +195,8 @@ fn low_disk_space_admits_only_deletes_and_a_full_disk_nothing() {
     let table =
         [(SpaceLevel::Enough, true, true), (SpaceLevel::Low, false, true), (SpaceLevel::Full, false, false)];
     for (level, puts, deletes) in table {
-        let value = Value::Value(Bytes::from_static(b"a"));
-        for (body, taken) in [(value, puts), (Value::Tombstone, deletes)] {
+        let value = VersionBody::Value(Bytes::from_static(b"a"));
+        for (body, taken) in [(value, puts), (VersionBody::Tombstone, deletes)] {
             let mut bench = Bench::new();
             bench.set_space(level);
             let write = Write { body, ..write(1, "", Supersedes::Nothing) };
@@ -235,7 +235,7 @@ fn low_disk_space_flushes_small_memtables_periodically() {
     assert!(later(&mut bench).is_empty(), "nothing was written since");
     let place = bench.place(&key("k"));
     let ask = Header { deadline: Tick(u64::MAX), ..Header::default() };
-    let write = Write { body: Value::Tombstone, ..write(2, "", Supersedes::Present) };
+    let write = Write { body: VersionBody::Tombstone, ..write(2, "", Supersedes::Present) };
     bench.ask(ask, ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write) });
     assert!(matches!(later(&mut bench)[..], [DiskRequest::Flush { .. }]));
     assert_eq!(tell(&mut bench, SpaceLevel::Full), None, "a flush would use the last free space");

@@ -15,7 +15,7 @@ use super::*;
 use anser_model::operation::{self, Command, Condition, Expiry, Reply};
 use anser_model::pages::Pages;
 use anser_model::ring::{Placement, QuorumKind};
-use anser_model::state::register::{Ballot, ProposalId, Proposer, Register, Request, Verdict};
+use anser_model::state::register::{Ballot, ProposalId, ProposingReplica, Register, Request, Verdict};
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
 
 /// Makes the ring's keyspace linearizable.
@@ -70,7 +70,7 @@ fn proposal(ballot: Ballot, request: Request) -> Register {
 fn successor(mut register: Register, ballot: Ballot, request: Request) -> Register {
     let owner = ballot.owner;
     let clock = ballot.time;
-    let proposer = Proposer {
+    let proposer = ProposingReplica {
         owner,
         clock,
         floor: Hlc(0),

@@ -1,7 +1,7 @@
 //! Anti-entropy repair against a scripted peer.
 
 use super::*;
-use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
+use anser_proto::sync::{MerkleTreeName, SyncReply, SyncRequest};
 
 /// As the syncer of node `from`, requests a repair of a key's tree from node 2.
 pub fn request_repair(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
@@ -10,7 +10,7 @@ pub fn request_repair(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
 
 pub fn request_repair_from(bench: &mut Bench, name: &str, from: u8, source: u8) -> Vec<Answer> {
     let partition = bench.place(&key(name)).partition;
-    let tree = TreeName { partition, keyspace: KEYSPACE };
+    let tree = MerkleTreeName { partition, keyspace: KEYSPACE };
     bench.step(Event::Message(Envelope {
         from: Address { node: member(from).node, role: Role::Syncer, slot: 0 },
         to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },

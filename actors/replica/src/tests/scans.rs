@@ -9,7 +9,8 @@ const KEYS: usize = 60;
 /// A shard with several pages of keys of one partition in an SSTable, and the keys' names.
 pub fn with_pages() -> (Bench, Vec<String>) {
     let mut config = config(1);
-    config.limits.engine = anser_storage::Limits { memtable_bytes: 100_000, frozen_max: 2, cache_bytes: 0 };
+    config.limits.engine =
+        anser_storage::EngineLimits { memtable_bytes: 100_000, frozen_max: 2, cache_bytes: 0 };
     config.limits.page_bytes = 20_000;
     let mut bench = Bench::warm(config, FakeDisk::default());
     let partition = bench.place(&key("k")).partition;

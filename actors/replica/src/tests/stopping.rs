@@ -104,7 +104,7 @@ fn disk_results_for_a_previous_generation_are_ignored() {
     };
     let stray = [
         Feedback::Durable { through: anser_machine::Lsn(40) },
-        Feedback::Fetched { ticket: anser_machine::Ticket(1 << 32), blocks: vec![Bytes::from_static(b"?")] },
+        Feedback::Fetched { ticket: anser_machine::FetchId(1 << 32), blocks: vec![Bytes::from_static(b"?")] },
         Feedback::Flushed { tables: vec![table.clone()], through: anser_machine::Lsn(4) },
         Feedback::TablesReplaced { removed: vec![], added: vec![table] },
         Feedback::RecoveredLog { records: vec![], next: Some(anser_machine::Lsn(1)) },

@@ -8,7 +8,7 @@ fn a_value_written_after_gc_selected_the_tombstone_survives() {
         [(None, vec![]), (Some(write(2, "new", Supersedes::Nothing)), vec!["tombstone", "new"])]
     {
         let mut bench = Bench::new();
-        let delete = Write { body: anser_model::Body::Tombstone, ..write(1, "", Supersedes::Present) };
+        let delete = Write { body: anser_model::VersionBody::Tombstone, ..write(1, "", Supersedes::Present) };
         let (_, tombstone) = bench.minted("k", delete);
         if let Some(later) = later {
             bench.minted("k", later);
@@ -32,7 +32,7 @@ fn purge_waits_for_a_flush_while_the_memtables_are_full() {
     config.limits.engine.frozen_max = 1;
     let mut bench = Bench::warm(config, FakeDisk::default());
     bench.minted("other", write(1, "value", Supersedes::Nothing));
-    let delete = Write { body: anser_model::Body::Tombstone, ..write(2, "", Supersedes::Present) };
+    let delete = Write { body: anser_model::VersionBody::Tombstone, ..write(2, "", Supersedes::Present) };
     let (_, state) = bench.minted("k", delete);
     bench.now.wall_ms += 60_000;
     let purge = ReplicaRequest::PurgeState { place: bench.place(&key("k")), key: key("k"), state };

@@ -7,7 +7,7 @@ mod writers;
 
 use super::*;
 use anser_model::operation::{Command, Expiry, KeyCommand, Reply, SetCommand};
-use anser_model::state::Executor;
+use anser_model::state::ExecutingReplica;
 use anser_proto::update::{Applied, ApplyCommands, Batch};
 
 /// A shard with this ring, recovered from `disk`.
@@ -49,7 +49,7 @@ fn members(state: &KeyState) -> Vec<Bytes> {
 
 /// The result of executing commands on `state` at node 2.
 fn updated_elsewhere(mut state: KeyState, commands: &[Command]) -> KeyState {
-    let executor = Executor {
+    let executor = ExecutingReplica {
         writer: 2,
         author: actor(2, 77),
         counter: state.context().get(&actor(2, 77)),

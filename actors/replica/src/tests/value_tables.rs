@@ -6,7 +6,7 @@ use anser_machine::{LogRecord, Separation};
 use anser_model::merkle::short;
 use anser_proto::scan::WantedStates;
 use anser_proto::sync::KeyRange;
-use anser_storage::conformance::table_store::TableStore;
+use anser_storage::conformance::table_store::MemoryTables;
 use anser_storage::store::{recovery, value_tables_of};
 use anser_storage::{StoreKey, fingerprint_of};
 use proptest::prelude::*;
@@ -28,7 +28,7 @@ struct Effects {
 /// A shard without a block cache, on the real table formats.
 struct Fixture {
     bench: Bench,
-    store: TableStore,
+    store: MemoryTables,
     value_reads: usize,
     /// The state of key "k" at the start.
     first: Bytes,
@@ -42,7 +42,7 @@ impl Fixture {
         config.limits.separation = separation;
         let mut bench = Bench::with_ring(config, FakeDisk::default(), ring);
         let (_, first) = bench.minted("k", write(1, &large(1), Supersedes::Nothing));
-        let mut fixture = Fixture { bench, store: TableStore::default(), value_reads: 0, first };
+        let mut fixture = Fixture { bench, store: MemoryTables::default(), value_reads: 0, first };
         fixture.settle(Vec::new());
         // Late enough that the write does not throttle listings.
         fixture.bench.now.tick = Tick(300_000);
@@ -124,7 +124,7 @@ const OPERATIONS: [Request; 11] = [
     ("sibling", true, |shard, seq| shard.mint(seq, Supersedes::Nothing)),
     ("retry", true, |shard, _| shard.mint(1, Supersedes::Nothing)),
     ("delete", false, |shard, seq| {
-        shard.bench.mint("k", Write { body: Value::Tombstone, ..write(seq, "", seen(&shard.first)) }).1
+        shard.bench.mint("k", Write { body: VersionBody::Tombstone, ..write(seq, "", seen(&shard.first)) }).1
     }),
     ("replicated put", false, |shard, seq| shard.store(seq, Supersedes::Older)),
     ("replicated sibling", true, |shard, seq| shard.store(seq, Supersedes::Nothing)),

@@ -3,11 +3,11 @@
 use super::groups::with_group;
 use super::*;
 use anser_model::group::{GroupRange, KeyGroup};
-use anser_proto::watch::{Arm, SELECTION_BYTES_MAX, Selection, TICKETS_MAX};
+use anser_proto::watch::{Arm, SELECTION_BYTES_MAX, TICKETS_MAX, WatchSelection};
 
 const ARMED: Body = Body::Replicated(ReplicaReply::Armed);
 
-fn try_to_arm(bench: &mut Bench, selection: Selection) -> Answer {
+fn try_to_arm(bench: &mut Bench, selection: WatchSelection) -> Answer {
     let partition = bench.place(selection.routing_key()).partition;
     let header = Header { deadline: bench.now.tick.plus_ms(5_000), ..Header::default() };
     let arm = Arm { keyspace: KEYSPACE, partition, selection };
@@ -15,7 +15,7 @@ fn try_to_arm(bench: &mut Bench, selection: Selection) -> Answer {
 }
 
 /// Registers a waiter, and returns the notice that it will get.
-pub fn arm(bench: &mut Bench, selection: Selection) -> Answer {
+pub fn arm(bench: &mut Bench, selection: WatchSelection) -> Answer {
     let (seq, reply) = try_to_arm(bench, selection);
     assert_eq!(reply, ARMED);
     (seq, Body::Replicated(ReplicaReply::Changed))
@@ -27,9 +27,9 @@ fn waiter_gets_one_notice_at_the_first_change_of_a_selected_key() {
     let whole = GroupRange::whole(KeyGroup::named(b"g").unwrap());
     let mut part = whole.clone();
     part.keep_prefix(b"b");
-    let of_key = arm(&mut bench, Selection::Key(key("{g}a")));
-    let of_whole = arm(&mut bench, Selection::Range(whole));
-    let of_part = arm(&mut bench, Selection::Range(part));
+    let of_key = arm(&mut bench, WatchSelection::Key(key("{g}a")));
+    let of_whole = arm(&mut bench, WatchSelection::Range(whole));
+    let of_part = arm(&mut bench, WatchSelection::Range(part));
     let cases = [
         ("{h}a", None),
         ("{g}", Some(of_whole)),
@@ -47,7 +47,7 @@ fn waiter_gets_one_notice_at_the_first_change_of_a_selected_key() {
 #[test]
 fn repeated_state_notifies_no_waiter() {
     let mut bench = with_group(config(1), 1);
-    arm(&mut bench, Selection::Key(key("{g}0000")));
+    arm(&mut bench, WatchSelection::Key(key("{g}0000")));
     bench.store("{g}0000", &foreign(1, "v"));
     assert_eq!(bench.replica.waiters(), 1);
 }
@@ -55,8 +55,9 @@ fn repeated_state_notifies_no_waiter() {
 #[test]
 fn tombstone_gc_notifies_no_waiter() {
     let mut bench = Bench::new();
-    let (_, state) = bench.minted("k", Write { body: Value::Tombstone, ..write(1, "", Supersedes::Present) });
-    arm(&mut bench, Selection::Key(key("k")));
+    let (_, state) =
+        bench.minted("k", Write { body: VersionBody::Tombstone, ..write(1, "", Supersedes::Present) });
+    arm(&mut bench, WatchSelection::Key(key("k")));
     bench.now.wall_ms += 60_000;
     let place = bench.place(&key("k"));
     bench.ask(Header::default(), ReplicaRequest::PurgeState { place, key: key("k"), state });
@@ -69,7 +70,7 @@ fn tombstone_gc_notifies_no_waiter() {
 fn waiters_are_bounded_in_number_size_and_age() {
     let mut bench = Bench::new();
     for (key_bytes, admitted) in [(1, TICKETS_MAX), (512, SELECTION_BYTES_MAX / 512)] {
-        let selection = Selection::Key(key(&"k".repeat(key_bytes)));
+        let selection = WatchSelection::Key(key(&"k".repeat(key_bytes)));
         for _ in 0..admitted {
             arm(&mut bench, selection.clone());
         }
@@ -83,7 +84,7 @@ fn waiters_are_bounded_in_number_size_and_age() {
 #[test]
 fn stopped_shard_keeps_no_waiters() {
     let mut bench = Bench::new();
-    arm(&mut bench, Selection::Key(key("k")));
+    arm(&mut bench, WatchSelection::Key(key("k")));
     bench.own(Feedback::DiskFailed);
     assert_eq!(bench.replica.waiters(), 0);
 }
@@ -91,7 +92,7 @@ fn stopped_shard_keeps_no_waiters() {
 #[test]
 fn early_timeout_expires_no_waiter() {
     let mut bench = Bench::new();
-    arm(&mut bench, Selection::Key(key("k")));
+    arm(&mut bench, WatchSelection::Key(key("k")));
     bench.now.tick = Tick(bench.timer("waiters").unwrap().0 - 1);
     bench.timeout();
     assert_eq!(bench.replica.waiters(), 1);

@@ -70,7 +70,7 @@ fn a_tree_is_fetched_from_one_remote_source_at_a_time() {
 #[test]
 fn the_wan_cap_delays_the_next_page_from_a_remote_source_only() {
     for (source, is_delayed) in [(4, true), (2, false)] {
-        let limits = Limits { wan_bytes_per_second: NonZeroU64::new(100_000), ..Limits::default() };
+        let limits = ShardLimits { wan_bytes_per_second: NonZeroU64::new(100_000), ..ShardLimits::default() };
         let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) });
         request_repair_from(&mut bench, "k", 1, source);
         bench.run_until_idle();
@@ -87,7 +87,7 @@ fn the_wan_cap_delays_the_next_page_from_a_remote_source_only() {
 
 #[test]
 fn a_pause_for_the_wan_cap_does_not_count_towards_the_deadline() {
-    let limits = Limits { wan_bytes_per_second: NonZeroU64::new(1_000), ..Limits::default() };
+    let limits = ShardLimits { wan_bytes_per_second: NonZeroU64::new(1_000), ..ShardLimits::default() };
     let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) });
     request_repair_from(&mut bench, "k", 1, 4);
     bench.run_until_idle();

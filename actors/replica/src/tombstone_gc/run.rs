@@ -44,7 +44,7 @@ impl Candidate {
 
 /// The stage of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum GcStage {
     /// Sends the states of keys that were dead at this time to all replicas.
     Replicate(Hlc),
     /// Erases the replicated keys in this GC generation.
@@ -61,9 +61,9 @@ struct ActiveKey {
 
 /// The current run of a shard.
 #[derive(Debug, Default)]
-pub(super) struct Run {
+pub(super) struct ShardGcRun {
     /// The stage in progress and its requester.
-    request: Option<(Requester, Stage)>,
+    request: Option<(Requester, GcStage)>,
     /// Keys not started in this stage. In the erase stage, each has its replicated state.
     queue: VecDeque<(Candidate, Bytes)>,
     active: BTreeMap<OpId, ActiveKey>,
@@ -73,12 +73,12 @@ pub(super) struct Run {
     completed_keys: u64,
 }
 
-impl Run {
+impl ShardGcRun {
     /// Starts a new run, and returns the requester of the stage that it interrupts.
     #[must_use]
     pub fn start(&mut self, requester: Requester, floor: Hlc, keys: Vec<Candidate>) -> Option<Requester> {
         let preempted = self.abort();
-        self.request = Some((requester, Stage::Replicate(floor)));
+        self.request = Some((requester, GcStage::Replicate(floor)));
         self.queue = keys.into_iter().map(|key| (key, Bytes::new())).collect();
         preempted
     }
@@ -88,18 +88,18 @@ impl Run {
     pub fn start_erasing(&mut self, requester: Requester, gc_generation: GcGeneration) -> Option<Requester> {
         let replicated = core::mem::take(&mut self.replicated);
         let preempted = self.abort();
-        self.request = Some((requester, Stage::Erase(gc_generation)));
+        self.request = Some((requester, GcStage::Erase(gc_generation)));
         self.queue = replicated;
         preempted
     }
 
-    pub fn stage(&self) -> Option<Stage> {
+    pub fn stage(&self) -> Option<GcStage> {
         self.request.map(|(_, stage)| stage)
     }
 
     /// Activates the next queued key under a new operation ID, unless too many are in flight.
     pub fn next_key(&mut self, now: Tick, new_op: impl FnOnce() -> OpId) -> Option<(OpId, Candidate, Bytes)> {
-        if self.sent_bytes >= RUN_BYTES_MAX && matches!(self.stage(), Some(Stage::Replicate(_))) {
+        if self.sent_bytes >= RUN_BYTES_MAX && matches!(self.stage(), Some(GcStage::Replicate(_))) {
             // A later run collects the remaining keys.
             self.queue.clear();
         }
@@ -128,7 +128,7 @@ impl Run {
 
     /// Records an acknowledgement. Returns the key and its state when only `me` has yet to erase it.
     pub fn on_ack(&mut self, op: OpId, from: NodeId, me: NodeId) -> Option<(Candidate, Bytes)> {
-        let is_erasing = matches!(self.stage()?, Stage::Erase(_));
+        let is_erasing = matches!(self.stage()?, GcStage::Erase(_));
         let active = self.active.get_mut(&op)?;
         let (state, missing) = active.sent.as_mut()?;
         if missing.remove(&from) && is_erasing && missing.iter().eq([&me]) {
@@ -159,7 +159,7 @@ impl Run {
     }
 
     /// If the stage has just finished, returns its requester, the stage and the number of completed keys.
-    pub fn take_result(&mut self) -> Option<(Requester, Stage, u64)> {
+    pub fn take_result(&mut self) -> Option<(Requester, GcStage, u64)> {
         let (requester, stage) = self.request.take_if(|_| self.queue.is_empty() && self.active.is_empty())?;
         Some((requester, stage, self.completed_keys))
     }
@@ -173,7 +173,7 @@ impl Run {
 mod tests {
     use super::*;
     use crate::tests::{KEYSPACE, key, member};
-    use anser_model::state::{Body, Supersedes, Write};
+    use anser_model::state::{Supersedes, VersionBody, Write};
     use anser_model::{DotAuthor, InstanceId, PartitionId, RequestId, RingVersion};
     use anser_proto::{Address, Role};
 
@@ -198,7 +198,7 @@ mod tests {
         Candidate { tree, key: key(name), store_key, revision: 0, replicas }
     }
 
-    fn next_state(run: &mut Run) -> Option<Bytes> {
+    fn next_state(run: &mut ShardGcRun) -> Option<Bytes> {
         run.next_key(Tick(0), || OP).map(|(_, _, state)| state)
     }
 
@@ -207,7 +207,7 @@ mod tests {
         let me = member(1).node;
         let second = member(2).node;
         let third = member(3).node;
-        let mut run = Run::default();
+        let mut run = ShardGcRun::default();
         assert!(run.start(syncer(), Hlc(1), vec![candidate("a", &[1, 2, 3])]).is_none());
         next_state(&mut run).unwrap();
         let state = KeyState::default().encode();
@@ -228,12 +228,12 @@ mod tests {
 
     #[test]
     fn large_states_end_a_run_early_and_are_still_erased() {
-        let mut run = Run::default();
+        let mut run = ShardGcRun::default();
         assert!(
             run.start(syncer(), Hlc(1), ["a", "b", "c"].map(|name| candidate(name, &[1])).into()).is_none()
         );
         let rid = RequestId { writer: 1, seq: 1 };
-        let body = Body::Value(vec![0; RUN_BYTES_MAX / 2].into());
+        let body = VersionBody::Value(vec![0; RUN_BYTES_MAX / 2].into());
         let write =
             Write { rid, issued: Hlc(1), expires: Some(1), body, seen: Supersedes::Nothing, retry: false };
         let mut state = KeyState::default();

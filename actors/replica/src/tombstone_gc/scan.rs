@@ -158,7 +158,7 @@ mod tests {
     fn passes_back_off_while_they_find_only_indexed_tombstones() {
         let Bench { replica, now, .. } = &mut Bench::new();
         let shard = &mut replica.shard;
-        let delete = Write { body: anser_model::Body::Tombstone, ..write(1, "", Supersedes::Nothing) };
+        let delete = Write { body: anser_model::VersionBody::Tombstone, ..write(1, "", Supersedes::Nothing) };
         let mut state = KeyState::default();
         state.mint(shard.minter.author, 1, &delete).unwrap();
         now.wall_ms = state.dead_from_ms().unwrap();

@@ -6,7 +6,7 @@
 //! Pauses follow from the bytes and keys that sessions have read. Not from the time that they took, since on
 //! a long link most of that is waiting, which costs nothing.
 
-use crate::config::Limits;
+use crate::config::ShardLimits;
 use anser_proto::Tick;
 use core::num::NonZeroU64;
 
@@ -61,7 +61,7 @@ pub(super) enum Link {
 
 /// Decides when a session may start, and when it may send its next request.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct TransferBudget {
     busy_until: Tick,
     rebalance_bytes_per_second: u64,
     rebuild_paused_until: Tick,
@@ -83,8 +83,8 @@ struct WanCap {
     last_request_at: Tick,
 }
 
-impl Budget {
-    pub fn new(limits: &Limits) -> Budget {
+impl TransferBudget {
+    pub fn new(limits: &ShardLimits) -> TransferBudget {
         let never = Tick(0);
         let cap = |bytes_per_second| WanCap {
             bytes_per_second,
@@ -92,7 +92,7 @@ impl Budget {
             spacing_us: 0,
             last_request_at: never,
         };
-        Budget {
+        TransferBudget {
             busy_until: never,
             rebalance_bytes_per_second: limits.rebalance_bytes_per_second.get(),
             rebuild_paused_until: never,
@@ -172,13 +172,16 @@ mod tests {
 
     const ALL: [Priority; 3] = [Priority::Rebuild, Priority::Rebalance, Priority::Repair];
 
-    fn with_wan_cap(bytes_per_second: u64) -> Budget {
-        Budget::new(&Limits { wan_bytes_per_second: NonZeroU64::new(bytes_per_second), ..Limits::default() })
+    fn with_wan_cap(bytes_per_second: u64) -> TransferBudget {
+        TransferBudget::new(&ShardLimits {
+            wan_bytes_per_second: NonZeroU64::new(bytes_per_second),
+            ..ShardLimits::default()
+        })
     }
 
     #[test]
     fn a_local_session_needs_a_slot_in_its_share_and_in_the_total() {
-        let budget = Budget::new(&Limits::default());
+        let budget = TransferBudget::new(&ShardLimits::default());
         for priority in ALL {
             let share = priority.share();
             assert!(budget.has_slot(priority, Link::Local, share - 1, LOCAL_SESSIONS_MAX - 1));
@@ -189,7 +192,7 @@ mod tests {
 
     #[test]
     fn jobs_run_fewer_wan_sessions_while_pages_are_large() {
-        let mut budget = Budget::new(&Limits::default());
+        let mut budget = TransferBudget::new(&ShardLimits::default());
         for (page_bytes, sessions) in [(128 << 10, 16), (1 << 20, 4), (16 << 20, 2), (0, 16)] {
             (0..50).for_each(|_| budget.charge(Tick(0), Priority::Rebalance, Link::Wan, 1, page_bytes));
             let slots = (0..).take_while(|n| budget.has_slot(Priority::Rebalance, Link::Wan, *n, *n));
@@ -200,7 +203,7 @@ mod tests {
     #[test]
     fn only_jobs_on_a_busy_shard_pause_and_in_proportion_to_their_work() {
         for (priority, pause_us) in ALL.into_iter().zip([1_400, 5_600, 0]) {
-            let mut budget = Budget::new(&Limits::default());
+            let mut budget = TransferBudget::new(&ShardLimits::default());
             let now = Tick(5_000_000);
             budget.on_foreground_request(now);
             budget.charge(now, priority, Link::Local, 100, 64_000);
@@ -218,7 +221,8 @@ mod tests {
             [(100_000, [250_000, 1_000_000]), (1_000_000_000, [25, 100]), (u64::MAX, [0, 0])]
         {
             let rebalance_bytes_per_second = NonZeroU64::new(rate).unwrap();
-            let mut budget = Budget::new(&Limits { rebalance_bytes_per_second, ..Limits::default() });
+            let mut budget =
+                TransferBudget::new(&ShardLimits { rebalance_bytes_per_second, ..ShardLimits::default() });
             budget.on_foreground_request(Tick(0));
             let opens_at = Priority::OF_JOBS.map(|priority| {
                 budget.charge(Tick(0), priority, Link::Local, 0, 100_000);

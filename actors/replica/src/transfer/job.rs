@@ -52,7 +52,7 @@ pub(super) enum Choice {
 
 /// Brings one local replica up to date from enough sources, one session at a time.
 #[derive(Debug)]
-pub(super) struct Job {
+pub(super) struct TransferJob {
     pub epoch: RingVersion,
     /// The start of the grace period.
     pub grace_started_at: Tick,
@@ -76,13 +76,13 @@ pub(super) struct Job {
     history: BTreeMap<NodeId, SourceState>,
 }
 
-impl Job {
-    pub fn new(epoch: RingVersion, grace_started_at: Tick, ready_at: Tick) -> Job {
+impl TransferJob {
+    pub fn new(epoch: RingVersion, grace_started_at: Tick, ready_at: Tick) -> TransferJob {
         let (read, lost, history, skips_optional_source) = Default::default();
         let ready_at = Some(ready_at);
         let is_running = false;
         let has_had_turn = false;
-        Job {
+        TransferJob {
             epoch,
             grace_started_at,
             ready_at,
@@ -99,8 +99,8 @@ impl Job {
     }
 
     /// The same job without its progress. The grace period and an accepted loss still apply.
-    pub fn restarted(&self, epoch: RingVersion, now: Tick) -> Job {
-        Job { intact: self.intact.clone(), ..Job::new(epoch, self.grace_started_at, now) }
+    pub fn restarted(&self, epoch: RingVersion, now: Tick) -> TransferJob {
+        TransferJob { intact: self.intact.clone(), ..TransferJob::new(epoch, self.grace_started_at, now) }
     }
 
     /// Restarts the grace period when the job first gets a slot. Time in the queue says nothing about its
@@ -320,7 +320,7 @@ mod tests {
 
     /// The sources that node `me` tries if the `silent` ones time out, and whether the job completes.
     fn run(incoming: &IncomingMove, me: u8, silent: &[u8], mut now: Tick) -> (Vec<u8>, bool) {
-        let mut job = Job::new(incoming.epoch, Tick(0), now);
+        let mut job = TransferJob::new(incoming.epoch, Tick(0), now);
         let sources = Sources::of_move(incoming, node(me));
         let mut order = Vec::new();
         for _ in 0..20 {
@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn the_last_of_two_replicas_does_not_wait_for_a_dead_or_removed_one() {
         let pair = incoming(&[(1, "a"), (2, "a")], Some(2));
-        let mut job = Job::new(pair.epoch, Tick(0), Tick(0));
+        let mut job = TransferJob::new(pair.epoch, Tick(0), Tick(0));
         let sources = Sources::of_move(&pair, node(1));
         assert!(!job.skip_optional_source(Tick(0), &sources, &BTreeSet::new()));
         assert!(!job.has_read_enough(&sources, false));
@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn a_local_source_that_refuses_briefly_is_read_before_any_remote_one() {
         let incoming = incoming(&[(1, "a"), (2, "b"), (3, "b"), (4, "b")], None);
-        let mut job = Job::new(incoming.epoch, Tick(0), Tick(0));
+        let mut job = TransferJob::new(incoming.epoch, Tick(0), Tick(0));
         let sources = Sources::of_move(&incoming, node(9));
         let mut now = Tick(0);
         let dead = BTreeSet::new();
@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn time_in_the_queue_does_not_use_up_the_grace_period_of_a_move() {
         let incoming = incoming(&THREE, Some(3));
-        let mut job = Job::new(incoming.epoch, Tick(0), Tick(0));
+        let mut job = TransferJob::new(incoming.epoch, Tick(0), Tick(0));
         let sources = Sources::of_move(&incoming, node(9));
         for (ms, expected) in [(GRACE_MS, 3), (2 * GRACE_MS, 1)] {
             job.on_turn(Tick(0).plus_ms(ms));
@@ -415,7 +415,7 @@ mod tests {
 
     #[test]
     fn the_page_timeout_doubles_after_each_timeout() {
-        let mut job = Job::new(RingVersion(1), Tick(0), Tick(0));
+        let mut job = TransferJob::new(RingVersion(1), Tick(0), Tick(0));
         let scope = Scope::Partition(PartitionId(0));
         for timeout_ms in [3_000, 6_000, 12_000, 24_000, 48_000, 48_000] {
             assert_eq!(job.page_timeout_ms(node(1)), timeout_ms);

@@ -7,12 +7,12 @@
 //! Deliberately absent: completing a move, which takes a ring change.
 
 use super::budget::Priority;
-use super::job::{Choice, Job};
+use super::job::{Choice, TransferJob};
 use super::may_run_jobs;
 use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::Sources;
-use crate::shard::assignment::{Assignment, IncomingMove};
-use crate::shard::{HoleId, Notice, Shard};
+use crate::shard::assignment::{IncomingMove, ShardAssignment};
+use crate::shard::{HoleId, Shard, ShardNotice};
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_machine::{IncomingTransfers, Peers};
@@ -66,14 +66,14 @@ impl JobId {
 }
 
 /// Whether a hole lies in a replica that joins. The hole stays open until the ring has abandoned that move.
-fn fails_a_move(ring: &Assignment, hole: &KeySpan) -> bool {
+fn fails_a_move(ring: &ShardAssignment, hole: &KeySpan) -> bool {
     let mut joined = ring.incoming().iter().filter(|incoming| ring.is_joiner(incoming));
     joined.any(|incoming| ring.trees_in(hole).any(|tree| incoming.trees.contains(&tree)))
 }
 
 /// The nodes that a rebuild of some keys reads if they answer.
 fn optional_sources(
-    ring: &Assignment,
+    ring: &ShardAssignment,
     me: NodeId,
     id: &JobId,
     intact: Option<&BTreeSet<NodeId>>,
@@ -94,7 +94,7 @@ fn optional_sources(
 /// All jobs of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Jobs {
-    jobs: BTreeMap<JobId, Job>,
+    jobs: BTreeMap<JobId, TransferJob>,
     dead: BTreeSet<NodeId>,
     /// Fallback nodes that failed to return their hints. All rebuilds skip them, until none is left.
     unavailable_fallbacks: BTreeSet<NodeId>,
@@ -112,8 +112,10 @@ impl Jobs {
         for incoming in ring.incoming() {
             let id = JobId::of_move(incoming);
             let kept = old.remove(&id).filter(|job| job.epoch == incoming.epoch);
-            let job =
-                self.jobs.entry(id).or_insert(kept.unwrap_or_else(|| Job::new(incoming.epoch, now, now)));
+            let job = self
+                .jobs
+                .entry(id)
+                .or_insert(kept.unwrap_or_else(|| TransferJob::new(incoming.epoch, now, now)));
             // Even a completed move is checked again, since its sources may have changed.
             job.ready_at.get_or_insert(now);
         }
@@ -132,7 +134,7 @@ impl Jobs {
             let job = match old.remove(&id) {
                 Some(job) if job.epoch == epoch => job,
                 Some(job) => job.restarted(epoch, now),
-                None => Job::new(epoch, now, now),
+                None => TransferJob::new(epoch, now, now),
             };
             self.jobs.insert(id, job);
         }
@@ -146,7 +148,7 @@ impl Jobs {
         self.jobs.get(id).is_some_and(|job| job.is_running)
     }
 
-    fn rebuilds(&self) -> impl Iterator<Item = &Job> {
+    fn rebuilds(&self) -> impl Iterator<Item = &TransferJob> {
         self.jobs.iter().filter(|(id, _)| id.priority() == Priority::Rebuild).map(|(_, job)| job)
     }
 
@@ -198,7 +200,7 @@ impl Jobs {
     /// Returns the next session of a ready job. Otherwise postpones or completes the job.
     pub fn advance(&mut self, shard: &mut Shard, now: Tick, id: &JobId) -> Option<Session> {
         if self.skip_optional_source(shard, now, id) {
-            shard.notify(Notice::StatusChanged);
+            shard.notify(ShardNotice::StatusChanged);
         }
         let choice = self.choose(shard, now, id)?;
         let job = self.jobs.get_mut(id)?;
@@ -220,7 +222,7 @@ impl Jobs {
                 self.jobs.remove(id);
             }
             (Choice::Complete, JobId::Verify(keys)) => {
-                shard.notify(Notice::PeersVerified(keys.clone()));
+                shard.notify(ShardNotice::PeersVerified(keys.clone()));
                 self.jobs.remove(id);
             }
         }
@@ -256,7 +258,7 @@ impl Jobs {
             self.unavailable_fallbacks.insert(session.source);
         }
         match (id.priority(), outcome) {
-            (Priority::Rebalance, Ok(())) => shard.notify(Notice::StatusChanged),
+            (Priority::Rebalance, Ok(())) => shard.notify(ShardNotice::StatusChanged),
             // A move with several silent sources never waits for all of them, and would keep its slot.
             (Priority::Rebalance, Err(_)) => job.ready_at = Some(now),
             (Priority::Rebuild, Err(Failure::Source(Refusal::Lost))) => job.on_source_lost(session.source),
@@ -293,7 +295,7 @@ impl Jobs {
     pub fn check_stalls_if_due(&mut self, shard: &mut Shard, now: Tick) {
         if self.stall_check_at().is_some_and(|at| at <= now) {
             self.stalls_checked_at = now;
-            shard.notify(Notice::StatusChanged);
+            shard.notify(ShardNotice::StatusChanged);
         }
     }
 
@@ -312,7 +314,7 @@ impl Jobs {
 
     /// The partitions with a hole that waits for a long-failing source.
     pub fn stuck_holes(&self) -> BTreeSet<PartitionId> {
-        let stuck = |(id, job): (&JobId, &Job)| match id {
+        let stuck = |(id, job): (&JobId, &TransferJob)| match id {
             JobId::Fill(_, keys) => {
                 job.stalled_sources(self.stalls_checked_at).next().map(|_| keys.partition)
             }
@@ -322,7 +324,7 @@ impl Jobs {
     }
 
     /// The progress of the incoming moves of intact partitions.
-    pub fn move_progress(&self, shard: &Shard, ring: &Assignment) -> IncomingTransfers {
+    pub fn move_progress(&self, shard: &Shard, ring: &ShardAssignment) -> IncomingTransfers {
         let progress = |incoming: &IncomingMove| {
             let job = self.jobs.get(&JobId::of_move(incoming));
             let is_filled =

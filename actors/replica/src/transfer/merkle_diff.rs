@@ -9,7 +9,7 @@ use crate::shard::Shard;
 use crate::shard::hashes::{UNKNOWN_HASH, children_of};
 use alloc::vec::Vec;
 use anser_model::Key;
-use anser_model::merkle::{FAN_OUT, Tree, TreeId, short};
+use anser_model::merkle::{FAN_OUT, MerkleTree, TreeId, short};
 use anser_proto::replicate::{NODES_MAX, PageEntry, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::KeyRange;
 use anser_storage::fingerprint_of;
@@ -92,7 +92,7 @@ impl MerkleDiff {
         })
     }
 
-    fn next_query(&mut self, local: Option<&Tree>) -> Option<Query> {
+    fn next_query(&mut self, local: Option<&MerkleTree>) -> Option<Query> {
         while !(self.frontier.is_empty() && self.next_frontier.is_empty()) {
             if self.frontier.is_empty() {
                 self.frontier = core::mem::take(&mut self.next_frontier);
@@ -118,7 +118,7 @@ impl MerkleDiff {
     /// Queues the key ranges of some nodes for comparison, and joins adjacent ranges.
     fn add_ranges(&mut self, nodes: &[u32]) {
         for node in nodes {
-            let hashes = Tree::positions(self.level, *node);
+            let hashes = MerkleTree::positions(self.level, *node);
             let from = hashes.start().0;
             let to = hashes.end().0;
             match self.ranges.last_mut() {

@@ -14,7 +14,7 @@ use super::budget::Link;
 use super::full_read::FullRead;
 use super::merkle_diff::{MerkleDiff, Side};
 use crate::ids::OpTag;
-use crate::request::{Action, Operation, Requests};
+use crate::request::{KeyAction, KeyOperation, ShardRequests};
 use crate::shard::Shard;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -318,7 +318,7 @@ impl Session {
     pub fn on_reply(
         &mut self,
         shard: &mut Shard,
-        requests: &mut Requests,
+        requests: &mut ShardRequests,
         now: Now,
         from: NodeId,
         reply: Body,
@@ -397,7 +397,7 @@ impl Session {
     fn merge(
         &mut self,
         shard: &mut Shard,
-        requests: &mut Requests,
+        requests: &mut ShardRequests,
         now: Now,
         mut page: Unmerged,
         out: &mut Outbox,
@@ -423,8 +423,8 @@ impl Session {
             let requester =
                 shard.requester(partition, op, shard.epoch(TreeId { partition, keyspace }), self.due_at);
             let place = KeyLocation { keyspace, partition, gc_generation: page.gc_generation };
-            let action = Action::Store(state);
-            let operation = Operation { requester, place, key, action, is_handoff: self.is_handoff };
+            let action = KeyAction::Store(state);
+            let operation = KeyOperation { requester, place, key, action, is_handoff: self.is_handoff };
             requests.submit(shard, now, operation, out);
         }
         // All entries share one operation ID, so their acknowledgements are simply counted.

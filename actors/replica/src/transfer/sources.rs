@@ -23,7 +23,7 @@
 //! later quorum includes a majority of the next replica set.
 
 use super::session::Scope;
-use crate::shard::assignment::{Assignment, IncomingMove};
+use crate::shard::assignment::{IncomingMove, ShardAssignment};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::level::ReplicaSite;
@@ -65,7 +65,7 @@ pub(super) struct Sources {
 impl Sources {
     /// The sources of a rebuild of some keys. After an accepted loss, only the `intact` replicas count.
     pub fn of_rebuild(
-        ring: &Assignment,
+        ring: &ShardAssignment,
         me: NodeId,
         keys: &KeySpan,
         intact: Option<&BTreeSet<NodeId>>,
@@ -93,7 +93,7 @@ impl Sources {
     ///   ends.
     pub fn with_diffs(
         mut self,
-        ring: &Assignment,
+        ring: &ShardAssignment,
         is_further: impl Fn(NodeId) -> bool,
         has_hole: impl Fn(NodeId) -> bool,
     ) -> Sources {

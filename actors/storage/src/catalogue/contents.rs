@@ -1,6 +1,6 @@
 //! The state that a catalogue records, and the check that a commit loses no table.
 
-use super::records::{ListedVolume, Listing, Root, hash_of};
+use super::records::{CatalogueListing, CatalogueRoot, ListedVolume, hash_of};
 use crate::store::{Manifest, StoreError, value_tables_of};
 use crate::volume::{RowMap, VolumeChange, VolumeIndex};
 use alloc::collections::BTreeMap;
@@ -15,26 +15,26 @@ pub type TableSizes = BTreeMap<TableId, u64>;
 
 /// A listed volume.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(super) struct VolumeEntry {
     pub map: Arc<RowMap>,
     /// The hash and size of the encoded row map.
     pub hash: u64,
     pub record_bytes: u64,
 }
 
-impl Entry {
-    pub fn new(map: Arc<RowMap>, record: &[u8]) -> Entry {
-        Entry { map, hash: hash_of(record), record_bytes: record.len() as u64 }
+impl VolumeEntry {
+    pub fn new(map: Arc<RowMap>, record: &[u8]) -> VolumeEntry {
+        VolumeEntry { map, hash: hash_of(record), record_bytes: record.len() as u64 }
     }
 }
 
 /// The state after one commit.
 #[derive(Debug)]
 pub struct CatalogueContents {
-    pub(super) root: Root,
+    pub(super) root: CatalogueRoot,
     /// The encoded listing.
     pub(super) listing: Bytes,
-    pub(super) volumes: BTreeMap<u64, Entry>,
+    pub(super) volumes: BTreeMap<u64, VolumeEntry>,
     /// The encoded manifest.
     pub manifest: Bytes,
     /// The tables of the manifest.
@@ -54,7 +54,7 @@ impl CatalogueContents {
     /// only a part of some table.
     pub(super) fn new(
         manifest: &Manifest,
-        mut volumes: BTreeMap<u64, Entry>,
+        mut volumes: BTreeMap<u64, VolumeEntry>,
     ) -> Result<CatalogueContents, String> {
         let tables = sizes_of(manifest);
         let mut stored = TableSizes::new();
@@ -75,9 +75,9 @@ impl CatalogueContents {
             }
         }
         let listed = volumes.iter().map(|(id, entry)| ListedVolume { id: *id, map_hash: entry.hash });
-        let listing = Listing { manifest: manifest.encode().into(), volumes: listed.collect() };
+        let listing = CatalogueListing { manifest: manifest.encode().into(), volumes: listed.collect() };
         let encoded = Bytes::from(listing.encode());
-        let root = Root { changes: manifest.changes, listing_hash: hash_of(&encoded) };
+        let root = CatalogueRoot { changes: manifest.changes, listing_hash: hash_of(&encoded) };
         Ok(CatalogueContents {
             root,
             listing: encoded,
@@ -101,7 +101,7 @@ impl CatalogueContents {
         }
         let mut volumes = self.volumes.clone();
         volumes.retain(|id, _| !change.replaced.contains(id));
-        volumes.extend(change.added.iter().map(|map| (map.id, Entry::new(map.clone(), &map.encode()))));
+        volumes.extend(change.added.iter().map(|map| (map.id, VolumeEntry::new(map.clone(), &map.encode()))));
         let next = CatalogueContents::new(manifest, volumes).map_err(refused)?;
         match next.unmigrated.keys().find(|table| !self.unmigrated.contains_key(table)) {
             Some(table) => Err(refused(format!("table {} is in no volume", table.0))),

@@ -17,7 +17,7 @@ pub(super) fn hash_of(record: &[u8]) -> u64 {
 
 /// The record whose write is the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Root {
+pub(crate) struct CatalogueRoot {
     /// The manifest's change count.
     pub changes: u64,
     pub listing_hash: u64,
@@ -25,7 +25,7 @@ pub(crate) struct Root {
 
 /// The manifest, and the volumes that hold its tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Listing {
+pub(crate) struct CatalogueListing {
     /// The encoded manifest.
     pub manifest: Bytes,
     pub volumes: Vec<ListedVolume>,
@@ -38,24 +38,24 @@ pub(crate) struct ListedVolume {
     pub map_hash: u64,
 }
 
-impl Root {
+impl CatalogueRoot {
     pub fn encode(&self) -> Vec<u8> {
         envelope::encode(ROOT_VERSION, self)
     }
 
     /// Decodes and verifies a root. Never panics.
-    pub fn decode(stored: &[u8]) -> Option<Root> {
+    pub fn decode(stored: &[u8]) -> Option<CatalogueRoot> {
         envelope::decode(ROOT_VERSION, stored)
     }
 }
 
-impl Listing {
+impl CatalogueListing {
     pub fn encode(&self) -> Vec<u8> {
         envelope::encode(LISTING_VERSION, self)
     }
 
     /// Decodes and verifies a listing. Never panics.
-    pub fn decode(stored: &[u8]) -> Option<Listing> {
+    pub fn decode(stored: &[u8]) -> Option<CatalogueListing> {
         envelope::decode(LISTING_VERSION, stored)
     }
 }

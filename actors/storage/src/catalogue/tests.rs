@@ -1,6 +1,6 @@
 //! Tests of the order of a commit's writes, and of the choice of a catalogue, on trees in memory.
 
-use super::records::{ListedVolume, Listing, Root};
+use super::records::{CatalogueListing, CatalogueRoot, ListedVolume};
 use super::*;
 use crate::conformance::records::{decode_catalogue_record, small_map};
 use crate::conformance::table_store::MemoryChunks;
@@ -138,16 +138,16 @@ fn start_chooses_the_newest_catalogue_that_the_witness_allows() {
 
 #[test]
 fn records_have_their_golden_bytes() {
-    let listing = Listing {
+    let listing = CatalogueListing {
         manifest: Manifest::default().encode().into(),
         volumes: vec![ListedVolume { id: 300, map_hash: records::hash_of(b"row map") }],
     };
-    let root = Root { changes: 5, listing_hash: records::hash_of(&listing.encode()) };
+    let root = CatalogueRoot { changes: 5, listing_hash: records::hash_of(&listing.encode()) };
     let found =
         format!("root {:x}\nlisting {:x}\n", Bytes::from(root.encode()), Bytes::from(listing.encode()));
     assert_eq!(found, include_str!("golden.txt"));
-    assert_eq!(Root::decode(&root.encode()), Some(root));
-    assert_eq!(Listing::decode(&listing.encode()), Some(listing));
+    assert_eq!(CatalogueRoot::decode(&root.encode()), Some(root));
+    assert_eq!(CatalogueListing::decode(&listing.encode()), Some(listing));
 }
 
 proptest! {

@@ -7,8 +7,8 @@
 //! the record's number (8 bytes) and the piece's index (4 bytes), in big-endian order. Pieces beyond the
 //! length are ignored.
 
-use super::contents::{CatalogueContents, Entry};
-use super::records::{Listing, Root, hash_of};
+use super::contents::{CatalogueContents, VolumeEntry};
+use super::records::{CatalogueListing, CatalogueRoot, hash_of};
 use crate::store::{Manifest, StoreError, TreeName, TreeStore};
 use crate::volume::RowMap;
 use alloc::collections::BTreeMap;
@@ -81,17 +81,18 @@ pub fn write(
 
 /// Reads and verifies all records that the root leads to.
 pub fn read(trees: &impl TreeStore) -> Result<CatalogueContents, StoreError> {
-    let root = Root::decode(&read_record(trees, Record::Root)?).ok_or_else(|| Record::Root.corrupt())?;
+    let root =
+        CatalogueRoot::decode(&read_record(trees, Record::Root)?).ok_or_else(|| Record::Root.corrupt())?;
     let record = Record::Listing(root.changes);
     let stored = read_matching(trees, record, root.listing_hash)?;
-    let listing = Listing::decode(&stored).ok_or_else(|| record.corrupt())?;
+    let listing = CatalogueListing::decode(&stored).ok_or_else(|| record.corrupt())?;
     let manifest = Manifest::decode(&listing.manifest).map_err(|_| record.corrupt())?;
     let mut volumes = BTreeMap::new();
     for listed in &listing.volumes {
         let record = Record::Map(listed.id);
         let stored = read_matching(trees, record, listed.map_hash)?;
         let map = RowMap::decode(&stored).ok_or_else(|| record.corrupt())?;
-        volumes.insert(listed.id, Entry::new(Arc::new(map), &stored));
+        volumes.insert(listed.id, VolumeEntry::new(Arc::new(map), &stored));
     }
     CatalogueContents::new(&manifest, volumes).map_err(StoreError::Corrupt)
 }

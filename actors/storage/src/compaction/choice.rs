@@ -19,7 +19,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::{CompactionInputs, Group, TableSummary};
+use anser_machine::{CompactionInputs, PartitionGroup, TableSummary};
 
 /// Number of adjacent runs of similar size that triggers a merge.
 const MERGE_WIDTH: usize = 8;
@@ -72,7 +72,7 @@ pub struct SortedRun {
 
 /// The recent write load of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Activity {
+pub enum ShardActivity {
     /// It has just flushed a memtable.
     Busy,
     /// It has not flushed for seconds, but may still receive writes.
@@ -83,9 +83,9 @@ pub enum Activity {
 
 /// The load and disk space under which a compaction is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Conditions {
+pub struct ShardConditions {
     /// The shard's write load.
-    pub activity: Activity,
+    pub activity: ShardActivity,
     /// Writes are refused for lack of disk space.
     pub low_space: bool,
     /// Bytes that a compaction may write before its inputs are freed.
@@ -94,7 +94,7 @@ pub struct Conditions {
 
 /// The strategy's decision for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum CompactionChoice {
     /// No compaction is worthwhile.
     Nothing,
     /// Merge adjacent runs, or rewrite one SSTable.
@@ -111,8 +111,8 @@ pub enum Choice {
 }
 
 /// Arranges a shard's SSTables into runs by group, newest first.
-pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
-    let mut by_age: BTreeMap<(Group, core::cmp::Reverse<u64>), SortedRun> = BTreeMap::new();
+pub fn runs(tables: &[TableSummary]) -> BTreeMap<PartitionGroup, Vec<SortedRun>> {
+    let mut by_age: BTreeMap<(PartitionGroup, core::cmp::Reverse<u64>), SortedRun> = BTreeMap::new();
     for table in tables {
         let run = by_age.entry((table.group, core::cmp::Reverse(table.age))).or_default();
         run.tables.push(table.clone());
@@ -122,7 +122,7 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
         run.obsoletes += table.obsoletes;
         run.coarse |= table.coarse;
     }
-    let mut groups: BTreeMap<Group, Vec<SortedRun>> = BTreeMap::new();
+    let mut groups: BTreeMap<PartitionGroup, Vec<SortedRun>> = BTreeMap::new();
     for ((group, _), run) in by_age {
         groups.entry(group).or_default().push(run);
     }
@@ -130,7 +130,7 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
 }
 
 /// Chooses a compaction for one group. `runs` is ordered from newest to oldest.
-pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
+pub fn choose(runs: &[SortedRun], conditions: ShardConditions) -> CompactionChoice {
     let within = |bytes_max: u64| move |candidate: &&[SortedRun]| bytes_of(candidate) <= bytes_max;
     let obsolete = is_obsolete_enough(runs, conditions);
     let is_full_due = obsolete || needs_optional_merge(runs, conditions);
@@ -140,7 +140,7 @@ pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
     let partial =
         |bytes_max| same_tier(runs).filter(within(bytes_max)).or_else(|| crowded().filter(within(bytes_max)));
     let table = || if obsolete { prunable(runs, conditions.free_bytes) } else { None };
-    let neighbours = |merged: &[SortedRun]| Choice::Compaction {
+    let neighbours = |merged: &[SortedRun]| CompactionChoice::Compaction {
         inputs: CompactionInputs::Adjacent(
             merged.iter().flat_map(|run| &run.tables).map(|table| table.id).collect(),
         ),
@@ -148,7 +148,7 @@ pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
         runs: merged.len(),
         urgent: is_crowded(runs),
     };
-    let alone = |table: &TableSummary| Choice::Compaction {
+    let alone = |table: &TableSummary| CompactionChoice::Compaction {
         inputs: CompactionInputs::Single(table.id),
         bytes: table.bytes.saturating_sub(table.dropped),
         runs: 1,
@@ -164,7 +164,7 @@ pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
         let merged = full.or_else(|| partial(conditions.free_bytes / SPACE_SHARE)).map(neighbours);
         merged.or_else(dropped).or_else(|| table().map(alone))
     };
-    chosen.unwrap_or(Choice::Nothing)
+    chosen.unwrap_or(CompactionChoice::Nothing)
 }
 
 /// Whether a group has so many runs that lookups are slow.
@@ -177,19 +177,19 @@ fn bytes_of(runs: &[SortedRun]) -> u64 {
 }
 
 /// The percentage of obsolete bytes that justifies a rewrite.
-pub(super) fn obsolete_percent(conditions: Conditions) -> u64 {
+pub(super) fn obsolete_percent(conditions: ShardConditions) -> u64 {
     match conditions {
-        Conditions { low_space: true, .. } => OBSOLETE_PERCENT_LOW_SPACE,
-        Conditions { activity: Activity::Idle, .. } => OBSOLETE_PERCENT_IDLE,
-        Conditions { .. } => OBSOLETE_PERCENT,
+        ShardConditions { low_space: true, .. } => OBSOLETE_PERCENT_LOW_SPACE,
+        ShardConditions { activity: ShardActivity::Idle, .. } => OBSOLETE_PERCENT_IDLE,
+        ShardConditions { .. } => OBSOLETE_PERCENT,
     }
 }
 
 /// The SSTable with the most dropped data, among those above the threshold whose remaining data fits on disk.
-fn most_dropped(runs: &[SortedRun], conditions: Conditions) -> Option<&TableSummary> {
+fn most_dropped(runs: &[SortedRun], conditions: ShardConditions) -> Option<&TableSummary> {
     let percent = match conditions.activity {
-        Activity::Idle => obsolete_percent(conditions).min(DROPPED_PERCENT_IDLE),
-        Activity::Busy | Activity::Quiet => obsolete_percent(conditions),
+        ShardActivity::Idle => obsolete_percent(conditions).min(DROPPED_PERCENT_IDLE),
+        ShardActivity::Busy | ShardActivity::Quiet => obsolete_percent(conditions),
     };
     let is_enough = |table: &&TableSummary| {
         // The rewrite costs only the SSTable's size, however large its values are.
@@ -205,7 +205,7 @@ fn dropped_bytes(table: &TableSummary) -> u64 {
 }
 
 /// Whether the group's obsolete bytes reach the threshold.
-fn is_obsolete_enough(runs: &[SortedRun], conditions: Conditions) -> bool {
+fn is_obsolete_enough(runs: &[SortedRun], conditions: ShardConditions) -> bool {
     let data_bytes: u64 = runs.iter().map(|run| run.data_bytes).sum();
     let mut obsolete: u64 = 0;
     // All older SSTables are pruned up to this age.
@@ -223,7 +223,7 @@ fn is_obsolete_enough(runs: &[SortedRun], conditions: Conditions) -> bool {
 }
 
 /// Whether spare time should be used to speed up lookups or to refine Merkle trees.
-fn needs_optional_merge(runs: &[SortedRun], conditions: Conditions) -> bool {
+fn needs_optional_merge(runs: &[SortedRun], conditions: ShardConditions) -> bool {
     if conditions.low_space {
         return false;
     }
@@ -232,9 +232,9 @@ fn needs_optional_merge(runs: &[SortedRun], conditions: Conditions) -> bool {
     let has_many_runs = runs.len() > RUNS_QUIET;
     let is_coarse = runs.iter().any(|run| run.coarse);
     match conditions.activity {
-        Activity::Busy => false,
-        Activity::Quiet => has_grown && (has_many_runs || is_coarse),
-        Activity::Idle => (has_grown && has_many_runs) || is_coarse,
+        ShardActivity::Busy => false,
+        ShardActivity::Quiet => has_grown && (has_many_runs || is_coarse),
+        ShardActivity::Idle => (has_grown && has_many_runs) || is_coarse,
     }
 }
 
@@ -284,13 +284,14 @@ mod tests {
     use super::*;
     use anser_machine::TableId;
 
-    const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false, free_bytes: u64::MAX };
-    const IDLE: Conditions = Conditions { activity: Activity::Idle, ..BUSY };
-    const QUIET: Conditions = Conditions { activity: Activity::Quiet, ..BUSY };
-    const LOW_SPACE: Conditions = Conditions { low_space: true, ..BUSY };
+    const BUSY: ShardConditions =
+        ShardConditions { activity: ShardActivity::Busy, low_space: false, free_bytes: u64::MAX };
+    const IDLE: ShardConditions = ShardConditions { activity: ShardActivity::Idle, ..BUSY };
+    const QUIET: ShardConditions = ShardConditions { activity: ShardActivity::Quiet, ..BUSY };
+    const LOW_SPACE: ShardConditions = ShardConditions { low_space: true, ..BUSY };
 
-    fn within(conditions: Conditions, free_bytes: u64) -> Conditions {
-        Conditions { free_bytes, ..conditions }
+    fn within(conditions: ShardConditions, free_bytes: u64) -> ShardConditions {
+        ShardConditions { free_bytes, ..conditions }
     }
 
     fn table(id: u64, age: u64, bytes: u64) -> TableSummary {
@@ -315,10 +316,10 @@ mod tests {
         runs(&[table(id, age, bytes)]).remove(&0).unwrap().remove(0)
     }
 
-    fn inputs(choice: Choice) -> Vec<u64> {
+    fn inputs(choice: CompactionChoice) -> Vec<u64> {
         match choice {
-            Choice::Nothing => Vec::new(),
-            Choice::Compaction { inputs, .. } => inputs.tables().iter().map(|id| id.0).collect(),
+            CompactionChoice::Nothing => Vec::new(),
+            CompactionChoice::Compaction { inputs, .. } => inputs.tables().iter().map(|id| id.0).collect(),
         }
     }
 
@@ -367,7 +368,7 @@ mod tests {
         for conditions in [BUSY, IDLE, LOW_SPACE] {
             let mut tables = tables.clone();
             let mut pruned = Vec::new();
-            while let Choice::Compaction { inputs, bytes, runs: 1, urgent: false } =
+            while let CompactionChoice::Compaction { inputs, bytes, runs: 1, urgent: false } =
                 choose(&runs(&tables)[&0], within(conditions, 100))
             {
                 let CompactionInputs::Single(id) = inputs else { panic!("{inputs:?}") };
@@ -449,7 +450,7 @@ mod tests {
     #[test]
     fn too_many_runs_are_urgent() {
         let sizes: Vec<u64> = (0..=RUNS_MAX as u32).map(|run| SMALL_BYTES * (1 << run.min(20))).collect();
-        let Choice::Compaction { inputs, urgent, .. } = choose(&sized(&sizes), BUSY) else {
+        let CompactionChoice::Compaction { inputs, urgent, .. } = choose(&sized(&sizes), BUSY) else {
             panic!("nothing chosen")
         };
         assert!(urgent);

@@ -19,8 +19,8 @@ use crate::store::{ChunkSource, ChunkStore, CompactionError, Manifest, TableEntr
 use crate::table::{BLOCK_BYTES, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{CompactionInputs, Group, TableId, TableIndexes, UncompressedKeyspaces};
-use anser_model::merkle::{Delta, HashSum, TreeId, depth_for};
+use anser_machine::{CompactionInputs, PartitionGroup, TableId, TableIndexes, UncompressedKeyspaces};
+use anser_model::merkle::{HashSum, MerkleDelta, TreeId, depth_for};
 use bytes::Bytes;
 use core::ops::RangeInclusive;
 use repair::Repairing;
@@ -40,7 +40,7 @@ pub(crate) const PURGED_STATE: &[u8] = &[1, 0, 0, 0];
 #[derive(Debug)]
 pub struct Compaction {
     shard: u32,
-    group: Group,
+    group: PartitionGroup,
     age: u64,
     /// The outputs' values for the [`TableEntry`] fields with these names.
     pruned: u64,
@@ -270,12 +270,12 @@ impl Compaction {
     }
 
     /// Whether this compacts the given group of the given shard.
-    pub fn is_of(&self, shard: u32, group: Group) -> bool {
+    pub fn is_of(&self, shard: u32, group: PartitionGroup) -> bool {
         self.shard == shard && self.group == group
     }
 
     /// The partition group being compacted.
-    pub fn group(&self) -> Group {
+    pub fn group(&self) -> PartitionGroup {
         self.group
     }
 
@@ -463,7 +463,7 @@ fn adjust_depths(
     for (tree, delta) in sum.iter() {
         let wanted = depth_for(count(delta.total().keys));
         if is_oldest && has_all_keys && wanted > delta.depth() {
-            deltas.add(tree, Delta::new(wanted));
+            deltas.add(tree, MerkleDelta::new(wanted));
             finer.insert(tree);
         } else if is_oldest {
             deltas.add(tree, delta.coarsened(wanted));

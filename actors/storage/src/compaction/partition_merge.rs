@@ -80,21 +80,21 @@ mod tests {
     use super::*;
     use crate::compaction::{Compaction, PURGED_STATE};
     use crate::conformance::shard::{fingerprint, key, state};
-    use crate::conformance::table_store::TableStore;
-    use crate::{Engine, Limits};
+    use crate::conformance::table_store::MemoryTables;
+    use crate::{Engine, EngineLimits};
     use anser_machine::{Lsn, Superseded};
     use bytes::Bytes;
 
     struct Fixture {
         engine: Engine,
-        store: TableStore,
+        store: MemoryTables,
     }
 
     impl Fixture {
         /// Flushes one run for each list of keys. A key's partition is its number modulo 5.
         fn of(runs: &[&[(u32, Bytes)]]) -> Fixture {
-            let mut engine = Engine::new(Limits::default());
-            let mut store = TableStore::default();
+            let mut engine = Engine::new(EngineLimits::default());
+            let mut store = MemoryTables::default();
             let mut states = alloc::collections::BTreeMap::new();
             for (lsn, run) in (1..).zip(runs) {
                 for (number, state) in *run {
@@ -173,7 +173,7 @@ mod tests {
         let mut fixture = Fixture::of(&[&values(1, &[0]), &values(2, &[1, 2]), &values(3, &[0])]);
         let merge = PartitionMerge { last_input: TableId(0), ..fixture.plan(3) };
         let (inputs, _) = merge.step(fixture.engine.tables().iter()).unwrap();
-        let is_accepted = |TableStore { chunks, manifest, .. }: &TableStore| {
+        let is_accepted = |MemoryTables { chunks, manifest, .. }: &MemoryTables| {
             Compaction::begin(chunks, manifest, 0, &inputs, &Default::default()).unwrap().is_some()
         };
         assert!(is_accepted(&fixture.store));

@@ -6,7 +6,7 @@
 use crate::store::value_table::{ValueReader, ValueTableWriter};
 use crate::store::{ChunkStore, CompactionError, StoreError};
 use crate::table::references::ValueTableSizes;
-use crate::table::{Head, Stored, Table};
+use crate::table::{Head, Stored, TableMeta};
 use alloc::collections::BTreeSet;
 use anser_machine::{TableId, UncompressedKeyspaces};
 
@@ -46,7 +46,7 @@ impl Relocation {
     pub fn apply(
         &mut self,
         store: &impl ChunkStore,
-        rewritten: Option<&Table>,
+        rewritten: Option<&TableMeta>,
         key: &[u8],
         stored: Stored,
         next_id: &mut dyn FnMut() -> TableId,

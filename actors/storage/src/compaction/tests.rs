@@ -4,7 +4,7 @@ use super::Compaction;
 use crate::catalogue::tests::after_each_crash;
 use crate::conformance::table_store::MemoryChunks;
 use crate::store::{Manifest, TableEntry, install, recovery};
-use crate::table::{Table, block};
+use crate::table::{TableMeta, block};
 use anser_machine::{
     CompactionInputs, FrozenMemtable, Lsn, MemtableEntry, Superseded, TableId, UncompressedKeyspaces,
 };
@@ -105,7 +105,7 @@ fn content(chunks: &MemoryChunks, manifest: &Manifest) -> Map {
     for entry in tables {
         let meta = recovery::tables_of(chunks, manifest, 0).unwrap().tables;
         let meta = meta.into_iter().find(|table| table.id.0 == entry.id).unwrap().meta;
-        let table = Table::open(TableId(entry.id), meta).unwrap();
+        let table = TableMeta::open(TableId(entry.id), meta).unwrap();
         for number in table.blocks() {
             let content = recovery::read_block(chunks, table.id(), number).unwrap();
             map.extend(block::entries(&content).unwrap());
@@ -344,7 +344,7 @@ fn large_outputs_are_split_at_partition_boundaries() {
     let tables = recovery::tables_of(&store.chunks, &store.manifest, 0).unwrap().tables;
     let partitions: Vec<(u8, u8)> = tables
         .into_iter()
-        .map(|stored| Table::open(stored.id, stored.meta).unwrap())
+        .map(|stored| TableMeta::open(stored.id, stored.meta).unwrap())
         .map(|table| (table.range().0[1], table.range().1[1]))
         .collect();
     assert_eq!(partitions, [(0, 0), (1, 1), (2, 2)]);

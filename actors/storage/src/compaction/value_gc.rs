@@ -8,7 +8,7 @@
 //! Invariant (I-106): a batch counts the SSTables that it rewrites as part of its cost, so a few large values
 //! never cause rewrites of much other data.
 
-use super::choice::{Conditions, SPACE_SHARE, obsolete_percent};
+use super::choice::{SPACE_SHARE, ShardConditions, obsolete_percent};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{TableId, TableSummary};
@@ -55,7 +55,7 @@ struct Selection {
 
 impl Selection {
     /// Adds a table, unless the copies would not fit on disk. No space is freed until the batch ends.
-    fn add_if_it_fits(&mut self, id: TableId, table: &ValueTable<'_>, conditions: Conditions) {
+    fn add_if_it_fits(&mut self, id: TableId, table: &ValueTable<'_>, conditions: ShardConditions) {
         let share = if self.tables.is_empty() { 1 } else { SPACE_SHARE };
         let largest = table.referrers.iter().map(|sstable| sstable.bytes).max().unwrap_or_default();
         if self.live_bytes + table.live_bytes + largest > conditions.free_bytes / share {
@@ -92,7 +92,7 @@ fn is_share(garbage_bytes: u64, other_bytes: u64, percent: u64) -> bool {
 pub fn choose_batch(
     sstables: &[TableSummary],
     is_eligible: impl Fn(TableId) -> bool,
-    conditions: Conditions,
+    conditions: ShardConditions,
 ) -> BTreeSet<TableId> {
     let mut tables = ValueTables::new();
     for sstable in sstables {
@@ -108,7 +108,7 @@ pub fn choose_batch(
 }
 
 /// Selects the tables with the greatest share of garbage, if the shard has too much.
-fn emptiest(tables: &ValueTables<'_>, conditions: Conditions) -> Option<Selection> {
+fn emptiest(tables: &ValueTables<'_>, conditions: ShardConditions) -> Option<Selection> {
     let percent = obsolete_percent(conditions);
     let live_bytes = tables.values().map(|table| table.live_bytes).sum();
     let garbage_bytes = tables.values().map(ValueTable::garbage_bytes).sum();
@@ -134,7 +134,7 @@ fn emptiest(tables: &ValueTables<'_>, conditions: Conditions) -> Option<Selectio
 fn smallest(
     sstables: &[TableSummary],
     tables: &ValueTables<'_>,
-    conditions: Conditions,
+    conditions: ShardConditions,
 ) -> Option<Selection> {
     if tables.values().filter(|table| table.is_small()).count() <= SMALL_TABLES_MAX {
         return None;
@@ -158,14 +158,15 @@ fn smallest(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compaction::Activity;
+    use crate::compaction::ShardActivity;
     use anser_machine::ValueReference;
 
-    const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false, free_bytes: u64::MAX };
-    const LOW_SPACE: Conditions = Conditions { low_space: true, ..BUSY };
+    const BUSY: ShardConditions =
+        ShardConditions { activity: ShardActivity::Busy, low_space: false, free_bytes: u64::MAX };
+    const LOW_SPACE: ShardConditions = ShardConditions { low_space: true, ..BUSY };
 
     /// The batch for two SSTables that share value tables of 1,000 bytes, which are numbered from 0.
-    fn batch(live_bytes: &[u64], sstable_bytes: u64, conditions: Conditions) -> Vec<u64> {
+    fn batch(live_bytes: &[u64], sstable_bytes: u64, conditions: ShardConditions) -> Vec<u64> {
         let half = |(id, bytes): (u64, &u64)| ValueReference {
             table: TableId(id),
             table_bytes: 1000,
@@ -199,9 +200,9 @@ mod tests {
     fn low_space_vacates_as_much_as_fits() {
         let live_bytes = [900, 1000, 800, 950];
         assert_eq!(batch(&live_bytes, 10, LOW_SPACE), [0, 2, 3]);
-        assert_eq!(batch(&live_bytes, 10, Conditions { free_bytes: 3_500, ..LOW_SPACE }), [0, 2]);
-        assert_eq!(batch(&live_bytes, 10, Conditions { free_bytes: 810, ..LOW_SPACE }), [2]);
-        assert!(batch(&live_bytes, 10, Conditions { free_bytes: 809, ..LOW_SPACE }).is_empty());
+        assert_eq!(batch(&live_bytes, 10, ShardConditions { free_bytes: 3_500, ..LOW_SPACE }), [0, 2]);
+        assert_eq!(batch(&live_bytes, 10, ShardConditions { free_bytes: 810, ..LOW_SPACE }), [2]);
+        assert!(batch(&live_bytes, 10, ShardConditions { free_bytes: 809, ..LOW_SPACE }).is_empty());
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Conformance checks for a disk's replies to [`DiskRequest`]s.
 
-use super::shard::{Shard, noise, state, tree};
+use super::shard::{TestShard, noise, state, tree};
 pub use super::under_test::DiskUnderTest;
-use crate::{Limits, StoreKey};
+use crate::{EngineLimits, StoreKey};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Separation, SlotName, StoredTable, TableId, Ticket,
+    DiskClient, DiskRequest, Feedback, FetchId, LogRecord, Lsn, Separation, SlotName, StoredTable, TableId,
     UncompressedKeyspaces, Version,
 };
 use anser_model::ring::KeyPosition;
@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 const SHARD: DiskClient = DiskClient::Shard(0);
 /// Small, so that a few writes fill a memtable.
-const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 0 };
+const LIMITS: EngineLimits = EngineLimits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 0 };
 
 /// Runs all checks. `fresh` must return an empty disk with two shards.
 pub fn check<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
@@ -146,11 +146,11 @@ fn recovery_follows_earlier_appends(mut disk: impl DiskUnderTest) {
 }
 
 /// A shard with SSTables in several groups.
-fn with_tables<P: DiskUnderTest>(disk: P) -> Shard<P> {
-    filled(Shard::over(disk, LIMITS).unwrap())
+fn with_tables<P: DiskUnderTest>(disk: P) -> TestShard<P> {
+    filled(TestShard::over(disk, LIMITS).unwrap())
 }
 
-fn filled<P: DiskUnderTest>(mut shard: Shard<P>) -> Shard<P> {
+fn filled<P: DiskUnderTest>(mut shard: TestShard<P>) -> TestShard<P> {
     for number in 0..60_u16 {
         let partition = PartitionId(number % 3 * 16);
         let name = Key::new(number.to_be_bytes().to_vec()).unwrap();
@@ -179,15 +179,15 @@ fn missing_sstables_are_reported(disk: impl DiskUnderTest) {
     let mut disk = with_tables(disk).disk;
     let (before, ..) = recover(&mut disk, SHARD);
     let fetch =
-        |table: TableId| DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1, chunks: 1 };
+        |table: TableId| DiskRequest::Fetch { ticket: FetchId(7), table, block: 0, count: 1, chunks: 1 };
     disk.ask(SHARD, fetch(before[0].id));
     assert!(
-        matches!(disk.answer(SHARD), Feedback::Fetched { ticket: Ticket(7), blocks } if blocks.len() == 1)
+        matches!(disk.answer(SHARD), Feedback::Fetched { ticket: FetchId(7), blocks } if blocks.len() == 1)
     );
     disk.ask(SHARD, DiskRequest::Wipe { group: before[0].group });
     assert!(matches!(disk.answer(SHARD), Feedback::Wiped { .. }));
     disk.ask(SHARD, fetch(before[0].id));
-    assert!(matches!(disk.answer(SHARD), Feedback::TableGone { ticket: Ticket(7) }));
+    assert!(matches!(disk.answer(SHARD), Feedback::TableGone { ticket: FetchId(7) }));
     let inputs = anser_machine::CompactionInputs::Single(before[0].id);
     disk.ask(
         DiskClient::Compactor,
@@ -198,7 +198,7 @@ fn missing_sstables_are_reported(disk: impl DiskUnderTest) {
 
 fn drop_is_durable_and_reclaims_space<P: DiskUnderTest>(disk: P) {
     let mut shard = with_tables(disk);
-    let keys = |shard: &mut Shard<P>| [0, 16, 32].map(|at| shard.scan(PartitionId(at)).unwrap().len());
+    let keys = |shard: &mut TestShard<P>| [0, 16, 32].map(|at| shard.scan(PartitionId(at)).unwrap().len());
     assert_eq!(keys(&mut shard), [20; 3]);
     let (again, _) = shard.scan(PartitionId(0)).unwrap().remove(7);
     // Every possible partition of the keyspace except one.
@@ -207,7 +207,7 @@ fn drop_is_durable_and_reclaims_space<P: DiskUnderTest>(disk: P) {
     shard.end_drops();
     let before = shard.table_bytes();
     for (round, restart) in [P::killed, P::reopened, P::killed].into_iter().enumerate() {
-        shard = Shard::over(restart(shard.disk), LIMITS).unwrap();
+        shard = TestShard::over(restart(shard.disk), LIMITS).unwrap();
         assert_eq!(keys(&mut shard), [round.min(1), 20, 0]);
         shard.put(&again, &state(round as u64, 500));
         shard.sync();
@@ -218,17 +218,19 @@ fn drop_is_durable_and_reclaims_space<P: DiskUnderTest>(disk: P) {
 }
 
 fn value_table_lasts_until_its_last_reference<P: DiskUnderTest>(disk: P) {
-    let mut shard = Shard::over(disk, LIMITS).unwrap();
+    let mut shard = TestShard::over(disk, LIMITS).unwrap();
     shard.separate_values(Separation { inline_bytes_max: 500, table_bytes_min: 0 });
     let mut shard = filled(shard);
     let table = shard.value_tables().pop_first().unwrap();
     let states = shard.scan(PartitionId(32)).unwrap();
     for group in 0..3 {
-        shard = Shard::over(shard.disk.killed(), LIMITS).unwrap();
+        shard = TestShard::over(shard.disk.killed(), LIMITS).unwrap();
         assert_eq!(shard.scan(PartitionId(32)).unwrap(), states, "the last group keeps its values");
         shard.disk.ask(SHARD, DiskRequest::Wipe { group });
         assert!(matches!(shard.disk.answer(SHARD), Feedback::Wiped { .. }));
-        shard.disk.ask(SHARD, DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1, chunks: 1 });
+        shard
+            .disk
+            .ask(SHARD, DiskRequest::Fetch { ticket: FetchId(7), table, block: 0, count: 1, chunks: 1 });
         match shard.disk.answer(SHARD) {
             Feedback::Fetched { .. } if group < 2 => {}
             Feedback::TableGone { .. } if group == 2 => {}
@@ -250,27 +252,27 @@ fn pinned_tables_outlast_their_listing<P: DiskUnderTest>(disk: P) {
     let is_readable = |disk: &mut P, table| {
         // The reply follows every drop that was due earlier.
         wipe(disk, 9);
-        disk.ask(SHARD, DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1, chunks: 1 });
+        disk.ask(SHARD, DiskRequest::Fetch { ticket: FetchId(7), table, block: 0, count: 1, chunks: 1 });
         match disk.answer(SHARD) {
             Feedback::Fetched { .. } => true,
-            Feedback::TableGone { ticket: Ticket(7) } => false,
+            Feedback::TableGone { ticket: FetchId(7) } => false,
             other => panic!("{other:?}"),
         }
     };
     for group in 0..3 {
         let table = first_of(group);
-        disk.ask(SHARD, pin(Ticket(1), table));
-        disk.ask(SHARD, pin(Ticket(2), table));
+        disk.ask(SHARD, pin(FetchId(1), table));
+        disk.ask(SHARD, pin(FetchId(2), table));
         wipe(&mut disk, group);
-        disk.ask(SHARD, unpin(Ticket(1)));
+        disk.ask(SHARD, unpin(FetchId(1)));
         assert!(is_readable(&mut disk, table), "the second pin keeps it");
         match group {
-            0 => disk.ask(SHARD, unpin(Ticket(2))),
+            0 => disk.ask(SHARD, unpin(FetchId(2))),
             1 => drop(recover(&mut disk, SHARD)),
             _ => disk = disk.killed(),
         }
         assert!(!is_readable(&mut disk, table), "group {group}");
-        disk.ask(SHARD, pin(Ticket(3), table));
-        assert!(matches!(disk.answer(SHARD), Feedback::TableGone { ticket: Ticket(3) }));
+        disk.ask(SHARD, pin(FetchId(3), table));
+        assert!(matches!(disk.answer(SHARD), Feedback::TableGone { ticket: FetchId(3) }));
     }
 }

@@ -2,19 +2,19 @@
 //! restarts and kills are checked against a map.
 
 use super::disk::upgrade_format;
-use super::shard::{PARTITIONS, Shard, fingerprint, key, state, tree, within};
+use super::shard::{PARTITIONS, TestShard, fingerprint, key, state, tree, within};
 use super::under_test::DiskUnderTest;
-use crate::{Limits, StoreKey};
+use crate::{EngineLimits, StoreKey};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Separation, Version};
 use anser_model::PartitionId;
-use anser_model::merkle::{HashSum, Tree};
+use anser_model::merkle::{HashSum, MerkleTree};
 use bytes::Bytes;
 
 const KEYS: u32 = 40;
 /// Small, so that a few writes fill a memtable.
-const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 20_000 };
+const LIMITS: EngineLimits = EngineLimits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 20_000 };
 /// Low, so that most flushes write both inline states and a value table.
 const SEPARATION: Separation = Separation { inline_bytes_max: 500, table_bytes_min: 3_000 };
 /// Maximum length of a value.
@@ -97,7 +97,7 @@ fn step([kind, key, length]: [u32; 3]) -> Step {
 /// Executes one step per triple of random numbers, and returns the disk with the resulting data.
 pub fn check<P: DiskUnderTest>(disk: P, steps: impl IntoIterator<Item = [u32; 3]>) -> P {
     let mut model = Model {
-        shard: Some(Shard::over(disk, LIMITS).unwrap()),
+        shard: Some(TestShard::over(disk, LIMITS).unwrap()),
         written: Vec::new(),
         durable: 0,
         dropped: Vec::new(),
@@ -110,7 +110,7 @@ pub fn check<P: DiskUnderTest>(disk: P, steps: impl IntoIterator<Item = [u32; 3]
 
 struct Model<P> {
     /// `None` only during a restart.
-    shard: Option<Shard<P>>,
+    shard: Option<TestShard<P>>,
     /// All writes, in log order.
     written: Vec<(StoreKey, Bytes)>,
     /// The number of durable writes.
@@ -120,7 +120,7 @@ struct Model<P> {
 }
 
 impl<P: DiskUnderTest> Model<P> {
-    fn shard(&mut self) -> &mut Shard<P> {
+    fn shard(&mut self) -> &mut TestShard<P> {
         self.shard.as_mut().unwrap()
     }
 
@@ -200,7 +200,7 @@ impl<P: DiskUnderTest> Model<P> {
 
     fn reopen(&mut self, restart: impl FnOnce(P) -> P) {
         let disk = restart(self.shard.take().unwrap().disk);
-        let mut shard = Shard::over(disk, LIMITS).unwrap();
+        let mut shard = TestShard::over(disk, LIMITS).unwrap();
         let last = usize::try_from(shard.last()).unwrap();
         assert!((self.durable..=self.written.len()).contains(&last), "{last} of {}..", self.durable);
         self.written.truncate(last);
@@ -242,8 +242,8 @@ impl<P: DiskUnderTest> Model<P> {
     fn check_leaves(&mut self) {
         let map = self.map();
         for partition in 0..PARTITIONS {
-            let kept = self.shard().leaves(partition).cloned().unwrap_or_else(|| Tree::new(0));
-            let mut tree = Tree::new(kept.depth());
+            let kept = self.shard().leaves(partition).cloned().unwrap_or_else(|| MerkleTree::new(0));
+            let mut tree = MerkleTree::new(kept.depth());
             for number in (0..KEYS).filter(|number| number % u32::from(PARTITIONS) == u32::from(partition)) {
                 if let Some(state) = map.get(&key(number)) {
                     tree.change(within(number), HashSum::of(fingerprint(&key(number), state)));

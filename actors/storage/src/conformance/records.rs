@@ -1,7 +1,7 @@
 //! A sample row map, and the entry points of the fuzzers for the catalogue's records. Each entry point takes
 //! a record without its checksum.
 
-use crate::catalogue::records::{Listing, Root};
+use crate::catalogue::records::{CatalogueListing, CatalogueRoot};
 use crate::volume::{ChunkExtent, Row, RowMap};
 use alloc::vec::Vec;
 use anser_machine::TableId;
@@ -36,10 +36,10 @@ pub fn decode_row_map(input: &[u8]) {
 /// Decodes a root and a listing. Panics unless a valid one survives encoding.
 pub fn decode_catalogue_record(input: &[u8]) {
     let stored = with_checksum(input);
-    if let Some(root) = Root::decode(&stored) {
-        assert_eq!(Root::decode(&root.encode()), Some(root));
+    if let Some(root) = CatalogueRoot::decode(&stored) {
+        assert_eq!(CatalogueRoot::decode(&root.encode()), Some(root));
     }
-    if let Some(listing) = Listing::decode(&stored) {
-        assert_eq!(Listing::decode(&listing.encode()), Some(listing));
+    if let Some(listing) = CatalogueListing::decode(&stored) {
+        assert_eq!(CatalogueListing::decode(&listing.encode()), Some(listing));
     }
 }

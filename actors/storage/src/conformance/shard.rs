@@ -2,21 +2,21 @@
 
 use super::under_test::DiskUnderTest;
 use crate::compaction::choice::runs;
-use crate::compaction::{Activity, Choice, Conditions, PartitionMerge, choose};
-use crate::{Engine, Limits, Lookup, Scan, ScanStep, StoreKey, fingerprint_of, record};
+use crate::compaction::{CompactionChoice, PartitionMerge, ShardActivity, ShardConditions, choose};
+use crate::{Engine, EngineLimits, Lookup, Scan, ScanStep, StoreKey, fingerprint_of, record};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    CompactionInputs, DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Outbox, Separation, Superseded,
-    TableId, Ticket, UncompressedKeyspaces,
+    CompactionInputs, DiskClient, DiskRequest, Feedback, FetchId, LogRecord, Lsn, Outbox, Separation,
+    Superseded, TableId, UncompressedKeyspaces,
 };
-use anser_model::merkle::{Fingerprint, Tree, TreeId};
+use anser_model::merkle::{Fingerprint, MerkleTree, TreeId};
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
-    Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
+    DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId, VersionBody,
 };
 use bytes::Bytes;
 
@@ -27,7 +27,8 @@ const PAGE_ENTRIES: usize = 3;
 const FETCHES_MAX: usize = 1000;
 
 /// An idle shard with unlimited disk space.
-const IDLE: Conditions = Conditions { activity: Activity::Idle, low_space: false, free_bytes: u64::MAX };
+const IDLE: ShardConditions =
+    ShardConditions { activity: ShardActivity::Idle, low_space: false, free_bytes: u64::MAX };
 
 /// The number of partitions that [`key`] uses.
 pub const PARTITIONS: u16 = 5;
@@ -80,7 +81,7 @@ pub fn whole_state(seed: u64, value: Bytes) -> Bytes {
         rid: RequestId { writer: 1, seq: seed },
         issued: Hlc(1),
         expires: None,
-        body: Body::Value(value),
+        body: VersionBody::Value(value),
         seen: Supersedes::Present,
         retry: false,
     };
@@ -95,7 +96,7 @@ pub fn fingerprint(key: &StoreKey, state: &Bytes) -> Fingerprint {
 
 /// The engine of shard 0 and its disk.
 #[derive(Debug)]
-pub struct Shard<P> {
+pub struct TestShard<P> {
     /// The disk under test.
     pub disk: P,
     engine: Engine,
@@ -111,32 +112,32 @@ pub struct Shard<P> {
 
 /// The shard could not be recovered.
 #[derive(Debug)]
-pub struct Refused;
+pub struct RecoveryRefused;
 
 /// A read reported corruption or a disk failure.
 #[derive(Debug)]
-pub struct Unreadable;
+pub struct ReadFailed;
 
-impl<P: DiskUnderTest> Shard<P> {
+impl<P: DiskUnderTest> TestShard<P> {
     /// Recovers the shard from a disk.
-    pub fn over(disk: P, limits: Limits) -> Result<Shard<P>, Refused> {
+    pub fn over(disk: P, limits: EngineLimits) -> Result<TestShard<P>, RecoveryRefused> {
         let engine = Engine::new(limits);
         let mut shard =
-            Shard { disk, engine, next: 0, durable: 0, flushing: 0, replaced: 0, dropping: 0, ticket: 0 };
+            TestShard { disk, engine, next: 0, durable: 0, flushing: 0, replaced: 0, dropping: 0, ticket: 0 };
         shard.ask(DiskRequest::Recover);
         while shard.next == 0 {
             match shard.answer() {
                 Feedback::RecoveredTables { tables, corrupt } => {
                     if !corrupt.is_empty() {
-                        return Err(Refused);
+                        return Err(RecoveryRefused);
                     }
-                    shard.engine.recovered_tables(tables).map_err(|_| Refused)?;
+                    shard.engine.recovered_tables(tables).map_err(|_| RecoveryRefused)?;
                 }
                 Feedback::RecoveredLog { records, next } => {
-                    shard.engine.recovered_log(&records, |_, _| ()).map_err(|_| Refused)?;
+                    shard.engine.recovered_log(&records, |_, _| ()).map_err(|_| RecoveryRefused)?;
                     shard.next = next.map_or(0, |next| next.0);
                 }
-                _ => return Err(Refused),
+                _ => return Err(RecoveryRefused),
             }
         }
         shard.durable = shard.last();
@@ -175,11 +176,11 @@ impl<P: DiskUnderTest> Shard<P> {
     }
 
     /// The Merkle tree of a partition.
-    pub fn leaves(&self, partition: u16) -> Option<&Tree> {
+    pub fn leaves(&self, partition: u16) -> Option<&MerkleTree> {
         self.engine.leaves(PartitionId(partition), KeyspaceId(1))
     }
 
-    /// Writes a key's complete state, which is durable after the next [`Shard::sync`].
+    /// Writes a key's complete state, which is durable after the next [`TestShard::sync`].
     pub fn put(&mut self, key: &StoreKey, state: &Bytes) {
         while self.engine.is_full() {
             self.process_reply();
@@ -214,14 +215,14 @@ impl<P: DiskUnderTest> Shard<P> {
         self.merge_while(|_| ())
     }
 
-    /// Like [`Shard::merge`], but calls `meanwhile` while each compaction is in flight.
-    pub fn merge_while(&mut self, mut meanwhile: impl FnMut(&mut Shard<P>)) -> usize {
+    /// Like [`TestShard::merge`], but calls `meanwhile` while each compaction is in flight.
+    pub fn merge_while(&mut self, mut meanwhile: impl FnMut(&mut TestShard<P>)) -> usize {
         let mut merges = 0;
         // Drain other replies first, so that the shard's next one concerns the compaction.
         self.sync();
         self.settle();
         for group in runs(&self.engine.tables()).into_values() {
-            let Choice::Compaction { inputs, .. } = choose(&group, IDLE) else { continue };
+            let CompactionChoice::Compaction { inputs, .. } = choose(&group, IDLE) else { continue };
             self.compact(inputs, &mut meanwhile);
             merges += 1;
         }
@@ -271,7 +272,7 @@ impl<P: DiskUnderTest> Shard<P> {
         self.disk.ask(DiskClient::Compactor, DiskRequest::Compaction { shard: 0, inputs, plain, duty: 100 });
     }
 
-    fn compact(&mut self, inputs: CompactionInputs, meanwhile: &mut impl FnMut(&mut Shard<P>)) {
+    fn compact(&mut self, inputs: CompactionInputs, meanwhile: &mut impl FnMut(&mut TestShard<P>)) {
         let before = self.replaced;
         self.request_compaction(inputs);
         meanwhile(self);
@@ -289,14 +290,14 @@ impl<P: DiskUnderTest> Shard<P> {
     }
 
     /// Looks up a key.
-    pub fn get(&mut self, key: &StoreKey) -> Result<Option<Bytes>, Unreadable> {
+    pub fn get(&mut self, key: &StoreKey) -> Result<Option<Bytes>, ReadFailed> {
         let mut out = Outbox::new();
         let mut lookup = self.engine.lookup(key, &mut out);
         for _ in 0..FETCHES_MAX {
             let search = match lookup {
                 Lookup::Memory { state, .. } | Lookup::Table { state } => return Ok(Some(state)),
                 Lookup::Absent => return Ok(None),
-                Lookup::Corrupt(_) => return Err(Unreadable),
+                Lookup::Corrupt(_) => return Err(ReadFailed),
                 Lookup::Fetch(search) => search,
             };
             lookup = match self.fetch(|ticket| search.request(ticket))?.into_iter().next() {
@@ -308,7 +309,7 @@ impl<P: DiskUnderTest> Shard<P> {
     }
 
     /// Reads all keys and states of a partition, page by page.
-    pub fn scan(&mut self, partition: PartitionId) -> Result<Vec<(StoreKey, Bytes)>, Unreadable> {
+    pub fn scan(&mut self, partition: PartitionId) -> Result<Vec<(StoreKey, Bytes)>, ReadFailed> {
         let mut scan = Scan::new(partition, None, PAGE_ENTRIES, usize::MAX);
         let mut all = Vec::new();
         for _ in 0..FETCHES_MAX {
@@ -325,22 +326,22 @@ impl<P: DiskUnderTest> Shard<P> {
                         scan.hold(&range, blocks);
                     }
                 }
-                ScanStep::Corrupt(_) => return Err(Unreadable),
+                ScanStep::Corrupt(_) => return Err(ReadFailed),
             }
         }
         panic!("the scan does not terminate");
     }
 
     /// Fetches blocks. Returns none if the SSTable no longer exists.
-    fn fetch(&mut self, request: impl FnOnce(Ticket) -> DiskRequest) -> Result<Vec<Bytes>, Unreadable> {
+    fn fetch(&mut self, request: impl FnOnce(FetchId) -> DiskRequest) -> Result<Vec<Bytes>, ReadFailed> {
         self.ticket += 1;
-        let ticket = Ticket(self.ticket);
+        let ticket = FetchId(self.ticket);
         self.ask(request(ticket));
         loop {
             match self.answer() {
                 Feedback::Fetched { ticket: of, blocks } if of == ticket => return Ok(blocks),
                 Feedback::TableGone { ticket: of } if of == ticket => return Ok(Vec::new()),
-                Feedback::FetchFailed { .. } | Feedback::DiskFailed => return Err(Unreadable),
+                Feedback::FetchFailed { .. } | Feedback::DiskFailed => return Err(ReadFailed),
                 other => self.take(other),
             }
         }

@@ -8,7 +8,7 @@ use crate::store::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{
-    CompactionInputs, Feedback, FrozenMemtable, Lsn, StoredTable, TableId, Ticket, UncompressedKeyspaces,
+    CompactionInputs, Feedback, FetchId, FrozenMemtable, Lsn, StoredTable, TableId, UncompressedKeyspaces,
 };
 use bytes::Bytes;
 use core::cell::RefCell;
@@ -84,7 +84,7 @@ impl ChunkStore for MemoryChunks {
 
 /// The tables of shard 0.
 #[derive(Debug, Default)]
-pub struct TableStore {
+pub struct MemoryTables {
     /// The stored tables.
     pub chunks: MemoryChunks,
     /// The list of the tables.
@@ -95,7 +95,7 @@ pub struct TableStore {
 
 /// A completed compaction.
 #[derive(Debug)]
-pub struct Replacement {
+pub struct TableReplacement {
     /// The replaced SSTables.
     pub removed: Vec<TableId>,
     /// The new SSTables.
@@ -105,14 +105,14 @@ pub struct Replacement {
     remaining: Option<RemainingTables>,
 }
 
-impl Replacement {
+impl TableReplacement {
     /// The notification for the shard.
     pub fn into_feedback(self) -> Feedback {
         replacement(self.removed, self.added, self.remaining)
     }
 }
 
-impl TableStore {
+impl MemoryTables {
     fn unused_ids(&self) -> impl FnMut() -> TableId + use<> {
         let mut ids = self.manifest.next_table..;
         move || TableId(ids.next().unwrap())
@@ -132,7 +132,7 @@ impl TableStore {
         &mut self,
         inputs: &CompactionInputs,
         plain: &UncompressedKeyspaces,
-    ) -> Result<Replacement, CompactionError> {
+    ) -> Result<TableReplacement, CompactionError> {
         let mut compaction = Compaction::begin(&self.chunks, &self.manifest, 0, inputs, plain)?.unwrap();
         assert!(compaction.step(&self.chunks, usize::MAX, &mut self.unused_ids())?);
         let remaining = compaction.remaining_tables(&self.chunks, &self.manifest)?;
@@ -147,11 +147,11 @@ impl TableStore {
             self.chunks.drop_table(table);
         }
         self.manifest.fill_dropped(&mut added);
-        Ok(Replacement { removed: compacted.removed, added, bytes, remaining })
+        Ok(TableReplacement { removed: compacted.removed, added, bytes, remaining })
     }
 
     /// Ends a pin, and drops the tables that only it has kept.
-    pub fn unpin(&mut self, ticket: Ticket) {
+    pub fn unpin(&mut self, ticket: FetchId) {
         self.pins.unpin(0, ticket);
         for table in self.pins.take_released() {
             self.chunks.drop_table(table);
@@ -159,7 +159,7 @@ impl TableStore {
     }
 
     /// Reads adjacent blocks, as a disk does.
-    pub fn fetch(&self, ticket: Ticket, table: TableId, block: u32, count: u32) -> Feedback {
+    pub fn fetch(&self, ticket: FetchId, table: TableId, block: u32, count: u32) -> Feedback {
         let exists = self.manifest.lists(table) || self.pins.deferred().contains_key(&table);
         match recovery::read_blocks(&self.chunks, table, block, count) {
             _ if !exists => Feedback::TableGone { ticket },

@@ -7,7 +7,7 @@
 //! result, which is held in memory in full. The caller is better placed to limit it.
 
 use super::Engine;
-use super::block_range::{BlockRange, FetchedBlocks, Missing, ranges};
+use super::block_range::{BlockRange, FetchedBlocks, MissingBlock, ranges};
 use super::tables::covering;
 use crate::store_key::StoreKey;
 use crate::table::{Stored, ValueLocation, bloom};
@@ -21,7 +21,7 @@ pub const BATCH_KEYS_MAX: usize = 1024;
 
 /// A set of keys that are looked up together, with the blocks fetched so far.
 #[derive(Debug, Default)]
-pub struct Batch {
+pub struct LookupBatch {
     keys: Vec<StoreKey>,
     fetched: FetchedBlocks,
     /// Whether this is a repeated attempt. Bloom filter and cache metrics count only the first.
@@ -30,7 +30,7 @@ pub struct Batch {
 
 /// The result for one key of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct FoundState {
     /// The complete encoded state, if the key has one.
     pub state: Option<Bytes>,
     /// The state is durable once the log is synced up to this LSN; `None` if it is known to be durable.
@@ -41,8 +41,8 @@ pub struct Found {
 #[derive(Debug)]
 pub enum BatchStep {
     /// The results, in the order of the keys.
-    Done(Vec<Found>),
-    /// Fetch these ranges, pass each to [`Batch::hold`], and call [`Engine::batch`] again.
+    Done(Vec<FoundState>),
+    /// Fetch these ranges, pass each to [`LookupBatch::hold`], and call [`Engine::batch`] again.
     Fetch(Vec<BlockRange>),
     /// A block is malformed, so the replica is corrupt.
     Corrupt {
@@ -53,10 +53,10 @@ pub enum BatchStep {
     },
 }
 
-impl Batch {
+impl LookupBatch {
     /// Creates a batch of keys in any order. Returns `None` for more than [`BATCH_KEYS_MAX`].
-    pub fn new(keys: Vec<StoreKey>) -> Option<Batch> {
-        (keys.len() <= BATCH_KEYS_MAX).then(|| Batch { keys, ..Batch::default() })
+    pub fn new(keys: Vec<StoreKey>) -> Option<LookupBatch> {
+        (keys.len() <= BATCH_KEYS_MAX).then(|| LookupBatch { keys, ..LookupBatch::default() })
     }
 
     /// The keys, in the order given.
@@ -73,13 +73,13 @@ impl Batch {
 
 impl Engine {
     /// Looks up all keys in the current state, or lists the blocks that are still needed.
-    pub fn batch(&mut self, batch: &mut Batch, out: &mut Outbox) -> BatchStep {
+    pub fn batch(&mut self, batch: &mut LookupBatch, out: &mut Outbox) -> BatchStep {
         let is_first = !core::mem::replace(&mut batch.is_repeat, true);
         let mut missing = BTreeSet::new();
         let mut found = Vec::with_capacity(batch.keys.len());
         for key in &batch.keys {
             let lookup = match self.remembered(key) {
-                Some((state, lsn)) => Ok(Some(Found { state: Some(state), lsn: Some(lsn) })),
+                Some((state, lsn)) => Ok(Some(FoundState { state: Some(state), lsn: Some(lsn) })),
                 None => self.lookup_fetched(key, &batch.fetched, &mut missing, is_first.then_some(&mut *out)),
             };
             match lookup {
@@ -100,9 +100,9 @@ impl Engine {
         &mut self,
         key: &StoreKey,
         fetched: &FetchedBlocks,
-        missing: &mut BTreeSet<Missing>,
+        missing: &mut BTreeSet<MissingBlock>,
         mut out: Option<&mut Outbox>,
-    ) -> Result<Option<Found>, (TableId, u32)> {
+    ) -> Result<Option<FoundState>, (TableId, u32)> {
         let key = key.as_bytes();
         let hash = bloom::hash(key);
         for (_, open) in covering(self.tables.of(key), key, 0) {
@@ -121,7 +121,7 @@ impl Engine {
                 out.count(Count::Cache { hit: cached.is_some() });
             }
             let Some(content) = cached else {
-                missing.insert(Missing::entries(table, position, number));
+                missing.insert(MissingBlock::entries(table, position, number));
                 return Ok(None);
             };
             let state = match table.search(&content, key).map_err(|_| (table.id(), number))? {
@@ -133,14 +133,14 @@ impl Engine {
                     let cached =
                         fetched.get(values, block).cloned().or_else(|| self.cache.get(values, block));
                     let Some(content) = cached else {
-                        missing.insert(Missing::value(table.id(), &head));
+                        missing.insert(MissingBlock::value(table.id(), &head));
                         return Ok(None);
                     };
                     head.state_in(&content, key).map_err(|_| (table.id(), block))?
                 }
             };
-            return Ok(Some(Found { state: Some(state), lsn: None }));
+            return Ok(Some(FoundState { state: Some(state), lsn: None }));
         }
-        Ok(Some(Found { state: None, lsn: None }))
+        Ok(Some(FoundState { state: None, lsn: None }))
     }
 }

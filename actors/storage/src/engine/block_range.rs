@@ -1,11 +1,11 @@
 //! Block fetches for scans and batches: coalesces adjacent blocks into one request, and holds the fetched
 //! blocks while they are needed.
 
-use crate::cache::Cache;
-use crate::table::{Head, Table, chunk};
+use crate::cache::BlockCache;
+use crate::table::{Head, TableMeta, chunk};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, FETCH_BYTES_MAX, TableId, Ticket};
+use anser_machine::{DiskRequest, FETCH_BYTES_MAX, FetchId, TableId};
 use bytes::Bytes;
 
 /// Maximum blocks per request, assuming blocks of the usual size.
@@ -30,7 +30,7 @@ pub struct BlockId {
 
 impl BlockId {
     /// The block at an index position of an SSTable.
-    pub(super) fn of_entries(sstable: &Table, position: usize, number: u32) -> BlockId {
+    pub(super) fn of_entries(sstable: &TableMeta, position: usize, number: u32) -> BlockId {
         BlockId { sstable: sstable.id(), table: sstable.id(), number, chunks: sstable.chunks_at(position) }
     }
 
@@ -41,7 +41,7 @@ impl BlockId {
     }
 
     /// The disk request for the block.
-    pub fn request(self, ticket: Ticket) -> DiskRequest {
+    pub fn request(self, ticket: FetchId) -> DiskRequest {
         DiskRequest::Fetch { ticket, table: self.table, block: self.number, count: 1, chunks: self.chunks }
     }
 }
@@ -81,7 +81,7 @@ impl BlockRange {
     }
 
     /// The disk request for the range.
-    pub fn request(&self, ticket: Ticket) -> DiskRequest {
+    pub fn request(&self, ticket: FetchId) -> DiskRequest {
         let count = u32::try_from(self.blocks.len()).unwrap_or(u32::MAX);
         let chunks = self.blocks.iter().map(|(_, chunks)| *chunks).fold(0, u32::saturating_add);
         DiskRequest::Fetch { ticket, table: self.table, block: self.first().number, count, chunks }
@@ -90,21 +90,21 @@ impl BlockRange {
 
 /// A block to fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Missing {
+pub(super) struct MissingBlock {
     block: BlockId,
     /// The number of blocks before it in its table.
     position: usize,
 }
 
-impl Missing {
+impl MissingBlock {
     /// A block of an SSTable.
-    pub fn entries(sstable: &Table, position: usize, number: u32) -> Missing {
-        Missing { block: BlockId::of_entries(sstable, position, number), position }
+    pub fn entries(sstable: &TableMeta, position: usize, number: u32) -> MissingBlock {
+        MissingBlock { block: BlockId::of_entries(sstable, position, number), position }
     }
 
     /// The block that a head in `sstable` references.
-    pub fn value(sstable: TableId, head: &Head) -> Missing {
-        Missing { block: BlockId::of_value(sstable, head), position: head.location.position as usize }
+    pub fn value(sstable: TableId, head: &Head) -> MissingBlock {
+        MissingBlock { block: BlockId::of_value(sstable, head), position: head.location.position as usize }
     }
 
     /// The table and the block number.
@@ -112,7 +112,7 @@ impl Missing {
         (self.block.table, self.block.number)
     }
 
-    fn follows(&self, previous: Missing) -> bool {
+    fn follows(&self, previous: MissingBlock) -> bool {
         self.block.sstable == previous.block.sstable
             && self.block.table == previous.block.table
             && self.position == previous.position + 1
@@ -120,7 +120,7 @@ impl Missing {
 }
 
 /// Coalesces blocks into ranges. The input must be grouped by table and ordered by position.
-pub(super) fn ranges(missing: impl IntoIterator<Item = Missing>) -> Vec<BlockRange> {
+pub(super) fn ranges(missing: impl IntoIterator<Item = MissingBlock>) -> Vec<BlockRange> {
     let mut ranges: Vec<BlockRange> = Vec::new();
     let mut previous = None;
     for next in missing {
@@ -173,7 +173,7 @@ impl FetchedBlocks {
     }
 
     /// Offers all blocks to the cache, and releases them.
-    pub fn cache(&mut self, cache: &mut Cache) {
+    pub fn cache(&mut self, cache: &mut BlockCache) {
         for ((table, block), content) in core::mem::take(self).blocks {
             cache.insert(table, block, content);
         }

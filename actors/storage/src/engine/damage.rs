@@ -11,13 +11,13 @@ use crate::store_key::{StoreKey, group_of_key};
 use crate::table::{BadTable, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{Damage, DamagedPart, DamagedTable, Group, StoredTable, TableId};
+use anser_machine::{Damage, DamagedPart, DamagedTable, PartitionGroup, StoredTable, TableId};
 use bytes::Bytes;
 use core::ops::Range;
 
 /// The extent of one damaged part.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Extent {
+pub struct DamageExtent {
     /// The SSTable, with only this part marked as bad.
     pub table: DamagedTable,
     /// The encoded store keys that the part may have held; `None` for all keys of the group.
@@ -26,7 +26,7 @@ pub struct Extent {
 
 impl Engine {
     /// The extent of some damage, or `None` if its SSTable no longer exists.
-    pub fn extent_of(&self, damage: &Damage) -> Option<Extent> {
+    pub fn extent_of(&self, damage: &Damage) -> Option<DamageExtent> {
         let open = self.tables.get(damage.sstable)?;
         let keys = match &damage.part {
             DamagedPart::Index => None,
@@ -41,7 +41,7 @@ impl Engine {
             is_index_lost: keys.is_none(),
             blocks,
         };
-        Some(Extent { table, keys })
+        Some(DamageExtent { table, keys })
     }
 
     /// The block that lookups of a key read first, for a key whose stored state turned out to be invalid.
@@ -81,7 +81,7 @@ impl Engine {
     pub fn repaired(
         &mut self,
         sstable: TableId,
-        group: Group,
+        group: PartitionGroup,
         tables: Vec<StoredTable>,
     ) -> Result<(), BadTable> {
         self.damaged.retain(|damaged| damaged.id != sstable);
@@ -90,7 +90,7 @@ impl Engine {
     }
 
     /// Whether a compaction of an SSTable would read a damaged one. Pruning reads all newer SSTables.
-    pub(super) fn awaits_repair(&self, group: Group, age: u64) -> bool {
+    pub(super) fn awaits_repair(&self, group: PartitionGroup, age: u64) -> bool {
         self.damaged.iter().any(|damaged| damaged.group == group && age <= damaged.age)
     }
 

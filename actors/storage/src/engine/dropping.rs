@@ -10,7 +10,7 @@ use super::{DropSet, Engine};
 use crate::merkle_deltas::tree_of;
 use crate::store_key::partitions_of;
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, Group, Lsn};
+use anser_machine::{DiskRequest, Lsn, PartitionGroup};
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
 
@@ -25,7 +25,7 @@ pub(super) fn is_dropped(dropped: &[DropSet], key: &[u8]) -> bool {
 }
 
 /// The dropped trees that belong to a partition group.
-pub(super) fn trees_in<'a>(dropped: impl Iterator<Item = &'a DropSet>, group: Group) -> Vec<TreeId> {
+pub(super) fn trees_in<'a>(dropped: impl Iterator<Item = &'a DropSet>, group: PartitionGroup) -> Vec<TreeId> {
     let first = |partition: PartitionId| TreeId { partition, keyspace: KeyspaceId(0) };
     let last = |partition: PartitionId| TreeId { partition, keyspace: KeyspaceId(u32::MAX) };
     let ends = partitions_of(group).next().zip(partitions_of(group).last());

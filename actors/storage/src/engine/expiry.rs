@@ -1,7 +1,7 @@
 //! Finds and measures a shard's expired data without reading any block.
 
 use super::{Engine, TOMBSTONE_SEARCH_MAX};
-use crate::table::Expired;
+use crate::table::ExpiredData;
 use alloc::collections::BTreeMap;
 use anser_machine::{MemtableKey, TableId};
 use anser_model::KeyState;
@@ -22,9 +22,9 @@ impl Engine {
     }
 
     /// The expired data at `at_ms`. The memtables contribute only their stubs.
-    pub fn expired(&self, at_ms: u64) -> Expired {
-        let in_tables: Expired = self.tables.iter().map(|table| table.expired(at_ms)).sum();
-        Expired { stubs: in_tables.stubs.saturating_add(self.memtable_stubs()), ..in_tables }
+    pub fn expired(&self, at_ms: u64) -> ExpiredData {
+        let in_tables: ExpiredData = self.tables.iter().map(|table| table.expired(at_ms)).sum();
+        ExpiredData { stubs: in_tables.stubs.saturating_add(self.memtable_stubs()), ..in_tables }
     }
 
     /// The number of states with stubs in the active and frozen memtables.

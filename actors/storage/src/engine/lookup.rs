@@ -1,7 +1,8 @@
 //! The lookup of one key.
 //!
 //! A lookup that needs an uncached block returns [`Lookup::Fetch`], and continues in [`Engine::resume`]. It
-//! always ends with the complete state. A caller that needs no values may stop early, at [`Search::head`].
+//! always ends with the complete state. A caller that needs no values may stop early, at
+//! [`PendingLookup::head`].
 //!
 //! Invariant: a lookup never returns a state older than one inserted before the lookup finished.
 
@@ -12,7 +13,7 @@ use crate::store_key::StoreKey;
 use crate::table::block::BadBlock;
 use crate::table::{Head, Stored, bloom};
 use alloc::boxed::Box;
-use anser_machine::{Count, Damage, DamagedPart, DiskRequest, Lsn, MemtableEntry, Outbox, TableId, Ticket};
+use anser_machine::{Count, Damage, DamagedPart, DiskRequest, FetchId, Lsn, MemtableEntry, Outbox, TableId};
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 
@@ -35,15 +36,15 @@ pub enum Lookup {
     },
     /// The key has no state.
     Absent,
-    /// A block is needed: submit [`Search::request`], then call [`Engine::resume`].
-    Fetch(Search),
+    /// A block is needed: submit [`PendingLookup::request`], then call [`Engine::resume`].
+    Fetch(PendingLookup),
     /// A block is malformed, so the replica is corrupt.
     Corrupt(Damage),
 }
 
 /// A lookup that waits for a block.
 #[derive(Clone, Debug)]
-pub struct Search {
+pub struct PendingLookup {
     key: StoreKey,
     block: BlockId,
     stage: Stage,
@@ -59,7 +60,7 @@ enum Stage {
     Value(Box<Head>),
 }
 
-impl Search {
+impl PendingLookup {
     /// The key being looked up.
     pub fn key(&self) -> &StoreKey {
         &self.key
@@ -92,7 +93,7 @@ impl Search {
     }
 
     /// The disk request for the block.
-    pub fn request(&self, ticket: Ticket) -> DiskRequest {
+    pub fn request(&self, ticket: FetchId) -> DiskRequest {
         self.block.request(ticket)
     }
 }
@@ -118,14 +119,14 @@ impl Engine {
     }
 
     /// Continues a lookup with the block that it requested.
-    pub fn resume(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
+    pub fn resume(&mut self, search: PendingLookup, content: Bytes, out: &mut Outbox) -> Lookup {
         self.cache.insert(search.block.table, search.block.number, content.clone());
         self.resume_for_write(search, content, out)
     }
 
     /// Like [`Engine::resume`], but does not cache the block: the key's next state will be in the memtable.
-    pub fn resume_for_write(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
-        let Search { key, block, stage, generation } = search;
+    pub fn resume_for_write(&mut self, search: PendingLookup, content: Bytes, out: &mut Outbox) -> Lookup {
+        let PendingLookup { key, block, stage, generation } = search;
         // A write since the fetch began is newer than any SSTable.
         if let Some(found) = self.in_memory(&key) {
             return found;
@@ -149,7 +150,7 @@ impl Engine {
     }
 
     /// Restarts a lookup whose table no longer exists.
-    pub fn again(&mut self, search: &Search, out: &mut Outbox) -> Lookup {
+    pub fn again(&mut self, search: &PendingLookup, out: &mut Outbox) -> Lookup {
         self.lookup(&search.key, out)
     }
 
@@ -212,6 +213,6 @@ impl Engine {
     }
 
     fn suspend(&self, key: &StoreKey, block: BlockId, stage: Stage) -> Lookup {
-        Lookup::Fetch(Search { key: key.clone(), block, stage, generation: self.generation })
+        Lookup::Fetch(PendingLookup { key: key.clone(), block, stage, generation: self.generation })
     }
 }

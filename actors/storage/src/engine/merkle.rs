@@ -13,22 +13,22 @@ use crate::merkle_deltas::{count, keys_at, prefix_of, tree_of};
 use crate::store_key::{StoreKey, group_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Depths, Group, MemtableEntry, MemtableKey, MemtableMap, Superseded};
-use anser_model::merkle::{Fingerprint, HashSum, Tree, TreeId, depth_for};
+use anser_machine::{Depths, MemtableEntry, MemtableKey, MemtableMap, PartitionGroup, Superseded};
+use anser_model::merkle::{Fingerprint, HashSum, MerkleTree, TreeId, depth_for};
 use anser_model::{KeyspaceId, PartitionId};
 use bytes::Bytes;
 
 /// A Merkle tree with its growth threshold.
 #[derive(Debug)]
 struct GrowingTree {
-    tree: Tree,
+    tree: MerkleTree,
     /// Above this number of keys, the engine tries to deepen the tree.
     keys_max: i64,
 }
 
 impl GrowingTree {
     fn new(depth: u8) -> GrowingTree {
-        GrowingTree { tree: Tree::new(depth), keys_max: keys_at(depth) }
+        GrowingTree { tree: MerkleTree::new(depth), keys_max: keys_at(depth) }
     }
 }
 
@@ -74,7 +74,7 @@ impl MerkleTrees {
     }
 
     /// The trees of a partition group.
-    fn of(&self, group: Group) -> Vec<TreeId> {
+    fn of(&self, group: PartitionGroup) -> Vec<TreeId> {
         self.trees.keys().copied().filter(|id| group_of(id.partition) == group).collect()
     }
 
@@ -96,7 +96,7 @@ fn with_prefix<'a>(
 impl Engine {
     /// The Merkle tree of a keyspace in a partition, including writes that are not yet durable. `None` if the
     /// tree has had no keys since startup.
-    pub fn leaves(&self, partition: PartitionId, keyspace: KeyspaceId) -> Option<&Tree> {
+    pub fn leaves(&self, partition: PartitionId, keyspace: KeyspaceId) -> Option<&MerkleTree> {
         self.trees.trees.get(&TreeId { partition, keyspace }).map(|growing| &growing.tree)
     }
 
@@ -127,7 +127,7 @@ impl Engine {
     }
 
     /// Builds the trees of a group whose SSTables were just loaded, and so still have all their deltas.
-    pub(super) fn build_trees(&mut self, group: Group) {
+    pub(super) fn build_trees(&mut self, group: PartitionGroup) {
         for id in self.tables.trees_of(group).into_iter().chain(self.trees.of(group)).collect::<BTreeSet<_>>()
         {
             self.trees.trees.insert(id, GrowingTree::new(0));
@@ -136,7 +136,7 @@ impl Engine {
     }
 
     /// Deepens the trees of groups that received SSTables, if possible.
-    pub(super) fn on_tables_added(&mut self, groups: &BTreeSet<Group>) {
+    pub(super) fn on_tables_added(&mut self, groups: &BTreeSet<PartitionGroup>) {
         for group in groups {
             for id in self.trees.of(*group) {
                 self.deepen(id);
@@ -159,7 +159,7 @@ impl Engine {
 
     /// Recomputes a tree from the deltas, at a depth that all its SSTables support.
     fn rebuild(&mut self, id: TreeId, depth: u8) {
-        let mut tree = Tree::new(depth);
+        let mut tree = MerkleTree::new(depth);
         self.tables.add_to(id, &mut tree);
         let prefix = prefix_of(id);
         let is_dropped = |flushing: &PendingFlush| flushing.dropped.iter().any(|trees| trees.contains(&id));
@@ -184,7 +184,7 @@ impl Engine {
 
 impl Tables {
     /// Discards the deltas of a group's SSTables that are no finer than their trees.
-    fn discard_deltas(&mut self, group: Group, trees: &MerkleTrees) {
+    fn discard_deltas(&mut self, group: PartitionGroup, trees: &MerkleTrees) {
         for open in self.in_group_mut(group) {
             open.deltas.retain(|id, delta| trees.depth(id).is_none_or(|depth| delta.depth() > depth));
         }

@@ -6,14 +6,14 @@
 //! Deliberately absent: the block cache, since a backup reads each block once, and keeping the tables on
 //! disk, which the shard must request.
 
-use super::{Batch, BatchStep, Engine, Limits, NeedsValues, PendingFlush, Scan, ScanStep};
+use super::{BatchStep, Engine, EngineLimits, LookupBatch, NeedsValues, PendingFlush, Scan, ScanStep};
 use crate::merkle_deltas::{end_of_tree, tree_of};
 use crate::store_key::group_of;
 use crate::table::Stored;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{FrozenMemtable, Group, MemtableKey, MemtableMap, Outbox, PinnedTables};
+use anser_machine::{FrozenMemtable, MemtableKey, MemtableMap, Outbox, PartitionGroup, PinnedTables};
 use anser_model::merkle::TreeId;
 use bytes::Bytes;
 
@@ -47,13 +47,13 @@ impl Engine {
         if has_key_of(self.active.entries(), trees) {
             return None;
         }
-        let groups: BTreeSet<Group> = trees.iter().map(|tree| group_of(tree.partition)).collect();
+        let groups: BTreeSet<PartitionGroup> = trees.iter().map(|tree| group_of(tree.partition)).collect();
         let is_needed = |flushing: &&PendingFlush| has_key_of(&flushing.frozen.entries, trees);
         let engine = Engine {
             flushing: self.flushing.iter().filter(is_needed).cloned().collect(),
             tables: self.tables.copy_for_reads(&groups),
             damaged: self.damaged.clone(),
-            ..Engine::new(Limits { cache_bytes: 0, ..self.limits })
+            ..Engine::new(EngineLimits { cache_bytes: 0, ..self.limits })
         };
         let mut tables = BTreeMap::new();
         for open in groups.iter().flat_map(|group| self.tables.in_group(*group)) {
@@ -84,7 +84,7 @@ impl PinnedData {
     }
 
     /// Like [`Engine::batch`].
-    pub fn batch(&mut self, batch: &mut Batch, out: &mut Outbox) -> BatchStep {
+    pub fn batch(&mut self, batch: &mut LookupBatch, out: &mut Outbox) -> BatchStep {
         self.engine.batch(batch, out)
     }
 }

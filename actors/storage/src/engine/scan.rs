@@ -16,8 +16,8 @@ mod merge;
 mod source;
 
 use super::Engine;
-use super::block_range::{BlockId, BlockRange, FetchedBlocks, Missing, RANGE_BLOCKS_MAX, ranges};
-use crate::cache::Cache;
+use super::block_range::{BlockId, BlockRange, FetchedBlocks, MissingBlock, RANGE_BLOCKS_MAX, ranges};
+use crate::cache::BlockCache;
 use crate::store_key::StoreKey;
 use crate::table::Stored;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ use anser_model::ring::KeyPosition;
 use bytes::Bytes;
 use core::ops::Range;
 use merge::fill_page;
-use source::{MemtableCursor, PageError, Source, TableCursor, table_cursors};
+use source::{MemtableCursor, MergeCursor, PageError, TableCursor, table_cursors};
 
 /// Blocks requested beyond an SSTable's estimated share of a page, since a page starts and ends mid-block.
 const SPARE_BLOCKS: usize = 2;
@@ -72,7 +72,7 @@ pub struct Scan {
 
 /// Consecutive entries of a partition, in the scan's order. By default, they are complete encoded states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page<S = Bytes> {
+pub struct EntryPage<S = Bytes> {
     /// Keys with their states. The keys share one allocation.
     pub entries: Vec<(StoreKey, S)>,
     /// The page is durable once the log is synced up to this LSN; `None` if it is known to be durable.
@@ -85,7 +85,7 @@ pub struct Page<S = Bytes> {
 #[derive(Debug)]
 pub enum ScanStep<S = Bytes> {
     /// The next page. The scan has advanced past it.
-    Page(Page<S>),
+    Page(EntryPage<S>),
     /// Fetch these ranges and pass each to [`Scan::hold`]. Call [`Engine::scan`] again once
     /// [`Scan::is_ready`], which may be immediately.
     Fetch(Vec<BlockRange>),
@@ -191,19 +191,19 @@ impl Scan {
     }
 
     /// A block that is held or cached.
-    fn content_of<'a>(&'a self, place: (TableId, u32), cache: &'a Cache) -> Option<&'a Bytes> {
+    fn content_of<'a>(&'a self, place: (TableId, u32), cache: &'a BlockCache) -> Option<&'a Bytes> {
         let (table, block) = place;
         self.fetched.get(table, block).or_else(|| cache.peek(table, block))
     }
 
     /// Like [`Scan::request`], for blocks that the current page waits for.
-    fn require(&mut self, missing: Vec<Missing>) -> Vec<BlockRange> {
-        self.needs.extend(missing.iter().map(Missing::place));
+    fn require(&mut self, missing: Vec<MissingBlock>) -> Vec<BlockRange> {
+        self.needs.extend(missing.iter().map(MissingBlock::place));
         self.request(missing)
     }
 
     /// The ranges to request for the wanted blocks, excluding blocks in flight.
-    fn request(&mut self, wanted: Vec<Missing>) -> Vec<BlockRange> {
+    fn request(&mut self, wanted: Vec<MissingBlock>) -> Vec<BlockRange> {
         let mut ranges = ranges(wanted.into_iter().filter(|block| self.in_flight.insert(block.place())));
         match (ranges.pop(), ranges.is_empty()) {
             (Some(only), true) => only.halves().collect(),
@@ -242,8 +242,8 @@ impl Engine {
             Stored::Head(_) => unreachable!("the page has a head whose values are needed"),
         };
         match self.scan_heads(scan, &|_, _| true) {
-            ScanStep::Page(Page { entries, lsn, more }) => {
-                ScanStep::Page(Page { entries: entries.into_iter().map(complete).collect(), lsn, more })
+            ScanStep::Page(EntryPage { entries, lsn, more }) => {
+                ScanStep::Page(EntryPage { entries: entries.into_iter().map(complete).collect(), lsn, more })
             }
             ScanStep::Fetch(ranges) => ScanStep::Fetch(ranges),
             ScanStep::Corrupt(damage) => ScanStep::Corrupt(damage),
@@ -297,10 +297,10 @@ impl Engine {
     }
 
     /// The memtables and SSTables of a scan, newest first.
-    fn sources(&self, scan: &Scan) -> Vec<Source<'_>> {
+    fn sources(&self, scan: &Scan) -> Vec<MergeCursor<'_>> {
         let start = MemtableKey::from(scan.start().clone());
         let iterate = if scan.is_reverse { MemtableMap::descend } else { MemtableMap::range };
-        let mut sources: Vec<Source<'_>> = Vec::new();
+        let mut sources: Vec<MergeCursor<'_>> = Vec::new();
         if scan.is_foreground {
             let ahead =
                 iterate(self.active.entries(), &start).take(scan.entries_max.min(EXPECTED_ENTRIES_MAX));
@@ -309,20 +309,23 @@ impl Engine {
             MemtableMap::prefetch_entries(&entries);
         }
         let range = iterate(self.active.entries(), &start);
-        sources.push(Source::Memory(MemtableCursor { range, dropped: &[] }.peekable()));
+        sources.push(MergeCursor::Memory(MemtableCursor { range, dropped: &[] }.peekable()));
         for flushing in self.flushing.iter().rev() {
             let range = iterate(&flushing.frozen.entries, &start);
-            sources.push(Source::Memory(MemtableCursor { range, dropped: &flushing.dropped }.peekable()));
+            sources
+                .push(MergeCursor::Memory(MemtableCursor { range, dropped: &flushing.dropped }.peekable()));
         }
         for open in self.tables.of(&scan.from) {
-            sources.extend(TableCursor::new(open, self.damage_of(open.table.id()), scan).map(Source::Table));
+            sources.extend(
+                TableCursor::new(open, self.damage_of(open.table.id()), scan).map(MergeCursor::Table),
+            );
         }
         sources
     }
 
     /// The ranges needed to complete a page that has `bytes` so far. Each SSTable contributes its share of
     /// the remainder, with a minimum that doubles in each round.
-    fn needed(&self, sources: &[Source<'_>], bytes: usize, scan: &mut Scan) -> Vec<BlockRange> {
+    fn needed(&self, sources: &[MergeCursor<'_>], bytes: usize, scan: &mut Scan) -> Vec<BlockRange> {
         let first = if scan.is_foreground { 1 } else { SPARE_BLOCKS };
         let least = first << scan.rounds.min(DOUBLINGS_MAX);
         scan.rounds += 1;
@@ -333,7 +336,7 @@ impl Engine {
     }
 
     /// The ranges to read ahead: as many blocks again, after those of the current page.
-    fn ahead(&self, sources: &[Source<'_>], scan: &mut Scan) -> Vec<BlockRange> {
+    fn ahead(&self, sources: &[MergeCursor<'_>], scan: &mut Scan) -> Vec<BlockRange> {
         let share = shares(sources, 0, scan);
         let missing = self.missing(sources, scan, |cursor| share(cursor)..2 * share(cursor));
         scan.request(missing)
@@ -343,17 +346,21 @@ impl Engine {
     /// SSTable.
     fn missing(
         &self,
-        sources: &[Source<'_>],
+        sources: &[MergeCursor<'_>],
         scan: &Scan,
         blocks: impl Fn(&TableCursor<'_>) -> Range<usize>,
-    ) -> Vec<Missing> {
+    ) -> Vec<MissingBlock> {
         table_cursors(sources).flat_map(|cursor| cursor.missing(blocks(cursor), scan, &self.cache)).collect()
     }
 }
 
 /// Estimates how many blocks each SSTable contributes to the rest of a page that has `bytes` so far, in
 /// proportion to its remaining blocks.
-fn shares(sources: &[Source<'_>], bytes: usize, scan: &Scan) -> impl Fn(&TableCursor<'_>) -> usize + use<> {
+fn shares(
+    sources: &[MergeCursor<'_>],
+    bytes: usize,
+    scan: &Scan,
+) -> impl Fn(&TableCursor<'_>) -> usize + use<> {
     let left = table_cursors(sources).map(TableCursor::left).sum::<usize>().max(1);
     let usual_bytes = table_cursors(sources).map(TableCursor::bytes_left).sum::<usize>() / left;
     let block_bytes = scan.fetched.average().unwrap_or_default().max(usual_bytes).max(1);

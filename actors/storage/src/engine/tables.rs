@@ -5,13 +5,13 @@ mod runs;
 use crate::dropped_trees::DroppedTrees;
 use crate::merkle_deltas::{MerkleDeltas, count, end_of_tree, is_too_coarse, prefix_of};
 use crate::store_key::{group_of, group_of_key};
-use crate::table::{BadTable, Table};
+use crate::table::{BadTable, TableMeta};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Group, StoredTable, TableId, TableSummary};
+use anser_machine::{PartitionGroup, StoredTable, TableId, TableSummary};
 use anser_model::PartitionId;
-use anser_model::merkle::{DEPTH_MAX, Delta, Tree, TreeId};
+use anser_model::merkle::{DEPTH_MAX, MerkleDelta, MerkleTree, TreeId};
 use bytes::Bytes;
 use core::ops::RangeInclusive;
 use runs::arrange;
@@ -21,7 +21,7 @@ pub(super) use runs::covering;
 #[derive(Debug)]
 pub(super) struct OpenTable {
     /// Shared with the pins that include the SSTable.
-    pub table: Arc<Table>,
+    pub table: Arc<TableMeta>,
     /// Its statistics. `coarse` is not kept here, since it depends on the other SSTables of the group.
     summary: TableSummary,
     /// For each Merkle tree that it changes: the depth of the delta and the change in key count.
@@ -74,7 +74,7 @@ impl OpenTable {
         }
     }
 
-    pub fn group(&self) -> Group {
+    pub fn group(&self) -> PartitionGroup {
         self.summary.group
     }
 
@@ -107,7 +107,7 @@ impl OpenTable {
 }
 
 /// The first and the last partition for which an SSTable has keys or Merkle deltas.
-fn partitions_in(table: &Table, deltas: &MerkleDeltas) -> RangeInclusive<PartitionId> {
+fn partitions_in(table: &TableMeta, deltas: &MerkleDeltas) -> RangeInclusive<PartitionId> {
     let partition_of = |key: &[u8]| PartitionId(key.first_chunk().copied().map_or(0, u16::from_be_bytes));
     let (smallest, greatest) = table.range();
     let of_deltas = || deltas.iter().map(|(tree, _)| tree.partition);
@@ -121,7 +121,7 @@ fn wide(count: usize) -> u64 {
 /// A shard's SSTables.
 #[derive(Debug, Default)]
 pub(super) struct Tables {
-    groups: BTreeMap<Group, Vec<OpenTable>>,
+    groups: BTreeMap<PartitionGroup, Vec<OpenTable>>,
 }
 
 impl Tables {
@@ -131,14 +131,14 @@ impl Tables {
         &mut self,
         removed: &[TableId],
         added: Vec<StoredTable>,
-        dropped: impl Fn(Group) -> Vec<TreeId>,
+        dropped: impl Fn(PartitionGroup) -> Vec<TreeId>,
     ) -> Result<(), BadTable> {
         let open = |stored: StoredTable| {
             let StoredTable { id, group, age, bytes, data_bytes, obsoletes, pruned, dropped: hidden, meta } =
                 stored;
-            let mut table = Table::open(id, meta)?;
+            let mut table = TableMeta::open(id, meta)?;
             let deltas = table.take_deltas();
-            let tree = |(id, delta): (TreeId, &Delta)| (id, delta.depth(), delta.total().keys);
+            let tree = |(id, delta): (TreeId, &MerkleDelta)| (id, delta.depth(), delta.total().keys);
             let trees = deltas.iter().map(tree).collect();
             let summary = TableSummary {
                 id,
@@ -162,7 +162,8 @@ impl Tables {
             open.drop_trees(hidden.iter(group).chain(dropped(group)));
             Ok((group, open))
         };
-        let added: Vec<(Group, OpenTable)> = added.into_iter().map(open).collect::<Result<_, _>>()?;
+        let added: Vec<(PartitionGroup, OpenTable)> =
+            added.into_iter().map(open).collect::<Result<_, _>>()?;
         let removed: BTreeSet<TableId> = removed.iter().copied().collect();
         let mut changed = BTreeSet::new();
         if !removed.is_empty() {
@@ -182,14 +183,15 @@ impl Tables {
     }
 
     /// A copy of the SSTables of some groups. It serves reads, but has no Merkle deltas.
-    pub fn copy_for_reads(&self, groups: &BTreeSet<Group>) -> Tables {
-        let copy =
-            |group: &Group| (*group, self.in_group(*group).iter().map(OpenTable::copy_for_reads).collect());
+    pub fn copy_for_reads(&self, groups: &BTreeSet<PartitionGroup>) -> Tables {
+        let copy = |group: &PartitionGroup| {
+            (*group, self.in_group(*group).iter().map(OpenTable::copy_for_reads).collect())
+        };
         Tables { groups: groups.iter().map(copy).collect() }
     }
 
     /// All SSTables.
-    pub fn iter(&self) -> impl Iterator<Item = &Table> {
+    pub fn iter(&self) -> impl Iterator<Item = &TableMeta> {
         self.groups.values().flatten().map(|open| &*open.table)
     }
 
@@ -198,7 +200,7 @@ impl Tables {
     pub fn first_listed<'a>(
         &'a self,
         key: &[u8],
-        listed: impl Fn(&'a Table) -> Option<&'a [u8]>,
+        listed: impl Fn(&'a TableMeta) -> Option<&'a [u8]>,
     ) -> Option<Bytes> {
         let from = group_of_key(key).unwrap_or_default();
         let groups = self.groups.range(from..);
@@ -224,16 +226,16 @@ impl Tables {
         covering(self.of(key), key, 0).map(|(_, open)| open).find(|open| open.table.may_contain(key))
     }
 
-    pub fn in_group(&self, group: Group) -> &[OpenTable] {
+    pub fn in_group(&self, group: PartitionGroup) -> &[OpenTable] {
         self.groups.get(&group).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn in_group_mut(&mut self, group: Group) -> &mut [OpenTable] {
+    pub(super) fn in_group_mut(&mut self, group: PartitionGroup) -> &mut [OpenTable] {
         self.groups.get_mut(&group).map_or(&mut [], Vec::as_mut_slice)
     }
 
     /// Hides trees in all current SSTables.
-    pub fn drop_trees(&mut self, in_group: impl Fn(Group) -> Vec<TreeId>) {
+    pub fn drop_trees(&mut self, in_group: impl Fn(PartitionGroup) -> Vec<TreeId>) {
         for (group, tables) in &mut self.groups {
             let dropped = in_group(*group);
             if !dropped.is_empty() {
@@ -243,7 +245,7 @@ impl Tables {
     }
 
     /// The Merkle trees for which a group's SSTables have deltas.
-    pub fn trees_of(&self, group: Group) -> BTreeSet<TreeId> {
+    pub fn trees_of(&self, group: PartitionGroup) -> BTreeSet<TreeId> {
         self.in_group(group).iter().flat_map(|open| &open.trees).map(|(id, ..)| *id).collect()
     }
 
@@ -254,7 +256,7 @@ impl Tables {
     }
 
     /// Applies the retained deltas to a tree. These are all of its deltas if the tree is deeper than before.
-    pub fn add_to(&self, id: TreeId, tree: &mut Tree) {
+    pub fn add_to(&self, id: TreeId, tree: &mut MerkleTree) {
         for delta in self.in_group(group_of(id.partition)).iter().filter_map(|open| open.deltas.of(id)) {
             tree.apply(delta);
         }
@@ -277,7 +279,7 @@ impl Tables {
     }
 
     /// The number of keys per tree in a group's SSTables.
-    fn keys_of(&self, group: Group) -> BTreeMap<TreeId, i64> {
+    fn keys_of(&self, group: PartitionGroup) -> BTreeMap<TreeId, i64> {
         let mut keys = BTreeMap::new();
         for (id, _, more) in self.in_group(group).iter().flat_map(|open| &open.trees) {
             *keys.entry(*id).or_default() += *more;
@@ -286,8 +288,8 @@ impl Tables {
     }
 
     /// The statistics from which compactions are chosen.
-    pub fn summaries(&self, awaits_repair: impl Fn(Group, u64) -> bool) -> Arc<[TableSummary]> {
-        let of_group = |(group, tables): (&Group, &Vec<OpenTable>)| -> Vec<TableSummary> {
+    pub fn summaries(&self, awaits_repair: impl Fn(PartitionGroup, u64) -> bool) -> Arc<[TableSummary]> {
+        let of_group = |(group, tables): (&PartitionGroup, &Vec<OpenTable>)| -> Vec<TableSummary> {
             let keys = self.keys_of(*group);
             let coarse = |(id, depth, _): &(TreeId, u8, i64)| {
                 is_too_coarse(*depth, count(keys.get(id).copied().unwrap_or_default()))

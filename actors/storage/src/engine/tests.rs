@@ -13,11 +13,11 @@ use crate::conformance::table_store::MemoryChunks;
 use crate::merkle_deltas::fingerprint_of;
 use crate::record;
 use crate::store::{Manifest, TableEntry, install, recovery};
-use anser_machine::{CompactionInputs, DiskRequest, Outbox, Ticket};
+use anser_machine::{CompactionInputs, DiskRequest, FetchId, Outbox};
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
-    Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
+    DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId, VersionBody,
 };
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -91,7 +91,9 @@ impl Store {
     }
 
     fn fetch_range(&self, range: &BlockRange) -> Vec<Bytes> {
-        let DiskRequest::Fetch { table, block, count, .. } = range.request(Ticket(0)) else { unreachable!() };
+        let DiskRequest::Fetch { table, block, count, .. } = range.request(FetchId(0)) else {
+            unreachable!()
+        };
         recovery::read_blocks(&self.chunks, table, block, count).unwrap()
     }
 
@@ -99,7 +101,7 @@ impl Store {
         self.manifest.lists(table)
     }
 
-    fn reopen(&self, limits: Limits) -> Engine {
+    fn reopen(&self, limits: EngineLimits) -> Engine {
         let mut engine = Engine::new(limits);
         engine
             .recovered_tables(recovery::tables_of(&self.chunks, &self.manifest, 0).unwrap().tables)
@@ -128,7 +130,7 @@ fn state(number: u16, length: usize) -> Bytes {
         rid: RequestId { writer: 1, seq: counter },
         issued: Hlc(1),
         expires: None,
-        body: Body::Value(value),
+        body: VersionBody::Value(value),
         seen: Supersedes::Present,
         retry: false,
     };
@@ -235,11 +237,11 @@ struct Model {
     store: Store,
     map: BTreeMap<u16, Bytes>,
     frozen: Vec<(Arc<FrozenMemtable>, Lsn)>,
-    limits: Limits,
+    limits: EngineLimits,
 }
 
 impl Model {
-    fn new(limits: Limits) -> Model {
+    fn new(limits: EngineLimits) -> Model {
         let store = Store::default();
         let map = BTreeMap::new();
         Model { engine: Engine::new(limits), store, map, frozen: Vec::new(), limits }
@@ -390,7 +392,7 @@ proptest! {
 
     #[test]
     fn engine_matches_a_map(steps in prop::collection::vec(step(), 1..250), cache_bytes in 0..60_000_usize) {
-        let limits = Limits { memtable_bytes: 4000, frozen_max: 2, cache_bytes };
+        let limits = EngineLimits { memtable_bytes: 4000, frozen_max: 2, cache_bytes };
         let mut model = Model::new(limits);
         steps.into_iter().for_each(|step| model.step(step));
         for number in 0..70 {
@@ -406,7 +408,7 @@ proptest! {
 #[test]
 fn memtable_bytes_are_exact_and_a_full_engine_is_reported() {
     use crate::memtable::ENTRY_OVERHEAD_BYTES;
-    let limits = Limits { memtable_bytes: 1000, frozen_max: 1, cache_bytes: 0 };
+    let limits = EngineLimits { memtable_bytes: 1000, frozen_max: 1, cache_bytes: 0 };
     let mut engine = Engine::new(limits);
     let entry = 2 * key(1).as_bytes().len() + ENTRY_OVERHEAD_BYTES;
     put(&mut engine, 1, state(1, 100), 1);
@@ -432,7 +434,7 @@ fn memtable_bytes_are_exact_and_a_full_engine_is_reported() {
 
 #[test]
 fn overwrites_do_not_pin_the_log_forever() {
-    let limits = Limits { memtable_bytes: 1000, frozen_max: 1, cache_bytes: 0 };
+    let limits = EngineLimits { memtable_bytes: 1000, frozen_max: 1, cache_bytes: 0 };
     let mut engine = Engine::new(limits);
     let mut written = 0;
     let frozen = (1..100).find_map(|lsn| {
@@ -448,7 +450,7 @@ fn overwrites_do_not_pin_the_log_forever() {
 
 #[test]
 fn memtable_hit_includes_its_lsn() {
-    let mut engine = Engine::new(Limits::default());
+    let mut engine = Engine::new(EngineLimits::default());
     put(&mut engine, 1, state(1, 5), 7);
     let mut out = Outbox::new();
     assert!(matches!(engine.lookup(&key(1), &mut out), Lookup::Memory { lsn: Lsn(7), .. }));

@@ -24,13 +24,13 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
-use anser_machine::{Group, Lsn, ValueReference};
+use anser_machine::{Lsn, PartitionGroup, ValueReference};
 use anser_model::merkle::Fingerprint;
 use anser_model::{KeyState, PartitionId};
 use bytes::Bytes;
 use core::fmt;
 use core::ops::ControlFlow;
-use merkle::{Change, Replaced};
+use merkle::{FingerprintChange, Replaced};
 
 /// The location of corruption in a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub enum Location {
         /// The shard that owns them.
         shard: u32,
         /// The partition group.
-        group: Group,
+        group: PartitionGroup,
     },
     /// One block of an SSTable.
     Block {
@@ -277,7 +277,7 @@ fn slots(trees: &impl TreeStore, report: &mut Reporter<'_>) {
 }
 
 /// The effect of each unflushed record, by shard and LSN; `None` if the record was dropped.
-type Positions = BTreeMap<u32, BTreeMap<Lsn, Option<Change>>>;
+type Positions = BTreeMap<u32, BTreeMap<Lsn, Option<FingerprintChange>>>;
 
 /// Verifies all segments, and that no shard's LSNs have gaps. Returns the fingerprints that the unflushed
 /// records claim to replace.
@@ -356,7 +356,7 @@ fn segment_of(
 }
 
 /// Verifies a record's checksum, key and state.
-fn change_of(entry: &log::Entry<&[u8]>, shards: u32) -> Result<(PartitionId, Change), String> {
+fn change_of(entry: &log::LogEntry<&[u8]>, shards: u32) -> Result<(PartitionId, FingerprintChange), String> {
     if entry.shard >= shards {
         return Err(format!("the store has only {shards} shards"));
     }
@@ -365,7 +365,7 @@ fn change_of(entry: &log::Entry<&[u8]>, shards: u32) -> Result<(PartitionId, Cha
     let parts = record.key.parts().ok_or_else(|| "invalid store key".to_string())?;
     let key = record.key.as_bytes().clone();
     let fingerprint = Fingerprint::of(&key, &state);
-    Ok((parts.0, Change { key, replaces: record.replaces.fingerprint, fingerprint }))
+    Ok((parts.0, FingerprintChange { key, replaces: record.replaces.fingerprint, fingerprint }))
 }
 
 /// Verifies the key and state of an SSTable entry, and returns its partition.

@@ -6,9 +6,9 @@ use super::recovery::read_block_of;
 use super::tree_store::StoreError;
 use super::value_table::ValueReader;
 use crate::table::block::BlockCursor;
-use crate::table::{Stored, Table};
+use crate::table::{Stored, TableMeta};
 use alloc::vec::Vec;
-use anser_machine::{Damage, DamagedPart, Feedback, Group, TableId};
+use anser_machine::{Damage, DamagedPart, Feedback, PartitionGroup, TableId};
 use bytes::Bytes;
 
 /// A survey ends with this many findings.
@@ -32,7 +32,7 @@ impl CompactionError {
     }
 
     /// The notification for the shard that owns the inputs, if they are damaged.
-    pub fn feedback(&self, group: Group) -> Option<Feedback> {
+    pub fn feedback(&self, group: PartitionGroup) -> Option<Feedback> {
         let first = self.damage.first()?.clone();
         match self.error {
             StoreError::Corrupt(_) => Some(Feedback::GroupCorrupt { group, damage: self.damage.clone() }),
@@ -43,7 +43,7 @@ impl CompactionError {
 
     /// If a block of `table` or a value of its heads is corrupt, adds the later ones that are corrupt too.
     /// Damage comes in clusters, and each finding would otherwise cost a compaction.
-    pub(crate) fn surveyed(mut self, store: &impl ChunkSource, table: &Table) -> CompactionError {
+    pub(crate) fn surveyed(mut self, store: &impl ChunkSource, table: &TableMeta) -> CompactionError {
         let (StoreError::Corrupt(_), Some(first)) = (&self.error, self.damage.first()) else { return self };
         let mut survey = Survey { table, found: Vec::new(), read_bytes: 0 };
         match &first.part {
@@ -70,7 +70,7 @@ impl From<CompactionError> for StoreError {
 
 /// A search of one SSTable for more corruption. It ends at the first I/O error, which takes seconds.
 struct Survey<'a> {
-    table: &'a Table,
+    table: &'a TableMeta,
     found: Vec<DamagedPart>,
     read_bytes: usize,
 }

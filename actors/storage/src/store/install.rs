@@ -8,13 +8,13 @@ use super::value_table::ValueTableWriter;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store_key::group_of_key;
 use crate::table::references::{ReferenceCounter, ValueTableSizes};
-use crate::table::{Finished, Head, Stored, Writer};
+use crate::table::{FinishedTable, Head, Stored, TableEncoder};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::{
-    FrozenMemtable, Group, GroupTrees, MemtableEntry, StoredTable, Superseded, TableId, TableIndexes,
-    UncompressedKeyspaces,
+    FrozenMemtable, GroupTrees, MemtableEntry, PartitionGroup, StoredTable, Superseded, TableId,
+    TableIndexes, UncompressedKeyspaces,
 };
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use bytes::Bytes;
 /// An SSTable that is being written to the store.
 #[derive(Debug)]
 pub struct TableInstaller {
-    writer: Writer,
+    writer: TableEncoder,
     output: ChunkWriter,
     entry: TableEntry,
     references: ReferenceCounter,
@@ -33,14 +33,14 @@ impl TableInstaller {
     pub fn new(
         id: TableId,
         shard: u32,
-        group: Group,
+        group: PartitionGroup,
         age: u64,
         indexes: TableIndexes,
         plain: &UncompressedKeyspaces,
     ) -> TableInstaller {
         let entry =
             TableEntry { id: id.0, shard, group, age, pruned: age, may_lack: age, ..TableEntry::default() };
-        let writer = Writer::new(id, indexes, plain.clone());
+        let writer = TableEncoder::new(id, indexes, plain.clone());
         TableInstaller {
             writer,
             output: ChunkWriter::new(id),
@@ -96,7 +96,7 @@ impl TableInstaller {
         let references = references.totals(sizes).ok_or_else(|| {
             StoreError::Corrupt(format!("the heads for SSTable {} do not match their value tables", entry.id))
         })?;
-        let Finished { chunks, meta_at, meta } = writer.finish_with(deltas, &references);
+        let FinishedTable { chunks, meta_at, meta } = writer.finish_with(deltas, &references);
         output.extend(store, chunks)?;
         output.end_bundle(store)?;
         let value_tables = references.tables.iter().map(|used| (used.table, used.table_bytes)).collect();
@@ -237,12 +237,12 @@ impl GroupFlush {
 mod tests {
     use super::*;
     use crate::conformance::shard::{key, state};
-    use crate::conformance::table_store::TableStore;
+    use crate::conformance::table_store::MemoryTables;
     use anser_machine::{CompactionInputs, Lsn};
 
     #[test]
     fn a_key_that_is_out_of_order_is_refused() {
-        let store = TableStore::default();
+        let store = MemoryTables::default();
         let mut table =
             TableInstaller::new(TableId(1), 0, 0, 1, TableIndexes::Dense, &UncompressedKeyspaces::default());
         let mut push =
@@ -254,10 +254,10 @@ mod tests {
 
     #[test]
     fn a_compaction_that_yields_keys_out_of_order_keeps_its_input() {
-        let mut store = TableStore::default();
-        let mut writer = Writer::new(TableId(0), TableIndexes::Dense, UncompressedKeyspaces::default());
+        let mut store = MemoryTables::default();
+        let mut writer = TableEncoder::new(TableId(0), TableIndexes::Dense, UncompressedKeyspaces::default());
         [0, 2, 1, 3].into_iter().for_each(|number| writer.push(key(number).as_bytes(), &state(1, 5)));
-        let Finished { chunks, meta_at, .. } = writer.finish(&MerkleDeltas::default());
+        let FinishedTable { chunks, meta_at, .. } = writer.finish(&MerkleDeltas::default());
         let mut output = ChunkWriter::new(TableId(0));
         output.extend(&store.chunks, chunks).unwrap();
         output.end_bundle(&store.chunks).unwrap();

@@ -40,7 +40,7 @@ const SYNC_MARKER: u32 = u32::MAX;
 
 /// One record of a group. Its bytes are borrowed during replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry<B = Bytes> {
+pub struct LogEntry<B = Bytes> {
     /// The shard that wrote the record.
     pub shard: u32,
     /// The record's position in that shard's log.
@@ -50,7 +50,7 @@ pub struct Entry<B = Bytes> {
 }
 
 /// Receives each replayed record.
-pub type VisitEntry<'a> = dyn FnMut(Entry<&[u8]>) + 'a;
+pub type VisitEntry<'a> = dyn FnMut(LogEntry<&[u8]>) + 'a;
 
 /// The content of a group. Its records are shared with the memtables, and copied only into pieces.
 #[derive(Debug, Default)]
@@ -318,7 +318,7 @@ impl SegmentReader {
             }
             let last = self.replayed.last.entry(shard).or_default();
             *last = lsn.max(*last);
-            visit(Entry { shard, lsn, bytes });
+            visit(LogEntry { shard, lsn, bytes });
         }
         Some(())
     }

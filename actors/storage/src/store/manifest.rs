@@ -14,7 +14,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Group, Lsn, TableId};
+use anser_machine::{Lsn, PartitionGroup, TableId};
 use drop_markers::Drops;
 use serde::{Deserialize, Serialize};
 use value_tables::{ValueTableList, total_bytes};
@@ -33,7 +33,7 @@ pub struct TableEntry {
     /// The shard that owns it.
     pub shard: u32,
     /// The partition group of its keys.
-    pub group: Group,
+    pub group: PartitionGroup,
     /// Orders the SSTables of a group: a *greater* age means newer data.
     pub age: u64,
     /// Uncompressed size of its keys and states, including the states in value tables, in bytes.
@@ -147,7 +147,7 @@ impl Manifest {
     }
 
     /// The partition group of an SSTable.
-    pub fn group_of(&self, table: TableId) -> Option<Group> {
+    pub fn group_of(&self, table: TableId) -> Option<PartitionGroup> {
         self.tables.iter().find(|entry| entry.id == table.0).map(|entry| entry.group)
     }
 
@@ -184,7 +184,7 @@ impl Manifest {
 
     /// Removes all SSTables of one of a shard's partition groups. Returns the SSTables and value tables that
     /// are no longer listed.
-    pub fn wipe(&mut self, shard: u32, group: Group) -> Vec<TableId> {
+    pub fn wipe(&mut self, shard: u32, group: PartitionGroup) -> Vec<TableId> {
         let of_group = |table: &mut TableEntry| table.shard == shard && table.group == group;
         let wiped: Vec<TableEntry> = self.tables.extract_if(.., of_group).collect();
         self.remove_unused_markers();

@@ -8,7 +8,7 @@ use crate::store::install::entry_bytes;
 use crate::store::recovery::{corrupt, meta_of, read_block_of};
 use crate::store::{ChunkReader, ChunkSource, CompactionError, Manifest, StoreError, TableEntry};
 use crate::table::block::{BlockCursor, StateRef};
-use crate::table::{Stored, Table};
+use crate::table::{Stored, TableMeta};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{DamagedPart, DamagedTable, TableId, TableIndexes};
@@ -50,7 +50,7 @@ impl MergedEntry {
 /// The read position in one SSTable.
 #[derive(Debug)]
 struct Input {
-    table: Table,
+    table: TableMeta,
     age: u64,
     reader: ChunkReader,
     /// Index position of the next block.
@@ -162,12 +162,12 @@ impl MergeIterator {
     }
 
     /// The metadata of the oldest input.
-    pub fn last_table(&self) -> Option<&Table> {
+    pub fn last_table(&self) -> Option<&TableMeta> {
         self.inputs.last().map(|input| &input.table)
     }
 
     /// The metadata of an input.
-    pub fn table(&self, id: TableId) -> Option<&Table> {
+    pub fn table(&self, id: TableId) -> Option<&TableMeta> {
         self.inputs.iter().map(|input| &input.table).find(|table| table.id() == id)
     }
 
@@ -258,7 +258,7 @@ impl Input {
         entry: &TableEntry,
     ) -> Result<Input, CompactionError> {
         let id = TableId(entry.id);
-        let open = |meta| Table::open(id, meta).map_err(|error| corrupt(entry.id, &error));
+        let open = |meta| TableMeta::open(id, meta).map_err(|error| corrupt(entry.id, &error));
         let table = meta_of(store, entry).and_then(open);
         Ok(Input {
             table: table.map_err(|error| CompactionError::at(id, DamagedPart::Index, error))?,

@@ -6,12 +6,12 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{PinnedTables, TableId, Ticket};
+use anser_machine::{FetchId, PinnedTables, TableId};
 
 /// The pins of all shards of a store. The shards bound their number.
 #[derive(Debug, Default)]
 pub struct TablePins {
-    pins: BTreeMap<(u32, Ticket), PinnedTables>,
+    pins: BTreeMap<(u32, FetchId), PinnedTables>,
     /// The tables that may be pinned: the listed and the deferred ones.
     stored: BTreeSet<TableId>,
     /// The unlisted tables that are not dropped yet, each with its size on disk.
@@ -42,14 +42,14 @@ impl TablePins {
 
     /// Adds or replaces a pin. Returns whether all its tables still exist.
     #[must_use]
-    pub fn pin(&mut self, shard: u32, ticket: Ticket, tables: PinnedTables) -> bool {
+    pub fn pin(&mut self, shard: u32, ticket: FetchId, tables: PinnedTables) -> bool {
         let is_complete = tables.keys().all(|table| self.stored.contains(table));
         self.pins.insert((shard, ticket), tables);
         is_complete
     }
 
     /// Ends a pin, if it exists.
-    pub fn unpin(&mut self, shard: u32, ticket: Ticket) {
+    pub fn unpin(&mut self, shard: u32, ticket: FetchId) {
         self.pins.remove(&(shard, ticket));
     }
 
@@ -91,15 +91,15 @@ mod tests {
     fn unlisted_table_is_dropped_with_its_last_pin() {
         let mut pins = TablePins::default();
         pins.on_listed(TABLES);
-        assert!(pins.pin(0, Ticket(1), pinned(&TABLES[..2])));
-        assert!(pins.pin(0, Ticket(2), pinned(&TABLES[..1])));
+        assert!(pins.pin(0, FetchId(1), pinned(&TABLES[..2])));
+        assert!(pins.pin(0, FetchId(2), pinned(&TABLES[..1])));
         assert_eq!(pins.on_unlisted(&TABLES), [TableId(3)]);
         assert_eq!(pins.deferred(), &*pinned(&TABLES[..2]));
 
-        pins.unpin(1, Ticket(1));
+        pins.unpin(1, FetchId(1));
         pins.unpin_shard(1);
         assert_eq!(pins.take_released(), [], "another shard ends no pin");
-        pins.unpin(0, Ticket(1));
+        pins.unpin(0, FetchId(1));
         assert_eq!(pins.take_released(), [TableId(2)]);
         pins.unpin_shard(0);
         assert_eq!(pins.take_released(), [TableId(1)]);
@@ -110,9 +110,9 @@ mod tests {
     fn pin_of_a_dropped_table_is_incomplete() {
         let mut pins = TablePins::default();
         pins.on_listed(TABLES);
-        assert!(pins.pin(0, Ticket(1), pinned(&TABLES[..1])));
+        assert!(pins.pin(0, FetchId(1), pinned(&TABLES[..1])));
         assert_eq!(pins.on_unlisted(&TABLES[..2]), [TableId(2)]);
-        assert!(pins.pin(0, Ticket(2), pinned(&[TableId(1), TableId(3)])), "a deferred table still exists");
-        assert!(!pins.pin(0, Ticket(3), pinned(&TABLES)));
+        assert!(pins.pin(0, FetchId(2), pinned(&[TableId(1), TableId(3)])), "a deferred table still exists");
+        assert!(!pins.pin(0, FetchId(3), pinned(&TABLES)));
     }
 }

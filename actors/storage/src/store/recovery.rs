@@ -6,11 +6,11 @@ use super::log;
 use super::manifest::{Manifest, TableEntry};
 use super::segments::{Segment, Segments};
 use super::tree_store::{StoreError, TreeName, TreeStore};
-use crate::table::{self, Table, chunk};
+use crate::table::{self, TableMeta, chunk};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
-use anser_machine::{DamagedTable, FETCH_BYTES_MAX, Group, LogRecord, Lsn, StoredTable, TableId};
+use anser_machine::{DamagedTable, FETCH_BYTES_MAX, LogRecord, Lsn, PartitionGroup, StoredTable, TableId};
 use bytes::Bytes;
 
 /// Maximum blocks per read.
@@ -43,7 +43,7 @@ pub struct Unflushed {
 }
 
 impl Unflushed {
-    fn add(&mut self, entry: &log::Entry<&[u8]>, manifest: &Manifest) {
+    fn add(&mut self, entry: &log::LogEntry<&[u8]>, manifest: &Manifest) {
         if entry.lsn > manifest.flushed(entry.shard) {
             let of_shard = self.records.entry(entry.shard).or_default();
             of_shard.insert(entry.lsn, Bytes::copy_from_slice(entry.bytes));
@@ -127,7 +127,7 @@ pub fn open_with_progress(
             return Err(StoreError::Corrupt(format!("commit log segment {segment} is missing")));
         }
         let mut record_bytes = BTreeMap::new();
-        let mut keep = |entry: log::Entry<&[u8]>| {
+        let mut keep = |entry: log::LogEntry<&[u8]>| {
             if entry.lsn > opened.manifest.flushed(entry.shard) {
                 *record_bytes.entry(entry.shard).or_default() += entry.bytes.len() as u64;
             }
@@ -169,7 +169,7 @@ pub fn tables_by_group<'a>(
     manifest: &'a Manifest,
     shard: u32,
 ) -> impl Iterator<Item = Result<ShardTables, StoreError>> {
-    let mut groups: BTreeMap<Group, Vec<&TableEntry>> = BTreeMap::new();
+    let mut groups: BTreeMap<PartitionGroup, Vec<&TableEntry>> = BTreeMap::new();
     manifest.tables_of(shard).for_each(|entry| groups.entry(entry.group).or_default().push(entry));
     groups.into_values().map(|entries| read_tables(store, manifest, entries))
 }
@@ -201,7 +201,7 @@ pub(crate) fn stored_table(
     entry: &TableEntry,
 ) -> Result<StoredTable, StoreError> {
     let meta = meta_of(store, entry)?;
-    Table::open(TableId(entry.id), meta.clone()).map_err(|error| corrupt(entry.id, &error))?;
+    TableMeta::open(TableId(entry.id), meta.clone()).map_err(|error| corrupt(entry.id, &error))?;
     Ok(StoredTable { dropped: manifest.dropped_in(entry), ..entry.with(meta) })
 }
 
@@ -217,7 +217,7 @@ pub fn log_of(
     let mut unflushed = Unflushed::default();
     let sealed = manifest.segments.len().saturating_sub(OPEN_SEGMENTS_MAX);
     for (index, segment) in manifest.segments.iter().enumerate() {
-        let mut visit = |entry: log::Entry<&[u8]>| {
+        let mut visit = |entry: log::LogEntry<&[u8]>| {
             if entry.shard == shard {
                 unflushed.add(&entry, manifest);
             }
@@ -235,12 +235,12 @@ pub fn unflushed_in(
     trees: &impl TreeStore,
     manifest: &Manifest,
     segment: u64,
-) -> Result<Vec<log::Entry>, StoreError> {
+) -> Result<Vec<log::LogEntry>, StoreError> {
     let mut rest = Vec::new();
     log::replay(trees, segment, &mut |entry| {
         if entry.lsn > manifest.flushed(entry.shard) {
-            let log::Entry { shard, lsn, bytes } = entry;
-            rest.push(log::Entry { shard, lsn, bytes: Bytes::copy_from_slice(bytes) });
+            let log::LogEntry { shard, lsn, bytes } = entry;
+            rest.push(log::LogEntry { shard, lsn, bytes: Bytes::copy_from_slice(bytes) });
         }
     })?;
     Ok(rest)
@@ -312,21 +312,23 @@ pub(crate) fn meta_of(store: &impl ChunkSource, entry: &TableEntry) -> Result<By
 }
 
 fn read_chunks(table: TableId, first: u32, get: &mut GetChunk<'_>) -> Result<(Bytes, u32), StoreError> {
-    chunk::join(table, first, |number| get(number).map_err(ReadError::Store)).map_err(|error| match error {
-        ReadError::Store(error) => error,
-        ReadError::Chunk(error) => corrupt(table.0, &error),
-    })
+    chunk::join(table, first, |number| get(number).map_err(ChunkReadError::Store)).map_err(
+        |error| match error {
+            ChunkReadError::Store(error) => error,
+            ChunkReadError::Chunk(error) => corrupt(table.0, &error),
+        },
+    )
 }
 
 /// Why chunks could not be read.
-pub(super) enum ReadError {
+pub(super) enum ChunkReadError {
     Store(StoreError),
     Chunk(chunk::BadChunk),
 }
 
-impl From<chunk::BadChunk> for ReadError {
-    fn from(error: chunk::BadChunk) -> ReadError {
-        ReadError::Chunk(error)
+impl From<chunk::BadChunk> for ChunkReadError {
+    fn from(error: chunk::BadChunk) -> ChunkReadError {
+        ChunkReadError::Chunk(error)
     }
 }
 

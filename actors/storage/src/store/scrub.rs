@@ -86,10 +86,10 @@ impl TableScrub {
 mod tests {
     use super::*;
     use crate::conformance::shard::{fingerprint, key, state};
-    use crate::conformance::table_store::TableStore;
+    use crate::conformance::table_store::MemoryTables;
     use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, Separation, Superseded};
 
-    fn is_intact(store: &TableStore, table: TableId) -> bool {
+    fn is_intact(store: &MemoryTables, table: TableId) -> bool {
         let mut scrub = TableScrub::begin(&store.manifest, table).unwrap();
         while scrub.bytes_left() > 0 {
             if scrub.step(&store.chunks, 10_000).is_err() {
@@ -119,7 +119,7 @@ mod tests {
             (key.memtable_key().clone(), entry)
         };
         let separation = Separation { inline_bytes_max: 4_000, table_bytes_min: 0 };
-        let mut store = TableStore::default();
+        let mut store = MemoryTables::default();
         store.flush(&FrozenMemtable { separation, ..(0..80).map(entry).collect() }, Lsn(1));
         assert!(TableScrub::begin(&store.manifest, TableId(2)).is_none());
         for table in [TableId(0), TableId(1)] {

@@ -7,7 +7,7 @@ use super::*;
 use crate::catalogue::tests::after_each_crash;
 use crate::conformance::table_store::MemoryChunks;
 use crate::conformance::trees::{TreeStoreFixture, check};
-use crate::table::Table;
+use crate::table::TableMeta;
 use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, SlotName, StoredTable, Superseded, TableId};
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
@@ -230,7 +230,7 @@ fn sstable_install_is_atomic() {
         let tables = recovery::tables_of(&crashed, &manifest, 0).unwrap().tables;
         outcomes.push(Vec::from_iter(tables.iter().map(|table| table.id.0)));
         for StoredTable { id, meta, .. } in tables {
-            let table = Table::open(id, meta).unwrap();
+            let table = TableMeta::open(id, meta).unwrap();
             assert!(table.blocks().all(|block| recovery::read_block(&crashed, id, block).is_ok()));
         }
     }
@@ -254,7 +254,7 @@ fn bit_flip_in_an_sstable_is_detected() {
     install(&store, &mut manifest, 1, &states, 10);
     let entry = manifest.tables[0].clone();
     let meta = recovery::tables_of(&store, &manifest, 0).unwrap().tables.remove(0).meta;
-    let blocks: Vec<u32> = Table::open(TableId(1), meta).unwrap().blocks().collect();
+    let blocks: Vec<u32> = TableMeta::open(TableId(1), meta).unwrap().blocks().collect();
     assert!(entry.chunks > 8 && blocks.len() < entry.chunks as usize);
     let intact = store.all_of(TableId(1));
     for chunk in 0..entry.chunks {

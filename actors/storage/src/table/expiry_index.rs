@@ -18,7 +18,7 @@ const ENTRY_BYTES_MIN: usize = 4;
 
 /// The expired data of SSTables or of a whole shard. A superseded state counts until compaction removes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Expired {
+pub struct ExpiredData {
     /// The number of states with stubs.
     pub stubs: u64,
     /// The estimated uncompressed size of the states that are due and still have their bytes.
@@ -27,9 +27,9 @@ pub struct Expired {
     pub future_bytes: u64,
 }
 
-impl Sum for Expired {
-    fn sum<I: Iterator<Item = Expired>>(parts: I) -> Expired {
-        parts.fold(Expired::default(), |total, part| Expired {
+impl Sum for ExpiredData {
+    fn sum<I: Iterator<Item = ExpiredData>>(parts: I) -> ExpiredData {
+        parts.fold(ExpiredData::default(), |total, part| ExpiredData {
             stubs: total.stubs.saturating_add(part.stubs),
             bytes: total.bytes.saturating_add(part.bytes),
             future_bytes: total.future_bytes.saturating_add(part.future_bytes),
@@ -47,7 +47,7 @@ struct ShrinkableBlock {
 
 impl ShrinkableBlock {
     /// Assumes that the states become due at a constant rate.
-    fn expired(&self, at_ms: u64) -> Expired {
+    fn expired(&self, at_ms: u64) -> ExpiredData {
         let total = u64::from(self.bytes);
         let bytes = if at_ms >= self.last_due_ms {
             total
@@ -56,7 +56,7 @@ impl ShrinkableBlock {
         } else {
             total.saturating_mul(at_ms - self.first_due_ms) / (self.last_due_ms - self.first_due_ms)
         };
-        Expired { stubs: 0, bytes, future_bytes: total.saturating_sub(bytes) }
+        ExpiredData { stubs: 0, bytes, future_bytes: total.saturating_sub(bytes) }
     }
 }
 
@@ -103,9 +103,9 @@ impl ExpiryIndex {
         Some(due.position as usize)
     }
 
-    pub fn expired(&self, at_ms: u64) -> Expired {
-        let blocks: Expired = self.blocks.iter().map(|block| block.expired(at_ms)).sum();
-        Expired { stubs: self.stubs, ..blocks }
+    pub fn expired(&self, at_ms: u64) -> ExpiredData {
+        let blocks: ExpiredData = self.blocks.iter().map(|block| block.expired(at_ms)).sum();
+        ExpiredData { stubs: self.stubs, ..blocks }
     }
 
     pub fn memory_bytes(&self) -> usize {

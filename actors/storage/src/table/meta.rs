@@ -17,7 +17,7 @@ mod old_versions;
 
 use super::block::{self, BadBlock, shared_prefix};
 use super::bloom::{self, Bloom};
-use super::expiry_index::{Expired, ExpiryIndex};
+use super::expiry_index::{ExpiredData, ExpiryIndex};
 use super::head::Stored;
 use super::references::References;
 use crate::checksum::{checked, put_checksum};
@@ -111,7 +111,7 @@ impl TombstoneIndex {
 
 /// The decoded metadata of an SSTable, which locates keys without reading blocks.
 #[derive(Clone, Debug)]
-pub struct Table {
+pub struct TableMeta {
     id: TableId,
     /// The encoded metadata after the optional indexes. Everything before is kept only in decoded form.
     index_bytes: Bytes,
@@ -128,9 +128,9 @@ pub struct Table {
     index: Vec<IndexEntry>,
 }
 
-impl Table {
+impl TableMeta {
     /// Decodes and verifies metadata. Never panics, and uses memory bounded by the size of the input.
-    pub fn open(id: TableId, meta: Bytes) -> Result<Table, BadTable> {
+    pub fn open(id: TableId, meta: Bytes) -> Result<TableMeta, BadTable> {
         let body = checked(&meta).ok_or(BadTable::Checksum)?;
         let mut reader = ByteReader::new(body);
         let version = reader.byte();
@@ -160,7 +160,7 @@ impl Table {
         let index_bytes = Bytes::copy_from_slice(reader.rest());
         let table =
             read(id, deltas, tombstones, expiry, references, &index_bytes).ok_or(BadTable::Malformed)?;
-        Ok(Table { is_sparse: flags & IS_SPARSE != 0, ..table })
+        Ok(TableMeta { is_sparse: flags & IS_SPARSE != 0, ..table })
     }
 
     /// Decodes one of the SSTable's entries. A head may refer only to value tables that the metadata lists,
@@ -252,7 +252,7 @@ impl Table {
     }
 
     /// The expired data at `at_ms`; nothing if the SSTable has no expiry index.
-    pub fn expired(&self, at_ms: u64) -> Expired {
+    pub fn expired(&self, at_ms: u64) -> ExpiredData {
         self.expiry.as_ref().map(|index| index.expired(at_ms)).unwrap_or_default()
     }
 
@@ -316,7 +316,7 @@ impl Table {
         self.locate(key).map(|(_, block)| block)
     }
 
-    /// Like [`Table::block_of`], but returns the index position as well as the number.
+    /// Like [`TableMeta::block_of`], but returns the index position as well as the number.
     pub fn locate(&self, key: &[u8]) -> Option<(usize, u32)> {
         if key > self.greatest.as_ref() {
             return None;
@@ -339,7 +339,7 @@ fn read(
     expiry: Option<ExpiryIndex>,
     references: References,
     bytes: &Bytes,
-) -> Option<Table> {
+) -> Option<TableMeta> {
     let mut reader = ByteReader::new(bytes);
     let entries = reader.varint()?;
     let blocks = usize::try_from(reader.varint()?).ok()?;
@@ -364,7 +364,7 @@ fn read(
         index.push(IndexEntry { from: u32::try_from(from).ok()?, to: u32::try_from(to).ok()?, block });
     }
     let ends = reader.rest().is_empty() && !index.is_empty();
-    ends.then_some(Table {
+    ends.then_some(TableMeta {
         id,
         index_bytes: bytes.clone(),
         deltas,

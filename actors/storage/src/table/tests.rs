@@ -7,7 +7,7 @@ use anser_model::ring::Compression;
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
-    Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
+    DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId, VersionBody,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 const TABLE: TableId = TableId(5);
 
-fn write(entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> Finished {
+fn write(entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> FinishedTable {
     super::write(TABLE, entries.iter().map(|(key, state)| (key.as_slice(), state.as_slice())))
 }
 
-fn read(finished: &Finished, number: u32) -> Result<Bytes, chunk::BadChunk> {
+fn read(finished: &FinishedTable, number: u32) -> Result<Bytes, chunk::BadChunk> {
     let get = |number: u32| Ok(finished.chunks.get(number as usize).cloned().map(Bytes::from));
     chunk::join(TABLE, number, get).map(|(bytes, _)| bytes)
 }
@@ -32,7 +32,7 @@ fn block_of(entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> Bytes {
     writer.finish().into()
 }
 
-fn lookup(finished: &Finished, table: &Table, key: &[u8]) -> Option<Bytes> {
+fn lookup(finished: &FinishedTable, table: &TableMeta, key: &[u8]) -> Option<Bytes> {
     let block = table.block_of(key)?;
     let content = block::unpack(&read(finished, block).unwrap()).unwrap();
     block::search(&content, key).unwrap()
@@ -69,14 +69,14 @@ fn block_and_metadata_match_golden_bytes() {
     assert_eq!(&chunk[..9], b"\x01\0\0\0\0\x01\0\0\0");
     assert_eq!(&chunk[chunk.len() - 4..], b"\xc4\x03\xa1\x92", "{}", chunk.escape_ascii());
     assert_eq!(read(&finished, 1), Ok(finished.meta.clone()));
-    let meta = Table::old_metadata(&finished.meta, 2);
+    let meta = TableMeta::old_metadata(&finished.meta, 2);
     assert_eq!(
         meta.as_ref(),
         b"\x02\x01\x00\x03\x01\x03bee\x08\x93`\x04M\x93L\x10\x02\x00\x05apple\xd2\xba\x04\xbb",
         "{}",
         meta.escape_ascii()
     );
-    let table = Table::open(TABLE, meta).unwrap();
+    let table = TableMeta::open(TABLE, meta).unwrap();
     assert_eq!(lookup(&finished, &table, b"apply").unwrap(), "now");
 }
 
@@ -109,10 +109,10 @@ fn uncompressed_keyspace_gets_separate_blocks() {
         StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), KeyPosition(7), &key).as_bytes().to_vec()
     };
     let keys: Vec<Vec<u8>> = (0..3).flat_map(|partition| [1, 2, 3].map(|one| key(partition, one))).collect();
-    let mut writer = Writer::new(TABLE, TableIndexes::Dense, Arc::new([KeyspaceId(2)].into()));
+    let mut writer = TableEncoder::new(TABLE, TableIndexes::Dense, Arc::new([KeyspaceId(2)].into()));
     keys.iter().for_each(|key| writer.push(key, &[b'a'; 300]));
     let finished = writer.finish(&Default::default());
-    let table = Table::open(TABLE, finished.meta.clone()).unwrap();
+    let table = TableMeta::open(TABLE, finished.meta.clone()).unwrap();
     for (place, key) in keys.iter().enumerate() {
         let packed = read(&finished, table.block_of(key).unwrap()).unwrap();
         assert_eq!(packed[0] == 0, place % 3 == 1, "{place}");
@@ -125,21 +125,22 @@ fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
     let state = |number: u32| {
         let rid = RequestId { writer: 1, seq: 1 };
         let issued = Hlc::from_ms(u64::from(number));
-        let body = if number % 100 == 50 { Body::Tombstone } else { Body::Value(vec![7; 900].into()) };
+        let body =
+            if number % 100 == 50 { VersionBody::Tombstone } else { VersionBody::Value(vec![7; 900].into()) };
         let write = Write { rid, issued, expires: None, body, seen: Supersedes::Nothing, retry: false };
         let mut state = KeyState::default();
         state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, 1, &write).unwrap();
         state.encode().to_vec()
     };
     let key = |number: u32| number.to_be_bytes();
-    let mut writer = Writer::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
+    let mut writer = TableEncoder::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
     (0..300).for_each(|number| writer.push(&key(number), &state(number)));
-    let meta = Table::old_metadata(&writer.finish(&Default::default()).meta, 3);
+    let meta = TableMeta::old_metadata(&writer.finish(&Default::default()).meta, 3);
     // The earliest time, followed by a count of three blocks.
     assert!(meta.starts_with(b"\x03\x01\x00\x32\x03"), "{}", meta[..16].escape_ascii());
-    let table = Table::open(TABLE, meta).unwrap();
+    let table = TableMeta::open(TABLE, meta).unwrap();
     let entries = (0..300).map(|number| (key(number).to_vec(), state(number))).collect();
-    let unindexed = Table::open(TABLE, Table::old_metadata(&write(&entries).meta, 2)).unwrap();
+    let unindexed = TableMeta::open(TABLE, TableMeta::old_metadata(&write(&entries).meta, 2)).unwrap();
     for number in 0..300 {
         let block = table.block_of(&key(number));
         let dead = [50, 150, 250].into_iter().map(|dead| table.block_of(&key(dead)));
@@ -161,7 +162,7 @@ fn expiry_index_lists_only_blocks_with_bytes_to_free() {
     // Every state is dead, but only those of the keys 50, 150 and 250 still have their bytes.
     let state = |number: u32| {
         let rid = RequestId { writer: 1, seq: 1 };
-        let body = Body::Value(vec![7; 900].into());
+        let body = VersionBody::Value(vec![7; 900].into());
         let expires = Some(u64::from(number));
         let write = Write { rid, issued: Hlc(0), expires, body, seen: Supersedes::Nothing, retry: false };
         let mut state = KeyState::default();
@@ -172,29 +173,32 @@ fn expiry_index_lists_only_blocks_with_bytes_to_free() {
         state.encode()
     };
     let key = |number: u32| number.to_be_bytes();
-    let mut writer = Writer::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
+    let mut writer = TableEncoder::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
     (0..1000).for_each(|number| writer.push(&key(number), &state(number.min(299))));
     let meta = writer.finish(&Default::default()).meta;
-    let table = Table::open(TABLE, meta.clone()).unwrap();
-    let block_due = |table: &Table, from, at_ms| table.block_of(table.due_from(&key(from), at_ms)?);
+    let table = TableMeta::open(TABLE, meta.clone()).unwrap();
+    let block_due = |table: &TableMeta, from, at_ms| table.block_of(table.due_from(&key(from), at_ms)?);
     assert_eq!(block_due(&table, 0, 49), None);
     assert_eq!(block_due(&table, 0, 50), table.block_of(&key(50)));
     assert_eq!(block_due(&table, 250, 250), table.block_of(&key(250)));
     assert_eq!(block_due(&table, 900, u64::MAX), None, "only stubs follow");
     let [first, second, third] = [50, 150, 250].map(|number| state(number).len() as u64);
-    assert_eq!(table.expired(49), Expired { stubs: 997, bytes: 0, future_bytes: first + second + third });
-    assert_eq!(table.expired(250), Expired { stubs: 997, bytes: first + second + third, future_bytes: 0 });
+    assert_eq!(table.expired(49), ExpiredData { stubs: 997, bytes: 0, future_bytes: first + second + third });
+    assert_eq!(
+        table.expired(250),
+        ExpiredData { stubs: 997, bytes: first + second + third, future_bytes: 0 }
+    );
 
-    let older = Table::open(TABLE, Table::old_metadata(&meta, 3)).unwrap();
+    let older = TableMeta::open(TABLE, TableMeta::old_metadata(&meta, 3)).unwrap();
     assert_eq!(block_due(&older, 900, 0), older.block_of(&key(900)), "the tombstone index stands in");
 }
 
 #[test]
 fn metadata_with_an_expiry_index_matches_golden_bytes() {
     let rid = RequestId { writer: 1, seq: 1 };
-    let mut writer = Writer::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
+    let mut writer = TableEncoder::new(TABLE, TableIndexes::Dense, UncompressedKeyspaces::default());
     for (key, expires_ms) in [(b"a", 10), (b"b", 20), (b"c", 40)] {
-        let body = Body::Value(vec![7; 5].into());
+        let body = VersionBody::Value(vec![7; 5].into());
         let expires = Some(expires_ms);
         let write = Write { rid, issued: Hlc(0), expires, body, seen: Supersedes::Nothing, retry: false };
         let mut state = KeyState::default();
@@ -205,8 +209,8 @@ fn metadata_with_an_expiry_index_matches_golden_bytes() {
     let meta = writer.finish(&Default::default()).meta;
     let hex: String = meta.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, "0501000a0100010100141482010003010163089020439804324caa0001616bc7eb48");
-    let halfway = Table::open(TABLE, meta).unwrap().expired(30);
-    assert_eq!(halfway, Expired { stubs: 1, bytes: 65, future_bytes: 65 });
+    let halfway = TableMeta::open(TABLE, meta).unwrap().expired(30);
+    assert_eq!(halfway, ExpiredData { stubs: 1, bytes: 65, future_bytes: 65 });
 }
 
 #[test]
@@ -217,7 +221,7 @@ fn index_stays_small_for_long_keys() {
     });
     let entries: BTreeMap<Vec<u8>, Vec<u8>> = entries.collect();
     let finished = write(&entries);
-    let table = Table::open(TABLE, finished.meta.clone()).unwrap();
+    let table = TableMeta::open(TABLE, finished.meta.clone()).unwrap();
     assert!(finished.meta.len() < 230_000, "{}", finished.meta.len());
     for (key, state) in &entries {
         assert_eq!(lookup(&finished, &table, key).as_deref(), Some(state.as_slice()));
@@ -243,7 +247,7 @@ proptest! {
         others in prop::collection::vec(prop::collection::vec(0..4_u8, 0..13), 50),
     ) {
         let finished = write(&entries);
-        let table = Table::open(TABLE, finished.meta.clone()).unwrap();
+        let table = TableMeta::open(TABLE, finished.meta.clone()).unwrap();
         prop_assert_eq!(table.entries(), entries.len() as u64);
         for (key, state) in &entries {
             prop_assert!(table.may_contain(key));
@@ -270,7 +274,7 @@ proptest! {
         let _ = block::search(&bytes, &key);
         let _ = block::entries(&bytes);
         let _ = block::unpack(&bytes);
-        let _ = Table::open(TABLE, sealed.into()).map(|table| table.block_of(&key));
+        let _ = TableMeta::open(TABLE, sealed.into()).map(|table| table.block_of(&key));
         let _ = crate::record::decode(&bytes);
     }
 
@@ -312,12 +316,12 @@ proptest! {
         let chunk = at.index(finished.chunks.len());
         let byte = at.index(finished.chunks[chunk].len());
         finished.chunks[chunk][byte] ^= 1_u8 << bit;
-        let table = Table::open(TABLE, finished.meta.clone()).unwrap();
+        let table = TableMeta::open(TABLE, finished.meta.clone()).unwrap();
         let failed = table.blocks().chain([finished.meta_at]).filter(|number| read(&finished, *number).is_err());
         prop_assert_eq!(failed.count(), 1);
         let mut meta = finished.meta.to_vec();
         let byte = at.index(meta.len());
         meta[byte] ^= 1_u8 << bit;
-        prop_assert!(Table::open(TABLE, meta.into()).is_err());
+        prop_assert!(TableMeta::open(TABLE, meta.into()).is_err());
     }
 }

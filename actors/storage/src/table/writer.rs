@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 /// An SSTable encoder. The caller takes chunks as they become ready; they are numbered in that order.
 #[derive(Debug)]
-pub struct Writer {
+pub struct TableEncoder {
     table: TableId,
     chunks: Vec<Vec<u8>>,
     /// The number of chunks already taken.
@@ -26,9 +26,9 @@ pub struct Writer {
     meta: MetaWriter,
 }
 
-/// The final output of a [`Writer`].
+/// The final output of a [`TableEncoder`].
 #[derive(Debug)]
-pub struct Finished {
+pub struct FinishedTable {
     /// The chunks not yet taken: those of the last blocks, then those of the metadata.
     pub chunks: Vec<Vec<u8>>,
     /// The number of the first metadata chunk.
@@ -37,10 +37,10 @@ pub struct Finished {
     pub meta: Bytes,
 }
 
-impl Writer {
+impl TableEncoder {
     /// Starts an empty SSTable. Blocks of the `plain` keyspaces are not compressed.
-    pub fn new(table: TableId, indexes: TableIndexes, plain: UncompressedKeyspaces) -> Writer {
-        Writer {
+    pub fn new(table: TableId, indexes: TableIndexes, plain: UncompressedKeyspaces) -> TableEncoder {
+        TableEncoder {
             table,
             chunks: Vec::new(),
             taken: 0,
@@ -67,7 +67,7 @@ impl Writer {
         self.meta.push(key, state, state.len());
     }
 
-    /// Like [`Writer::push`], for a state in a value table.
+    /// Like [`TableEncoder::push`], for a state in a value table.
     pub(crate) fn push_head(&mut self, key: &[u8], head: &Head) {
         self.push_entry(key, &head.encode());
         self.meta.push(key, &head.metadata, head.state_bytes);
@@ -104,19 +104,19 @@ impl Writer {
     }
 
     /// Completes an SSTable without heads, with the given Merkle deltas.
-    pub fn finish(self, deltas: &MerkleDeltas) -> Finished {
+    pub fn finish(self, deltas: &MerkleDeltas) -> FinishedTable {
         self.finish_with(deltas, &References::default())
     }
 
     /// Completes the SSTable with the given Merkle deltas, and the references of its heads.
-    pub(crate) fn finish_with(mut self, deltas: &MerkleDeltas, references: &References) -> Finished {
+    pub(crate) fn finish_with(mut self, deltas: &MerkleDeltas, references: &References) -> FinishedTable {
         if !self.block.is_empty() {
             self.end_block();
         }
         let meta_at = self.next_number();
         let meta = Bytes::from(self.meta.finish(deltas, references));
         self.chunks.extend(chunk::cut(self.table, meta_at, &meta));
-        Finished { chunks: self.chunks, meta_at, meta }
+        FinishedTable { chunks: self.chunks, meta_at, meta }
     }
 }
 
@@ -127,8 +127,8 @@ pub(crate) fn compression_of(plain: &UncompressedKeyspaces, key: &[u8]) -> Compr
 }
 
 /// Encodes a small SSTable in one call, without Merkle deltas.
-pub fn write<'a>(table: TableId, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Finished {
-    let mut writer = Writer::new(table, TableIndexes::Dense, UncompressedKeyspaces::default());
+pub fn write<'a>(table: TableId, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> FinishedTable {
+    let mut writer = TableEncoder::new(table, TableIndexes::Dense, UncompressedKeyspaces::default());
     for (key, state) in entries {
         writer.push(key, state);
     }

@@ -6,13 +6,13 @@
 
 use super::lag::Lag;
 use super::name_of;
-use super::window::Window;
+use super::window::SyncWindow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, backoff};
 use anser_proto::Tick;
-use anser_proto::sync::{ROOTS_MAX, TreeName};
+use anser_proto::sync::{MerkleTreeName, ROOTS_MAX};
 use core::ops::Bound::{Excluded, Unbounded};
 
 /// The interval between rounds while all trees are equal.
@@ -38,7 +38,7 @@ const REPLY_TIMEOUT_MS_MAX: u64 = 32_000;
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     /// `None` for a peer in this data centre.
-    window: Option<Window>,
+    window: Option<SyncWindow>,
     is_alive: bool,
     was_ever_alive: bool,
     throttled_until: Tick,
@@ -198,7 +198,7 @@ impl Peer {
         now: Tick,
         shared: &[TreeId],
         root: impl Fn(&TreeId) -> Option<u64>,
-    ) -> Vec<(TreeName, u64)> {
+    ) -> Vec<(MerkleTreeName, u64)> {
         if self.cursor.is_none() {
             self.is_round_counted = self.rounds_from <= now;
             // Trees that are no longer shared must not hold up a manual repair.

@@ -20,12 +20,12 @@ const PASS_MS: u64 = 360_000;
 const WASTED_BYTES_PER_MS: u64 = 32;
 
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct SyncWindow {
     credit: u8,
     paused_until: Tick,
 }
 
-impl Window {
+impl SyncWindow {
     /// Whether another repair may start while `running` are in flight. An `urgent` one is not throttled.
     pub fn is_open(&self, now: Tick, running: usize, is_urgent: bool) -> bool {
         match is_urgent {
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn the_pause_shrinks_with_the_number_of_trees_and_grows_with_wasted_bytes() {
         for (queued, wasted_bytes, pause_ms) in [(0, 0, 1_500), (3_600, 0, 100), (3_600, 128_000, 4_000)] {
-            let mut window = Window::default();
+            let mut window = SyncWindow::default();
             window.narrow(Tick(0), wasted_bytes, queued);
             let is_open = |ms| window.is_open(Tick(0).plus_ms(ms), 0, false);
             assert_eq!([is_open(pause_ms - 1), is_open(pause_ms)], [false, true]);

@@ -2,7 +2,7 @@
 //!
 //! A report does not reach the members that it lists, but those notice the cut themselves.
 
-use super::reports::{Reports, interval_ms};
+use super::reports::{MemberReports, interval_ms};
 use crate::context::Context;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,14 +13,14 @@ use anser_proto::cut::{CutReport, UNREACHABLE_MEMBERS_MAX};
 use anser_proto::sync::SyncReply;
 
 #[derive(Debug, Default)]
-pub(super) struct Cuts {
+pub(super) struct CutTracker {
     own: CutReport,
     /// `None` while this node reaches every live member, and has reported that.
     report_at: Option<Tick>,
-    reports: Reports<CutReport>,
+    reports: MemberReports<CutReport>,
 }
 
-impl Cuts {
+impl CutTracker {
     /// Follows the facts about this node.
     pub fn on_fact(&mut self, cx: &mut Context, fact: &Fact) {
         match fact {

@@ -23,9 +23,9 @@ pub(super) fn interval_ms(cx: &Context) -> u64 {
 
 /// The members' reports, each with its expiry.
 #[derive(Debug, Default)]
-pub(super) struct Reports<T>(BTreeMap<NodeId, (Arc<T>, Tick)>);
+pub(super) struct MemberReports<T>(BTreeMap<NodeId, (Arc<T>, Tick)>);
 
-impl<T: Default + PartialEq> Reports<T> {
+impl<T: Default + PartialEq> MemberReports<T> {
     /// Stores a member's report, which is repeated every `interval_ms`. Returns whether it has changed.
     pub fn insert(&mut self, cx: &Context, node: NodeId, report: T, interval_ms: u64) -> bool {
         if !cx.is_member(&node) {

@@ -3,7 +3,7 @@
 //! A healthy node has such a report too, so it is sent when it changes, and otherwise seldom. A member that
 //! returns gets it at once.
 
-use super::reports::{FIRST_REPORT_MS, Reports, interval_ms};
+use super::reports::{FIRST_REPORT_MS, MemberReports, interval_ms};
 use crate::context::Context;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use anser_model::NodeId;
 use anser_model::ring::DiskUsage;
 use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
-use anser_proto::risk::{Corruption, GC_MEMBERS_MAX, GcPauseReport, RiskReport};
+use anser_proto::risk::{CorruptionReport, GC_MEMBERS_MAX, GcPauseReport, RiskReport};
 use anser_proto::sync::SyncReply;
 
 /// An unchanged report is repeated after this many of the shortest intervals.
@@ -23,12 +23,12 @@ const REPEAT_INTERVALS: u64 = 15;
 const STORED_BYTES_DIVISOR: u64 = 16;
 
 #[derive(Debug, Default)]
-pub(super) struct Risks {
+pub(super) struct RiskTracker {
     own: RiskReport,
     space: DiskSpace,
     /// The size on disk of each shard's tables.
     stored_bytes: BTreeMap<u32, u64>,
-    corruption: BTreeMap<u32, Corruption>,
+    corruption: BTreeMap<u32, CorruptionReport>,
     /// When the report next goes to all members; `None` while there is nothing to report.
     report_at: Option<Tick>,
     /// The earliest time of that, which limits the rate of changed reports.
@@ -36,10 +36,10 @@ pub(super) struct Risks {
     /// The peers that may lack this node's report, and when they get it.
     returned: BTreeSet<NodeId>,
     greet_at: Option<Tick>,
-    reports: Reports<RiskReport>,
+    reports: MemberReports<RiskReport>,
 }
 
-impl Risks {
+impl RiskTracker {
     /// Follows the facts about this node.
     pub fn on_fact(&mut self, cx: &Context, fact: &Fact) {
         let is_changed = match fact {

@@ -2,12 +2,12 @@
 
 use super::*;
 use anser_machine::ReplicaSummary;
-use anser_proto::sync::Condition;
+use anser_proto::sync::MemberCondition;
 
 /// A syncer with one live peer, and the last conditions that it has published.
 struct Rig {
     syncer: Syncer,
-    published: BTreeMap<NodeId, Condition>,
+    published: BTreeMap<NodeId, MemberCondition>,
 }
 
 impl Rig {
@@ -25,7 +25,7 @@ impl Rig {
         assert_eq!(self.step(ms, Some(Event::Fact(fact))), []);
     }
 
-    fn notice(&mut self, ms: u64, from: NodeId, condition: Condition) {
+    fn notice(&mut self, ms: u64, from: NodeId, condition: MemberCondition) {
         let [from, to] = [from, ME].map(syncer_of);
         let body = Body::Synced(SyncReply::Condition(Box::new(condition)));
         let notice =
@@ -34,7 +34,7 @@ impl Rig {
     }
 
     /// Returns the conditions that are sent.
-    fn step(&mut self, ms: u64, event: Option<Event>) -> Vec<Condition> {
+    fn step(&mut self, ms: u64, event: Option<Event>) -> Vec<MemberCondition> {
         let mut out = Outbox::new();
         let mut sent = Vec::new();
         event.into_iter().for_each(|event| self.syncer.handle(at(ms), event, &mut out));
@@ -45,7 +45,8 @@ impl Rig {
                     sent.push(*one)
                 }
                 Effect::Publish(Fact::ConditionsChanged(all)) => {
-                    self.published = all.iter().map(|(node, one)| (*node, Condition::clone(one))).collect();
+                    self.published =
+                        all.iter().map(|(node, one)| (*node, MemberCondition::clone(one))).collect();
                 }
                 Effect::Publish(Fact::RisksChanged(all)) => assert!(all.is_empty()),
                 other => panic!("{other:?}"),
@@ -55,8 +56,8 @@ impl Rig {
     }
 }
 
-fn full_disk() -> Condition {
-    Condition { is_disk_full: true, ..Condition::default() }
+fn full_disk() -> MemberCondition {
+    MemberCondition { is_disk_full: true, ..MemberCondition::default() }
 }
 
 fn rebuilding(partitions: &[PartitionId]) -> Fact {
@@ -70,13 +71,14 @@ fn problem_is_repeated_while_it_lasts_and_its_end_is_reported_once() {
     let mut rig = Rig::new();
     let partitions = vec![PartitionId(2), PartitionId(5)];
     rig.fact(0, rebuilding(&partitions));
-    let expected = [Condition { rebuilding: 2, rebuilding_partitions: partitions, ..Condition::default() }];
+    let expected =
+        [MemberCondition { rebuilding: 2, rebuilding_partitions: partitions, ..MemberCondition::default() }];
     assert_eq!(rig.step(1_000, None), expected);
     assert_eq!(rig.published[&ME], expected[0]);
     assert_eq!(rig.step(2_999, None), []);
     assert_eq!(rig.step(3_000, None), expected);
     rig.fact(4_000, rebuilding(&[]));
-    assert_eq!(rig.step(5_000, None), [Condition::default()]);
+    assert_eq!(rig.step(5_000, None), [MemberCondition::default()]);
     assert!(rig.published.is_empty() && rig.syncer.next_timeout().is_none());
 }
 
@@ -87,7 +89,10 @@ fn normal_start_is_not_reported_but_a_stopped_shard_is() {
     rig.fact(500, Fact::ShardChanged { shard: 0, serving: true });
     assert_eq!(rig.step(1_000, None), []);
     rig.fact(2_000, Fact::ShardChanged { shard: 0, serving: false });
-    assert_eq!(rig.step(3_000, None), [Condition { is_not_serving: true, ..Condition::default() }]);
+    assert_eq!(
+        rig.step(3_000, None),
+        [MemberCondition { is_not_serving: true, ..MemberCondition::default() }]
+    );
 }
 
 #[test]
@@ -102,6 +107,6 @@ fn report_of_a_member_holds_until_it_is_withdrawn_or_expires() {
     rig.step(8_000, None);
     assert!(rig.published.is_empty());
     rig.notice(9_000, OTHER, full_disk());
-    rig.notice(9_001, OTHER, Condition::default());
+    rig.notice(9_001, OTHER, MemberCondition::default());
     assert!(rig.published.is_empty());
 }

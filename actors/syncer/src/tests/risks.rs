@@ -4,7 +4,7 @@ use super::*;
 use anser_machine::{DiskSpace, GcPause, ReplicaSummary, SpaceLevel};
 use anser_model::ring::DiskUsage;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::risk::{Corruption, GcPauseCause, LostPage, RiskReport, RisksReply, ScrubStatus};
+use anser_proto::risk::{CorruptionReport, GcPauseCause, LostPage, RiskReport, RisksReply, ScrubStatus};
 
 /// A syncer with one live peer, and the last reports that it has published.
 struct Rig {
@@ -113,7 +113,7 @@ fn report_has_the_facts_of_every_shard_and_actor() {
     let pause = GcPause { cause: GcPauseCause::MemberDown, members, since_ms: 6 };
     rig.fact(0, Fact::TombstoneGcPaused(Some(Arc::new(pause))));
     let report = rig.step(1_000, None).remove(0);
-    assert_eq!(report.corruption, Corruption { holes: 4, stuck_partitions: 2, found: 10, repaired: 6 });
+    assert_eq!(report.corruption, CorruptionReport { holes: 4, stuck_partitions: 2, found: 10, repaired: 6 });
     assert_eq!((report.scrub, report.lost_page), (Some(scrub), Some(page)));
     let pause = report.gc_pause.unwrap();
     assert_eq!((pause.cause, pause.members.len(), pause.since_ms), (GcPauseCause::MemberDown, 8, 6));

@@ -75,10 +75,10 @@ pub(super) enum Target {
 }
 
 /// Requests for the caller to send.
-pub(super) type Requests = Vec<(Target, SyncRequest)>;
+pub(super) type GcRequests = Vec<(Target, SyncRequest)>;
 
 #[derive(Debug)]
-struct Run {
+struct CollectorRun {
     stage: Stage,
     /// Every member must stay at this ring version throughout the run.
     ring_version: RingVersion,
@@ -94,9 +94,9 @@ struct Run {
     deadline: Tick,
 }
 
-impl Run {
+impl CollectorRun {
     /// Enters a stage, and returns its requests.
-    fn enter(&mut self, cx: &Context, stage: Stage, targets: BTreeSet<Target>) -> Requests {
+    fn enter(&mut self, cx: &Context, stage: Stage, targets: BTreeSet<Target>) -> GcRequests {
         let floor = self.floor;
         // `highest` is final after `Replicate`, so `Raise` and `Remove` name the same generation.
         let raised = GcGeneration(self.highest.0.saturating_add(1));
@@ -162,7 +162,7 @@ pub(super) struct Collector {
     is_staggered: bool,
     /// The floor of the last run, if the next one continues its work.
     unfinished: Option<Hlc>,
-    run: Option<Run>,
+    run: Option<CollectorRun>,
     pub pause: Pause,
 }
 
@@ -202,8 +202,8 @@ impl Collector {
         ring_version: RingVersion,
         floor: Hlc,
         others: Vec<NodeId>,
-    ) -> Requests {
-        let run = self.run.insert(Run {
+    ) -> GcRequests {
+        let run = self.run.insert(CollectorRun {
             stage: Stage::FenceOthers,
             ring_version,
             floor,
@@ -223,7 +223,7 @@ impl Collector {
 
     /// Handles a reply, and starts the next stage after the last one. `shards` is this node's number of
     /// shards.
-    pub fn on_reply(&mut self, cx: &Context, from: Target, reply: &SyncReply, shards: u32) -> Requests {
+    pub fn on_reply(&mut self, cx: &Context, from: Target, reply: &SyncReply, shards: u32) -> GcRequests {
         let Some(run) = self.run.as_mut().filter(|run| run.awaited.contains(&from)) else {
             return Vec::new();
         };

@@ -1,6 +1,6 @@
 //! Tracks the members' requests to fence this node, and replies once every shard has applied the fence.
 
-use crate::context::{Context, Sender};
+use crate::context::{Context, SyncRequester};
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use anser_proto::sync::SyncReply;
@@ -12,7 +12,7 @@ const REQUESTS_MAX: usize = 256;
 /// A request, with the combination of the shards' replies so far.
 #[derive(Debug)]
 struct FenceRequest {
-    from: Sender,
+    from: SyncRequester,
     awaited_shards: BTreeSet<u32>,
     /// The highest of all shards, so that the next generation exceeds them all.
     gc_generation: GcGeneration,
@@ -32,7 +32,7 @@ pub(super) struct FenceRequests {
 
 impl FenceRequests {
     /// Registers a request and returns its ID; `None` if too many are in flight.
-    pub fn begin(&mut self, now: Tick, from: Sender, shards: u32) -> Option<u64> {
+    pub fn begin(&mut self, now: Tick, from: SyncRequester, shards: u32) -> Option<u64> {
         self.in_flight.retain(|_, request| request.from.deadline > now);
         if self.in_flight.len() >= REQUESTS_MAX {
             return None;

@@ -20,12 +20,12 @@ pub(super) const OPERATOR: &str = "operator";
 pub(super) const CLIENT: &str = "client";
 
 /// The contents of files, by file name.
-pub(super) type Files = BTreeMap<String, String>;
+pub(super) type CertFiles = BTreeMap<String, String>;
 
 /// Reads the certificates and keys in a directory. Follows symbolic links, as in a mounted Secret.
-pub(super) fn read(directory: &Path) -> Result<Files> {
+pub(super) fn read(directory: &Path) -> Result<CertFiles> {
     let unreadable = |path: &Path| format!("cannot read {}", path.display());
-    let mut files = Files::new();
+    let mut files = CertFiles::new();
     for entry in fs::read_dir(directory).with_context(|| unreadable(directory))? {
         let path = entry.with_context(|| unreadable(directory))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -37,25 +37,25 @@ pub(super) fn read(directory: &Path) -> Result<Files> {
 }
 
 /// Writes files, of which the new ones are private. The order of names puts a key before its certificate.
-pub(super) fn write(directory: &Path, files: &Files, owner: Option<(u32, u32)>) -> Result<()> {
+pub(super) fn write(directory: &Path, files: &CertFiles, owner: Option<(u32, u32)>) -> Result<()> {
     files.iter().try_for_each(|(name, text)| replace_private(&directory.join(name), text.as_bytes(), owner))
 }
 
 /// The CA and the leaf certificates of one cluster.
-pub(super) struct Authority {
+pub(super) struct ClusterCerts {
     cluster: String,
     ca: PemPair,
     /// Whether this run has created the CA.
     pub is_new: bool,
     /// The leaves' files.
-    leaves: Files,
+    leaves: CertFiles,
     /// The holders that have got a certificate in this run.
     issued: BTreeSet<String>,
 }
 
-impl Authority {
+impl ClusterCerts {
     /// Takes over the files of earlier runs, or creates a CA if there were none.
-    pub fn open(cluster: &str, mut files: Files) -> Result<Authority> {
+    pub fn open(cluster: &str, mut files: CertFiles) -> Result<ClusterCerts> {
         let (ca, is_new) = match (files.remove("ca.pem"), files.remove("ca.key")) {
             (Some(certificate), Some(key)) => (PemPair { certificate, key }, false),
             (Some(_), None) => bail!("ca.key is missing; restore it"),
@@ -65,12 +65,12 @@ impl Authority {
         };
         let actual = cluster_of_ca(&ca.certificate)?;
         ensure!(actual == cluster, "the CA belongs to cluster {actual}, not {cluster}; check --cluster");
-        Ok(Authority { cluster: actual, ca, is_new, leaves: files, issued: BTreeSet::new() })
+        Ok(ClusterCerts { cluster: actual, ca, is_new, leaves: files, issued: BTreeSet::new() })
     }
 
     /// Checks that the files of a running cluster came from this state, so that replacing them changes
     /// neither the CA nor the identity of one of the `nodes`.
-    pub fn check_in_use(&self, files: &Files, nodes: &[&str]) -> Result<()> {
+    pub fn check_in_use(&self, files: &CertFiles, nodes: &[&str]) -> Result<()> {
         ensure!(
             files.get("ca.pem").is_none_or(|ca| share_a_certificate(ca, &self.ca.certificate)),
             "its certificates are from a CA that the state (--dir or --from) lacks; restore the state, or \
@@ -163,11 +163,11 @@ impl Authority {
     }
 
     /// The whole state.
-    pub fn files(&self) -> Files {
+    pub fn files(&self) -> CertFiles {
         self.leaves.clone().into_iter().chain(self.ca_files()).collect()
     }
 
-    fn ca_files(&self) -> Files {
+    fn ca_files(&self) -> CertFiles {
         [("ca.key".to_owned(), self.ca.key.clone()), self.ca_certificate()].into()
     }
 
@@ -177,7 +177,7 @@ impl Authority {
     }
 
     /// A holder's certificate and key under the file name `stem`, and `ca.pem`.
-    pub fn credentials(&self, name: &str, stem: &str) -> Files {
+    pub fn credentials(&self, name: &str, stem: &str) -> CertFiles {
         let file = |extension| {
             let text = self.leaves.get(&format!("{name}.{extension}"))?;
             Some((format!("{stem}.{extension}"), text.clone()))
@@ -186,14 +186,14 @@ impl Authority {
     }
 
     /// Like [`Self::credentials`], with a profile for these addresses.
-    pub fn with_profile(&self, name: &str, stem: &str, addresses: &[HostPort]) -> Files {
+    pub fn with_profile(&self, name: &str, stem: &str, addresses: &[HostPort]) -> CertFiles {
         let mut files = self.credentials(name, stem);
         files.extend([profile(stem, addresses)]);
         files
     }
 
     /// Saves the state in the directory from which `before` was read.
-    pub fn save(&self, directory: &Path, before: &Files) -> Result<()> {
+    pub fn save(&self, directory: &Path, before: &CertFiles) -> Result<()> {
         for mut files in [self.ca_files(), self.leaves.clone()] {
             files.retain(|name, text| before.get(name) != Some(text));
             write(directory, &files, None)?;
@@ -218,19 +218,19 @@ mod tests {
     use super::*;
 
     /// The files after a run for the node n1.
-    fn run(files: Files) -> Result<Files> {
-        let mut authority = Authority::open("shop", files)?;
+    fn run(files: CertFiles) -> Result<CertFiles> {
+        let mut authority = ClusterCerts::open("shop", files)?;
         authority.issue(Kind::Node, "n1", 1)?;
         Ok(authority.files())
     }
 
-    fn without(files: &Files, names: &[&str]) -> Files {
+    fn without(files: &CertFiles, names: &[&str]) -> CertFiles {
         files.clone().into_iter().filter(|(name, _)| !names.contains(&name.as_str())).collect()
     }
 
     #[test]
     fn run_that_was_interrupted_after_any_file_is_completed() {
-        let first = run(Files::new()).unwrap();
+        let first = run(CertFiles::new()).unwrap();
         let order = ["ca.key", "ca.pem", "n1.key", "n1.pem"];
         for written in 1..=order.len() {
             let second = run(without(&first, &order[written..])).unwrap();
@@ -245,8 +245,8 @@ mod tests {
 
     #[test]
     fn lost_or_mixed_files_are_never_replaced() {
-        let files = run(Files::new()).unwrap();
-        let other = run(Files::new()).unwrap();
+        let files = run(CertFiles::new()).unwrap();
+        let other = run(CertFiles::new()).unwrap();
         let mixed = |name: &str| files.clone().into_iter().chain([(name.to_owned(), other[name].clone())]);
         for (files, expected) in [
             (without(&files, &["ca.key"]), "ca.key is missing"),
@@ -259,21 +259,23 @@ mod tests {
             let error = run(files).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
-        assert!(Authority::open("test", files.clone()).err().unwrap().to_string().contains("cluster shop"));
-        let error = Authority::open("shop", files).unwrap().issue(Kind::Operator, "n1", 1).unwrap_err();
+        assert!(
+            ClusterCerts::open("test", files.clone()).err().unwrap().to_string().contains("cluster shop")
+        );
+        let error = ClusterCerts::open("shop", files).unwrap().issue(Kind::Operator, "n1", 1).unwrap_err();
         assert!(error.to_string().contains("certificate of node n1"), "{error}");
     }
 
     #[test]
     fn every_certificate_that_is_not_renewed_is_named() {
-        let mut first = Authority::open("shop", Files::new()).unwrap();
+        let mut first = ClusterCerts::open("shop", CertFiles::new()).unwrap();
         for (kind, name) in [(Kind::Node, "n1"), (Kind::Client, "billing"), (Kind::Operator, "alice")] {
             first.issue(kind, name, 1).unwrap();
         }
         assert!(first.skipped().is_empty());
         let mut files = first.files();
         files.insert("redis.pem".to_owned(), create_ca("other").unwrap().certificate);
-        let mut second = Authority::open("shop", files).unwrap();
+        let mut second = ClusterCerts::open("shop", files).unwrap();
         second.issue(Kind::Node, "n1", 1).unwrap();
         let skipped = second.skipped();
         assert_eq!(skipped.keys().collect::<Vec<_>>(), ["alice.pem", "billing.pem", "redis.pem"]);
@@ -284,11 +286,11 @@ mod tests {
 
     #[test]
     fn files_in_use_must_come_from_the_state() {
-        let files = run(Files::new()).unwrap();
+        let files = run(CertFiles::new()).unwrap();
         let in_use = without(&files, &["ca.key", "n1.key"]);
-        let check = |state, nodes| Authority::open("shop", state).unwrap().check_in_use(&in_use, nodes);
+        let check = |state, nodes| ClusterCerts::open("shop", state).unwrap().check_in_use(&in_use, nodes);
         assert!(check(files.clone(), &["n1", "n2"]).is_ok());
-        assert!(check(Files::new(), &[]).unwrap_err().to_string().contains("from a CA"));
+        assert!(check(CertFiles::new(), &[]).unwrap_err().to_string().contains("from a CA"));
         let pruned = without(&files, &["n1.key", "n1.pem"]);
         assert!(check(pruned.clone(), &["n2"]).is_ok());
         for state in [pruned.clone(), run(pruned).unwrap()] {

@@ -2,9 +2,9 @@
 //!
 //! Invariant: nothing is written until every check has passed, and the state is saved before any copy of it.
 
-use super::authority::{self, Authority, CLIENT, Files, OPERATOR};
+use super::authority::{self, CLIENT, CertFiles, ClusterCerts, OPERATOR};
 use super::removed::RemovedKeys;
-use super::secrets::{Contents, SecretArgs};
+use super::secrets::{SecretArgs, SecretFiles};
 use super::token::{self, Created};
 use super::volumes::VolumeArgs;
 use crate::cluster::init::{check_distinct, parse_member};
@@ -134,7 +134,7 @@ impl ClusterArgs {
         let state = self.dir.as_ref().or(self.from.as_ref()).context("give --dir or --from")?;
         let mut before = authority::read(state)?;
         let mut authority =
-            Authority::open(&self.cluster, before.clone()).with_context(|| state.display().to_string())?;
+            ClusterCerts::open(&self.cluster, before.clone()).with_context(|| state.display().to_string())?;
         let nodes: Vec<&str> = self.members.iter().map(|(name, _)| name.as_str()).collect();
         let of_members = self.members.iter().map(|(_, address)| address.clone());
         let addresses = if self.addresses.is_empty() { of_members.collect() } else { self.addresses.clone() };
@@ -159,7 +159,7 @@ impl ClusterArgs {
                 }
             }
             authority.save(directory, &before)?;
-            let profiles: Files =
+            let profiles: CertFiles =
                 self.users().map(|(_, name)| authority::profile(name, &addresses)).collect();
             authority::write(directory, &profiles, None)?;
             if let Some(issuer) = &self.issuer {
@@ -167,7 +167,7 @@ impl ClusterArgs {
             }
         }
         self.volumes.write(&authority, &self.members, &addresses)?;
-        self.secrets.write(&self.cluster, Contents::of(&authority, &self.clients, &addresses))?;
+        self.secrets.write(&self.cluster, SecretFiles::of(&authority, &self.clients, &addresses))?;
         Ok(report)
     }
 
@@ -188,7 +188,7 @@ impl ClusterArgs {
     }
 
     /// Updates the state in memory.
-    fn issue(&self, authority: &mut Authority, nodes: &[&str]) -> Result<Report> {
+    fn issue(&self, authority: &mut ClusterCerts, nodes: &[&str]) -> Result<Report> {
         let mut report = Report { ca_created: authority.is_new, ..Report::default() };
         let mut unlisted = authority.nodes();
         unlisted.retain(|node| !nodes.contains(&node.as_str()));
@@ -213,7 +213,7 @@ impl ClusterArgs {
 
     /// With `--prune`, the keys that the cluster has removed. The command also works while the cluster is
     /// down, since new certificates may be what repairs it.
-    async fn removed_keys(&self, authority: &Authority, addresses: &[HostPort]) -> Result<RemovedKeys> {
+    async fn removed_keys(&self, authority: &ClusterCerts, addresses: &[HostPort]) -> Result<RemovedKeys> {
         if !self.prune || authority.is_new {
             return Ok(RemovedKeys::default());
         }
@@ -225,7 +225,7 @@ impl ClusterArgs {
     }
 
     /// Gives a new key to each listed node whose key was removed. Returns their names.
-    fn replace_keys(&self, authority: &mut Authority, removed: &RemovedKeys) -> Result<Vec<String>> {
+    fn replace_keys(&self, authority: &mut ClusterCerts, removed: &RemovedKeys) -> Result<Vec<String>> {
         let mut replaced = Vec::new();
         for (name, _) in &self.members {
             if authority.credentials(name, name).values().any(|text| removed.has(text)) {

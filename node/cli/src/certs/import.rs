@@ -5,9 +5,9 @@
 //! Invariant: a node's key changes only if the cluster has removed the previous one, and an unlisted node
 //! keeps its files until `--prune`. Deliberately absent: a check of the issuer, which every handshake makes.
 
-use super::authority::{self, CLIENT, Files, OPERATOR};
+use super::authority::{self, CLIENT, CertFiles, OPERATOR};
 use super::removed::RemovedKeys;
-use super::secrets::{Contents, SecretArgs};
+use super::secrets::{SecretArgs, SecretFiles};
 use crate::cluster::change;
 use crate::cluster::init::{check_distinct, parse_member};
 use crate::{output, parse};
@@ -70,13 +70,13 @@ impl ImportArgs {
         check_distinct(&self.members)?;
         let of_members = self.members.iter().map(|(_, address)| address.clone());
         let addresses = if self.addresses.is_empty() { of_members.collect() } else { self.addresses.clone() };
-        let user = |kind: Kind, name: &str, stem: &str| -> Result<Files> {
+        let user = |kind: Kind, name: &str, stem: &str| -> Result<CertFiles> {
             let mut files = self.read(kind, name, stem)?;
             files.extend([authority::profile(stem, &addresses)]);
             Ok(files)
         };
         let clients = self.clients.iter().map(|name| Ok((name.clone(), user(Kind::Client, name, CLIENT)?)));
-        let mut contents = Contents {
+        let mut contents = SecretFiles {
             authority: None,
             operator: user(Kind::Operator, OPERATOR, OPERATOR)?,
             client: user(Kind::Client, CLIENT, CLIENT)?,
@@ -92,7 +92,7 @@ impl ImportArgs {
     }
 
     /// A holder's files, as `STEM.pem`, `STEM.key` and `ca.pem`.
-    fn read(&self, kind: Kind, name: &str, stem: &str) -> Result<Files> {
+    fn read(&self, kind: Kind, name: &str, stem: &str) -> Result<CertFiles> {
         let directory = self.from.join(name);
         let read = |file: &str| {
             let path = directory.join(file);
@@ -119,8 +119,8 @@ impl ImportArgs {
     }
 
     /// The members' files. They trust the CAs of all of them, which differ while the issuer changes.
-    fn read_nodes(&self) -> Result<Files> {
-        let mut files = Files::new();
+    fn read_nodes(&self) -> Result<CertFiles> {
+        let mut files = CertFiles::new();
         let mut authorities = BTreeSet::new();
         for (name, _) in &self.members {
             files.extend(self.read(Kind::Node, name, name)?);
@@ -131,7 +131,12 @@ impl ImportArgs {
     }
 
     /// Fails if a member has a new key, unless the cluster has removed its previous one.
-    async fn check_keys(&self, contents: &Contents, in_use: &Files, addresses: &[HostPort]) -> Result<()> {
+    async fn check_keys(
+        &self,
+        contents: &SecretFiles,
+        in_use: &CertFiles,
+        addresses: &[HostPort],
+    ) -> Result<()> {
         let key_of = |certificate: &str| identity_of(certificate).ok().map(|holder| holder.node);
         let changed = self.members.iter().filter_map(|(name, _)| {
             let file = format!("{name}.pem");
@@ -155,9 +160,9 @@ impl ImportArgs {
     }
 
     /// The files of the unlisted nodes, which may still be members. A key is the sign to decommission one.
-    fn unlisted_files(&self, in_use: &Files) -> Result<Files> {
+    fn unlisted_files(&self, in_use: &CertFiles) -> Result<CertFiles> {
         let keys = self.keys_in_use.as_deref().map(authority::read).transpose()?;
-        let mut files = Files::new();
+        let mut files = CertFiles::new();
         for (file, certificate) in in_use {
             let Some(name) = file.strip_suffix(".pem") else { continue };
             if name == "ca" || self.members.iter().any(|(listed, _)| listed == name) {

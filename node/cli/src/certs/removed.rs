@@ -3,7 +3,7 @@
 //! Invariant: a key counts as removed only if a node's ring record says so. A removal is never undone, so
 //! every answer is valid, however old its record is.
 
-use super::authority::Files;
+use super::authority::CertFiles;
 use crate::cluster::init;
 use anser_model::NodeId;
 use anser_model::ring::Record;
@@ -26,7 +26,7 @@ pub(super) struct RemovedKeys(BTreeSet<NodeId>);
 
 impl RemovedKeys {
     /// Asks the nodes at these addresses, with the operator's files. `None` if none of them answers.
-    pub async fn ask(files: &Files, hosts: &[HostPort]) -> Result<Option<RemovedKeys>> {
+    pub async fn ask(files: &CertFiles, hosts: &[HostPort]) -> Result<Option<RemovedKeys>> {
         let file = |name: &str| files.get(name).with_context(|| format!("{name} is missing"));
         let credentials =
             Credentials::from_pem(file("ca.pem")?, file("operator.pem")?, file("operator.key")?)?;

@@ -3,7 +3,7 @@
 //! Invariant: the Secret with the whole state comes first, so that an interrupted `kubectl apply` never
 //! distributes a key that the next run lacks. Deliberately absent: storing them, which `kubectl` does.
 
-use super::authority::{Authority, CLIENT, Files, OPERATOR};
+use super::authority::{CLIENT, CertFiles, ClusterCerts, OPERATOR};
 use crate::files::replace_secret;
 use crate::parse;
 use anser_quic::HostPort;
@@ -37,23 +37,23 @@ fn label(text: &str) -> Result<(String, String), &'static str> {
 }
 
 /// The files of the Secrets.
-pub(super) struct Contents {
+pub(super) struct SecretFiles {
     /// The whole state; `None` with an external issuer.
-    pub authority: Option<Files>,
-    pub operator: Files,
+    pub authority: Option<CertFiles>,
+    pub operator: CertFiles,
     /// The default client's files.
-    pub client: Files,
+    pub client: CertFiles,
     /// The files of each other client, by its name.
-    pub clients: BTreeMap<String, Files>,
+    pub clients: BTreeMap<String, CertFiles>,
     /// The CA's certificate, and the key and certificate of each node.
-    pub nodes: Files,
+    pub nodes: CertFiles,
 }
 
-impl Contents {
+impl SecretFiles {
     /// `clients` are the clients other than the default one.
-    pub fn of(authority: &Authority, clients: &[String], addresses: &[HostPort]) -> Contents {
+    pub fn of(authority: &ClusterCerts, clients: &[String], addresses: &[HostPort]) -> SecretFiles {
         let client = |name: &str| authority.with_profile(name, CLIENT, addresses);
-        Contents {
+        SecretFiles {
             authority: Some(authority.files()),
             operator: authority.with_profile(OPERATOR, OPERATOR, addresses),
             client: client(CLIENT),
@@ -65,9 +65,9 @@ impl Contents {
 
 impl SecretArgs {
     /// Writes the manifest, if one was requested.
-    pub fn write(&self, cluster: &str, contents: Contents) -> Result<()> {
+    pub fn write(&self, cluster: &str, contents: SecretFiles) -> Result<()> {
         let Some(path) = &self.secrets else { return Ok(()) };
-        let (keys, certificates): (Files, Files) =
+        let (keys, certificates): (CertFiles, CertFiles) =
             contents.nodes.into_iter().partition(|(file, _)| file.ends_with(".key"));
         let prefix = self.secret_prefix.as_deref().unwrap_or(cluster);
         let secret = |component, files| self.secret(&format!("{prefix}-{component}"), component, files);
@@ -85,7 +85,7 @@ impl SecretArgs {
         replace_secret(path, format!("{manifest:#}\n").as_bytes())
     }
 
-    fn secret(&self, name: &str, component: &str, files: Files) -> Value {
+    fn secret(&self, name: &str, component: &str, files: CertFiles) -> Value {
         let labels = self.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let labels: Value = labels.chain([(COMPONENT, component)]).collect();
         // Not `stringData`, since applying that never deletes an entry.

@@ -39,11 +39,11 @@ Example:
         #[arg(long)]
         prefix: Option<NamePrefix>,
         #[command(flatten)]
-        options: StoreArgs,
+        options: TokenStoreArgs,
     },
     /// List the tokens, without their secrets
     #[command(after_help = "Example:\n  anser certs token list --ca certs")]
-    List(StoreArgs),
+    List(TokenStoreArgs),
     /// Revoke a token; a running issuer refuses it at once
     #[command(after_help = "\
 Certificates that were issued for the token stay valid, and members go on renewing theirs.
@@ -54,13 +54,13 @@ Example:
         /// ID of the token, from `anser certs token list` or the issuer's log
         id: TokenId,
         #[command(flatten)]
-        options: StoreArgs,
+        options: TokenStoreArgs,
     },
 }
 
 /// The options of every subcommand.
 #[derive(Debug, clap::Args)]
-pub struct StoreArgs {
+pub struct TokenStoreArgs {
     /// Directory of the CA, as given to `anser certs serve`
     #[arg(long, default_value = ".", value_parser = parse::path())]
     ca: PathBuf,
@@ -69,7 +69,7 @@ pub struct StoreArgs {
     json: bool,
 }
 
-impl StoreArgs {
+impl TokenStoreArgs {
     /// Refuses a directory without a CA, in which a list would be misleadingly empty.
     fn open(&self) -> Result<TokenStore> {
         ensure!(self.ca.join("ca.pem").exists(), "{} has no ca.pem; check --ca", self.ca.display());
@@ -148,7 +148,7 @@ fn create(directory: &Path, spec: TokenSpec, file: &Path) -> Result<Created> {
     Ok(Created { token: Listed::of(token.id(), &record), file: file.display().to_string() })
 }
 
-fn print(options: &StoreArgs, document: &impl Serialize, text: &str) -> Result<()> {
+fn print(options: &TokenStoreArgs, document: &impl Serialize, text: &str) -> Result<()> {
     Ok(if options.json { output::json(document) } else { output::line(text) }?)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a node's volume receives no private key but its own and the client's.
 
-use super::authority::{self, Authority, CLIENT, Files, OPERATOR};
+use super::authority::{self, CLIENT, CertFiles, ClusterCerts, OPERATOR};
 use crate::parse;
 use anser_quic::HostPort;
 use anyhow::{Context, Result};
@@ -49,7 +49,7 @@ impl VolumeArgs {
     /// Writes the volumes. `addresses` are those of the operator's profile.
     pub fn write(
         &self,
-        authority: &Authority,
+        authority: &ClusterCerts,
         members: &[(String, HostPort)],
         addresses: &[HostPort],
     ) -> Result<()> {
@@ -63,13 +63,13 @@ impl VolumeArgs {
             let mut files = authority.with_profile(CLIENT, CLIENT, &[local]);
             files.extend(authority.credentials(name, "node"));
             // The node creates its data directory in the volume, so it must own that too.
-            self.fill(&volumes.join(name), &Files::new())?;
+            self.fill(&volumes.join(name), &CertFiles::new())?;
             self.fill(&volumes.join(name).join(TLS), &files)?;
         }
         Ok(())
     }
 
-    fn fill(&self, directory: &Path, files: &Files) -> Result<()> {
+    fn fill(&self, directory: &Path, files: &CertFiles) -> Result<()> {
         fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
         if let Some((user, group)) = self.owner {
             chown(directory, Some(user), Some(group)).with_context(|| {

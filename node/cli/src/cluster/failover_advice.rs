@@ -3,8 +3,8 @@
 //!
 //! Only `quorum` is reported, because it is the default. Any other level was the operator's own choice.
 
-use super::wan_advice::{self, Counts};
-use crate::definition::Definition;
+use super::wan_advice::{self, DcCounts};
+use crate::definition::KeyspaceSpec;
 use crate::output;
 use anser_client::Client;
 use anser_client::linearizable::Mode;
@@ -16,13 +16,13 @@ const COMMANDS_MAX: usize = 3;
 /// Prints the advice for the client's cluster. Prints nothing if the cluster does not reply, since the
 /// command that asks has already succeeded.
 pub async fn print_for(client: &Client) {
-    if let Ok(keyspaces) = Definition::all(client).await {
+    if let Ok(keyspaces) = KeyspaceSpec::all(client).await {
         print_about(client, &keyspaces).await;
     }
 }
 
 /// Like [`print_for`], for some of the cluster's keyspaces.
-pub async fn print_about(client: &Client, keyspaces: &[Definition]) {
+pub async fn print_about(client: &Client, keyspaces: &[KeyspaceSpec]) {
     if let Ok(cluster) = client.cluster().await {
         print(cluster.members.iter().map(|member| &member.dc), keyspaces);
     }
@@ -30,17 +30,17 @@ pub async fn print_about(client: &Client, keyspaces: &[Definition]) {
 
 /// Prints the advice for a new cluster, whose only keyspace is `default`.
 pub fn print_for_new_cluster<'a>(members: impl Iterator<Item = &'a DcName>) {
-    print(members, &[Definition { keyspace: Keyspace::first(), mode: Mode::Available, is_grouped: false }]);
+    print(members, &[KeyspaceSpec { keyspace: Keyspace::first(), mode: Mode::Available, is_grouped: false }]);
 }
 
 /// Prints the advice on stderr, if there is any. `members` has the data centre of each member.
-fn print<'a>(members: impl Iterator<Item = &'a DcName>, keyspaces: &[Definition]) {
-    let mut nodes = Counts::new();
+fn print<'a>(members: impl Iterator<Item = &'a DcName>, keyspaces: &[KeyspaceSpec]) {
+    let mut nodes = DcCounts::new();
     members.for_each(|dc| *nodes.entry(dc).or_default() += 1);
     lines(&nodes, keyspaces).iter().for_each(|line| output::note(line));
 }
 
-fn lines(nodes: &Counts<'_>, keyspaces: &[Definition]) -> Vec<String> {
+fn lines(nodes: &DcCounts<'_>, keyspaces: &[KeyspaceSpec]) -> Vec<String> {
     let affected: Vec<String> = keyspaces.iter().filter_map(|keyspace| notes(nodes, keyspace)).collect();
     let mut lines: Vec<String> = affected.iter().take(COMMANDS_MAX).cloned().collect();
     if affected.len() > COMMANDS_MAX {
@@ -51,7 +51,7 @@ fn lines(nodes: &Counts<'_>, keyspaces: &[Definition]) -> Vec<String> {
 }
 
 /// The notes on one keyspace. One that needs a particular data centre also waits for the WAN.
-fn notes(nodes: &Counts<'_>, definition: &Definition) -> Option<String> {
+fn notes(nodes: &DcCounts<'_>, definition: &KeyspaceSpec) -> Option<String> {
     let waiting = wan_advice::note(nodes, definition)?;
     let needed = needed_by_quorum(&wan_advice::replicas(nodes, definition));
     if needed.is_empty() {
@@ -61,7 +61,7 @@ fn notes(nodes: &Counts<'_>, definition: &Definition) -> Option<String> {
 }
 
 /// The note on a keyspace that stops serving without the data centres in `needed`.
-fn advice(definition: &Definition, needed: &str) -> String {
+fn advice(definition: &KeyspaceSpec, needed: &str) -> String {
     let keyspace = &definition.keyspace.name;
     if definition.mode == Mode::Linearizable {
         return format!(
@@ -77,7 +77,7 @@ fn advice(definition: &Definition, needed: &str) -> String {
 
 /// The data centres that hold at least half of the replicas, but not all: without replicas elsewhere, no
 /// level would help.
-fn needed_by_quorum<'a>(replicas: &Counts<'a>) -> Vec<&'a str> {
+fn needed_by_quorum<'a>(replicas: &DcCounts<'a>) -> Vec<&'a str> {
     let total: usize = replicas.values().sum();
     let needed = replicas.iter().filter(|(_, count)| 2 * **count >= total && **count < total);
     needed.map(|(dc, _)| dc.as_str()).collect()
@@ -110,7 +110,7 @@ mod tests {
         for (sizes, setting, expected) in cases {
             let nodes = dcs.iter().zip(sizes.iter().copied()).collect();
             let keyspace = Keyspace { replicas: setting.clone(), ..Keyspace::first() };
-            let definition = Definition { keyspace, mode: Mode::Available, is_grouped: false };
+            let definition = KeyspaceSpec { keyspace, mode: Mode::Available, is_grouped: false };
             let replicas = wan_advice::replicas(&nodes, &definition);
             assert_eq!(needed_by_quorum(&replicas), expected, "{sizes:?} {setting:?}");
         }
@@ -121,7 +121,7 @@ mod tests {
         let dcs = dcs();
         let nodes = dcs.iter().zip([3, 3]).collect();
         let local = Keyspace { read: Level::LocalQuorum, write: Level::LocalQuorum, ..Keyspace::first() };
-        let available = |keyspace| Definition { keyspace, mode: Mode::Available, is_grouped: false };
+        let available = |keyspace| KeyspaceSpec { keyspace, mode: Mode::Available, is_grouped: false };
         assert!(lines(&nodes, &[available(local)]).is_empty());
         let many = lines(&nodes, &vec![available(Keyspace::first()); 10]);
         assert_eq!(many.len(), COMMANDS_MAX + 1);
@@ -132,7 +132,7 @@ mod tests {
     fn linearizable_keyspace_is_never_advised_a_local_level() {
         let dcs = dcs();
         let linearizable =
-            [Definition { keyspace: Keyspace::first(), mode: Mode::Linearizable, is_grouped: false }];
+            [KeyspaceSpec { keyspace: Keyspace::first(), mode: Mode::Linearizable, is_grouped: false }];
         let advice = lines(&dcs.iter().zip([3, 3]).collect(), &linearizable).concat();
         assert!(advice.contains("while a or b is down") && !advice.contains("local_quorum"), "{advice}");
         assert!(

@@ -16,7 +16,7 @@ use anser_model::{ClusterId, NodeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
 use anser_proto::{Body, Refusal, Role};
 use anser_quic::{
-    BadHostPort, ClientConnection, ClientEndpoint, ConnectError, Credentials, HostPort, Identity, Kind,
+    BadHostPort, ClientConnection, ClientEndpoint, Credentials, DialError, HostPort, Identity, Kind,
     Rejection,
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -293,7 +293,7 @@ async fn dial(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnec
     let mut is_starting = false;
     while let Some(dialled) = dials.join_next().await {
         let dialled = dialled.map_err(|error| failed(Failure::bug(error)))?;
-        is_starting |= matches!(dialled, Err(ConnectError::NotAccepting { .. }));
+        is_starting |= matches!(dialled, Err(DialError::NotAccepting { .. }));
         let next = match dialled {
             Ok(connection) => return Ok(connection),
             Err(error) => failure_of(&error),
@@ -306,12 +306,12 @@ async fn dial(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnec
 }
 
 /// Classifies a failed dial. Only an unreachable node is dialled again.
-fn failure_of(error: &ConnectError) -> Failure {
+fn failure_of(error: &DialError) -> Failure {
     match error {
-        ConnectError::RefusedByPeer { address, why: Rejection::BadHello } => Failure::usage(format_args!(
+        DialError::RefusedByPeer { address, why: Rejection::BadHello } => Failure::usage(format_args!(
             "{address} does not accept clients; use the node's [listen] quic address"
         )),
-        ConnectError::RetiredRelease { .. } => Failure::new(FailureKind::Unavailable, error),
+        DialError::RetiredRelease { .. } => Failure::new(FailureKind::Unavailable, error),
         _ if error.is_not_allowed() => Failure::new(FailureKind::NotAllowed, error),
         _ => Failure::new(FailureKind::Unreachable, error),
     }
@@ -419,10 +419,10 @@ mod tests {
     fn every_failed_dial_has_its_exit_status() {
         let address = SocketAddr::from(([127, 0, 0, 1], 7400));
         for (error, expected) in [
-            (ConnectError::RefusedByPeer { address, why: Rejection::BadHello }, 2),
-            (ConnectError::RetiredRelease { address, version: Version::FOUR }, 3),
-            (ConnectError::RefusedByUs { address, why: Rejection::OtherAuthority }, 6),
-            (ConnectError::TimedOut { address }, 7),
+            (DialError::RefusedByPeer { address, why: Rejection::BadHello }, 2),
+            (DialError::RetiredRelease { address, version: Version::FOUR }, 3),
+            (DialError::RefusedByUs { address, why: Rejection::OtherAuthority }, 6),
+            (DialError::TimedOut { address }, 7),
         ] {
             assert_eq!(exit_code(&failure_of(&error)), expected, "{error}");
         }

@@ -18,8 +18,8 @@ use crate::{ClientArgs, parse};
 use anser_client::HostPort;
 use anser_client::ring::NodeName;
 use difference::Only;
-use report::Report;
-use run::{Mode, Run};
+use report::ReconcileReport;
+use run::{ReconcileMode, Reconciliation};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -77,14 +77,14 @@ pub struct ReconcileArgs {
 
 impl ReconcileArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let mode = if self.dry_run { Mode::Preview } else { Mode::Apply };
+        let mode = if self.dry_run { ReconcileMode::Preview } else { ReconcileMode::Apply };
         let report = self.reconcile(mode).await.map_err(|failure| failure.at("cluster reconcile"))?;
-        Report { dry_run: self.dry_run, ..report }.print(self.client.json)
+        ReconcileReport { dry_run: self.dry_run, ..report }.print(self.client.json)
     }
 
     /// Waits until a run could begin, and returns the members that it would decommission. Changes nothing.
     pub async fn rehearse(&self) -> Result<BTreeSet<NodeName>, Failure> {
-        Ok(self.reconcile(Mode::Rehearse).await?.removed)
+        Ok(self.reconcile(ReconcileMode::Rehearse).await?.removed)
     }
 
     /// The names of the intended members.
@@ -96,14 +96,14 @@ impl ReconcileArgs {
         self.dry_run
     }
 
-    async fn reconcile(&self, mode: Mode) -> Result<Report, Failure> {
+    async fn reconcile(&self, mode: ReconcileMode) -> Result<ReconcileReport, Failure> {
         check_distinct(&self.members)?;
         if let Some(directory) = &self.if_unlisted_keys
             && !self.has_unlisted_key(directory)?
         {
-            return Ok(Report::default());
+            return Ok(ReconcileReport::default());
         }
-        let mut run = Run::new(self, mode)?;
+        let mut run = Reconciliation::new(self, mode)?;
         // The first process of a container ignores SIGTERM unless it handles it.
         let result = interruptible(run.until_timeout()).await;
         run.finish(result)

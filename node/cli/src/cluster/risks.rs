@@ -7,7 +7,7 @@ use anser_client::ring::{Blocker, Ring};
 use anser_client::{Client, ClusterReply};
 use anser_model::NodeId;
 use anser_model::ring::LiveReplicas;
-use anser_node::runtime::{Cuts, MemberRisks, Risk, RiskContext};
+use anser_node::runtime::{MemberRisks, PartialCuts, Risk, RiskContext};
 use anser_proto::gossip::PeerState;
 use anser_proto::risk::ComingRemoval;
 use serde::Serialize;
@@ -21,7 +21,7 @@ pub(super) struct Risks {
     /// The reports of the members that are up; `None` if no node replies.
     pub members: Option<BTreeMap<NodeId, MemberRisks>>,
     /// `None` if no node replies.
-    pub cuts: Option<Cuts>,
+    pub cuts: Option<PartialCuts>,
     /// `None` if no node reports them.
     pub removals: Option<Vec<ComingRemoval>>,
 }
@@ -63,7 +63,8 @@ impl Risks {
             let member = cluster.members.iter().find(|member| member.node == *node)?;
             (member.state != PeerState::Dead).then(|| member.name.to_string())
         };
-        let cuts = cuts.map(|cuts| Cuts::new(cuts.iter().map(|(node, report)| (node, report)), live_name));
+        let cuts =
+            cuts.map(|cuts| PartialCuts::new(cuts.iter().map(|(node, report)| (node, report)), live_name));
         Risks {
             live_replicas: live_replicas.into_iter().map(Into::into).collect(),
             blockers,
@@ -86,7 +87,7 @@ impl Risks {
 
     /// The risks that the members report.
     pub fn reported(&self) -> Option<Vec<Risk>> {
-        let cut = self.cuts.as_ref().and_then(Cuts::risk);
+        let cut = self.cuts.as_ref().and_then(PartialCuts::risk);
         self.members.as_ref().map(|members| Risk::list(members.values()).into_iter().chain(cut).collect())
     }
 }

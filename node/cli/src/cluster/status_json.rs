@@ -10,7 +10,7 @@ use crate::output::name_of;
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{ClusterReply, DataCentre, Differences, MemberView};
 use anser_model::NodeId;
-use anser_node::runtime::{Cuts, MemberRisks, Risk};
+use anser_node::runtime::{MemberRisks, PartialCuts, Risk};
 use anser_proto::risk::ComingRemoval;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub struct StatusJson {
     /// The risks that the members report; `None` if no node replies.
     risks: Option<Vec<Risk>>,
     /// The pairs of live members without a connection; `None` if no node replies.
-    cuts: Option<Cuts>,
+    cuts: Option<PartialCuts>,
     /// The members that will be removed unless they return; `None` if no node reports them.
     removals: Option<Vec<ComingRemoval>>,
     /// The join policies by data centre; `None` if no node reported them.

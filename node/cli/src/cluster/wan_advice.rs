@@ -1,25 +1,25 @@
 //! Tells an operator of several data centres which requests wait for the WAN, and how to avoid that.
 
-use crate::definition::Definition;
+use crate::definition::KeyspaceSpec;
 use anser_client::linearizable::Mode;
 use anser_model::Level;
 use anser_model::ring::DcName;
 use std::collections::BTreeMap;
 
 /// The number of nodes, or of one keyspace's replicas, in each data centre.
-pub(super) type Counts<'a> = BTreeMap<&'a DcName, usize>;
+pub(super) type DcCounts<'a> = BTreeMap<&'a DcName, usize>;
 
 /// The replicas that a data centre is advised to hold.
 const USUAL_REPLICAS: usize = 3;
 
 /// The replicas of a keyspace in each data centre that has nodes.
-pub(super) fn replicas<'a>(nodes: &Counts<'a>, definition: &Definition) -> Counts<'a> {
+pub(super) fn replicas<'a>(nodes: &DcCounts<'a>, definition: &KeyspaceSpec) -> DcCounts<'a> {
     let wanted = &definition.keyspace.replicas;
     nodes.iter().map(|(dc, nodes)| (*dc, usize::from(wanted.in_dc(dc)).min(*nodes))).collect()
 }
 
 /// The note on a keyspace; `None` with one data centre, or if the operator has chosen other levels.
-pub(super) fn note(nodes: &Counts<'_>, definition: &Definition) -> Option<String> {
+pub(super) fn note(nodes: &DcCounts<'_>, definition: &KeyspaceSpec) -> Option<String> {
     let keyspace = &definition.keyspace;
     if nodes.len() < 2 || ![keyspace.read, keyspace.write].contains(&Level::Quorum) {
         return None;
@@ -56,7 +56,7 @@ pub(super) fn note(nodes: &Counts<'_>, definition: &Definition) -> Option<String
 
 /// The option that gives every data centre replicas, without which it refuses local levels. Empty if all have
 /// some.
-fn spreading_option(nodes: &Counts<'_>, replicas: &Counts<'_>) -> String {
+fn spreading_option(nodes: &DcCounts<'_>, replicas: &DcCounts<'_>) -> String {
     let mut advised = replicas.clone();
     for (count, nodes) in advised.values_mut().zip(nodes.values()).filter(|(count, _)| **count == 0) {
         *count = USUAL_REPLICAS.min(*nodes);
@@ -65,12 +65,12 @@ fn spreading_option(nodes: &Counts<'_>, replicas: &Counts<'_>) -> String {
 }
 
 /// The value of `--replicas`.
-fn setting(replicas: &Counts<'_>) -> String {
+fn setting(replicas: &DcCounts<'_>) -> String {
     replicas.iter().map(|(dc, count)| format!("{dc}={count}")).collect::<Vec<_>>().join(",")
 }
 
 /// Advises a majority in the largest data centre, and as many replicas elsewhere as that allows.
-fn majority_remedy(nodes: &Counts<'_>, definition: &Definition) -> String {
+fn majority_remedy(nodes: &DcCounts<'_>, definition: &KeyspaceSpec) -> String {
     // Reversed, so that the first of equally large data centres wins.
     let largest = nodes.iter().rev().max_by_key(|(_, nodes)| **nodes).filter(|(_, nodes)| **nodes > 1);
     let Some((home, home_nodes)) = largest else {
@@ -78,7 +78,7 @@ fn majority_remedy(nodes: &Counts<'_>, definition: &Definition) -> String {
             .to_owned();
     };
     let majority = USUAL_REPLICAS.min(*home_nodes);
-    let mut advised = Counts::from([(*home, majority)]);
+    let mut advised = DcCounts::from([(*home, majority)]);
     let others = |round| nodes.iter().filter(move |(dc, nodes)| *dc != home && **nodes > round);
     for (dc, _) in (0..majority).flat_map(others).take(majority - 1) {
         *advised.entry(*dc).or_default() += 1;
@@ -104,7 +104,7 @@ mod tests {
             keyspace.replicas = Replicas::Table(dcs.iter().cloned().zip(factors.iter().copied()).collect());
         }
         let nodes = dcs.iter().zip(sizes.iter().copied()).collect();
-        note(&nodes, &Definition { keyspace, mode, is_grouped: false }).unwrap_or_default()
+        note(&nodes, &KeyspaceSpec { keyspace, mode, is_grouped: false }).unwrap_or_default()
     }
 
     #[test]

@@ -13,10 +13,10 @@ mod partial;
 mod retention;
 mod series;
 
-use super::backup_file::{Definition, Encoder, Header, Part, Summary};
+use super::backup_file::{BackupEncoder, BackupHeader, BackupPart, BackupSummary, SavedKeyspace};
 use super::full_scan::{FullScan, FullScanArgs, SnapshotChoice, Snapshots};
 use super::preflight::no_keyspace;
-use super::sink::Sink;
+use super::sink::OutputSink;
 use crate::failure::Failure;
 use crate::interruption::interruptible;
 use crate::ring_error::explain;
@@ -25,10 +25,10 @@ use anser_client::access::AccessList;
 use anser_client::ring::Ring;
 use anser_client::{Client, KeyspaceName};
 use anser_model::KeyspaceId;
-use base::{Base, BaseArgs};
-use contents::{Contents, KeyCounts};
+use base::{BaseArgs, BaseBackup};
+use contents::{BackupContents, KeyCounts};
 use destination::Destination;
-use difference::Difference;
+use difference::BaseDiff;
 use series::Series;
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -107,20 +107,20 @@ impl BackupArgs {
                 "--keep needs {time} in the file name, as in shop-{time}.anser",
             )));
         }
-        if self.snapshot && self.scan.part != Part::ALL {
+        if self.snapshot && self.scan.part != BackupPart::ALL {
             return Err(failed(Failure::usage(
                 "a backup with --part is no snapshot; omit one of the options",
             )));
         }
         let (contents, file) = match self.verify {
             true => {
-                let verify = |opened| Contents::verify(opened, &file, &self.incremental.base);
+                let verify = |opened| BackupContents::verify(opened, &file, &self.incremental.base);
                 let contents = contents::open(&file).and_then(verify);
                 (contents.map_err(failed)?, file.clone())
             }
             false => self.back_up(&file, series.as_ref()).await.map_err(failed)?,
         };
-        Contents::warn_of_omissions(&contents.summary);
+        BackupContents::warn_of_omissions(&contents.summary);
         if let Some(reason) = &contents.access_omitted {
             output::note(&format!("warning: grants and revocations were not saved: {reason}"));
         }
@@ -150,11 +150,11 @@ impl BackupArgs {
         &self,
         path: &Path,
         series: Option<&Series<'_>>,
-    ) -> Result<(Contents, PathBuf), Failure> {
+    ) -> Result<(BackupContents, PathBuf), Failure> {
         let (destination, file) = Destination::open(path, series)?;
         let mut snapshots = Snapshots::new(self.snapshot_choice());
         let write = async |client: &Client| {
-            let written = self.write(client, &mut snapshots, Sink::start(file)).await;
+            let written = self.write(client, &mut snapshots, OutputSink::start(file)).await;
             snapshots.release().await;
             written
         };
@@ -186,8 +186,8 @@ impl BackupArgs {
         &self,
         client: &Client,
         snapshots: &mut Snapshots,
-        mut sink: Sink,
-    ) -> Result<Contents, Failure> {
+        mut sink: OutputSink,
+    ) -> Result<BackupContents, Failure> {
         let ring = explain(client, client.newest_ring().await).await?;
         let mut keyspaces = self.keyspaces(&ring)?;
         let (access, access_omitted) = match access::fetch(&self.client).await {
@@ -196,17 +196,17 @@ impl BackupArgs {
         };
         let mut header = self.header(client, access).await?;
         let base = self.incremental.choose(&self.file, &header).await?;
-        let base_files = base.as_ref().map(Base::files).unwrap_or_default();
+        let base_files = base.as_ref().map(BaseBackup::files).unwrap_or_default();
         header.base = base.as_ref().map(|base| base.id.clone());
-        let mut difference = base.map(|base| Difference::start(&base.path, base.chain));
+        let mut difference = base.map(|base| BaseDiff::start(&base.path, base.chain));
         if let Some(difference) = &difference {
             keyspaces.sort_by_key(|known| difference.index_of(&known.keyspace.name).unwrap_or(usize::MAX));
         }
-        header.keyspaces = keyspaces.iter().map(Definition::from).collect();
-        let (mut encoder, first) = Encoder::start(header.clone());
+        header.keyspaces = keyspaces.iter().map(SavedKeyspace::from).collect();
+        let (mut encoder, first) = BackupEncoder::start(header.clone());
         sink.write(first).await?;
         let mut scan = FullScan::prepare(client, &self.scan, &header.keyspaces).await;
-        snapshots.select(&header.keyspaces, header.part == Part::ALL);
+        snapshots.select(&header.keyspaces, header.part == BackupPart::ALL);
         let mut keys = Vec::new();
         let mut dropped_keyspaces = BTreeSet::new();
         for (index, (definition, current)) in header.keyspaces.iter().zip(&keyspaces).enumerate() {
@@ -238,7 +238,7 @@ impl BackupArgs {
             difference.finish().await?;
         }
         base::require_unchanged(&base_files)?;
-        let summary = Summary {
+        let summary = BackupSummary {
             keys: encoder.keys(),
             unread_nodes: scan.omissions.unread_nodes.into_iter().collect(),
             undelivered_hints: scan.omissions.undelivered_hints,
@@ -248,7 +248,7 @@ impl BackupArgs {
         };
         sink.write(encoder.finish(summary.clone())).await?;
         let bases = base_files.into_iter().map(|(_, path)| path).collect();
-        Ok(Contents { header, keys, summary, bytes: sink.finish().await?, bases, access_omitted })
+        Ok(BackupContents { header, keys, summary, bytes: sink.finish().await?, bases, access_omitted })
     }
 
     fn snapshot_choice(&self) -> SnapshotChoice {
@@ -260,8 +260,8 @@ impl BackupArgs {
     }
 
     /// The selected keyspaces.
-    fn keyspaces(&self, ring: &Ring) -> Result<Vec<definition::Definition>, Failure> {
-        let mut keyspaces = definition::Definition::all_in(ring);
+    fn keyspaces(&self, ring: &Ring) -> Result<Vec<definition::KeyspaceSpec>, Failure> {
+        let mut keyspaces = definition::KeyspaceSpec::all_in(ring);
         let selected: Vec<&KeyspaceName> = self.keyspace.iter().chain(&self.more_keyspaces).collect();
         if let Some(name) =
             selected.iter().find(|name| keyspaces.iter().all(|known| known.keyspace.name != ***name))
@@ -273,9 +273,9 @@ impl BackupArgs {
     }
 
     /// The header, still without keyspaces and base.
-    async fn header(&self, client: &Client, access: AccessList) -> Result<Header, Failure> {
+    async fn header(&self, client: &Client, access: AccessList) -> Result<BackupHeader, Failure> {
         let cluster = client.cluster().await?;
-        Ok(Header {
+        Ok(BackupHeader {
             started_at_ms: contents::now_ms(),
             cluster_name: cluster.name,
             cluster_id: cluster.id,

@@ -18,9 +18,9 @@ mod records;
 mod tests;
 
 pub use base::BaseId;
-pub use batches::Batches;
+pub use batches::BackupBatches;
 pub use blocks::{BadBackup, MAGIC};
 pub use chain::{CHAIN_FILES_MAX, Chain};
-pub use encoder::Encoder;
-pub use reader::Reader;
-pub use records::{Definition, Header, Part, SavedSnapshot, Summary, TornCollections};
+pub use encoder::BackupEncoder;
+pub use reader::BackupReader;
+pub use records::{BackupHeader, BackupPart, BackupSummary, SavedKeyspace, SavedSnapshot, TornCollections};

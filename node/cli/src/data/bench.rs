@@ -14,7 +14,7 @@ use crate::{ClientArgs, output, parse, version};
 use anser_client::{KeyspaceName, Level};
 use run::Bench;
 use std::time::Duration;
-use workload::{Distribution, Workload};
+use workload::{BenchWorkload, Distribution};
 
 /// Arguments of `anser bench`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ a compare-and-set. One that loses a race is not retried; it counts as an operati
 pub struct BenchArgs {
     /// Operation mix: put, get, or a YCSB workload (a, b, c, d, f)
     #[arg(long, value_name = "MIX", default_value = "a")]
-    workload: Workload,
+    workload: BenchWorkload,
     /// Number of keys
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     keys: u64,
@@ -83,7 +83,7 @@ fn positive(text: &str) -> Result<f64, String> {
 impl BenchArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let at = |failure: Failure| failure.at("bench");
-        if self.workload == Workload::E {
+        if self.workload == BenchWorkload::E {
             return Err(at(Failure::usage(
                 "workload e needs scans in key order across groups, which are not supported; choose another workload",
             )));

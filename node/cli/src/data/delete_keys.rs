@@ -28,7 +28,7 @@ pub(super) struct SelectionArgs {
 }
 
 /// The keys of a group or with a prefix, and whether to delete them.
-pub(super) struct Selection {
+pub(super) struct DeleteSelection {
     kind: Kind,
     name: KeyArg,
     is_confirmed: bool,
@@ -41,7 +41,7 @@ enum Kind {
 }
 
 impl SelectionArgs {
-    pub fn parse(&self) -> Result<Selection, Failure> {
+    pub fn parse(&self) -> Result<DeleteSelection, Failure> {
         let (kind, text) = match (&self.group, &self.prefix) {
             (Some(group), _) => (Kind::Group, group),
             (None, Some(prefix)) => (Kind::Prefix, prefix),
@@ -53,7 +53,7 @@ impl SelectionArgs {
                 kind.noun()
             )));
         }
-        Ok(Selection { kind, name: KeyArg::parse(text)?, is_confirmed: self.yes })
+        Ok(DeleteSelection { kind, name: KeyArg::parse(text)?, is_confirmed: self.yes })
     }
 }
 
@@ -66,7 +66,7 @@ impl Kind {
     }
 }
 
-impl Selection {
+impl DeleteSelection {
     pub async fn run(
         self,
         args: &ClientArgs,

@@ -6,7 +6,7 @@ use super::full_scan::{FullScan, FullScanArgs, SnapshotChoice, Snapshots};
 use super::preflight::{definitions, no_keyspace};
 use super::saved::SavedKey;
 use super::siblings;
-use super::sink::{self, Sink};
+use super::sink::{self, OutputSink};
 use crate::failure::Failure;
 use crate::{ClientArgs, output, parse};
 use anser_client::keyspaces::Blind;
@@ -63,7 +63,7 @@ impl ExportArgs {
         let definition = definition.ok_or_else(|| no_keyspace(&self.keyspace))?;
         let keyspace = definition.keyspace();
         let allows_plain = keyspace.blind == Blind::Supersede && keyspace.ttl_ms.is_none();
-        let mut sink = Sink::start(sink::stdout()?);
+        let mut sink = OutputSink::start(sink::stdout()?);
         let mut scan = FullScan::prepare(client, &self.scan, slice::from_ref(&definition)).await;
         scan.shows_progress = !output::to_terminal();
         let mut lines = Vec::new();

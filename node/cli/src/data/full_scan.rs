@@ -8,7 +8,7 @@
 mod snapshots;
 mod source;
 
-use super::backup_file::{Definition, Part, TornCollections};
+use super::backup_file::{BackupPart, SavedKeyspace, TornCollections};
 use super::saved::{Piece, SavedKey};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
@@ -17,7 +17,7 @@ use anser_client::scan::ScanEntry;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level};
 use anser_model::operation::MERGED_BYTES_MAX;
 pub use snapshots::{SnapshotChoice, Snapshots};
-use source::{KeySource, Keys};
+use source::{KeySource, KeyStream};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -34,8 +34,8 @@ pub struct FullScanArgs {
     #[arg(long, value_name = "LEVEL", value_parser = parse::level, default_value = "quorum")]
     consistency: Level,
     /// Read only the I-th of N equal shares of the keys, with I from 1 to N
-    #[arg(long, value_name = "I/N", default_value_t = Part::ALL)]
-    pub part: Part,
+    #[arg(long, value_name = "I/N", default_value_t = BackupPart::ALL)]
+    pub part: BackupPart,
     /// How long to wait for hinted handoff before reading
     #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse, default_value = "30s")]
     hint_wait: Duration,
@@ -65,7 +65,7 @@ pub(super) struct FullScan<'a> {
 
 impl<'a> FullScan<'a> {
     /// Waits, for a bounded time, until live replicas have fetched the hints of `keyspaces`.
-    pub async fn prepare(client: &'a Client, args: &'a FullScanArgs, keyspaces: &[Definition]) -> Self {
+    pub async fn prepare(client: &'a Client, args: &'a FullScanArgs, keyspaces: &[SavedKeyspace]) -> Self {
         let scan = FullScan { client, args, shows_progress: true, omissions: Omissions::default() };
         let available = keyspaces.iter().filter(|keyspace| !keyspace.is_linearizable);
         let keyspaces: Vec<KeyspaceName> = available.map(|keyspace| keyspace.name.clone()).collect();
@@ -92,13 +92,13 @@ impl<'a> FullScan<'a> {
     /// Passes each key of a keyspace to `each`. The keys come from the snapshot if that includes them.
     pub async fn read(
         &mut self,
-        definition: &Definition,
+        definition: &SavedKeyspace,
         snapshots: &mut Snapshots,
         each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let read = self.read_keys(definition, snapshots, each).await;
-        snapshots.close(&definition.name, matches!(read, Ok(Keys::Snapshot(_)))).await;
-        let Keys::Scan(scan) = read? else { return Ok(()) };
+        snapshots.close(&definition.name, matches!(read, Ok(KeyStream::Snapshot(_)))).await;
+        let KeyStream::Scan(scan) = read? else { return Ok(()) };
         if !scan.is_complete() {
             return Err(Failure::bug(format!("the scan of keyspace {} ended early", definition.name)));
         }
@@ -109,13 +109,13 @@ impl<'a> FullScan<'a> {
     /// Returns the source of the last key.
     async fn read_keys(
         &mut self,
-        Definition { name: keyspace, is_linearizable, .. }: &Definition,
+        SavedKeyspace { name: keyspace, is_linearizable, .. }: &SavedKeyspace,
         snapshots: &mut Snapshots,
         mut each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
-    ) -> Result<Keys, Failure> {
+    ) -> Result<KeyStream, Failure> {
         let at = |failure: Failure| failure.at(format_args!("keyspace {keyspace}"));
         let mut source = self.open(keyspace, snapshots).await.map_err(at)?;
-        let bar = self.shows_progress.then(|| progress::Share::new(keyspace.to_string()));
+        let bar = self.shows_progress.then(|| progress::ShareBar::new(keyspace.to_string()));
         let mut keys = 0;
         while let Some(entry) = source.next_key().await.map_err(at)? {
             if entry.revision().is_some() != *is_linearizable {
@@ -150,10 +150,10 @@ impl<'a> FullScan<'a> {
         let FullScanArgs { consistency, part, timeout, .. } = *self.args;
         let handle = self.client.keyspace(keyspace.as_str()).with_timeout(timeout);
         let keys = match snapshots.open(self.client, keyspace, timeout).await? {
-            Some(scan) => Keys::Snapshot(Box::new(scan)),
+            Some(scan) => KeyStream::Snapshot(Box::new(scan)),
             None => {
                 let scan = handle.scan().with_large().all_reachable().level(consistency).timeout(timeout);
-                Keys::Scan(Box::new(scan.part(u32::from(part.number) - 1, u32::from(part.count))))
+                KeyStream::Scan(Box::new(scan.part(u32::from(part.number) - 1, u32::from(part.count))))
             }
         };
         Ok(KeySource::new(handle, keys, snapshots))

@@ -11,7 +11,7 @@ use std::io::{self, Write};
 
 /// The format of the lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum LineFormat {
     Json,
     /// The stored bytes.
     Raw,
@@ -19,18 +19,18 @@ pub(super) enum Format {
     Escaped,
 }
 
-impl Format {
-    pub fn choose(is_json: bool) -> Format {
+impl LineFormat {
+    pub fn choose(is_json: bool) -> LineFormat {
         match (is_json, output::to_terminal()) {
-            (true, _) => Format::Json,
-            (false, true) => Format::Escaped,
-            (false, false) => Format::Raw,
+            (true, _) => LineFormat::Json,
+            (false, true) => LineFormat::Escaped,
+            (false, false) => LineFormat::Raw,
         }
     }
 
     /// Writes a key or a value.
     pub fn write(self, out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
-        if self == Format::Escaped { write_escaped(out, bytes) } else { out.write_all(bytes) }
+        if self == LineFormat::Escaped { write_escaped(out, bytes) } else { out.write_all(bytes) }
     }
 }
 
@@ -39,10 +39,10 @@ pub(super) fn write_json(out: &mut impl Write, document: &impl Serialize) -> io:
     out.write_all(b"\n")
 }
 
-pub(super) fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: Format) -> io::Result<()> {
+pub(super) fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: LineFormat) -> io::Result<()> {
     let large =
         entry.large.as_ref().map(|it| CollectionJson::large(it.type_name, it.length, it.expires_at_ms));
-    if format == Format::Json {
+    if format == LineFormat::Json {
         let collections =
             entry.collections.iter().map(json::collection).chain(large.map(Ok)).collect::<Result<_, _>>()?;
         let revision = entry.revision().map(Revision::get);
@@ -64,7 +64,7 @@ pub(super) fn write_values(
     out: &mut impl Write,
     key: &Key,
     values: impl Iterator<Item = Bytes>,
-    format: Format,
+    format: LineFormat,
 ) -> io::Result<()> {
     let mut values = values.peekable();
     if values.peek().is_none() {

@@ -22,7 +22,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
-use super::bulk::{Model, Target, Writer};
+use super::bulk::{BulkKeyspace, BulkWriter, LazyKeyModel};
 use super::preflight::require_keyspace;
 use super::siblings;
 use crate::failure::{Failure, FailureKind};
@@ -32,17 +32,17 @@ use anser_client::{Client, KeyspaceName, Level};
 use duplicates::KEYS_REMEMBERED_MAX;
 use encoding_rs::Encoding;
 use import::Import;
-use input::Input;
-use reader::{Reader, ReaderResult};
+use input::LoadInput;
+use reader::{InputReader, ReaderResult};
 pub use redis::login_of;
 use redis::{RedisLoad, TlsArgs, is_url_like};
 use serde::Serialize;
-use source::{Format, ParseOptions};
+use source::{InputFormat, ParseOptions};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use tally::Tally;
+use tally::ImportTally;
 
 /// Arguments of `anser load`.
 #[derive(Debug, clap::Args)]
@@ -97,7 +97,7 @@ pub struct LoadArgs {
     key_field: Option<String>,
     /// Input format [default: detected from the file name, then from the content]
     #[arg(long, value_name = "FORMAT")]
-    format: Option<Format>,
+    format: Option<InputFormat>,
     /// Field separator: one character, or `tab` [default: detected from the header]
     #[arg(long, value_name = "CHAR", value_parser = separator)]
     separator: Option<char>,
@@ -163,19 +163,19 @@ impl LoadArgs {
     }
 
     async fn load_file(&self) -> Result<(), Failure> {
-        if self.format == Some(Format::Json) && (self.separator.is_some() || self.plain_quotes) {
+        if self.format == Some(InputFormat::Json) && (self.separator.is_some() || self.plain_quotes) {
             return Err(Failure::usage("--separator and --plain-quotes apply only to CSV and TSV"));
         }
         if self.mirror {
             return Err(Failure::usage("--mirror applies only to redis:// URLs"));
         }
-        let input = Input::open(&self.file)?;
+        let input = LoadInput::open(&self.file)?;
         self.client.run(async |client: &Client| self.import(client, input).await).await
     }
 
-    async fn import(&self, client: &Client, input: Input) -> Result<(), Failure> {
+    async fn import(&self, client: &Client, input: LoadInput) -> Result<(), Failure> {
         require_keyspace(client, &self.keyspace).await?;
-        let mut writer = Writer::new(self.concurrency)?;
+        let mut writer = BulkWriter::new(self.concurrency)?;
         let (mut import, reader) = self.start(client, input);
         let written = writer.run(&mut import).await;
         import.bar.finish_and_clear();
@@ -211,7 +211,7 @@ impl LoadArgs {
     }
 
     /// Starts the reader thread.
-    fn start(&self, client: &Client, input: Input) -> (Import, JoinHandle<ReaderResult>) {
+    fn start(&self, client: &Client, input: LoadInput) -> (Import, JoinHandle<ReaderResult>) {
         let bar = progress::bar(if self.verify { "verifying" } else { "loading" }, input.length(), true);
         let options = ParseOptions {
             format: self.format,
@@ -219,7 +219,7 @@ impl LoadArgs {
             separator: self.separator,
             plain_quotes: self.plain_quotes,
         };
-        let reader = Reader {
+        let reader = InputReader {
             input,
             options: options.of_file(&self.file),
             encoding: self.encoding,
@@ -229,18 +229,18 @@ impl LoadArgs {
         };
         let (rows, reader) = reader.start();
         let keyspace = client.keyspace(self.keyspace.as_str()).with_level(self.consistency.or(self.w));
-        let target = Target {
+        let target = BulkKeyspace {
             keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
             name: self.keyspace.clone(),
             may_hold_keys: true,
             retries: false,
-            model: Model::on_demand(client, self.timeout),
+            model: LazyKeyModel::on_demand(client, self.timeout),
         };
         let import = Import {
             target: Arc::new(target),
             verifies: self.verify,
             rows,
-            tally: Tally::default(),
+            tally: ImportTally::default(),
             bar,
             started: Instant::now(),
         };
@@ -250,7 +250,7 @@ impl LoadArgs {
     /// Prints the summary, and returns the command's result.
     fn end(
         &self,
-        tally: &Tally,
+        tally: &ImportTally,
         took: Duration,
         written: Result<(), Failure>,
         reader: Option<ReaderResult>,
@@ -296,7 +296,7 @@ impl LoadArgs {
     }
 
     /// Reports conditions that are not errors but are probably unintended.
-    fn print_remarks(&self, tally: &Tally, reader: &ReaderResult) {
+    fn print_remarks(&self, tally: &ImportTally, reader: &ReaderResult) {
         if tally.repeated > 0 {
             output::note(&format!(
                 "{} rows have a duplicate key; the last row of each key wins",

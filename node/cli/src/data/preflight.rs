@@ -1,6 +1,6 @@
 //! Checks before a bulk command starts, so that a mistake is one error instead of one per row.
 
-use super::backup_file::Definition;
+use super::backup_file::SavedKeyspace;
 use crate::definition;
 use crate::failure::Failure;
 use anser_client::{Client, KeyspaceName};
@@ -17,9 +17,9 @@ pub(super) async fn require_keyspace(client: &Client, name: &KeyspaceName) -> Re
 }
 
 /// The definitions of all keyspaces.
-pub(super) async fn definitions(client: &Client) -> Result<Vec<Definition>, Failure> {
-    let all = definition::Definition::all(client).await?;
-    Ok(all.iter().map(Definition::from).collect())
+pub(super) async fn definitions(client: &Client) -> Result<Vec<SavedKeyspace>, Failure> {
+    let all = definition::KeyspaceSpec::all(client).await?;
+    Ok(all.iter().map(SavedKeyspace::from).collect())
 }
 
 /// The failure for a keyspace that does not exist.

@@ -1,6 +1,6 @@
 //! `anser range`: lists the keys of one group, in order.
 
-use super::lines::{Format, write_entry, write_failure};
+use super::lines::{LineFormat, write_entry, write_failure};
 use crate::failure::Failure;
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
@@ -98,7 +98,7 @@ impl RangeArgs {
     }
 
     async fn print(&self, mut range: Range) -> Result<(), Failure> {
-        let format = Format::choose(self.client.json);
+        let format = LineFormat::choose(self.client.json);
         let mut out = BufWriter::new(io::stdout());
         while let Some(entry) = range.next().await {
             let entry = entry.map_err(|error| match range.cursor() {

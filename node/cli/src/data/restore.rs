@@ -11,9 +11,9 @@ mod parts;
 mod source;
 mod targets;
 
-use super::backup::contents::{Contents, KeyCounts};
-use super::backup_file::Definition;
-use super::bulk::{self, Model, Writer};
+use super::backup::contents::{BackupContents, KeyCounts};
+use super::backup_file::SavedKeyspace;
+use super::bulk::{self, BulkWriter, LazyKeyModel};
 use super::siblings::{self, KeyModel};
 use crate::access::operator_name;
 use crate::failure::Failure;
@@ -23,14 +23,14 @@ use access::AccessReport;
 use anser_client::{Client, HostProfile, KeyspaceName, Level};
 use consistency::Consistency;
 use indicatif::ProgressBar;
-use keys::{BackupKeys, Counts};
+use keys::{BackupKeys, RestoreCounts};
 use serde_json::json;
-use source::Source;
+use source::OpenedBackup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use targets::{SavedSiblings, Target};
+use targets::{RestoreTarget, SavedSiblings};
 
 /// Arguments of `anser restore`.
 #[derive(Debug, clap::Args)]
@@ -118,9 +118,10 @@ impl RestoreArgs {
     }
 
     /// Opens the files, except the bases of others: restoring those too would bring deleted keys back.
-    fn open_sources(&self) -> Result<Vec<Source>, Failure> {
+    fn open_sources(&self) -> Result<Vec<OpenedBackup>, Failure> {
         let named = [self.base.as_slice(), &self.files].concat();
-        let open = |path: &PathBuf| Source::open(path, &named).map_err(|failure| failure.at(path.display()));
+        let open =
+            |path: &PathBuf| OpenedBackup::open(path, &named).map_err(|failure| failure.at(path.display()));
         let mut sources = self.files.iter().map(open).collect::<Result<Vec<_>, _>>()?;
         let mut bases = Vec::new();
         for path in &self.files {
@@ -131,7 +132,7 @@ impl RestoreArgs {
             }
         }
         for base in &bases {
-            for Definition { name, .. } in &base.header().keyspaces {
+            for SavedKeyspace { name, .. } in &base.header().keyspaces {
                 if self.is_selected(name) && !sources.iter().any(|source| source.holds(name)) {
                     output::note(&format!(
                         "warning: {} is a base, so its keyspace {name} is not restored; restore that file \
@@ -149,20 +150,21 @@ impl RestoreArgs {
     }
 
     /// The name under which a keyspace of a backup is restored; `None` if it is not selected.
-    fn target_name<'a>(&'a self, definition: &'a Definition) -> Option<&'a KeyspaceName> {
+    fn target_name<'a>(&'a self, definition: &'a SavedKeyspace) -> Option<&'a KeyspaceName> {
         self.is_selected(&definition.name).then(|| self.into.as_ref().unwrap_or(&definition.name))
     }
 
     /// The selected keyspaces under their target names. The last file that has a keyspace defines it.
-    fn definitions(&self, sources: &[Source]) -> Result<Vec<Definition>, Failure> {
+    fn definitions(&self, sources: &[OpenedBackup]) -> Result<Vec<SavedKeyspace>, Failure> {
         let all = sources.iter().flat_map(|source| &source.header().keyspaces);
-        let all: BTreeMap<&str, &Definition> = all.map(|known| (known.name.as_str(), known)).collect();
+        let all: BTreeMap<&str, &SavedKeyspace> = all.map(|known| (known.name.as_str(), known)).collect();
         if let Some(name) = self.keyspace.iter().find(|name| !all.contains_key(name.as_str())) {
             let names = all.into_keys().collect::<Vec<_>>().join(", ");
             return Err(Failure::usage(format!("the backup has no keyspace {name}; it has {names}")));
         }
-        let renamed =
-            |known: &Definition| Some(Definition { name: self.target_name(known)?.clone(), ..known.clone() });
+        let renamed = |known: &SavedKeyspace| {
+            Some(SavedKeyspace { name: self.target_name(known)?.clone(), ..known.clone() })
+        };
         Ok(all.into_values().filter_map(renamed).collect())
     }
 
@@ -170,8 +172,8 @@ impl RestoreArgs {
         &self,
         client: &Client,
         profile: &HostProfile,
-        mut sources: Vec<Source>,
-        mut definitions: Vec<Definition>,
+        mut sources: Vec<OpenedBackup>,
+        mut definitions: Vec<SavedKeyspace>,
     ) -> Result<(), Failure> {
         let started = Instant::now();
         let keys = self.verify(&mut sources).await?;
@@ -184,13 +186,13 @@ impl RestoreArgs {
         let mut targets =
             targets::prepare(client, &definitions, &siblings, self.overwrite, self.consistency).await?;
         // Only a read ensures that a later file replaces a key of an earlier one, whatever the clocks.
-        if parts::may_overlap(sources.iter().map(Source::header)) {
+        if parts::may_overlap(sources.iter().map(OpenedBackup::header)) {
             targets.values_mut().for_each(|target| target.may_hold_keys = true);
         }
-        parts::missing(sources.iter().map(Source::header)).iter().for_each(|line| output::note(line));
+        parts::missing(sources.iter().map(OpenedBackup::header)).iter().for_each(|line| output::note(line));
         let access = self.restore_access(client, profile, &sources).await?;
         let bar = progress::bar("restoring", keys, false);
-        let mut counts = Counts::default();
+        let mut counts = RestoreCounts::default();
         let written = self.write(client, sources, &targets, &bar, &mut counts).await;
         bar.finish_and_clear();
         let consistency = written.map_err(|failure| {
@@ -202,13 +204,13 @@ impl RestoreArgs {
     }
 
     /// Removes the keyspaces that were dropped during every backup that has them, unless they were named.
-    fn leave_out_dropped(&self, definitions: &mut Vec<Definition>, sources: &[Source]) {
+    fn leave_out_dropped(&self, definitions: &mut Vec<SavedKeyspace>, sources: &[OpenedBackup]) {
         if !self.keyspace.is_empty() {
             return;
         }
         let is_dropped =
-            |definition: &mut Definition| !sources.iter().any(|source| source.holds(&definition.name));
-        for Definition { name, .. } in definitions.extract_if(.., is_dropped) {
+            |definition: &mut SavedKeyspace| !sources.iter().any(|source| source.holds(&definition.name));
+        for SavedKeyspace { name, .. } in definitions.extract_if(.., is_dropped) {
             output::note(&format!(
                 "the dropped keyspace {name} is not restored; --keyspace {name} restores it"
             ));
@@ -221,9 +223,9 @@ impl RestoreArgs {
         &self,
         client: &Client,
         profile: &HostProfile,
-        sources: &[Source],
+        sources: &[OpenedBackup],
     ) -> Result<AccessReport, Failure> {
-        let headers = sources.iter().map(Source::header).filter(|header| !header.access.is_empty());
+        let headers = sources.iter().map(OpenedBackup::header).filter(|header| !header.access.is_empty());
         let Some(newest) = headers.max_by_key(|header| header.started_at_ms) else {
             return Ok(AccessReport::default());
         };
@@ -242,7 +244,7 @@ impl RestoreArgs {
     }
 
     /// Verifies the files, and returns the number of keys to restore; `None` if a pipe leaves it unknown.
-    async fn verify(&self, sources: &mut [Source]) -> Result<Option<u64>, Failure> {
+    async fn verify(&self, sources: &mut [OpenedBackup]) -> Result<Option<u64>, Failure> {
         let mut total = Some(0);
         for source in sources {
             let verified = source.verify().await;
@@ -257,7 +259,7 @@ impl RestoreArgs {
     }
 
     /// The target keyspaces that will or may receive siblings.
-    fn saved_siblings(&self, sources: &[Source]) -> BTreeMap<KeyspaceName, SavedSiblings> {
+    fn saved_siblings(&self, sources: &[OpenedBackup]) -> BTreeMap<KeyspaceName, SavedSiblings> {
         let mut all = BTreeMap::new();
         for source in sources {
             for (index, definition) in source.header().keyspaces.iter().enumerate() {
@@ -278,10 +280,11 @@ impl RestoreArgs {
     /// The target keyspaces that will receive keys of some kind. For a pipe, the first such write shows it.
     fn receiving<'a>(
         &'a self,
-        sources: &'a [Source],
+        sources: &'a [OpenedBackup],
         count: fn(&KeyCounts) -> u64,
     ) -> BTreeSet<&'a KeyspaceName> {
-        let counted = |source: &'a Source| source.header().keyspaces.iter().zip(source.keys.iter().flatten());
+        let counted =
+            |source: &'a OpenedBackup| source.header().keyspaces.iter().zip(source.keys.iter().flatten());
         let keyspaces = sources.iter().flat_map(counted).filter(|(_, keys)| count(keys) > 0);
         keyspaces.filter_map(|(definition, _)| self.target_name(definition)).collect()
     }
@@ -291,12 +294,12 @@ impl RestoreArgs {
     async fn write(
         &self,
         client: &Client,
-        sources: Vec<Source>,
-        targets: &BTreeMap<KeyspaceName, Target>,
+        sources: Vec<OpenedBackup>,
+        targets: &BTreeMap<KeyspaceName, RestoreTarget>,
         bar: &ProgressBar,
-        counts: &mut Counts,
+        counts: &mut RestoreCounts,
     ) -> Result<Consistency, Failure> {
-        let mut writer = Writer::new(self.concurrency)?;
+        let mut writer = BulkWriter::new(self.concurrency)?;
         let mut consistency = Consistency::default();
         for source in sources {
             let path = source.path.clone();
@@ -307,7 +310,7 @@ impl RestoreArgs {
             let mut keys = BackupKeys { batches: source.read(), targets, bar, counts };
             writer.run(&mut keys).await.map_err(at)?;
             let summary = keys.batches.finish().await.map_err(at)?;
-            bar.suspend(|| Contents::warn_of_omissions(&summary));
+            bar.suspend(|| BackupContents::warn_of_omissions(&summary));
             for (definition, target) in saved.iter().zip(&keys.targets) {
                 if let Some(target) = target {
                     consistency.add(&target.name, definition, &summary);
@@ -317,27 +320,27 @@ impl RestoreArgs {
         Ok(consistency)
     }
 
-    fn open(&self, client: &Client, target: &Target) -> Arc<bulk::Target> {
+    fn open(&self, client: &Client, target: &RestoreTarget) -> Arc<bulk::BulkKeyspace> {
         let keyspace = client.keyspace(target.name.as_str());
-        Arc::new(bulk::Target {
+        Arc::new(bulk::BulkKeyspace {
             keyspace: keyspace.with_level(self.consistency).with_timeout(self.timeout),
             name: target.name.clone(),
             may_hold_keys: target.may_hold_keys,
             retries: true,
-            model: Model::Known(target.model),
+            model: LazyKeyModel::Known(target.model),
         })
     }
 
     /// Prints the summary, and fails if any key was refused.
     fn report(
         &self,
-        counts: &Counts,
-        targets: &BTreeMap<KeyspaceName, Target>,
+        counts: &RestoreCounts,
+        targets: &BTreeMap<KeyspaceName, RestoreTarget>,
         access: &AccessReport,
         consistency: &Consistency,
         took: Duration,
     ) -> Result<(), Failure> {
-        let Counts { restored, expired, resolved, failed, first_failure } = counts;
+        let RestoreCounts { restored, expired, resolved, failed, first_failure } = counts;
         let created = targets.values().filter(|target| target.is_created);
         let created: Vec<&str> = created.map(|target| target.name.as_str()).collect();
         if *expired > 0 {

@@ -1,6 +1,6 @@
 //! `anser scan`: lists or counts the keys of a keyspace.
 
-use super::lines::{Format, write_entry, write_failure};
+use super::lines::{LineFormat, write_entry, write_failure};
 use crate::failure::Failure;
 use crate::output::progress;
 use crate::parse::{self, KEYSPACE_DEFAULT};
@@ -96,7 +96,7 @@ impl ScanArgs {
 
     /// Prints the keys unless they are only counted, and returns their number.
     async fn list(&self, scan: &mut Scan) -> Result<u64, Stopped> {
-        let format = Format::choose(self.client.json);
+        let format = LineFormat::choose(self.client.json);
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
         // A bar would garble the lines on a terminal, also those of a pager or filter.
         let bar = if self.count { progress::bar("counting", None, false) } else { ProgressBar::hidden() };

@@ -3,7 +3,7 @@
 //! Concurrent writes can merge into a key that exceeds the sibling limits, and no series of writes can
 //! reproduce such a key. Nor does every keyspace keep siblings.
 
-use super::backup_file::Definition;
+use super::backup_file::SavedKeyspace;
 use crate::failure::Failure;
 use crate::output;
 use anser_client::StoredValue;
@@ -21,7 +21,7 @@ pub(super) enum KeyModel {
 }
 
 impl KeyModel {
-    pub fn of(keyspace: &Definition) -> KeyModel {
+    pub fn of(keyspace: &SavedKeyspace) -> KeyModel {
         match (keyspace.is_linearizable, keyspace.keyspace().conflicts) {
             (true, _) => KeyModel::Register,
             (false, Conflicts::Siblings) => KeyModel::Siblings,

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 const QUEUED_CHUNKS_MAX: usize = 1;
 
 /// The sending side of the writer thread.
-pub(super) struct Sink {
+pub(super) struct OutputSink {
     chunks: mpsc::Sender<Vec<u8>>,
     outcome: oneshot::Receiver<io::Result<()>>,
     bytes: u64,
@@ -24,8 +24,8 @@ pub(super) fn stdout() -> Result<File, Failure> {
     io::stdout().as_fd().try_clone_to_owned().map(File::from).map_err(|error| write_failure(&error))
 }
 
-impl Sink {
-    pub fn start(mut file: File) -> Sink {
+impl OutputSink {
+    pub fn start(mut file: File) -> OutputSink {
         let (chunks, mut queue) = mpsc::channel::<Vec<u8>>(QUEUED_CHUNKS_MAX);
         let (report, outcome) = oneshot::channel();
         let mut write = move || {
@@ -36,7 +36,7 @@ impl Sink {
             if file.metadata()?.is_file() { file.sync_all() } else { Ok(()) }
         };
         std::thread::spawn(move || report.send(write()));
-        Sink { chunks, outcome, bytes: 0 }
+        OutputSink { chunks, outcome, bytes: 0 }
     }
 
     /// Queues a chunk. The sink must not be used after an error.
@@ -50,7 +50,7 @@ impl Sink {
 
     /// Waits until everything is written and, in a regular file, durable. Returns the number of bytes.
     pub async fn finish(self) -> Result<u64, Failure> {
-        let Sink { chunks, mut outcome, bytes } = self;
+        let OutputSink { chunks, mut outcome, bytes } = self;
         drop(chunks);
         result_of(&mut outcome).await.map(|()| bytes)
     }

@@ -8,10 +8,10 @@ mod set;
 mod sorted_set;
 
 pub use counter::CounterCommand;
-pub use list::ListCommand;
-pub use map::MapCommand;
-pub use set::SetCommand;
-pub use sorted_set::SortedSetCommand;
+pub use list::ListSubcommand;
+pub use map::MapSubcommand;
+pub use set::SetSubcommand;
+pub use sorted_set::SortedSetSubcommand;
 
 use super::keys::with_advice;
 use crate::ClientArgs;

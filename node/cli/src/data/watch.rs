@@ -1,6 +1,6 @@
 //! `anser watch`: prints the states of a key, or the changes in a group, until it is interrupted.
 
-use super::lines::{Format, write_failure, write_json, write_values};
+use super::lines::{LineFormat, write_failure, write_json, write_values};
 use super::range::BoundArgs;
 use crate::failure::Failure;
 use crate::output::json::{self, ChangeJson};
@@ -57,7 +57,7 @@ impl WatchArgs {
         if !self.group && self.bounds != BoundArgs::default() {
             return Err(Failure::usage("watch: --from, --to and --prefix need --group"));
         }
-        let format = Format::choose(self.client.json);
+        let format = LineFormat::choose(self.client.json);
         let watch = async |client: &Client| {
             let keyspace =
                 client.keyspace(key.keyspace.clone()).with_level(self.consistency).with_timeout(self.timeout);
@@ -96,8 +96,8 @@ async fn follow<T>(
     Ok(())
 }
 
-fn write_state(out: &mut Stdout, key: &KeyArg, entry: &Entry, format: Format) -> io::Result<()> {
-    if format == Format::Json {
+fn write_state(out: &mut Stdout, key: &KeyArg, entry: &Entry, format: LineFormat) -> io::Result<()> {
+    if format == LineFormat::Json {
         return write_json(out, &json::found(&key.keyspace, &key.key, entry));
     }
     match entry.versions.len() {
@@ -112,15 +112,15 @@ fn write_state(out: &mut Stdout, key: &KeyArg, entry: &Entry, format: Format) ->
     Ok(())
 }
 
-fn write_listed(out: &mut Stdout, format: Format) -> io::Result<()> {
+fn write_listed(out: &mut Stdout, format: LineFormat) -> io::Result<()> {
     match format {
-        Format::Json => write_json(out, &serde_json::json!({ "event": "listed" })),
+        LineFormat::Json => write_json(out, &serde_json::json!({ "event": "listed" })),
         _ => out.write_all(b"\n"),
     }
 }
 
-fn write_change(out: &mut Stdout, group: &KeyArg, change: &Change, format: Format) -> io::Result<()> {
-    if format == Format::Json {
+fn write_change(out: &mut Stdout, group: &KeyArg, change: &Change, format: LineFormat) -> io::Result<()> {
+    if format == LineFormat::Json {
         return write_json(
             out,
             &ChangeJson::new(&group.keyspace, &change.key, &json::shown(&change.versions)),

@@ -15,12 +15,12 @@ const BYTES_MAX: u64 = 128 << 20;
 const SKIPPED: [&str; 3] = ["target", "node_modules", "anser-dev"];
 
 /// File contents by relative path.
-pub(super) type Files = BTreeMap<String, Bytes>;
+pub(super) type DemoFiles = BTreeMap<String, Bytes>;
 
 /// Reads the files below `directory`, up to the limits, skipping hidden files and symbolic links. If there
 /// are none, generates sample data.
-pub(super) fn collect(directory: &Path) -> Files {
-    let mut files = Files::new();
+pub(super) fn collect(directory: &Path) -> DemoFiles {
+    let mut files = DemoFiles::new();
     let mut bytes = 0;
     let mut directories = vec![directory.to_owned()];
     while let Some(next) = directories.pop() {

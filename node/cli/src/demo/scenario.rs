@@ -1,6 +1,6 @@
 //! The steps of the demo, and the measurements that they collect.
 
-use super::files::Files;
+use super::files::DemoFiles;
 use super::linearizable::TICKETS;
 use anser_client::{Client, KeyspaceHandle, Level};
 use anyhow::{Context, Result, bail, ensure};
@@ -59,12 +59,12 @@ impl Measurements {
 pub(super) struct Scenario {
     client: Client,
     keyspace: KeyspaceHandle,
-    files: Files,
+    files: DemoFiles,
     pub measurements: Measurements,
 }
 
 impl Scenario {
-    pub(super) fn new(client: Client, files: Files) -> Scenario {
+    pub(super) fn new(client: Client, files: DemoFiles) -> Scenario {
         let measurements = Measurements {
             files: files.len(),
             bytes: files.values().map(Bytes::len).sum(),
@@ -90,7 +90,7 @@ impl Scenario {
     }
 
     /// Stores the files. Returns a message for each failure.
-    async fn put_all(&self, files: &Files) -> Vec<String> {
+    async fn put_all(&self, files: &DemoFiles) -> Vec<String> {
         let results = files.keys().zip(self.keyspace.put_many(files).await);
         results.filter_map(|(path, stored)| Some(format!("{path}: {}", stored.err()?))).collect()
     }
@@ -122,7 +122,7 @@ impl Scenario {
     /// Writes new keys while a node is down.
     pub(super) async fn write_while_down(&mut self) -> Result<()> {
         let started = Instant::now();
-        let writes: Files = (0..WRITES_WHILE_DOWN)
+        let writes: DemoFiles = (0..WRITES_WHILE_DOWN)
             .map(|i| (format!("while-down/{i}"), Bytes::from(format!("written while a node was down, {i}"))))
             .collect();
         let failures = self.put_all(&writes).await;

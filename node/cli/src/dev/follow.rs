@@ -1,14 +1,14 @@
 //! Applies changes that another `anser dev` makes to `dev.json`: starts added nodes, and stops removed nodes
 //! and deletes their files.
 
-use super::Cluster;
+use super::DevCluster;
 use super::child::NodeProcess;
 use super::layout::Layout;
 use super::marker::Marker;
 use crate::output;
 use anyhow::Result;
 
-impl Cluster {
+impl DevCluster {
     /// Starts and stops processes to match `dev.json`.
     pub(super) fn follow_marker(&mut self) -> Result<()> {
         self.remove_stopped_nodes()?;

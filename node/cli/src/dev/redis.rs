@@ -3,14 +3,14 @@
 use super::layout::NodePlan;
 use crate::output;
 use anser_model::KeyspaceName;
-use anser_node::config::{Conditional, Config, GatewayConfig};
+use anser_node::config::{Conditional, GatewayConfig, NodeConfig};
 use std::net::TcpListener;
 
 /// The gateway settings of a node, with the environment's overrides. `None` if its gateway is off.
 fn config_of(node: &NodePlan) -> Option<GatewayConfig> {
     let path = node.directory.join("node.toml");
     let environment = std::env::vars_os().filter(|(name, value)| node.inherits(name, value));
-    Config::parse(&std::fs::read_to_string(&path).ok()?, &path, environment).ok()?.gateway
+    NodeConfig::parse(&std::fs::read_to_string(&path).ok()?, &path, environment).ok()?.gateway
 }
 
 /// The gateway of a node that is about to start. It lacks its Redis address, with a warning, if that port

@@ -1,6 +1,6 @@
 //! The summary that `dev` prints once the cluster is ready: its nodes, and commands to try.
 
-use super::{Cluster, DevArgs, NodeProcess, redis};
+use super::{DevArgs, DevCluster, NodeProcess, redis};
 use crate::output;
 use anyhow::{Context, Result};
 use std::ffi::OsStr;
@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
 /// Prints the summary as text or JSON.
-pub(super) fn print(cluster: &Cluster, args: &DevArgs) -> Result<()> {
+pub(super) fn print(cluster: &DevCluster, args: &DevArgs) -> Result<()> {
     let profile = cluster.layout.client_profile();
     if args.json {
         let nodes: Vec<_> = cluster.processes.iter().map(row).collect();

@@ -16,16 +16,16 @@ const OTHERS_READ: u32 = 0o004;
 
 /// Who may use a file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Access {
+pub(super) struct FileAccess {
     user: u32,
     group: u32,
     mode: u32,
     acl: Option<Vec<u8>>,
 }
 
-impl Access {
+impl FileAccess {
     /// `None` if the file does not exist.
-    pub fn of(path: &Path) -> Result<Option<Access>> {
+    pub fn of(path: &Path) -> Result<Option<FileAccess>> {
         let metadata = match fs::metadata(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             result => result?,
@@ -35,12 +35,12 @@ impl Access {
         // This fails if the file has no ACL, or its file system has none at all.
         let length = getxattr(path, ACL, buffer.as_mut_slice()).ok();
         let acl = length.and_then(|length| buffer.get(..length)).map(<[u8]>::to_vec);
-        Ok(Some(Access { user: metadata.uid(), group: metadata.gid(), mode: metadata.mode(), acl }))
+        Ok(Some(FileAccess { user: metadata.uid(), group: metadata.gid(), mode: metadata.mode(), acl }))
     }
 
     /// Keeps only these bits of the mode.
-    pub fn limited_to(self, mode: u32) -> Access {
-        Access { mode: self.mode & mode, ..self }
+    pub fn limited_to(self, mode: u32) -> FileAccess {
+        FileAccess { mode: self.mode & mode, ..self }
     }
 
     /// Applies this to a new, private file. `owner` overrides the user and the group.
@@ -101,7 +101,7 @@ mod tests {
             (0, 0o640, false, true),
             (0, 0o604, false, true),
         ] {
-            let access = Access { user, group: 7400, mode, acl: None };
+            let access = FileAccess { user, group: 7400, mode, acl: None };
             assert_eq!(access.needs_user(), needs_user, "{access:?}");
             assert_eq!(access.needs_group(), needs_group, "{access:?}");
         }

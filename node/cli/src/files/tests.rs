@@ -28,11 +28,11 @@ fn replacement_keeps_the_owner_and_the_mode() {
         if is_root() {
             chown(&path, Some(NODE), Some(NODE + 1)).unwrap();
         }
-        let before = Access::of(&path).unwrap();
+        let before = FileAccess::of(&path).unwrap();
         replace(&path, b"public").unwrap();
-        assert_eq!(Access::of(&path).unwrap(), before);
+        assert_eq!(FileAccess::of(&path).unwrap(), before);
         replace_private(&path, b"private", None).unwrap();
-        assert_eq!(Access::of(&path).unwrap(), before);
+        assert_eq!(FileAccess::of(&path).unwrap(), before);
         assert_eq!(fs::read(&path).unwrap(), b"private");
         fs::remove_file(&path).unwrap();
     }

@@ -6,7 +6,7 @@
 use crate::ClientArgs;
 use crate::cluster::plan::{self, Sizes};
 use crate::cluster::rebalance;
-use crate::definition::Definition;
+use crate::definition::KeyspaceSpec;
 use crate::failure::Failure;
 use crate::output::warnings::{self, PauseArgs};
 use crate::output::{self, json::Explained};
@@ -82,7 +82,7 @@ impl ReplicationArgs {
         }
         let (moved, left) = if self.no_wait { (0, total) } else { (total, 0) };
         let seconds = started.elapsed().as_secs_f64();
-        let keyspace = Definition::find(client, name).await?;
+        let keyspace = KeyspaceSpec::find(client, name).await?;
         let mut document = keyspace.document();
         let warnings = json!(Explained::all(&plan.warnings));
         let added = [("moved", json!(moved)), ("left", json!(left)), ("seconds", json!(seconds))];

@@ -7,7 +7,7 @@ use super::objects::{Pod, StatefulSet};
 
 /// What to do next.
 #[derive(Debug, PartialEq)]
-pub(super) enum Choice<'a> {
+pub(super) enum RolloutChoice<'a> {
     /// Nothing, for this reason.
     Wait(String),
     /// Replace a ready pod, within the disruption budget.
@@ -17,10 +17,10 @@ pub(super) enum Choice<'a> {
 }
 
 /// Chooses the next step. The StatefulSets are updated in the order of `sets`.
-pub(super) fn choose<'a>(revision: &str, sets: &[StatefulSet], pods: &'a [Pod]) -> Choice<'a> {
+pub(super) fn choose<'a>(revision: &str, sets: &[StatefulSet], pods: &'a [Pod]) -> RolloutChoice<'a> {
     // Helm applies its objects one by one, and the rollout of an earlier revision may still be running.
     if let Some(set) = sets.iter().find(|set| !set.is_at(revision)) {
-        return Choice::Wait(format!("{} is not at revision {revision}", set.metadata.name));
+        return RolloutChoice::Wait(format!("{} is not at revision {revision}", set.metadata.name));
     }
     let mut outdated = Vec::new();
     let mut obstacle = None;
@@ -37,20 +37,20 @@ pub(super) fn choose<'a>(revision: &str, sets: &[StatefulSet], pods: &'a [Pod]) 
     }
     // An up-to-date pod may need such a node in order to become ready: to join with it, or for a quorum.
     if let Some(pod) = outdated.iter().find(|pod| pod.is_pending() || pod.is_crashing() && !pod.is_ready()) {
-        return Choice::Delete(pod);
+        return RolloutChoice::Delete(pod);
     }
     if let Some(reason) = obstacle {
-        return Choice::Wait(reason);
+        return RolloutChoice::Wait(reason);
     }
     if let Some(pod) = outdated.iter().find(|pod| !pod.is_ready()) {
-        return Choice::Delete(pod);
+        return RolloutChoice::Delete(pod);
     }
     if let Some(set) = sets.iter().find(|set| !set.is_available()) {
-        return Choice::Wait(format!("a pod of {} has only just become ready", set.metadata.name));
+        return RolloutChoice::Wait(format!("a pod of {} has only just become ready", set.metadata.name));
     }
     match outdated.first() {
-        Some(pod) => Choice::Evict(pod),
-        None => Choice::Wait("the StatefulSets have not settled".to_owned()),
+        Some(pod) => RolloutChoice::Evict(pod),
+        None => RolloutChoice::Wait("the StatefulSets have not settled".to_owned()),
     }
 }
 
@@ -95,9 +95,9 @@ mod tests {
         let existing = named.filter(|(_, word)| *word != "none");
         let pods: Vec<Pod> = existing.map(|(name, word)| pod(name, word)).collect();
         match choose("r2", &sets, &pods) {
-            Choice::Wait(reason) => reason,
-            Choice::Evict(pod) => format!("evict {}", pod.metadata.name),
-            Choice::Delete(pod) => format!("delete {}", pod.metadata.name),
+            RolloutChoice::Wait(reason) => reason,
+            RolloutChoice::Evict(pod) => format!("evict {}", pod.metadata.name),
+            RolloutChoice::Delete(pod) => format!("delete {}", pod.metadata.name),
         }
     }
 

@@ -6,7 +6,7 @@
 use crate::{files, parse};
 use anser_issuer::Enrolment;
 use anser_model::ring::{DcName, ZoneName};
-use anser_node::config::Config;
+use anser_node::config::NodeConfig;
 use anser_quic::HostPort;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
@@ -51,7 +51,7 @@ pub struct MachineArgs {
 
 impl MachineArgs {
     /// The configuration, with the environment's overrides.
-    pub fn config(&self) -> Result<Config> {
+    pub fn config(&self) -> Result<NodeConfig> {
         self.parse(&self.text()?)
     }
 
@@ -81,8 +81,8 @@ impl MachineArgs {
         self.dir.clone().unwrap_or_else(|| "/var/lib/anser".into()).join("node.toml")
     }
 
-    fn parse(&self, text: &str) -> Result<Config> {
-        Ok(Config::parse(text, &self.path(), std::env::vars_os())?)
+    fn parse(&self, text: &str) -> Result<NodeConfig> {
+        Ok(NodeConfig::parse(text, &self.path(), std::env::vars_os())?)
     }
 
     fn text(&self) -> Result<String> {
@@ -128,7 +128,7 @@ impl MachineArgs {
         let mut sources = self.seeds.iter().filter_map(source_towards);
         let first = sources.next();
         let found = first.into_iter().chain(sources).find(|source| !source.is_loopback()).or(first);
-        let previous = || Some(Config::load(&self.path()).ok()?.quic.ip());
+        let previous = || Some(NodeConfig::load(&self.path()).ok()?.quic.ip());
         let towards_issuer = || source_towards(Enrolment::read_token(&self.token_file).ok()?.issuer());
         let Some(ip) = found.or_else(previous).or_else(towards_issuer) else {
             bail!(

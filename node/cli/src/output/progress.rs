@@ -22,31 +22,31 @@ pub fn bar(label: &'static str, length: Option<u64>, in_bytes: bool) -> Progress
 }
 
 /// A progress bar for keys whose number is unknown, but whose completed share is known. Cleared on drop.
-pub struct Share(ProgressBar);
+pub struct ShareBar(ProgressBar);
 
-impl Share {
+impl ShareBar {
     /// The resolution of the share.
     const STEPS: u32 = 1_000_000;
 
-    pub fn new(label: String) -> Share {
+    pub fn new(label: String) -> ShareBar {
         // This draw target is hidden unless stderr is a terminal.
-        let bar = ProgressBar::with_draw_target(Some(Share::STEPS.into()), ProgressDrawTarget::stderr());
+        let bar = ProgressBar::with_draw_target(Some(ShareBar::STEPS.into()), ProgressDrawTarget::stderr());
         let style = ProgressStyle::with_template("{prefix} [{bar:40}] {percent}% {msg} {eta} left");
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ");
-        Share(bar.with_style(style).with_prefix(label))
+        ShareBar(bar.with_style(style).with_prefix(label))
     }
 
     /// Shows that `keys` keys make up `share`, which is from 0 to 1.
     pub fn set(&self, share: f64, keys: u64) {
         if !self.0.is_hidden() {
-            self.0.set_position((share * f64::from(Share::STEPS)) as u64);
+            self.0.set_position((share * f64::from(ShareBar::STEPS)) as u64);
             let rate = keys as f64 / self.0.elapsed().as_secs_f64().max(f64::EPSILON);
             self.0.set_message(format!("{keys} keys, {rate:.0} keys/s,"));
         }
     }
 }
 
-impl Drop for Share {
+impl Drop for ShareBar {
     fn drop(&mut self) {
         self.0.finish_and_clear();
     }

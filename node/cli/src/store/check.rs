@@ -1,7 +1,7 @@
 //! `anser store check`: verifies all checksums in a data directory.
 
 use super::DirectoryArgs;
-use super::survey::{ProblemJson, Survey};
+use super::survey::{ProblemJson, StoreSurvey};
 use crate::failure::Failure;
 use crate::output;
 use anser_node::config::ByteSize;
@@ -54,7 +54,7 @@ struct CheckJson<'a> {
 impl CheckArgs {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let at = |failure: Failure| failure.at(format_args!("store check {}", self.directory.dir.display()));
-        let survey = Survey::of(&self.directory, "checking").await.map_err(at)?;
+        let survey = StoreSurvey::of(&self.directory, "checking").await.map_err(at)?;
         if self.directory.json {
             output::json(&json(&survey))?;
         } else {
@@ -64,7 +64,7 @@ impl CheckArgs {
     }
 }
 
-fn json(survey: &Survey) -> CheckJson<'_> {
+fn json(survey: &StoreSurvey) -> CheckJson<'_> {
     CheckJson {
         sound: survey.is_intact(),
         node: survey.whose.map(|whose| whose.node.to_string()),
@@ -83,7 +83,7 @@ fn json(survey: &Survey) -> CheckJson<'_> {
 }
 
 /// One line per problem, followed by a summary.
-fn text(survey: &Survey) -> String {
+fn text(survey: &StoreSurvey) -> String {
     let shown = survey.damages.iter();
     let mut lines: Vec<String> =
         shown.map(|damage| format!("{}: {}; {}", damage.place, damage.description, damage.meaning)).collect();
@@ -118,13 +118,13 @@ mod tests {
             description: "gone".into(),
             meaning: "it is bad",
         };
-        let survey = Survey { damages: vec![damage], damaged: 3, bytes: 5, ..Survey::default() };
+        let survey = StoreSurvey { damages: vec![damage], damaged: 3, bytes: 5, ..StoreSurvey::default() };
         let text = text(&survey);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[..2], ["table 3 of shard 0: gone; it is bad", "and 2 more"]);
         assert!(lines[2].starts_with("corrupt: 0 SSTables") && lines.len() == 3, "{text}");
         let failure = survey.require_intact().unwrap_err();
         assert_eq!(crate::failure::exit_code(&failure), 2);
-        assert!(Survey::default().require_intact().is_ok());
+        assert!(StoreSurvey::default().require_intact().is_ok());
     }
 }

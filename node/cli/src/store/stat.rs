@@ -1,7 +1,7 @@
 //! `anser store stat`: lists the contents of a data directory.
 
 use super::DirectoryArgs;
-use super::survey::Survey;
+use super::survey::StoreSurvey;
 use crate::failure::Failure;
 use crate::output;
 use anser_node::config::ByteSize;
@@ -109,7 +109,7 @@ struct PartitionJson {
 impl StatArgs {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let at = |failure: Failure| failure.at(format_args!("store stat {}", self.directory.dir.display()));
-        let survey = Survey::of(&self.directory, "reading").await.map_err(at)?;
+        let survey = StoreSurvey::of(&self.directory, "reading").await.map_err(at)?;
         let stat = StatJson::of(&survey);
         if self.directory.json {
             output::json(&stat)?;
@@ -121,7 +121,7 @@ impl StatArgs {
 }
 
 impl StatJson {
-    fn of(survey: &Survey) -> StatJson {
+    fn of(survey: &StoreSurvey) -> StatJson {
         let by_partition = by_partition(&survey.tables, &survey.segments);
         let mut tables: Vec<TableJson> = survey.tables.iter().map(TableJson::of).collect();
         tables.sort_by_key(|table| (table.shard, table.table));

@@ -30,7 +30,7 @@ pub struct ProblemJson {
 
 /// The findings of an inspection.
 #[derive(Debug, Default)]
-pub struct Survey {
+pub struct StoreSurvey {
     pub whose: Option<DirectoryInfo>,
     pub on_disk: u64,
     pub manifest: Manifest,
@@ -51,12 +51,12 @@ pub struct Survey {
     pub seconds: f64,
 }
 
-impl Survey {
+impl StoreSurvey {
     /// Inspects a directory. SIGINT, SIGTERM or SIGHUP cancels the inspection and removes the temporary copy.
-    pub async fn of(directory: &DirectoryArgs, label: &'static str) -> Result<Survey, Failure> {
+    pub async fn of(directory: &DirectoryArgs, label: &'static str) -> Result<StoreSurvey, Failure> {
         silence_panics_of_other_threads();
         let started = Instant::now();
-        let mut survey = Survey::default();
+        let mut survey = StoreSurvey::default();
         let bar = progress::bar(label, Some(0), true);
         let options = InspectOptions { scratch: directory.scratch.clone(), timeout: None };
         let inspected = tokio::select! {

@@ -1,8 +1,8 @@
 //! The sled databases of the catalogues. Each is the subdirectory of the store with the catalogue's name.
 
 use crate::durable::{remove_dir_if_exists, sync_dir};
-use crate::probes::Probes;
-use crate::sled_trees::database::Database;
+use crate::probes::DiskProbes;
+use crate::sled_trees::database::SledDatabase;
 use crate::sled_trees::errors::{failed, guarded};
 use crate::sled_trees::{SledConfig, SledTrees};
 use anser_storage::catalogue::{CATALOGUES, CatalogueContents, CatalogueStore, tree};
@@ -24,14 +24,14 @@ pub(super) const SPARE_BYTES: u64 = 16 << 20;
 const LOAD_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 const LOAD_BYTES_A_SECOND_MIN: u64 = 1 << 20;
 
-fn open(dir: &Path, probes: &Probes) -> Result<SledTrees, StoreError> {
+fn open(dir: &Path, probes: &DiskProbes) -> Result<SledTrees, StoreError> {
     let config =
         SledConfig { dir: dir.to_path_buf(), segment_bytes: SEGMENT_BYTES, cache_bytes: CACHE_BYTES };
     config.read_ahead()?;
     SledTrees::open(config, probes.clone())
 }
 
-fn read(dir: &Path, probes: &Probes) -> Result<(SledTrees, CatalogueContents), StoreError> {
+fn read(dir: &Path, probes: &DiskProbes) -> Result<(SledTrees, CatalogueContents), StoreError> {
     if !dir.join("db").try_exists().map_err(failed)? {
         return Err(StoreError::Corrupt("it is missing".into()));
     }
@@ -43,7 +43,7 @@ fn read(dir: &Path, probes: &Probes) -> Result<(SledTrees, CatalogueContents), S
 }
 
 /// Reads a catalogue on a thread that is abandoned after a timeout, because corruption can make sled hang.
-fn read_in_time(dir: PathBuf, probes: Probes) -> Result<(SledTrees, CatalogueContents), StoreError> {
+fn read_in_time(dir: PathBuf, probes: DiskProbes) -> Result<(SledTrees, CatalogueContents), StoreError> {
     let file_bytes = std::fs::metadata(dir.join("db")).map_or(0, |file| file.len());
     let timeout = LOAD_TIMEOUT_MIN + Duration::from_secs(file_bytes / LOAD_BYTES_A_SECOND_MIN);
     let (sender, loaded) = mpsc::channel();
@@ -57,18 +57,18 @@ fn read_in_time(dir: PathBuf, probes: Probes) -> Result<(SledTrees, CatalogueCon
 #[derive(Debug)]
 pub(super) struct CatalogueDatabases {
     store: PathBuf,
-    probes: Probes,
+    probes: DiskProbes,
     open: BTreeMap<&'static str, SledTrees>,
 }
 
 impl CatalogueDatabases {
     /// Does not access the disk.
-    pub fn new(store: &Path, probes: &Probes) -> CatalogueDatabases {
+    pub fn new(store: &Path, probes: &DiskProbes) -> CatalogueDatabases {
         CatalogueDatabases { store: store.to_path_buf(), probes: probes.clone(), open: BTreeMap::new() }
     }
 
     /// The open databases.
-    pub fn all(&self) -> Vec<Arc<Database>> {
+    pub fn all(&self) -> Vec<Arc<SledDatabase>> {
         self.open.values().map(SledTrees::database).collect()
     }
 

@@ -60,13 +60,13 @@ fn table(id: u64, bytes: u64) -> TableEntry {
 }
 
 fn create(store: &Path, manifest: &Manifest) -> Catalogues {
-    let mut catalogues = Catalogues::new(store, manifest, &Probes::default()).unwrap();
+    let mut catalogues = Catalogues::new(store, manifest, &DiskProbes::default()).unwrap();
     catalogues.repair().unwrap();
     catalogues
 }
 
 fn open(store: &Path, changes_min: u64) -> Result<Catalogues, StoreError> {
-    Catalogues::open(store, changes_min, &Probes::default())
+    Catalogues::open(store, changes_min, &DiskProbes::default())
 }
 
 fn volumes(catalogues: &Catalogues) -> Vec<u64> {

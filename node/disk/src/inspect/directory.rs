@@ -1,7 +1,7 @@
 //! Read-only checks of a data directory's lock, identity file, witness and store files.
 
 use super::copy::StoreFiles;
-use super::report::{self, Corruption, DirectoryInfo, InspectError, InspectEvent};
+use super::report::{self, CorruptPart, DirectoryInfo, InspectError, InspectEvent};
 use crate::directory::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
 use crate::sled_trees::LOG;
 use crate::table_database::TABLES;
@@ -68,7 +68,7 @@ pub(super) fn identity_info(
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "the owner of the data is unknown, so no node will open it";
-    report(InspectEvent::Corruption(Corruption { place: "the identity", description, meaning }));
+    report(InspectEvent::Corruption(CorruptPart { place: "the identity", description, meaning }));
     Ok(None)
 }
 
@@ -85,7 +85,7 @@ pub(super) fn witness(
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "a loss of the newest writes would go undetected";
-    report(InspectEvent::Corruption(Corruption {
+    report(InspectEvent::Corruption(CorruptPart {
         place: "the witness",
         description: description.into(),
         meaning,
@@ -106,7 +106,7 @@ pub(super) fn store(
         let store = StoreFiles::list(&path).map_err(|error| failed(&path, &error))?;
         if store.has_blobs {
             let description = "a value is in blobs/, which is never synced".into();
-            report(InspectEvent::Corruption(Corruption {
+            report(InspectEvent::Corruption(CorruptPart {
                 place: report::STORE,
                 description,
                 meaning: "no node will open it",
@@ -115,7 +115,7 @@ pub(super) fn store(
         return Ok(Some(store));
     };
     let meaning = "no node will open it, and the remaining files are unusable";
-    report(InspectEvent::Corruption(Corruption {
+    report(InspectEvent::Corruption(CorruptPart {
         place: report::STORE,
         description: format!("the {database} database is missing"),
         meaning,

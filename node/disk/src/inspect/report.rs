@@ -5,9 +5,9 @@ use anser_model::{DirectoryId, NodeId};
 use anser_storage::store::check::Finding;
 use std::path::PathBuf;
 
-/// The [`Corruption::place`] for the store as a whole.
+/// The [`CorruptPart::place`] for the store as a whole.
 pub(super) const STORE: &str = "the store";
-/// The [`Corruption::meaning`] for a store that cannot be read.
+/// The [`CorruptPart::meaning`] for a store that cannot be read.
 pub(super) const UNREADABLE: &str = "a node that opens it will exit or hang";
 
 /// The identity of a data directory.
@@ -33,12 +33,12 @@ pub enum InspectEvent {
     /// A finding within the store's trees.
     Store(Finding),
     /// Corruption outside the store's trees.
-    Corruption(Corruption),
+    Corruption(CorruptPart),
 }
 
 /// A corrupt or missing part of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Corruption {
+pub struct CorruptPart {
     /// The affected part.
     pub place: &'static str,
     /// A description of the corruption.

@@ -1,8 +1,8 @@
 //! The thread that verifies the copy of a store. It is never joined, because corruption can make sled hang.
 
-use super::report::{Corruption, InspectEvent, STORE, UNREADABLE};
+use super::report::{CorruptPart, InspectEvent, STORE, UNREADABLE};
 use super::volumes;
-use crate::probes::Probes;
+use crate::probes::DiskProbes;
 use crate::sled_trees::errors::guarded;
 use crate::store_trees::StoreTrees;
 use crate::table_database::TableDatabase;
@@ -22,7 +22,7 @@ const CACHE_BYTES: u64 = 16 << 20;
 const OPEN_VOLUMES_MAX: usize = 64;
 
 /// The store to verify.
-pub(super) struct Subject {
+pub(super) struct StoreToVerify {
     /// The copy of its databases and log.
     pub copy: PathBuf,
     /// Its original volumes, which are only read.
@@ -32,7 +32,7 @@ pub(super) struct Subject {
 }
 
 /// Spawns the thread, which sends its findings to `found`.
-pub(super) fn start(subject: Subject, found: Sender<InspectEvent>) -> std::io::Result<()> {
+pub(super) fn start(subject: StoreToVerify, found: Sender<InspectEvent>) -> std::io::Result<()> {
     let body = move || {
         // A closed channel means that the inspection was cancelled.
         let mut report = |event| drop(found.blocking_send(event));
@@ -45,24 +45,24 @@ pub(super) fn start(subject: Subject, found: Sender<InspectEvent>) -> std::io::R
 }
 
 fn damage(description: String) -> InspectEvent {
-    InspectEvent::Corruption(Corruption { place: STORE, description, meaning: UNREADABLE })
+    InspectEvent::Corruption(CorruptPart { place: STORE, description, meaning: UNREADABLE })
 }
 
 /// Whether the table database of a store opens, but does not yield its manifest.
 fn is_only_manifest_unreadable(store: &Path) -> bool {
-    let database = guarded(|| TableDatabase::open(store, CACHE_BYTES, Probes::default()));
+    let database = guarded(|| TableDatabase::open(store, CACHE_BYTES, DiskProbes::default()));
     database.is_ok_and(|database| guarded(move || database.manifest()).is_err())
 }
 
-fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
-    let Subject { copy, volumes, shards, positions } = subject;
+fn read(subject: StoreToVerify, report: &mut dyn FnMut(InspectEvent)) {
+    let StoreToVerify { copy, volumes, shards, positions } = subject;
     let has_volumes = volumes.exists();
     let config = TableStoreConfig {
         volumes,
         cache_bytes: CACHE_BYTES,
         open_volumes_max: OPEN_VOLUMES_MAX,
         changes_min: positions.changes,
-        probes: Probes::default(),
+        probes: DiskProbes::default(),
     };
     let open = || -> Result<_, StoreError> {
         let trees = StoreTrees::open(&copy, config)?;
@@ -100,7 +100,7 @@ fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
             let description =
                 format!("slot {} was rolled back from write {saves} to write {found}", slot.name);
             let meaning = "the node would revoke state that it has announced to its peers";
-            report(InspectEvent::Corruption(Corruption { place: STORE, description, meaning }));
+            report(InspectEvent::Corruption(CorruptPart { place: STORE, description, meaning }));
         }
     }
     let SyncedPositions { changes, segment, pieces, saves: _ } = positions;
@@ -109,7 +109,7 @@ fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
             "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"
         );
         let meaning = "acknowledged writes are missing, so no node will open it";
-        report(InspectEvent::Corruption(Corruption { place: STORE, description, meaning }));
+        report(InspectEvent::Corruption(CorruptPart { place: STORE, description, meaning }));
     }
 }
 

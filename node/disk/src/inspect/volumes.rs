@@ -5,7 +5,7 @@
 //! is reported only here costs no key.
 
 use super::copy::entries;
-use super::report::{Corruption, InspectEvent};
+use super::report::{CorruptPart, InspectEvent};
 use crate::durable::remove_dir_if_exists;
 use crate::table_store::TableStore;
 use crate::volumes::{Volumes, verify_through_sled};
@@ -19,7 +19,7 @@ const COPY: &str = "volume";
 /// Reports each damaged catalogue and volume. `scratch` is the temporary directory.
 pub(super) fn check(tables: &TableStore, scratch: &Path, report: &mut dyn FnMut(InspectEvent)) {
     for fault in tables.catalogue_faults() {
-        report(InspectEvent::Corruption(Corruption {
+        report(InspectEvent::Corruption(CorruptPart {
             place: "a catalogue",
             description: format!("{}: {}", fault.name, fault.error),
             meaning: "nothing is lost; at its next start the node rewrites it from the other catalogue",
@@ -28,7 +28,7 @@ pub(super) fn check(tables: &TableStore, scratch: &Path, report: &mut dyn FnMut(
     let volumes = &tables.volumes;
     for map in volumes.usage().iter().filter_map(|volume| volumes.map(volume.id)) {
         if let Err(problem) = check_volume(volumes, &map, &scratch.join(COPY)) {
-            report(InspectEvent::Corruption(Corruption {
+            report(InspectEvent::Corruption(CorruptPart {
                 place: "a volume",
                 description: format!("volume {}: {problem}", map.id),
                 meaning: "no key is lost unless a table is reported too; the node restores data from parity when it \

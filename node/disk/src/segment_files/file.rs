@@ -1,7 +1,7 @@
 //! The file of one commit log segment: appending, sealing and recovery. It is open only while being written
 //! or read.
 
-use super::record::{self, ALIGNED_BYTES, HEADER_BYTES, Header, LABEL_BYTES, Label};
+use super::record::{self, ALIGNED_BYTES, HEADER_BYTES, LABEL_BYTES, Label, RecordHeader};
 use crate::durable::drop_page_cache;
 use crate::retry::retry_transient;
 use anser_storage::store::{StoreError, VALUE_BYTES_MAX};
@@ -58,7 +58,7 @@ impl Default for Position {
 }
 
 impl Position {
-    fn pass(&mut self, header: &Header) {
+    fn pass(&mut self, header: &RecordHeader) {
         self.records += 1;
         self.at += header.record_bytes();
     }
@@ -74,12 +74,12 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Reads the record at `end` into `content`. Returns `None` unless it is intact.
-    fn record(&mut self, end: Position) -> Result<Option<Header>, StoreError> {
+    fn record(&mut self, end: Position) -> Result<Option<RecordHeader>, StoreError> {
         let mut head = [0; HEADER_BYTES];
         if !read(self.file, self.label.segment, end.at, &mut head)? {
             return Ok(None);
         }
-        let header = Header::decode(&self.label, &head)
+        let header = RecordHeader::decode(&self.label, &head)
             .filter(|header| header.number == end.records && header.length <= VALUE_BYTES_MAX);
         let Some(header) = header else { return Ok(None) };
         self.content.resize(header.length, 0);
@@ -96,7 +96,7 @@ impl Reader<'_> {
             let window = window.get_mut(..left.min(WINDOW_BYTES + HEADER_BYTES)).unwrap_or_default();
             read(self.file, self.label.segment, start, window)?;
             let heads = window.windows(HEADER_BYTES).step_by(ALIGNED_BYTES).filter_map(<[u8]>::first_chunk);
-            let mut headers = heads.filter_map(|head| Header::decode(&self.label, head));
+            let mut headers = heads.filter_map(|head| RecordHeader::decode(&self.label, head));
             if headers.any(|header| header.durable > found.records) {
                 return Ok(true);
             }

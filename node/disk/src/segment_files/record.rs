@@ -55,7 +55,7 @@ impl Label {
 
 /// The header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct RecordHeader {
     /// The content length; 0 in the record that seals a segment.
     pub length: usize,
     pub number: u32,
@@ -64,7 +64,7 @@ pub(super) struct Header {
     checksum: u32,
 }
 
-impl Header {
+impl RecordHeader {
     /// Whether the record seals its segment.
     pub fn is_end(&self) -> bool {
         self.length == 0
@@ -81,11 +81,11 @@ impl Header {
     }
 
     /// Returns `None` unless `bytes` is an intact header that belongs to `label`.
-    pub fn decode(label: &Label, bytes: &[u8; HEADER_BYTES]) -> Option<Header> {
+    pub fn decode(label: &Label, bytes: &[u8; HEADER_BYTES]) -> Option<RecordHeader> {
         let (words, _) = bytes.as_chunks();
         let &[length, number, durable, checksum, .., _own] = words else { return None };
         let [a, b, c, VERSION] = length else { return None };
-        (bytes.get(16..24) == Some(&label.random) && label.is_sealed(bytes)).then_some(Header {
+        (bytes.get(16..24) == Some(&label.random) && label.is_sealed(bytes)).then_some(RecordHeader {
             length: u32::from_le_bytes([a, b, c, 0]) as usize,
             number: u32::from_le_bytes(number),
             durable: u32::from_le_bytes(durable),
@@ -134,7 +134,7 @@ mod tests {
             let label = Label { segment, random };
             let mut record = encode(&label, number, durable, &content);
             let head = |record: &[u8]| *record.first_chunk().unwrap();
-            let header = Header::decode(&label, &head(&record)).unwrap();
+            let header = RecordHeader::decode(&label, &head(&record)).unwrap();
             prop_assert_eq!((header.number, header.durable, header.is_end()), (number, durable, content.is_empty()));
             prop_assert_eq!(header.record_bytes(), record.len() as u64);
             prop_assert!(header.matches_checksum(&record[HEADER_BYTES..][..header.length]));
@@ -143,10 +143,10 @@ mod tests {
                 Label { segment, random: random.map(|byte| !byte) },
             ];
             for other in others {
-                prop_assert_eq!(Header::decode(&other, &head(&record)), None);
+                prop_assert_eq!(RecordHeader::decode(&other, &head(&record)), None);
             }
             record[flipped] ^= 16;
-            prop_assert_eq!(Header::decode(&label, &head(&record)), None);
+            prop_assert_eq!(RecordHeader::decode(&label, &head(&record)), None);
         }
 
         #[test]
@@ -161,7 +161,7 @@ mod tests {
 
         #[test]
         fn decoding_arbitrary_bytes_does_not_panic(segment: u64, random: [u8; 8], label: [u8; LABEL_BYTES], header: [u8; HEADER_BYTES]) {
-            let _ = (Label::decode(segment, &label), Header::decode(&Label { segment, random }, &header));
+            let _ = (Label::decode(segment, &label), RecordHeader::decode(&Label { segment, random }, &header));
         }
     }
 }

@@ -13,7 +13,7 @@ mod small_syncs;
 pub(crate) use cleaning::Cleaning;
 
 use super::errors::{failed, guarded, read_error, sled_error};
-use super::pieces::Piece;
+use super::pieces::TreePiece;
 use super::snapshots;
 use crate::durable::drop_page_cache;
 use crate::retry::backoff;
@@ -37,30 +37,30 @@ const CACHE_BYTES_MAX: u64 = 64 << 20;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Minimum number of syncs per segment; see [`Database::sync_if_due`]. One write can fill half a segment,
+/// Minimum number of syncs per segment; see [`SledDatabase::sync_if_due`]. One write can fill half a segment,
 /// with a rewritten leaf and a relocated one.
 const SYNCS_PER_SEGMENT: i64 = 2;
-/// An arbitrary page ID, for the aborted reservation in [`Database::end`].
+/// An arbitrary page ID, for the aborted reservation in [`SledDatabase::end`].
 const SOME_PAGE: u64 = 1;
 
 /// Maximum number of unreadable leaves that one write tolerates.
 const DAMAGED_LEAVES_MAX: usize = 64;
 
 /// An open sled database.
-pub(crate) struct Database {
+pub(crate) struct SledDatabase {
     db: sled::Db,
     /// A second descriptor for sled's file.
     file: File,
     blobs: PathBuf,
     pub segment_bytes: usize,
     /// All trees. sled's own map stays locked while it reads a tree in order to drop it.
-    open: RwLock<BTreeMap<Piece, sled::Tree>>,
+    open: RwLock<BTreeMap<TreePiece, sled::Tree>>,
     /// Handles of the trees dropped since the last sync. Dropping a tree's last handle blocks on a full
     /// flush, which is free right after a sync.
     dropped: Mutex<Vec<sled::Tree>>,
-    /// Shared by writers, exclusive for a sync; see [`Database::sync_if_due`]. It also serializes syncs: the
-    /// OS reports a failed write to only one `fdatasync` caller per descriptor, so a concurrent caller would
-    /// see a false success.
+    /// Shared by writers, exclusive for a sync; see [`SledDatabase::sync_if_due`]. It also serializes syncs:
+    /// the OS reports a failed write to only one `fdatasync` caller per descriptor, so a concurrent caller
+    /// would see a false success.
     writing: RwLock<()>,
     /// The end of sled's log at the last sync.
     synced: AtomicI64,
@@ -76,7 +76,7 @@ pub(crate) struct Database {
 #[cfg(test)]
 pub(crate) type SyncHook = Box<dyn FnMut(bool) + Send>;
 
-impl std::fmt::Debug for Database {
+impl std::fmt::Debug for SledDatabase {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Database")
     }
@@ -126,8 +126,8 @@ fn prepare_file(dir: &Path) -> std::io::Result<()> {
     file.unlock()
 }
 
-impl Database {
-    pub fn open(dir: &Path, segment_bytes: usize, cache_bytes: u64) -> Result<Database, StoreError> {
+impl SledDatabase {
+    pub fn open(dir: &Path, segment_bytes: usize, cache_bytes: u64) -> Result<SledDatabase, StoreError> {
         snapshots::remove_unfinished(dir).map_err(failed)?;
         prepare_file(dir).map_err(failed)?;
         let config = sled::Config::new()
@@ -146,11 +146,11 @@ impl Database {
         // sled writes `conf` once, and cannot open without it.
         File::open(dir.join("conf")).and_then(|conf| conf.sync_all()).map_err(failed)?;
         let file = File::options().read(true).write(true).open(dir.join("db")).map_err(failed)?;
-        let pieces = db.tree_names().into_iter().filter_map(|name| Piece::parse(&name));
+        let pieces = db.tree_names().into_iter().filter_map(|name| TreePiece::parse(&name));
         let open: Result<_, StoreError> =
             pieces.map(|piece| Ok((piece, db.open_tree(piece.to_string()).map_err(sled_error)?))).collect();
         let open = RwLock::new(open?);
-        let database = Database {
+        let database = SledDatabase {
             db,
             file,
             blobs: dir.join("blobs"),
@@ -193,7 +193,7 @@ impl Database {
     }
 
     /// Opens or creates a tree.
-    pub fn tree(&self, piece: Piece) -> Result<sled::Tree, StoreError> {
+    pub fn tree(&self, piece: TreePiece) -> Result<sled::Tree, StoreError> {
         if let Some(tree) = self.existing(piece) {
             return Ok(tree);
         }
@@ -202,15 +202,15 @@ impl Database {
         Ok(tree)
     }
 
-    pub fn existing(&self, piece: Piece) -> Option<sled::Tree> {
+    pub fn existing(&self, piece: TreePiece) -> Option<sled::Tree> {
         self.open.read().unwrap_or_else(PoisonError::into_inner).get(&piece).cloned()
     }
 
-    pub fn pieces(&self) -> Vec<Piece> {
+    pub fn pieces(&self) -> Vec<TreePiece> {
         self.open.read().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
     }
 
-    pub fn drop_piece(&self, piece: Piece) -> Result<(), StoreError> {
+    pub fn drop_piece(&self, piece: TreePiece) -> Result<(), StoreError> {
         let handle = self.open.write().unwrap_or_else(PoisonError::into_inner).remove(&piece);
         // sled reads every leaf to free it, and stops at a corrupt one, leaking the rest. If that is the
         // first leaf, the tree reappears at the next start and is dropped again. Its number is never reused.
@@ -239,7 +239,7 @@ impl Database {
         Ok(())
     }
 
-    pub fn put(&self, piece: Piece, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    pub fn put(&self, piece: TreePiece, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let tree = self.tree(piece)?;
         self.insert(&tree, key, value)
     }
@@ -248,7 +248,7 @@ impl Database {
         self.write(|| write_despite_corruption(|| tree.insert(key, value)).map(drop))
     }
 
-    pub fn remove(&self, piece: Piece, key: &[u8]) -> Result<(), StoreError> {
+    pub fn remove(&self, piece: TreePiece, key: &[u8]) -> Result<(), StoreError> {
         let Some(tree) = self.existing(piece) else { return Ok(()) };
         self.write(|| write_despite_corruption(|| tree.remove(key)).map(drop))
     }
@@ -337,7 +337,7 @@ impl Database {
     }
 }
 
-impl Drop for Database {
+impl Drop for SledDatabase {
     /// sled flushes when its last handle is dropped, and panics on failure. A failed write must not be
     /// retried, so in that case a handle is leaked.
     fn drop(&mut self) {

@@ -13,15 +13,15 @@ const LARGE_FACTOR: u32 = 8;
 
 /// One sled tree. Trees other than SSTables consist of a single piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Piece {
+pub(crate) struct TreePiece {
     /// The logical tree to which the piece belongs.
     pub tree: TreeName,
     number: u32,
 }
 
-impl Piece {
+impl TreePiece {
     /// The piece of `tree` that holds `key`.
-    pub fn of(tree: TreeName, key: &[u8]) -> Piece {
+    pub fn of(tree: TreeName, key: &[u8]) -> TreePiece {
         let number = match (tree, key.first_chunk()) {
             (TreeName::Table(_), Some(chunk)) => {
                 let place = u32::from_be_bytes(*chunk) / CHUNKS;
@@ -33,18 +33,18 @@ impl Piece {
             }
             _ => 0,
         };
-        Piece { tree, number }
+        TreePiece { tree, number }
     }
 
     /// Parses the name of a sled tree.
-    pub fn parse(name: &[u8]) -> Option<Piece> {
+    pub fn parse(name: &[u8]) -> Option<TreePiece> {
         let name = std::str::from_utf8(name).ok()?;
         let (tree, number) = name.split_once('.').unwrap_or((name, "0"));
-        Some(Piece { tree: TreeName::parse(tree)?, number: number.parse().ok()? })
+        Some(TreePiece { tree: TreeName::parse(tree)?, number: number.parse().ok()? })
     }
 }
 
-impl fmt::Display for Piece {
+impl fmt::Display for TreePiece {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.number {
             0 => write!(f, "{}", self.tree),
@@ -61,16 +61,16 @@ mod tests {
     #[test]
     fn key_order_matches_piece_order() {
         let table = TreeName::Table(TableId(7));
-        let of = |chunk: u32| Piece::of(table, &chunk.to_be_bytes());
-        let mut pieces: Vec<Piece> =
+        let of = |chunk: u32| TreePiece::of(table, &chunk.to_be_bytes());
+        let mut pieces: Vec<TreePiece> =
             (0..56).flat_map(|place| [of(place * CHUNKS), of((place + 1) * CHUNKS - 1)]).collect();
         assert!(pieces.is_sorted());
         pieces.dedup();
         assert_eq!(pieces.len(), 32 + 24 / 8);
-        assert_eq!(Piece::of(table, &[0, 0, 0x10, 0, 1]), of(CHUNKS), "a filler stays with its bundle");
+        assert_eq!(TreePiece::of(table, &[0, 0, 0x10, 0, 1]), of(CHUNKS), "a filler stays with its bundle");
         assert_eq!([pieces[0].to_string(), pieces[34].to_string()], ["sst/7", "sst/7.34"]);
-        for piece in pieces.into_iter().chain([of(u32::MAX), Piece::of(TreeName::Log(3), &[9; 8])]) {
-            assert_eq!(Piece::parse(piece.to_string().as_bytes()), Some(piece));
+        for piece in pieces.into_iter().chain([of(u32::MAX), TreePiece::of(TreeName::Log(3), &[9; 8])]) {
+            assert_eq!(TreePiece::parse(piece.to_string().as_bytes()), Some(piece));
         }
     }
 }

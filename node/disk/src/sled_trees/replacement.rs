@@ -9,9 +9,9 @@
 //! exchanges the directories, and the rename is durable before the new database is written again. A leftover
 //! directory is never opened.
 
-use super::database::Database;
+use super::database::SledDatabase;
 use super::errors::{failed, guarded, read_error};
-use super::pieces::Piece;
+use super::pieces::TreePiece;
 use super::{SledConfig, SledTrees, access_again, garbage};
 use crate::durable::sync_dir;
 use anser_storage::store::{StoreError, TreeName};
@@ -51,20 +51,20 @@ pub(crate) fn remove_leftover(dir: &Path) -> io::Result<()> {
 }
 
 /// A copy of a database. Dropping it removes whichever of the two is not in use.
-pub(crate) struct Replacement {
+pub(crate) struct DatabaseCopy {
     trees: Arc<SledTrees>,
     /// The copy, and after the exchange the old database.
-    database: Arc<Database>,
+    database: Arc<SledDatabase>,
     copied_bytes: u64,
 }
 
-impl Replacement {
+impl DatabaseCopy {
     /// Creates an empty copy.
-    pub fn begin(trees: Arc<SledTrees>) -> Result<Replacement, StoreError> {
+    pub fn begin(trees: Arc<SledTrees>) -> Result<DatabaseCopy, StoreError> {
         let SledConfig { dir, segment_bytes, cache_bytes } = &trees.config;
         remove_leftover(dir).map_err(failed)?;
-        let database = guarded(|| Database::open(&spare_directory(dir), *segment_bytes, *cache_bytes))?;
-        Ok(Replacement { trees, database: Arc::new(database), copied_bytes: 0 })
+        let database = guarded(|| SledDatabase::open(&spare_directory(dir), *segment_bytes, *cache_bytes))?;
+        Ok(DatabaseCopy { trees, database: Arc::new(database), copied_bytes: 0 })
     }
 
     /// The size of the values copied so far, including those that were dropped since.
@@ -81,13 +81,13 @@ impl Replacement {
     /// Makes the copy hold the selected trees of `source` and no others. Returns false if time ran out.
     fn catch_up(
         &mut self,
-        source: &Database,
+        source: &SledDatabase,
         is_selected: impl Fn(TreeName) -> bool,
         time_max: Duration,
     ) -> Result<bool, StoreError> {
-        let wanted: BTreeSet<Piece> =
+        let wanted: BTreeSet<TreePiece> =
             source.pieces().into_iter().filter(|piece| is_selected(piece.tree)).collect();
-        let copied: BTreeSet<Piece> = self.database.pieces().into_iter().collect();
+        let copied: BTreeSet<TreePiece> = self.database.pieces().into_iter().collect();
         let began = Instant::now();
         for &piece in wanted.symmetric_difference(&copied) {
             if began.elapsed() >= time_max {
@@ -104,7 +104,7 @@ impl Replacement {
         Ok(true)
     }
 
-    fn copy(&mut self, source: &Database, piece: Piece) -> Result<(), StoreError> {
+    fn copy(&mut self, source: &SledDatabase, piece: TreePiece) -> Result<(), StoreError> {
         let Some(tree) = source.existing(piece) else { return Ok(()) };
         self.database.tree(piece)?;
         let read_error = |error| read_error(piece, error);
@@ -131,7 +131,7 @@ impl Replacement {
     /// Copies the remaining trees, makes the copy durable, and puts it in place of the database. After an
     /// error, the old one is still in place and the copy must be dropped.
     ///
-    /// Nothing else may write to the database until [`Replacement::sync_exchange`] has succeeded.
+    /// Nothing else may write to the database until [`DatabaseCopy::sync_exchange`] has succeeded.
     pub fn exchange(&mut self) -> Result<(), StoreError> {
         let source = self.trees.database();
         source.check_writable()?;
@@ -150,7 +150,7 @@ impl Replacement {
     }
 
     /// Makes the exchange durable. After an error, either database may be in place at the next start.
-    pub fn sync_exchange(self) -> Result<Replacement, StoreError> {
+    pub fn sync_exchange(self) -> Result<DatabaseCopy, StoreError> {
         match sync_parent(&self.trees.config.dir) {
             Ok(()) => Ok(self),
             Err(error) => {
@@ -162,7 +162,7 @@ impl Replacement {
     }
 }
 
-impl Drop for Replacement {
+impl Drop for DatabaseCopy {
     fn drop(&mut self) {
         let dir = &self.trees.config.dir;
         if let Err(error) = remove_leftover(dir) {

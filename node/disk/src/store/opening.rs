@@ -3,7 +3,7 @@
 use super::Store;
 use crate::config::DiskConfig;
 use crate::directory::Directory;
-use crate::port::Port;
+use crate::port::JobPort;
 use crate::progress::OpenStage;
 use crate::sled_trees::LOG;
 use crate::store_trees::{SEGMENTS, StoreTrees};
@@ -39,7 +39,7 @@ fn writes_missing() -> StoreError {
 impl Store {
     /// Opens or initializes the store, starts its migration if it has no volumes, drops obsolete data and
     /// prepares the next log segment.
-    pub fn open(directory: &Directory, config: &DiskConfig, port: Arc<Port>) -> Result<Store, StoreError> {
+    pub fn open(directory: &Directory, config: &DiskConfig, port: Arc<JobPort>) -> Result<Store, StoreError> {
         if !directory.created {
             report_size(directory, config);
         }

@@ -4,7 +4,7 @@
 //! other writer.
 
 use super::{Store, lock};
-use crate::sled_trees::replacement::Replacement;
+use crate::sled_trees::replacement::DatabaseCopy;
 use anser_storage::store::{StoreError, TreeName};
 
 /// Why the database was not replaced.
@@ -18,13 +18,13 @@ pub(crate) enum ReplaceError {
 
 impl Store {
     /// Copies sealed log segments for a short time. Returns whether the copy has caught up.
-    pub fn copy_some(&self, replacement: &mut Replacement) -> Result<bool, StoreError> {
+    pub fn copy_some(&self, replacement: &mut DatabaseCopy) -> Result<bool, StoreError> {
         let sealed = self.segments().sealed();
         replacement.step(|tree| matches!(tree, TreeName::Log(segment) if sealed.contains(&segment)))
     }
 
     /// Completes a copy and puts it in place of its database. Commits wait meanwhile.
-    pub fn replace(&self, mut replacement: Replacement) -> Result<(), ReplaceError> {
+    pub fn replace(&self, mut replacement: DatabaseCopy) -> Result<(), ReplaceError> {
         let no_commits = lock(&self.committing);
         replacement.exchange().map_err(ReplaceError::Abandoned)?;
         let replaced = replacement.sync_exchange().inspect_err(|_| self.trees.disable_writes());

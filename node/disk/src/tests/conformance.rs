@@ -3,9 +3,9 @@
 use super::*;
 use crate::inspect::{InspectEvent, InspectOptions, inspect};
 use crate::sled_trees::{SledConfig, SledTrees};
-use anser_storage::Limits;
+use anser_storage::EngineLimits;
 use anser_storage::conformance::disk::DiskUnderTest;
-use anser_storage::conformance::shard::{Refused, Shard};
+use anser_storage::conformance::shard::{RecoveryRefused, TestShard};
 use anser_storage::conformance::{disk, model, trees};
 use proptest::prelude::*;
 
@@ -59,9 +59,13 @@ impl DiskUnderTest for OnDisk {
 }
 
 /// Opens a storage engine on shard 0 of a directory.
-pub fn open_shard(dir: &Path, config: &DiskConfig, limits: Limits) -> Result<Shard<OnDisk>, Refused> {
-    let node = open_with(dir, config).map_err(|_| Refused)?;
-    Shard::over(OnDisk { node, dir: dir.to_path_buf(), logs: vec![config.commit_log] }, limits)
+pub fn open_shard(
+    dir: &Path,
+    config: &DiskConfig,
+    limits: EngineLimits,
+) -> Result<TestShard<OnDisk>, RecoveryRefused> {
+    let node = open_with(dir, config).map_err(|_| RecoveryRefused)?;
+    TestShard::over(OnDisk { node, dir: dir.to_path_buf(), logs: vec![config.commit_log] }, limits)
 }
 
 #[test]

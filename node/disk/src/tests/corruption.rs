@@ -15,7 +15,7 @@ use crate::{CommitLog, DiskConfig};
 use anser_machine::{Separation, Superseded};
 use anser_storage::conformance::shard::{key, noise, state};
 use anser_storage::store::{ChunkReader, TableEntry, TreeName, TreeStore};
-use anser_storage::{Limits, StoreKey, record};
+use anser_storage::{EngineLimits, StoreKey, record};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -28,7 +28,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::channel;
 
 const KEYS: u32 = 900;
-const LIMITS: Limits = Limits { memtable_bytes: 600_000, frozen_max: 2, cache_bytes: 0 };
+const LIMITS: EngineLimits = EngineLimits { memtable_bytes: 600_000, frozen_max: 2, cache_bytes: 0 };
 /// Keys written between two slot writes.
 const SLOT_EVERY: u32 = 150;
 /// Deterministic cases per sled file; other files get a quarter as many. Setting the variable below changes

@@ -85,7 +85,7 @@ fn durable_data_survives_a_kill() {
     let expected: Vec<LogRecord> =
         (101..next.0).map(|lsn| LogRecord { lsn: Lsn(lsn), bytes: noise(lsn, 1000) }).collect();
     assert_eq!(records, expected, "a prefix without gaps");
-    let table = Table::open(listed.id, listed.meta).unwrap();
+    let table = TableMeta::open(listed.id, listed.meta).unwrap();
     assert!(entries.iter().all(|(key, state)| node.lookup(&table, key).as_ref() == Some(state)));
     node.close();
 }
@@ -112,7 +112,7 @@ fn large_states_stay_out_of_the_blobs_directory() {
     let (tables, records, _) = node.recover(0);
     assert_eq!(tables, std::slice::from_ref(&listed));
     assert_eq!(records, [LogRecord { lsn: Lsn(10), bytes: entries[9].1.clone() }]);
-    let table = Table::open(listed.id, listed.meta).unwrap();
+    let table = TableMeta::open(listed.id, listed.meta).unwrap();
     for (key, state) in &entries {
         assert!(node.lookup(&table, key).as_ref() == Some(state), "{key}");
     }

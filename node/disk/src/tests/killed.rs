@@ -6,13 +6,13 @@
 
 use super::*;
 use anser_machine::{CompactionInputs, Separation, UncompressedKeyspaces};
-use anser_model::merkle::{HashSum, Tree};
+use anser_model::merkle::{HashSum, MerkleTree};
 use anser_model::ring::KeyPosition;
-use anser_model::{Body, Key, KeyState, KeyspaceId, PartitionId};
-use anser_storage::compaction::choice::{self, Activity, Choice, Conditions};
+use anser_model::{Key, KeyState, KeyspaceId, PartitionId, VersionBody};
+use anser_storage::compaction::choice::{self, CompactionChoice, ShardActivity, ShardConditions};
 use anser_storage::compaction::value_gc::choose_batch;
 use anser_storage::conformance::shard::whole_state;
-use anser_storage::{Engine, Limits, Lookup, StoreKey, fingerprint_of, record};
+use anser_storage::{Engine, EngineLimits, Lookup, StoreKey, fingerprint_of, record};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
@@ -33,7 +33,8 @@ const KEYS: u64 = 3_000;
 /// With more SSTables than this, they are compacted between rounds.
 const TABLES_MAX: usize = 60;
 /// The compaction conditions during writes.
-const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false, free_bytes: u64::MAX };
+const BUSY: ShardConditions =
+    ShardConditions { activity: ShardActivity::Busy, low_space: false, free_bytes: u64::MAX };
 /// Low, so that about half of the states go to value tables.
 const SEPARATION: Separation = Separation { inline_bytes_max: 450, table_bytes_min: 0 };
 /// Maximum number of writes that are not yet durable.
@@ -69,7 +70,7 @@ fn state_of(lsn: u64) -> Bytes {
 /// The LSN stored in a state.
 fn position_of(state: &[u8]) -> u64 {
     let state = KeyState::decode(state).unwrap();
-    let Body::Value(value) = &state.live()[0].1.body else { panic!("unexpected tombstone") };
+    let VersionBody::Value(value) = &state.live()[0].1.body else { panic!("unexpected tombstone") };
     u64::from_be_bytes(*value.first_chunk().unwrap())
 }
 
@@ -108,7 +109,7 @@ impl Shard {
         };
         let opened = Disk::open(dir, &config, Arc::new(Channel(sender))).unwrap();
         let handle = opened.disk.handle();
-        let limits = Limits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes: 1 << 20 };
+        let limits = EngineLimits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes: 1 << 20 };
         let mut shard = Shard {
             opened,
             handle,
@@ -133,7 +134,7 @@ impl Shard {
     }
 
     /// Processes one reply.
-    fn process_reply(&mut self) -> Option<(Ticket, Option<Bytes>)> {
+    fn process_reply(&mut self) -> Option<(FetchId, Option<Bytes>)> {
         match self.answers.recv_timeout(WAIT).expect("the disk answers") {
             Feedback::Durable { through } => self.durable = self.durable.max(through.0),
             Feedback::RecoveredTables { tables, corrupt } => {
@@ -189,8 +190,8 @@ impl Shard {
         }
         let groups = choice::runs(&self.engine.tables());
         let worth = groups.values().find_map(|runs| match choice::choose(runs, BUSY) {
-            Choice::Compaction { inputs, .. } => Some(inputs),
-            Choice::Nothing => None,
+            CompactionChoice::Compaction { inputs, .. } => Some(inputs),
+            CompactionChoice::Nothing => None,
         });
         let some = groups.values().nth(usize::try_from(self.next % 3).unwrap()).map(|runs| {
             let mut oldest = runs.iter().rev().take(2).flat_map(|run| &run.tables).map(|table| table.id);
@@ -243,7 +244,7 @@ impl Shard {
                 Lookup::Corrupt(damage) => panic!("corruption: {damage:?}"),
                 Lookup::Fetch(search) => search,
             };
-            let ticket = Ticket(1);
+            let ticket = FetchId(1);
             self.ask(DiskClient::Shard(0), search.request(ticket));
             let fetched = loop {
                 if let Some((_, fetched)) = self.process_reply() {
@@ -292,13 +293,13 @@ fn check(shard: &mut Shard, acked: u64) {
 
 /// Checks that the persisted Merkle leaves match the data.
 fn check_leaves(shard: &mut Shard) {
-    let mut trees: BTreeMap<PartitionId, Tree> = BTreeMap::new();
+    let mut trees: BTreeMap<PartitionId, MerkleTree> = BTreeMap::new();
     for key in shard.written.clone().into_keys() {
         let state = shard.get(&key).unwrap();
         let (partition, keyspace, _) = key.parts().unwrap();
         let within = u32::from_be_bytes(*key.as_bytes()[6..].first_chunk().unwrap());
         let depth = shard.engine.leaves(partition, keyspace).unwrap().depth();
-        let tree = trees.entry(partition).or_insert_with(|| Tree::new(depth));
+        let tree = trees.entry(partition).or_insert_with(|| MerkleTree::new(depth));
         tree.change(KeyPosition(within), HashSum::of(fingerprint_of(key.as_bytes(), &state).unwrap()));
     }
     for (partition, tree) in trees {

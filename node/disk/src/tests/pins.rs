@@ -5,22 +5,22 @@ use super::*;
 
 impl Node {
     /// Pins an SSTable of shard 0.
-    fn pin(&self, stored: &StoredTable) -> Table {
+    fn pin(&self, stored: &StoredTable) -> TableMeta {
         let tables = Arc::new([(stored.id, stored.bytes)].into());
         self.handle.submit(
             DiskClient::Shard(0),
             2,
-            vec![DiskRequest::PinTables { ticket: Ticket(1), tables }],
+            vec![DiskRequest::PinTables { ticket: FetchId(1), tables }],
         );
-        Table::open(stored.id, stored.meta.clone()).unwrap()
+        TableMeta::open(stored.id, stored.meta.clone()).unwrap()
     }
 
     fn unpin(&self) {
-        let request = DiskRequest::UnpinTables { ticket: Ticket(1), memtables: Vec::new() };
+        let request = DiskRequest::UnpinTables { ticket: FetchId(1), memtables: Vec::new() };
         self.handle.submit(DiskClient::Shard(0), 2, vec![request]);
     }
 
-    fn assert_reads(&self, table: &Table, entries: &[(Bytes, Bytes)]) {
+    fn assert_reads(&self, table: &TableMeta, entries: &[(Bytes, Bytes)]) {
         assert!(entries.iter().all(|(key, state)| self.lookup(table, key).as_ref() == Some(state)));
     }
 }

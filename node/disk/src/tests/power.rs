@@ -5,8 +5,8 @@ mod volumes;
 
 use super::conformance::OnDisk;
 use super::{COMMIT_LOGS, CommitLog, Node, copy, copy_witness, files_in, old_layout};
-use crate::sled_trees::database::Database;
-use crate::sled_trees::pieces::Piece;
+use crate::sled_trees::database::SledDatabase;
+use crate::sled_trees::pieces::TreePiece;
 use crate::store_trees::SEGMENTS;
 use anser_machine::{DiskClient, DiskRequest, Feedback, TableId};
 use anser_storage::conformance::disk::DiskUnderTest;
@@ -104,17 +104,17 @@ impl Disk {
     }
 }
 
-fn open(dir: &Path) -> Database {
-    Database::open(dir, SEGMENT_BYTES, CACHE_BYTES).unwrap()
+fn open(dir: &Path) -> SledDatabase {
+    SledDatabase::open(dir, SEGMENT_BYTES, CACHE_BYTES).unwrap()
 }
 
-fn piece(table: u64, key: u32) -> Piece {
-    Piece::of(TreeName::Table(TableId(table)), &key.to_be_bytes())
+fn piece(table: u64, key: u32) -> TreePiece {
+    TreePiece::of(TreeName::Table(TableId(table)), &key.to_be_bytes())
 }
 
 /// Writes pairs of tables with interleaved values, and drops one of each pair. This makes sled relocate the
 /// rest and reuse the segments.
-fn write_tables(database: &Database, disk: &Mutex<Disk>, tables: Range<u64>) {
+fn write_tables(database: &SledDatabase, disk: &Mutex<Disk>, tables: Range<u64>) {
     for table in tables.step_by(2) {
         let each = || (0..VALUES).flat_map(|key| [table, table + 1].map(|table| (table, key)));
         each().for_each(|(table, key)| database.put(piece(table, key), &key.to_be_bytes(), &[]).unwrap());

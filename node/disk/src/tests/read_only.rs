@@ -23,7 +23,7 @@ fn unwritable_disk_still_serves_reads() {
         let save = DiskRequest::Save { slot: SlotName::Peers, bytes: Bytes::new() };
         node.handle.submit(DiskClient::Control, 1, vec![save]);
     }
-    let table = Table::open(listed.id, listed.meta.clone()).unwrap();
+    let table = TableMeta::open(listed.id, listed.meta.clone()).unwrap();
     assert_eq!(node.lookup(&table, "k").as_deref(), Some(&b"v"[..]));
     assert!(node.handle.is_read_only());
 

@@ -1,7 +1,7 @@
 //! Reclaiming disk space without any new writes: on request while space is low, and unasked for a surplus.
 
 use super::*;
-use crate::sled_trees::replacement::{Replacement, spare_directory};
+use crate::sled_trees::replacement::{DatabaseCopy, spare_directory};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -127,7 +127,7 @@ fn copy_of_the_log_catches_up_and_a_crash_at_any_stage_loses_nothing() {
     let (_guard, dir) = directory();
     let node = open_with(&dir, &DiskConfig { log_segment_bytes: 200_000, ..config() }).unwrap();
     let store = node.store();
-    let catch_up = |copy: &mut Replacement| while !store.copy_some(copy).unwrap() {};
+    let catch_up = |copy: &mut DatabaseCopy| while !store.copy_some(copy).unwrap() {};
     // Flushes the log, and fills some new segments. The recovery leaves the SSTable thread idle.
     let write_after = |flushed: u64| {
         node.flush(0, &[("k".to_owned(), noise(0, 1))], flushed);
@@ -142,7 +142,7 @@ fn copy_of_the_log_catches_up_and_a_crash_at_any_stage_loses_nothing() {
         after_a_crash(&node, &dir, |crashed| assert!(crashed.recover(0).1 == records));
     };
     let records = write_after(0);
-    let mut copy = Replacement::begin(store.trees.log.clone()).unwrap();
+    let mut copy = DatabaseCopy::begin(store.trees.log.clone()).unwrap();
     catch_up(&mut copy);
     survives(&records);
 
@@ -157,7 +157,7 @@ fn copy_of_the_log_catches_up_and_a_crash_at_any_stage_loses_nothing() {
     // The new database takes writes, and can be replaced in turn.
     let records = write_after(10);
     survives(&records);
-    let mut copy = Replacement::begin(store.trees.log.clone()).unwrap();
+    let mut copy = DatabaseCopy::begin(store.trees.log.clone()).unwrap();
     catch_up(&mut copy);
     copy.exchange().unwrap();
     survives(&records);
@@ -186,7 +186,7 @@ fn log_is_replaced_under_load_without_losing_a_record_or_a_slot() {
     let last = std::thread::scope(|scope| {
         let writer = scope.spawn(write);
         for _ in 0..REPLACEMENTS {
-            let mut copy = Replacement::begin(store.trees.log.clone()).unwrap();
+            let mut copy = DatabaseCopy::begin(store.trees.log.clone()).unwrap();
             while !store.copy_some(&mut copy).unwrap() {}
             store.replace(copy).unwrap();
         }

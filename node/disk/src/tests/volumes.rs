@@ -12,7 +12,7 @@ pub(super) fn volume_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Flushes one SSTable for each of the first partition groups, with 100 kB each, and returns their entries.
-pub(super) fn flush_groups(node: &Node, groups: Group) -> Entries {
+pub(super) fn flush_groups(node: &Node, groups: PartitionGroup) -> Entries {
     let entries =
         Vec::from_iter((0..groups).flat_map(|group| entries_in(group, 100 * u64::from(group), 25, 4000)));
     node.flush(0, &entries, 0);
@@ -22,7 +22,7 @@ pub(super) fn flush_groups(node: &Node, groups: Group) -> Entries {
 pub(super) fn assert_has(node: &Node, entries: &[(Bytes, Bytes)]) {
     let stored = node.recover(0).0;
     let tables =
-        Vec::from_iter(stored.into_iter().map(|stored| Table::open(stored.id, stored.meta).unwrap()));
+        Vec::from_iter(stored.into_iter().map(|stored| TableMeta::open(stored.id, stored.meta).unwrap()));
     for (key, state) in entries {
         assert!(tables.iter().any(|table| node.lookup(table, key).as_ref() == Some(state)), "{key:?}");
     }

@@ -4,7 +4,7 @@
 mod pacing;
 mod transactions;
 
-use crate::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
+use crate::jobs::{CommitJob, Origin, TableJob, TreeDrop, shard_of};
 use crate::sled_trees::garbage;
 use crate::store::Store;
 use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
@@ -192,7 +192,7 @@ impl Group {
             DiskRequest::DropTrees { trees, through, is_log_done } => {
                 // Sync the log first. Otherwise LSNs lost in a crash would be reused, and the drop marker
                 // would cover the new records.
-                let trees = DroppedTrees { trees, through, is_log_done };
+                let trees = TreeDrop { trees, through, is_log_done };
                 self.for_tables.push(TableJob::DropTrees { origin, trees });
             }
             // Routed elsewhere by `submit`.

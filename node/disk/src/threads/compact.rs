@@ -9,7 +9,7 @@ mod pacing;
 use crate::jobs::{ActiveCompaction, CompactionEnd, TableJob};
 use crate::store::Store;
 use anser_storage::store::CompactionError;
-use pacing::Step;
+use pacing::PacedStep;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
@@ -50,7 +50,7 @@ fn write_output(store: &Store, compaction: &mut ActiveCompaction) -> Result<Comp
             tracing::warn!(target: LOG_TARGET, "compaction aborted: the disk is nearly full");
             break;
         }
-        let step = Step {
+        let step = PacedStep {
             took: began.elapsed(),
             requests: store.port.foreground_requests.load(Relaxed) - requests_before,
             merged_bytes: (steps * STEP_BYTES) as u64,

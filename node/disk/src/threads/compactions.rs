@@ -5,7 +5,7 @@
 
 use crate::jobs::{ActiveCompaction, Cancellation, CompactionEnd, Origin};
 use crate::store::{Store, listed};
-use anser_machine::{CompactionInputs, Feedback, Group, UncompressedKeyspaces};
+use anser_machine::{CompactionInputs, Feedback, PartitionGroup, UncompressedKeyspaces};
 use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::{CompactionError, StoreError};
 use anser_storage::volume::VolumeChange;
@@ -17,7 +17,7 @@ const LOG_TARGET: &str = "anser_node::disk::threads::compaction";
 #[derive(Default)]
 pub(super) struct Compactions {
     /// The partition group of each, by shard.
-    begun: BTreeMap<u32, (Group, Cancellation)>,
+    begun: BTreeMap<u32, (PartitionGroup, Cancellation)>,
     /// Those that no compaction thread has yet.
     waiting: VecDeque<ActiveCompaction>,
 }
@@ -76,7 +76,7 @@ impl Compactions {
     }
 
     /// Cancels the compaction of a partition group, so that its inputs may be dropped.
-    pub fn cancel(&self, shard: u32, group: Group) {
+    pub fn cancel(&self, shard: u32, group: PartitionGroup) {
         if let Some((_, cancellation)) = self.begun.get(&shard).filter(|(of, _)| *of == group) {
             cancellation.cancel();
         }
@@ -112,7 +112,7 @@ fn report_read_error(
     failure: CompactionError,
     store: &Store,
     shard: u32,
-    group: Option<Group>,
+    group: Option<PartitionGroup>,
 ) -> Result<(), StoreError> {
     if let StoreError::Failed(_) = failure.error {
         return Err(failure.error);

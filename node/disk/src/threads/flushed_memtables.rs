@@ -3,7 +3,7 @@
 //! Dropping tens of thousands of entries takes milliseconds, during which the shard could serve no reads. So
 //! the SSTable thread keeps a reference until the shard has released its own.
 
-use crate::time_slice::TimeSlice;
+use crate::time_slice::ThreadSlice;
 use anser_machine::FrozenMemtable;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -48,7 +48,7 @@ impl FlushedMemtables {
         };
         for (_, frozen) in self.0.extract_if(.., due) {
             let Some(FrozenMemtable { entries, .. }) = Arc::into_inner(frozen) else { continue };
-            let slice = TimeSlice::begin();
+            let slice = ThreadSlice::begin();
             entries.into_all().for_each(|entry| {
                 drop(entry);
                 slice.yield_if_over();

@@ -17,11 +17,11 @@ mod shrinking;
 mod surplus;
 
 use crate::jobs::CommitJob;
-use crate::sled_trees::replacement::Replacement;
+use crate::sled_trees::replacement::DatabaseCopy;
 use crate::store::{ReplaceError, Store};
 use anser_storage::store::StoreError;
 use shrinking::{Shrinking, working_bytes};
-use surplus::{Surplus, Usage};
+use surplus::{DatabaseUsage, Surplus};
 
 const LOG_TARGET: &str = "anser_node::disk::threads::reclaim";
 
@@ -44,7 +44,7 @@ enum Task {
     /// Append the live records of a log segment again.
     Relocate(u64),
     /// Replace the database with a copy, which is `None` until the task starts.
-    Replace(Option<Replacement>),
+    Replace(Option<DatabaseCopy>),
     /// Record how much unused space the log has kept.
     Settle,
 }
@@ -61,9 +61,9 @@ pub(super) struct Reclaim {
     surplus: Surplus,
 }
 
-fn usage(store: &Store) -> Usage {
+fn usage(store: &Store) -> DatabaseUsage {
     let file_bytes = store.trees.log_bytes().saturating_sub(working_bytes(&store.trees.log.database()));
-    Usage { file_bytes, live_bytes: store.unflushed_bytes() }
+    DatabaseUsage { file_bytes, live_bytes: store.unflushed_bytes() }
 }
 
 impl Reclaim {
@@ -167,7 +167,7 @@ impl Reclaim {
     }
 
     /// Continues the copy, and installs it once it has caught up. A failed copy does not affect the store.
-    fn replace(&mut self, store: &Store, copy: Option<Replacement>) -> Result<(), StoreError> {
+    fn replace(&mut self, store: &Store, copy: Option<DatabaseCopy>) -> Result<(), StoreError> {
         let database = store.trees.log.database();
         if database.bytes_on_disk() <= working_bytes(&database) {
             // The log is in files.
@@ -198,8 +198,8 @@ impl Reclaim {
 }
 
 /// Starts or continues the copy of the database. Also returns whether it has caught up.
-fn continue_copy(store: &Store, copy: Option<Replacement>) -> Result<(Replacement, bool), StoreError> {
-    let copied_bytes = copy.as_ref().map_or(0, Replacement::copied_bytes);
+fn continue_copy(store: &Store, copy: Option<DatabaseCopy>) -> Result<(DatabaseCopy, bool), StoreError> {
+    let copied_bytes = copy.as_ref().map_or(0, DatabaseCopy::copied_bytes);
     let left_bytes = store.unflushed_bytes().saturating_sub(copied_bytes);
     if !store.has_space_to_copy(left_bytes / 100 * COPY_SIZE_PERCENT) {
         return Err(StoreError::Failed("the disk has no room for the copy".into()));
@@ -207,7 +207,7 @@ fn continue_copy(store: &Store, copy: Option<Replacement>) -> Result<(Replacemen
     if copied_bytes / COPY_WRITES_FACTOR > store.trees.log_bytes() {
         return Err(StoreError::Failed("the data changes faster than it is copied".into()));
     }
-    let mut copy = copy.map_or_else(|| Replacement::begin(store.trees.log.clone()), Ok)?;
+    let mut copy = copy.map_or_else(|| DatabaseCopy::begin(store.trees.log.clone()), Ok)?;
     let has_caught_up = store.copy_some(&mut copy)?;
     Ok((copy, has_caught_up))
 }

@@ -7,9 +7,9 @@ use super::reclaim::Reclaim;
 use super::recovery::recover;
 use super::rewrites::Rewrites;
 use super::scrubs::ActiveScrub;
-use crate::jobs::{DroppedTrees, Origin, TableJob, shard_of};
+use crate::jobs::{Origin, TableJob, TreeDrop, shard_of};
 use crate::store::{Store, listed};
-use anser_machine::{Feedback, FrozenMemtable, Group, Lsn};
+use anser_machine::{Feedback, FrozenMemtable, Lsn, PartitionGroup};
 use anser_storage::store::{StoreError, install, total_bytes};
 use anser_storage::volume::VolumeChange;
 use std::sync::Arc;
@@ -212,7 +212,12 @@ fn flush(
 }
 
 /// Drops all SSTables of a partition group, and aborts their compaction.
-fn wipe(store: &Store, origin: Origin, group: Group, compactions: &Compactions) -> Result<(), StoreError> {
+fn wipe(
+    store: &Store,
+    origin: Origin,
+    group: PartitionGroup,
+    compactions: &Compactions,
+) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
     compactions.cancel(shard, group);
     let mut wiped = Vec::new();
@@ -224,9 +229,9 @@ fn wipe(store: &Store, origin: Origin, group: Group, compactions: &Compactions) 
 
 /// Writes a drop marker for Merkle trees. A running compaction continues, since the marker also covers its
 /// output.
-fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<(), StoreError> {
+fn drop_trees(store: &Store, origin: Origin, dropped: TreeDrop) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
-    let DroppedTrees { trees, through, is_log_done } = dropped;
+    let TreeDrop { trees, through, is_log_done } = dropped;
     let number = store.next_table();
     store.update_and_drop_segments(|manifest| {
         manifest.drop_trees(shard, number, &trees, through, is_log_done)

@@ -58,7 +58,7 @@ impl Fixture {
     fn new() -> Fixture {
         let directory = tempfile::tempdir().unwrap();
         let volumes =
-            Volumes::new(directory.path().to_path_buf(), VolumeIndex::default(), 2, Probes::default());
+            Volumes::new(directory.path().to_path_buf(), VolumeIndex::default(), 2, DiskProbes::default());
         Fixture { directory, volumes }
     }
 

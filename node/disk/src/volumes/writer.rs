@@ -2,7 +2,7 @@
 
 use super::database::VolumeDatabase;
 use super::directory::VolumeDirectory;
-use crate::probes::Probes;
+use crate::probes::DiskProbes;
 use crate::sled_trees::errors::failed;
 use anser_machine::TableId;
 use anser_storage::store::StoreError;
@@ -48,13 +48,13 @@ impl Drop for NewDatabases {
 pub(crate) struct VolumeWriter {
     builder: VolumeBuilder,
     databases: NewDatabases,
-    probes: Probes,
+    probes: DiskProbes,
 }
 
 impl VolumeWriter {
     pub(super) fn new(
         directory: Arc<VolumeDirectory>,
-        probes: Probes,
+        probes: DiskProbes,
         volume_bytes_max: u64,
     ) -> VolumeWriter {
         let databases = NewDatabases { directory, open: None, started: Vec::new() };

@@ -9,14 +9,14 @@
 
 mod transaction;
 
-use super::evaluation::{Evaluation, Evaluator, Member};
+use super::evaluation::{BatchEvaluation, BatchMember, Evaluator};
 use super::guesses::{Guesses, LoadError, part};
-use super::host::{Call, ErrorClass, Failure, Host, Outcome};
+use super::host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope};
 use super::interruption::Interruption;
 use anser_model::Key;
 use anser_model::operation::{Environment, Image, PieceCommand, Reply, TransactionCommand};
 use anser_proto::Tick;
-use anser_proto::transaction::{Driver, Part, PartError};
+use anser_proto::transaction::{Part, PartError, TransactionDriver};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -51,46 +51,46 @@ pub(super) trait Waiting<T> {
     /// The key of their queue; `None` for a call that runs alone.
     fn key(&self) -> Option<&Key>;
     /// Removes the oldest call.
-    fn take(&mut self) -> Option<Call<T>>;
+    fn take(&mut self) -> Option<BatchCall<T>>;
 }
 
 /// The end of a batch.
-pub(super) struct BatchEnd<H: Host> {
-    pub members: Vec<Member<H::Ticket>>,
+pub(super) struct BatchEnd<H: BatchHost> {
+    pub members: Vec<BatchMember<H::Ticket>>,
     /// The outcome of the members that are not postponed.
-    pub outcome: Outcome<H::Error>,
+    pub outcome: CallOutcome<H::Error>,
     /// The size of its last copies of the keys.
     pub copied_bytes: usize,
 }
 
-pub(super) struct Attempt<'a, H: Host, W> {
+pub(super) struct BatchAttempt<'a, H: BatchHost, W> {
     host: &'a H,
     waiting: &'a mut W,
     precedent: &'a mut Precedent,
-    members: Vec<Member<H::Ticket>>,
+    members: Vec<BatchMember<H::Ticket>>,
     guesses: Guesses,
     environment: Environment,
-    driver: Driver<H::Error>,
+    driver: TransactionDriver<H::Error>,
     /// The primary after a restart; `None` before the first run of a transaction.
     next_primary: Option<Key>,
     /// Whether a run has lost a key to another transaction.
     has_conflict: bool,
 }
 
-impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
+impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     /// Begins a batch, which has the priority of its oldest call.
     pub fn new(
         host: &'a H,
-        first: Call<H::Ticket>,
+        first: BatchCall<H::Ticket>,
         waiting: &'a mut W,
         precedent: &'a mut Precedent,
     ) -> Self {
-        Attempt {
+        BatchAttempt {
             host,
             waiting,
             precedent,
             driver: host.begin(first.began),
-            members: vec![Member { call: first, is_postponed: false }],
+            members: vec![BatchMember { call: first, is_postponed: false }],
             guesses: Guesses::new(),
             environment: host.environment(),
             next_primary: None,
@@ -101,14 +101,14 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     pub async fn run(mut self) -> BatchEnd<H> {
         let mut outcome = self.run_with_restarts().await;
         // A batch never waits for memory within a run. The run fails, and the batch starts again.
-        while matches!(outcome, Outcome::Failed(Failure::NoMemory)) && self.await_memory().await {
+        while matches!(outcome, CallOutcome::Failed(CallFailure::NoMemory)) && self.await_memory().await {
             outcome = self.run_with_restarts().await;
         }
         // A wait for a lock and a silent replica both end in a timeout. The caller must tell them apart,
         // since a block tries again after contention, but not after a fault.
-        if let Outcome::Failed(failure) = outcome {
+        if let CallOutcome::Failed(failure) = outcome {
             self.look_for_locks(&failure).await;
-            outcome = Outcome::Failed(self.explain(failure));
+            outcome = CallOutcome::Failed(self.explain(failure));
         }
         // The host also serves the queue's next batches, which may need far less.
         self.host.release_memory();
@@ -130,7 +130,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     }
 
     /// Runs the batch until it has an outcome, and has released its locks.
-    async fn run_with_restarts(&mut self) -> Outcome<H::Error> {
+    async fn run_with_restarts(&mut self) -> CallOutcome<H::Error> {
         self.fill();
         let mut result = self.first_run().await;
         loop {
@@ -139,19 +139,19 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             self.driver.cancel();
             let _ended = self.drive(FOLLOW_UP_TIMEOUT_MIN).await;
             let failure = match result {
-                Ok(()) => break Outcome::Confirmed,
+                Ok(()) => break CallOutcome::Confirmed,
                 Err(Interruption::Ended(outcome)) => break outcome,
                 Err(Interruption::Restart(failure)) => failure,
             };
-            self.has_conflict |= matches!(failure, Failure::Locked);
+            self.has_conflict |= matches!(failure, CallFailure::Locked);
             if self.host.now() >= self.deadline() {
-                break Outcome::Failed(failure);
+                break CallOutcome::Failed(failure);
             }
             // The driver decides whether the run may be repeated. It keeps the age of the batch, which
             // therefore gains priority over newer ones. The host adds the jitter to the longest pause.
             let pause = self.driver.restart(1.0);
             let Some((longest, primary)) = pause.zip(self.next_primary.take()) else {
-                break Outcome::Failed(failure);
+                break CallOutcome::Failed(failure);
             };
             self.host.pause(longest).await;
             // The locks are gone, so other writers may have changed every key.
@@ -204,7 +204,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         }
         if self.time_left().is_zero() {
             // The request for a lock would fail at once, and blame the replicas for the slow evaluation.
-            return Err(Failure::Expired.into());
+            return Err(CallFailure::Expired.into());
         }
         let Some(primary) = self.primary(&evaluation).cloned() else { unreachable!("a key is used") };
         self.transact(primary, Some(evaluation)).await
@@ -213,14 +213,14 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     /// The primary of a queue's batch that is certain to be a transaction. A rehearsal would only add peeks.
     fn certain_primary(&self) -> Option<&Key> {
         let queued = self.waiting.key()?;
-        let Member { call, .. } = self.members.iter().find(|member| member.call.needs_locks)?;
+        let BatchMember { call, .. } = self.members.iter().find(|member| member.call.needs_locks)?;
         // A single call does not lock the key of its queue for nothing.
         let is_worthwhile = self.members.len() > 1 || call.keys.contains(queued);
         if is_worthwhile { Some(queued) } else { call.keys.first() }
     }
 
     /// Whether the batch will need locks like the previous one, so that evaluating it first would be in vain.
-    async fn expects_locks(&mut self, key: &Key) -> Result<bool, Failure<H::Error>> {
+    async fn expects_locks(&mut self, key: &Key) -> Result<bool, CallFailure<H::Error>> {
         // After writes to several keys, the answer is yes. After reads, or in a new queue, it is no.
         if !self.precedent.has_written || self.precedent.keys.len() > 1 {
             return Ok(self.precedent.has_written);
@@ -230,16 +230,16 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         Ok(self.guesses.is_busy(key))
     }
 
-    async fn read(&self, key: &Key) -> Result<Box<Image>, Failure<H::Error>> {
+    async fn read(&self, key: &Key) -> Result<Box<Image>, CallFailure<H::Error>> {
         let result = self.send(part(key, PieceCommand::Image)).await;
-        match result.map_err(|error| Failure::Request(error.error))?.pop() {
+        match result.map_err(|error| CallFailure::Request(error.error))?.pop() {
             Some(Reply::Image(image)) => Ok(image),
-            _ => Err(Failure::Expired),
+            _ => Err(CallFailure::Expired),
         }
     }
 
     /// Tries to write the only key without a lock. Returns false if that has had no effect.
-    async fn apply(&mut self, evaluation: &Evaluation) -> Result<bool, Interruption<H::Error>> {
+    async fn apply(&mut self, evaluation: &BatchEvaluation) -> Result<bool, Interruption<H::Error>> {
         // On a locked key, the write would wait for the holder, and probably find another value afterwards.
         let Some(key) = evaluation.only_key().filter(|key| !self.guesses.is_busy(key)) else {
             return Ok(false);
@@ -252,7 +252,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         let step = TransactionCommand::Apply { guess: self.guesses.digest(key) };
         match self.send(Part::of_step(key.clone(), step, writes.to_vec())).await.as_deref() {
             Ok([Reply::Done, ..]) => Ok(true),
-            Ok([Reply::Rejected(why), ..]) => Err(Failure::Rejected(*why).into()),
+            Ok([Reply::Rejected(why), ..]) => Err(CallFailure::Rejected(*why).into()),
             Ok(_) => {
                 // The guess was wrong. Guessing again could lose to other writers forever, unlike a lock.
                 self.has_conflict = true;
@@ -260,9 +260,9 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
             }
             // A transaction after this write could apply every call twice.
             Err(PartError { error, maybe_applied: true }) => {
-                Err(Interruption::Ended(Outcome::Unknown(error.clone())))
+                Err(Interruption::Ended(CallOutcome::Unknown(error.clone())))
             }
-            Err(PartError { error, .. }) => Err(Failure::Request(error.clone()).into()),
+            Err(PartError { error, .. }) => Err(CallFailure::Request(error.clone()).into()),
         }
     }
 
@@ -270,14 +270,14 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     fn drop_abandoned_calls(&mut self) -> bool {
         let count = self.members.len();
         for abandoned in self.members.extract_if(.., |member| self.host.is_abandoned(&member.call)) {
-            self.host.finish(abandoned.call.ticket, Outcome::Failed(Failure::Expired));
+            self.host.finish(abandoned.call.ticket, CallOutcome::Failed(CallFailure::Expired));
         }
         self.members.len() < count
     }
 
     /// The key of the queue, unless a rehearsal has not used it. Under contention even an unused one, so that
     /// all gateways wait for the same key instead of wounding each other.
-    fn primary<'key>(&'key self, rehearsal: &'key Evaluation) -> Option<&'key Key> {
+    fn primary<'key>(&'key self, rehearsal: &'key BatchEvaluation) -> Option<&'key Key> {
         let is_contended = self.members.len() > 1 || self.has_conflict;
         let queued = self.waiting.key().filter(|key| is_contended || rehearsal.keys.contains(*key));
         queued.or(rehearsal.keys.first())
@@ -289,22 +289,22 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         let mut has_changed = false;
         loop {
             // This is inside the loop, since the call that has just joined may have expired in the queue.
-            let failure = self.explain(Failure::Expired);
+            let failure = self.explain(CallFailure::Expired);
             for expired in self.members.extract_if(.., |member| member.call.deadline <= now) {
-                self.host.finish(expired.call.ticket, Outcome::Failed(failure.clone()));
+                self.host.finish(expired.call.ticket, CallOutcome::Failed(failure.clone()));
                 has_changed = true;
             }
             if self.members.len() >= CALLS_MAX {
                 return has_changed;
             }
             let Some(call) = self.waiting.take() else { return has_changed };
-            self.members.push(Member { call, is_postponed: false });
+            self.members.push(BatchMember { call, is_postponed: false });
             has_changed = true;
         }
     }
 
     /// Peeks at the keys that the calls are likely to use, which saves an evaluation.
-    async fn prefetch(&mut self) -> Result<(), Failure<H::Error>> {
+    async fn prefetch(&mut self) -> Result<(), CallFailure<H::Error>> {
         let mut keys: BTreeSet<&Key> = self.members.iter().flat_map(|member| &member.call.keys).collect();
         // The declared keys of earlier calls say nothing about these calls.
         if self.precedent.has_undeclared {
@@ -313,7 +313,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
         self.guesses.peek(self.host, keys.into_iter().take(PREFETCHED_MAX)).await
     }
 
-    async fn evaluate(&mut self) -> Result<Evaluation, LoadError<H::Error>> {
+    async fn evaluate(&mut self) -> Result<BatchEvaluation, LoadError<H::Error>> {
         let evaluator = Evaluator {
             host: self.host,
             members: &mut self.members,
@@ -334,9 +334,9 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     }
 
     /// Replaces a guess with an image that a quorum has decided.
-    fn adopt(&mut self, key: &Key, image: &Image) -> Result<(), Failure<H::Error>> {
+    fn adopt(&mut self, key: &Key, image: &Image) -> Result<(), CallFailure<H::Error>> {
         if !self.guesses.adopt(key, image) {
-            return Err(Failure::Expired);
+            return Err(CallFailure::Expired);
         }
         self.guesses.reserve(self.host)
     }
@@ -358,7 +358,7 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     }
 
     /// Peeks again after a timeout, since a batch without a rehearsal waits for a lock that it has not seen.
-    async fn look_for_locks(&mut self, failure: &Failure<H::Error>) {
+    async fn look_for_locks(&mut self, failure: &CallFailure<H::Error>) {
         if !self.is_timeout(failure) || self.has_met_lock() {
             return;
         }
@@ -370,14 +370,14 @@ impl<'a, H: Host, W: Waiting<H::Ticket>> Attempt<'a, H, W> {
     }
 
     /// Attributes a lack of time to locks, if the batch has met one.
-    fn explain(&self, failure: Failure<H::Error>) -> Failure<H::Error> {
-        if self.is_timeout(&failure) && self.has_met_lock() { Failure::Locked } else { failure }
+    fn explain(&self, failure: CallFailure<H::Error>) -> CallFailure<H::Error> {
+        if self.is_timeout(&failure) && self.has_met_lock() { CallFailure::Locked } else { failure }
     }
 
-    fn is_timeout(&self, failure: &Failure<H::Error>) -> bool {
+    fn is_timeout(&self, failure: &CallFailure<H::Error>) -> bool {
         match failure {
-            Failure::Request(error) => self.host.classify(error) == ErrorClass::Timeout,
-            failure => matches!(failure, Failure::Expired),
+            CallFailure::Request(error) => self.host.classify(error) == ErrorScope::Timeout,
+            failure => matches!(failure, CallFailure::Expired),
         }
     }
 

@@ -3,11 +3,11 @@
 //! Invariant (I-65): once no replacement is due, every used key is locked, and every draft has exactly the
 //! leading writes of that evaluation. A key that it no longer writes has no draft.
 
-use super::evaluation::Evaluation;
+use super::evaluation::BatchEvaluation;
 use super::guesses::Guesses;
 use anser_model::Key;
 use anser_model::operation::Command;
-use anser_proto::transaction::{Driver, Replacement};
+use anser_proto::transaction::{DraftReplacement, TransactionDriver};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Drafts {
@@ -24,16 +24,16 @@ impl Drafts {
     /// The secondaries that are not locked yet, or have another draft.
     pub fn due<E: Clone>(
         &self,
-        evaluation: &Evaluation,
+        evaluation: &BatchEvaluation,
         guesses: &Guesses,
-        driver: &Driver<E>,
-    ) -> Vec<Replacement> {
+        driver: &TransactionDriver<E>,
+    ) -> Vec<DraftReplacement> {
         let keys: BTreeSet<&Key> = evaluation.keys.iter().chain(self.staged.keys()).collect();
         let replacement = |key: &Key| {
             let writes = evaluation.writes_of(key);
             let leading = writes.get(..driver.fitting(writes))?;
             let is_due = self.staged.get(key).is_none_or(|staged| staged != leading);
-            is_due.then(|| Replacement {
+            is_due.then(|| DraftReplacement {
                 key: key.clone(),
                 guess: guesses.digest(key),
                 writes: leading.to_vec(),
@@ -48,7 +48,7 @@ impl Drafts {
     }
 
     /// The writes of the primary, and those of secondaries that have not fit one request.
-    pub fn remaining(&self, evaluation: Evaluation) -> Vec<(Key, Command)> {
+    pub fn remaining(&self, evaluation: BatchEvaluation) -> Vec<(Key, Command)> {
         let mut remaining = Vec::new();
         for (key, writes) in evaluation.writes {
             let staged = self.staged.get(&key).map_or(0, Vec::len);

@@ -4,8 +4,8 @@
 //! call that was undone. No call fails because of the writes of others: it is postponed instead.
 
 use super::guesses::{Guesses, LoadError};
-use super::host::{Call, Evaluated, Failure, Host};
-use crate::footprint::Faults;
+use super::host::{BatchCall, BatchHost, CallFailure, Evaluated};
+use crate::footprint::PageFaults;
 use crate::workspace::Workspace;
 use anser_model::Key;
 use anser_model::operation::{Command, Environment};
@@ -19,21 +19,21 @@ const SHARED_WRITTEN_BYTES_MAX: usize = 1 << 20;
 const GRACE_MS: u64 = 1500;
 
 /// A call in a batch.
-pub(super) struct Member<T> {
-    pub call: Call<T>,
+pub(super) struct BatchMember<T> {
+    pub call: BatchCall<T>,
     /// Whether the last evaluation has left the call for the next batch.
     pub is_postponed: bool,
 }
 
 /// The result of evaluating all calls.
 #[derive(Default)]
-pub(super) struct Evaluation {
+pub(super) struct BatchEvaluation {
     /// The keys that the calls have used.
     pub keys: BTreeSet<Key>,
     pub writes: BTreeMap<Key, Vec<Command>>,
 }
 
-impl Evaluation {
+impl BatchEvaluation {
     /// The used key, if there is exactly one.
     pub fn only_key(&self) -> Option<&Key> {
         if self.keys.len() == 1 { self.keys.first() } else { None }
@@ -45,9 +45,9 @@ impl Evaluation {
 }
 
 /// The inputs of an evaluation.
-pub(super) struct Evaluator<'a, H: Host> {
+pub(super) struct Evaluator<'a, H: BatchHost> {
     pub host: &'a H,
-    pub members: &'a mut Vec<Member<H::Ticket>>,
+    pub members: &'a mut Vec<BatchMember<H::Ticket>>,
     pub guesses: &'a mut Guesses,
     /// The same in every pass, so that a script names the same keys again.
     pub environment: Environment,
@@ -62,12 +62,12 @@ struct Pass {
     written_bytes: usize,
     /// The keys that any call has used without a copy, and the pages that any call has lacked.
     unknown: BTreeSet<Key>,
-    faults: Faults,
+    faults: PageFaults,
 }
 
-impl<H: Host> Evaluator<'_, H> {
+impl<H: BatchHost> Evaluator<'_, H> {
     /// Each repetition has more keys or pages than the one before, and both are limited.
-    pub async fn evaluate(mut self) -> Result<Evaluation, LoadError<H::Error>> {
+    pub async fn evaluate(mut self) -> Result<BatchEvaluation, LoadError<H::Error>> {
         let deadlines = self.members.iter().map(|member| member.call.deadline);
         let ends_at = deadlines.fold(self.host.now(), Ord::max).plus_ms(GRACE_MS);
         loop {
@@ -76,7 +76,7 @@ impl<H: Host> Evaluator<'_, H> {
                 return Ok(pass.finish());
             }
             if self.host.now() >= ends_at {
-                return Err(LoadError::Failed(Failure::Expired));
+                return Err(LoadError::Failed(CallFailure::Expired));
             }
             // After a fault the replies are arbitrary, and so are the keys that a script derives from them.
             if pass.faults.is_empty() {
@@ -94,9 +94,9 @@ impl<H: Host> Evaluator<'_, H> {
             key_bytes: 0,
             written_bytes: 0,
             unknown: BTreeSet::new(),
-            faults: Faults::new(),
+            faults: PageFaults::new(),
         };
-        for Member { call, .. } in std::mem::take(self.members) {
+        for BatchMember { call, .. } in std::mem::take(self.members) {
             let (fork, footprint) = pass.workspace.fork_call();
             let fork = match self.host.evaluate(&call.ticket, fork, self.is_alone).await {
                 Evaluated::Completed(fork) => Some(*fork),
@@ -113,7 +113,7 @@ impl<H: Host> Evaluator<'_, H> {
                 pass.faults.entry(key).or_default().extend(pages);
             }
             let is_postponed = !pass.include(usage.keys, fork);
-            self.members.push(Member { call, is_postponed });
+            self.members.push(BatchMember { call, is_postponed });
         }
         pass
     }
@@ -141,9 +141,9 @@ impl Pass {
         true
     }
 
-    fn finish(self) -> Evaluation {
+    fn finish(self) -> BatchEvaluation {
         let changes = self.workspace.finish();
-        let mut evaluation = Evaluation { keys: self.keys, writes: BTreeMap::new() };
+        let mut evaluation = BatchEvaluation { keys: self.keys, writes: BTreeMap::new() };
         for (key, write) in changes.writes {
             evaluation.writes.entry(key).or_default().push(write);
         }

@@ -3,13 +3,13 @@
 //! Invariant (I-65): the digest of a key is that of its copy in the snapshot. A key without a copy is guessed
 //! to be absent, so a peek that fails only costs time.
 
-use super::host::{Failure, Host};
-use crate::footprint::Faults;
-use crate::snapshot::Snapshot;
+use super::host::{BatchHost, CallFailure};
+use crate::footprint::PageFaults;
+use crate::snapshot::LoadedKeys;
 use anser_model::Key;
 use anser_model::operation::{Command, Image, ImageDigest, PieceCommand, Reply};
 use anser_model::pages::{PageRef, Pages, one_step};
-use anser_proto::transaction::{Limit, Part, REPLY_BYTES_MAX};
+use anser_proto::transaction::{Part, REPLY_BYTES_MAX, TransactionLimit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,11 +30,11 @@ const WHOLE_BYTES_MAX: usize = 16 << 20;
 pub(super) enum LoadError<E> {
     /// A flush has replaced the tree of a locked key, and its pages are deleted. The run must start again.
     Swept,
-    Failed(Failure<E>),
+    Failed(CallFailure<E>),
 }
 
 pub(super) struct Guesses {
-    pub snapshot: Snapshot,
+    pub snapshot: LoadedKeys,
     digests: BTreeMap<Key, ImageDigest>,
     /// The keys whose copies were read under the locks of the current run.
     held: BTreeSet<Key>,
@@ -50,7 +50,7 @@ pub(super) struct Guesses {
 impl Guesses {
     pub fn new() -> Guesses {
         Guesses {
-            snapshot: Snapshot { is_open: true, ..Snapshot::default() },
+            snapshot: LoadedKeys { is_open: true, ..LoadedKeys::default() },
             digests: BTreeMap::new(),
             held: BTreeSet::new(),
             busy: BTreeSet::new(),
@@ -91,8 +91,8 @@ impl Guesses {
     }
 
     /// Reserves the memory of the copies and their pages.
-    pub fn reserve<H: Host>(&self, host: &H) -> Result<(), Failure<H::Error>> {
-        if host.try_reserve_memory(self.bytes()) { Ok(()) } else { Err(Failure::NoMemory) }
+    pub fn reserve<H: BatchHost>(&self, host: &H) -> Result<(), CallFailure<H::Error>> {
+        if host.try_reserve_memory(self.bytes()) { Ok(()) } else { Err(CallFailure::NoMemory) }
     }
 
     /// Forgets all copies and locks, so that the keys are peeked at again.
@@ -124,11 +124,11 @@ impl Guesses {
     }
 
     /// Peeks at those of the keys that have no copy.
-    pub async fn peek<H: Host>(
+    pub async fn peek<H: BatchHost>(
         &mut self,
         host: &H,
         keys: impl IntoIterator<Item = &Key>,
-    ) -> Result<(), Failure<H::Error>> {
+    ) -> Result<(), CallFailure<H::Error>> {
         let unknown: BTreeSet<&Key> = keys.into_iter().filter(|key| !self.has(key)).collect();
         for wave in Vec::from_iter(unknown).chunks(WAVE_MAX) {
             let parts = wave.iter().map(|key| part(key, PieceCommand::Peek)).collect();
@@ -138,7 +138,7 @@ impl Guesses {
                 }
             }
             if self.image_bytes > REPLY_BYTES_MAX {
-                return Err(Failure::TooLarge(Limit::ReplyBytes));
+                return Err(CallFailure::TooLarge(TransactionLimit::ReplyBytes));
             }
             self.reserve(host)?;
         }
@@ -146,7 +146,11 @@ impl Guesses {
     }
 
     /// Loads pages at which an evaluation has faulted: at least some of each wave of collections.
-    pub async fn load<H: Host>(&mut self, host: &H, faults: Faults) -> Result<(), LoadError<H::Error>> {
+    pub async fn load<H: BatchHost>(
+        &mut self,
+        host: &H,
+        faults: PageFaults,
+    ) -> Result<(), LoadError<H::Error>> {
         self.loads += 1;
         let mut steps = Vec::new();
         for (key, mut pages) in faults {
@@ -162,13 +166,13 @@ impl Guesses {
         self.page_bytes +=
             steps.iter().flat_map(|(_, step)| step).map(|page| page.bytes as usize).sum::<usize>();
         if self.page_bytes > PAGE_BYTES_MAX {
-            return Err(LoadError::Failed(Failure::TooLarge(Limit::ReplyBytes)));
+            return Err(LoadError::Failed(CallFailure::TooLarge(TransactionLimit::ReplyBytes)));
         }
         self.reserve(host).map_err(LoadError::Failed)?;
         for wave in steps.chunks(WAVE_MAX) {
             let parts = wave.iter().map(|(key, step)| part(key, PieceCommand::Load(step.clone()))).collect();
             for ((key, step), result) in wave.iter().zip(host.send(parts, LOAD_TIMEOUT).await) {
-                let replies = result.map_err(|error| LoadError::Failed(Failure::Request(error.error)))?;
+                let replies = result.map_err(|error| LoadError::Failed(CallFailure::Request(error.error)))?;
                 self.add_pages(key, step, &replies)?;
             }
         }
@@ -189,7 +193,7 @@ impl Guesses {
         }
         let digest = self.digest(key);
         if self.incomplete.contains(&digest) {
-            return Err(LoadError::Failed(Failure::LostPage));
+            return Err(LoadError::Failed(CallFailure::LostPage));
         }
         self.incomplete.push(digest);
         Err(LoadError::Swept)

@@ -1,15 +1,15 @@
 //! The interface between a batch and the gateway that performs its effects.
 
-use crate::workspace::{Limits, Workspace};
+use crate::workspace::{Workspace, WorkspaceLimits};
 use anser_model::operation::{Environment, Rejection, Reply};
 use anser_model::{Hlc, Key};
 use anser_proto::Tick;
-use anser_proto::transaction::{Driver, Limit, Part, PartError};
+use anser_proto::transaction::{Part, PartError, TransactionDriver, TransactionLimit};
 use std::time::Duration;
 
 /// A script, a move or an atomic block.
 #[derive(Debug)]
-pub struct Call<T> {
+pub struct BatchCall<T> {
     /// The host's handle of the call.
     pub ticket: T,
     /// The keys that it declares. It may use others, and need not use these.
@@ -39,18 +39,18 @@ pub enum Evaluated {
 
 /// The end of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome<E> {
+pub enum CallOutcome<E> {
     /// Its last evaluation has taken effect, and its reply or error may leave.
     Confirmed,
     /// It has had no effect.
-    Failed(Failure<E>),
+    Failed(CallFailure<E>),
     /// Its last evaluation may have taken effect.
     Unknown(E),
 }
 
 /// Why a call has had no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure<E> {
+pub enum CallFailure<E> {
     /// Other transactions held its keys until its deadline.
     Locked,
     /// Its deadline passed for another reason.
@@ -58,7 +58,7 @@ pub enum Failure<E> {
     /// The copies of other batches left no room for its own.
     NoMemory,
     /// It exceeds a limit of transactions.
-    TooLarge(Limit),
+    TooLarge(TransactionLimit),
     /// A replica rejected one of its writes.
     Rejected(Rejection),
     /// A page of one of its collections exists on no majority.
@@ -69,7 +69,7 @@ pub enum Failure<E> {
 
 /// What the error of a request says about the calls of its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ErrorClass {
+pub enum ErrorScope {
     /// The request ran out of time, as it does if it waits for a lock.
     Timeout,
     /// A single call may be the cause, for example by its size or its login.
@@ -82,7 +82,7 @@ pub enum ErrorClass {
 
 /// The effects of a batch. All its calls have the same keyspace and the same client name.
 #[expect(async_fn_in_trait, reason = "a batch stays on one thread, so its futures need not be `Send`")]
-pub trait Host {
+pub trait BatchHost {
     /// Identifies a call.
     type Ticket;
     /// The error of a request.
@@ -95,13 +95,13 @@ pub trait Host {
     fn environment(&self) -> Environment;
 
     /// The limits of one call's evaluation.
-    fn limits(&self) -> Limits;
+    fn limits(&self) -> WorkspaceLimits;
 
     /// The driver of a new transaction with this priority.
-    fn begin(&self, began: Hlc) -> Driver<Self::Error>;
+    fn begin(&self, began: Hlc) -> TransactionDriver<Self::Error>;
 
     /// Classifies an error.
-    fn classify(&self, error: &Self::Error) -> ErrorClass;
+    fn classify(&self, error: &Self::Error) -> ErrorScope;
 
     /// Runs a call in a fork of the batch's workspace. A call that `is_alone` is never [`Evaluated::Slow`].
     async fn evaluate(&self, ticket: &Self::Ticket, fork: Workspace, is_alone: bool) -> Evaluated;
@@ -126,12 +126,12 @@ pub trait Host {
     fn release_memory(&self);
 
     /// Whether a call is overdue, and its client has left.
-    fn is_abandoned(&self, call: &Call<Self::Ticket>) -> bool;
+    fn is_abandoned(&self, call: &BatchCall<Self::Ticket>) -> bool;
 
     /// Ends a call.
-    fn finish(&self, ticket: Self::Ticket, outcome: Outcome<Self::Error>);
+    fn finish(&self, ticket: Self::Ticket, outcome: CallOutcome<Self::Error>);
 
     /// Starts [`run_alone`](super::run_alone) for a call that has had no effect, once it has a reservation of
     /// `expected_bytes`.
-    fn separate(&self, call: Call<Self::Ticket>, expected_bytes: usize);
+    fn separate(&self, call: BatchCall<Self::Ticket>, expected_bytes: usize);
 }

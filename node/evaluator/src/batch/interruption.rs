@@ -1,40 +1,40 @@
 //! Decides which setbacks restart a batch, and which end it.
 
 use super::guesses::LoadError;
-use super::host::{Failure, Outcome};
-use anser_proto::transaction::Ending;
+use super::host::{CallFailure, CallOutcome};
+use anser_proto::transaction::RunEnding;
 
 /// Why a run has not committed.
 pub(super) enum Interruption<E> {
     /// It has had no effect, and may start again. Otherwise the batch fails like this.
-    Restart(Failure<E>),
-    Ended(Outcome<E>),
+    Restart(CallFailure<E>),
+    Ended(CallOutcome<E>),
 }
 
-impl<E> From<Failure<E>> for Interruption<E> {
-    fn from(failure: Failure<E>) -> Interruption<E> {
-        Interruption::Ended(Outcome::Failed(failure))
+impl<E> From<CallFailure<E>> for Interruption<E> {
+    fn from(failure: CallFailure<E>) -> Interruption<E> {
+        Interruption::Ended(CallOutcome::Failed(failure))
     }
 }
 
 impl<E> From<LoadError<E>> for Interruption<E> {
     fn from(error: LoadError<E>) -> Interruption<E> {
         match error {
-            LoadError::Swept => Interruption::Restart(Failure::Expired),
+            LoadError::Swept => Interruption::Restart(CallFailure::Expired),
             LoadError::Failed(failure) => failure.into(),
         }
     }
 }
 
-impl<E> From<Ending<E>> for Interruption<E> {
-    fn from(ending: Ending<E>) -> Interruption<E> {
+impl<E> From<RunEnding<E>> for Interruption<E> {
+    fn from(ending: RunEnding<E>) -> Interruption<E> {
         match ending {
-            Ending::Committed => Interruption::Ended(Outcome::Confirmed),
-            Ending::Conflict | Ending::Cancelled => Interruption::Restart(Failure::Locked),
-            Ending::TooLarge(limit) => Failure::TooLarge(limit).into(),
-            Ending::Rejected(why) => Failure::Rejected(why).into(),
-            Ending::Failed(error) => Interruption::Restart(Failure::Request(error)),
-            Ending::Unknown(error) => Interruption::Ended(Outcome::Unknown(error)),
+            RunEnding::Committed => Interruption::Ended(CallOutcome::Confirmed),
+            RunEnding::Conflict | RunEnding::Cancelled => Interruption::Restart(CallFailure::Locked),
+            RunEnding::TooLarge(limit) => CallFailure::TooLarge(limit).into(),
+            RunEnding::Rejected(why) => CallFailure::Rejected(why).into(),
+            RunEnding::Failed(error) => Interruption::Restart(CallFailure::Request(error)),
+            RunEnding::Unknown(error) => Interruption::Ended(CallOutcome::Unknown(error)),
         }
     }
 }

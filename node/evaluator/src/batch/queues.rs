@@ -4,10 +4,10 @@
 //! Correctness does not depend on the choice of a queue. Their length is bounded by the connections, each of
 //! which has a bounded number of calls.
 
-use super::attempt::{Attempt, BatchEnd, Precedent, Waiting};
-use super::evaluation::Member;
+use super::attempt::{BatchAttempt, BatchEnd, Precedent, Waiting};
+use super::evaluation::BatchMember;
 use super::homes::Homes;
-use super::host::{Call, ErrorClass, Failure, Host, Outcome};
+use super::host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope};
 use anser_model::Key;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -17,7 +17,7 @@ use std::rc::Rc;
 pub struct Queues<S, T>(Rc<RefCell<State<S, T>>>);
 
 struct State<S, T> {
-    queues: BTreeMap<(S, Key), VecDeque<Call<T>>>,
+    queues: BTreeMap<(S, Key), VecDeque<BatchCall<T>>>,
     /// The number of waiting or running calls that declare a key.
     users: BTreeMap<(S, Key), usize>,
     homes: Homes<S>,
@@ -48,7 +48,7 @@ impl<S, T> Clone for Queues<S, T> {
 impl<S: Clone + Ord, T> Queues<S, T> {
     /// Queues a call, and returns a turn if its queue is new. A call that declares no key is returned
     /// instead, and must [run alone](run_alone).
-    pub fn add(&self, scope: S, call: Call<T>) -> Result<Option<Turn<S, T>>, Call<T>> {
+    pub fn add(&self, scope: S, call: BatchCall<T>) -> Result<Option<Turn<S, T>>, BatchCall<T>> {
         let mut state = self.0.borrow_mut();
         let Some(key) = state.choose(&scope, &call) else { return Err(call) };
         state.count(&scope, &call.keys);
@@ -68,7 +68,7 @@ impl<S: Clone + Ord, T> Queues<S, T> {
 impl<S: Clone + Ord, T> State<S, T> {
     /// A move's source that another call declares; else the [home](Homes) of the call's keys; else a move's
     /// source; else the least key.
-    fn choose(&mut self, scope: &S, call: &Call<T>) -> Option<Key> {
+    fn choose(&mut self, scope: &S, call: &BatchCall<T>) -> Option<Key> {
         if let [only] = call.keys.as_slice() {
             return Some(only.clone());
         }
@@ -100,15 +100,15 @@ impl<S: Clone + Ord, T> State<S, T> {
 
 impl<S: Clone + Ord, T> Turn<S, T> {
     /// Runs batches until the queue is empty.
-    pub async fn serve<H: Host<Ticket = T>>(mut self, host: &H) {
+    pub async fn serve<H: BatchHost<Ticket = T>>(mut self, host: &H) {
         let mut precedent = Precedent::default();
         while let Some(first) = self.take() {
             let BatchEnd { members, outcome, copied_bytes } =
-                Attempt::new(host, first, &mut self, &mut precedent).run().await;
+                BatchAttempt::new(host, first, &mut self, &mut precedent).run().await;
             let (postponed, included): (Vec<_>, _) = members.into_iter().partition(|it| it.is_postponed);
             self.end_batch(postponed);
             let may_succeed_alone = self.may_succeed_alone(host, &outcome, &included);
-            for Member { call, .. } in included {
+            for BatchMember { call, .. } in included {
                 if may_succeed_alone {
                     // Each call makes its own copies, so large ones must take turns.
                     host.separate(call, copied_bytes);
@@ -120,27 +120,27 @@ impl<S: Clone + Ord, T> Turn<S, T> {
     }
 
     /// Whether the calls of a failed batch may succeed on their own.
-    fn may_succeed_alone<H: Host>(
+    fn may_succeed_alone<H: BatchHost>(
         &self,
         host: &H,
-        outcome: &Outcome<H::Error>,
-        members: &[Member<T>],
+        outcome: &CallOutcome<H::Error>,
+        members: &[BatchMember<T>],
     ) -> bool {
-        let Outcome::Failed(failure) = outcome else { return false };
+        let CallOutcome::Failed(failure) = outcome else { return false };
         match failure {
-            Failure::TooLarge(_) | Failure::Rejected(_) | Failure::LostPage => true,
-            Failure::Locked | Failure::Expired | Failure::NoMemory => false,
-            Failure::Request(error) => match host.classify(error) {
-                ErrorClass::OfOneCall => true,
-                ErrorClass::OfOneKey => self.has_unshared_key(members),
-                ErrorClass::Timeout | ErrorClass::OfCluster => false,
+            CallFailure::TooLarge(_) | CallFailure::Rejected(_) | CallFailure::LostPage => true,
+            CallFailure::Locked | CallFailure::Expired | CallFailure::NoMemory => false,
+            CallFailure::Request(error) => match host.classify(error) {
+                ErrorScope::OfOneCall => true,
+                ErrorScope::OfOneKey => self.has_unshared_key(members),
+                ErrorScope::Timeout | ErrorScope::OfCluster => false,
             },
         }
     }
 
     /// Whether the batch may have used a key that one of its calls does not need. Scripts that declare the
     /// same keys may still use different ones.
-    fn has_unshared_key(&self, members: &[Member<T>]) -> bool {
+    fn has_unshared_key(&self, members: &[BatchMember<T>]) -> bool {
         match members {
             [only] => !only.call.keys.contains(&self.name.1),
             _ => true,
@@ -148,10 +148,10 @@ impl<S: Clone + Ord, T> Turn<S, T> {
     }
 
     /// Returns calls to the front of the queue.
-    fn end_batch(&mut self, postponed: Vec<Member<T>>) {
+    fn end_batch(&mut self, postponed: Vec<BatchMember<T>>) {
         let mut state = self.queues.0.borrow_mut();
         state.uncount(&self.name.0, std::mem::take(&mut self.running));
-        for Member { call, .. } in postponed.into_iter().rev() {
+        for BatchMember { call, .. } in postponed.into_iter().rev() {
             state.count(&self.name.0, &call.keys);
             state.queues.entry(self.name.clone()).or_default().push_front(call);
         }
@@ -163,7 +163,7 @@ impl<S: Clone + Ord, T> Waiting<T> for Turn<S, T> {
         Some(&self.name.1)
     }
 
-    fn take(&mut self) -> Option<Call<T>> {
+    fn take(&mut self) -> Option<BatchCall<T>> {
         let call = self.queues.0.borrow_mut().queues.get_mut(&self.name)?.pop_front()?;
         self.running.extend_from_slice(&call.keys);
         Some(call)
@@ -186,16 +186,16 @@ impl<T> Waiting<T> for Nobody {
         None
     }
 
-    fn take(&mut self) -> Option<Call<T>> {
+    fn take(&mut self) -> Option<BatchCall<T>> {
         None
     }
 }
 
 /// Runs a call as a batch of its own, outside any queue.
-pub async fn run_alone<H: Host>(host: &H, call: Call<H::Ticket>) {
+pub async fn run_alone<H: BatchHost>(host: &H, call: BatchCall<H::Ticket>) {
     let BatchEnd { members, outcome, .. } =
-        Attempt::new(host, call, &mut Nobody, &mut Precedent::default()).run().await;
-    for Member { call, .. } in members {
+        BatchAttempt::new(host, call, &mut Nobody, &mut Precedent::default()).run().await;
+    for BatchMember { call, .. } in members {
         host.finish(call.ticket, outcome.clone());
     }
 }

@@ -2,13 +2,13 @@
 
 mod host;
 
-use super::{Failure, Outcome};
+use super::{CallFailure, CallOutcome};
 use anser_model::operation::Rejection;
-use anser_proto::transaction::Limit;
+use anser_proto::transaction::TransactionLimit;
 use anser_resp::Frame;
 use host::Gateway;
 
-const CONFIRMED: Outcome<()> = Outcome::Confirmed;
+const CONFIRMED: CallOutcome<()> = CallOutcome::Confirmed;
 
 fn integers<const N: usize>(numbers: [i64; N]) -> Vec<Frame> {
     numbers.map(Frame::Integer).into()
@@ -131,7 +131,7 @@ fn limit_on_a_stale_guess_is_not_reported() {
 
 #[test]
 fn rejection_by_a_replica_aborts_the_run_and_separates_the_calls() {
-    let too_large = Outcome::Failed(Failure::Rejected(Rejection::ValueTooLarge { limit: 100 }));
+    let too_large = CallOutcome::Failed(CallFailure::Rejected(Rejection::ValueTooLarge { limit: 100 }));
     for rejected in ["SETRANGE a 500 x", "SETRANGE a 500 x; INCR b", "INCR a; SETRANGE b 500 x"] {
         let gateway = Gateway::default();
         gateway.replica_bytes_max.set(100);
@@ -147,7 +147,7 @@ fn unknown_confirmation_is_unknown_for_all_calls_and_none_runs_again() {
         let gateway = Gateway::default();
         gateway.loses_reply_to.set(Some(lost));
         gateway.run(&[call; 2]);
-        assert_eq!(gateway.outcomes(), [Outcome::Unknown(()), Outcome::Unknown(())]);
+        assert_eq!(gateway.outcomes(), [CallOutcome::Unknown(()), CallOutcome::Unknown(())]);
         assert_eq!(gateway.plain("GET a"), Frame::bulk("2"));
     }
 }
@@ -180,7 +180,7 @@ fn call_that_waits_for_a_lock_until_its_deadline_says_so() {
         let gateway = Gateway::default();
         gateway.lock_forever("a");
         gateway.run(&[call]);
-        assert_eq!(gateway.outcomes(), [Outcome::Failed(Failure::Locked)], "{call}");
+        assert_eq!(gateway.outcomes(), [CallOutcome::Failed(CallFailure::Locked)], "{call}");
     }
 }
 
@@ -252,7 +252,8 @@ fn paged_collection_is_evaluated_on_its_pages() {
 
 #[test]
 fn missing_page_is_lost_only_if_the_locked_root_needs_it_twice() {
-    for (failed_loads, outcome) in [(2, CONFIRMED), (usize::MAX, Outcome::Failed(Failure::LostPage))] {
+    for (failed_loads, outcome) in [(2, CONFIRMED), (usize::MAX, CallOutcome::Failed(CallFailure::LostPage))]
+    {
         let gateway = Gateway::default();
         gateway.fill_paged("jobs", 100);
         gateway.failed_loads.set(failed_loads);
@@ -271,7 +272,7 @@ fn call_uses_at_most_4096_keys_and_the_next_one_gets_its_own_batch() {
     assert_eq!(gateway.outcomes(), [CONFIRMED, CONFIRMED]);
     assert_eq!(gateway.requests().iter().filter(|requests| *requests == "commit a").count(), 2);
     gateway.run(&[&deletes(0..4096)]);
-    assert_eq!(gateway.replies(), [Frame::error(format!("{}; split it", Limit::Keys(4096)))]);
+    assert_eq!(gateway.replies(), [Frame::error(format!("{}; split it", TransactionLimit::Keys(4096)))]);
 }
 
 #[test]
@@ -279,7 +280,7 @@ fn unavailable_key_fails_only_the_calls_that_use_it() {
     let gateway = Gateway::default();
     gateway.unavailable.set(Some("c"));
     gateway.run(&["block INCR a; INCR b", "block INCR a; INCR c", "block INCR a; INCR d"]);
-    assert_eq!(gateway.outcomes(), [CONFIRMED, Outcome::Failed(Failure::Request(())), CONFIRMED]);
+    assert_eq!(gateway.outcomes(), [CONFIRMED, CallOutcome::Failed(CallFailure::Request(())), CONFIRMED]);
     assert_eq!(gateway.plain("GET a"), Frame::bulk("2"));
 }
 
@@ -374,7 +375,7 @@ fn abandoned_call_has_no_effect_and_fails_no_other() {
         let gateway = Gateway::default();
         gateway.abandoned.set(Some(1));
         gateway.run(&[call; 3]);
-        assert_eq!(gateway.outcomes(), [CONFIRMED, Outcome::Failed(Failure::Expired), CONFIRMED]);
+        assert_eq!(gateway.outcomes(), [CONFIRMED, CallOutcome::Failed(CallFailure::Expired), CONFIRMED]);
         assert_eq!(gateway.plain("GET b"), Frame::bulk("2"));
     }
 }

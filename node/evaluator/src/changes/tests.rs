@@ -1,9 +1,9 @@
 //! Replays the writes of every short program at replicas with other clocks, in both modes.
 
 use crate::tests::{ENVIRONMENT, command, key, step};
-use crate::{Limits, Snapshot, Workspace};
+use crate::{LoadedKeys, Workspace, WorkspaceLimits};
 use anser_model::operation::{Command, Entry, Environment, Reply, execute};
-use anser_model::state::Executor;
+use anser_model::state::ExecutingReplica;
 use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
 use bytes::Bytes;
 
@@ -46,7 +46,7 @@ struct Replicas {
     default_ttl_ms: Option<u64>,
     plain: Option<Entry>,
     merged: KeyState,
-    /// See [`Executor::counter`].
+    /// See [`ExecutingReplica::counter`].
     counter: u64,
 }
 
@@ -56,7 +56,7 @@ impl Replicas {
         let environment = Environment { now_ms, default_ttl_ms, writer: 99, ..ENVIRONMENT };
         let mut replies: Vec<Reply> =
             writes.iter().map(|write| execute(write, &mut self.plain, &environment).0).collect();
-        let executor = Executor {
+        let executor = ExecutingReplica {
             writer: 99,
             author: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) },
             counter: self.counter,
@@ -79,12 +79,12 @@ fn visible(entry: Option<&Entry>, now_ms: u64) -> Option<(Bytes, Option<u64>)> {
 }
 
 /// The key `a` with this content, and a set `b` that expires at 1010.
-fn snapshot(loaded: Option<Entry>) -> Snapshot {
+fn snapshot(loaded: Option<Entry>) -> LoadedKeys {
     let mut source = None;
     for line in ["SADD b p q", "PEXPIREAT b 1010"] {
         execute(&command(line).1, &mut source, &ENVIRONMENT);
     }
-    let mut snapshot = Snapshot::default();
+    let mut snapshot = LoadedKeys::default();
     snapshot.add_copy(key("a"), loaded);
     snapshot.add_copy(key("b"), source);
     snapshot
@@ -93,7 +93,8 @@ fn snapshot(loaded: Option<Entry>) -> Snapshot {
 /// Returns the evaluated content of `a`, and its writes.
 fn evaluate(before: &Replicas, lines: &[&str]) -> (Option<Entry>, Vec<Command>) {
     let environment = Environment { default_ttl_ms: before.default_ttl_ms, ..ENVIRONMENT };
-    let mut workspace = Workspace::new(&snapshot(before.plain.clone()), environment, Limits::default());
+    let mut workspace =
+        Workspace::new(&snapshot(before.plain.clone()), environment, WorkspaceLimits::default());
     for line in lines {
         workspace.run(&step(line)).unwrap();
     }

@@ -20,7 +20,7 @@ mod results;
 mod tests;
 
 use super::buffers::Buffers;
-use super::call::Call;
+use super::call::ApiCall;
 use super::expiry::EXPIRES_AT;
 use super::json_text::JsonBody;
 use super::keys::{CONTEXT, idempotency_header};
@@ -35,9 +35,9 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use document::BatchJson;
-use operation::Operation;
+use operation::BatchOperation;
 use pace::Pace;
-use results::{Results, ResultsJson};
+use results::{BatchResults, ResultsJson};
 use ring::digest::{SHA256, digest};
 use tokio_util::sync::CancellationToken;
 
@@ -62,8 +62,8 @@ const BODY_BYTES_MAX: usize = anser_proto::transaction::COMMAND_BYTES_MAX;
         (status = 504, description = "All writes of an atomic batch may have been applied, or none."),
     ),
 )]
-pub(super) async fn run_batch(call: Call) -> Result<Response, Problem> {
-    let Call { api, scope, query, headers, body, .. } = call;
+pub(super) async fn run_batch(call: ApiCall) -> Result<Response, Problem> {
+    let ApiCall { api, scope, query, headers, body, .. } = call;
     query.finish()?;
     check_headers(&headers)?;
     let content = run(&scope, &api.buffers, &api.stopping, idempotency_header(&headers)?, body).await?;
@@ -94,13 +94,14 @@ async fn run(
             ));
         }
     }
-    let validate = |(index, json)| Operation::new(scope, index, json).map_err(|problem| problem.at(index));
-    let operations: Vec<Operation> =
+    let validate =
+        |(index, json)| BatchOperation::new(scope, index, json).map_err(|problem| problem.at(index));
+    let operations: Vec<BatchOperation> =
         operations.into_iter().enumerate().map(validate).collect::<Result<_, _>>()?;
-    if operations.iter().any(Operation::is_write) {
+    if operations.iter().any(BatchOperation::is_write) {
         scope.store.authorize(&scope.caller, &scope.keyspace.name, Permission::Write)?;
     }
-    let results = Results::new(charge, operations.len())?;
+    let results = BatchResults::new(charge, operations.len())?;
     if is_atomic {
         atomic::run(scope, &pace, &operations, &results).await?;
     } else {

@@ -6,7 +6,7 @@
 
 use super::buffers::Buffers;
 use super::config::ApiConfig;
-use super::meter::Meter;
+use super::meter::ApiMeter;
 use super::problem::Problem;
 use super::query::{Query, decode};
 use super::stale_input;
@@ -26,11 +26,11 @@ use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
 
 /// The state of the whole API.
-pub(super) struct Api {
+pub(super) struct HttpApi {
     pub config: ApiConfig,
     pub store: Store,
     pub buffers: Buffers,
-    pub meter: Meter,
+    pub meter: ApiMeter,
     /// The memory of the keys that watches know. Not a part of `buffers`, since watches hold it for good.
     pub watched_keys: Buffers,
     /// Cancelled when the node stops.
@@ -39,15 +39,15 @@ pub(super) struct Api {
 
 /// The state of one connection.
 #[derive(Clone)]
-pub(super) struct Session {
-    pub api: Rc<Api>,
+pub(super) struct HttpSession {
+    pub api: Rc<HttpApi>,
     /// The caller of requests without a password: from a certificate, or anonymous on loopback.
     pub caller: Option<Caller>,
 }
 
 /// An authorized request for a keyspace.
-pub(super) struct Call {
-    pub api: Rc<Api>,
+pub(super) struct ApiCall {
+    pub api: Rc<HttpApi>,
     pub scope: Scope,
     pub query: Query,
     pub headers: HeaderMap,
@@ -56,9 +56,9 @@ pub(super) struct Call {
     key: Bytes,
 }
 
-impl Call {
+impl ApiCall {
     /// Begins a request whose path is `/v1/ROUTE/KEYSPACE`, and perhaps `/KEY`.
-    pub async fn begin(session: Session, request: Request) -> Result<Call, Problem> {
+    pub async fn begin(session: HttpSession, request: Request) -> Result<ApiCall, Problem> {
         let (head, body) = request.into_parts();
         let store = session.api.store.clone();
         let last_stall = store.sockets().detector().last_end();
@@ -84,7 +84,7 @@ impl Call {
         let level = query.parsed("consistency", str::parse::<Level>)?;
         let timeout = query.duration("timeout", TIMEOUT_MAX)?;
         let scope = Scope { store, caller, keyspace, level, timeout };
-        Ok(Call { api: session.api, scope, query, headers: head.headers, body, key })
+        Ok(ApiCall { api: session.api, scope, query, headers: head.headers, body, key })
     }
 
     pub fn key(&self) -> Result<Key, Problem> {
@@ -92,7 +92,7 @@ impl Call {
     }
 }
 
-impl Session {
+impl HttpSession {
     async fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
         let refusal = |detail| Problem::new(Cause::LoginRequired, detail);
         let Some(authorization) = single_header(headers, &header::AUTHORIZATION)? else {

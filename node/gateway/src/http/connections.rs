@@ -4,14 +4,14 @@
 //! a request's head, its body, and each write of the response.
 
 use super::buffers::Buffers;
-use super::call::{Api, Session};
+use super::call::{HttpApi, HttpSession};
 use super::config::ApiConfig;
 use super::handover::{API_PATH_PREFIX, Handover};
-use super::meter::{Meter, Slot};
+use super::meter::{ApiMeter, UsageGuard};
 use super::problem::{MEDIA_TYPE, Problem};
 use super::{browsers, routes, stale_input, watches};
 use crate::stalls::{Accepted, InputWatch, ListenQueue};
-use crate::store::{Opened, Store};
+use crate::store::{OpenedConnection, Store};
 use anser_quic::LogLimiter;
 use axum::Router;
 use axum::extract::Request;
@@ -49,7 +49,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 type Routes = TowerToHyperService<Router>;
 
 /// The origin of the API's connections.
-pub enum Source {
+pub enum ConnectionSource {
     /// The API has its own address.
     Listener(std::net::TcpListener),
     /// It shares the console's address, whose listener hands its connections over.
@@ -57,22 +57,22 @@ pub enum Source {
 }
 
 struct Server {
-    api: Rc<Api>,
+    api: Rc<HttpApi>,
     routes: Routes,
     connections: JoinSet<()>,
     warnings: LogLimiter<()>,
 }
 
 /// Serves on the gateway's `LocalSet` until `stopping` is cancelled, and the running requests are answered.
-pub async fn serve(source: Source, config: ApiConfig, store: Store, stopping: CancellationToken) {
+pub async fn serve(source: ConnectionSource, config: ApiConfig, store: Store, stopping: CancellationToken) {
     let buffers = Buffers::new(store.config().buffer_bytes_max);
     let watched_keys = Buffers::new(store.config().buffer_bytes_max);
     let mut server = Server {
-        api: Rc::new(Api {
+        api: Rc::new(HttpApi {
             config,
             store,
             buffers,
-            meter: Meter::register(),
+            meter: ApiMeter::register(),
             watched_keys,
             stopping: stopping.clone(),
         }),
@@ -87,16 +87,16 @@ pub async fn serve(source: Source, config: ApiConfig, store: Store, stopping: Ca
 }
 
 impl Server {
-    async fn accept(&mut self, source: Source) -> io::Result<()> {
+    async fn accept(&mut self, source: ConnectionSource) -> io::Result<()> {
         match source {
-            Source::Listener(listener) => {
+            ConnectionSource::Listener(listener) => {
                 let listener = TcpListener::from_std(listener)?;
                 let mut queue = ListenQueue::new(self.api.store.sockets().detector().clone());
                 loop {
                     self.admit(queue.accept(&listener).await, None);
                 }
             }
-            Source::Console(mut handovers) => {
+            ConnectionSource::Console(mut handovers) => {
                 while let Some(Handover { socket, address, newer_than, console }) = handovers.recv().await {
                     if let Ok(socket) = TcpStream::from_std(socket) {
                         self.admit(Accepted { socket, address, newer_than }, Some(Routes::new(console)));
@@ -145,11 +145,11 @@ fn too_many_connections() -> String {
 }
 
 struct Connection {
-    api: Rc<Api>,
+    api: Rc<HttpApi>,
     routes: Routes,
     /// The other routes of a shared address, which a client may request on the same connection.
     console: Option<Routes>,
-    _slot: Slot,
+    _slot: UsageGuard,
 }
 
 impl Connection {
@@ -160,11 +160,12 @@ impl Connection {
         // If this fails, so does the first read.
         let _ = accepted.socket.set_nodelay(true);
         let handshake = timeout(HANDSHAKE_TIMEOUT, self.api.store.accept(accepted));
-        let Some(Ok(Ok(Opened { stream, input, caller }))) = stopping.run_until_cancelled(handshake).await
+        let Some(Ok(Ok(OpenedConnection { stream, input, caller }))) =
+            stopping.run_until_cancelled(handshake).await
         else {
             return;
         };
-        let session = Session { api: Rc::clone(&self.api), caller };
+        let session = HttpSession { api: Rc::clone(&self.api), caller };
         let mut stream = TimeoutWriter::new(stream);
         stream.set_timeout(Some(WRITE_TIMEOUT));
         let mut stream = pin!(stream);
@@ -195,7 +196,7 @@ impl Connection {
 
     async fn respond(
         &self,
-        session: &Session,
+        session: &HttpSession,
         input: &InputWatch,
         request: Request<Incoming>,
     ) -> Result<Response, Infallible> {

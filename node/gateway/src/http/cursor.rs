@@ -12,14 +12,14 @@ const VERSION: u8 = 1;
 
 /// The boundary between two pages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Cursor {
+pub(super) struct PageCursor {
     /// The partition and position of a scan; 0 for a range.
     pub offset: u64,
     /// The smallest key above the boundary.
     pub key: Bytes,
 }
 
-impl Cursor {
+impl PageCursor {
     /// `query` identifies the order of the keys.
     pub fn encode(&self, query: &[u8]) -> String {
         let mut bytes = [&[VERSION][..], &self.offset.to_be_bytes(), &self.key].concat();
@@ -27,14 +27,14 @@ impl Cursor {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    pub fn decode(text: &[u8], query: &[u8]) -> Result<Cursor, Problem> {
+    pub fn decode(text: &[u8], query: &[u8]) -> Result<PageCursor, Problem> {
         let parse = |bytes: Vec<u8>| {
             let (content, _) =
                 bytes.split_last_chunk().filter(|(content, sum)| **sum == checksum(query, content))?;
             let (offset, key) = content.strip_prefix(&[VERSION])?.split_first_chunk()?;
-            Some(Cursor { offset: u64::from_be_bytes(*offset), key: Bytes::copy_from_slice(key) })
+            Some(PageCursor { offset: u64::from_be_bytes(*offset), key: Bytes::copy_from_slice(key) })
         };
-        URL_SAFE_NO_PAD.decode(text).ok().and_then(parse).ok_or_else(Cursor::invalid)
+        URL_SAFE_NO_PAD.decode(text).ok().and_then(parse).ok_or_else(PageCursor::invalid)
     }
 
     pub fn invalid() -> Problem {
@@ -55,11 +55,11 @@ mod tests {
 
     #[test]
     fn encoding_is_golden_and_belongs_to_one_query() {
-        let cursor = Cursor { offset: 7, key: "key".into() };
+        let cursor = PageCursor { offset: 7, key: "key".into() };
         let text = cursor.encode(b"one");
         assert_eq!(text, "AQAAAAAAAAAHa2V5QqmDlg");
-        assert_eq!(Cursor::decode(text.as_bytes(), b"one").unwrap(), cursor);
-        assert!(Cursor::decode(text.as_bytes(), b"other").is_err());
+        assert_eq!(PageCursor::decode(text.as_bytes(), b"one").unwrap(), cursor);
+        assert!(PageCursor::decode(text.as_bytes(), b"other").is_err());
     }
 
     proptest! {
@@ -67,7 +67,7 @@ mod tests {
         fn any_content_is_refused_or_round_trips(mut bytes in prop::collection::vec(0u8..3, 0..16)) {
             bytes.extend(checksum(b"", &bytes));
             let text = URL_SAFE_NO_PAD.encode(bytes);
-            prop_assert!(Cursor::decode(text.as_bytes(), b"").ok().is_none_or(|cursor| cursor.encode(b"") == text));
+            prop_assert!(PageCursor::decode(text.as_bytes(), b"").ok().is_none_or(|cursor| cursor.encode(b"") == text));
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Reads, writes and deletes one key.
 
-use super::call::{Call, single_header};
+use super::call::{ApiCall, single_header};
 use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::etags::{Tags, etag};
-use super::expiry::{EXPIRES_AT, Expiry};
+use super::expiry::{EXPIRES_AT, RequestedExpiry};
 use super::json_writer::{JsonWriter, value_bytes};
 use super::openapi::{
     ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, IdempotencyHeader, KeyPath, RawValue,
@@ -14,7 +14,7 @@ use crate::cause::Cause;
 use crate::store::{Scope, StoreError, Write};
 use anser_model::operation::{Condition, Reply, Revision};
 use anser_model::token::RevisionToken;
-use anser_model::{Body, Level};
+use anser_model::{Level, VersionBody};
 use anser_proto::client::{ContextArg, GetReply, PutReceipt, PutReply, ShownVersion};
 use anser_proto::register::ExecuteReply;
 use anser_proto::replace;
@@ -62,11 +62,11 @@ enum Guard {
         (status = 412, description = "The key does not match `If-Match`."),
     ),
 )]
-pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
+pub(super) async fn get_key(call: ApiCall) -> Result<Response, Problem> {
     let key = call.key()?;
     let required = tags(&call, &header::IF_MATCH)?;
     let excluded = tags(&call, &header::IF_NONE_MATCH)?;
-    let Call { api, scope, query, .. } = call;
+    let ApiCall { api, scope, query, .. } = call;
     query.finish()?;
     let GetReply { versions, context, receipt } = scope.get(&key).await?;
     let revision = revision_of(&versions).map(Revision);
@@ -120,11 +120,11 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
         (status = 504, description = "The write may or may not have been applied."),
     ),
 )]
-pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
+pub(super) async fn put_key(mut call: ApiCall) -> Result<Response, Problem> {
     let key = call.key()?;
     let guard = guard(&call)?;
     let idempotency_key = idempotency_key(&call, &guard)?;
-    let expiry = Expiry::take(&mut call)?;
+    let expiry = RequestedExpiry::take(&mut call)?;
     // Neither header is stored, so readers would take a part or a compressed form for the value.
     if call.headers.contains_key(header::CONTENT_RANGE)
         || call.headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity")
@@ -133,11 +133,12 @@ pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
             "Content-Range and Content-Encoding are not supported; send the whole value as it is to be stored",
         ));
     }
-    let Call { api, scope, query, body, .. } = call;
+    let ApiCall { api, scope, query, body, .. } = call;
     query.finish()?;
     let put = async |value| {
         let expires_at_ms = expiry.at_ms(api.store.now_ms());
-        write(&scope, &Write { key, body: Body::Value(value), expires_at_ms, idempotency_key }, guard).await
+        write(&scope, &Write { key, body: VersionBody::Value(value), expires_at_ms, idempotency_key }, guard)
+            .await
     };
     api.buffers.receive(body, api.store.config().value_bytes_max, put).await
 }
@@ -157,12 +158,12 @@ pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
         (status = 504, description = "The delete may or may not have been applied."),
     ),
 )]
-pub(super) async fn delete_key(call: Call) -> Result<Response, Problem> {
+pub(super) async fn delete_key(call: ApiCall) -> Result<Response, Problem> {
     let key = call.key()?;
     let guard = guard(&call)?;
     let idempotency_key = idempotency_key(&call, &guard)?;
     call.query.finish()?;
-    let delete = Write { key, body: Body::Tombstone, expires_at_ms: None, idempotency_key };
+    let delete = Write { key, body: VersionBody::Tombstone, expires_at_ms: None, idempotency_key };
     write(&call.scope, &delete, guard).await
 }
 
@@ -219,7 +220,7 @@ fn add_version_headers(headers: &mut HeaderMap, context: String, revision: Optio
     }
 }
 
-fn guard(call: &Call) -> Result<Guard, Problem> {
+fn guard(call: &ApiCall) -> Result<Guard, Problem> {
     let context = single_header(&call.headers, &CONTEXT)?;
     Ok(match (context, tags(call, &header::IF_MATCH)?, tags(call, &header::IF_NONE_MATCH)?) {
         (context, None, None) => Guard::Context(parse_context("Anser-Context", context)?),
@@ -244,7 +245,7 @@ pub(super) fn parse_context(name: &str, text: Option<&str>) -> Result<ContextArg
 }
 
 /// The result includes the whole `If-Match`, of which the store sees one revision at a time.
-fn idempotency_key(call: &Call, guard: &Guard) -> Result<Option<Bytes>, Problem> {
+fn idempotency_key(call: &ApiCall, guard: &Guard) -> Result<Option<Bytes>, Problem> {
     let tags = if let Guard::Matching(tags) = guard { tags.text() } else { "" };
     Ok(idempotency_header(&call.headers)?.map(|key| format!("{key}\n{tags}").into()))
 }
@@ -262,7 +263,7 @@ pub(super) fn idempotency_header(headers: &HeaderMap) -> Result<Option<&str>, Pr
 }
 
 /// Parses a conditional header, which only a linearizable keyspace allows.
-fn tags(call: &Call, name: &HeaderName) -> Result<Option<Tags>, Problem> {
+fn tags(call: &ApiCall, name: &HeaderName) -> Result<Option<Tags>, Problem> {
     let keyspace = &call.scope.keyspace;
     if call.headers.contains_key(name) && !keyspace.is_linearizable {
         let detail = format!(

@@ -9,27 +9,27 @@ use std::rc::Rc;
 const STATUSES: [u16; 15] = [200, 300, 304, 400, 401, 403, 404, 405, 408, 409, 412, 413, 500, 503, 504];
 
 /// Handles to the API's series.
-pub struct Meter {
-    pub(super) connections: Rc<Usage>,
-    pub(super) watches: Rc<Usage>,
+pub struct ApiMeter {
+    pub(super) connections: Rc<UsageGauge>,
+    pub(super) watches: Rc<UsageGauge>,
     pub(super) rejected: Counter,
     responses: [Counter; STATUSES.len()],
 }
 
 /// The number of open connections or watches.
-pub(super) struct Usage {
+pub(super) struct UsageGauge {
     count: Cell<usize>,
     gauge: Gauge,
 }
 
-/// Counts in a [`Usage`] until it is dropped.
-pub(super) struct Slot(Rc<Usage>);
+/// Counts in a [`UsageGauge`] until it is dropped.
+pub(super) struct UsageGuard(Rc<UsageGauge>);
 
-impl Meter {
+impl ApiMeter {
     /// Registers every series with the current recorder.
-    pub fn register() -> Meter {
-        let usage = |gauge| Rc::new(Usage { count: Cell::new(0), gauge });
-        Meter {
+    pub fn register() -> ApiMeter {
+        let usage = |gauge| Rc::new(UsageGauge { count: Cell::new(0), gauge });
+        ApiMeter {
             connections: usage(gauge!("anser_api_connections")),
             watches: usage(gauge!("anser_api_watches")),
             rejected: counter!("anser_api_connections_rejected_total"),
@@ -45,18 +45,18 @@ impl Meter {
     }
 }
 
-impl Usage {
+impl UsageGauge {
     /// Counts one more, unless that would exceed `limit`.
-    pub(super) fn take(self: &Rc<Usage>, limit: usize) -> Option<Slot> {
+    pub(super) fn take(self: &Rc<UsageGauge>, limit: usize) -> Option<UsageGuard> {
         (self.count.get() < limit).then(|| {
             self.count.update(|count| count + 1);
             self.gauge.increment(1);
-            Slot(Rc::clone(self))
+            UsageGuard(Rc::clone(self))
         })
     }
 }
 
-impl Drop for Slot {
+impl Drop for UsageGuard {
     fn drop(&mut self) {
         self.0.count.update(|count| count - 1);
         self.0.gauge.decrement(1);

@@ -2,8 +2,8 @@
 //!
 //! A response is filled from several of the coordinator's pages, up to a bound on its size and on its work.
 
-use super::call::Call;
-use super::cursor::Cursor;
+use super::call::ApiCall;
+use super::cursor::PageCursor;
 use super::documents::{CollectionJson, EntryJson, revision_of};
 use super::json_writer::JsonWriter;
 use super::openapi::{KeyspacePath, PageOptions, RangeBounds, RequestOptions};
@@ -58,8 +58,8 @@ struct Filling<'a> {
     params(KeyspacePath, PageOptions, RangeBounds, RequestOptions),
     responses((status = 200, description = "A page of keys.", body = Page)),
 )]
-pub(super) async fn list_keys(call: Call) -> Result<Response, Problem> {
-    let Call { api, scope, mut query, .. } = call;
+pub(super) async fn list_keys(call: ApiCall) -> Result<Response, Problem> {
+    let ApiCall { api, scope, mut query, .. } = call;
     let limit = query.parsed("limit", parse_limit)?.unwrap_or(LIMIT_DEFAULT);
     let has_values = query.flag("values")?;
     let range = query.range()?;
@@ -70,7 +70,7 @@ pub(super) async fn list_keys(call: Call) -> Result<Response, Problem> {
     let prefix = query.bytes("prefix").map(Key::new).transpose().map_err(Problem::invalid)?;
     let group = range.as_ref().map_or(&[][..], |range| range.group().as_key().as_bytes());
     let order = [&scope.keyspace.id.0.to_be_bytes()[..], &[u8::from(is_reverse)], group].concat();
-    let cursor = query.bytes("cursor").map(|text| Cursor::decode(&text, &order)).transpose()?;
+    let cursor = query.bytes("cursor").map(|text| PageCursor::decode(&text, &order)).transpose()?;
     query.finish()?;
     let mut writer = JsonWriter::new(&api.buffers);
     writer.text.push_encoded(r#"{"items":["#);
@@ -95,10 +95,10 @@ impl Filling<'_> {
         &mut self,
         mut range: GroupRange,
         is_reverse: bool,
-        cursor: Option<Cursor>,
-    ) -> Result<Option<Cursor>, Problem> {
+        cursor: Option<PageCursor>,
+    ) -> Result<Option<PageCursor>, Problem> {
         if let Some(cursor) = cursor {
-            let rest = range.group().rest_of(&cursor.key).ok_or_else(Cursor::invalid)?;
+            let rest = range.group().rest_of(&cursor.key).ok_or_else(PageCursor::invalid)?;
             if is_reverse { range.end_before(rest) } else { range.start_at(rest) }
         }
         let has_values = self.has_values;
@@ -112,20 +112,20 @@ impl Filling<'_> {
                 self.add(entry).await?;
             }
             if self.is_full() || self.is_late() {
-                return Ok(page.next.map(|next| Cursor { offset: 0, key: next.key }));
+                return Ok(page.next.map(|next| PageCursor { offset: 0, key: next.key }));
             }
         }
         Ok(None)
     }
 
-    async fn scan(&mut self, prefix: Bytes, cursor: Cursor) -> Result<Option<Cursor>, Problem> {
+    async fn scan(&mut self, prefix: Bytes, cursor: PageCursor) -> Result<Option<PageCursor>, Problem> {
         let walk = Walk::new(self.scope, cursor.offset).starting_at(cursor.key);
         let mut walk = walk.with_prefix(prefix).with_values(self.has_values);
         while let Some(entries) = walk.step().await? {
             self.writer.reserve(entries.iter().map(|walked| walked.entry.payload_bytes()).sum())?;
             for Walked { offset, entry } in entries {
                 if self.is_full() {
-                    return Ok(Some(Cursor { offset, key: entry.key.into() }));
+                    return Ok(Some(PageCursor { offset, key: entry.key.into() }));
                 }
                 self.add(entry).await?;
             }
@@ -133,7 +133,7 @@ impl Filling<'_> {
                 break;
             }
         }
-        Ok(walk.cursor().map(|offset| Cursor { offset, key: walk.next_key().clone() }))
+        Ok(walk.cursor().map(|offset| PageCursor { offset, key: walk.next_key().clone() }))
     }
 
     fn is_full(&self) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: only status 504 means that a write may have been applied.
 
-use crate::cause::{Cause, Report};
+use crate::cause::{Cause, CauseForms};
 use crate::store::StoreError;
 use anser_model::operation::Revision;
 use anser_proto::client::Failure;
@@ -37,7 +37,7 @@ pub(super) struct Problem {
 
 impl Problem {
     pub fn new(cause: Cause, detail: impl ToString) -> Problem {
-        let Report { name, status, .. } = cause.report();
+        let CauseForms { name, status, .. } = cause.report();
         let title = StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
         Problem {
             r#type: format!("{TYPE_PREFIX}{name}"),

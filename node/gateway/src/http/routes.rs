@@ -3,7 +3,7 @@
 //! axum requires handlers that are `Send`, whereas the store belongs to the gateway's thread. All connections
 //! run on that thread, so sessions and handlers are only wrapped.
 
-use super::call::{Call, Session};
+use super::call::{ApiCall, HttpSession};
 use super::documents::ChangeJson;
 use super::problem::Problem;
 use super::{batch, keys, openapi, pages, watches};
@@ -41,24 +41,24 @@ use utoipa::OpenApi;
 )]
 struct Description;
 
-/// A handler of an authorized [`Call`].
+/// A handler of an authorized [`ApiCall`].
 #[derive(Clone)]
 struct Local<F>(F);
 
-impl<F, R> Handler<Call, ()> for Local<F>
+impl<F, R> Handler<ApiCall, ()> for Local<F>
 where
-    F: FnOnce(Call) -> R + Clone + Send + Sync + 'static,
+    F: FnOnce(ApiCall) -> R + Clone + Send + Sync + 'static,
     R: Future<Output = Result<Response, Problem>>,
 {
     type Future = SendWrapper<Pin<Box<dyn Future<Output = Response>>>>;
 
     fn call(self, mut request: Request, (): ()) -> Self::Future {
-        let session = request.extensions_mut().remove::<SendWrapper<Session>>();
+        let session = request.extensions_mut().remove::<SendWrapper<HttpSession>>();
         SendWrapper::new(Box::pin(async move {
             let Some(session) = session else {
                 return Problem::bug("the request has no session").into_response();
             };
-            match Call::begin(session.take(), request).await {
+            match ApiCall::begin(session.take(), request).await {
                 Ok(call) => self.0(call).await.into_response(),
                 Err(problem) => problem.into_response(),
             }
@@ -67,7 +67,7 @@ where
 }
 
 /// Attaches a connection's session to its request, for the handlers.
-pub(super) fn attach(session: &Session, request: &mut Request) {
+pub(super) fn attach(session: &HttpSession, request: &mut Request) {
     request.extensions_mut().insert(SendWrapper::new(session.clone()));
 }
 

@@ -11,23 +11,23 @@ mod range;
 mod tests;
 
 use super::buffers::Buffers;
-use super::call::{Api, Call};
+use super::call::{ApiCall, HttpApi};
 use super::documents::FoundJson;
 use super::json_text::{Document, JsonBody, JsonText};
 use super::json_writer::{JsonWriter, value_bytes};
-use super::meter::Slot;
+use super::meter::UsageGuard;
 use super::openapi::{KeyPath, KeyspacePath, RangeBounds, RequestOptions};
 use super::problem::Problem;
 use crate::store::{Scope, WatchLoop};
 use anser_model::Key;
 use anser_proto::client::GetReply;
-use anser_proto::watch::{Marker, Selection, Watcher, earliest_expiry_ms};
+use anser_proto::watch::{WatchMarker, WatchSelection, Watcher, earliest_expiry_ms};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, TryFutureExt, stream};
-use range::RangeWatch;
+use range::HttpRangeWatch;
 use send_wrapper::SendWrapper;
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -44,22 +44,22 @@ const HEADERS: [(&str, &str); 2] =
     [("content-type", "text/event-stream; charset=utf-8"), ("x-accel-buffering", "no")];
 
 struct Watch {
-    api: Rc<Api>,
+    api: Rc<HttpApi>,
     scope: Scope,
     subject: Subject,
-    _slot: Slot,
+    _slot: UsageGuard,
 }
 
 /// Boxed, since their sizes differ.
 enum Subject {
     Key(Box<KeyWatch>),
-    Range(Box<RangeWatch>),
+    Range(Box<HttpRangeWatch>),
 }
 
 struct KeyWatch {
     key: Key,
     waits: WatchLoop,
-    marker: Marker,
+    marker: WatchMarker,
 }
 
 /// Watch a key
@@ -74,8 +74,8 @@ struct KeyWatch {
     params(KeyPath, RequestOptions),
     responses((status = 200, description = "Server-sent events.", content_type = "text/event-stream")),
 )]
-pub(super) async fn watch_key(call: Call) -> Result<Response, Problem> {
-    let selection = Selection::Key(call.key()?);
+pub(super) async fn watch_key(call: ApiCall) -> Result<Response, Problem> {
+    let selection = WatchSelection::Key(call.key()?);
     respond(call, selection).await
 }
 
@@ -95,10 +95,10 @@ pub(super) async fn watch_key(call: Call) -> Result<Response, Problem> {
     ),
     responses((status = 200, description = "Server-sent events.", content_type = "text/event-stream")),
 )]
-pub(super) async fn watch_range(mut call: Call) -> Result<Response, Problem> {
+pub(super) async fn watch_range(mut call: ApiCall) -> Result<Response, Problem> {
     let missing = || Problem::invalid("a whole keyspace cannot be watched; add /KEY or ?group=GROUP");
     let range = call.query.range()?.ok_or_else(missing)?;
-    respond(call, Selection::Range(range)).await
+    respond(call, WatchSelection::Range(range)).await
 }
 
 /// Whether a request is for a watch, and comes from a client such as `EventSource`.
@@ -121,8 +121,8 @@ pub(super) fn invite_reconnection(response: Response) -> Response {
     (HEADERS, [(header::CONNECTION, "close")], Body::from_stream(stream::once(event))).into_response()
 }
 
-async fn respond(call: Call, selection: Selection) -> Result<Response, Problem> {
-    let Call { api, scope, query, .. } = call;
+async fn respond(call: ApiCall, selection: WatchSelection) -> Result<Response, Problem> {
+    let ApiCall { api, scope, query, .. } = call;
     query.finish()?;
     let slot = api.meter.watches.take(api.config.watches_max()).ok_or_else(|| {
         Problem::unavailable(
@@ -131,13 +131,13 @@ async fn respond(call: Call, selection: Selection) -> Result<Response, Problem> 
     })?;
     let stopping = api.stopping.clone().cancelled_owned();
     let subject = match selection {
-        Selection::Key(ref key) => {
+        WatchSelection::Key(ref key) => {
             let watcher = Watcher::new(scope.keyspace.name.clone(), selection.clone(), scope.level);
             let waits = WatchLoop::new(watcher);
-            Subject::Key(Box::new(KeyWatch { key: key.clone(), waits, marker: Marker::default() }))
+            Subject::Key(Box::new(KeyWatch { key: key.clone(), waits, marker: WatchMarker::default() }))
         }
-        Selection::Range(range) => {
-            Subject::Range(Box::new(RangeWatch::new(&scope, range, &api.watched_keys)))
+        WatchSelection::Range(range) => {
+            Subject::Range(Box::new(HttpRangeWatch::new(&scope, range, &api.watched_keys)))
         }
     };
     let mut watch = Watch { api, scope, subject, _slot: slot };
@@ -191,7 +191,7 @@ impl Watch {
 }
 
 impl KeyWatch {
-    async fn read(&mut self, api: &Api, scope: &Scope) -> Result<JsonBody, Problem> {
+    async fn read(&mut self, api: &HttpApi, scope: &Scope) -> Result<JsonBody, Problem> {
         let GetReply { versions, context, receipt } = scope.get(&self.key).await?;
         self.waits.on_read(earliest_expiry_ms(&versions));
         if !self.marker.record_key(&self.key, &versions) {
@@ -204,7 +204,7 @@ impl KeyWatch {
             writer.finish()
         });
         // A state that could not be sent is reported after the next read.
-        event.inspect_err(|_| self.marker = Marker::default())
+        event.inspect_err(|_| self.marker = WatchMarker::default())
     }
 }
 

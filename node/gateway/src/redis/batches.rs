@@ -7,12 +7,12 @@ use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::store::{Keyspace, PERSISTENCE, Store, StoreError};
-use anser_evaluator::batch::{self, Call, ErrorClass, Evaluated, Failure, Host, Outcome};
-use anser_evaluator::{Limits, Workspace};
+use anser_evaluator::batch::{self, BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated};
+use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_model::operation::{Environment, Reply};
 use anser_model::{Hlc, Key, KeyspaceId};
 use anser_proto::Tick;
-use anser_proto::transaction::{Driver, Part, PartError};
+use anser_proto::transaction::{Part, PartError, TransactionDriver};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -26,20 +26,20 @@ use tokio_util::sync::CancellationToken;
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// The calls of a gateway that wait for a batch.
-pub(crate) struct Batches {
+pub(crate) struct CallBatches {
     /// By keyspace and client name.
     queues: batch::Queues<(KeyspaceId, Rc<str>), Ticket>,
     budget: CopyBudget,
 }
 
 /// A batch's message to one of its calls.
-pub(super) enum Message {
+pub(super) enum BatchMessage {
     Evaluate {
         fork: Box<Workspace>,
         reply: oneshot::Sender<Evaluated>,
     },
     Finish {
-        outcome: Outcome<StoreError>,
+        outcome: CallOutcome<StoreError>,
         /// The number of replicas that confirmed the last request.
         durable: u8,
     },
@@ -51,7 +51,7 @@ struct Ticket {
     ending: CancellationToken,
     is_repeated: bool,
     /// It holds at most two messages, since a batch awaits each evaluation unless it gives the call up.
-    messages: mpsc::UnboundedSender<Message>,
+    messages: mpsc::UnboundedSender<BatchMessage>,
 }
 
 /// A call, without its commands.
@@ -62,26 +62,30 @@ pub(super) struct Submission {
     /// Whether an earlier submission of the call has run out of time.
     pub is_repeated: bool,
     pub keyspace: Keyspace,
-    pub limits: Limits,
+    pub limits: WorkspaceLimits,
     /// A longer evaluation makes the call run alone.
     pub shared_run_max: Duration,
-    /// See [`Call::keys`].
+    /// See [`BatchCall::keys`].
     pub keys: Vec<Key>,
     pub source: Option<Key>,
     pub needs_locks: bool,
-    /// See [`Call::began`].
+    /// See [`BatchCall::began`].
     pub began: Hlc,
     pub deadline: Instant,
     pub is_alone: bool,
 }
 
-impl Batches {
-    pub(crate) fn new(copied_bytes_max: usize) -> Batches {
-        Batches { queues: batch::Queues::default(), budget: CopyBudget::new(copied_bytes_max) }
+impl CallBatches {
+    pub(crate) fn new(copied_bytes_max: usize) -> CallBatches {
+        CallBatches { queues: batch::Queues::default(), budget: CopyBudget::new(copied_bytes_max) }
     }
 
     /// Queues a call, and returns the receiver of its messages.
-    pub(super) fn submit(&self, store: &Store, submission: Submission) -> mpsc::UnboundedReceiver<Message> {
+    pub(super) fn submit(
+        &self,
+        store: &Store,
+        submission: Submission,
+    ) -> mpsc::UnboundedReceiver<BatchMessage> {
         let Submission {
             caller,
             ending,
@@ -108,7 +112,7 @@ impl Batches {
         };
         let (messages, inbox) = mpsc::unbounded_channel();
         let left = deadline.saturating_duration_since(Instant::now());
-        let call = Call {
+        let call = BatchCall {
             ticket: Ticket { caller, ending, is_repeated, messages },
             keys,
             source,
@@ -135,7 +139,7 @@ struct Runner {
     keyspace: Keyspace,
     /// The login of the last evaluated call. All calls have the same name, but a login can expire.
     caller: RefCell<Caller>,
-    limits: Limits,
+    limits: WorkspaceLimits,
     shared_run_max: Duration,
     durable: Cell<u8>,
     memory: Reservation,
@@ -154,7 +158,7 @@ impl Runner {
     }
 }
 
-impl Host for Runner {
+impl BatchHost for Runner {
     type Ticket = Ticket;
     type Error = StoreError;
 
@@ -166,31 +170,31 @@ impl Host for Runner {
         self.store.environment(Some(&self.keyspace))
     }
 
-    fn limits(&self) -> Limits {
+    fn limits(&self) -> WorkspaceLimits {
         self.limits
     }
 
-    fn begin(&self, began: Hlc) -> Driver<StoreError> {
+    fn begin(&self, began: Hlc) -> TransactionDriver<StoreError> {
         self.store.driver(began)
     }
 
-    fn classify(&self, error: &StoreError) -> ErrorClass {
+    fn classify(&self, error: &StoreError) -> ErrorScope {
         match error.cause() {
-            Cause::Overloaded | Cause::TimedOut | Cause::UnknownOutcome => ErrorClass::Timeout,
+            Cause::Overloaded | Cause::TimedOut | Cause::UnknownOutcome => ErrorScope::Timeout,
             // A coordinator says so too if a request has no time left for another proposer.
-            _ if *error == StoreError::ReplicasNotReady => ErrorClass::Timeout,
-            Cause::TooFewReplicas => ErrorClass::OfOneKey,
+            _ if *error == StoreError::ReplicasNotReady => ErrorScope::Timeout,
+            Cause::TooFewReplicas => ErrorScope::OfOneKey,
             // A call that only deletes may free the space that the others lack.
             Cause::DiskFull | Cause::Limit | Cause::ValueTooLarge | Cause::LoginRequired => {
-                ErrorClass::OfOneCall
+                ErrorScope::OfOneCall
             }
-            _ => ErrorClass::OfCluster,
+            _ => ErrorScope::OfCluster,
         }
     }
 
     async fn evaluate(&self, ticket: &Ticket, fork: Workspace, is_alone: bool) -> Evaluated {
         let (reply, evaluated) = oneshot::channel();
-        if ticket.messages.send(Message::Evaluate { fork: Box::new(fork), reply }).is_err() {
+        if ticket.messages.send(BatchMessage::Evaluate { fork: Box::new(fork), reply }).is_err() {
             return Evaluated::Gone;
         }
         self.caller.replace(ticket.caller.clone());
@@ -223,17 +227,17 @@ impl Host for Runner {
         self.memory.release();
     }
 
-    fn is_abandoned(&self, Call { ticket, deadline, .. }: &Call<Ticket>) -> bool {
+    fn is_abandoned(&self, BatchCall { ticket, deadline, .. }: &BatchCall<Ticket>) -> bool {
         // A client may also close only its sending side, and so a call that is in time still runs.
         let has_left = ticket.ending.is_cancelled() || ticket.messages.is_closed();
         has_left && (ticket.is_repeated || *deadline <= self.now())
     }
 
-    fn finish(&self, ticket: Ticket, outcome: Outcome<StoreError>) {
-        let _gone = ticket.messages.send(Message::Finish { outcome, durable: self.durable.get() });
+    fn finish(&self, ticket: Ticket, outcome: CallOutcome<StoreError>) {
+        let _gone = ticket.messages.send(BatchMessage::Finish { outcome, durable: self.durable.get() });
     }
 
-    fn separate(&self, call: Call<Ticket>, expected_bytes: usize) {
+    fn separate(&self, call: BatchCall<Ticket>, expected_bytes: usize) {
         let runner = Runner {
             store: self.store.clone(),
             keyspace: self.keyspace.clone(),
@@ -247,11 +251,11 @@ impl Host for Runner {
             let time_left = || Duration::from_micros(call.deadline.since_us(runner.now()));
             // The memory comes first, so that waiting calls take no admission from plain commands.
             if !runner.await_memory(expected_bytes, time_left()).await {
-                return runner.finish(call.ticket, Outcome::Failed(Failure::NoMemory));
+                return runner.finish(call.ticket, CallOutcome::Failed(CallFailure::NoMemory));
             }
             match runner.store.admit_transaction(Instant::now() + time_left()).await {
                 Ok(_admitted) => batch::run_alone(&runner, call).await,
-                Err(error) => runner.finish(call.ticket, Outcome::Failed(Failure::Request(error))),
+                Err(error) => runner.finish(call.ticket, CallOutcome::Failed(CallFailure::Request(error))),
             }
         });
     }

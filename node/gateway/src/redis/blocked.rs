@@ -10,7 +10,7 @@ use crate::cause::Cause;
 use crate::store::{Scope, StoreError, WatchLoop};
 use anser_model::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
-use anser_proto::watch::{Selection, Watcher};
+use anser_proto::watch::{WatchSelection, Watcher};
 use foldhash::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -136,7 +136,7 @@ impl Blocked {
     }
 
     async fn watch(self: Rc<Self>, queue: Rc<Queue>, mut scope: Scope) {
-        let watcher = Watcher::new(scope.keyspace.name.clone(), Selection::Key(queue.key.clone()), None);
+        let watcher = Watcher::new(scope.keyspace.name.clone(), WatchSelection::Key(queue.key.clone()), None);
         let mut watch = WatchLoop::new(watcher.polling_every(POLL_INTERVAL));
         loop {
             watch.wait(&scope).await;

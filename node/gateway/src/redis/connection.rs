@@ -23,14 +23,14 @@ use crate::metrics::CloseReason;
 use crate::redis::outcome::UNREAD_BYTES_MAX;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::Session;
-use crate::redis::session::clients::Usage;
+use crate::redis::session::clients::ClientMemory;
 use crate::redis::session::pubsub;
 use crate::stalls::InputWatch;
 use anser_resp::{ErrorReply, Frame};
-use dispatch::{Dispatched, Dispatcher};
+use dispatch::{CommandDispatcher, Dispatched};
 use encoding::Encoding;
 use pipeline::Pipeline;
-use socket::Socket;
+use socket::RedisSocket;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -73,11 +73,11 @@ enum Turn {
     Abort(CloseReason),
 }
 
-pub(crate) struct Connection<S> {
+pub(crate) struct RedisConnection<S> {
     session: Rc<Session>,
-    socket: Socket<S>,
+    socket: RedisSocket<S>,
     input_watch: InputWatch,
-    dispatcher: Dispatcher,
+    dispatcher: CommandDispatcher,
     pipeline: Pipeline,
     /// The reply that is partly in the output. No command and no message advances until it is complete.
     encoding: Option<Box<Encoding>>,
@@ -97,13 +97,13 @@ pub(crate) struct Connection<S> {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    pub(crate) fn new(session: Session, stream: S, input_watch: InputWatch) -> Connection<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
+    pub(crate) fn new(session: Session, stream: S, input_watch: InputWatch) -> RedisConnection<S> {
         let session = Rc::new(session);
-        Connection {
-            socket: Socket::new(stream, session.store().metrics().totals()),
+        RedisConnection {
+            socket: RedisSocket::new(stream, session.store().metrics().totals()),
             input_watch,
-            dispatcher: Dispatcher::new(session.clone()),
+            dispatcher: CommandDispatcher::new(session.clone()),
             pipeline: Pipeline::new(session.clone()),
             session,
             encoding: None,
@@ -424,7 +424,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             + listed_bytes.get()
             + client.subscriber.borrow().own_bytes();
         let shared = self.socket.output.message_bytes() + client.subscriber.borrow().message_bytes();
-        let usage = Usage { own, shared };
+        let usage = ClientMemory { own, shared };
         if usage != client.usage() {
             service.clients.report(client, usage);
             service.store.metrics().buffer_bytes(service.clients.bytes());

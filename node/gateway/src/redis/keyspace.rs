@@ -18,7 +18,7 @@ use anser_proto::scan::KeyContent;
 use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use slices::{Cursor, Slices};
+use slices::{SliceCursor, Slices};
 use std::cell::Cell;
 
 /// `KEYS` fails beyond this number of matches, and `DBSIZE` estimates beyond this number of keys.
@@ -96,7 +96,7 @@ impl Scope {
     /// would read the rest of the page again.
     async fn scan(&self, scan: &Scan, listed_bytes: &Cell<usize>) -> Result<Frame, StoreError> {
         let prefix = scan.pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
-        let start = Cursor::decode(scan.cursor);
+        let start = SliceCursor::decode(scan.cursor);
         let mut walk = self.walk(start.offset).with_prefix(prefix).with_types(scan.type_name.is_some());
         let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);
         let mut first = Slices::new(start);

@@ -4,11 +4,11 @@
 //! TLS handshake.
 
 use crate::metrics::CloseReason;
-use crate::redis::connection::{Connection, LOGIN_TIMEOUT};
-use crate::redis::session::clients::Client;
-use crate::redis::session::{Service, Session, peer_requests, sentinel};
+use crate::redis::connection::{LOGIN_TIMEOUT, RedisConnection};
+use crate::redis::session::clients::ClientInfo;
+use crate::redis::session::{RedisService, Session, peer_requests, sentinel};
 use crate::stalls::{Accepted, ListenQueue};
-use crate::store::{Opened, Store};
+use crate::store::{OpenedConnection, Store};
 use socket2::{SockRef, TcpKeepalive};
 use std::pin::pin;
 use std::rc::Rc;
@@ -35,7 +35,7 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
         Err(error) => return tracing::error!(target: LOG_TARGET, "cannot serve Redis clients: {error}"),
     };
     let mut queue = ListenQueue::new(store.sockets().detector().clone());
-    let service = Rc::new(Service::new(store));
+    let service = Rc::new(RedisService::new(store));
     let mut background = JoinSet::new();
     background.spawn_local(peer_requests::serve(service.clone()));
     background.spawn_local(sentinel::monitor::run(service.clone()));
@@ -87,8 +87,8 @@ async fn run(mut registration: Registration, accepted: Accepted) {
     let _ = accepted.socket.set_nodelay(true);
     let _ = SockRef::from(&accepted.socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
     registration.reason = match timeout(LOGIN_TIMEOUT, service.store.accept(accepted)).await {
-        Ok(Ok(Opened { stream, input, caller })) => {
-            Connection::new(Session::new(service, client, caller), stream, input).run().await
+        Ok(Ok(OpenedConnection { stream, input, caller })) => {
+            RedisConnection::new(Session::new(service, client, caller), stream, input).run().await
         }
         Ok(Err(_)) | Err(_) => CloseReason::Handshake,
     };
@@ -96,13 +96,13 @@ async fn run(mut registration: Registration, accepted: Accepted) {
 
 /// Removes a connection from the list of clients however its task ends.
 struct Registration {
-    service: Rc<Service>,
-    client: Rc<Client>,
+    service: Rc<RedisService>,
+    client: Rc<ClientInfo>,
     reason: CloseReason,
 }
 
 impl Registration {
-    fn new(service: &Rc<Service>, client: Rc<Client>) -> Registration {
+    fn new(service: &Rc<RedisService>, client: Rc<ClientInfo>) -> Registration {
         service.store.metrics().connection_opened();
         Registration { service: service.clone(), client, reason: CloseReason::Shutdown }
     }
@@ -110,7 +110,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let Service { store, clients, .. } = &*self.service;
+        let RedisService { store, clients, .. } = &*self.service;
         self.client.unsubscribe_all(&self.service.pubsub);
         clients.remove(&self.client);
         store.metrics().connection_closed(self.reason);

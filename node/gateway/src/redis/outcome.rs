@@ -13,12 +13,12 @@ pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 /// The joint result of a command or transaction that takes several requests.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub(crate) struct JointResult {
     has_written: bool,
     error: Option<StoreError>,
 }
 
-impl Parts {
+impl JointResult {
     /// Records the result of a request, and returns its value.
     pub(crate) fn record<T>(&mut self, is_write: bool, result: Result<T, StoreError>) -> Option<T> {
         self.has_written |= is_write && result.is_ok();
@@ -103,7 +103,7 @@ pub(crate) fn count_frames(frame: &Frame) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Frame, Parts, StoreError};
+    use super::{Frame, JointResult, StoreError};
 
     #[test]
     fn whole_invites_a_retry_only_if_no_part_may_have_written() {
@@ -118,7 +118,7 @@ mod tests {
             ([(true, unknown), (true, failed)], Some("UNKNOWN")),
         ];
         for (results, code) in cases {
-            let mut parts = Parts::default();
+            let mut parts = JointResult::default();
             results.into_iter().for_each(|(is_write, result)| _ = parts.record(is_write, result));
             match (parts.error(), code) {
                 (Some(Frame::Error(text)), Some(code)) => {

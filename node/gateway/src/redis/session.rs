@@ -13,11 +13,11 @@ pub(crate) mod pubsub;
 pub(crate) mod sentinel;
 mod waits;
 
-pub(crate) use limits::Limits;
+pub(crate) use limits::SessionLimits;
 
 use crate::auth::Caller;
-use crate::fallbacks::{Fallback, Fallbacks};
-use crate::redis::batches::Batches;
+use crate::fallbacks::{Fallback, FallbackLog};
+use crate::redis::batches::CallBatches;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::refusals::Refusals;
@@ -27,10 +27,10 @@ use anser_model::operation::{Command, Reply, Revision};
 use anser_quic::LogLimiter;
 use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
-use clients::{Client, Clients};
+use clients::{ClientInfo, Clients};
 use key_locks::KeyLocks;
 use pubsub::PubSub;
-use sentinel::{Origin, Sentinel};
+use sentinel::{ClientOrigin, Sentinel};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -40,36 +40,36 @@ use tokio_util::sync::CancellationToken;
 use waits::Waits;
 
 /// The state that all connections of a gateway share.
-pub(crate) struct Service {
+pub(crate) struct RedisService {
     pub(crate) store: Store,
     pub(crate) clients: Clients,
     pub(crate) scripts: Scripts,
-    pub(crate) limits: Limits,
+    pub(crate) limits: SessionLimits,
     pub(crate) key_locks: KeyLocks,
-    pub(crate) batches: Batches,
+    pub(crate) batches: CallBatches,
     pub(crate) blocked: Rc<Blocked>,
     pub(crate) pubsub: PubSub,
     sentinel: Sentinel,
     pub(crate) refusals: Refusals,
-    pub(crate) fallbacks: Fallbacks,
+    pub(crate) fallbacks: FallbackLog,
     /// Keyed by the message.
     pub(crate) warnings: LogLimiter<&'static str>,
     started: Instant,
 }
 
-impl Service {
-    pub(crate) fn new(store: Store) -> Service {
-        Service {
+impl RedisService {
+    pub(crate) fn new(store: Store) -> RedisService {
+        RedisService {
             clients: Clients::new(store.config().buffer_bytes_max),
-            scripts: Scripts::new(anser_script::Limits::default()),
-            limits: Limits::default(),
+            scripts: Scripts::new(anser_script::ScriptLimits::default()),
+            limits: SessionLimits::default(),
             key_locks: KeyLocks::default(),
-            batches: Batches::new(store.config().buffer_bytes_max),
+            batches: CallBatches::new(store.config().buffer_bytes_max),
             blocked: Rc::default(),
             pubsub: PubSub::default(),
             sentinel: Sentinel::default(),
             refusals: Refusals::default(),
-            fallbacks: Fallbacks::default(),
+            fallbacks: FallbackLog::default(),
             warnings: LogLimiter::default(),
             started: Instant::now(),
             store,
@@ -82,7 +82,7 @@ pub(crate) type Watched = BTreeMap<Key, Option<Revision>>;
 
 /// The effect of `WATCH` on the next `EXEC`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Watch {
+pub(crate) enum WatchState {
     /// None.
     #[default]
     Nothing,
@@ -94,16 +94,16 @@ pub(crate) enum Watch {
 
 /// The state of one connection.
 pub(crate) struct Session {
-    pub(crate) service: Rc<Service>,
-    pub(crate) client: Rc<Client>,
+    pub(crate) service: Rc<RedisService>,
+    pub(crate) client: Rc<ClientInfo>,
     /// `None` until the client has logged in.
     caller: RefCell<Option<Caller>>,
     /// Whether `caller` was valid at its last check.
     is_logged_in: Cell<bool>,
     /// The caller at the time of connecting, to which `RESET` returns.
     first_caller: Option<Caller>,
-    origin: Cell<Origin>,
-    pub(crate) watch: RefCell<Watch>,
+    origin: Cell<ClientOrigin>,
+    pub(crate) watch: RefCell<WatchState>,
     /// Whether a `WATCH` has failed, and the next command may have been sent without seeing that error. A
     /// transaction is then aborted. Later ones are not, since libraries send no `UNWATCH` after the error.
     pub(crate) has_failed_watch: Cell<bool>,
@@ -132,7 +132,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(service: Rc<Service>, client: Rc<Client>, caller: Option<Caller>) -> Session {
+    pub(crate) fn new(service: Rc<RedisService>, client: Rc<ClientInfo>, caller: Option<Caller>) -> Session {
         let session = Session {
             waits: Waits::new(service.store.config().wait_max),
             service,

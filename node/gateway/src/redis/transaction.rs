@@ -28,23 +28,23 @@ mod revision;
 #[cfg(test)]
 mod tests;
 
-pub(super) use call::{Call, cached_call};
+pub(super) use call::{ScriptCall, cached_call};
 pub(super) use commit::{run_compound, run_script, run_script_action};
 
 use crate::cause::Cause;
 use crate::config::Multi;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::pubsub::Audience;
-use crate::redis::session::{Limits, Session, Watch, Watched, unexpected_reply};
+use crate::redis::session::{Session, SessionLimits, WatchState, Watched, unexpected_reply};
 use crate::store::{StoreError, transfer_time};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_model::ring::Permission;
-use anser_proto::transaction::{KEYS_MAX, Limit};
+use anser_proto::transaction::{KEYS_MAX, TransactionLimit};
 use anser_resp::{
     Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction, ScriptAction, TransactionAction,
 };
-use block::{DISCARDED, Queued, aborted, discarded};
+use block::{DISCARDED, QueuedBlock, aborted, discarded};
 use foldhash::HashMap;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -90,15 +90,17 @@ pub(crate) async fn watch(session: &Session, keys: &[Key], start_by: Instant) ->
 
 async fn add_watch(session: &Session, keys: &[Key], start_by: Instant) -> Result<(), StoreError> {
     let mut watched = match session.watch.borrow().clone() {
-        Watch::Nothing => Watched::new(),
-        Watch::Keys(watched) => watched,
-        Watch::Broken(why) => return refuse(Cause::InvalidRequest, format!("{why}; send UNWATCH first")),
+        WatchState::Nothing => Watched::new(),
+        WatchState::Keys(watched) => watched,
+        WatchState::Broken(why) => {
+            return refuse(Cause::InvalidRequest, format!("{why}; send UNWATCH first"));
+        }
     };
     let added: BTreeSet<&Key> = keys.iter().filter(|key| !watched.contains_key(key)).collect();
     match watched.len() + added.len() {
         ..=1 => {}
         count if count <= KEYS_MAX => session.check_transaction()?,
-        _ => return refuse(Cause::Limit, format!("{}; watch fewer", Limit::Keys(KEYS_MAX))),
+        _ => return refuse(Cause::Limit, format!("{}; watch fewer", TransactionLimit::Keys(KEYS_MAX))),
     }
     let command = Command::Key(KeyCommand::Observe);
     session.check(&command)?;
@@ -107,7 +109,7 @@ async fn add_watch(session: &Session, keys: &[Key], start_by: Instant) -> Result
         let Reply::Observed(revision) = reply? else { return Err(unexpected_reply()) };
         watched.insert(key.clone(), revision);
     }
-    session.watch.replace(Watch::Keys(watched));
+    session.watch.replace(WatchState::Keys(watched));
     Ok(())
 }
 
@@ -121,7 +123,7 @@ struct Usage {
 
 /// The commands between `MULTI` and `EXEC`.
 #[derive(Default)]
-pub(crate) struct Transaction {
+pub(crate) struct MultiBlock {
     actions: Vec<Action>,
     keys: HashMap<Key, Usage>,
     /// The number of keyspace commands.
@@ -138,12 +140,12 @@ pub(crate) struct Transaction {
     reason: Option<Frame>,
 }
 
-impl Transaction {
+impl MultiBlock {
     /// `MULTI`.
-    pub(crate) fn begin(session: &Session) -> Transaction {
+    pub(crate) fn begin(session: &Session) -> MultiBlock {
         let is_aborted = session.has_failed_watch.take();
         let reason = is_aborted.then(|| discarded(ErrorClass::Ordinary, "a failed WATCH"));
-        Transaction { is_aborted, reason, ..Transaction::default() }
+        MultiBlock { is_aborted, reason, ..MultiBlock::default() }
     }
 
     /// The memory of the queued commands.
@@ -153,7 +155,7 @@ impl Transaction {
 
     /// Makes `EXEC` fail, and frees the queue.
     pub(crate) fn abort(&mut self) {
-        *self = Transaction { is_aborted: true, reason: self.reason.take(), ..Transaction::default() };
+        *self = MultiBlock { is_aborted: true, reason: self.reason.take(), ..MultiBlock::default() };
     }
 
     /// Queues an action that holds `bytes` of memory. Returns its immediate reply.
@@ -172,7 +174,7 @@ impl Transaction {
     }
 
     fn admit(&mut self, session: &Session, action: &Action) -> Result<(), StoreError> {
-        let Limits { queued_max, queued_bytes_max, .. } = session.service.limits;
+        let SessionLimits { queued_max, queued_bytes_max, .. } = session.service.limits;
         if self.actions.len() >= queued_max || self.bytes > queued_bytes_max {
             let mib = queued_bytes_max >> 20;
             let why = format!("a transaction has at most {queued_max} commands and {mib} MiB; split it");
@@ -199,7 +201,7 @@ impl Transaction {
                 }
                 first.map_or(Ok(()), |key| self.admit_command(session, &key, &Command::Key(KeyCommand::Read)))
             }
-            Action::Keyspace(_) if *session.watch.borrow() != Watch::Nothing => {
+            Action::Keyspace(_) if *session.watch.borrow() != WatchState::Nothing => {
                 refuse(Cause::Unsupported, NO_KEYSPACE_COMMAND)
             }
             Action::Keyspace(action) => {
@@ -272,9 +274,9 @@ impl Transaction {
         let watched = match (session.watch.take(), &self.reason) {
             (_, Some(reason)) => return reason.clone(),
             _ if self.is_aborted => return Frame::error(format!("{DISCARDED} previous errors.")),
-            (Watch::Broken(why), _) => return discarded(ErrorClass::Other, why),
-            (Watch::Keys(watched), _) => watched,
-            (Watch::Nothing, _) => Watched::new(),
+            (WatchState::Broken(why), _) => return discarded(ErrorClass::Other, why),
+            (WatchState::Keys(watched), _) => watched,
+            (WatchState::Nothing, _) => Watched::new(),
         };
         let is_across_keys = match self.is_across_keys(session, &watched) {
             Ok(is_across_keys) => is_across_keys,
@@ -284,7 +286,7 @@ impl Transaction {
         let allowance = WAIT_PER_KEY * key_count + transfer_time(self.bytes);
         let only_watched = watched.keys().filter(|key| !self.keys.contains_key(*key));
         let keys = self.keys.keys().chain(only_watched).cloned().collect();
-        let queued = Queued {
+        let queued = QueuedBlock {
             actions: self.actions,
             watched,
             is_across_keys,

@@ -1,10 +1,10 @@
 //! Tests of the stall rule, with real sockets and both protocols. A stall is a jump of the detector's clock.
 
 use super::StallDetector;
-use crate::http::{self, AllowedHosts, ApiConfig, Source};
+use crate::http::{self, AllowedHosts, ApiConfig, ConnectionSource};
 use crate::redis;
 use crate::store::Store;
-use crate::store::fake::{self, Fake};
+use crate::store::fake::{self, FakeNode};
 use anser_proto::Tick;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -77,16 +77,21 @@ fn serve_http(store: &Store) -> SocketAddr {
         hosts,
         idle_timeout: Duration::from_secs(60),
     };
-    spawn_local(http::serve(Source::Listener(listener), config, store.clone(), CancellationToken::new()));
+    spawn_local(http::serve(
+        ConnectionSource::Listener(listener),
+        config,
+        store.clone(),
+        CancellationToken::new(),
+    ));
     address
 }
 
-fn requests(fake: &Fake) -> usize {
+fn requests(fake: &FakeNode) -> usize {
     fake.batches.borrow().iter().map(Vec::len).sum()
 }
 
 /// Runs a test in real time, since virtual time would skip ahead while the kernel delivers.
-fn run(test: impl AsyncFnOnce(&Store, &Fake)) {
+fn run(test: impl AsyncFnOnce(&Store, &FakeNode)) {
     fake::run(
         |_| fake::done(),
         async |store, _, fake| {

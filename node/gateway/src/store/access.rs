@@ -7,7 +7,7 @@ use super::{Store, StoreError};
 use crate::auth::{Caller, LoginError};
 use crate::cause::Cause;
 use crate::stalls::{Accepted, InputWatch};
-use crate::tls::Stream;
+use crate::tls::ClientStream;
 use anser_model::KeyspaceName;
 use anser_model::ring::Permission;
 use anser_proto::access::Denial;
@@ -15,8 +15,8 @@ use anser_resp::Frame;
 use std::io;
 
 /// A connection after its handshake.
-pub(crate) struct Opened {
-    pub stream: Stream,
+pub(crate) struct OpenedConnection {
+    pub stream: ClientStream,
     pub input: InputWatch,
     /// The caller of requests without a password: from a certificate, or anonymous on loopback.
     pub caller: Option<Caller>,
@@ -24,7 +24,7 @@ pub(crate) struct Opened {
 
 impl Store {
     /// Performs the TLS handshake, if the listener has TLS. Returns the caller, unless it must send `AUTH`.
-    pub(crate) async fn accept(&self, accepted: Accepted) -> io::Result<Opened> {
+    pub(crate) async fn accept(&self, accepted: Accepted) -> io::Result<OpenedConnection> {
         let address = accepted.address;
         let (socket, input) = self.0.sockets.watch(accepted);
         let (stream, caller) = self.0.authenticator.accept(socket).await.inspect_err(|error| {
@@ -35,7 +35,7 @@ impl Store {
                 tracing::warn!(%address, suppressed, "a gateway client's TLS handshake failed: {error}");
             }
         })?;
-        Ok(Opened { stream, input, caller })
+        Ok(OpenedConnection { stream, input, caller })
     }
 
     /// Verifies the arguments of `AUTH`, on another thread. A connection must not run two at a time.

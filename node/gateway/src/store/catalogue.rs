@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 /// A keyspace, as it was when it was looked up. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Keyspace(Rc<KeyspaceInfo>);
+pub struct Keyspace(Rc<KeyspaceTraits>);
 
 /// The properties of a [`Keyspace`].
 #[derive(Debug, PartialEq, Eq)]
-pub struct KeyspaceInfo {
+pub struct KeyspaceTraits {
     /// The ID, which differs after the keyspace was dropped and created again.
     pub id: KeyspaceId,
     /// The name.
@@ -37,7 +37,7 @@ impl Keyspace {
     /// Looks up a keyspace in a ring record.
     pub(super) fn of(record: &Record, name: &KeyspaceName) -> Option<Keyspace> {
         let definition = record.keyspace(name)?;
-        Some(Keyspace(Rc::new(KeyspaceInfo {
+        Some(Keyspace(Rc::new(KeyspaceTraits {
             id: definition.id,
             name: name.clone(),
             is_linearizable: record.is_linearizable(definition.id),
@@ -50,15 +50,15 @@ impl Keyspace {
 }
 
 impl Deref for Keyspace {
-    type Target = KeyspaceInfo;
+    type Target = KeyspaceTraits;
 
-    fn deref(&self) -> &KeyspaceInfo {
+    fn deref(&self) -> &KeyspaceTraits {
         &self.0
     }
 }
 
 /// The ring record, and the keyspaces that were looked up in it.
-pub(super) struct Catalogue {
+pub(super) struct KeyspaceCache {
     /// The keyspaces of the first indexes.
     listed: Vec<KeyspaceName>,
     /// The number of indexes that are in range even without a keyspace.
@@ -69,9 +69,9 @@ pub(super) struct Catalogue {
     found: HashMap<u32, Keyspace>,
 }
 
-impl Catalogue {
-    pub(super) fn new(config: &Config) -> Catalogue {
-        Catalogue {
+impl KeyspaceCache {
+    pub(super) fn new(config: &Config) -> KeyspaceCache {
+        KeyspaceCache {
             listed: config.keyspaces.clone(),
             databases: config.databases(),
             record: None,

@@ -6,7 +6,7 @@
 //! Invariant: every call ends, with a reply or shortly after its deadline. Deliberately absent: a timer per
 //! call; one periodic sweep finds the lost ones.
 
-use super::mailbox::{Mailbox, Node};
+use super::mailbox::{GatewayHost, Mailbox};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use foldhash::HashMap;
@@ -25,7 +25,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 const GRACE_MS: u64 = 250;
 
 /// A request that awaits its reply.
-struct Call {
+struct AwaitedReply {
     /// The only node that may reply. Another one may still answer a request of this node's previous process.
     to: NodeId,
     deadline: Tick,
@@ -34,7 +34,7 @@ struct Call {
     waker: Cell<Option<Waker>>,
 }
 
-impl Call {
+impl AwaitedReply {
     fn end(&self, reply: Option<Body>) {
         self.result.set(Some(reply));
         if let Some(waker) = self.waker.take() {
@@ -45,17 +45,17 @@ impl Call {
 
 /// The requests in flight.
 pub(super) struct Exchange {
-    pub(super) node: Box<dyn Node>,
+    pub(super) node: Box<dyn GatewayHost>,
     pub(super) mailbox: Arc<Mailbox>,
     address: Address,
     next_seq: Cell<u64>,
     unsent: RefCell<Vec<Envelope>>,
-    calls: RefCell<HashMap<u64, Rc<Call>>>,
+    calls: RefCell<HashMap<u64, Rc<AwaitedReply>>>,
 }
 
 impl Exchange {
     /// Spawns the exchange's local task.
-    pub(super) fn start(node: Box<dyn Node>, mailbox: Arc<Mailbox>) -> Rc<Exchange> {
+    pub(super) fn start(node: Box<dyn GatewayHost>, mailbox: Arc<Mailbox>) -> Rc<Exchange> {
         let address = node.address();
         let exchange = Rc::new(Exchange {
             node,
@@ -85,7 +85,7 @@ impl Exchange {
     /// Sends a request, and returns its future reply; `None` if there is none by its deadline. Dropping the
     /// future does not cancel the request.
     pub(super) fn call(&self, request: Envelope) -> impl Future<Output = Option<Body>> + use<> {
-        let call = Rc::new(Call {
+        let call = Rc::new(AwaitedReply {
             to: request.to.node,
             deadline: request.deadline,
             result: Cell::new(None),

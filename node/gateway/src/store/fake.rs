@@ -1,6 +1,6 @@
 //! A node for tests, whose coordinator is a closure and whose time is virtual.
 
-use super::{Mailbox, Node, Standing, Store};
+use super::{GatewayHost, Mailbox, NodeHealth, Store};
 use crate::auth::{Caller, Secrets};
 use crate::config::{Conditional, Config};
 use crate::stalls::StallDetector;
@@ -25,7 +25,7 @@ pub(crate) const WALL_MS: u64 = 1_000_000;
 /// The reply to a request; `None` for silence.
 type Coordinator = Box<dyn FnMut(&ClientRequest) -> Option<Body>>;
 
-pub(crate) struct Fake {
+pub(crate) struct FakeNode {
     /// The batches that were delivered.
     pub batches: RefCell<Vec<Vec<ClientRequest>>>,
     /// The payloads of the published messages.
@@ -33,7 +33,7 @@ pub(crate) struct Fake {
     /// The time that each reply takes.
     pub delay: Cell<Duration>,
     pub is_serving: Cell<bool>,
-    /// Whether replies wait for [`Fake::release`].
+    /// Whether replies wait for [`FakeNode::release`].
     pub is_holding: Cell<bool>,
     held: RefCell<Vec<Envelope>>,
     started: Instant,
@@ -44,7 +44,7 @@ pub(crate) struct Fake {
     pub mailbox: Arc<Mailbox>,
 }
 
-impl Fake {
+impl FakeNode {
     /// Adopts a ring record, and starts to serve.
     pub fn join(&self, record: Record) {
         self.mailbox.set_record(Arc::new(record));
@@ -82,7 +82,7 @@ impl Fake {
     }
 }
 
-impl Node for Rc<Fake> {
+impl GatewayHost for Rc<FakeNode> {
     fn address(&self) -> Address {
         Address { node: ME, role: Role::Session, slot: 0 }
     }
@@ -112,8 +112,8 @@ impl Node for Rc<Fake> {
         self.is_serving.get()
     }
 
-    fn standing(&self) -> Standing {
-        if self.is_serving.get() { Standing::Ready } else { Standing::Failing }
+    fn standing(&self) -> NodeHealth {
+        if self.is_serving.get() { NodeHealth::Ready } else { NodeHealth::Failing }
     }
 
     fn reachable_members(&self) -> Vec<NodeId> {
@@ -165,7 +165,7 @@ pub(crate) fn done() -> Option<Body> {
 /// Runs a test with a store that admits 4 requests at a time, and allows flushes and conditional commands.
 pub(crate) fn run(
     coordinator: impl FnMut(&ClientRequest) -> Option<Body> + 'static,
-    test: impl AsyncFnOnce(&Store, &Caller, &Fake),
+    test: impl AsyncFnOnce(&Store, &Caller, &FakeNode),
 ) {
     run_without_record(coordinator, async |store, caller, fake| {
         fake.join(record());
@@ -176,7 +176,7 @@ pub(crate) fn run(
 /// Like [`run`], on a node that has not joined a cluster.
 pub(crate) fn run_without_record(
     coordinator: impl FnMut(&ClientRequest) -> Option<Body> + 'static,
-    test: impl AsyncFnOnce(&Store, &Caller, &Fake),
+    test: impl AsyncFnOnce(&Store, &Caller, &FakeNode),
 ) {
     run_with(config(), coordinator, test);
 }
@@ -190,14 +190,14 @@ pub(crate) fn config() -> Config {
 pub(crate) fn run_with(
     config: Config,
     coordinator: impl FnMut(&ClientRequest) -> Option<Body> + 'static,
-    test: impl AsyncFnOnce(&Store, &Caller, &Fake),
+    test: impl AsyncFnOnce(&Store, &Caller, &FakeNode),
 ) {
     let secrets = Secrets::load(&config, "test").unwrap();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let stalled_us = Arc::<AtomicU64>::default();
-        let fake = Rc::new(Fake {
+        let fake = Rc::new(FakeNode {
             stalled_us: stalled_us.clone(),
             stalls: Arc::new(StallDetector::new(move || Tick(stalled_us.load(Relaxed)))),
             batches: RefCell::default(),

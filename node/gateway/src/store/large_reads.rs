@@ -27,7 +27,7 @@ const READS_MAX: usize = 1024;
 
 /// The reads of one request.
 #[derive(Clone, Copy)]
-pub(super) struct Read<'a> {
+pub(super) struct KeyReads<'a> {
     pub keyspace: KeyspaceId,
     pub key: &'a Key,
     /// Empty for a plain get.
@@ -68,7 +68,7 @@ impl LargeReads {
     }
 
     /// The permits that a read needs, if its last reply was large, or its commands ask for a large one.
-    pub(super) fn cost(&self, read: Read<'_>) -> Option<u32> {
+    pub(super) fn cost(&self, read: KeyReads<'_>) -> Option<u32> {
         let costs = self.costs.borrow();
         if !costs.is_empty()
             && let Some(cost) = costs.get(&read.hash(costs.hasher()))
@@ -80,7 +80,7 @@ impl LargeReads {
     }
 
     /// Waits until the reads in flight and the replies that are being encoded leave room for a read.
-    pub(super) async fn admit(&self, read: Read<'_>, cost: u32) -> Option<SemaphorePermit<'_>> {
+    pub(super) async fn admit(&self, read: KeyReads<'_>, cost: u32) -> Option<SemaphorePermit<'_>> {
         let permit = self.in_flight.acquire_many(cost).await.ok()?;
         // The reply of a plain get has no elements.
         if !read.commands.is_empty() {
@@ -98,7 +98,7 @@ impl LargeReads {
     }
 
     /// Records the bytes of collections in a reply.
-    pub(super) fn record(&self, read: Read<'_>, bytes: usize) {
+    pub(super) fn record(&self, read: KeyReads<'_>, bytes: usize) {
         let mut costs = self.costs.borrow_mut();
         if bytes < LARGE_BYTES_MIN && costs.is_empty() {
             return;
@@ -117,7 +117,7 @@ impl LargeReads {
     }
 }
 
-impl Read<'_> {
+impl KeyReads<'_> {
     fn hash(self, hasher: &impl BuildHasher) -> u64 {
         let mut state = hasher.build_hasher();
         (self.keyspace.0, self.key.as_bytes()).hash(&mut state);
@@ -163,14 +163,14 @@ pub(super) fn rendered_bytes(found: &GetReply) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{IN_FLIGHT_BYTES_MAX, Key, KeyspaceId, LargeReads, Read};
+    use super::{IN_FLIGHT_BYTES_MAX, Key, KeyReads, KeyspaceId, LargeReads};
     use futures_util::FutureExt;
 
     #[test]
     fn plain_get_does_not_wait_for_encodings() {
         let reads = LargeReads::new();
         let _encoding = reads.hold_elements(IN_FLIGHT_BYTES_MAX);
-        let get = Read { keyspace: KeyspaceId(0), key: &Key::new("k").unwrap(), commands: &[] };
+        let get = KeyReads { keyspace: KeyspaceId(0), key: &Key::new("k").unwrap(), commands: &[] };
         assert!(reads.admit(get, 40_000).now_or_never().is_some());
     }
 }

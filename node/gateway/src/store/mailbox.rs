@@ -1,5 +1,5 @@
-//! The boundary between the gateway and its node: requests leave through [`Node`]. Replies, ring records
-//! and the requests of other members' gateways arrive in the [`Mailbox`].
+//! The boundary between the gateway and its node: requests leave through [`GatewayHost`]. Replies, ring
+//! records and the requests of other members' gateways arrive in the [`Mailbox`].
 
 use crate::stalls::StallDetector;
 use anser_model::NodeId;
@@ -15,7 +15,7 @@ const PEER_REQUESTS_MAX: usize = 1024;
 
 /// How well a node can serve its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum NodeHealth {
     /// It passes `/ready?quorum`.
     Ready,
     /// It serves and reaches a local quorum, but is not ready, for example during a rebuild.
@@ -25,7 +25,7 @@ pub enum Standing {
 }
 
 /// The node that hosts the gateway.
-pub trait Node {
+pub trait GatewayHost {
     /// The session address of the gateway. Messages to it must be put into the [`Mailbox`].
     fn address(&self) -> Address;
     /// Delivers authorized requests to the node's actors, under their admission limits. Never blocks.
@@ -33,7 +33,7 @@ pub trait Node {
     /// Whether the node answers requests, as its health check reports it. Too slow for every command.
     fn is_serving(&self) -> bool;
     /// The result of the node's readiness checks. Too slow for every command.
-    fn standing(&self) -> Standing;
+    fn standing(&self) -> NodeHealth;
     /// The other members that are not dead, nor behind a partial cut.
     fn reachable_members(&self) -> Vec<NodeId>;
     /// The newest protocol version that every member supports.

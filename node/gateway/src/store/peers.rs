@@ -1,6 +1,6 @@
 //! The requests to the gateways of other members, and the replies to theirs.
 
-use super::{Standing, Store};
+use super::{NodeHealth, Store};
 use anser_model::NodeId;
 use anser_proto::gateway::{GatewayReply, GatewayRequest, gateway_of};
 use anser_proto::{Body, Envelope, Role};
@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 impl Store {
     /// How well this node can serve its clients. Too slow for every command.
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn standing(&self) -> NodeHealth {
         self.0.exchange.node.standing()
     }
 

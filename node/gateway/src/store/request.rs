@@ -1,4 +1,4 @@
-//! Runs one request at the local coordinator: admission, authorization, and the steps of its [`Driver`].
+//! Runs one request at the local coordinator: admission, authorization, and the steps of its [`RetryDriver`].
 //!
 //! Invariant: every attempt is authorized by the rules of client sessions. A write that may have been applied
 //! is sent again only if it is a put or is linearizable, since its request ID then prevents a second effect.
@@ -6,7 +6,7 @@
 //! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas. A
 //! linearizable write that is then in doubt gets that time again, within its [`Persistence`].
 
-use super::large_reads::Read;
+use super::large_reads::KeyReads;
 use super::{Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
@@ -14,7 +14,7 @@ use anser_model::ring::Permission;
 use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::{Attempt, Driver, Kind, Route, Step};
+use anser_proto::retry::{Attempt, RetryDriver, RetryKind, RetryRoute, RetryStep};
 use anser_proto::{Body, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -28,7 +28,7 @@ const DEADLINE_MS_PER_MIB: u64 = 250;
 const BYTES_PER_PERMIT: usize = 8 << 10;
 
 /// The properties of a request that its attempts depend on.
-pub(super) struct Delivery<'a> {
+pub(super) struct StoreDelivery<'a> {
     pub caller: &'a Caller,
     pub keyspace: &'a Keyspace,
     pub is_write: bool,
@@ -45,13 +45,13 @@ pub(super) struct Delivery<'a> {
     pub persistence: Option<Persistence<'a>>,
 }
 
-impl Delivery<'_> {
-    fn kind(&self) -> Kind {
+impl StoreDelivery<'_> {
+    fn kind(&self) -> RetryKind {
         match (self.keyspace.is_linearizable, self.is_write) {
-            (true, _) => Kind::Linearizable,
-            (false, true) if self.is_put => Kind::Put,
-            (false, true) => Kind::Update,
-            (false, false) => Kind::Read,
+            (true, _) => RetryKind::Linearizable,
+            (false, true) if self.is_put => RetryKind::Put,
+            (false, true) => RetryKind::Update,
+            (false, false) => RetryKind::Read,
         }
     }
 
@@ -83,10 +83,10 @@ impl Store {
     /// Runs a request. `request` builds an attempt from the request ID, the timestamp and the `retry` flag.
     pub(super) async fn run(
         &self,
-        delivery: Delivery<'_>,
+        delivery: StoreDelivery<'_>,
         request: impl Fn(RequestId, Hlc, bool) -> ClientRequest,
     ) -> Result<Outcome, StoreError> {
-        let Delivery { keyspace, is_write, bytes, start_by, .. } = delivery;
+        let StoreDelivery { keyspace, is_write, bytes, start_by, .. } = delivery;
         let _admitted = match start_by {
             Some(start_by) => Some(self.admit(bytes, start_by).await?),
             None => None,
@@ -99,8 +99,8 @@ impl Store {
         let timeout = Duration::from_millis(timeout_ms);
         let persistence_time = delivery.persistence_time();
         let (mut rid, mut issued) = identities.issue(node.wall_ms());
-        let route = Route::unmeasured(1);
-        let mut driver = Driver::new(delivery.kind(), bytes, timeout, route);
+        let route = RetryRoute::unmeasured(1);
+        let mut driver = RetryDriver::new(delivery.kind(), bytes, timeout, route);
         let mut now = started;
         let mut has_timed_out = false;
         let mut is_first_attempt = true;
@@ -109,7 +109,7 @@ impl Store {
             let elapsed = Duration::from_micros(now.since_us(started));
             match driver.next(elapsed, jitter) {
                 // Its client may have given up during the stall. Only a write in doubt needs an answer.
-                Step::Try { retry: false, .. }
+                RetryStep::Try { retry: false, .. }
                     if !std::mem::take(&mut is_first_attempt)
                         && is_write
                         && self.0.sockets.detector().last_end() > started =>
@@ -117,10 +117,10 @@ impl Store {
                     return Err(StoreError::WaitedTooLong);
                 }
                 // A repeated pop could take an element that nobody receives.
-                Step::Try { retry: true, .. } if delivery.is_abandoned() => {
+                RetryStep::Try { retry: true, .. } if delivery.is_abandoned() => {
                     return Err(StoreError::of(driver.error().clone(), is_write, &keyspace.name));
                 }
-                Step::Try { retry, .. } => {
+                RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
                     let attempt = match self.attempt(&delivery, request(rid, issued, retry), deadline).await {
                         Ok(attempt) => attempt,
@@ -135,25 +135,26 @@ impl Store {
                     has_timed_out = node.tick().since_us(now) > deadline.since_us(now) / 2;
                 }
                 // No attempt would follow. A client that has the same timeout must still see the refusal.
-                Step::Wait(wait) if wait >= driver.left(elapsed) && !driver.error().maybe_applied => {
+                RetryStep::Wait(wait) if wait >= driver.left(elapsed) && !driver.error().maybe_applied => {
                     let error = StoreError::of(driver.error().clone(), is_write, &keyspace.name);
                     return Err(self.diagnose(error, has_timed_out));
                 }
-                Step::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
+                RetryStep::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
                 // A new timestamp would let it pass a register that has forgotten another node's attempt.
-                Step::Reissue { node_ms: None } if delivery.has_shared_id && keyspace.is_linearizable => {
-                    return Err(StoreError::Unknown(
-                        "the key no longer remembers requests of its age".to_owned(),
-                    ));
+                RetryStep::Reissue { node_ms: None }
+                    if delivery.has_shared_id && keyspace.is_linearizable =>
+                {
+                    let reason = "the key no longer remembers requests of its age";
+                    return Err(StoreError::Unknown(reason.to_owned()));
                 }
-                Step::Reissue { node_ms } => {
+                RetryStep::Reissue { node_ms } => {
                     (rid, issued) = identities.reissue(issued, node_ms, node.wall_ms())
                 }
-                Step::Reroute(_) => driver.reroute(route, elapsed),
-                Step::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
-                Step::GiveUp(_)
+                RetryStep::Reroute(_) => driver.reroute(route, elapsed),
+                RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
+                RetryStep::GiveUp(_)
                     if driver.prolong(persistence_time.saturating_sub(elapsed).min(timeout), elapsed) => {}
-                Step::GiveUp(error) => {
+                RetryStep::GiveUp(error) => {
                     return Err(self.diagnose(StoreError::of(error, is_write, &keyspace.name), has_timed_out));
                 }
             }
@@ -192,7 +193,7 @@ impl Store {
     /// Waits, in order of arrival, until the large reads in flight leave room for one more.
     pub(super) async fn admit_read(
         &self,
-        read: Read<'_>,
+        read: KeyReads<'_>,
         start_by: Instant,
     ) -> Result<Option<SemaphorePermit<'_>>, StoreError> {
         let large_reads = &self.0.large_reads;
@@ -217,11 +218,11 @@ impl Store {
     /// Sends one attempt. Fails, without effect, if it is not authorized or its keyspace is gone.
     pub(super) async fn attempt(
         &self,
-        delivery: &Delivery<'_>,
+        delivery: &StoreDelivery<'_>,
         request: ClientRequest,
         deadline: Tick,
     ) -> Result<Attempt, StoreError> {
-        let Delivery { caller, keyspace, is_write, .. } = *delivery;
+        let StoreDelivery { caller, keyspace, is_write, .. } = *delivery;
         let reply = {
             let envelope = self.0.exchange.envelope(Role::Coordinator, deadline, Body::Client(request));
             self.check_login(caller)?;

@@ -2,8 +2,8 @@
 
 mod idempotency;
 
-use super::large_reads::{self, Read};
-use super::request::Delivery;
+use super::large_reads::{self, KeyReads};
+use super::request::StoreDelivery;
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
@@ -12,7 +12,7 @@ use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::ring::Blind;
 use anser_model::state::register::Request;
 use anser_model::token::BadToken;
-use anser_model::{Body, Key, Level, Token};
+use anser_model::{Key, Level, Token, VersionBody};
 use anser_proto::client::{
     ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutReply, PutRequest, body_bytes,
 };
@@ -50,7 +50,7 @@ pub struct Write {
     /// The key.
     pub key: Key,
     /// The value, or a tombstone.
-    pub body: Body,
+    pub body: VersionBody,
     /// The expiry time, as Unix time in milliseconds, or [`EXPIRES_NEVER`]; `None` for the keyspace's TTL.
     pub expires_at_ms: Option<u64>,
     /// The caller's name for the write, by which replicas recognize its repeats.
@@ -66,8 +66,8 @@ impl Write {
             Some(at_ms) => Expiry::AtMs(at_ms),
         };
         match self.body.clone() {
-            Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
-            Body::Tombstone => Command::Delete { condition },
+            VersionBody::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
+            VersionBody::Tombstone => Command::Delete { condition },
         }
     }
 
@@ -97,7 +97,7 @@ impl Scope {
                 level: self.level,
             })
         };
-        let read = Read { keyspace: self.keyspace.id, key, commands: &[] };
+        let read = KeyReads { keyspace: self.keyspace.id, key, commands: &[] };
         let _admitted = self.store.admit_read(read, self.start_by()).await?;
         match self.store.run(self.read(), request).await? {
             Outcome::Get(found) => {
@@ -145,7 +145,7 @@ impl Scope {
                 retry: retry || may_repeat,
             }))
         };
-        let delivery = Delivery {
+        let delivery = StoreDelivery {
             is_write: true,
             is_put: true,
             has_shared_id: shared_id.is_some(),
@@ -174,7 +174,7 @@ impl Scope {
                 write_level: None,
             }))
         };
-        let delivery = Delivery {
+        let delivery = StoreDelivery {
             is_write: true,
             has_shared_id: shared_id.is_some(),
             bytes: write.bytes(),
@@ -232,8 +232,8 @@ impl Scope {
         Instant::now() + self.store.config().wait_max.min(self.timeout.unwrap_or(Duration::MAX))
     }
 
-    fn read(&self) -> Delivery<'_> {
-        Delivery {
+    fn read(&self) -> StoreDelivery<'_> {
+        StoreDelivery {
             caller: &self.caller,
             keyspace: &self.keyspace,
             is_write: false,

@@ -1,6 +1,6 @@
 //! Tests of batching, admission and retries, against a scripted coordinator.
 
-use super::fake::{self, Fake, WALL_MS, done, reply};
+use super::fake::{self, FakeNode, WALL_MS, done, reply};
 use super::{Executed, Store, StoreError};
 use crate::auth::Caller;
 use anser_model::operation::{Command, Reply, SetCommand, StringCommand};
@@ -27,7 +27,7 @@ async fn execute(store: &Store, caller: &Caller, command: Command) -> Result<Exe
     store.execute(caller, &store.keyspace(0)?, Key::new("k").unwrap(), vec![command], start_by).await
 }
 
-fn attempts(fake: &Fake) -> Vec<Request> {
+fn attempts(fake: &FakeNode) -> Vec<Request> {
     let request = |request: &ClientRequest| match request {
         ClientRequest::Execute(execute) => execute.request.clone(),
         other => panic!("{other:?}"),

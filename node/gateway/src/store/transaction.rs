@@ -3,7 +3,7 @@
 //! Invariant: a transaction is admitted once, as a whole. Its requests could otherwise wait for admission
 //! behind those that wait for its keys.
 
-use super::request::{DEADLINE_MS, Delivery, transfer_time};
+use super::request::{DEADLINE_MS, StoreDelivery, transfer_time};
 use super::{Executed, Keyspace, PERSISTENCE, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
@@ -11,7 +11,7 @@ use anser_model::operation::{Command, Environment, Reply, Revision, TransactionC
 use anser_model::ring::Permission;
 use anser_model::{Hlc, Key};
 use anser_proto::Tick;
-use anser_proto::transaction::{Driver, Ending, Limit, Part, PartError, Step};
+use anser_proto::transaction::{Part, PartError, RunEnding, Step, TransactionDriver, TransactionLimit};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -25,7 +25,7 @@ pub(crate) struct Locks<'a> {
     store: &'a Store,
     caller: Caller,
     keyspace: Keyspace,
-    driver: Driver<StoreError>,
+    driver: TransactionDriver<StoreError>,
     start_by: Instant,
     /// The time limit of each request.
     timeout: Duration,
@@ -34,7 +34,7 @@ pub(crate) struct Locks<'a> {
 
 impl StoreError {
     /// The refusal of a transaction that exceeds a limit.
-    pub(crate) fn transaction_too_large(limit: Limit) -> StoreError {
+    pub(crate) fn transaction_too_large(limit: TransactionLimit) -> StoreError {
         StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it"))
     }
 }
@@ -113,9 +113,9 @@ impl Store {
     }
 
     /// The driver of a new transaction with this priority.
-    pub(crate) fn driver(&self, began: Hlc) -> Driver<StoreError> {
+    pub(crate) fn driver(&self, began: Hlc) -> TransactionDriver<StoreError> {
         let (origin, _) = self.0.identities.issue(self.now_ms());
-        Driver::new(origin, began, self.0.config.value_bytes_max)
+        TransactionDriver::new(origin, began, self.0.config.value_bytes_max)
     }
 
     /// Runs one request of an admitted transaction. If it decides the transaction and is in doubt, it is
@@ -132,7 +132,7 @@ impl Store {
         // A restart recovers from any other step in doubt.
         let is_decisive = matches!(commands.first(), Some(Command::Transaction(step))
             if matches!(**step, TransactionCommand::Commit { .. } | TransactionCommand::Apply { .. }));
-        let delivery = Delivery {
+        let delivery = StoreDelivery {
             caller,
             keyspace,
             is_write: !commands.iter().all(Command::is_read),
@@ -158,16 +158,16 @@ impl Locks<'_> {
     pub(crate) async fn stage(
         &mut self,
         commands: Vec<(Key, Command)>,
-    ) -> Result<Vec<Reply>, Ending<StoreError>> {
+    ) -> Result<Vec<Reply>, RunEnding<StoreError>> {
         self.driver.stage(commands);
         self.drive().await
     }
 
     /// Commits the run, or else returns how it ended.
-    pub(crate) async fn commit(&mut self) -> Result<(), Ending<StoreError>> {
+    pub(crate) async fn commit(&mut self) -> Result<(), RunEnding<StoreError>> {
         self.driver.commit(Vec::new());
         match self.drive().await {
-            Err(Ending::Committed) => Ok(()),
+            Err(RunEnding::Committed) => Ok(()),
             Err(ending) => Err(ending),
             Ok(_) => unreachable!("a commit ends its run"),
         }
@@ -183,27 +183,27 @@ impl Locks<'_> {
     /// the transaction's error. A request in doubt is a reason to repeat only until `restart_by`.
     pub(crate) fn restart_after(
         &mut self,
-        ending: Ending<StoreError>,
+        ending: RunEnding<StoreError>,
         restart_by: Instant,
     ) -> Result<Duration, StoreError> {
         let jitter = self.store.jitter();
         match ending {
-            Ending::Conflict => self.driver.restart(jitter).ok_or(StoreError::WaitedTooLong),
+            RunEnding::Conflict => self.driver.restart(jitter).ok_or(StoreError::WaitedTooLong),
             // The request may have left an intent, which is never committed.
-            Ending::Failed(StoreError::Unknown(_)) => {
+            RunEnding::Failed(StoreError::Unknown(_)) => {
                 let pause = if Instant::now() < restart_by { self.driver.restart(jitter) } else { None };
                 pause.ok_or(StoreError::TimedOut { needed: 0, answered: 0 })
             }
-            Ending::TooLarge(limit) => Err(StoreError::transaction_too_large(limit)),
-            Ending::Rejected(why) => Err(StoreError::rejected(why)),
-            Ending::Failed(error) | Ending::Unknown(error) => Err(error),
-            Ending::Committed | Ending::Cancelled => {
+            RunEnding::TooLarge(limit) => Err(StoreError::transaction_too_large(limit)),
+            RunEnding::Rejected(why) => Err(StoreError::rejected(why)),
+            RunEnding::Failed(error) | RunEnding::Unknown(error) => Err(error),
+            RunEnding::Committed | RunEnding::Cancelled => {
                 Err(StoreError::Unknown("the coordinator sent an unexpected reply".to_owned()))
             }
         }
     }
 
-    async fn drive(&mut self) -> Result<Vec<Reply>, Ending<StoreError>> {
+    async fn drive(&mut self) -> Result<Vec<Reply>, RunEnding<StoreError>> {
         loop {
             let results = match self.driver.step() {
                 Step::Send(parts) => join_all(parts.into_iter().map(|part| self.send(part))).await,

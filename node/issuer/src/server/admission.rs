@@ -8,12 +8,14 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// The limits of all addresses together.
-const TOTAL: Limit = Limit { interval: Duration::from_millis(20), burst: 200, open_max: 256 };
+const TOTAL: AdmissionLimit =
+    AdmissionLimit { interval: Duration::from_millis(20), burst: 200, open_max: 256 };
 /// The limits of one address, which may be a NAT gateway or load balancer. Nodes retry.
-pub(crate) const PER_ADDRESS: Limit = Limit { interval: Duration::from_millis(500), burst: 32, open_max: 16 };
+pub(crate) const PER_ADDRESS: AdmissionLimit =
+    AdmissionLimit { interval: Duration::from_millis(500), burst: 32, open_max: 16 };
 
 #[derive(Clone, Copy)]
-pub(crate) struct Limit {
+pub(crate) struct AdmissionLimit {
     /// The average time between two connections.
     interval: Duration,
     /// The connections that may arrive at once after a pause.
@@ -21,7 +23,7 @@ pub(crate) struct Limit {
     pub(crate) open_max: usize,
 }
 
-impl Limit {
+impl AdmissionLimit {
     /// The generic cell rate algorithm. `paid_until` is the time at which the whole burst is available again.
     /// Returns that time after one more connection.
     fn admit(self, paid_until: Option<Instant>, open: usize, now: Instant) -> Result<Instant, Overload> {
@@ -43,12 +45,12 @@ pub(super) enum Overload {
 }
 
 #[derive(Default)]
-pub(super) struct Admission {
+pub(super) struct IssuerAdmission {
     total: Option<Instant>,
     addresses: HashMap<IpAddr, Instant>,
 }
 
-impl Admission {
+impl IssuerAdmission {
     /// Decides on a connection from `address`. `open` has the address of each open connection.
     pub(super) fn admit(&mut self, address: IpAddr, open: &[IpAddr], now: Instant) -> Result<(), Overload> {
         let own_open = open.iter().filter(|other| **other == address).count();
@@ -70,7 +72,7 @@ mod tests {
 
     #[test]
     fn flood_from_one_address_leaves_room_for_others() {
-        let mut admission = Admission::default();
+        let mut admission = IssuerAdmission::default();
         let now = Instant::now();
         let admitted = (0..10_000).filter(|_| admission.admit(address(1), &[], now).is_ok()).count();
         assert_eq!(admitted, PER_ADDRESS.burst as usize);
@@ -82,7 +84,7 @@ mod tests {
 
     #[test]
     fn flood_from_many_addresses_is_bounded_in_rate_and_memory() {
-        let mut admission = Admission::default();
+        let mut admission = IssuerAdmission::default();
         let start = Instant::now();
         let at = |number: u32| start + Duration::from_millis(1) * number;
         let admitted = (0..10_000).filter(|n| admission.admit(address(*n), &[], at(*n)).is_ok()).count();
@@ -92,7 +94,7 @@ mod tests {
 
     #[test]
     fn open_connections_are_limited() {
-        let mut admission = Admission::default();
+        let mut admission = IssuerAdmission::default();
         let now = Instant::now();
         let of_one = [address(1); PER_ADDRESS.open_max];
         assert_eq!(admission.admit(address(1), &of_one, now), Err(Overload::Connections));

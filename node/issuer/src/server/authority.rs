@@ -26,7 +26,7 @@ const BACKDATING_MAX: Duration = Duration::from_secs(3600);
 /// The most characters of a forbidden name in the log.
 const LOGGED_CHARS_MAX: usize = 160;
 
-pub(super) struct Authority {
+pub(super) struct SigningCa {
     pub(super) ca: PemPair,
     pub(super) cluster: String,
     pub(super) valid_for: Duration,
@@ -43,7 +43,7 @@ struct Subject {
     requested: Option<String>,
 }
 
-impl Authority {
+impl SigningCa {
     /// Answers a request, and logs the outcome.
     pub(super) async fn answer(
         &self,

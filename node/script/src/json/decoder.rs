@@ -4,15 +4,15 @@
 
 mod tokens;
 
-use super::{Settings, check_depth};
+use super::{JsonSettings, check_depth};
 use crate::budget;
 use mlua::{Error, Lua, Table, Value};
-use tokens::{Token, Tokens};
+use tokens::{JsonToken, Tokens};
 
 /// The memory of an element of a Lua array.
 const ELEMENT_BYTES: usize = 16;
 
-pub(crate) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Result<Value> {
+pub(crate) fn decode(lua: &Lua, settings: &JsonSettings, text: &[u8]) -> mlua::Result<Value> {
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
         return Err(Error::runtime("JSON parser does not support UTF-16 or UTF-32"));
     }
@@ -24,7 +24,7 @@ pub(crate) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Resul
     let first = decoder.tokens.read();
     let value = decoder.value(first, 0)?;
     match decoder.tokens.read() {
-        Token::End => Ok(value),
+        JsonToken::End => Ok(value),
         other => Err(decoder.unexpected("the end", &other)),
     }
 }
@@ -37,18 +37,18 @@ struct Decoder<'a> {
 
 impl Decoder<'_> {
     /// The value that starts with `token`, within `depth` arrays and objects.
-    fn value(&mut self, token: Token<'_>, depth: usize) -> mlua::Result<Value> {
+    fn value(&mut self, token: JsonToken<'_>, depth: usize) -> mlua::Result<Value> {
         budget::spend(self.lua, 1)?;
         match token {
-            Token::Null => Ok(Value::NULL),
-            Token::Boolean(boolean) => Ok(Value::Boolean(boolean)),
-            Token::Number(text) => self.number(text),
-            Token::String(bytes) => {
+            JsonToken::Null => Ok(Value::NULL),
+            JsonToken::Boolean(boolean) => Ok(Value::Boolean(boolean)),
+            JsonToken::Number(text) => self.number(text),
+            JsonToken::String(bytes) => {
                 budget::make_room(self.lua, bytes.len())?;
                 self.lua.create_string(bytes).map(Value::String)
             }
-            Token::ArrayStart => self.array(depth + 1).map(Value::Table),
-            Token::ObjectStart => self.object(depth + 1).map(Value::Table),
+            JsonToken::ArrayStart => self.array(depth + 1).map(Value::Table),
+            JsonToken::ObjectStart => self.object(depth + 1).map(Value::Table),
             other => Err(self.unexpected("value", &other)),
         }
     }
@@ -59,13 +59,13 @@ impl Decoder<'_> {
             // Unlike Rust, Lua reads hexadecimal numbers.
             None => self.lua.coerce_number(Value::String(self.lua.create_string(text)?))?,
         };
-        number.map(Value::Number).ok_or_else(|| self.unexpected("value", &Token::INVALID_NUMBER))
+        number.map(Value::Number).ok_or_else(|| self.unexpected("value", &JsonToken::INVALID_NUMBER))
     }
 
     fn array(&mut self, depth: usize) -> mlua::Result<Table> {
         let table = self.table(depth)?;
         let mut token = self.tokens.read();
-        if token == Token::ArrayEnd {
+        if token == JsonToken::ArrayEnd {
             return Ok(table);
         }
         let mut length = 0;
@@ -77,8 +77,8 @@ impl Decoder<'_> {
             budget::make_room(self.lua, if is_full { length * ELEMENT_BYTES } else { 0 })?;
             table.raw_seti(length, element)?;
             token = match self.tokens.read() {
-                Token::Comma => self.tokens.read(),
-                Token::ArrayEnd => return Ok(table),
+                JsonToken::Comma => self.tokens.read(),
+                JsonToken::ArrayEnd => return Ok(table),
                 other => return Err(self.unexpected("comma or array end", &other)),
             };
         }
@@ -87,22 +87,22 @@ impl Decoder<'_> {
     fn object(&mut self, depth: usize) -> mlua::Result<Table> {
         let table = self.table(depth)?;
         let mut token = self.tokens.read();
-        if token == Token::ObjectEnd {
+        if token == JsonToken::ObjectEnd {
             return Ok(table);
         }
         loop {
-            if !matches!(token, Token::String(_)) {
+            if !matches!(token, JsonToken::String(_)) {
                 return Err(self.unexpected("object key string", &token));
             }
             let name = self.value(token, depth)?;
             let first = match self.tokens.read() {
-                Token::Colon => self.tokens.read(),
+                JsonToken::Colon => self.tokens.read(),
                 other => return Err(self.unexpected("colon", &other)),
             };
             table.raw_set(name, self.value(first, depth)?)?;
             token = match self.tokens.read() {
-                Token::Comma => self.tokens.read(),
-                Token::ObjectEnd => return Ok(table),
+                JsonToken::Comma => self.tokens.read(),
+                JsonToken::ObjectEnd => return Ok(table),
                 other => return Err(self.unexpected("comma or object end", &other)),
             };
         }
@@ -120,7 +120,7 @@ impl Decoder<'_> {
     }
 
     /// The error for the token that was read last.
-    fn unexpected(&self, expected: &str, found: &Token<'_>) -> Error {
+    fn unexpected(&self, expected: &str, found: &JsonToken<'_>) -> Error {
         let position = self.tokens.position();
         Error::runtime(format!("Expected {expected} but found {} at character {position}", found.name()))
     }

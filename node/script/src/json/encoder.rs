@@ -3,14 +3,14 @@
 //! Invariant: the text stays within the run's memory limit, although shared tables and strings can make it
 //! far larger than the heap. Tables are read without their metatables.
 
-use super::{NonFinite, Settings, check_depth};
+use super::{JsonSettings, NonFinite, check_depth};
 use crate::{budget, convert};
 use mlua::{Error, Lua, LuaString, Table, Value};
 
 /// The limits are checked after this many bytes of a string.
 const CHUNK_BYTES: usize = 4096;
 
-pub(crate) fn encode(lua: &Lua, settings: &Settings, value: &Value) -> mlua::Result<LuaString> {
+pub(crate) fn encode(lua: &Lua, settings: &JsonSettings, value: &Value) -> mlua::Result<LuaString> {
     let mut encoder = Encoder { lua, settings, out: Vec::new() };
     encoder.value(value, 0)?;
     budget::make_room(lua, encoder.out.len())?;
@@ -19,7 +19,7 @@ pub(crate) fn encode(lua: &Lua, settings: &Settings, value: &Value) -> mlua::Res
 
 struct Encoder<'a> {
     lua: &'a Lua,
-    settings: &'a Settings,
+    settings: &'a JsonSettings,
     out: Vec<u8>,
 }
 
@@ -57,7 +57,7 @@ impl Encoder<'_> {
             length = length.max(index);
             count += 1;
         }
-        let Settings { sparse_ratio, sparse_length_max, converts_sparse_arrays, .. } = *self.settings;
+        let JsonSettings { sparse_ratio, sparse_length_max, converts_sparse_arrays, .. } = *self.settings;
         if sparse_ratio == 0 || length <= sparse_length_max.max(count.saturating_mul(sparse_ratio)) {
             Ok(length)
         } else if converts_sparse_arrays {

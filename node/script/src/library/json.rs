@@ -4,7 +4,7 @@
 //! script's result would then depend on the node and the thread that run it.
 
 use super::session;
-use crate::json::{self, DIGITS_MAX, NonFinite, Settings};
+use crate::json::{self, DIGITS_MAX, JsonSettings, NonFinite};
 use mlua::{Error, FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, Table, Value};
 use std::cell::Cell;
 use std::ops::RangeInclusive;
@@ -19,18 +19,18 @@ enum Scope {
     /// The global table uses those of the current run.
     Run,
     /// A table from `cjson.new` has its own.
-    Instance(Rc<Cell<Settings>>),
+    Instance(Rc<Cell<JsonSettings>>),
 }
 
 impl Scope {
-    fn get(&self, lua: &Lua) -> mlua::Result<Settings> {
+    fn get(&self, lua: &Lua) -> mlua::Result<JsonSettings> {
         match self {
             Scope::Run => Ok(session(lua)?.json),
             Scope::Instance(settings) => Ok(settings.get()),
         }
     }
 
-    fn set(&self, lua: &Lua, changed: Settings) -> mlua::Result<()> {
+    fn set(&self, lua: &Lua, changed: JsonSettings) -> mlua::Result<()> {
         match self {
             Scope::Run => session(lua)?.json = changed,
             Scope::Instance(settings) => settings.set(changed),
@@ -42,7 +42,7 @@ impl Scope {
     fn function<A: FromLuaMulti, R: IntoLuaMulti>(
         &self,
         lua: &Lua,
-        body: impl Fn(&Lua, &mut Settings, A) -> mlua::Result<R> + 'static,
+        body: impl Fn(&Lua, &mut JsonSettings, A) -> mlua::Result<R> + 'static,
     ) -> mlua::Result<Function> {
         let scope = self.clone();
         lua.create_function(move |lua, arguments| {
@@ -59,9 +59,10 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
 }
 
 fn table(lua: &Lua, scope: &Scope) -> mlua::Result<Table> {
-    let encode = |lua: &Lua, settings: &mut Settings, value: Value| json::encode(lua, settings, &value);
-    let decode =
-        |lua: &Lua, settings: &mut Settings, text: LuaString| json::decode(lua, settings, &text.as_bytes());
+    let encode = |lua: &Lua, settings: &mut JsonSettings, value: Value| json::encode(lua, settings, &value);
+    let decode = |lua: &Lua, settings: &mut JsonSettings, text: LuaString| {
+        json::decode(lua, settings, &text.as_bytes())
+    };
     let cjson = lua.create_table_from([
         ("encode", scope.function(lua, encode)?),
         ("decode", scope.function(lua, decode)?),
@@ -94,7 +95,7 @@ fn table(lua: &Lua, scope: &Scope) -> mlua::Result<Table> {
 
 fn sparse_array(
     _: &Lua,
-    settings: &mut Settings,
+    settings: &mut JsonSettings,
     (converts, ratio, length_max): (Value, Option<f64>, Option<f64>),
 ) -> mlua::Result<(bool, usize, usize)> {
     Ok((
@@ -105,7 +106,7 @@ fn sparse_array(
 }
 
 /// Like [`switch`], with the third state `"null"`.
-fn non_finite(lua: &Lua, settings: &mut Settings, new: Value) -> mlua::Result<Value> {
+fn non_finite(lua: &Lua, settings: &mut JsonSettings, new: Value) -> mlua::Result<Value> {
     settings.non_finite = match &new {
         Value::Nil => settings.non_finite,
         Value::String(word) if *word == "null" => NonFinite::Null,

@@ -3,7 +3,7 @@
 use super::session;
 use crate::budget::Stop;
 use crate::cache::sha1_hex;
-use crate::session::{Called, CommandError, Missing};
+use crate::session::{Called, CommandError, MissingFeature};
 use crate::{budget, convert};
 use anser_model::operation::Score;
 use anser_resp::{ErrorClass, ErrorReply, Frame, Protocol};
@@ -58,7 +58,7 @@ fn call(lua: &Lua, values: MultiValue) -> mlua::Result<Value> {
     match execute(lua, &values)? {
         Called::Replied(Frame::Error(error)) => Err(Error::external(CommandError(error))),
         Called::Replied(frame) => result(lua, frame),
-        Called::Missing(error) => Err(Error::external(Missing(Stop::MissingCommand(error)))),
+        Called::Missing(error) => Err(Error::external(MissingFeature(Stop::MissingCommand(error)))),
     }
 }
 

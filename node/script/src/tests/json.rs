@@ -72,7 +72,7 @@ fn stored_document_of_several_mebibytes_is_updated() {
 
 #[test]
 fn decoded_value_may_fill_most_of_the_memory() {
-    let client = Client::new(Limits { memory_bytes_max: 4 << 20, ..patient() });
+    let client = Client::new(ScriptLimits { memory_bytes_max: 4 << 20, ..patient() });
     // About 2.7 MiB as Lua tables.
     let records: Vec<_> = (0..12_000).map(|id| format!(r#"{{"id":{id},"name":"user {id}"}}"#)).collect();
     let text = format!("[{}]", records.join(","));

@@ -1,7 +1,7 @@
 //! The sandbox: endless and greedy scripts end, and no script affects another.
 
 use super::*;
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 use crate::cache::Script;
 use crate::sandbox::Sandbox;
 use std::task::{Context, Waker};
@@ -35,7 +35,7 @@ fn endless_scripts_end_whatever_they_catch_or_call() {
         "cjson.encode_sparse_array(false, 0) return cjson.encode({[1e15] = 1})",
         "return cjson.decode('[' .. ('1,'):rep(1e5) .. '1]')",
     ];
-    let mut client = Client::new(Limits { instructions_max: 20_000, ..patient() });
+    let mut client = Client::new(ScriptLimits { instructions_max: 20_000, ..patient() });
     for script in scripts {
         let reply = client.eval(&format!("{SPIN} redis.call('set', KEYS[1], 1) {script}"), &[]);
         assert!(
@@ -48,7 +48,7 @@ fn endless_scripts_end_whatever_they_catch_or_call() {
 #[test]
 fn slow_operations_end_at_the_time_limit() {
     let time_max = Duration::from_millis(30);
-    let mut client = Client::new(Limits { time_max, instructions_max: u64::MAX, ..patient() });
+    let mut client = Client::new(ScriptLimits { time_max, instructions_max: u64::MAX, ..patient() });
     for script in [
         "while true do local _ = big:upper() end",
         "while true do local _ = big .. big end",
@@ -61,7 +61,7 @@ fn slow_operations_end_at_the_time_limit() {
 
 #[test]
 fn greedy_scripts_end_at_the_memory_limit() {
-    let mut client = Client::new(Limits { memory_bytes_max: 2 << 20, ..patient() });
+    let mut client = Client::new(ScriptLimits { memory_bytes_max: 2 << 20, ..patient() });
     for script in [
         "return ('x'):rep(1e15)",
         "while true do big = big .. big end",
@@ -126,7 +126,7 @@ fn scripts_leave_nothing_behind_in_their_interpreter() {
         let workspace = template.workspace.fork();
         let script = Script::new(source.as_bytes()).unwrap();
         let invocation = Invocation { script, workspace, ..template.clone() };
-        match sandbox.run(&invocation, Budget::new(patient(), Box::new(|| true))) {
+        match sandbox.run(&invocation, ScriptBudget::new(patient(), Box::new(|| true))) {
             Ok(outcome) => text(&outcome.reply, Protocol::Resp2),
             Err(stop) => stop.to_string(),
         }
@@ -168,7 +168,7 @@ fn scripts_leave_nothing_behind_in_their_interpreter() {
 #[test]
 fn endless_scripts_delay_no_short_script_and_end_with_their_clients() {
     let short_time_max = Duration::from_millis(50);
-    let mut client = Client::new(Limits { instructions_max: u64::MAX, short_time_max, ..patient() });
+    let mut client = Client::new(ScriptLimits { instructions_max: u64::MAX, short_time_max, ..patient() });
     let scripts = client.scripts.clone();
     let endless = client.invocation("while true do end", &[]).unwrap();
     let mut runs: Vec<_> = (0..12).map(|_| Box::pin(scripts.run(endless.clone()))).collect();
@@ -184,7 +184,7 @@ fn endless_scripts_delay_no_short_script_and_end_with_their_clients() {
 
 #[test]
 fn interrupted_runs_start_again_and_write_once() {
-    let client = Client::new(Limits { short_time_max: Duration::ZERO, ..patient() });
+    let client = Client::new(ScriptLimits { short_time_max: Duration::ZERO, ..patient() });
     let source = "local count = redis.call('incr', KEYS[1]) for i = 1, 1e5 do end return count";
     let invocation = client.invocation(source, &[]).unwrap();
     std::thread::scope(|scope| {

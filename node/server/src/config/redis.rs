@@ -3,7 +3,7 @@
 //! Invariant: a listener beyond loopback has TLS, and therefore requires a login.
 
 use super::raw::{Conditional, Multi};
-use super::{Config, locate, raw, sentinel};
+use super::{NodeConfig, locate, raw, sentinel};
 use crate::duration::{self, OrOff};
 use anser_gateway::config::{self as gateway, TlsFiles};
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 pub(super) fn validate(
     redis_address: Option<SocketAddr>,
     raw: raw::Redis,
-    node: &Config,
+    node: &NodeConfig,
     directory: &Path,
 ) -> Result<gateway::Config, String> {
     let located = |key: &str, path: Option<PathBuf>| {

@@ -1,6 +1,6 @@
 //! The name and the address with which the gateway answers the clients of Redis Sentinel.
 
-use anser_gateway::config::Sentinel;
+use anser_gateway::config::SentinelConfig;
 use anser_proto::gateway::RedisAddress;
 use anser_quic::HostPort;
 use std::net::SocketAddr;
@@ -13,8 +13,8 @@ pub(super) fn validate(
     advertise: Option<HostPort>,
     listener: Option<SocketAddr>,
     node: &HostPort,
-) -> Result<Sentinel, String> {
-    let usual = Sentinel::default();
+) -> Result<SentinelConfig, String> {
+    let usual = SentinelConfig::default();
     let name = name.unwrap_or(usual.name);
     // Events separate their fields with spaces.
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -36,7 +36,7 @@ pub(super) fn validate(
         (None, None) => usual.address,
     };
     let is_shared = !is_loopback(&address) || is_loopback(&split(node));
-    Ok(Sentinel { name, address, is_shared })
+    Ok(SentinelConfig { name, address, is_shared })
 }
 
 fn split(place: &HostPort) -> RedisAddress {
@@ -56,7 +56,7 @@ fn is_loopback(address: &RedisAddress) -> bool {
 mod tests {
     use super::*;
 
-    fn settings(name: &str, advertise: &str, listener: &str, node: &str) -> Result<Sentinel, String> {
+    fn settings(name: &str, advertise: &str, listener: &str, node: &str) -> Result<SentinelConfig, String> {
         validate(Some(name.to_owned()), advertise.parse().ok(), listener.parse().ok(), &node.parse().unwrap())
     }
 
@@ -70,7 +70,8 @@ mod tests {
             ("", "127.0.0.1:6379", "127.0.0.1:7400", "127.0.0.1 6379 true"),
             ("", "127.0.0.1:6379", "10.0.0.1:7400", "127.0.0.1 6379 false"),
         ] {
-            let Sentinel { address, is_shared, .. } = settings("jobs", advertise, listener, node).unwrap();
+            let SentinelConfig { address, is_shared, .. } =
+                settings("jobs", advertise, listener, node).unwrap();
             assert_eq!(format!("{} {} {is_shared}", address.host, address.port), expected);
         }
     }

@@ -1,6 +1,6 @@
 //! Tests of configuration parsing, defaults and error messages.
 
-use super::{CommitLog, Conditional, Config, LogFormat};
+use super::{CommitLog, Conditional, LogFormat, NodeConfig};
 use crate::duration::OrOff;
 use anser_gateway::config::Multi;
 use std::path::Path;
@@ -22,9 +22,9 @@ cert = "n1.pem"
 key = "/keys/n1.key"
 "#;
 
-fn parse(text: &str, environment: &[(&str, &str)]) -> Result<Config, String> {
+fn parse(text: &str, environment: &[(&str, &str)]) -> Result<NodeConfig, String> {
     let environment = environment.iter().map(|(name, value)| (name.into(), value.into()));
-    Config::parse(text, Path::new("/etc/anser/node.toml"), environment).map_err(|error| error.to_string())
+    NodeConfig::parse(text, Path::new("/etc/anser/node.toml"), environment).map_err(|error| error.to_string())
 }
 
 #[test]

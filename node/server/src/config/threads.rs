@@ -1,17 +1,17 @@
 //! The number of request threads: as configured, or derived from the CPUs available to the process.
 
-use anser_coordinator::Group;
+use anser_coordinator::CoordinatorPool;
 use std::num::NonZeroUsize;
 
 /// The default's upper bound. With more threads, the one that receives all packets is the bottleneck.
 const DEFAULT_MAX: u32 = 8;
 
 /// Validates `[limits] request_threads`, or applies its default.
-pub(super) fn request_threads(configured: Option<u32>) -> Result<Group, String> {
+pub(super) fn request_threads(configured: Option<u32>) -> Result<CoordinatorPool, String> {
     let processors = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let threads = configured.unwrap_or_else(|| default_for(processors()));
-    Group::new(threads).ok_or_else(|| {
-        let max = Group::SIZE_MAX;
+    CoordinatorPool::new(threads).ok_or_else(|| {
+        let max = CoordinatorPool::SIZE_MAX;
         format!("[limits] request_threads: must be between 1 and {max}; remove it to follow the CPU count")
     })
 }

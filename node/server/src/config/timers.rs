@@ -11,27 +11,28 @@ const TIMER_MIN: Duration = Duration::from_secs(5);
 
 /// Timers that only tests change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timers {
+pub struct TestingTimers {
     /// How long a client may retry a write. Tombstones are kept for longer.
     pub retry_window: Duration,
     /// How long a disk call may take before the disk counts as hung.
     pub disk_timeout: Duration,
 }
 
-impl Timers {
-    const USUAL: Timers =
-        Timers { retry_window: anser_proto::retry::TIMEOUT_MAX, disk_timeout: DISK_TIMEOUT };
+impl TestingTimers {
+    const USUAL: TestingTimers =
+        TestingTimers { retry_window: anser_proto::retry::TIMEOUT_MAX, disk_timeout: DISK_TIMEOUT };
 
-    pub(super) fn from_raw(raw: raw::Testing) -> Result<Timers, String> {
-        Ok(Timers {
-            retry_window: shortened("retry_window", raw.retry_window, Timers::USUAL.retry_window)?,
-            disk_timeout: shortened("disk_timeout", raw.disk_timeout, Timers::USUAL.disk_timeout)?,
+    pub(super) fn from_raw(raw: raw::Testing) -> Result<TestingTimers, String> {
+        Ok(TestingTimers {
+            retry_window: shortened("retry_window", raw.retry_window, TestingTimers::USUAL.retry_window)?,
+            disk_timeout: shortened("disk_timeout", raw.disk_timeout, TestingTimers::USUAL.disk_timeout)?,
         })
     }
 
     /// The warning to log if a timer is shortened.
     pub(super) fn warning(self) -> Option<String> {
-        (self != Timers::USUAL).then(|| "[testing] shortens timers; remove it in production".to_owned())
+        (self != TestingTimers::USUAL)
+            .then(|| "[testing] shortens timers; remove it in production".to_owned())
     }
 }
 

@@ -6,7 +6,7 @@
 
 mod series;
 
-use super::View;
+use super::StatusSource;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -50,7 +50,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
 ];
 
 struct Console {
-    view: Arc<dyn View>,
+    view: Arc<dyn StatusSource>,
     metrics: PrometheusHandle,
     started: Instant,
     /// The latest document, and when it was finished.
@@ -58,7 +58,7 @@ struct Console {
 }
 
 /// The console's routes.
-pub(super) fn router(view: Arc<dyn View>, metrics: PrometheusHandle) -> Router {
+pub(super) fn router(view: Arc<dyn StatusSource>, metrics: PrometheusHandle) -> Router {
     let console = Console { view, metrics, started: Instant::now(), latest: None };
     let router = Router::new().route("/console/state", get(state_page));
     let router = ASSETS.iter().fold(router, |router, &(path, media_type, content)| {

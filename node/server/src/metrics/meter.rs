@@ -5,7 +5,7 @@ use super::channels::ChannelMeter;
 use super::collections::CollectionMeter;
 use super::gc_pause::GcPauseAge;
 use super::pins::PinLog;
-use super::rebalancing::{Progress, Rebalancing};
+use super::rebalancing::{Rebalancing, RebalancingProgress};
 use super::refusals::RefusalLog;
 use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 type Requests = [[AtomicU64; 4]; Op::ALL.len()];
 
 /// The metrics that a node's machines report.
-pub struct Meter {
+pub struct NodeMeter {
     requests: RwLock<BTreeMap<Option<KeyspaceId>, Requests>>,
     request_seconds: [Histogram; Op::ALL.len()],
     shortfalls: [Counter; Op::ALL.len()],
@@ -95,11 +95,11 @@ pub(crate) struct PeerRepair {
     pub(crate) since_comparison: Option<Duration>,
 }
 
-impl Meter {
+impl NodeMeter {
     /// Registers the metrics of node `me`.
-    pub fn new(me: NodeId) -> Meter {
+    pub fn new(me: NodeId) -> NodeMeter {
         let by_op = |name: &'static str| Op::ALL.map(|op| counter!(name, "op" => op.name()));
-        let meter = Meter {
+        let meter = NodeMeter {
             requests: RwLock::new(BTreeMap::from([(None, Requests::default())])),
             request_seconds: Op::ALL.map(|op| histogram!("anser_request_seconds", "op" => op.name())),
             shortfalls: by_op("anser_quorum_shortfalls_total"),
@@ -314,7 +314,7 @@ impl Meter {
     }
 
     /// `None` unless replicas are left to move.
-    pub(crate) fn rebalancing(&self) -> Option<Progress> {
+    pub(crate) fn rebalancing(&self) -> Option<RebalancingProgress> {
         self.cluster().rebalancing.progress(Instant::now())
     }
 
@@ -467,8 +467,8 @@ impl Meter {
             let moved = moved.and_then(|keyspace| record.keyspace_by_id(keyspace.id));
             let renamed = if record.placement.has(&one.profile) { None } else { moved };
             let profile = renamed.map_or(&one.profile, |keyspace| &keyspace.replicas);
-            let mut row = record.placement.replicas(profile, one.partition);
-            let is_done = row.any(|member| member.node == self.me) == one.joins.is_some();
+            let mut set = record.placement.replicas(profile, one.partition);
+            let is_done = set.any(|member| member.node == self.me) == one.joins.is_some();
             let outcome = if is_done { "done" } else { "given_up" };
             counter!("anser_ring_moves_total", "outcome" => outcome).increment(1);
         }

@@ -5,7 +5,7 @@
 
 use crate::disk::FORMAT;
 use crate::platform;
-use anser_gateway::process::Usage;
+use anser_gateway::process::ProcessUsage;
 use anser_proto::Version;
 use rustix::process::{Resource, getrlimit};
 use std::sync::LazyLock;
@@ -30,7 +30,7 @@ pub(super) fn register(commit: &'static str) {
 /// The `process_` metrics, in the text format.
 pub(crate) fn render() -> String {
     let usage = anser_gateway::platform::usage();
-    let used = |value: fn(&Usage) -> f64| usage.as_ref().map(value);
+    let used = |value: fn(&ProcessUsage) -> f64| usage.as_ref().map(value);
     let limit = |resource| Some(getrlimit(resource).current.unwrap_or(u64::MAX) as f64);
     let open_files = platform::open_descriptors().ok().map(|count| count as f64);
     let metrics = [

@@ -19,7 +19,7 @@ pub(super) struct Rebalancing {
 
 /// The state of a rebalancing in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct RebalancingProgress {
     /// The moves that remain.
     pub(crate) left: usize,
     /// The moves that remain, and those that this node has seen finish.
@@ -48,12 +48,12 @@ impl Rebalancing {
     }
 
     /// `None` if no moves are left.
-    pub(super) fn progress(&self, now: Instant) -> Option<Progress> {
+    pub(super) fn progress(&self, now: Instant) -> Option<RebalancingProgress> {
         let (&(first_at, first), &(last_at, left)) = self.samples.front().zip(self.samples.back())?;
         // Measured until now, so that the estimate grows during a stall.
         let seconds = now.duration_since(first_at).as_secs_f64() * left as f64 / (first - left) as f64;
         let time_left = Duration::try_from_secs_f64(seconds).ok();
-        Some(Progress { left, total: self.total, idle: now.duration_since(last_at), time_left })
+        Some(RebalancingProgress { left, total: self.total, idle: now.duration_since(last_at), time_left })
     }
 }
 

@@ -2,14 +2,14 @@
 
 use anser_machine::Fact;
 use anser_model::ring::{Guard, HeldHealing};
-use anser_proto::risk::{Corruption, ScrubStatus};
+use anser_proto::risk::{CorruptionReport, ScrubStatus};
 use metrics::{counter, gauge};
 use std::collections::BTreeMap;
 
 /// The latest facts from which the series are computed.
 #[derive(Debug)]
 pub(super) struct RiskMeter {
-    corruption: BTreeMap<u32, Corruption>,
+    corruption: BTreeMap<u32, CorruptionReport>,
     scrub: Option<ScrubStatus>,
 }
 
@@ -17,7 +17,7 @@ impl RiskMeter {
     /// Registers every series at 0.
     pub(super) fn new() -> RiskMeter {
         let mut meter = RiskMeter { corruption: BTreeMap::new(), scrub: None };
-        meter.on_corruption(0, Corruption::default());
+        meter.on_corruption(0, CorruptionReport::default());
         meter.refresh(0);
         record_held_healing(&[]);
         record_held_removals(0);
@@ -42,11 +42,11 @@ impl RiskMeter {
         gauge!("anser_scrub_late_seconds").set(late_ms as f64 / 1e3);
     }
 
-    fn on_corruption(&mut self, shard: u32, current: Corruption) {
+    fn on_corruption(&mut self, shard: u32, current: CorruptionReport) {
         let before = self.corruption.insert(shard, current).unwrap_or_default();
         counter!("anser_holes_found_total").increment(growth(before.found, current.found));
         counter!("anser_holes_repaired_total").increment(growth(before.repaired, current.repaired));
-        let total: Corruption = self.corruption.values().copied().sum();
+        let total: CorruptionReport = self.corruption.values().copied().sum();
         gauge!("anser_holes").set(total.holes);
         gauge!("anser_holes_stuck_partitions").set(total.stuck_partitions);
     }
@@ -78,7 +78,7 @@ mod tests {
         let page = crate::metrics::snapshot(|| {
             let mut meter = RiskMeter::new();
             let counts =
-                |holes, found, repaired| Corruption { holes, stuck_partitions: holes, found, repaired };
+                |holes, found, repaired| CorruptionReport { holes, stuck_partitions: holes, found, repaired };
             meter.on_corruption(0, counts(1, 3, 2));
             meter.on_corruption(1, counts(2, 2, 0));
             meter.on_corruption(0, counts(0, 1, 1));

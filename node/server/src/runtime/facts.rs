@@ -9,7 +9,7 @@ use anser_proto::cut::CutReport;
 use anser_proto::gossip::PeerState;
 use anser_proto::join::JoinStatus;
 use anser_proto::risk::RiskReport;
-use anser_proto::sync::Condition;
+use anser_proto::sync::MemberCondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ pub(crate) struct Facts {
     /// Why tombstone GC is paused, if it is.
     pub(crate) gc_pause: Option<Arc<GcPause>>,
     /// The members that report problems, including this node.
-    pub(crate) conditions: Arc<BTreeMap<NodeId, Arc<Condition>>>,
+    pub(crate) conditions: Arc<BTreeMap<NodeId, Arc<MemberCondition>>>,
     /// The members' risk reports, including this node's.
     pub(crate) risks: Arc<BTreeMap<NodeId, Arc<RiskReport>>>,
     /// The members that are not dead, but to which this node cannot connect.

@@ -12,10 +12,10 @@
 mod authorizer;
 pub(super) mod peers;
 
-use super::actors::clock::Clock;
+use super::actors::clock::NodeClock;
 use super::actors::registry::ActorRegistry;
 use crate::disk::{DiskHandle, FeedbackSink};
-use crate::metrics::{Meter, TimelineMeter};
+use crate::metrics::{NodeMeter, TimelineMeter};
 use anser_gateway::stalls::StallDetector;
 use anser_gateway::store::Mailbox;
 use anser_host::EffectSink;
@@ -27,9 +27,9 @@ use anser_proto::admin::AdminRequest;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
-use anser_quic::{Identity, InboundSink, LOCAL_SESSION, Rejection, Source};
+use anser_quic::{Identity, InboundOrigin, InboundSink, LOCAL_SESSION, Rejection};
 use authorizer::Authorizer;
-use peers::PeerTracker;
+use peers::NetworkFacts;
 use std::net::SocketAddr;
 use std::ptr;
 use std::sync::{Arc, OnceLock};
@@ -42,13 +42,13 @@ const REFUSAL_AFTER_STALL_MS: u64 = 1000;
 /// The router shared by all threads of a node.
 pub(crate) struct Switchboard {
     me: NodeId,
-    clock: Clock,
+    clock: NodeClock,
     stalls: Arc<StallDetector>,
     disk: OnceLock<DiskHandle>,
     actors: OnceLock<ActorRegistry>,
-    peers: PeerTracker,
+    peers: NetworkFacts,
     authorizer: Authorizer,
-    meter: Meter,
+    meter: NodeMeter,
     timelines: TimelineMeter,
     /// `None` if the Redis gateway is off.
     gateway: Option<Arc<Mailbox>>,
@@ -59,7 +59,7 @@ impl Switchboard {
     /// during startup.
     pub(crate) fn new(
         me: NodeId,
-        clock: Clock,
+        clock: NodeClock,
         stalls: Arc<StallDetector>,
         gateway: Option<Arc<Mailbox>>,
     ) -> Switchboard {
@@ -69,15 +69,15 @@ impl Switchboard {
             stalls,
             disk: OnceLock::new(),
             actors: OnceLock::new(),
-            peers: PeerTracker::default(),
+            peers: NetworkFacts::default(),
             authorizer: Authorizer::new(),
-            meter: Meter::new(me),
+            meter: NodeMeter::new(me),
             timelines: TimelineMeter::new(),
             gateway,
         }
     }
 
-    pub(crate) fn clock(&self) -> &Clock {
+    pub(crate) fn clock(&self) -> &NodeClock {
         &self.clock
     }
 
@@ -85,7 +85,7 @@ impl Switchboard {
         &self.stalls
     }
 
-    pub(crate) fn meter(&self) -> &Meter {
+    pub(crate) fn meter(&self) -> &NodeMeter {
         &self.meter
     }
 
@@ -122,7 +122,7 @@ impl Switchboard {
         self.me
     }
 
-    pub(crate) fn peers(&self) -> &PeerTracker {
+    pub(crate) fn peers(&self) -> &NetworkFacts {
         &self.peers
     }
 
@@ -318,7 +318,7 @@ impl InboundSink for Switchboard {
         authorizer::count_denial(reason);
     }
 
-    fn deliver(&self, from: Source, mut batch: Vec<Envelope>) {
+    fn deliver(&self, from: InboundOrigin, mut batch: Vec<Envelope>) {
         if self.fenced().is_some() {
             // A duplicate may hold a stale copy of the original's data. It only identifies itself, so that
             // `join` can name it.
@@ -328,10 +328,12 @@ impl InboundSink for Switchboard {
             self.refuse(batch.extract_if(.., is_refused).collect());
         }
         // The gateway finds its own stale input.
-        if from != Source::Session(LOCAL_SESSION) && self.stalls.has_ended_within_ms(REFUSAL_AFTER_STALL_MS) {
+        if from != InboundOrigin::Session(LOCAL_SESSION)
+            && self.stalls.has_ended_within_ms(REFUSAL_AFTER_STALL_MS)
+        {
             self.refuse(batch.extract_if(.., |envelope| starts_a_write(&envelope.body)).collect());
         }
-        if matches!(from, Source::Node(_)) {
+        if matches!(from, InboundOrigin::Node(_)) {
             self.offer_to_gateway(&mut batch);
         }
         batch.iter_mut().for_each(|envelope| self.answer_from_meter(envelope));

@@ -1,13 +1,13 @@
 //! One life of a node's gateway: its queues, its tasks, and the effects of their batches.
 
 use super::Record;
-use super::program::{Program, number_of};
+use super::program::{CallProgram, number_of};
 use super::requests::{Wiring, send_all, sleep};
-use crate::oracle::ledgers::{CallHistory, Fate, LEDGERS, ledger_key};
+use crate::oracle::ledgers::{CallFate, CallHistory, LEDGERS, ledger_key};
 use crate::recorder::Situation;
 use crate::rng::SimRng;
-use anser_evaluator::batch::{Call, ErrorClass, Evaluated, Host, Outcome, Queues, run_alone};
-use anser_evaluator::{Limits, Workspace};
+use anser_evaluator::batch::{BatchCall, BatchHost, CallOutcome, ErrorScope, Evaluated, Queues, run_alone};
+use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_machine::Now;
 use anser_model::operation::{
     Command, Environment, Expiry, KeyCommand, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
@@ -15,7 +15,7 @@ use anser_model::operation::{
 use anser_model::{Hlc, KeyspaceName};
 use anser_proto::Tick;
 use anser_proto::retry::{Cause, OpError};
-use anser_proto::transaction::{Driver, Part, PartError};
+use anser_proto::transaction::{Part, PartError, TransactionDriver};
 use std::cell::{RefCell, RefMut};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -35,7 +35,7 @@ type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 struct Ticket {
     number: usize,
-    program: Program,
+    program: CallProgram,
 }
 
 pub(crate) struct Process {
@@ -53,7 +53,7 @@ struct Gateway {
     wiring: Rc<RefCell<Wiring>>,
     record: Rc<RefCell<Record>>,
     /// The calls that must run alone, until the process starts their tasks.
-    separated: Rc<RefCell<Vec<Call<Ticket>>>>,
+    separated: Rc<RefCell<Vec<BatchCall<Ticket>>>>,
     /// These are low in some processes, so that writes are condensed, or take several requests.
     key_writes_max: usize,
     request_bytes_max: usize,
@@ -87,12 +87,12 @@ impl Process {
     }
 
     /// Queues a call that may wait for `patience_us`.
-    pub fn submit(&mut self, program: Program, patience_us: u64) {
+    pub fn submit(&mut self, program: CallProgram, patience_us: u64) {
         let (_, began) = self.wiring().stamp();
         let deadline = self.wiring().now.tick.plus_us(patience_us);
         let history = CallHistory {
             invoked: self.wiring().at,
-            fate: Fate::Unknown,
+            fate: CallFate::Unknown,
             visits: Vec::new(),
             uses: Vec::new(),
         };
@@ -101,8 +101,14 @@ impl Process {
         let keys = program.declared_keys();
         // A gateway knows that of its blocks, but not of its scripts.
         let needs_locks = keys.len() > 1 && number.is_multiple_of(2);
-        let call =
-            Call { ticket: Ticket { number, program }, keys, source: None, needs_locks, began, deadline };
+        let call = BatchCall {
+            ticket: Ticket { number, program },
+            keys,
+            source: None,
+            needs_locks,
+            began,
+            deadline,
+        };
         let gateway = self.gateway.clone();
         match self.queues.add((), call) {
             Ok(None) => {}
@@ -188,7 +194,7 @@ fn has_expired_before_commit(commands: &[Command], replies: &[Reply], sent_ms: u
         && replies.first() == Some(&Reply::Done)
 }
 
-impl Host for Gateway {
+impl BatchHost for Gateway {
     type Ticket = Ticket;
     type Error = OpError;
 
@@ -208,21 +214,21 @@ impl Host for Gateway {
         }
     }
 
-    fn limits(&self) -> Limits {
-        Limits { key_writes_max: self.key_writes_max, ..Limits::default() }
+    fn limits(&self) -> WorkspaceLimits {
+        WorkspaceLimits { key_writes_max: self.key_writes_max, ..WorkspaceLimits::default() }
     }
 
-    fn begin(&self, began: Hlc) -> Driver<OpError> {
+    fn begin(&self, began: Hlc) -> TransactionDriver<OpError> {
         let (origin, _) = self.wiring.borrow_mut().stamp();
-        Driver::new(origin, began, self.request_bytes_max)
+        TransactionDriver::new(origin, began, self.request_bytes_max)
     }
 
-    fn classify(&self, error: &OpError) -> ErrorClass {
+    fn classify(&self, error: &OpError) -> ErrorScope {
         match error.cause {
-            Cause::Denied(_) => ErrorClass::OfOneCall,
-            Cause::Overloaded | Cause::Unconfirmed(_) => ErrorClass::Timeout,
-            Cause::Unavailable { .. } => ErrorClass::OfOneKey,
-            _ => ErrorClass::OfCluster,
+            Cause::Denied(_) => ErrorScope::OfOneCall,
+            Cause::Overloaded | Cause::Unconfirmed(_) => ErrorScope::Timeout,
+            Cause::Unavailable { .. } => ErrorScope::OfOneKey,
+            _ => ErrorScope::OfCluster,
         }
     }
 
@@ -235,7 +241,7 @@ impl Host for Gateway {
             if !is_alone {
                 return Evaluated::Slow;
             }
-            self.history(ticket).fate = Fate::Failed;
+            self.history(ticket).fate = CallFate::Failed;
             return Evaluated::Gone;
         }
         let (visits, is_undone) = ticket.program.run(ticket.number, &mut fork).expect("no real limit is met");
@@ -276,23 +282,23 @@ impl Host for Gateway {
 
     fn release_memory(&self) {}
 
-    fn is_abandoned(&self, _: &Call<Ticket>) -> bool {
+    fn is_abandoned(&self, _: &BatchCall<Ticket>) -> bool {
         self.wiring.borrow_mut().mishap()
     }
 
-    fn finish(&self, ticket: Ticket, outcome: Outcome<OpError>) {
+    fn finish(&self, ticket: Ticket, outcome: CallOutcome<OpError>) {
         let fate = match outcome {
-            Outcome::Confirmed => Fate::Confirmed(self.wiring.borrow().at),
-            Outcome::Failed(_) => Fate::Failed,
-            Outcome::Unknown(_) => {
+            CallOutcome::Confirmed => CallFate::Confirmed(self.wiring.borrow().at),
+            CallOutcome::Failed(_) => CallFate::Failed,
+            CallOutcome::Unknown(_) => {
                 self.note(Situation::BatchUnknown);
-                Fate::Unknown
+                CallFate::Unknown
             }
         };
         self.history(&ticket).fate = fate;
     }
 
-    fn separate(&self, call: Call<Ticket>, _expected_bytes: usize) {
+    fn separate(&self, call: BatchCall<Ticket>, _expected_bytes: usize) {
         self.separated.borrow_mut().push(call);
     }
 }

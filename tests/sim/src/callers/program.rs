@@ -29,7 +29,7 @@ struct Step {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Program {
+pub(crate) struct CallProgram {
     steps: Vec<Step>,
     /// A ledger that it declares without using it.
     unused: Option<usize>,
@@ -38,9 +38,9 @@ pub(crate) struct Program {
     pub script: Script,
 }
 
-impl Program {
+impl CallProgram {
     /// Draws a program. Most begin with the ledger `hot`, so that they share batches.
-    pub fn random(hot: usize, rng: &mut SimRng) -> Program {
+    pub fn random(hot: usize, rng: &mut SimRng) -> CallProgram {
         let is_read_only = rng.below(4) == 0;
         let count = 1 + rng.index(STEPS_MAX).min(rng.index(2 * STEPS_MAX));
         let step = |position| Step {
@@ -55,12 +55,12 @@ impl Program {
         };
         let steps = (0..count).map(step).collect();
         let unused = (rng.below(8) == 0).then(|| rng.index(LEDGERS));
-        Program { steps, unused, can_meet_limit: rng.below(10) == 0, script: Script::default() }
+        CallProgram { steps, unused, can_meet_limit: rng.below(10) == 0, script: Script::default() }
     }
 
     /// Draws a program that uses no ledger.
-    pub fn on_expiring_keys(rng: &mut SimRng) -> Program {
-        Program { steps: Vec::new(), unused: None, can_meet_limit: false, script: Script::random(rng) }
+    pub fn on_expiring_keys(rng: &mut SimRng) -> CallProgram {
+        CallProgram { steps: Vec::new(), unused: None, can_meet_limit: false, script: Script::random(rng) }
     }
 
     pub fn declared_keys(&self) -> Vec<Key> {

@@ -11,7 +11,7 @@ use anser_model::state::register::Request;
 use anser_model::{Hlc, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, Driver, Kind, OpError, Route, Step};
+use anser_proto::retry::{Attempt, OpError, RetryDriver, RetryKind, RetryRoute, RetryStep};
 use anser_proto::transaction::{Part, PartError};
 use anser_proto::{Body, Tick};
 use std::cell::RefCell;
@@ -125,14 +125,14 @@ async fn send(
     }
     let (rid, issued) = wiring.borrow_mut().stamp();
     let mut request = Request { rid, issued, retry: false, commands: part.commands };
-    let route = Route::unmeasured(1);
-    let mut driver = Driver::new(Kind::Linearizable, request.payload_bytes(), timeout, route);
+    let route = RetryRoute::unmeasured(1);
+    let mut driver = RetryDriver::new(RetryKind::Linearizable, request.payload_bytes(), timeout, route);
     let started = wiring.borrow().now.tick;
     loop {
         let elapsed = Duration::from_micros(wiring.borrow().now.tick.since_us(started));
         let jitter = wiring.borrow_mut().rng.below(1000) as f64 / 1000.0;
         match driver.next(elapsed, jitter) {
-            Step::Try { retry, .. } => {
+            RetryStep::Try { retry, .. } => {
                 request.retry = retry && !request.is_read();
                 let keyspace = wiring.borrow().keyspace.clone();
                 let execute = ExecuteRequest {
@@ -147,14 +147,16 @@ async fn send(
                     return Ok(executed.replies);
                 }
             }
-            Step::Wait(pause) | Step::AwaitOverdue(pause) => sleep(wiring, pause.as_micros() as u64).await,
-            Step::Reroute(_) => driver.reroute(route, elapsed),
-            Step::Reissue { node_ms } => {
+            RetryStep::Wait(pause) | RetryStep::AwaitOverdue(pause) => {
+                sleep(wiring, pause.as_micros() as u64).await
+            }
+            RetryStep::Reroute(_) => driver.reroute(route, elapsed),
+            RetryStep::Reissue { node_ms } => {
                 let (rid, issued) = wiring.borrow_mut().stamp();
                 request.rid = rid;
                 request.issued = node_ms.map_or(issued, Hlc::from_ms);
             }
-            Step::GiveUp(error) => {
+            RetryStep::GiveUp(error) => {
                 return Err(PartError { maybe_applied: error.maybe_applied && !request.is_read(), error });
             }
         }

@@ -1,8 +1,8 @@
 //! A random script of Redis commands on keys that expire, often before the script can commit.
 
-use crate::oracle::expiring::{Content, DISTANT_MS, KeyUse};
+use crate::oracle::expiring::{DISTANT_MS, ExpiringValue, KeyUse};
 use crate::rng::SimRng;
-use anser_evaluator::{Halt, Step, Workspace};
+use anser_evaluator::{Halt, KeyStep, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use bytes::Bytes;
@@ -85,7 +85,7 @@ impl Script {
             };
             let arguments: Vec<Bytes> = text.split_whitespace().map(argument).collect();
             let action = anser_resp::parse(&arguments, now_ms).expect("a valid command");
-            workspace.run(&Step::try_from(action).expect("a command on keys"))?;
+            workspace.run(&KeyStep::try_from(action).expect("a command on keys"))?;
         }
         for key_use in &mut uses {
             key_use.left = read(&key_use.key, workspace)?;
@@ -94,9 +94,9 @@ impl Script {
     }
 }
 
-fn read(key: &Key, workspace: &mut Workspace) -> Result<Option<Content>, Halt> {
+fn read(key: &Key, workspace: &mut Workspace) -> Result<Option<ExpiringValue>, Halt> {
     let Reply::Value(entry) = workspace.execute(key, Command::Key(KeyCommand::Read))? else {
         panic!("a read returns a value")
     };
-    Ok(entry.map(|entry| Content { value: entry.value.render(), expires_at_ms: entry.expires_at_ms }))
+    Ok(entry.map(|entry| ExpiringValue { value: entry.value.render(), expires_at_ms: entry.expires_at_ms }))
 }

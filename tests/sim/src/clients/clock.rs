@@ -1,7 +1,7 @@
 //! A client's machine clocks, and the SDK's [`ClientClock`] that runs on them.
 
 use crate::kernel::{MS, true_wall_ms};
-use anser_proto::client_clock::{ClientClock, Reading, Sample, Timestamp};
+use anser_proto::client_clock::{ClientClock, ClockSample, Reading, Timestamp};
 
 /// The clocks of one client.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct SamplingRound {
     pub awaited: Vec<usize>,
     /// Whether witnesses were asked.
     pub has_witnesses: bool,
-    pub samples: Vec<Sample>,
+    pub samples: Vec<ClockSample>,
 }
 
 fn reading(at: u64, error_ms: i64) -> Reading {

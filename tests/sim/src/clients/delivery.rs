@@ -1,6 +1,6 @@
 //! The attempts of a client's request in flight, in every workload.
 
-use anser_proto::retry::{Driver, Kind, Route};
+use anser_proto::retry::{RetryDriver, RetryKind, RetryRoute};
 use std::time::Duration;
 
 /// The workload that builds a request and checks its result.
@@ -21,9 +21,9 @@ pub(crate) enum Workload {
 
 /// The properties of a request that its attempts depend on.
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub(crate) struct DeliveryPlan {
     pub workload: Workload,
-    pub kind: Kind,
+    pub kind: RetryKind,
     pub bytes: usize,
     pub timeout_us: u64,
     /// Coordinators to try, in order of preference.
@@ -46,8 +46,8 @@ pub(crate) enum Awaited {
 /// A request in flight.
 #[derive(Debug)]
 pub(crate) struct Delivery {
-    pub plan: Plan,
-    pub driver: Driver,
+    pub plan: DeliveryPlan,
+    pub driver: RetryDriver,
     started: u64,
     /// The sequence number of the first attempt.
     pub first_seq: u64,
@@ -59,9 +59,9 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(plan: Plan, started: u64, first_seq: u64) -> Delivery {
-        let route = Route::unmeasured(plan.candidates.len());
-        let driver = Driver::new(plan.kind, plan.bytes, Duration::from_micros(plan.timeout_us), route);
+    pub fn new(plan: DeliveryPlan, started: u64, first_seq: u64) -> Delivery {
+        let route = RetryRoute::unmeasured(plan.candidates.len());
+        let driver = RetryDriver::new(plan.kind, plan.bytes, Duration::from_micros(plan.timeout_us), route);
         Delivery { plan, driver, started, first_seq, attempts: 0, awaited: Awaited::Pause, keeps_open: false }
     }
 
@@ -72,7 +72,7 @@ impl Delivery {
 
     /// Continues with new candidates.
     pub fn reroute(&mut self, candidates: Vec<usize>, now: u64) {
-        self.driver.reroute(Route::unmeasured(candidates.len()), self.elapsed(now));
+        self.driver.reroute(RetryRoute::unmeasured(candidates.len()), self.elapsed(now));
         self.plan.candidates = candidates;
         self.attempts = 0;
     }

@@ -7,7 +7,7 @@ use crate::rng::SimRng;
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::{Key, KeyspaceId, KeyspaceName};
 use anser_proto::client::ClientRequest;
-use anser_proto::watch::{Marker, RangeWatcher, Selection, WatchSteps, Watcher};
+use anser_proto::watch::{RangeWatcher, WatchMarker, WatchSelection, WatchSteps, Watcher};
 use std::collections::BTreeSet;
 
 /// Bounds that lie between keys.
@@ -68,7 +68,7 @@ pub(crate) struct WatchClient {
 /// The product's state of a watch.
 #[derive(Debug)]
 pub(crate) enum Watching {
-    Key { key: Key, watcher: Box<Watcher>, marker: Marker },
+    Key { key: Key, watcher: Box<Watcher>, marker: WatchMarker },
     Range(Box<RangeWatcher>),
 }
 
@@ -76,7 +76,7 @@ pub(crate) enum Watching {
 #[derive(Debug, Default)]
 pub(crate) struct RangeProgress {
     /// The current round, if every replica has named its changes.
-    pub round: Option<Round>,
+    pub round: Option<WatchRound>,
     /// Whether the last wait was answered from journals.
     pub has_journals: bool,
     /// The slots whose last read was at a node without the ticket.
@@ -94,7 +94,7 @@ pub(crate) struct RangeProgress {
 
 /// A round that must leave the reports as new as a read of the whole range.
 #[derive(Debug)]
-pub(crate) struct Round {
+pub(crate) struct WatchRound {
     /// The time of its wait's first attempt.
     pub asked_at: u64,
     /// The slots that it has read.
@@ -106,7 +106,7 @@ impl WatchClient {
     pub fn of_key(oracle: &Oracle, slot: usize) -> WatchClient {
         let key = oracle.slots[slot].key.clone();
         let watcher = key_watcher(&oracle.slots[slot].keyspace_name, &key);
-        WatchClient::new(oracle, Watching::Key { key, watcher, marker: Marker::default() }, vec![slot])
+        WatchClient::new(oracle, Watching::Key { key, watcher, marker: WatchMarker::default() }, vec![slot])
     }
 
     /// A watch of a random range with several keys.
@@ -141,7 +141,7 @@ impl WatchClient {
 
     /// Replaces the watch with a new one that starts from its saved marker.
     pub fn resume(&mut self) {
-        let saved = |marker: &Marker| Marker::decode(&marker.encode()).expect("a marker decodes");
+        let saved = |marker: &WatchMarker| WatchMarker::decode(&marker.encode()).expect("a marker decodes");
         match &mut self.watching {
             Watching::Key { key, watcher, marker } => {
                 *watcher = key_watcher(&self.keyspace, key);
@@ -154,5 +154,5 @@ impl WatchClient {
 }
 
 fn key_watcher(keyspace: &KeyspaceName, key: &Key) -> Box<Watcher> {
-    Box::new(Watcher::new(keyspace.clone(), Selection::Key(key.clone()), None))
+    Box::new(Watcher::new(keyspace.clone(), WatchSelection::Key(key.clone()), None))
 }

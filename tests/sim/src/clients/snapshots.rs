@@ -1,6 +1,6 @@
 //! The state of a client that takes snapshots, and reads them with the SDK's own resolver.
 
-use crate::oracle::snapshots::Contents;
+use crate::oracle::snapshots::SnapshotContents;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use anser_proto::range::Boundary;
 use anser_proto::snapshot::{ContentReader, Cut, Resolver, SnapshotRequest};
@@ -29,7 +29,7 @@ pub(crate) struct Reading {
     pub resolver: Resolver,
     /// The resolved keys whose pages may still be missing.
     pub unread: VecDeque<(Key, ContentReader)>,
-    pub contents: Contents,
+    pub contents: SnapshotContents,
     /// The number of consecutive requests that have failed.
     pub failures: u32,
     pub renewed_at: u64,
@@ -46,7 +46,7 @@ impl Reading {
             partition: PartitionId(0),
             from: Boundary::default(),
             unread: VecDeque::new(),
-            contents: Contents::new(),
+            contents: SnapshotContents::new(),
             failures: 0,
             renewed_at: now,
             has_ended: false,

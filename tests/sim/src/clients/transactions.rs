@@ -3,12 +3,12 @@
 use anser_model::operation::{Command, Reply};
 use anser_model::{Hlc, RequestId};
 use anser_proto::retry::OpError;
-use anser_proto::transaction::{Driver, Part, PartError};
+use anser_proto::transaction::{Part, PartError, TransactionDriver};
 use std::collections::VecDeque;
 
 /// A transaction that a client intends to run.
 #[derive(Clone, Debug)]
-pub(crate) struct Program {
+pub(crate) struct TransactionProgram {
     /// The slots that each call reads. All slots are distinct, and in one keyspace.
     pub reads: Vec<Vec<usize>>,
     /// The slots that it then writes, whether it has read them or not.
@@ -22,8 +22,8 @@ pub(crate) struct Program {
 /// A transaction in flight.
 #[derive(Debug)]
 pub(crate) struct Transaction {
-    pub program: Program,
-    pub driver: Driver<OpError>,
+    pub program: TransactionProgram,
+    pub driver: TransactionDriver<OpError>,
     /// Whether the client stages the write of the primary too, as the SDK of 0.4.0 does.
     pub stages_all_writes: bool,
     /// The number of calls of the current run: its reads, its writes and its commit.
@@ -43,10 +43,15 @@ pub(crate) struct Transaction {
 type PartResult = Result<Vec<Reply>, PartError<OpError>>;
 
 impl Transaction {
-    pub fn new(program: Program, rid: RequestId, issued: Hlc, stages_all_writes: bool) -> Transaction {
+    pub fn new(
+        program: TransactionProgram,
+        rid: RequestId,
+        issued: Hlc,
+        stages_all_writes: bool,
+    ) -> Transaction {
         Transaction {
             program,
-            driver: Driver::new(rid, issued, usize::MAX),
+            driver: TransactionDriver::new(rid, issued, usize::MAX),
             stages_all_writes,
             calls: 0,
             commands: Vec::new(),

@@ -6,7 +6,7 @@ use crate::disk::{Disk, FIRST_SHARD};
 use crate::observers::types::writers;
 use crate::oracle::DirectoryState;
 use crate::rng::SimRng;
-use anser_machine::{Damage, DamagedPart, Feedback, Group};
+use anser_machine::{Damage, DamagedPart, Feedback, PartitionGroup};
 use anser_model::{DirectoryId, RingVersion};
 
 impl Cluster {
@@ -26,14 +26,14 @@ impl Cluster {
     }
 
     /// Tells a shard that the index of a partition group's newest SSTable is corrupt.
-    pub fn report_corrupt_group(&mut self, n: usize, shard: u32, group: Group) {
+    pub fn report_corrupt_group(&mut self, n: usize, shard: u32, group: PartitionGroup) {
         let newest = self.nodes[n].disk.newest_table(shard, group);
         let damage = newest.map(|sstable| Damage { sstable, part: DamagedPart::Index }).into_iter().collect();
         self.report_damage(n, shard, group, damage);
     }
 
     /// Tells a shard that parts of a partition group's SSTables are corrupt.
-    pub fn report_damage(&mut self, n: usize, shard: u32, group: Group, damage: Vec<Damage>) {
+    pub fn report_damage(&mut self, n: usize, shard: u32, group: PartitionGroup, damage: Vec<Damage>) {
         let actor = FIRST_SHARD + shard as usize;
         let generation = self.nodes[n].hosts[actor].generation;
         self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupCorrupt { group, damage })));

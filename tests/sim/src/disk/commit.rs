@@ -1,6 +1,6 @@
 //! Group commit: batches requests into one log write and one sync, and manages the log segments.
 
-use super::{Disk, DiskTask, Origin, Outcome, cell_of, shard_of, tables::TableJob};
+use super::{Disk, DiskEffects, DiskRequester, DiskTask, cell_of, shard_of, tables::TableJob};
 use anser_machine::{DiskRequest, Feedback, Lsn};
 use anser_proto::Version;
 use anser_storage::store::cell::StalePieces;
@@ -16,19 +16,19 @@ const BATCH_MAX: usize = 256;
 pub(super) struct Batch {
     content: log::Content,
     last: BTreeMap<u32, Lsn>,
-    durable: BTreeMap<Origin, Lsn>,
-    answers: Vec<(Origin, Feedback)>,
+    durable: BTreeMap<DiskRequester, Lsn>,
+    answers: Vec<(DiskRequester, Feedback)>,
     saves: bool,
     stale: Vec<StalePieces>,
     /// SSTable jobs that start once the batch is durable.
     for_tables: Vec<TableJob>,
     /// Requests to raise the directory's minimum protocol version.
-    version_raises: Vec<(Origin, Version)>,
+    version_raises: Vec<(DiskRequester, Version)>,
 }
 
 impl Disk {
     /// Writes the queued requests as one batch and starts its sync, unless a sync is running.
-    pub(super) fn begin_batch(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+    pub(super) fn begin_batch(&mut self, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         if self.batch.is_some() || self.waiting.is_empty() {
             return Ok(());
         }
@@ -48,7 +48,12 @@ impl Disk {
         Ok(())
     }
 
-    fn add(&mut self, batch: &mut Batch, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
+    fn add(
+        &mut self,
+        batch: &mut Batch,
+        origin: DiskRequester,
+        request: DiskRequest,
+    ) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
                 let shard = shard_of(origin.0);
@@ -154,7 +159,7 @@ impl Disk {
     }
 
     /// Completes the current batch after its sync, and starts the next.
-    pub(super) fn end_batch(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+    pub(super) fn end_batch(&mut self, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
         self.trees.sync()?;
         outcome.answers.extend(batch.answers);

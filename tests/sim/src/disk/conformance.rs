@@ -1,6 +1,6 @@
 //! Runs the storage crate's disk conformance suites against the simulated disk.
 
-use super::{CrashKeeps, Disk, DiskTask, FIRST_SHARD, Health, Origin, Outcome};
+use super::{CrashKeeps, Disk, DiskEffects, DiskRequester, DiskTask, FIRST_SHARD, Health};
 use crate::rng::SimRng;
 use anser_machine::{DiskClient, DiskRequest, Feedback};
 use anser_storage::conformance::disk::DiskUnderTest;
@@ -24,7 +24,7 @@ struct Simulated {
     disk: Disk,
     now_us: u64,
     tasks: Vec<(u64, DiskTask)>,
-    answers: VecDeque<(Origin, Feedback)>,
+    answers: VecDeque<(DiskRequester, Feedback)>,
 }
 
 impl Simulated {
@@ -40,7 +40,7 @@ impl Simulated {
         self
     }
 
-    fn take(&mut self, outcome: Outcome) {
+    fn take(&mut self, outcome: DiskEffects) {
         self.answers.extend(outcome.answers);
         self.tasks.extend(outcome.tasks.into_iter().map(|(takes_us, task)| (self.now_us + takes_us, task)));
     }

@@ -7,22 +7,22 @@ use super::Disk;
 use super::volume_faults::DoubleFlip;
 use super::volumes::WrittenChunks;
 use crate::rng::SimRng;
-use anser_machine::{DamagedTable, Group, TableId};
+use anser_machine::{DamagedTable, PartitionGroup, TableId};
 use anser_model::{KeyspaceId, PartitionId};
 use anser_storage::store::{TableEntry, recovery};
-use anser_storage::table::{Head, Table, block, chunk};
+use anser_storage::table::{Head, TableMeta, block, chunk};
 use anser_storage::{group_of, partitions_of};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 /// The start of a store key: its partition, keyspace and hash position.
-pub(crate) type Position = [u8; 10];
+pub(crate) type KeyStart = [u8; 10];
 /// A range of positions.
-pub(crate) type Span = RangeInclusive<Position>;
+pub(crate) type Span = RangeInclusive<KeyStart>;
 
 /// The first position whose keys start with `prefix`, or with its first ten bytes.
-pub(crate) fn position_of(prefix: &[u8]) -> Position {
+pub(crate) fn position_of(prefix: &[u8]) -> KeyStart {
     padded(prefix, 0)
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn span_of_range(keys: &Range<Bytes>) -> Span {
     position_of(&keys.start)..=last
 }
 
-fn padded(prefix: &[u8], padding: u8) -> Position {
+fn padded(prefix: &[u8], padding: u8) -> KeyStart {
     std::array::from_fn(|at| prefix.get(at).copied().unwrap_or(padding))
 }
 
@@ -102,11 +102,11 @@ fn value_block(head: &Head) -> Block {
     Block { table: head.location().table, number: head.location().block }
 }
 
-fn open_table(written: &WrittenChunks, entry: &TableEntry) -> Table {
+fn open_table(written: &WrittenChunks, entry: &TableEntry) -> TableMeta {
     let id = TableId(entry.id);
     let get = |number: u32| Ok::<_, chunk::BadChunk>(written.of(id).get(number as usize).cloned());
     let (meta, _) = chunk::join(id, entry.meta_at, get).expect("a listed SSTable has metadata");
-    Table::open(id, meta).expect("valid metadata")
+    TableMeta::open(id, meta).expect("valid metadata")
 }
 
 fn read(written: &WrittenChunks, at: Block) -> Bytes {
@@ -114,7 +114,7 @@ fn read(written: &WrittenChunks, at: Block) -> Bytes {
 }
 
 /// The keys and heads of an SSTable.
-fn heads(written: &WrittenChunks, table: &Table) -> Vec<(Bytes, Head)> {
+fn heads(written: &WrittenChunks, table: &TableMeta) -> Vec<(Bytes, Head)> {
     let blocks = table.blocks().map(|number| read(written, Block { table: table.id(), number }));
     let entries = blocks.flat_map(|content| block::entries(&content).expect("a valid block"));
     entries.filter_map(|(key, entry)| Some((key, Head::decode(&entry)?))).collect()
@@ -138,7 +138,7 @@ impl Disk {
     }
 
     /// A random block of an SSTable, with the shard and the group that own it.
-    pub(crate) fn random_block(&self, rng: &mut SimRng) -> Option<(u32, Group, Block)> {
+    pub(crate) fn random_block(&self, rng: &mut SimRng) -> Option<(u32, PartitionGroup, Block)> {
         let entry = self.manifest.tables.get(rng.index(self.manifest.tables.len().max(1)))?;
         let table = open_table(&self.volumes.written, entry);
         let number = table.block_at(rng.index(table.block_count()))?;

@@ -2,7 +2,7 @@
 
 use super::report::DamageReport;
 use super::trees::FreeSpace;
-use super::{CrashKeeps, Disk, Outcome};
+use super::{CrashKeeps, Disk, DiskEffects};
 use crate::recorder::Situation;
 use crate::rng::SimRng;
 use anser_storage::store::TreeName;
@@ -31,7 +31,7 @@ impl Disk {
     /// Runs the next commit up to the sync of one catalogue. The crash then keeps a prefix of its writes.
     fn interrupt_commit(&mut self) {
         self.catalogues.fail_one_sync(&mut self.rng);
-        let is_interrupted = self.next_step(&mut Outcome::default()).is_err();
+        let is_interrupted = self.next_step(&mut DiskEffects::default()).is_err();
         self.catalogues.set_free_space(FreeSpace::Plenty);
         self.reporter.sometimes_if(Situation::CrashAtCommit, is_interrupted);
     }

@@ -4,10 +4,10 @@
 //! Compaction advances in small steps while no other job is queued.
 
 use super::volumes::VolumeOutput;
-use super::{Disk, DiskTask, FIRST_SHARD, Origin, Outcome, shard_of};
+use super::{Disk, DiskEffects, DiskRequester, DiskTask, FIRST_SHARD, shard_of};
 use anser_machine::{
-    CompactionInputs, DiskRequest, Feedback, FrozenMemtable, Group, LogRecord, Lsn, StoredTable, TableId,
-    UncompressedKeyspaces,
+    CompactionInputs, DiskRequest, Feedback, FrozenMemtable, LogRecord, Lsn, PartitionGroup, StoredTable,
+    TableId, UncompressedKeyspaces,
 };
 use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::recovery::ShardTables;
@@ -28,38 +28,43 @@ const COMPACTION_STEP_BYTES: usize = 2048;
 /// A queued SSTable job.
 #[derive(Debug)]
 pub(super) enum TableJob {
-    Flush { origin: Origin, frozen: Arc<FrozenMemtable>, through: Lsn },
-    Recover { origin: Origin },
-    Scrub { origin: Origin, table: TableId },
-    Wipe { origin: Origin, group: Group },
-    DropTrees { origin: Origin, request: DiskRequest },
+    Flush { origin: DiskRequester, frozen: Arc<FrozenMemtable>, through: Lsn },
+    Recover { origin: DiskRequester },
+    Scrub { origin: DiskRequester, table: TableId },
+    Wipe { origin: DiskRequester, group: PartitionGroup },
+    DropTrees { origin: DiskRequester, request: DiskRequest },
 }
 
 /// The step that is in progress.
 #[derive(Debug)]
 pub(super) enum TableStep {
     /// The flushed SSTables are written, and are being synced.
-    Written { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)>, output: Box<VolumeOutput> },
+    Written {
+        origin: DiskRequester,
+        through: Lsn,
+        tables: Vec<(TableEntry, Bytes)>,
+        output: Box<VolumeOutput>,
+    },
     /// They are synced, and are being listed in the manifest.
-    Synced { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)>, volumes: VolumeChange },
+    Synced { origin: DiskRequester, through: Lsn, tables: Vec<(TableEntry, Bytes)>, volumes: VolumeChange },
     /// One step of a compaction.
     ActiveCompaction,
     /// These volumes are being rewritten.
     Rewriting(Vec<u64>),
     /// A table is being verified.
-    Scrubbing { origin: Origin, table: TableId },
+    Scrubbing { origin: DiskRequester, table: TableId },
     /// A partition group's SSTables are being dropped.
-    Wiping { origin: Origin, group: Group },
+    Wiping { origin: DiskRequester, group: PartitionGroup },
     /// The data of some Merkle trees is being dropped.
-    Dropping { origin: Origin, request: DiskRequest },
+    Dropping { origin: DiskRequester, request: DiskRequest },
     /// A shard is being recovered.
-    Reading { origin: Origin },
+    Reading { origin: DiskRequester },
 }
 
 /// A compaction in progress.
 #[derive(Debug)]
 pub(super) struct ActiveCompaction {
-    origin: Origin,
+    origin: DiskRequester,
     shard: u32,
     merge: Compaction,
     output: VolumeOutput,
@@ -69,7 +74,7 @@ pub(super) struct ActiveCompaction {
 
 impl ActiveCompaction {
     /// Discards the output.
-    fn abort(self, outcome: &mut Outcome) {
+    fn abort(self, outcome: &mut DiskEffects) {
         outcome.answers.push((self.origin, Feedback::Compacted { shard: self.shard, bytes: None }));
     }
 }
@@ -86,7 +91,7 @@ fn allocate_id(next: &mut u64) -> TableId {
 
 impl Disk {
     /// Starts the next job, unless one is running.
-    pub(super) fn begin_tables(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+    pub(super) fn begin_tables(&mut self, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         if self.at_tables.is_some() {
             return Ok(());
         }
@@ -156,11 +161,11 @@ impl Disk {
     /// Starts a compaction, if none is running and its inputs still exist.
     pub(super) fn begin_compaction(
         &mut self,
-        origin: Origin,
+        origin: DiskRequester,
         shard: u32,
         inputs: &CompactionInputs,
         plain: &UncompressedKeyspaces,
-        outcome: &mut Outcome,
+        outcome: &mut DiskEffects,
     ) -> Result<(), StoreError> {
         let started = Compaction::begin(&self.volumes, &self.manifest, shard, inputs, plain);
         match started {
@@ -178,7 +183,7 @@ impl Disk {
     }
 
     /// Completes the current step, and starts the next.
-    pub(super) fn next_step(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+    pub(super) fn next_step(&mut self, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         match self.at_tables.take() {
             Some(TableStep::Written { origin, through, tables, output }) => {
                 let volumes = self.seal(*output)?;
@@ -204,7 +209,7 @@ impl Disk {
         self.begin_tables(outcome)
     }
 
-    fn step_compaction(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+    fn step_compaction(&mut self, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         let Some(mut compaction) = self.compaction.take() else { return Ok(()) };
         if !compaction.written {
             let mut next_id = || allocate_id(&mut self.next_table);
@@ -256,7 +261,7 @@ impl Disk {
         &self,
         shard: u32,
         failure: CompactionError,
-        outcome: &mut Outcome,
+        outcome: &mut DiskEffects,
     ) -> Result<(), StoreError> {
         if !self.was_corrupted() || !matches!(failure.error, StoreError::Corrupt(_)) {
             return Err(failure.error);
@@ -271,7 +276,12 @@ impl Disk {
         Ok(())
     }
 
-    fn scrub(&self, origin: Origin, table: TableId, outcome: &mut Outcome) -> Result<(), StoreError> {
+    fn scrub(
+        &self,
+        origin: DiskRequester,
+        table: TableId,
+        outcome: &mut DiskEffects,
+    ) -> Result<(), StoreError> {
         self.volumes.scrub_rows(table)?;
         let scrub = TableScrub::begin(&self.manifest, table);
         let is_damaged = match scrub.map_or(Ok(()), |mut scrub| scrub.step(&self.volumes, u64::MAX)) {
@@ -283,7 +293,12 @@ impl Disk {
         Ok(())
     }
 
-    fn wipe(&mut self, origin: Origin, group: Group, outcome: &mut Outcome) -> Result<(), StoreError> {
+    fn wipe(
+        &mut self,
+        origin: DiskRequester,
+        group: PartitionGroup,
+        outcome: &mut DiskEffects,
+    ) -> Result<(), StoreError> {
         let shard = shard_of(origin.0);
         if let Some(compaction) = self.compaction.take_if(|compaction| compaction.merge.is_of(shard, group)) {
             compaction.abort(outcome);
@@ -310,9 +325,9 @@ impl Disk {
 
     fn drop_trees(
         &mut self,
-        origin: Origin,
+        origin: DiskRequester,
         request: DiskRequest,
-        outcome: &mut Outcome,
+        outcome: &mut DiskEffects,
     ) -> Result<(), StoreError> {
         let DiskRequest::DropTrees { trees, through, is_log_done } = request else { return Ok(()) };
         let number = allocate_id(&mut self.next_table);
@@ -324,7 +339,7 @@ impl Disk {
         Ok(())
     }
 
-    fn recover(&mut self, origin: Origin, outcome: &mut Outcome) -> Result<(), StoreError> {
+    fn recover(&mut self, origin: DiskRequester, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         let shard = shard_of(origin.0);
         let read = match self.unflushed.take_once(&self.manifest, shard) {
             Some((records, next)) => recovery::tables_of(&self.volumes, &self.manifest, shard)

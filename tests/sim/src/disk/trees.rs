@@ -95,10 +95,10 @@ impl Undo {
     }
 }
 
-pub(super) type Content = BTreeMap<TreeName, Tree>;
+pub(super) type TreeContents = BTreeMap<TreeName, Tree>;
 
 /// Reverts changes, newest first.
-fn revert(content: &mut Content, undos: impl DoubleEndedIterator<Item = Undo>) {
+fn revert(content: &mut TreeContents, undos: impl DoubleEndedIterator<Item = Undo>) {
     for undo in undos.rev() {
         match undo {
             Undo::Key(name, key, before) => restore(content, name, &key, before),
@@ -133,10 +133,10 @@ pub(crate) enum FreeSpace {
 
 /// A snapshot of all trees.
 #[derive(Clone, Debug)]
-pub(crate) struct Image(Content);
+pub(crate) struct Image(TreeContents);
 
 /// Restores a key's previous value, and removes the tree if it becomes empty.
-fn restore(content: &mut Content, name: TreeName, key: &[u8], before: Option<Bytes>) {
+fn restore(content: &mut TreeContents, name: TreeName, key: &[u8], before: Option<Bytes>) {
     let gone = before.is_none();
     let tree = content.entry(name).or_insert_with(|| Tree::new(name));
     tree.set(key, before);
@@ -148,7 +148,7 @@ fn restore(content: &mut Content, name: TreeName, key: &[u8], before: Option<Byt
 /// The trees of one database.
 #[derive(Debug, Default)]
 pub(crate) struct SimTrees {
-    pub(super) content: RefCell<Content>,
+    pub(super) content: RefCell<TreeContents>,
     /// Changes since the last sync, oldest first.
     unsynced: RefCell<Vec<Undo>>,
     /// Whether syncs report success without doing anything.

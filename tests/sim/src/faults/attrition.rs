@@ -36,7 +36,7 @@ enum Severity {
 
 /// The state of these faults.
 #[derive(Debug, Default)]
-pub(crate) struct Attrition {
+pub(crate) struct AttritionFaults {
     /// The time until which a death or a wipe waits for its turn.
     waits_until: Option<u64>,
 }
@@ -62,7 +62,7 @@ fn tolerates(cluster: &Cluster, gaps: &[Gap], left_us: u64) -> bool {
     }
 }
 
-impl Attrition {
+impl AttritionFaults {
     /// Flips a bit on node `n`, and often on other replicas at the same time.
     pub fn rot(&self, cluster: &mut Cluster, n: usize, left_us: u64, rng: &mut SimRng) {
         if self.waits_until.is_some() {

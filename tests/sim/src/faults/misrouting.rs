@@ -8,7 +8,7 @@ use crate::kernel::SECOND;
 use crate::observers::MISROUTED_GENERATION;
 use crate::rng::SimRng;
 use anser_model::state::{Supersedes, Write};
-use anser_model::{Body as Value, GcGeneration, Hlc, KeyState, PartitionId, RequestId};
+use anser_model::{GcGeneration, Hlc, KeyState, PartitionId, RequestId, VersionBody};
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
@@ -34,7 +34,7 @@ pub(super) fn misroute(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
         rid: RequestId { writer: rng.u128(), seq: 1 },
         issued: Hlc::from_ms(wall_ms),
         expires: None,
-        body: Value::Tombstone,
+        body: VersionBody::Tombstone,
         seen: Supersedes::Nothing,
         retry: false,
     };

@@ -10,7 +10,7 @@ use crate::actor::SHARDS;
 use crate::cluster::Cluster;
 use crate::job::Undo;
 use crate::kernel::{MS, SECOND};
-use crate::network::{Delivery, replicated_write};
+use crate::network::{MessageFate, replicated_write};
 use crate::recorder::Injected;
 use crate::rng::SimRng;
 use anser_machine::Lsn;
@@ -46,8 +46,8 @@ struct TargetedWrite {
     loser: Option<(usize, Option<Lsn>)>,
 }
 
-fn delayed_by(us: u64) -> Delivery {
-    Delivery::Arrives { us, again_us: None, late: true }
+fn delayed_by(us: u64) -> MessageFate {
+    MessageFate::Arrives { us, again_us: None, late: true }
 }
 
 /// The fault that waits for a write.
@@ -77,8 +77,8 @@ impl WriteFault {
         from: usize,
         to: usize,
         envelope: &Envelope,
-        delivery: Delivery,
-    ) -> Delivery {
+        delivery: MessageFate,
+    ) -> MessageFate {
         let Some(mut target) = self.pending else { return delivery };
         let Some((keyspace, key, state)) = replicated_write(envelope) else { return delivery };
         let state = xxh3_64(state);

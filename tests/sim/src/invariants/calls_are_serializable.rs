@@ -3,15 +3,15 @@
 //! A call follows the writer of the last item that it has read, and precedes the writer of the next one. The
 //! check builds an order that respects these dependencies, and fails if they form a cycle.
 
-use crate::oracle::ledgers::{CallHistory, Fate, Ledgers};
+use crate::oracle::ledgers::{CallFate, CallHistory, Ledgers};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks calls whose [guesses are confirmed](super::guesses_are_confirmed).
 pub(crate) fn check(calls: &[CallHistory], ledgers: &Ledgers) -> Result<(), String> {
     let mut unordered = predecessors(calls, ledgers);
     let answered = |number: &usize| match calls[*number].fate {
-        Fate::Confirmed(at) => at,
-        Fate::Unknown | Fate::Failed => u64::MAX,
+        CallFate::Confirmed(at) => at,
+        CallFate::Unknown | CallFate::Failed => u64::MAX,
     };
     while let Some(first_answer) = unordered.keys().map(answered).min() {
         let is_ready = |(number, before): &(&usize, &BTreeSet<usize>)| {
@@ -54,7 +54,7 @@ mod tests {
         let visit =
             |&(ledger, length, has_appended)| Visit { ledger, length, samples: Vec::new(), has_appended };
         let visits = visits.iter().map(visit).collect();
-        CallHistory { invoked, fate: Fate::Confirmed(answered), visits, uses: Vec::new() }
+        CallHistory { invoked, fate: CallFate::Confirmed(answered), visits, uses: Vec::new() }
     }
 
     #[test]

@@ -8,7 +8,7 @@
 use super::reports_are_reads::Reported;
 use crate::kernel::{MS, SECOND};
 use crate::oracle::Oracle;
-use anser_model::Body;
+use anser_model::VersionBody;
 use bytes::Bytes;
 
 /// The life of a ticket, a second in which its node stays silent, and a second to arm at another node.
@@ -31,9 +31,9 @@ pub(crate) fn check_unheard(us: u64) -> Result<(), String> {
 /// Checks that a watch has reported the stored state of a key that does not expire.
 pub(crate) fn check(oracle: &Oracle, reported: &Reported, slot: usize) -> Result<(), String> {
     let state = oracle.merged(slot);
-    let value = |body: &Body| match body {
-        Body::Value(value) => Some(value.clone()),
-        Body::Tombstone => None,
+    let value = |body: &VersionBody| match body {
+        VersionBody::Value(value) => Some(value.clone()),
+        VersionBody::Tombstone => None,
     };
     let stored: Vec<Bytes> = match state.register() {
         Some(register) => register.entry().map(|entry| entry.value.clone().render()).into_iter().collect(),

@@ -5,8 +5,8 @@
 //! nothing, if that content can have expired. Deliberately absent: the moment of an expiry, which depends on
 //! clock skew.
 
-use crate::oracle::expiring::{Content, KeyUse};
-use crate::oracle::ledgers::{CallHistory, Fate};
+use crate::oracle::expiring::{ExpiringValue, KeyUse};
+use crate::oracle::ledgers::{CallFate, CallHistory};
 
 /// An evaluation that has changed a key, and may have committed.
 #[derive(Debug)]
@@ -15,13 +15,13 @@ struct Write<'a> {
     invoked: u64,
     /// `u64::MAX` if the outcome is unknown.
     answered: u64,
-    left: Option<&'a Content>,
+    left: Option<&'a ExpiringValue>,
 }
 
 /// Checks the contents that the confirmed calls have found.
 pub(crate) fn check(calls: &[CallHistory]) -> Result<(), String> {
     for (number, call) in calls.iter().enumerate() {
-        let Fate::Confirmed(answered) = call.fate else { continue };
+        let CallFate::Confirmed(answered) = call.fate else { continue };
         for key_use in &call.uses {
             let mut writes = writes_of(calls, key_use);
             writes.retain(|write| write.number != number && write.invoked <= answered);
@@ -46,9 +46,9 @@ fn writes_of<'a>(calls: &'a [CallHistory], KeyUse { key, .. }: &KeyUse) -> Vec<W
     let mut writes = Vec::new();
     for (number, call) in calls.iter().enumerate() {
         let answered = match call.fate {
-            Fate::Confirmed(at) => at,
-            Fate::Unknown => u64::MAX,
-            Fate::Failed => continue,
+            CallFate::Confirmed(at) => at,
+            CallFate::Unknown => u64::MAX,
+            CallFate::Failed => continue,
         };
         if let Some(changed) = call.uses.iter().find(|other| other.key == *key && other.left != other.found) {
             writes.push(Write { number, invoked: call.invoked, answered, left: changed.left.as_ref() });
@@ -57,8 +57,8 @@ fn writes_of<'a>(calls: &'a [CallHistory], KeyUse { key, .. }: &KeyUse) -> Vec<W
     writes
 }
 
-fn explains(left: Option<&Content>, found: Option<&Content>) -> bool {
-    left == found || (found.is_none() && left.is_some_and(Content::may_expire))
+fn explains(left: Option<&ExpiringValue>, found: Option<&ExpiringValue>) -> bool {
+    left == found || (found.is_none() && left.is_some_and(ExpiringValue::may_expire))
 }
 
 #[cfg(test)]
@@ -66,15 +66,15 @@ mod tests {
     use super::*;
     use anser_model::Key;
 
-    fn counter(expires_at_ms: Option<u64>) -> Option<Content> {
-        Some(Content { value: "1".into(), expires_at_ms })
+    fn counter(expires_at_ms: Option<u64>) -> Option<ExpiringValue> {
+        Some(ExpiringValue { value: "1".into(), expires_at_ms })
     }
 
     /// Checks calls that run one after another. Each finds the first content, and leaves the second.
-    fn check_in_order(contents: &[(Option<Content>, Option<Content>)]) -> Result<(), String> {
+    fn check_in_order(contents: &[(Option<ExpiringValue>, Option<ExpiringValue>)]) -> Result<(), String> {
         let call = |((found, left), at): (_, u64)| CallHistory {
             invoked: 2 * at,
-            fate: Fate::Confirmed(2 * at + 1),
+            fate: CallFate::Confirmed(2 * at + 1),
             visits: Vec::new(),
             uses: vec![KeyUse { key: Key::new("counter").unwrap(), found, left }],
         };

@@ -5,12 +5,13 @@
 //! erasure. It does not use `KeyState::dead_from_ms`, on which the code under test relies.
 
 use super::short_id;
-use anser_model::{Body, KeyState, Version};
+use anser_model::{KeyState, Version, VersionBody};
 
 /// Checks the state that a replica replaces with the empty state, when no clock is past `wall_ms`.
 pub(crate) fn check(node: usize, erased: &KeyState, wall_ms: u64) -> Result<(), String> {
     let is_readable = |version: &Version| {
-        version.body != Body::Tombstone && version.expires.is_none_or(|expires_ms| wall_ms < expires_ms)
+        version.body != VersionBody::Tombstone
+            && version.expires.is_none_or(|expires_ms| wall_ms < expires_ms)
     };
     match erased.live().iter().find(|(_, version)| is_readable(version)) {
         None => Ok(()),
@@ -28,10 +29,10 @@ mod tests {
 
     #[test]
     fn only_tombstones_and_expired_values_may_be_erased() {
-        let value = |expires| (Body::Value("v".into()), expires);
+        let value = |expires| (VersionBody::Value("v".into()), expires);
         for (versions, may_erase) in [
-            (vec![(Body::Tombstone, None), value(Some(100))], true),
-            (vec![(Body::Tombstone, None), value(None)], false),
+            (vec![(VersionBody::Tombstone, None), value(Some(100))], true),
+            (vec![(VersionBody::Tombstone, None), value(None)], false),
             (vec![value(Some(101))], false),
         ] {
             let mut state = KeyState::default();

@@ -1,7 +1,7 @@
 //! I-65: a call's reply and writes are those of its last evaluation, which has read only committed states.
 //! A call takes effect once, on all its keys or on none, and a failed one never does.
 
-use crate::oracle::ledgers::{CallHistory, Fate, Ledgers};
+use crate::oracle::ledgers::{CallFate, CallHistory, Ledgers};
 
 /// Checks every call against the final ledgers.
 pub(crate) fn check(calls: &[CallHistory], ledgers: &Ledgers) -> Result<(), String> {
@@ -13,7 +13,7 @@ pub(crate) fn check(calls: &[CallHistory], ledgers: &Ledgers) -> Result<(), Stri
 }
 
 fn check_call(number: usize, call: &CallHistory, ledgers: &Ledgers) -> Result<(), String> {
-    if call.fate == Fate::Failed {
+    if call.fate == CallFate::Failed {
         return Err("has failed, but has taken effect".to_owned());
     }
     for (ledger, items) in ledgers.iter().enumerate() {

@@ -2,17 +2,17 @@
 //! flushes, compactions, crashes and data loss. Replicas with equal live versions have equal roots,
 //! regardless of their history.
 
-use anser_model::merkle::{Fingerprint, HashSum, Tree};
+use anser_model::merkle::{Fingerprint, HashSum, MerkleTree};
 use anser_model::ring::KeyPosition;
 
 /// Compares a replica's maintained tree with one computed from `keys`.
 pub(crate) fn check(
-    kept: Option<&Tree>,
+    kept: Option<&MerkleTree>,
     keys: impl Iterator<Item = (KeyPosition, Fingerprint)>,
 ) -> Result<(), String> {
-    let mut summed_up = Tree::new(kept.map_or(0, Tree::depth));
+    let mut summed_up = MerkleTree::new(kept.map_or(0, MerkleTree::depth));
     keys.for_each(|(within, counts)| summed_up.change(within, HashSum::of(counts)));
-    let nothing = Tree::new(0);
+    let nothing = MerkleTree::new(0);
     let kept = kept.unwrap_or(&nothing);
     match kept.diff(&summed_up).first() {
         None if kept.root() == summed_up.root() => Ok(()),

@@ -1,12 +1,12 @@
 //! I-70: the replies of a paged collection equal those of an unpaged one.
 
-use crate::oracle::collections::{Collections, Twin};
+use crate::oracle::collections::{Collections, UnpagedTwin};
 use crate::oracle::is_refused;
 use anser_model::operation::{Entry, Environment, Reply, Revision, apply};
-use anser_model::state::register::{Proposer, Request, Step, Verdict};
+use anser_model::state::register::{ProposeStep, ProposingReplica, Request, Verdict};
 use anser_model::{Hlc, Key};
 
-const PROPOSER: Proposer = Proposer {
+const PROPOSER: ProposingReplica = ProposingReplica {
     owner: 1,
     clock: Hlc(1),
     floor: Hlc(0),
@@ -24,7 +24,11 @@ pub(super) const ENVIRONMENT: Environment = Environment {
 };
 
 /// Applies a request that a proposal has answered to its twin, and compares the replies.
-pub(crate) fn check_proposed(twin: &mut Twin, request: &Request, replies: &[Reply]) -> Result<(), String> {
+pub(crate) fn check_proposed(
+    twin: &mut UnpagedTwin,
+    request: &Request,
+    replies: &[Reply],
+) -> Result<(), String> {
     let requests = [Request { retry: false, ..request.clone() }];
     if twin.register.is_empty() {
         twin.register.propose(&PROPOSER, None, &[]);
@@ -33,7 +37,7 @@ pub(crate) fn check_proposed(twin: &mut Twin, request: &Request, replies: &[Repl
     let mut copy = is_refused(&request.commands, replies).then(|| twin.register.clone());
     let register = copy.as_mut().unwrap_or(&mut twin.register);
     match register.propose(&PROPOSER, Some(register.promised()), &requests) {
-        Step::Proposed(verdicts) if matches!(&verdicts[0], Verdict::Replied(plain) if are_equal(plain, replies)) => {
+        ProposeStep::Proposed(verdicts) if matches!(&verdicts[0], Verdict::Replied(plain) if are_equal(plain, replies)) => {
             Ok(())
         }
         plain => Err(format!("{:?} got {replies:?}, but unpaged {plain:?}", request.commands)),

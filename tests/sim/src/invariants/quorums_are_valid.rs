@@ -4,13 +4,13 @@
 //! The oracle counts the votes itself, by these rules, and no proposer may be ahead of that count.
 
 use super::{short_id, short_proposal};
-use crate::oracle::{Lineage, Oracle, Phase, RequestHistory, Round};
+use crate::oracle::{Lineage, OpenRound, Oracle, Phase, RequestHistory};
 use anser_model::RequestId;
 use anser_model::level::ReplicaSite;
 use anser_model::state::register::ProposalId;
 
 /// Whether a round has a quorum, provided that the proposer's replica has not been lost since it began.
-pub(crate) fn has_quorum(oracle: &Oracle, round: &Round) -> bool {
+pub(crate) fn has_quorum(oracle: &Oracle, round: &OpenRound) -> bool {
     let is_proposer = |site: &ReplicaSite| site.node == oracle.ids[round.proposer];
     let has_voted =
         |site: &&ReplicaSite| is_proposer(site) || round.voters.contains(&oracle.node(&site.node));

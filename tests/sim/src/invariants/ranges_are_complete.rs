@@ -4,7 +4,7 @@
 //! Each page must account for the selected keys up to its end, and return no others. The versions of those
 //! keys, or their absence, are then checked as for a scan.
 
-use super::scans_are_complete::{Contents, match_entries};
+use super::scans_are_complete::{PageContents, match_entries};
 use crate::oracle::Oracle;
 use anser_proto::range::RangeReply;
 
@@ -29,7 +29,7 @@ impl Cursor {
 }
 
 /// Checks the keys of a query's next page, and returns its contents.
-pub(crate) fn check(oracle: &Oracle, cursor: &mut Cursor, page: &RangeReply) -> Result<Contents, String> {
+pub(crate) fn check(oracle: &Oracle, cursor: &mut Cursor, page: &RangeReply) -> Result<PageContents, String> {
     let is_covered = |slot: &usize| match &page.next {
         None => true,
         Some(end) if cursor.is_reverse => *oracle.slots[*slot].key.as_bytes() >= end.key,

@@ -3,10 +3,10 @@
 //!
 //! After each read, the reports so far must add up to its result. The read itself is checked as for a scan.
 
-use super::scans_are_complete::Contents;
+use super::scans_are_complete::PageContents;
 use crate::oracle::Oracle;
 use anser_proto::client::ShownVersion;
-use anser_proto::watch::Difference;
+use anser_proto::watch::KeyDifference;
 use std::collections::BTreeMap;
 
 /// An application's knowledge of its watched keys, by slot.
@@ -28,10 +28,10 @@ impl Reported {
 pub(crate) fn check(
     oracle: &Oracle,
     reported: &mut Reported,
-    read: &Contents,
-    reports: &[Difference],
+    read: &PageContents,
+    reports: &[KeyDifference],
 ) -> Result<(), String> {
-    for Difference { key, versions } in reports {
+    for KeyDifference { key, versions } in reports {
         let Some(&(slot, _)) = read.iter().find(|(slot, _)| oracle.slots[*slot].key == *key) else {
             return Err(format!("a watch reported {key}, which its read did not cover"));
         };

@@ -2,7 +2,7 @@
 //! client takes as failed is never proposed.
 
 use super::{short_id, short_proposal};
-use crate::linearizability::Reply;
+use crate::linearizability::CheckedReply;
 use crate::oracle::translation::reply_of;
 use crate::oracle::{ProposalHistory, RequestHistory};
 use anser_model::RequestId;
@@ -44,11 +44,15 @@ pub(crate) fn check_failure(rid: &RequestId, request: &RequestHistory) -> Result
 }
 
 /// Checks the reply that a client receives against the request's decided result.
-pub(crate) fn check_reply(rid: &RequestId, request: &RequestHistory, reply: Reply) -> Result<(), String> {
+pub(crate) fn check_reply(
+    rid: &RequestId,
+    request: &RequestHistory,
+    reply: CheckedReply,
+) -> Result<(), String> {
     let decided = request.result.as_deref().and_then(reply_of);
     match (decided, reply) {
         // A released delete does not report whether the key existed.
-        (Some(Reply::Deleted { .. }), Reply::Deleted { existed: None }) => Ok(()),
+        (Some(CheckedReply::Deleted { .. }), CheckedReply::Deleted { existed: None }) => Ok(()),
         _ if decided == Some(reply) => Ok(()),
         _ => {
             Err(format!("request {} got the reply {reply:?}, but had the result {decided:?}", short_id(rid)))

@@ -16,7 +16,7 @@ use anser_proto::scan::{KeyContent, KeySelection, ScannedKey};
 use bytes::Bytes;
 
 /// The slots within the range of a page, each with the versions that the page returns for it.
-pub(crate) type Contents = Vec<(usize, Vec<ShownVersion>)>;
+pub(crate) type PageContents = Vec<(usize, Vec<ShownVersion>)>;
 
 /// Checks the range and the order of a page that starts at the key `from` of its first position, and returns
 /// its contents.
@@ -25,7 +25,7 @@ pub(crate) fn contents(
     keys: &KeySelection,
     from: &Bytes,
     page: &RangeReply,
-) -> Result<Contents, String> {
+) -> Result<PageContents, String> {
     let start = (keys.first, from);
     let end = page.next.as_ref().map(|next| (next.position, &next.key));
     if end.is_some_and(|end| end <= start || end.0 > keys.last) {
@@ -51,7 +51,7 @@ pub(super) fn match_entries(
     oracle: &Oracle,
     slots: impl Iterator<Item = usize>,
     entries: &[ScannedKey],
-) -> Result<Contents, String> {
+) -> Result<PageContents, String> {
     let mut entries = entries.iter().peekable();
     let mut contents = Vec::new();
     for slot in slots {

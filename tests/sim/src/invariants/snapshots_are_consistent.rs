@@ -7,11 +7,11 @@
 use super::guesses_are_confirmed;
 use super::paging_is_invisible::ENVIRONMENT;
 use crate::oracle::ledgers::{LEDGERS, Ledgers, ledger_key};
-use crate::oracle::snapshots::{Allowed, Contents, CutHistory, Origin};
+use crate::oracle::snapshots::{Allowed, ContentOrigin, CutHistory, SnapshotContents};
 use anser_model::operation::{Command, Entry, ListCommand, Reply, apply};
 
 /// Checks a snapshot that was read completely. Returns the origin of each key's content.
-pub(crate) fn check(history: &CutHistory, contents: &Contents) -> Result<Vec<Origin>, String> {
+pub(crate) fn check(history: &CutHistory, contents: &SnapshotContents) -> Result<Vec<ContentOrigin>, String> {
     let is_known = |(keyspace, _): &&(_, _)| *keyspace == history.ledgers;
     if let Some(unknown) = contents.keys().find(|key| !is_known(key) && !history.allowed.contains_key(key)) {
         return Err(format!("no client has written {unknown:?}"));
@@ -30,14 +30,14 @@ pub(crate) fn check(history: &CutHistory, contents: &Contents) -> Result<Vec<Ori
 
 fn explains(allowed: &Allowed, found: Option<&Entry>) -> bool {
     match (&allowed.entry, found) {
-        (Some(twin), Some(found)) if allowed.origin == Origin::Twin => {
+        (Some(twin), Some(found)) if allowed.origin == ContentOrigin::Twin => {
             twin.value.render() == found.value.render()
         }
         (entry, found) => entry.as_ref() == found,
     }
 }
 
-fn check_ledgers(history: &CutHistory, contents: &Contents) -> Result<(), String> {
+fn check_ledgers(history: &CutHistory, contents: &SnapshotContents) -> Result<(), String> {
     let ledger = |number| numbers_in(contents.get(&(history.ledgers, ledger_key(number))));
     let ledgers: Ledgers = (0..LEDGERS).map(ledger).collect::<Option<_>>().ok_or("a ledger is malformed")?;
     if let Some(late) = ledgers.iter().flatten().find(|number| **number >= history.calls.len()) {

@@ -3,7 +3,7 @@
 //! skewed clock, are exempt. Keys with cells are checked by `metadata_is_bounded`.
 
 use crate::oracle::Oracle;
-use anser_model::{Body, Hlc, KeyState};
+use anser_model::{Hlc, KeyState, VersionBody};
 
 /// Checks one key at the true time `now`.
 pub(crate) fn check(oracle: &Oracle, slot: usize, now: Hlc) -> Result<(), String> {
@@ -11,7 +11,7 @@ pub(crate) fn check(oracle: &Oracle, slot: usize, now: Hlc) -> Result<(), String
         state.newest() <= now
             && !state.live().is_empty()
             && !state.has_cells()
-            && state.live().iter().all(|(_, version)| version.body == Body::Tombstone)
+            && state.live().iter().all(|(_, version)| version.body == VersionBody::Tombstone)
     };
     match oracle.intact_replicas(slot).find(|node| only_tombstones(oracle.stores[*node].durable(slot))) {
         None => Ok(()),

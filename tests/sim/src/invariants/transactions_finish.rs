@@ -4,11 +4,11 @@
 use crate::oracle::Oracle;
 use anser_model::state::register::{Pending, Register};
 use anser_proto::retry::OpError;
-use anser_proto::transaction::Ending;
+use anser_proto::transaction::RunEnding;
 
 /// Checks the last run of a transaction on a healed cluster.
-pub(crate) fn check_ending(ending: &Ending<OpError>) -> Result<(), String> {
-    if *ending == Ending::Committed { Ok(()) } else { Err(format!("a transaction ended with {ending:?}")) }
+pub(crate) fn check_ending(ending: &RunEnding<OpError>) -> Result<(), String> {
+    if *ending == RunEnding::Committed { Ok(()) } else { Err(format!("a transaction ended with {ending:?}")) }
 }
 
 /// Checks that no replica has an intent or a record from up to `until_ms`.

@@ -1,7 +1,9 @@
 //! I-42: an entry or increment stays until a command that saw it removes it, or a later replacement, blind
 //! write or expiry does. Of concurrent entries, the newest is returned.
 
-use crate::oracle::{Bounds, Expected, Likelihood, Oracle, TypedHistory, WriteOutcome, WriterHistory};
+use crate::oracle::{
+    Expected, Likelihood, Oracle, TypedHistory, WatermarkBounds, WriteOutcome, WriterHistory,
+};
 use anser_model::operation::Value;
 use anser_model::{Hlc, KeyState};
 
@@ -29,7 +31,7 @@ pub(crate) fn check(
 }
 
 /// Checks the watermark that a change has stored, given the bounds that its commands and expiry allow.
-pub(crate) fn check_sweep(swept: Hlc, Bounds { low, high }: Bounds) -> Result<(), String> {
+pub(crate) fn check_sweep(swept: Hlc, WatermarkBounds { low, high }: WatermarkBounds) -> Result<(), String> {
     if (low..=high).contains(&swept) {
         return Ok(());
     }

@@ -8,16 +8,16 @@ pub struct Event {
     /// The key. Keys are independent, and absent at first.
     pub key: u64,
     /// The request.
-    pub command: Command,
+    pub command: CheckedCommand,
     /// Time of the invocation, in any unit. Operations whose times touch are concurrent.
     pub invoked: u64,
     /// The result that the client saw.
-    pub outcome: Outcome,
+    pub outcome: CheckedOutcome,
 }
 
 /// A request for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Command {
+pub enum CheckedCommand {
     /// Reads the key.
     Get,
     /// Stores a value under a new revision.
@@ -58,13 +58,13 @@ pub enum Condition {
 
 /// How an operation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CheckedOutcome {
     /// It took effect at one instant between its invocation and its reply.
     Replied {
         /// Time of the reply.
         at: u64,
         /// The reply.
-        reply: Reply,
+        reply: CheckedReply,
     },
     /// It never takes effect.
     Failed,
@@ -74,7 +74,7 @@ pub enum Outcome {
 
 /// The reply to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum CheckedReply {
     /// A get found no value.
     Absent,
     /// A get found this value, or an increment produced it.
@@ -103,20 +103,20 @@ pub enum Reply {
     Mismatch,
 }
 
-impl Command {
+impl CheckedCommand {
     /// The command's precondition.
     pub(super) fn condition(self) -> Condition {
         match self {
-            Command::Put { condition, .. } | Command::Delete { condition } => condition,
-            Command::Get | Command::Increment { .. } => Condition::None,
+            CheckedCommand::Put { condition, .. } | CheckedCommand::Delete { condition } => condition,
+            CheckedCommand::Get | CheckedCommand::Increment { .. } => Condition::None,
         }
     }
 
     /// Whether the command can store a value with a TTL.
     pub(super) fn expires(self) -> bool {
         match self {
-            Command::Put { expires, .. } | Command::Increment { expires, .. } => expires,
-            Command::Get | Command::Delete { .. } => false,
+            CheckedCommand::Put { expires, .. } | CheckedCommand::Increment { expires, .. } => expires,
+            CheckedCommand::Get | CheckedCommand::Delete { .. } => false,
         }
     }
 }

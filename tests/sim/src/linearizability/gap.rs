@@ -3,9 +3,9 @@
 //! It proceeds breadth-first by the number of unknown writes used. Invariant: every prefix that it returns is
 //! valid, and unless it reports truncation, every valid prefix can be replaced by a returned one.
 
-use super::event::Command;
-use super::key_history::{KeyHistory, Operation, Role, Version};
-use super::prefix::{Position, Prefix, PrefixSet, Used};
+use super::event::CheckedCommand;
+use super::key_history::{CheckedOperation, IndexedHistory, Role, Version};
+use super::prefix::{Prefix, PrefixPosition, PrefixSet, Used};
 use super::register::write;
 
 /// How many alternatives a search keeps.
@@ -28,7 +28,7 @@ pub struct Frontier {
 /// Extends each prefix to the creation of `target`, or to the end of the history if that is `None`. Takes one
 /// step from `budget` per attempted extension, and returns `None` if the budget runs out.
 pub fn cross(
-    history: &KeyHistory,
+    history: &IndexedHistory,
     from: &Frontier,
     target: Option<&Version>,
     breadth: Breadth,
@@ -72,7 +72,7 @@ pub fn cross(
 }
 
 struct Gap<'a> {
-    history: &'a KeyHistory,
+    history: &'a IndexedHistory,
     target: Option<&'a Version>,
     /// The prefixes that end inside the gap.
     seen: PrefixSet<'a>,
@@ -87,18 +87,18 @@ struct Gap<'a> {
 impl Gap<'_> {
     /// Creates the target immediately, if no detour can be better: no operation could use the gap, and a
     /// detour could not give the new value a TTL.
-    fn shortcut(&self, from: &Position) -> Option<Position> {
+    fn shortcut(&self, from: &PrefixPosition) -> Option<PrefixPosition> {
         let creator = self.target?.creator?;
         if from.pending(self.history).any(|(_, operation)| operation.floats()) {
             return None;
         }
         let inherits_ttl =
-            matches!(self.history.operations[creator].event.command, Command::Increment { .. });
+            matches!(self.history.operations[creator].event.command, CheckedCommand::Increment { .. });
         let to = from.after_operation(self.history, creator)?;
         (!inherits_ttl || !self.history.has_ttl || to.state?.expires).then_some(to)
     }
 
-    fn visit(&mut self, position: Option<Position>, used: &Used) {
+    fn visit(&mut self, position: Option<PrefixPosition>, used: &Used) {
         self.steps += 1;
         if let Some(position) = position {
             let prefix = Prefix { position, used: used.clone() };
@@ -108,7 +108,7 @@ impl Gap<'_> {
         }
     }
 
-    fn arrive(&mut self, position: Option<Position>, used: &Used) {
+    fn arrive(&mut self, position: Option<PrefixPosition>, used: &Used) {
         self.steps += 1;
         if let Some(position) = position {
             self.crossed.insert(Prefix { position, used: used.clone() });
@@ -153,7 +153,7 @@ impl Gap<'_> {
     }
 
     /// Applies an unknown write both as an unobserved one and as the target's creator.
-    fn apply_unknown(&mut self, position: &Position, command: Command, used: &Used) {
+    fn apply_unknown(&mut self, position: &PrefixPosition, command: CheckedCommand, used: &Used) {
         let Some(state) = write(position.state, command, None) else { return };
         self.visit(position.clone().changed_to(self.history, state), used);
         if let Some(version) = self.target.filter(|version| version.creator.is_none())
@@ -167,12 +167,13 @@ impl Gap<'_> {
 }
 
 /// The pending deletes worth trying. Of those with equal requests and replies, the first to end goes first.
-fn most_urgent_deletes(history: &KeyHistory, position: &Position) -> Vec<usize> {
-    let mut urgent: Vec<(usize, &Operation)> = Vec::new();
+fn most_urgent_deletes(history: &IndexedHistory, position: &PrefixPosition) -> Vec<usize> {
+    let mut urgent: Vec<(usize, &CheckedOperation)> = Vec::new();
     for (index, delete) in position.pending(history).filter(|(_, operation)| operation.role == Role::Deletes)
     {
-        let is_equal =
-            |other: &Operation| (other.event.command, other.reply) == (delete.event.command, delete.reply);
+        let is_equal = |other: &CheckedOperation| {
+            (other.event.command, other.reply) == (delete.event.command, delete.reply)
+        };
         match urgent.iter_mut().find(|(_, other)| is_equal(other)) {
             Some(first) if delete.returned < first.1.returned => *first = (index, delete),
             Some(_) => {}

@@ -3,7 +3,7 @@
 //!
 //! Invariant: the index has a linearization if and only if the events have one.
 
-use super::event::{Command, Condition, Event, Outcome, Reply};
+use super::event::{CheckedCommand, CheckedOutcome, CheckedReply, Condition, Event};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The cost of using an unknown put whose value a get returned, since that get probably needs it.
@@ -11,9 +11,9 @@ const OBSERVED_PUT_COST: u64 = 1_000;
 
 /// An operation that must be linearized.
 #[derive(Clone, Copy, Debug)]
-pub struct Operation {
+pub struct CheckedOperation {
     pub event: Event,
-    pub reply: Reply,
+    pub reply: CheckedReply,
     /// Time of the reply.
     pub returned: u64,
     pub role: Role,
@@ -49,7 +49,7 @@ pub struct Version {
 /// Unknown writes with the same effect. None has a deadline, so the search uses them in invocation order.
 #[derive(Clone, Debug)]
 pub struct Class {
-    pub command: Command,
+    pub command: CheckedCommand,
     /// Times of the invocations, ascending.
     pub invoked: Vec<u64>,
     /// How likely a later reply is to need such a write. It only guides the search.
@@ -58,9 +58,9 @@ pub struct Class {
 
 /// The indexed history of one key.
 #[derive(Debug)]
-pub struct KeyHistory {
+pub struct IndexedHistory {
     /// Sorted by invocation.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<CheckedOperation>,
     /// Sorted by revision.
     pub versions: Vec<Version>,
     /// The unknown writes without a revision condition.
@@ -71,22 +71,26 @@ pub struct KeyHistory {
     pub has_ttl: bool,
 }
 
-impl Operation {
-    fn new(event: Event, reply: Reply, returned: u64) -> Operation {
+impl CheckedOperation {
+    fn new(event: Event, reply: CheckedReply, returned: u64) -> CheckedOperation {
         let expected = match event.command.condition() {
             Condition::Revision(revision) => Some(revision),
             Condition::None | Condition::Absent | Condition::Present => None,
         };
         let (role, needs) = match reply {
-            Reply::Value { revision, .. } if event.command == Command::Get => (Role::Reads, Some(revision)),
-            Reply::Value { revision, .. } | Reply::Written { revision } => {
+            CheckedReply::Value { revision, .. } if event.command == CheckedCommand::Get => {
+                (Role::Reads, Some(revision))
+            }
+            CheckedReply::Value { revision, .. } | CheckedReply::Written { revision } => {
                 (Role::Creates(revision), expected)
             }
-            Reply::ConditionFailed { current } => (Role::Reads, current),
-            Reply::Absent | Reply::Mismatch | Reply::Deleted { existed: Some(false) } => (Role::Reads, None),
-            Reply::Deleted { .. } => (Role::Deletes, expected),
+            CheckedReply::ConditionFailed { current } => (Role::Reads, current),
+            CheckedReply::Absent
+            | CheckedReply::Mismatch
+            | CheckedReply::Deleted { existed: Some(false) } => (Role::Reads, None),
+            CheckedReply::Deleted { .. } => (Role::Deletes, expected),
         };
-        Operation { event, reply, returned, role, needs }
+        CheckedOperation { event, reply, returned, role, needs }
     }
 
     /// Whether no revision fixes its place among the writes.
@@ -95,23 +99,23 @@ impl Operation {
     }
 }
 
-impl KeyHistory {
+impl IndexedHistory {
     /// Indexes the events of one key.
-    pub fn new(events: &[Event]) -> KeyHistory {
+    pub fn new(events: &[Event]) -> IndexedHistory {
         let mut operations = Vec::new();
         let mut unknown = Vec::new();
         for event in events {
             match event.outcome {
-                Outcome::Replied { at, reply } => {
+                CheckedOutcome::Replied { at, reply } => {
                     assert!(event.invoked <= at, "a reply precedes its request: {event:?}");
-                    operations.push(Operation::new(*event, reply, at));
+                    operations.push(CheckedOperation::new(*event, reply, at));
                 }
-                Outcome::Unknown if event.command != Command::Get => unknown.push(*event),
-                Outcome::Unknown | Outcome::Failed => {}
+                CheckedOutcome::Unknown if event.command != CheckedCommand::Get => unknown.push(*event),
+                CheckedOutcome::Unknown | CheckedOutcome::Failed => {}
             }
         }
         unknown.sort_by_key(|event| event.invoked);
-        let increments = |event: &Event| matches!(event.command, Command::Increment { .. });
+        let increments = |event: &Event| matches!(event.command, CheckedCommand::Increment { .. });
         if !unknown.iter().any(increments) {
             identify_creators(&mut operations, &mut unknown);
         }
@@ -126,7 +130,7 @@ impl KeyHistory {
             }
         }
         let has_ttl = events.iter().any(|event| event.command.expires());
-        KeyHistory { operations, versions, classes, conditional, has_ttl }
+        IndexedHistory { operations, versions, classes, conditional, has_ttl }
     }
 
     /// The version with a revision that appears in the history.
@@ -135,7 +139,7 @@ impl KeyHistory {
     }
 }
 
-fn versions(operations: &[Operation], unknown: &[Event]) -> Vec<Version> {
+fn versions(operations: &[CheckedOperation], unknown: &[Event]) -> Vec<Version> {
     let mut versions: BTreeMap<u64, Version> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         if let Role::Creates(revision) = operation.role {
@@ -144,7 +148,7 @@ fn versions(operations: &[Operation], unknown: &[Event]) -> Vec<Version> {
         if let Some(revision) = operation.needs {
             let version = versions.entry(revision).or_default();
             version.last_needed_by = Some(index);
-            if let (Role::Reads, Reply::Value { value, .. }) = (operation.role, operation.reply) {
+            if let (Role::Reads, CheckedReply::Value { value, .. }) = (operation.role, operation.reply) {
                 version.value = Some(value);
             }
         }
@@ -169,21 +173,21 @@ fn unexplained(versions: &[Version]) -> impl Iterator<Item = (i64, u64)> {
 
 /// Turns each unknown put that alone can have stored an observed value into an operation without a deadline.
 /// Valid only without unknown increments, which could have produced the value too.
-fn identify_creators(operations: &mut Vec<Operation>, unknown: &mut Vec<Event>) {
+fn identify_creators(operations: &mut Vec<CheckedOperation>, unknown: &mut Vec<Event>) {
     let mut puts: BTreeMap<i64, usize> = BTreeMap::new();
     for event in unknown.iter() {
-        if let Command::Put { value, .. } = event.command {
+        if let CheckedCommand::Put { value, .. } = event.command {
             *puts.entry(value).or_default() += 1;
         }
     }
     let observed: BTreeMap<i64, u64> = unexplained(&versions(operations, &[])).collect();
     unknown.retain(|event| {
-        let Command::Put { value, .. } = event.command else { return true };
+        let CheckedCommand::Put { value, .. } = event.command else { return true };
         let Some(&revision) = observed.get(&value) else { return true };
         if puts[&value] != 1 {
             return true;
         }
-        operations.push(Operation::new(*event, Reply::Written { revision }, u64::MAX));
+        operations.push(CheckedOperation::new(*event, CheckedReply::Written { revision }, u64::MAX));
         false
     });
 }
@@ -193,11 +197,11 @@ fn identify_creators(operations: &mut Vec<Operation>, unknown: &mut Vec<Event>) 
 fn classify(unknown: &[Event], versions: &[Version], has_increments: bool) -> Vec<Class> {
     let observed: BTreeSet<i64> = unexplained(versions).map(|(value, _)| value).collect();
     let mut representative = None;
-    let mut classes: BTreeMap<Command, Class> = BTreeMap::new();
+    let mut classes: BTreeMap<CheckedCommand, Class> = BTreeMap::new();
     for event in unknown {
         let mut command = event.command;
         let mut cost = 1 + u64::from(command.condition() == Condition::None) + u64::from(command.expires());
-        if let Command::Put { value, .. } = &mut command {
+        if let CheckedCommand::Put { value, .. } = &mut command {
             if observed.contains(value) {
                 cost = OBSERVED_PUT_COST;
             } else if !has_increments {

@@ -3,13 +3,13 @@
 //! Invariant: a prefix contains every read that it can. Linearizing a read as soon as it is possible changes
 //! no state and only lifts a deadline, so the search never branches on reads.
 
-use super::key_history::{Class, KeyHistory, Operation, Role};
+use super::key_history::{CheckedOperation, Class, IndexedHistory, Role};
 use super::register::{State, step};
 use std::collections::BTreeMap;
 
 /// The operations that a prefix has linearized, and the state after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct PrefixPosition {
     pub state: State,
     /// Every operation below this index is linearized or pending.
     admitted: usize,
@@ -24,20 +24,23 @@ pub struct Used(Vec<(usize, usize)>);
 /// A prefix of a linearization.
 #[derive(Clone, Debug)]
 pub struct Prefix {
-    pub position: Position,
+    pub position: PrefixPosition,
     pub used: Used,
 }
 
-impl Position {
+impl PrefixPosition {
     /// The position before the first write.
-    pub fn start(history: &KeyHistory) -> Position {
-        let mut position = Position::default();
+    pub fn start(history: &IndexedHistory) -> PrefixPosition {
+        let mut position = PrefixPosition::default();
         position.admit(history);
         position
     }
 
     /// The operations that may come next, with their indexes.
-    pub fn pending<'a>(&self, history: &'a KeyHistory) -> impl Iterator<Item = (usize, &'a Operation)> {
+    pub fn pending<'a>(
+        &self,
+        history: &'a IndexedHistory,
+    ) -> impl Iterator<Item = (usize, &'a CheckedOperation)> {
         self.pending.iter().map(|index| (*index, &history.operations[*index]))
     }
 
@@ -47,21 +50,21 @@ impl Position {
     }
 
     /// The latest invocation time of an operation that may come next.
-    pub fn deadline(&self, history: &KeyHistory) -> u64 {
+    pub fn deadline(&self, history: &IndexedHistory) -> u64 {
         self.pending(history).map(|(_, operation)| operation.returned).min().unwrap_or(u64::MAX)
     }
 
     /// The position after a pending operation, or `None` if that leads nowhere.
-    pub fn after_operation(&self, history: &KeyHistory, index: usize) -> Option<Position> {
+    pub fn after_operation(&self, history: &IndexedHistory, index: usize) -> Option<PrefixPosition> {
         let operation = &history.operations[index];
         let state = step(self.state, operation.event.command, operation.reply)?;
         let mut pending = self.pending.clone();
         pending.remove(pending.binary_search(&index).ok()?);
-        Position { pending, ..*self }.changed_to(history, state)
+        PrefixPosition { pending, ..*self }.changed_to(history, state)
     }
 
     /// The position after a change of state, or `None` if a remaining operation needs the old revision.
-    pub fn changed_to(mut self, history: &KeyHistory, state: State) -> Option<Position> {
+    pub fn changed_to(mut self, history: &IndexedHistory, state: State) -> Option<PrefixPosition> {
         if let Some(revision) = self.state.and_then(|entry| entry.revision) {
             let needed = history.version(revision).last_needed_by.is_some_and(|last| last >= self.admitted)
                 || self.pending(history).any(|(_, operation)| operation.needs == Some(revision));
@@ -75,9 +78,9 @@ impl Position {
     }
 
     /// Linearizes the reads that the state explains, and admits the operations that may then come next.
-    fn admit(&mut self, history: &KeyHistory) {
+    fn admit(&mut self, history: &IndexedHistory) {
         let state = self.state;
-        let explained = |operation: &Operation| {
+        let explained = |operation: &CheckedOperation| {
             operation.role == Role::Reads && step(state, operation.event.command, operation.reply).is_some()
         };
         self.pending.retain(|index| !explained(&history.operations[*index]));
@@ -124,7 +127,7 @@ pub struct PrefixSet<'a> {
     classes: &'a [Class],
     /// The most prefixes kept per position. The cheapest stay.
     width: usize,
-    prefixes: BTreeMap<Position, Vec<Used>>,
+    prefixes: BTreeMap<PrefixPosition, Vec<Used>>,
     /// Whether the width forced it to drop a prefix that no other one replaces.
     pub truncated: bool,
 }
@@ -154,7 +157,7 @@ impl<'a> PrefixSet<'a> {
     }
 
     pub fn into_prefixes(self) -> Vec<Prefix> {
-        let expand = |(position, rivals): (Position, Vec<Used>)| {
+        let expand = |(position, rivals): (PrefixPosition, Vec<Used>)| {
             rivals.into_iter().map(move |used| Prefix { position: position.clone(), used })
         };
         self.prefixes.into_iter().flat_map(expand).collect()

@@ -2,7 +2,7 @@
 //!
 //! Deliberately absent: the choice of revisions, which the search assigns in increasing order.
 
-use super::event::{Command, Condition, Reply};
+use super::event::{CheckedCommand, CheckedReply, Condition};
 
 /// A key's state. `None` is an absent key.
 pub type State = Option<Entry>;
@@ -26,15 +26,15 @@ fn holds(condition: Condition, state: State) -> bool {
 }
 
 /// The state after a write that stores any value under `revision`, or `None` if the command does not write.
-pub fn write(state: State, command: Command, revision: Option<u64>) -> Option<State> {
+pub fn write(state: State, command: CheckedCommand, revision: Option<u64>) -> Option<State> {
     if !holds(command.condition(), state) {
         return None;
     }
     match command {
-        Command::Get => None,
-        Command::Put { value, expires, .. } => Some(Some(Entry { value, revision, expires })),
-        Command::Delete { .. } => Some(None),
-        Command::Increment { by, expires } => {
+        CheckedCommand::Get => None,
+        CheckedCommand::Put { value, expires, .. } => Some(Some(Entry { value, revision, expires })),
+        CheckedCommand::Delete { .. } => Some(None),
+        CheckedCommand::Increment { by, expires } => {
             let (value, expires) = state.map_or((0, expires), |entry| (entry.value, entry.expires));
             Some(Some(Entry { value: value.checked_add(by)?, revision, expires }))
         }
@@ -42,28 +42,36 @@ pub fn write(state: State, command: Command, revision: Option<u64>) -> Option<St
 }
 
 /// The state after a command that got this reply, or `None` if the reply is impossible in `state`.
-pub fn step(state: State, command: Command, reply: Reply) -> Option<State> {
+pub fn step(state: State, command: CheckedCommand, reply: CheckedReply) -> Option<State> {
     let unchanged_if = |possible: bool| possible.then_some(state);
     let has = |revision| holds(Condition::Revision(revision), state);
     let has_value = |state: State, value| state.is_some_and(|entry| entry.value == value);
     let fails = !holds(command.condition(), state);
     match (command, reply) {
-        (Command::Get, Reply::Absent) => unchanged_if(state.is_none()),
-        (Command::Get, Reply::Value { value, revision }) => {
+        (CheckedCommand::Get, CheckedReply::Absent) => unchanged_if(state.is_none()),
+        (CheckedCommand::Get, CheckedReply::Value { value, revision }) => {
             unchanged_if(has(revision) && has_value(state, value))
         }
-        (Command::Put { .. }, Reply::Written { revision }) => write(state, command, Some(revision)),
-        (Command::Increment { .. }, Reply::Value { value, revision }) => {
+        (CheckedCommand::Put { .. }, CheckedReply::Written { revision }) => {
+            write(state, command, Some(revision))
+        }
+        (CheckedCommand::Increment { .. }, CheckedReply::Value { value, revision }) => {
             write(state, command, Some(revision)).filter(|after| has_value(*after, value))
         }
-        (Command::Delete { .. }, Reply::Deleted { existed }) => {
+        (CheckedCommand::Delete { .. }, CheckedReply::Deleted { existed }) => {
             let is_possible = existed.is_none_or(|existed| existed == state.is_some());
             if is_possible { write(state, command, None) } else { None }
         }
-        (_, Reply::ConditionFailed { current }) => {
+        (_, CheckedReply::ConditionFailed { current }) => {
             unchanged_if(fails && current.map_or(state.is_none(), has))
         }
-        (_, Reply::Mismatch) => unchanged_if(fails),
-        (_, Reply::Absent | Reply::Value { .. } | Reply::Written { .. } | Reply::Deleted { .. }) => None,
+        (_, CheckedReply::Mismatch) => unchanged_if(fails),
+        (
+            _,
+            CheckedReply::Absent
+            | CheckedReply::Value { .. }
+            | CheckedReply::Written { .. }
+            | CheckedReply::Deleted { .. },
+        ) => None,
     }
 }

@@ -2,17 +2,17 @@
 //!
 //! The search would find them too, but might exhaust its budget first, and could not name the pair.
 
-use super::event::{Command, Event, Reply};
-use super::key_history::{Operation, Role};
+use super::event::{CheckedCommand, CheckedReply, Event};
+use super::key_history::{CheckedOperation, Role};
 
 /// The first contradiction in revision order: its description and the two operations.
-pub fn contradiction(operations: &[Operation]) -> Option<(&'static str, [Event; 2])> {
-    let mut placed: Vec<((u64, bool), &Operation)> =
+pub fn contradiction(operations: &[CheckedOperation]) -> Option<(&'static str, [Event; 2])> {
+    let mut placed: Vec<((u64, bool), &CheckedOperation)> =
         operations.iter().filter_map(|operation| Some((place(operation)?, operation))).collect();
     // The sort is stable, so the operations of one place stay in invocation order.
     placed.sort_by_key(|(place, _)| *place);
     let mut last_invoked = placed.first()?.1;
-    let mut last_valued: Option<(u64, i64, &Operation)> = None;
+    let mut last_valued: Option<(u64, i64, &CheckedOperation)> = None;
     for ((revision, _), operation) in placed {
         if operation.returned < last_invoked.event.invoked {
             let reason = "the second began after the first ended, but its revision places it earlier";
@@ -36,7 +36,7 @@ pub fn contradiction(operations: &[Operation]) -> Option<(&'static str, [Event; 
 }
 
 /// An operation's place in every linearization: a revision, and whether it follows that revision's creation.
-fn place(operation: &Operation) -> Option<(u64, bool)> {
+fn place(operation: &CheckedOperation) -> Option<(u64, bool)> {
     match operation.role {
         Role::Creates(revision) => Some((revision, false)),
         Role::Reads | Role::Deletes => Some((operation.needs?, true)),
@@ -44,9 +44,10 @@ fn place(operation: &Operation) -> Option<(u64, bool)> {
 }
 
 /// The value that an operation stored or returned.
-fn value(operation: &Operation) -> Option<i64> {
+fn value(operation: &CheckedOperation) -> Option<i64> {
     match (operation.event.command, operation.reply) {
-        (_, Reply::Value { value, .. }) | (Command::Put { value, .. }, Reply::Written { .. }) => Some(value),
+        (_, CheckedReply::Value { value, .. })
+        | (CheckedCommand::Put { value, .. }, CheckedReply::Written { .. }) => Some(value),
         _ => None,
     }
 }

@@ -4,8 +4,8 @@
 //! last revisions with more breadth. Invariant: it refutes a history only if it dropped no alternative.
 
 use super::gap::{Breadth, Frontier, cross};
-use super::key_history::KeyHistory;
-use super::prefix::{Position, Prefix, Used};
+use super::key_history::IndexedHistory;
+use super::prefix::{Prefix, PrefixPosition, Used};
 
 /// Revisions between two saved frontiers.
 const CHECKPOINT_INTERVAL: usize = 8;
@@ -26,19 +26,19 @@ pub struct Stuck {
     /// The index of the version that it could not create. One past the last is the end of the history.
     pub version: usize,
     /// A position before that version.
-    pub position: Position,
+    pub position: PrefixPosition,
     /// Whether it is proven that no linearization exists.
     pub refuted: bool,
 }
 
 /// Searches for a linearization in at most `budget` steps, and for a refutation in as many more.
-pub fn search(history: &KeyHistory, budget: usize) -> Result<(), Stuck> {
+pub fn search(history: &IndexedHistory, budget: usize) -> Result<(), Stuck> {
     linearize(history, budget)
         .map_err(|stuck| if stuck.refuted { stuck } else { refute(history, budget).unwrap_or(stuck) })
 }
 
-fn start(history: &KeyHistory) -> Frontier {
-    let prefix = Prefix { position: Position::start(history), used: Used::default() };
+fn start(history: &IndexedHistory) -> Frontier {
+    let prefix = Prefix { position: PrefixPosition::start(history), used: Used::default() };
     Frontier { prefixes: vec![prefix], truncated: false }
 }
 
@@ -46,7 +46,7 @@ fn stuck(version: usize, before: &Frontier, refuted: bool) -> Stuck {
     Stuck { version, position: before.prefixes[0].position.clone(), refuted }
 }
 
-fn linearize(history: &KeyHistory, mut budget: usize) -> Result<(), Stuck> {
+fn linearize(history: &IndexedHistory, mut budget: usize) -> Result<(), Stuck> {
     let mut frontier = start(history);
     let mut checkpoints = Vec::new();
     let mut furthest = stuck(0, &frontier, false);
@@ -84,7 +84,7 @@ fn linearize(history: &KeyHistory, mut budget: usize) -> Result<(), Stuck> {
 
 /// Searches exhaustively, but lets every gap use all unknown writes again. That allows more linearizations
 /// and keeps frontiers small, so a failure is a cheap refutation. A success proves nothing.
-fn refute(history: &KeyHistory, mut budget: usize) -> Option<Stuck> {
+fn refute(history: &IndexedHistory, mut budget: usize) -> Option<Stuck> {
     let mut frontier = start(history);
     for version in 0..=history.versions.len() {
         let mut next = cross(history, &frontier, history.versions.get(version), EXHAUSTIVE, &mut budget)?;

@@ -5,9 +5,9 @@ mod brute_force;
 mod examples;
 mod generator;
 
-use super::{Command, Event, Outcome, Reply, Verdict, check, check_within};
+use super::{CheckedCommand, CheckedOutcome, CheckedReply, Event, Verdict, check, check_within};
 use crate::rng::SimRng;
-use generator::{Mix, Workload, corrupt, generate};
+use generator::{HistoryShape, Mix, corrupt, generate};
 
 const MIXES: [Mix; 4] = [Mix::Register, Mix::Lease, Mix::Counter, Mix::Everything];
 
@@ -15,7 +15,7 @@ fn compare_with_brute_force(seeds: u64) {
     let mut rejected = 0;
     for seed in 0..seeds {
         let mut rng = SimRng::new(seed, "small history");
-        let workload = Workload {
+        let workload = HistoryShape {
             mix: MIXES[rng.index(MIXES.len())],
             operations: rng.between(2, 9),
             clients: rng.between(1, 4),
@@ -54,7 +54,7 @@ fn verdicts_equal_those_of_brute_force_on_many_histories() {
 /// One key that 32 clients contend for. One operation in fifty has an unknown outcome.
 fn contended(mix: Mix, operations: u64) -> Vec<Event> {
     let workload =
-        Workload { mix, operations, clients: 32, unknown_per_million: 20_000, distinct_values: u64::MAX };
+        HistoryShape { mix, operations, clients: 32, unknown_per_million: 20_000, distinct_values: u64::MAX };
     generate(&mut SimRng::new(operations, "long history"), workload)
 }
 
@@ -79,7 +79,7 @@ fn histories_of_millions_of_operations_are_accepted() {
 #[test]
 fn histories_that_mix_puts_and_increments_are_accepted() {
     for seed in 0..100 {
-        let workload = Workload {
+        let workload = HistoryShape {
             mix: Mix::Everything,
             operations: 200,
             clients: 6,
@@ -95,7 +95,7 @@ fn histories_that_mix_puts_and_increments_are_accepted() {
 fn one_lost_increment_in_a_long_history_is_rejected() {
     let mut history = contended(Mix::Counter, 5_000);
     for event in &mut history {
-        if let Outcome::Replied { reply: Reply::Value { value, .. }, .. } = &mut event.outcome
+        if let CheckedOutcome::Replied { reply: CheckedReply::Value { value, .. }, .. } = &mut event.outcome
             && *value > 2_000
         {
             *value -= 1;
@@ -109,7 +109,7 @@ fn one_lost_increment_in_a_long_history_is_rejected() {
 fn exhausted_budget_is_undecided_unless_another_key_is_violated() {
     let mut history = contended(Mix::Register, 200);
     assert!(matches!(check_within(&history, |_| 10), Verdict::Undecided(finding) if finding.key == 0));
-    let outcome = Outcome::Replied { at: 2, reply: Reply::Value { value: 7, revision: 1 } };
-    history.push(Event { key: 1, command: Command::Get, invoked: 1, outcome });
+    let outcome = CheckedOutcome::Replied { at: 2, reply: CheckedReply::Value { value: 7, revision: 1 } };
+    history.push(Event { key: 1, command: CheckedCommand::Get, invoked: 1, outcome });
     assert!(matches!(check_within(&history, |_| 10), Verdict::NotLinearizable(finding) if finding.key == 1));
 }

@@ -8,7 +8,7 @@ use crate::invariants::{
     requests_apply_once, revisions_grow, short_proposal,
 };
 use crate::kernel::SECOND;
-use crate::oracle::{Phase, Round, Subject};
+use crate::oracle::{OpenRound, Phase, Subject};
 use crate::recorder::{Invariant, Situation};
 use anser_model::state::register::{Proposal, ProposalId, Register, Request, Verdict};
 use anser_model::{GcGeneration, Hlc, InstanceId, KeyState, RingVersion};
@@ -234,7 +234,7 @@ fn begin_round(view: &mut View<'_>, n: usize, batch: &Batch, subject: Subject, g
     let began = view.recorder.now();
     let rounds = &mut view.oracle.registers.rounds;
     rounds.retain(|round| round.began + ROUND_US_MAX > began);
-    rounds.push(Round { phase, proposer: n, instance, is_durable: false, voters: Vec::new(), began });
+    rounds.push(OpenRound { phase, proposer: n, instance, is_durable: false, voters: Vec::new(), began });
 }
 
 /// Observes the vote of node `n` on a `Prepare` or an `Accept`.

@@ -1,10 +1,10 @@
 //! Records the true state of the cluster at the cut of a snapshot.
 
 use super::View;
-use crate::linearizability::{Event, Outcome, Reply};
+use crate::linearizability::{CheckedOutcome, CheckedReply, Event};
 use crate::oracle::Oracle;
 use crate::oracle::collections::Collections;
-use crate::oracle::snapshots::{Allowed, CutHistory, Origin, PinId};
+use crate::oracle::snapshots::{Allowed, ContentOrigin, CutHistory, PinId};
 use anser_model::operation::{Entry, Revision, TransactionId};
 use anser_model::state::register::{Proposal, ProposalId, Register};
 use anser_model::{Key, KeyspaceId};
@@ -53,13 +53,15 @@ fn allowed_in_slots(oracle: &Oracle, time_ms: u64) -> BTreeMap<(KeyspaceId, Key)
         let mut allowed = Vec::new();
         let lineage = oracle.registers.lineages.get(&slot);
         if lineage.is_none_or(|lineage| lineage.decided.is_empty()) && seen == Revision(0) {
-            allowed.push(Allowed { entry: None, origin: Origin::Decided });
+            allowed.push(Allowed { entry: None, origin: ContentOrigin::Decided });
         }
         for (proposal, origin) in recoverable(oracle, slot) {
             let contents = contents_of(oracle, proposal, origin, &recorded);
             let recent = contents.into_iter().filter(|(entry, _)| entry.is_none_or(|it| it.revision >= seen));
             allowed.extend(recent.map(|(entry, origin)| match entry {
-                Some(entry) if entry.is_expired(time_ms) => Allowed { entry: None, origin: Origin::Expired },
+                Some(entry) if entry.is_expired(time_ms) => {
+                    Allowed { entry: None, origin: ContentOrigin::Expired }
+                }
                 entry => Allowed { entry: entry.cloned(), origin },
             }));
         }
@@ -69,10 +71,12 @@ fn allowed_in_slots(oracle: &Oracle, time_ms: u64) -> BTreeMap<(KeyspaceId, Key)
 }
 
 /// The last decided proposal of a key and all later ones, any of which a recovery could adopt.
-fn recoverable(oracle: &Oracle, slot: usize) -> impl Iterator<Item = (&Proposal, Origin)> {
+fn recoverable(oracle: &Oracle, slot: usize) -> impl Iterator<Item = (&Proposal, ContentOrigin)> {
     oracle.registers.lineages.get(&slot).into_iter().flat_map(|lineage| {
         let decided = lineage.decided.last().copied().unwrap_or_default();
-        let origin = move |id: &ProposalId| if *id == decided { Origin::Decided } else { Origin::Undecided };
+        let origin = move |id: &ProposalId| {
+            if *id == decided { ContentOrigin::Decided } else { ContentOrigin::Undecided }
+        };
         lineage.proposals.range(decided..).map(move |(id, proposal)| (&proposal.content, origin(id)))
     })
 }
@@ -82,11 +86,11 @@ fn recoverable(oracle: &Oracle, slot: usize) -> impl Iterator<Item = (&Proposal,
 fn contents_of<'a>(
     oracle: &Oracle,
     proposal: &'a Proposal,
-    origin: Origin,
+    origin: ContentOrigin,
     recorded: &BTreeSet<TransactionId>,
-) -> Vec<(Option<&'a Entry>, Origin)> {
+) -> Vec<(Option<&'a Entry>, ContentOrigin)> {
     let without_draft = (proposal.entry(), origin);
-    let with_draft = (proposal.tentative_entry(), Origin::Draft);
+    let with_draft = (proposal.tentative_entry(), ContentOrigin::Draft);
     let intent = proposal.intent().filter(|intent| intent.claim.primary.is_some() && intent.draft.is_some());
     match intent.map(|intent| intent.claim.id) {
         Some(id) if oracle.registers.runs.get(&id).is_some_and(|run| run.is_committed) => vec![with_draft],
@@ -98,9 +102,10 @@ fn contents_of<'a>(
 /// The greatest revision of a key that a client has received. A fast read needs no decided proposal.
 fn seen_revision(oracle: &Oracle, slot: usize) -> Revision {
     let revision = |event: &Event| match event.outcome {
-        Outcome::Replied { reply: Reply::Value { revision, .. } | Reply::Written { revision }, .. } => {
-            revision
-        }
+        CheckedOutcome::Replied {
+            reply: CheckedReply::Value { revision, .. } | CheckedReply::Written { revision },
+            ..
+        } => revision,
         _ => 0,
     };
     let events = oracle.registers.history.iter().filter(|event| event.key == slot as u64);
@@ -114,5 +119,5 @@ fn allowed_in_collection(collections: &Collections, key: &Key) -> Vec<Allowed> {
     if decided == ProposalId::default() {
         entries.push(None);
     }
-    entries.into_iter().map(|entry| Allowed { entry, origin: Origin::Twin }).collect()
+    entries.into_iter().map(|entry| Allowed { entry, origin: ContentOrigin::Twin }).collect()
 }

@@ -6,7 +6,7 @@ use crate::invariants::merkle_trees_match_data::{check, check_roots};
 use crate::node::Node;
 use crate::oracle::{DirectoryState, KeyHistory, Oracle};
 use crate::recorder::Invariant;
-use anser_model::merkle::{Fingerprint, HashSum, Tree, TreeId};
+use anser_model::merkle::{Fingerprint, HashSum, MerkleTree, TreeId};
 use anser_model::ring::KeyPosition;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ fn trees(oracle: &Oracle) -> BTreeSet<TreeId> {
     oracle.slots.iter().map(KeyHistory::tree).filter(|id| is_modelled(oracle, *id)).collect()
 }
 
-fn kept(nodes: &[Node], n: usize, id: TreeId) -> Option<&Tree> {
+fn kept(nodes: &[Node], n: usize, id: TreeId) -> Option<&MerkleTree> {
     nodes[n].replica(replica_actor(id.partition.0))?.leaves(id.partition, id.keyspace)
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn compare_roots(view: &mut View<'_>) {
     let mut roots: BTreeMap<TreeId, Vec<(usize, HashSum)>> = BTreeMap::new();
     for (number, slot) in view.oracle.slots.iter().enumerate() {
         let id = slot.tree();
-        let root = |n: usize| (n, kept(view.nodes, n, id).map(Tree::root).unwrap_or_default());
+        let root = |n: usize| (n, kept(view.nodes, n, id).map(MerkleTree::root).unwrap_or_default());
         roots.insert(id, view.oracle.intact_replicas(number).map(root).collect());
     }
     roots.retain(|id, _| is_modelled(view.oracle, *id));

@@ -2,7 +2,7 @@
 
 use super::View;
 use crate::actor::is_coordinator;
-use crate::clients::{Awaited, Operation};
+use crate::clients::{Awaited, ClientOperation};
 use crate::invariants::in_doubt_mints_are_unknown;
 use crate::recorder::Invariant;
 use anser_model::RequestId;
@@ -47,7 +47,7 @@ impl Mints {
         let Some(delivery) = client.delivery.as_ref().filter(|delivery| delivery.awaited == awaited) else {
             return;
         };
-        let Some(Operation { request: ClientRequest::Put(put), .. }) = &client.current else { return };
+        let Some(ClientOperation { request: ClientRequest::Put(put), .. }) = &client.current else { return };
         let rid = put.rid;
         self.asked.remove(&(n, rid));
         if self.open.remove(&(n, rid)) && delivery.attempts == 1 {

@@ -2,7 +2,7 @@
 
 use super::View;
 use crate::invariants::{records_outlive_intents, transactions_are_atomic};
-use crate::linearizability::{Event, Outcome};
+use crate::linearizability::{CheckedOutcome, Event};
 use crate::oracle::translation::reply_of;
 use crate::recorder::{Invariant, Situation};
 use anser_model::operation::{Reply, TransactionCommand, TransactionId};
@@ -32,7 +32,7 @@ pub(super) fn observe_effective(view: &mut View<'_>, slot: usize, id: ProposalId
                         key,
                         command,
                         invoked: at,
-                        outcome: Outcome::Replied { at, reply },
+                        outcome: CheckedOutcome::Replied { at, reply },
                     });
                     view.recorder.sometimes(Situation::CommitCarriedWrite);
                 }

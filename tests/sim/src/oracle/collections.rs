@@ -14,7 +14,7 @@ pub(crate) const COLLECTIONS: [(&str, Kind); 3] =
 
 /// The result of a proposal's requests on a register that is never paged.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Twin {
+pub(crate) struct UnpagedTwin {
     pub register: Register,
     /// The writes of the proposal and its ancestors.
     pub applied: Vec<RequestId>,
@@ -27,7 +27,7 @@ pub(crate) struct Collections {
     pub decided: BTreeMap<Key, Register>,
     /// The pages that some replica has stored, decided or not.
     pub written: BTreeSet<Key>,
-    pub twins: BTreeMap<(Key, ProposalId), Twin>,
+    pub twins: BTreeMap<(Key, ProposalId), UnpagedTwin>,
     /// The unpaged values of a revision. Rival proposals may have the same one.
     pub values: BTreeMap<(Key, Revision), Vec<Entry>>,
     /// The replies of each request that were checked in a proposal.

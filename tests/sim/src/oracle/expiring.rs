@@ -8,13 +8,13 @@ pub(crate) const DISTANT_MS: u64 = 100 * 365 * 86_400_000;
 
 /// The content of a key that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Content {
+pub(crate) struct ExpiringValue {
     /// A string, or a collection as JSON.
     pub value: Bytes,
     pub expires_at_ms: Option<u64>,
 }
 
-impl Content {
+impl ExpiringValue {
     /// Whether the key can expire during the run, which takes place less than [`DISTANT_MS`] after 1970.
     pub fn may_expire(&self) -> bool {
         self.expires_at_ms.is_some_and(|expires_at_ms| expires_at_ms < DISTANT_MS)
@@ -25,6 +25,6 @@ impl Content {
 #[derive(Clone, Debug)]
 pub(crate) struct KeyUse {
     pub key: Key,
-    pub found: Option<Content>,
-    pub left: Option<Content>,
+    pub found: Option<ExpiringValue>,
+    pub left: Option<ExpiringValue>,
 }

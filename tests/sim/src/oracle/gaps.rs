@@ -4,7 +4,7 @@
 //! share no code with the product's choice of sources.
 
 use super::Oracle;
-use crate::disk::{Position, Span, span_of};
+use crate::disk::{KeyStart, Span, span_of};
 use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
 use anser_model::ring::Keyspace;
@@ -159,7 +159,7 @@ impl Oracle {
     }
 
     /// Whether a key lies outside the gaps of a majority of each of its replica sets.
-    pub fn has_intact_quorum(&self, slot: usize, position: &Position, gaps: &[Gap]) -> bool {
+    pub fn has_intact_quorum(&self, slot: usize, position: &KeyStart, gaps: &[Gap]) -> bool {
         let is_intact = |site: &&ReplicaSite| {
             !gaps.iter().any(|gap| self.ids[gap.node] == site.node && gap.span.contains(position))
         };

@@ -31,7 +31,7 @@ pub(crate) struct Visit {
 
 /// The end of a call, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum CallFate {
     /// It has not ended, or its outcome is unknown.
     Unknown,
     /// Its reply has left at this time.
@@ -42,7 +42,7 @@ pub(crate) enum Fate {
 #[derive(Clone, Debug)]
 pub(crate) struct CallHistory {
     pub invoked: u64,
-    pub fate: Fate,
+    pub fate: CallFate,
     /// Those of its last evaluation.
     pub visits: Vec<Visit>,
     /// That evaluation's uses of the keys that expire.
@@ -52,6 +52,6 @@ pub(crate) struct CallHistory {
 impl CallHistory {
     /// Whether the call with this number must have a place in the serial order.
     pub fn has_taken_effect(&self, number: usize, ledgers: &Ledgers) -> bool {
-        matches!(self.fate, Fate::Confirmed(_)) || ledgers.iter().any(|ledger| ledger.contains(&number))
+        matches!(self.fate, CallFate::Confirmed(_)) || ledgers.iter().any(|ledger| ledger.contains(&number))
     }
 }

@@ -9,7 +9,7 @@ use crate::linearizability::Event;
 use anser_model::RequestId;
 use anser_model::operation::{Reply, TransactionId};
 pub(crate) use lineage::{Lineage, ProposalHistory};
-pub(crate) use rounds::{Phase, Round, Subject};
+pub(crate) use rounds::{OpenRound, Phase, Subject};
 use std::collections::{BTreeMap, HashMap};
 pub(crate) use transactions::RunHistory;
 
@@ -35,7 +35,7 @@ pub(crate) struct Registers {
     /// The proposals of each key, by slot.
     pub lineages: BTreeMap<usize, Lineage>,
     /// The rounds that may still reach a quorum.
-    pub rounds: Vec<Round>,
+    pub rounds: Vec<OpenRound>,
     /// The runs of transactions.
     pub runs: BTreeMap<TransactionId, RunHistory>,
 }

@@ -13,19 +13,19 @@ use std::rc::Rc;
 pub(crate) type PinId = (usize, PinToken);
 
 /// The keys of a snapshot, with the content that a backup would save.
-pub(crate) type Contents = BTreeMap<(KeyspaceId, Key), Entry>;
+pub(crate) type SnapshotContents = BTreeMap<(KeyspaceId, Key), Entry>;
 
 /// One content that a snapshot may give a key.
 #[derive(Clone, Debug)]
 pub(crate) struct Allowed {
     /// `None` for an absent key.
     pub entry: Option<Entry>,
-    pub origin: Origin,
+    pub origin: ContentOrigin,
 }
 
 /// The reason why a snapshot may have a content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum ContentOrigin {
     /// The last decided proposal has it.
     Decided,
     /// Only a later proposal has it.

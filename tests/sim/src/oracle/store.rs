@@ -36,7 +36,7 @@ pub(crate) struct NodeStore {
 
 /// The durable states in a snapshot of the disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Backup(Vec<Stored>);
+pub(crate) struct BackedUpStates(Vec<Stored>);
 
 impl NodeStore {
     /// An empty store for `slots` keys.
@@ -225,12 +225,12 @@ impl NodeStore {
     }
 
     /// Takes a snapshot of the durable states.
-    pub fn back_up(&self) -> Backup {
-        Backup(self.durable.clone())
+    pub fn back_up(&self) -> BackedUpStates {
+        BackedUpStates(self.durable.clone())
     }
 
     /// Restores a snapshot.
-    pub fn restore(&mut self, backup: &Backup) {
+    pub fn restore(&mut self, backup: &BackedUpStates) {
         self.unsure.clear();
         let former = std::mem::replace(&mut self.durable, backup.0.clone());
         for (slot, stored) in former.into_iter().enumerate() {

@@ -80,14 +80,14 @@ mod tests {
     use super::*;
     use crate::cluster::Cluster;
     use crate::{Options, profile};
-    use anser_model::state::{Body, Write};
+    use anser_model::state::{VersionBody, Write};
     use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, RequestId};
 
     const SLOT: usize = 0;
 
     fn write(seq: u64, seen: Supersedes) -> Write {
         let rid = RequestId { writer: 1, seq };
-        let body = Body::Value("value".into());
+        let body = VersionBody::Value("value".into());
         Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false }
     }
 

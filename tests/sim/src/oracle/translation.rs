@@ -1,6 +1,6 @@
 //! Translates the commands and replies of linearizable keyspaces into the terms of the checker.
 
-use crate::linearizability::{Command, Condition, Reply};
+use crate::linearizability::{CheckedCommand, CheckedReply, Condition};
 use anser_model::operation::{self, Expiry, Value};
 use anser_proto::client::{self, Failure, ShownVersion};
 
@@ -18,55 +18,61 @@ fn condition_of(condition: operation::Condition) -> Condition {
 }
 
 /// The keyspaces under test have no default TTL, and their values are numbers.
-pub(crate) fn command_of(command: &operation::Command) -> Command {
-    let put = |value: &Value, expiry: &Expiry, condition| Command::Put {
+pub(crate) fn command_of(command: &operation::Command) -> CheckedCommand {
+    let put = |value: &Value, expiry: &Expiry, condition| CheckedCommand::Put {
         value: number_of(&value.render()).expect("clients write numbers"),
         condition,
         expires: matches!(expiry, Expiry::AtMs(_) | Expiry::AfterMs(_)),
     };
     match command {
-        operation::Command::Get => Command::Get,
+        operation::Command::Get => CheckedCommand::Get,
         operation::Command::Put { value, expiry, condition } => put(value, expiry, condition_of(*condition)),
         operation::Command::Restore { value, expiry, .. } => put(value, expiry, Condition::None),
-        operation::Command::Delete { condition } => Command::Delete { condition: condition_of(*condition) },
-        operation::Command::Increment { by } => Command::Increment { by: *by, expires: false },
+        operation::Command::Delete { condition } => {
+            CheckedCommand::Delete { condition: condition_of(*condition) }
+        }
+        operation::Command::Increment { by } => CheckedCommand::Increment { by: *by, expires: false },
         typed => unreachable!("no register client sends {typed:?}"),
     }
 }
 
 /// The result of a request with one command, or with its [typed form](crate::clients::typed_form). `None` if
 /// no client of the simulator can get it.
-pub(crate) fn reply_of(replies: &[operation::Reply]) -> Option<Reply> {
+pub(crate) fn reply_of(replies: &[operation::Reply]) -> Option<CheckedReply> {
     use operation::Reply::{Done, Integer, Observed, Skipped};
     let reply = match replies {
         [Integer(value), Observed(Some(revision))] => {
-            return Some(Reply::Value { value: *value, revision: revision.0 });
+            return Some(CheckedReply::Value { value: *value, revision: revision.0 });
         }
-        [Done, Done, Observed(Some(revision))] => return Some(Reply::Written { revision: revision.0 }),
+        [Done, Done, Observed(Some(revision))] => {
+            return Some(CheckedReply::Written { revision: revision.0 });
+        }
         [reply] | [reply, Skipped, Skipped] => reply,
         _ => return None,
     };
     Some(match reply {
-        operation::Reply::Value(None) => Reply::Absent,
+        operation::Reply::Value(None) => CheckedReply::Absent,
         operation::Reply::Value(Some(entry)) => {
             let value = &entry.value.render();
-            Reply::Value { value: number_of(value)?, revision: entry.revision.0 }
+            CheckedReply::Value { value: number_of(value)?, revision: entry.revision.0 }
         }
-        operation::Reply::Written { revision } => Reply::Written { revision: revision.0 },
-        operation::Reply::Deleted { existed } => Reply::Deleted { existed: Some(*existed) },
+        operation::Reply::Written { revision } => CheckedReply::Written { revision: revision.0 },
+        operation::Reply::Deleted { existed } => CheckedReply::Deleted { existed: Some(*existed) },
         operation::Reply::ConditionFailed { current } => {
-            Reply::ConditionFailed { current: current.map(|revision| revision.0) }
+            CheckedReply::ConditionFailed { current: current.map(|revision| revision.0) }
         }
-        operation::Reply::Number { value, revision } => Reply::Value { value: *value, revision: revision.0 },
+        operation::Reply::Number { value, revision } => {
+            CheckedReply::Value { value: *value, revision: revision.0 }
+        }
         _ => return None,
     })
 }
 
 /// The result of a released get or of a scan, whose dot holds the revision.
-pub(crate) fn read_of(versions: &[ShownVersion]) -> Option<Reply> {
+pub(crate) fn read_of(versions: &[ShownVersion]) -> Option<CheckedReply> {
     match versions {
-        [] => Some(Reply::Absent),
-        [shown] => Some(Reply::Value { value: number_of(&shown.value)?, revision: shown.dot.counter }),
+        [] => Some(CheckedReply::Absent),
+        [shown] => Some(CheckedReply::Value { value: number_of(&shown.value)?, revision: shown.dot.counter }),
         _ => None,
     }
 }

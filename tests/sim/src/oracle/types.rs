@@ -12,7 +12,7 @@ use super::Oracle;
 use anser_model::operation::{Command, Entry, Reply, StringCommand};
 use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId, RingVersion};
 use bytes::Bytes;
-pub(crate) use effects::{Change, Fate, Mark, TypedHistory};
+pub(crate) use effects::{Change, ChangeFate, Mark, TypedHistory};
 pub(crate) use expectation::Expected;
 pub(crate) use replay::{Replay, Step, comparable, comparable_replies, is_refused};
 use std::collections::{BTreeMap, HashMap};
@@ -61,7 +61,7 @@ pub(crate) struct Execution {
 
 /// Inclusive bounds on a watermark.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Bounds {
+pub(crate) struct WatermarkBounds {
     pub low: Hlc,
     pub high: Hlc,
 }

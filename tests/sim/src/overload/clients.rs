@@ -2,8 +2,8 @@
 //!
 //! Deliberately absent: the SDK's background requests. Any reply restores a failed node's rank.
 
-use super::job::Job;
-use super::link::Link;
+use super::job::OverloadJob;
+use super::link::ClientLink;
 use super::node::PAYLOAD_BYTES;
 use super::scenario::{Mechanism, Scenario};
 use crate::kernel::{MS, Schedule, Timer, true_wall_ms};
@@ -11,8 +11,8 @@ use crate::rng::SimRng;
 use anser_model::{Hlc, Key, KeyspaceName, NodeId, RequestId, RingVersion, minter_rank};
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
 use anser_proto::keep_alive::CLIENT_KEEP_ALIVE_MS;
-use anser_proto::overload::{Refused, THROTTLED_LATENCY, Throttle};
-use anser_proto::retry::{Attempt, Driver, Kind, Route, Step};
+use anser_proto::overload::{AdaptiveThrottle, RefusedAttempt, THROTTLED_LATENCY};
+use anser_proto::retry::{Attempt, RetryDriver, RetryKind, RetryRoute, RetryStep};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -34,7 +34,7 @@ pub(super) enum End {
 /// One client's connection to one node.
 #[derive(Default)]
 struct Connection {
-    throttle: Throttle,
+    throttle: AdaptiveThrottle,
     in_flight: u64,
     /// The requests that wait for the throttle, with the numbers of their waits.
     waiting: VecDeque<(u64, u64)>,
@@ -49,7 +49,7 @@ struct Request {
     client: usize,
     rid: RequestId,
     started: u64,
-    driver: Driver,
+    driver: RetryDriver,
     nodes: Vec<usize>,
     state: State,
     /// The number of the current wait, which is also that of an attempt's message.
@@ -85,7 +85,7 @@ pub(super) struct Clients {
     rng: SimRng,
     /// By client and node.
     connections: Vec<Vec<Connection>>,
-    links: Vec<Vec<Link>>,
+    links: Vec<Vec<ClientLink>>,
     requests: BTreeMap<u64, Request>,
     started: u64,
     pub ended: Vec<End>,
@@ -97,12 +97,12 @@ impl Clients {
         omitted: Option<Mechanism>,
         ids: Vec<NodeId>,
         seed: u64,
-        schedule: &mut Schedule<Job>,
+        schedule: &mut Schedule<OverloadJob>,
     ) -> Clients {
         let mut rng = SimRng::new(seed, "clients");
         let is_patient = omitted != Some(Mechanism::LongProbeTimeout);
         let mut link = |client, node| {
-            Link::new(client, node, 1 + rng.below(CLIENT_KEEP_ALIVE_MS * MS), is_patient, schedule)
+            ClientLink::new(client, node, 1 + rng.below(CLIENT_KEEP_ALIVE_MS * MS), is_patient, schedule)
         };
         let links = (0..scenario.clients)
             .map(|client| (0..ids.len()).map(|node| link(client, node)).collect())
@@ -123,7 +123,7 @@ impl Clients {
     }
 
     /// Starts a request on a random client, which prefers the nodes that it does not hold back from.
-    pub fn start(&mut self, schedule: &mut Schedule<Job>) {
+    pub fn start(&mut self, schedule: &mut Schedule<OverloadJob>) {
         let now = schedule.now();
         let number = self.started;
         self.started += 1;
@@ -137,22 +137,24 @@ impl Clients {
         let rid = rid_minted_by(&self.ids, nodes[0], client, number);
         let first = &connections[nodes[0]];
         let least = if first.throttle.is_in_force(Tick(now)) { THROTTLED_LATENCY } else { Duration::ZERO };
-        let route =
-            Route { candidates: nodes.len(), latency: Duration::from_micros(first.latency_us).max(least) };
-        let kind = if self.scenario.is_get { Kind::Read } else { Kind::Put };
-        let driver = Driver::new(kind, 0, Duration::from_micros(self.scenario.timeout_us), route);
+        let route = RetryRoute {
+            candidates: nodes.len(),
+            latency: Duration::from_micros(first.latency_us).max(least),
+        };
+        let kind = if self.scenario.is_get { RetryKind::Read } else { RetryKind::Put };
+        let driver = RetryDriver::new(kind, 0, Duration::from_micros(self.scenario.timeout_us), route);
         let request = Request { client, rid, started: now, driver, nodes, state: State::BackingOff, wait: 0 };
         self.requests.insert(number, request);
         self.advance(number, schedule);
     }
 
     /// Performs the driver's next step.
-    fn advance(&mut self, number: u64, schedule: &mut Schedule<Job>) {
+    fn advance(&mut self, number: u64, schedule: &mut Schedule<OverloadJob>) {
         let now = schedule.now();
         let request = self.requests.get_mut(&number).expect("a request in flight");
         let elapsed = Duration::from_micros(now - request.started);
         match request.driver.next(elapsed, self.rng.fraction()) {
-            Step::Try { candidate, slice, retry } => {
+            RetryStep::Try { candidate, slice, retry } => {
                 let node = request.nodes[candidate];
                 let slice_us = micros(slice);
                 let client = request.client;
@@ -160,25 +162,25 @@ impl Clients {
                     // Holding back a write that may have been applied would leave its outcome unknown.
                     return self.send(number, node, slice_us, retry, false, schedule);
                 }
-                let wait_us = Throttle::wait_us_max(slice_us, micros(request.driver.left(elapsed)));
+                let wait_us = AdaptiveThrottle::wait_us_max(slice_us, micros(request.driver.left(elapsed)));
                 request.wait(number, State::Throttled { slice_us, retry }, wait_us, schedule);
                 self.connections[client][node].waiting.push_back((number, request.wait));
                 self.release(client, node, schedule);
             }
-            Step::Wait(wait) => request.wait(number, State::BackingOff, micros(wait), schedule),
-            Step::GiveUp(_) => self.end(number, End::GivenUp),
+            RetryStep::Wait(wait) => request.wait(number, State::BackingOff, micros(wait), schedule),
+            RetryStep::GiveUp(_) => self.end(number, End::GivenUp),
             step => panic!("with correct clocks, a plain request takes no step {step:?}"),
         }
     }
 
-    pub fn on_release(&mut self, client: usize, node: usize, schedule: &mut Schedule<Job>) {
+    pub fn on_release(&mut self, client: usize, node: usize, schedule: &mut Schedule<OverloadJob>) {
         if self.connections[client][node].release.fire(schedule.now()) {
             self.release(client, node, schedule);
         }
     }
 
     /// Sends the waiting requests of a connection, as far as its throttle allows.
-    fn release(&mut self, client: usize, node: usize, schedule: &mut Schedule<Job>) {
+    fn release(&mut self, client: usize, node: usize, schedule: &mut Schedule<OverloadJob>) {
         while let Some((number, wait)) = self.connections[client][node].waiting.front().copied() {
             let connection = &mut self.connections[client][node];
             let request = self.requests.get(&number).filter(|request| request.wait == wait);
@@ -189,7 +191,7 @@ impl Clients {
             if let Some(until) = connection.throttle.closed_until(connection.in_flight, Tick(schedule.now()))
             {
                 if connection.release.arm(until.0) {
-                    schedule.at(until.0, Job::Release { client, node });
+                    schedule.at(until.0, OverloadJob::Release { client, node });
                 }
                 return;
             }
@@ -205,7 +207,7 @@ impl Clients {
         slice_us: u64,
         retry: bool,
         takes_slot: bool,
-        schedule: &mut Schedule<Job>,
+        schedule: &mut Schedule<OverloadJob>,
     ) {
         let now = schedule.now();
         let request = self.requests.get_mut(&number).expect("a request in flight");
@@ -237,7 +239,7 @@ impl Clients {
         client: usize,
         node: usize,
         messages: Vec<Envelope>,
-        schedule: &mut Schedule<Job>,
+        schedule: &mut Schedule<OverloadJob>,
     ) {
         self.connections[client][node].has_failed = false;
         self.link(client, node).on_replies(schedule);
@@ -250,7 +252,7 @@ impl Clients {
         }
     }
 
-    pub fn on_wake(&mut self, number: u64, wait: u64, schedule: &mut Schedule<Job>) {
+    pub fn on_wake(&mut self, number: u64, wait: u64, schedule: &mut Schedule<OverloadJob>) {
         let Some(request) = self.requests.get(&number).filter(|request| request.wait == wait) else { return };
         match request.state {
             State::BackingOff => self.advance(number, schedule),
@@ -266,7 +268,7 @@ impl Clients {
         number: u64,
         attempt: Attempt,
         is_early: bool,
-        schedule: &mut Schedule<Job>,
+        schedule: &mut Schedule<OverloadJob>,
     ) {
         let now = schedule.now();
         let Request { client, state: State::Sent { node, at, slot }, .. } = self.requests[&number] else {
@@ -281,7 +283,7 @@ impl Clients {
         }
         if let Some(Slot { interval_us, left_us }) = slot {
             connection.in_flight -= 1;
-            let refused = Refused { latency_us, interval_us, left_us, is_early };
+            let refused = RefusedAttempt { latency_us, interval_us, left_us, is_early };
             if attempt == Attempt::Overloaded {
                 self.on_refused(client, node, refused, Tick(now));
             } else if attempt == Attempt::TIMED_OUT {
@@ -300,7 +302,7 @@ impl Clients {
         self.release(client, node, schedule);
     }
 
-    fn on_refused(&mut self, client: usize, node: usize, refused: Refused, now: Tick) {
+    fn on_refused(&mut self, client: usize, node: usize, refused: RefusedAttempt, now: Tick) {
         if self.omitted == Some(Mechanism::Throttle) {
             return;
         }
@@ -315,7 +317,7 @@ impl Clients {
         }
     }
 
-    fn record(&mut self, number: u64, attempt: Attempt, schedule: &mut Schedule<Job>) {
+    fn record(&mut self, number: u64, attempt: Attempt, schedule: &mut Schedule<OverloadJob>) {
         let request = self.requests.get_mut(&number).expect("a request in flight");
         match request.driver.record(attempt) {
             Some(_) => self.end(number, End::Acknowledged),
@@ -328,17 +330,17 @@ impl Clients {
         self.ended.push(end);
     }
 
-    pub fn link(&mut self, client: usize, node: usize) -> &mut Link {
+    pub fn link(&mut self, client: usize, node: usize) -> &mut ClientLink {
         &mut self.links[client][node]
     }
 }
 
 impl Request {
     /// Enters a state that lasts at most `us`.
-    fn wait(&mut self, number: u64, state: State, us: u64, schedule: &mut Schedule<Job>) {
+    fn wait(&mut self, number: u64, state: State, us: u64, schedule: &mut Schedule<OverloadJob>) {
         self.state = state;
         self.wait += 1;
-        schedule.after(us, Job::Wake { request: number, wait: self.wait });
+        schedule.after(us, OverloadJob::Wake { request: number, wait: self.wait });
     }
 
     fn message(&self, number: u64, scenario: &Scenario, retry: bool) -> ClientRequest {
@@ -354,7 +356,7 @@ impl Request {
             rid: self.rid,
             issued: Hlc::from_ms(true_wall_ms(self.started)),
             expires: None,
-            body: anser_model::Body::Value(Bytes::from_static(&[0; PAYLOAD_BYTES])),
+            body: anser_model::VersionBody::Value(Bytes::from_static(&[0; PAYLOAD_BYTES])),
             context: ContextArg::Blind,
             level,
             retry,

@@ -14,7 +14,7 @@ pub(super) struct Packet {
 
 /// An event at a point of virtual time.
 #[derive(Debug)]
-pub(super) enum Job {
+pub(super) enum OverloadJob {
     /// A packet reaches a node's socket.
     Arrival { node: usize, packet: Packet },
     /// A node's thread is free for its next turn.

@@ -5,7 +5,7 @@
 //! estimates of the round-trip time. Deliberately absent: congestion control, handshakes, and the node's own
 //! probes.
 
-use super::job::{Job, Packet};
+use super::job::{OverloadJob, Packet};
 use crate::kernel::{MS, Schedule, Timer};
 use anser_proto::Envelope;
 use anser_proto::keep_alive::CLIENT_KEEP_ALIVE_MS;
@@ -20,7 +20,7 @@ const PROBES_PER_TIMEOUT: usize = 2;
 const DOUBLINGS_MAX: u32 = 8;
 
 /// One client's end of its connection to one node.
-pub(super) struct Link {
+pub(super) struct ClientLink {
     client: usize,
     node: usize,
     /// The delay of an acknowledgement that the probe timeout allows for.
@@ -34,7 +34,7 @@ pub(super) struct Link {
     timer: Timer,
 }
 
-impl Link {
+impl ClientLink {
     /// A connection whose first keep-alive is due at `first_at`. Unless it `is_patient`, it has quinn's
     /// default probe timeout.
     pub fn new(
@@ -42,15 +42,15 @@ impl Link {
         node: usize,
         first_at: u64,
         is_patient: bool,
-        schedule: &mut Schedule<Job>,
-    ) -> Link {
+        schedule: &mut Schedule<OverloadJob>,
+    ) -> ClientLink {
         let mut timer = Timer::default();
         timer.arm(first_at);
-        schedule.at(first_at, Job::LinkTimeout { client, node });
+        schedule.at(first_at, OverloadJob::LinkTimeout { client, node });
         let rtt_us = 2 * NETWORK_US;
         let ack_delay_us_max =
             if is_patient { u64::from(CLIENT_ACK_DELAY_MS_MAX) * MS } else { ACK_DELAY_US };
-        Link {
+        ClientLink {
             client,
             node,
             ack_delay_us_max,
@@ -64,16 +64,16 @@ impl Link {
     }
 
     /// Sends a packet that the node acknowledges.
-    pub fn send(&mut self, messages: Vec<Envelope>, schedule: &mut Schedule<Job>) {
+    pub fn send(&mut self, messages: Vec<Envelope>, schedule: &mut Schedule<OverloadJob>) {
         let now = schedule.now();
         self.unacknowledged = Some(now);
         let packet = Packet { messages, to_acknowledge: Some((self.client, now)) };
-        schedule.after(NETWORK_US, Job::Arrival { node: self.node, packet });
+        schedule.after(NETWORK_US, OverloadJob::Arrival { node: self.node, packet });
         self.arm(schedule);
     }
 
     /// Handles the acknowledgement of the packet that was sent at `sent`.
-    pub fn on_acknowledged(&mut self, sent: u64, schedule: &mut Schedule<Job>) {
+    pub fn on_acknowledged(&mut self, sent: u64, schedule: &mut Schedule<OverloadJob>) {
         let sample_us = schedule.now() - sent;
         self.rtt_variation_us = (3 * self.rtt_variation_us + self.rtt_us.abs_diff(sample_us)) / 4;
         self.rtt_us = (7 * self.rtt_us + sample_us) / 8;
@@ -83,12 +83,12 @@ impl Link {
     }
 
     /// Acknowledges a packet with replies.
-    pub fn on_replies(&mut self, schedule: &mut Schedule<Job>) {
+    pub fn on_replies(&mut self, schedule: &mut Schedule<OverloadJob>) {
         self.last_received = schedule.now();
-        schedule.after(ACK_DELAY_US, Job::Arrival { node: self.node, packet: Packet::default() });
+        schedule.after(ACK_DELAY_US, OverloadJob::Arrival { node: self.node, packet: Packet::default() });
     }
 
-    pub fn on_timeout(&mut self, schedule: &mut Schedule<Job>) {
+    pub fn on_timeout(&mut self, schedule: &mut Schedule<OverloadJob>) {
         if !self.timer.fire(schedule.now()) {
             return;
         }
@@ -111,10 +111,10 @@ impl Link {
             .map_or(self.last_received + CLIENT_KEEP_ALIVE_MS * MS, |sent| sent + probe_timeout_us)
     }
 
-    fn arm(&mut self, schedule: &mut Schedule<Job>) {
+    fn arm(&mut self, schedule: &mut Schedule<OverloadJob>) {
         let at = self.due_at();
         if self.timer.arm(at) {
-            schedule.at(at, Job::LinkTimeout { client: self.client, node: self.node });
+            schedule.at(at, OverloadJob::LinkTimeout { client: self.client, node: self.node });
         }
     }
 }

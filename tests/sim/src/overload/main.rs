@@ -7,5 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    anser_sim::overload::run(&anser_sim::overload::Command::parse())
+    anser_sim::overload::run(&anser_sim::overload::OverloadArgs::parse())
 }

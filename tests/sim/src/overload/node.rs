@@ -4,7 +4,7 @@
 //! Like the real thread, it works in turns. A turn reads a batch of packets, and sends one packet to each
 //! destination, so a busy node spends less per message.
 
-use super::job::{Job, Packet};
+use super::job::{OverloadJob, Packet};
 use super::link::NETWORK_US;
 use super::scenario::{Mechanism, Scenario};
 use crate::kernel::{Schedule, Timer, true_wall_ms};
@@ -18,7 +18,7 @@ use anser_model::{InstanceId, NodeId};
 use anser_proto::gossip::PeerState;
 use anser_proto::overload::early_refusal::{self, Delay};
 use anser_proto::{Envelope, Refusal, Role, Tick};
-use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
+use anser_replica::{EngineLimits, Replica, ReplicaConfig, ShardLimits};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ struct Queued {
     buffer_share: f64,
 }
 
-pub(super) struct Node {
+pub(super) struct OverloadNode {
     number: usize,
     ids: Vec<NodeId>,
     scenario: Scenario,
@@ -71,7 +71,7 @@ pub(super) struct Node {
     is_syncing: bool,
 }
 
-impl Node {
+impl OverloadNode {
     /// Creates the member at position `number` of the roster, with an empty disk.
     pub fn new(
         number: usize,
@@ -79,7 +79,7 @@ impl Node {
         scenario: Scenario,
         omitted: Option<Mechanism>,
         seed: u64,
-    ) -> Node {
+    ) -> OverloadNode {
         let entry = &record.roster[number];
         let member = entry.member;
         let mut config = Config::new(member.node, entry.dc.clone(), 1, seed);
@@ -94,7 +94,7 @@ impl Node {
             generation: 1,
             instance_id: InstanceId(number as u64 + 1),
             token_key: [0; 32],
-            limits: Limits { engine, ..Limits::default() },
+            limits: ShardLimits { engine, ..ShardLimits::default() },
         };
         let ids: Vec<NodeId> = record.roster.iter().map(|entry| entry.member.node).collect();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
@@ -106,7 +106,7 @@ impl Node {
             (Role::Replica, Fact::RingAdopted(record.clone())),
             (Role::Replica, Fact::DirectoryChecked(DirectoryTrust::Current)),
         ];
-        Node {
+        OverloadNode {
             number,
             ids,
             scenario,
@@ -127,7 +127,7 @@ impl Node {
     }
 
     /// Queues a packet, or loses it if the buffer is full.
-    pub fn on_arrival(&mut self, packet: Packet, schedule: &mut Schedule<Job>) {
+    pub fn on_arrival(&mut self, packet: Packet, schedule: &mut Schedule<OverloadJob>) {
         let bytes = buffered_bytes(&packet);
         if self.socket_bytes + bytes <= BUFFER_BYTES {
             let buffer_share = self.socket_bytes as f64 / BUFFER_BYTES as f64;
@@ -137,13 +137,13 @@ impl Node {
         }
     }
 
-    pub fn on_timeout(&mut self, at: u64, schedule: &mut Schedule<Job>) {
+    pub fn on_timeout(&mut self, at: u64, schedule: &mut Schedule<OverloadJob>) {
         if self.timer.fire(at) {
             self.wake(schedule);
         }
     }
 
-    pub fn on_synced(&mut self, through: Lsn, schedule: &mut Schedule<Job>) {
+    pub fn on_synced(&mut self, through: Lsn, schedule: &mut Schedule<OverloadJob>) {
         self.is_syncing = false;
         self.start_sync(schedule.now(), schedule);
         self.mailbox.push_back((Role::Replica, Event::Own(Feedback::Durable { through })));
@@ -151,13 +151,13 @@ impl Node {
     }
 
     /// Schedules a turn, unless one follows anyway.
-    pub fn wake(&mut self, schedule: &mut Schedule<Job>) {
+    pub fn wake(&mut self, schedule: &mut Schedule<OverloadJob>) {
         if !std::mem::replace(&mut self.is_busy, true) {
-            schedule.at(self.now, Job::Turn { node: self.number });
+            schedule.at(self.now, OverloadJob::Turn { node: self.number });
         }
     }
 
-    pub fn take_turn(&mut self, schedule: &mut Schedule<Job>) {
+    pub fn take_turn(&mut self, schedule: &mut Schedule<OverloadJob>) {
         self.now = schedule.now();
         for _ in 0..TURN_PACKETS_MAX {
             let Some(queued) = self.socket.pop_front() else { break };
@@ -178,7 +178,7 @@ impl Node {
         if let Some(at) = timeouts.into_iter().flatten().map(|(at, _)| at.0.max(self.now)).min()
             && self.timer.arm(at)
         {
-            schedule.at(at, Job::Timeout { node: self.number, at });
+            schedule.at(at, OverloadJob::Timeout { node: self.number, at });
         }
         self.is_busy = false;
         if !self.socket.is_empty() {
@@ -186,13 +186,17 @@ impl Node {
         }
     }
 
-    fn read(&mut self, Queued { packet, arrived, buffer_share }: Queued, schedule: &mut Schedule<Job>) {
+    fn read(
+        &mut self,
+        Queued { packet, arrived, buffer_share }: Queued,
+        schedule: &mut Schedule<OverloadJob>,
+    ) {
         self.socket_bytes -= buffered_bytes(&packet);
         self.now += self.cost_us(&packet.messages);
         if let Some((client, sent)) = packet.to_acknowledge {
             // The reply to a request usually carries its acknowledgement.
             self.now += if packet.messages.is_empty() { self.scenario.packet_us } else { 0 };
-            schedule.at(self.now + NETWORK_US, Job::Acknowledged { node: self.number, client, sent });
+            schedule.at(self.now + NETWORK_US, OverloadJob::Acknowledged { node: self.number, client, sent });
         }
         let delay = Delay { waited_us: self.now - arrived, buffer_share };
         for mut envelope in packet.messages {
@@ -258,24 +262,24 @@ impl Node {
         self.mailbox.extend(feedback.into_iter().map(|feedback| (Role::Replica, Event::Own(feedback))));
     }
 
-    fn start_sync(&mut self, at: u64, schedule: &mut Schedule<Job>) {
+    fn start_sync(&mut self, at: u64, schedule: &mut Schedule<OverloadJob>) {
         if !self.is_syncing
             && let Some((records, through)) = self.unsynced.take()
         {
             self.is_syncing = true;
             let took_us = SYNC_US + records * self.scenario.record_us;
-            schedule.at(at + took_us, Job::Synced { node: self.number, through });
+            schedule.at(at + took_us, OverloadJob::Synced { node: self.number, through });
         }
     }
 
-    fn send_packets(&mut self, schedule: &mut Schedule<Job>) {
+    fn send_packets(&mut self, schedule: &mut Schedule<OverloadJob>) {
         for (destination, messages) in std::mem::take(&mut self.outgoing) {
             self.now += self.cost_us(&messages);
             let job = match destination {
                 Destination::Node(node) => {
-                    Job::Arrival { node, packet: Packet { messages, to_acknowledge: None } }
+                    OverloadJob::Arrival { node, packet: Packet { messages, to_acknowledge: None } }
                 }
-                Destination::Client(client) => Job::Replies { node: self.number, client, messages },
+                Destination::Client(client) => OverloadJob::Replies { node: self.number, client, messages },
             };
             schedule.at(self.now + NETWORK_US, job);
         }

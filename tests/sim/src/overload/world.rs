@@ -1,8 +1,8 @@
 //! The event loop of the overload simulation, and the loads that it applies.
 
 use super::clients::{Clients, End};
-use super::job::Job;
-use super::node::Node;
+use super::job::OverloadJob;
+use super::node::OverloadNode;
 use super::scenario::{Mechanism, Scenario};
 use crate::kernel::{SECOND, Schedule};
 use crate::rng::SimRng;
@@ -21,26 +21,26 @@ pub(super) enum Load {
 }
 
 /// Three nodes and their clients.
-pub(super) struct World {
-    schedule: Schedule<Job>,
-    nodes: Vec<Node>,
+pub(super) struct OverloadWorld {
+    schedule: Schedule<OverloadJob>,
+    nodes: Vec<OverloadNode>,
     clients: Clients,
     rng: SimRng,
 }
 
-impl World {
+impl OverloadWorld {
     /// Starts a cluster, and lets it become ready.
-    pub fn new(scenario: Scenario, omitted: Option<Mechanism>, seed: u64) -> World {
+    pub fn new(scenario: Scenario, omitted: Option<Mechanism>, seed: u64) -> OverloadWorld {
         let mut rng = SimRng::new(seed, "overload");
         let members = roster(&mut rng, 1, NODES);
         let record = genesis(&mut rng, &members, PARTITIONS);
         let mut schedule = Schedule::starting_at(1);
-        let mut nodes: Vec<Node> =
-            (0..NODES).map(|number| Node::new(number, &record, scenario, omitted, seed)).collect();
+        let mut nodes: Vec<OverloadNode> =
+            (0..NODES).map(|number| OverloadNode::new(number, &record, scenario, omitted, seed)).collect();
         nodes.iter_mut().for_each(|node| node.wake(&mut schedule));
         let ids = record.roster.iter().map(|entry| entry.member.node).collect();
         let clients = Clients::new(scenario, omitted, ids, seed, &mut schedule);
-        let mut world = World { schedule, nodes, clients, rng };
+        let mut world = OverloadWorld { schedule, nodes, clients, rng };
         world.run(Load::Closed { in_flight: 0 }, SECOND);
         world
     }
@@ -49,11 +49,13 @@ impl World {
     pub fn run(&mut self, load: Load, us: u64) -> Vec<End> {
         let until = self.schedule.now() + us;
         match load {
-            Load::Closed { in_flight } => (0..in_flight).for_each(|_| self.schedule.after(0, Job::Start)),
+            Load::Closed { in_flight } => {
+                (0..in_flight).for_each(|_| self.schedule.after(0, OverloadJob::Start))
+            }
             Load::Open { per_second } => {
                 let mut at = self.schedule.now();
                 while at < until {
-                    self.schedule.at(at, Job::Start);
+                    self.schedule.at(at, OverloadJob::Start);
                     at += self.rng.wait(SECOND / per_second);
                 }
             }
@@ -62,27 +64,29 @@ impl World {
             let ended = self.clients.ended.len();
             self.perform(job);
             if matches!(load, Load::Closed { .. }) {
-                (ended..self.clients.ended.len()).for_each(|_| self.schedule.after(0, Job::Start));
+                (ended..self.clients.ended.len()).for_each(|_| self.schedule.after(0, OverloadJob::Start));
             }
         }
         std::mem::take(&mut self.clients.ended)
     }
 
-    fn perform(&mut self, job: Job) {
-        let World { schedule, nodes, clients, .. } = self;
+    fn perform(&mut self, job: OverloadJob) {
+        let OverloadWorld { schedule, nodes, clients, .. } = self;
         match job {
-            Job::Arrival { node, packet } => nodes[node].on_arrival(packet, schedule),
-            Job::Turn { node } => nodes[node].take_turn(schedule),
-            Job::Timeout { node, at } => nodes[node].on_timeout(at, schedule),
-            Job::Synced { node, through } => nodes[node].on_synced(through, schedule),
-            Job::Replies { node, client, messages } => clients.on_replies(client, node, messages, schedule),
-            Job::Acknowledged { node, client, sent } => {
+            OverloadJob::Arrival { node, packet } => nodes[node].on_arrival(packet, schedule),
+            OverloadJob::Turn { node } => nodes[node].take_turn(schedule),
+            OverloadJob::Timeout { node, at } => nodes[node].on_timeout(at, schedule),
+            OverloadJob::Synced { node, through } => nodes[node].on_synced(through, schedule),
+            OverloadJob::Replies { node, client, messages } => {
+                clients.on_replies(client, node, messages, schedule)
+            }
+            OverloadJob::Acknowledged { node, client, sent } => {
                 clients.link(client, node).on_acknowledged(sent, schedule)
             }
-            Job::Start => clients.start(schedule),
-            Job::Wake { request, wait } => clients.on_wake(request, wait, schedule),
-            Job::Release { client, node } => clients.on_release(client, node, schedule),
-            Job::LinkTimeout { client, node } => clients.link(client, node).on_timeout(schedule),
+            OverloadJob::Start => clients.start(schedule),
+            OverloadJob::Wake { request, wait } => clients.on_wake(request, wait, schedule),
+            OverloadJob::Release { client, node } => clients.on_release(client, node, schedule),
+            OverloadJob::LinkTimeout { client, node } => clients.link(client, node).on_timeout(schedule),
         }
     }
 }

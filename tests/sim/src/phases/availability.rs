@@ -4,8 +4,8 @@ use super::HEALED_TIMEOUT_US;
 use super::conditions::{self, CONVERGENCE_US};
 use crate::actor::Actor;
 use crate::clients::{
-    Client, ContextKind, Intent, OpKind, Program, RegisterIntent, TypedIntent, availability_probe, put,
-    unique_value,
+    Client, ContextKind, Intent, OpKind, RegisterIntent, TransactionProgram, TypedIntent, availability_probe,
+    put, unique_value,
 };
 use crate::cluster::Cluster;
 use crate::invariants::{
@@ -100,7 +100,7 @@ fn check_transactions_available(world: &mut World) {
     let mut slots: Vec<usize> = slots.take(CONTENDERS).collect();
     for c in (1..world.cluster.clients.len()).take(CONTENDERS) {
         slots.rotate_left(1);
-        world.cluster.clients[c].program = Some(Program {
+        world.cluster.clients[c].program = Some(TransactionProgram {
             reads: slots.iter().map(|slot| vec![*slot]).collect(),
             writes: slots.clone(),
             timeout_us: CONTENTION_US,

@@ -1,6 +1,6 @@
 //! The conditions that the phases wait for, and descriptions of those that do not hold.
 
-use crate::actor::{Actor, ActorHost, SHARDS};
+use crate::actor::{Actor, SHARDS, SimActor};
 use crate::cluster::Cluster;
 use crate::invariants::{
     client_clocks_are_corrected, clocks_are_corrected, hints_are_delivered, metadata_is_bounded,
@@ -72,7 +72,7 @@ pub(super) fn all_are_rebuilt(cluster: &Cluster) -> bool {
 }
 
 pub(super) fn hints_are_delivered(cluster: &Cluster) -> Result<(), String> {
-    let held = |host: &ActorHost| match &host.actor {
+    let held = |host: &SimActor| match &host.actor {
         Some(Actor::Replica(machine)) => machine.hinted_trees(),
         _ => 0,
     };

@@ -1,11 +1,11 @@
 //! Checks that combined calls succeed on the recovered cluster, and checks all calls against the ledgers.
 
-use crate::callers::Program;
+use crate::callers::CallProgram;
 use crate::calls;
 use crate::cluster::Cluster;
 use crate::invariants::{calls_are_serializable, commits_match_evaluations, guesses_are_confirmed};
 use crate::kernel::SECOND;
-use crate::oracle::ledgers::Fate;
+use crate::oracle::ledgers::CallFate;
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
@@ -32,7 +32,7 @@ pub(super) fn check_ledgers(world: &mut World) {
     let earlier = world.cluster.callers.record.borrow().calls.len();
     for n in members.iter().take(GATEWAYS) {
         calls::run(&mut world.cluster, *n, |process| {
-            (0..CALLS).for_each(|_| process.submit(Program::random(0, &mut rng), PATIENCE_US));
+            (0..CALLS).for_each(|_| process.submit(CallProgram::random(0, &mut rng), PATIENCE_US));
         });
     }
     world.require(Invariant::TransactionsFinish, IDLE_US, are_idle);
@@ -50,7 +50,7 @@ pub(super) fn check_ledgers(world: &mut World) {
             .verify(Invariant::CallsAreSerializable, calls_are_serializable::check(&record.calls, ledgers));
     }
     recorder.verify(Invariant::GuessesAreConfirmed, confirmed);
-    let failed = record.calls[earlier..].iter().find(|call| !matches!(call.fate, Fate::Confirmed(_)));
+    let failed = record.calls[earlier..].iter().find(|call| !matches!(call.fate, CallFate::Confirmed(_)));
     let result = failed.map_or(Ok(()), |call| Err(format!("a call on a healed cluster ended as {call:?}")));
     recorder.verify(Invariant::TransactionsFinish, result);
 }

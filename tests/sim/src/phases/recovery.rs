@@ -1,7 +1,7 @@
 //! Ends the faults, and requires the cluster to recover within bounded time.
 
 use super::conditions::{self, CONVERGENCE_US};
-use crate::clients::{Client, Program};
+use crate::clients::{Client, TransactionProgram};
 use crate::cluster::Cluster;
 use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected, transactions_finish};
 use crate::kernel::{MS, SECOND, true_wall_ms};
@@ -112,7 +112,8 @@ fn abandon_transaction(cluster: &mut Cluster) {
         && cluster.profile.has_transactions
     {
         let reads = vec![cluster.oracle.register_slots().take(cluster.profile.keys.min(2)).collect()];
-        client.program = Some(Program { reads, writes: Vec::new(), timeout_us: SECOND, must_succeed: false });
+        client.program =
+            Some(TransactionProgram { reads, writes: Vec::new(), timeout_us: SECOND, must_succeed: false });
     }
 }
 

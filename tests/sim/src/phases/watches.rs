@@ -3,7 +3,7 @@
 
 use super::HEALED_TIMEOUT_US;
 use super::availability::get_of_all;
-use crate::actor::{Actor, ActorHost};
+use crate::actor::{Actor, SimActor};
 use crate::clients::{ContextKind, Intent, OpKind, RegisterIntent, WatchClient, owner, put, unique_value};
 use crate::cluster::Cluster;
 use crate::invariants::changes_are_reported::{self, BETWEEN_READS_US_MAX, NOTIFIED_US_MAX};
@@ -81,7 +81,7 @@ fn activity(cluster: &Cluster) -> Activity {
     }
 }
 
-fn tickets_and_waiters(host: &ActorHost) -> usize {
+fn tickets_and_waiters(host: &SimActor) -> usize {
     match &host.actor {
         Some(Actor::Coordinator(machine)) => machine.tickets(),
         Some(Actor::Replica(machine)) => machine.waiters(),

@@ -4,14 +4,14 @@
 //! facts of a handshake, and its shard's reports. Nothing tells it that a peer has stopped.
 
 use super::layout::{self, index_of};
-use super::network::Network;
+use super::network::ScaleNetwork;
 use super::views::Views;
 use crate::SimRng;
 use crate::kernel::{Schedule, Timer};
 use anser_machine::{
     DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, ReplicaSummary, SlotName,
 };
-use anser_membership::{Config, Membership, Probing};
+use anser_membership::{MemberConfig, Membership, Probing};
 use anser_model::RingVersion;
 use anser_model::ring::{MoveProgress, Record, RosterEntry};
 use anser_proto::admin::{AdminReply, AdminRequest};
@@ -30,7 +30,7 @@ const TRANSFER_US: u64 = 1_000_000;
 const REPLACE_AFTER_MS: u64 = 3_600_000;
 /// The length of every commit log, which probes carry.
 const LOG_RECORDS: u64 = 1_000_000_000;
-/// The interval at which [`Cluster::run_until`] checks its condition.
+/// The interval at which [`ScaleCluster::run_until`] checks its condition.
 const CHECK_US: u64 = 10_000;
 /// The longest wait for all members to see each other alive.
 const SETTLE_MS_MAX: u64 = 120_000;
@@ -64,8 +64,8 @@ pub enum Blackout {
     Probe(usize, OpId),
 }
 
-pub struct Cluster {
-    pub network: Network,
+pub struct ScaleCluster {
+    pub network: ScaleNetwork,
     pub views: Views,
     pub blackout: Blackout,
     /// The replies that operators have received.
@@ -76,9 +76,9 @@ pub struct Cluster {
     outbox: Outbox,
 }
 
-impl Cluster {
+impl ScaleCluster {
     /// Starts and initializes the members of `genesis`. One further node exists, and is not started.
-    pub fn start(seed: u64, genesis: &Record, round_trip_us: u64) -> Cluster {
+    pub fn start(seed: u64, genesis: &Record, round_trip_us: u64) -> ScaleCluster {
         let members = genesis.roster.len();
         let host = |index| Host {
             entry: layout::entry(seed, index, layout::ZONES, 100),
@@ -90,8 +90,8 @@ impl Cluster {
             timer: Timer::default(),
             disk_until: 0,
         };
-        let mut cluster = Cluster {
-            network: Network::new(seed, members + 1, round_trip_us),
+        let mut cluster = ScaleCluster {
+            network: ScaleNetwork::new(seed, members + 1, round_trip_us),
             views: Views::new(members + 1),
             blackout: Blackout::Off,
             replies: Vec::new(),
@@ -148,7 +148,7 @@ impl Cluster {
     pub fn boot(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         let RosterEntry { member, name, dc, zone, weight, .. } = host.entry.clone();
-        host.machine = Some(Membership::new(Config {
+        host.machine = Some(Membership::new(MemberConfig {
             member,
             shards: 1,
             name,
@@ -197,14 +197,14 @@ impl Cluster {
     /// Runs until all running nodes see each other alive.
     pub fn settle(&mut self) {
         let running = self.running();
-        let is_settled = |cluster: &Cluster| {
+        let is_settled = |cluster: &ScaleCluster| {
             running.iter().all(|node| cluster.views.count(*node, PeerState::Alive) == running.len() - 1)
         };
         assert!(self.run_until(SETTLE_MS_MAX, is_settled), "the members do not see each other alive");
     }
 
     /// Runs until `is_done`, or for `ms`. Returns whether it is done.
-    pub fn run_until(&mut self, ms: u64, mut is_done: impl FnMut(&Cluster) -> bool) -> bool {
+    pub fn run_until(&mut self, ms: u64, mut is_done: impl FnMut(&ScaleCluster) -> bool) -> bool {
         let end_us = self.now_us() + ms * 1000;
         while !is_done(self) {
             if self.now_us() >= end_us {

@@ -1,6 +1,6 @@
 //! The experiments on gossip: its cost, its false verdicts, and the time that it takes to detect failures.
 
-use super::cluster::{Blackout, Cluster};
+use super::cluster::{Blackout, ScaleCluster};
 use super::layout::ZONES;
 use super::statistics::{ThreadTime, percentile, poisson_upper_bound};
 use anser_proto::gossip::PeerState;
@@ -26,7 +26,7 @@ pub struct Steady {
     pub false_deaths: usize,
 }
 
-pub fn steady(cluster: &mut Cluster, seconds: u64) -> Steady {
+pub fn steady(cluster: &mut ScaleCluster, seconds: u64) -> Steady {
     let node_seconds = (cluster.running().len() as u64 * seconds) as f64;
     cluster.network.sent_bytes.fill(0);
     cluster.views.false_suspicions.clear();
@@ -50,14 +50,14 @@ pub struct Provoked {
 }
 
 /// Provokes false suspicions one at a time, each in a quiet cluster.
-pub fn provoke(cluster: &mut Cluster, suspicions: usize) -> Provoked {
+pub fn provoke(cluster: &mut ScaleCluster, suspicions: usize) -> Provoked {
     let running = cluster.running();
     let mut deaths = 0;
     for _ in 0..suspicions {
         cluster.views.false_suspicions.clear();
         cluster.views.false_deaths.clear();
         cluster.blackout = Blackout::NextProbeOf(running[cluster.rng.index(running.len())]);
-        let is_suspected = |cluster: &Cluster| !cluster.views.false_suspicions.is_empty();
+        let is_suspected = |cluster: &ScaleCluster| !cluster.views.false_suspicions.is_empty();
         assert!(cluster.run_until(DETECTION_MS_MAX, is_suspected), "an unanswered probe had no effect");
         cluster.blackout = Blackout::Off;
         cluster.run_ms(QUIET_MS);
@@ -102,7 +102,7 @@ impl Detection {
     }
 
     /// Crashes the victims together, and runs until every running member counts them as dead.
-    fn measure(&mut self, cluster: &mut Cluster, victims: &[usize]) {
+    fn measure(&mut self, cluster: &mut ScaleCluster, victims: &[usize]) {
         victims.iter().for_each(|victim| cluster.crash(*victim));
         let crashed_us = cluster.now_us();
         let observers = cluster.running().len();
@@ -120,7 +120,7 @@ impl Detection {
 }
 
 /// Crashes random members, one per cent of the cluster at a time, and restarts them after each trial.
-pub fn crash_members(cluster: &mut Cluster, crashes: usize) -> Detection {
+pub fn crash_members(cluster: &mut ScaleCluster, crashes: usize) -> Detection {
     let mut members = cluster.running();
     let mut detection = Detection::default();
     while detection.last_s.len() < crashes {
@@ -137,7 +137,7 @@ pub fn crash_members(cluster: &mut Cluster, crashes: usize) -> Detection {
 
 /// Permanently crashes all members of one zone. Returns the seconds until every other member has marked them
 /// all as dead.
-pub fn crash_zone(cluster: &mut Cluster) -> f64 {
+pub fn crash_zone(cluster: &mut ScaleCluster) -> f64 {
     let victims: Vec<usize> = cluster.running().into_iter().filter(|node| node % ZONES == 0).collect();
     let mut detection = Detection::default();
     detection.measure(cluster, &victims);

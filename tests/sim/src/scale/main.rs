@@ -7,5 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    anser_sim::scale::run(&anser_sim::scale::Command::parse())
+    anser_sim::scale::run(&anser_sim::scale::ScaleArgs::parse())
 }

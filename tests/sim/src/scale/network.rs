@@ -38,7 +38,7 @@ pub struct Transit {
     pub arrives_at: Option<u64>,
 }
 
-pub struct Network {
+pub struct ScaleNetwork {
     pub loss_per_million: u64,
     /// The bytes that each node has sent, including retransmissions and acknowledgements.
     pub sent_bytes: Vec<u64>,
@@ -50,9 +50,9 @@ pub struct Network {
     rng: SimRng,
 }
 
-impl Network {
-    pub fn new(seed: u64, nodes: usize, round_trip_us: u64) -> Network {
-        Network {
+impl ScaleNetwork {
+    pub fn new(seed: u64, nodes: usize, round_trip_us: u64) -> ScaleNetwork {
+        ScaleNetwork {
             loss_per_million: 0,
             sent_bytes: vec![0; nodes],
             round_trip_us,

@@ -1,6 +1,6 @@
 //! The experiments on ring changes: the traffic of a small change, and of a complete join.
 
-use super::cluster::Cluster;
+use super::cluster::ScaleCluster;
 use super::statistics::ThreadTime;
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, ChangeId, MemberChange, MemberChanges, Properties, RosterEntry};
@@ -25,13 +25,13 @@ pub struct Cost {
     pub cpu_ms: Option<f64>,
 }
 
-pub fn create_keyspace(cluster: &mut Cluster) -> Cost {
+pub fn create_keyspace(cluster: &mut ScaleCluster) -> Cost {
     let name = KeyspaceName::new("orders").unwrap();
     measure(cluster, Change::CreateKeyspace { name, properties: Properties::default() }, |_| {})
 }
 
 /// Adds the node that is not a member yet, in the steps of `anser join`.
-pub fn join(cluster: &mut Cluster) -> Cost {
+pub fn join(cluster: &mut ScaleCluster) -> Cost {
     let joiner = cluster.running().len();
     let addresses = cluster.addresses();
     cluster.boot(joiner);
@@ -45,7 +45,7 @@ pub fn join(cluster: &mut Cluster) -> Cost {
 }
 
 /// Requests a change, and runs until every member has the record in which the ring has reached its target.
-fn measure(cluster: &mut Cluster, change: Change, on_decided: impl FnOnce(&mut Cluster)) -> Cost {
+fn measure(cluster: &mut ScaleCluster, change: Change, on_decided: impl FnOnce(&mut ScaleCluster)) -> Cost {
     let started = ThreadTime::now();
     let started_us = cluster.now_us();
     let before = cluster.record(0).unwrap().ring_version;

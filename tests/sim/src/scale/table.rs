@@ -10,9 +10,9 @@ pub const GOSSIP_BYTES_PER_S_MAX: f64 = 10_000.0;
 pub const MOVEMENT_MAX: f64 = 1.05;
 
 /// A label, and the cell for one cluster size.
-type Row = (&'static str, fn(&Measurements) -> String);
+type ScaleRow = (&'static str, fn(&Measurements) -> String);
 
-const ROWS: &[Row] = &[
+const ROWS: &[ScaleRow] = &[
     ("partitions", |m| m.partitions.to_string()),
     ("crash until the first member counts it dead, p99", |m| seconds(m.detection.first_p99_s())),
     ("crash until every member does, median", |m| seconds(percentile(&m.detection.last_s, 50))),

@@ -3,8 +3,8 @@
 
 use super::*;
 
-fn command(line: &str) -> Command {
-    Command::parse_from(["scale"].into_iter().chain(line.split_whitespace()))
+fn command(line: &str) -> ScaleArgs {
+    ScaleArgs::parse_from(["scale"].into_iter().chain(line.split_whitespace()))
 }
 
 #[test]

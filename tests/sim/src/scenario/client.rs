@@ -8,7 +8,7 @@ use crate::kernel::true_wall_ms;
 use crate::oracle::TYPED_KEYSPACE;
 use anser_model::operation::Condition;
 use anser_model::{
-    Body as Value, Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, RequestId, RingVersion, minter_order,
+    Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, RequestId, RingVersion, VersionBody, minter_order,
 };
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
 use anser_proto::frame::{self, LENGTH_BYTES};
@@ -80,7 +80,7 @@ impl Scenario {
         &mut self,
         c: usize,
         key: Key,
-        body: Value,
+        body: VersionBody,
         options: RequestOptions,
     ) -> Result<(), String> {
         let found = self.locate(options.keyspace.as_deref(), &key)?;

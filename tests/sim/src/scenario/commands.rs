@@ -65,7 +65,7 @@ use crate::kernel::MS;
 use crate::operator;
 use crate::oracle::NodeStore;
 use anser_model::ring::MemberChange;
-use anser_model::{Body as Value, Key};
+use anser_model::{Key, VersionBody};
 use anser_proto::client::ContextArg;
 use anser_storage::StoreKey;
 use std::mem::take;
@@ -120,9 +120,9 @@ fn client(name: &str) -> Result<usize, String> {
         .ok_or(format!("unknown client {name}"))
 }
 
-fn value(text: &str) -> Value {
+fn value(text: &str) -> VersionBody {
     let repeated = text.split_once('*').and_then(|(text, count)| Some(text.repeat(count.parse().ok()?)));
-    Value::Value(repeated.unwrap_or_else(|| text.to_owned()).into())
+    VersionBody::Value(repeated.unwrap_or_else(|| text.to_owned()).into())
 }
 
 impl Scenario {
@@ -134,7 +134,7 @@ impl Scenario {
                 self.put(client(c)?, key(key_text)?, value(text), self.options(named)?)?;
             }
             ("delete", [c, key_text]) => {
-                self.put(client(c)?, key(key_text)?, Value::Tombstone, self.options(named)?)?;
+                self.put(client(c)?, key(key_text)?, VersionBody::Tombstone, self.options(named)?)?;
             }
             ("get", [c, key_text]) => self.get(client(c)?, key(key_text)?, &self.options(named)?)?,
             ("execute", [c, words @ ..]) => self.execute(client(c)?, words, &self.options(named)?)?,

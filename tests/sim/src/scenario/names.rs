@@ -6,7 +6,7 @@
 use crate::cluster::Cluster;
 use anser_model::operation::Revision;
 use anser_model::state::register::Ballot;
-use anser_model::{Body as Value, Context, Dot, Hlc, InstanceId, KeyState, NodeId, RequestId};
+use anser_model::{Context, Dot, Hlc, InstanceId, KeyState, NodeId, RequestId, VersionBody};
 use std::collections::BTreeMap;
 
 /// Longer values are shown by their length.
@@ -175,10 +175,10 @@ pub(super) fn content(version: &anser_model::Version) -> String {
 }
 
 /// Formats a value or tombstone.
-pub(super) fn value(body: &Value) -> String {
+pub(super) fn value(body: &VersionBody) -> String {
     match body {
-        Value::Tombstone => "tombstone".into(),
-        Value::Value(bytes) => text(bytes),
+        VersionBody::Tombstone => "tombstone".into(),
+        VersionBody::Value(bytes) => text(bytes),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds the clients' requests on paged collections, and checks their results.
 
 use super::env::Env;
-use crate::clients::{Client, CollectionClient, CollectionRequest, Plan, Workload};
+use crate::clients::{Client, CollectionClient, CollectionRequest, DeliveryPlan, Workload};
 use crate::invariants::{paging_is_invisible, registers_make_progress};
 use crate::kernel::SECOND;
 use crate::oracle::Oracle;
@@ -11,7 +11,7 @@ use anser_model::operation::Reply;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Kind, OpError};
+use anser_proto::retry::{OpError, RetryKind};
 
 /// The timeouts during the faults and after them.
 const TIMEOUT_US: u64 = SECOND;
@@ -26,7 +26,7 @@ fn history(oracle: &mut Oracle) -> &mut Collections {
 }
 
 /// Starts a client's next request. Random ones end with the faults, so that only the nodes resume lost work.
-pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
+pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let client = env.client.collections.as_mut()?;
     if client.script.is_empty() && !env.is_healed {
         client.draw(&mut env.client.rng);
@@ -41,9 +41,9 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
     // Like the clients of gateways, so that every replica reads pages.
     let mut candidates = env.oracle.members();
     env.client.rng.shuffle(&mut candidates);
-    Some(Plan {
+    Some(DeliveryPlan {
         workload: Workload::Collections,
-        kind: Kind::Linearizable,
+        kind: RetryKind::Linearizable,
         bytes,
         timeout_us,
         candidates,

@@ -3,7 +3,7 @@
 use crate::invariants::{
     histories_are_linearizable, quorums_are_valid, requests_apply_once, transactions_are_serializable,
 };
-use crate::linearizability::{Command, Event, Outcome, Reply};
+use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Event};
 use crate::oracle::Oracle;
 use crate::oracle::translation::{command_of, read_of, reply_of};
 use crate::recorder::{Invariant, Recorder, Situation};
@@ -23,7 +23,7 @@ pub(crate) fn record_invocation(
     let command = command_of(command);
     let invoked = recorder.now();
     let history = &mut oracle.registers.history;
-    history.push(Event { key, command, invoked, outcome: Outcome::Unknown });
+    history.push(Event { key, command, invoked, outcome: CheckedOutcome::Unknown });
     history.len() - 1
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn verify_result(
     event: usize,
     rid: RequestId,
     outcome: &client::Outcome,
-) -> Option<Reply> {
+) -> Option<CheckedReply> {
     let Event { key, command, .. } = oracle.registers.history[event];
     let known = &oracle.slots[key as usize];
     let open = |token: &str| {
@@ -44,15 +44,17 @@ pub(crate) fn verify_result(
     let reply = match outcome {
         client::Outcome::Executed(executed) => reply_of(&executed.replies),
         client::Outcome::Put(put) => open(&put.context).map(|revision| {
-            revision.map_or(Reply::Deleted { existed: None }, |revision| Reply::Written { revision })
+            revision.map_or(CheckedReply::Deleted { existed: None }, |revision| CheckedReply::Written {
+                revision,
+            })
         }),
         client::Outcome::Get(get) => {
             let revision = get.versions.first().map(|shown| shown.dot.counter);
             if open(&get.context) == Some(revision) { read_of(&get.versions) } else { None }
         }
-        client::Outcome::Failed(failure) => failure
-            .mismatch()
-            .map(|Mismatch(current)| Reply::ConditionFailed { current: current.map(|revision| revision.0) }),
+        client::Outcome::Failed(failure) => failure.mismatch().map(|Mismatch(current)| {
+            CheckedReply::ConditionFailed { current: current.map(|revision| revision.0) }
+        }),
         _ => None,
     };
     match reply {
@@ -60,7 +62,7 @@ pub(crate) fn verify_result(
             let message = format!("{command:?} got the malformed reply {outcome:?}");
             recorder.verify(Invariant::HistoriesAreLinearizable, Err(message));
         }
-        Some(reply) if command != Command::Get => {
+        Some(reply) if command != CheckedCommand::Get => {
             let request = oracle.registers.request(rid);
             let is_decided = quorums_are_valid::check_reply(&rid, request);
             let is_equal = requests_apply_once::check_reply(&rid, request, reply);
@@ -73,11 +75,11 @@ pub(crate) fn verify_result(
 }
 
 /// Records the reply that ends an operation.
-pub(crate) fn record_reply(oracle: &mut Oracle, recorder: &Recorder, event: usize, reply: Reply) {
+pub(crate) fn record_reply(oracle: &mut Oracle, recorder: &Recorder, event: usize, reply: CheckedReply) {
     let at = recorder.now();
     let outcome = &mut oracle.registers.history[event].outcome;
-    if *outcome == Outcome::Unknown {
-        *outcome = Outcome::Replied { at, reply };
+    if *outcome == CheckedOutcome::Unknown {
+        *outcome = CheckedOutcome::Replied { at, reply };
     }
 }
 
@@ -101,9 +103,9 @@ pub(super) fn record_scanned(
         let message = format!("a scan returned {versions:?} for key {slot}");
         return recorder.verify(Invariant::HistoriesAreLinearizable, Err(message));
     };
-    recorder.sometimes_if(Situation::RegisterScanned, reply != Reply::Absent);
-    let outcome = Outcome::Replied { at: recorder.now(), reply };
-    oracle.registers.history.push(Event { key: slot as u64, command: Command::Get, invoked, outcome });
+    recorder.sometimes_if(Situation::RegisterScanned, reply != CheckedReply::Absent);
+    let outcome = CheckedOutcome::Replied { at: recorder.now(), reply };
+    oracle.registers.history.push(Event { key: slot as u64, command: CheckedCommand::Get, invoked, outcome });
 }
 
 /// Checks the history so far, if there is one.

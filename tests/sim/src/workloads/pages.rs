@@ -2,19 +2,19 @@
 
 use super::env::Env;
 use super::history;
-use crate::clients::{Plan, Workload};
-use crate::invariants::scans_are_complete::{self, Contents, Requested};
+use crate::clients::{DeliveryPlan, Workload};
+use crate::invariants::scans_are_complete::{self, PageContents, Requested};
 use crate::kernel::MS;
-use anser_proto::retry::Kind;
+use anser_proto::retry::RetryKind;
 
 /// The minimum and maximum timeout of a page.
 const TIMEOUT_MS: (u64, u64) = (200, 1200);
 
 /// Plans the request for a page.
-pub(super) fn plan(env: &mut Env<'_>, workload: Workload) -> Plan {
-    Plan {
+pub(super) fn plan(env: &mut Env<'_>, workload: Workload) -> DeliveryPlan {
+    DeliveryPlan {
         workload,
-        kind: Kind::Page,
+        kind: RetryKind::Page,
         bytes: 0,
         timeout_us: env.client.rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1) * MS,
         candidates: candidates(env),
@@ -33,7 +33,11 @@ pub(super) fn candidates(env: &mut Env<'_>) -> Vec<usize> {
 }
 
 /// Checks each key as the result of a get. A register goes to the linearizability checker instead.
-pub(super) fn check_keys(env: &mut Env<'_>, contents: Contents, requested: Requested) -> Result<(), String> {
+pub(super) fn check_keys(
+    env: &mut Env<'_>,
+    contents: PageContents,
+    requested: Requested,
+) -> Result<(), String> {
     for (slot, versions) in contents {
         if env.oracle.slots[slot].is_register {
             history::record_scanned(env.oracle, env.recorder, slot, &versions, requested.at);

@@ -2,7 +2,9 @@
 
 use super::env::Env;
 use super::{acks, reads};
-use crate::clients::{Client, ContextKind, Intent, OpKind, Operation, Plan, Session, Token, Workload};
+use crate::clients::{
+    Client, ClientOperation, ContextKind, DeliveryPlan, Intent, OpKind, Session, Token, Workload,
+};
 use crate::invariants::{
     Read, ReadStart, failed_writes_are_absent, later_blind_writes_win, no_phantom_values,
     receipts_are_accurate, short_id,
@@ -11,16 +13,16 @@ use crate::kernel::MS;
 use crate::oracle::{WriteOutcome, min_required};
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
-use anser_model::{Body as Value, Hlc, NodeId, RequestId, minter_order};
+use anser_model::{Hlc, NodeId, RequestId, VersionBody, minter_order};
 use anser_proto::client::{ClientRequest, ContextArg, GetReply, GetRequest, Outcome, PutReply, PutRequest};
-use anser_proto::retry::{Attempt, Cause, Kind, OpError};
+use anser_proto::retry::{Attempt, Cause, OpError, RetryKind};
 use std::time::Duration;
 
 /// The pause before a client repeats an operation that must succeed.
 const REPEAT_US: u64 = 20 * MS;
 
 /// Starts a client's next operation, if it has one.
-pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
+pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let slots = env.oracle.plain_slots().end;
     let available = env.oracle.register_slots().start;
     let period = (env.recorder.now() / MS).checked_div(env.profile.hot_key_ms);
@@ -50,19 +52,19 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
         OpKind::Put(_) | OpKind::Delete(_) => env.stamp(),
     };
     let (request, write) = new_request(env, &intent, rid, issued);
-    let plan = Plan {
+    let plan = DeliveryPlan {
         workload: Workload::Plain,
-        kind: if write.is_some() { Kind::Put } else { Kind::Read },
+        kind: if write.is_some() { RetryKind::Put } else { RetryKind::Read },
         bytes: request.payload_bytes(),
         timeout_us: intent.timeout_us,
         candidates: candidates(env, intent.slot, rid),
         delay_us: 0,
     };
-    env.client.current = Some(Operation { intent, level, request, write, start });
+    env.client.current = Some(ClientOperation { intent, level, request, write, start });
     Some(plan)
 }
 
-fn current(client: &mut Client) -> &mut Operation {
+fn current(client: &mut Client) -> &mut ClientOperation {
     client.current.as_mut().expect("an operation in flight")
 }
 
@@ -104,10 +106,10 @@ fn new_request(
         env.oracle.note_seen_by_dots_alone(number, &seen, &token.text);
     }
     let body = match is_delete {
-        true => Value::Tombstone,
-        false => Value::Value(client.value(number, env.oracle.slots[intent.slot].is_typed).into()),
+        true => VersionBody::Tombstone,
+        false => VersionBody::Value(client.value(number, env.oracle.slots[intent.slot].is_typed).into()),
     };
-    if let Value::Value(value) = &body {
+    if let VersionBody::Value(value) = &body {
         env.oracle.writes[number].length = value.len();
     }
     let put = PutRequest {
@@ -197,7 +199,7 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
     pause_us(env.client)
 }
 
-fn give_up(env: &mut Env<'_>, operation: &Operation, error: &OpError) -> u64 {
+fn give_up(env: &mut Env<'_>, operation: &ClientOperation, error: &OpError) -> u64 {
     if let Some(write) = operation.write {
         let outcome = if error.maybe_applied { WriteOutcome::Unknown } else { WriteOutcome::Failed };
         end_write(env, write, outcome);
@@ -234,7 +236,7 @@ fn end_write(env: &mut Env<'_>, write: usize, outcome: WriteOutcome) {
     env.log(|| format!("write {} ends as {outcome:?}", short_id(&rid)));
 }
 
-fn put_done(env: &mut Env<'_>, operation: &Operation, reply: &PutReply) {
+fn put_done(env: &mut Env<'_>, operation: &ClientOperation, reply: &PutReply) {
     let write = operation.write.expect("a write in flight");
     let level = operation.level;
     let slot = operation.intent.slot;
@@ -274,13 +276,13 @@ pub(super) fn drops_ack(env: &mut Env<'_>, attempt: &Attempt) -> bool {
     let Attempt::Done(Outcome::Put(reply)) = attempt else { return false };
     let operation = current(env.client);
     let is_dropped = std::mem::take(&mut operation.intent.drop_first_ack);
-    if is_dropped && let Operation { write: Some(write), level, .. } = *operation {
+    if is_dropped && let ClientOperation { write: Some(write), level, .. } = *operation {
         acks::verify_receipt(env, write, level, &reply.receipt);
     }
     is_dropped
 }
 
-fn get_done(env: &mut Env<'_>, operation: &Operation, reply: &GetReply) {
+fn get_done(env: &mut Env<'_>, operation: &ClientOperation, reply: &GetReply) {
     let slot = operation.intent.slot;
     let level = operation.level;
     let result = receipts_are_accurate::check_get(env.oracle, slot, level, &reply.receipt);

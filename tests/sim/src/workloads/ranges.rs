@@ -3,7 +3,7 @@
 
 use super::env::Env;
 use super::pages;
-use crate::clients::{KeyRange, Plan, Workload};
+use crate::clients::{DeliveryPlan, KeyRange, Workload};
 use crate::invariants::pages_are_bounded;
 use crate::invariants::ranges_are_complete::{self, Cursor};
 use crate::invariants::scans_are_complete::Requested;
@@ -40,7 +40,7 @@ struct Query {
 
 impl Ranges {
     /// Requests the next page.
-    pub(super) fn begin(&mut self, env: &mut Env<'_>) -> Plan {
+    pub(super) fn begin(&mut self, env: &mut Env<'_>) -> DeliveryPlan {
         self.current.get_or_insert_with(|| Query::draw(env));
         pages::plan(env, Workload::Ranges)
     }

@@ -3,10 +3,10 @@
 use super::env::Env;
 use super::history;
 use crate::clients::{
-    Client, Plan, RegisterClient, RegisterIntent, RegisterOperation, Seen, Workload, typed_form,
+    Client, DeliveryPlan, RegisterClient, RegisterIntent, RegisterOperation, Seen, Workload, typed_form,
 };
 use crate::invariants::{registers_make_progress, short_id};
-use crate::linearizability::{Command as Invoked, Outcome as Ended, Reply};
+use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply};
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
 use anser_model::operation::{Command, Condition, Expiry, Revision, Value};
@@ -14,7 +14,7 @@ use anser_model::state::register::Request;
 use anser_model::{Hlc, RequestId, proposer_rank};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, Cause, Kind, OpError};
+use anser_proto::retry::{Attempt, Cause, OpError, RetryKind};
 
 /// Probability, per million, that a client tries the nodes in random order, as with an outdated ring.
 const RANDOM_ORDER: u64 = 200_000;
@@ -30,7 +30,7 @@ fn current(client: &mut Client) -> &mut RegisterOperation {
 }
 
 /// Starts a client's next operation, if it has one.
-pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
+pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let slots = env.oracle.register_slots();
     let at = env.recorder.now();
     let event = env.oracle.registers.history.len();
@@ -46,9 +46,9 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
     {
         *expiry = Expiry::AtMs(issued.ms() + ms);
     }
-    let plan = Plan {
+    let plan = DeliveryPlan {
         workload: Workload::Registers,
-        kind: Kind::Linearizable,
+        kind: RetryKind::Linearizable,
         bytes: intent.command.payload_bytes(),
         timeout_us: intent.timeout_us,
         candidates: proposers(env, intent.slot),
@@ -87,10 +87,10 @@ pub(super) fn next_attempt(env: &Env<'_>, retry: bool) -> ClientRequest {
             return ClientRequest::Get(GetRequest { keyspace, key, level: None });
         }
         Command::Put { value: Value::Bytes(value), expiry, condition } if client.is_released => {
-            (anser_model::Body::Value(value), expiry, condition)
+            (anser_model::VersionBody::Value(value), expiry, condition)
         }
         Command::Delete { condition } if client.is_released => {
-            (anser_model::Body::Tombstone, Expiry::KeyspaceDefault, condition)
+            (anser_model::VersionBody::Tombstone, Expiry::KeyspaceDefault, condition)
         }
         command => {
             let commands = if event.is_multiple_of(2) { typed_form(command) } else { vec![command] };
@@ -150,14 +150,15 @@ pub(super) fn observe_reply(env: &mut Env<'_>, attempt: &Attempt) -> Option<u64>
 }
 
 /// Keeps the revision of a reply for the client's next conditional write.
-fn remember(env: &mut Env<'_>, reply: Reply, outcome: &Outcome) {
+fn remember(env: &mut Env<'_>, reply: CheckedReply, outcome: &Outcome) {
     let RegisterOperation { event, intent: RegisterIntent { slot, .. }, .. } = *current(env.client);
     let (revision, value) = match (reply, env.oracle.registers.history[event].command) {
-        (Reply::Value { value, revision }, _) | (Reply::Written { revision }, Invoked::Put { value, .. }) => {
+        (CheckedReply::Value { value, revision }, _)
+        | (CheckedReply::Written { revision }, CheckedCommand::Put { value, .. }) => {
             (Some(Revision(revision)), value)
         }
-        (Reply::Absent | Reply::Deleted { .. } | Reply::Written { .. }, _) => (None, 0),
-        (Reply::ConditionFailed { .. } | Reply::Mismatch, _) => {
+        (CheckedReply::Absent | CheckedReply::Deleted { .. } | CheckedReply::Written { .. }, _) => (None, 0),
+        (CheckedReply::ConditionFailed { .. } | CheckedReply::Mismatch, _) => {
             let client = register_client(env.client);
             client.seen.remove(&slot);
             let situation =
@@ -196,7 +197,7 @@ pub(super) fn end(env: &mut Env<'_>, error: Option<OpError>) -> u64 {
         if error.maybe_applied {
             env.recorder.sometimes(Situation::RegisterWriteUnknown);
         } else {
-            env.oracle.registers.history[event].outcome = Ended::Failed;
+            env.oracle.registers.history[event].outcome = CheckedOutcome::Failed;
             history::record_failure(env.oracle, env.recorder, operation.rid);
         }
     }

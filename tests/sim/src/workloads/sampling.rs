@@ -12,7 +12,7 @@ use crate::recorder::Situation;
 use crate::transport;
 use anser_model::RingVersion;
 use anser_proto::client::ClientRequest;
-use anser_proto::client_clock::{Sample, WITNESSES};
+use anser_proto::client_clock::{ClockSample, WITNESSES};
 use anser_proto::retry::Attempt;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
@@ -61,7 +61,7 @@ pub(super) fn receive(cluster: &mut Cluster, faults: &mut Faults, c: usize, from
     let mut needs_witnesses = false;
     if let (Attempt::Done(_), Some(reported)) = Attempt::of_reply(reply.body) {
         let received_ms = clocks.sdk.local_ms(now);
-        let sample = Sample::new(round.sent_ms, reported.ms(), received_ms);
+        let sample = ClockSample::new(round.sent_ms, reported.ms(), received_ms);
         needs_witnesses = round.samples.is_empty() && clocks.sdk.needs_witnesses(sample);
         round.samples.push(sample);
         clocks.round_trip_ms = received_ms.saturating_sub(round.sent_ms);

@@ -5,7 +5,7 @@
 
 use super::env::Env;
 use super::pages;
-use crate::clients::{Plan, Workload};
+use crate::clients::{DeliveryPlan, Workload};
 use crate::invariants::groups_have_one_position::group_of;
 use crate::invariants::scans_are_complete::{self, Requested};
 use crate::kernel::MS;
@@ -41,7 +41,7 @@ impl Scanner {
     }
 
     /// Requests the next page.
-    pub(super) fn begin(&mut self, env: &mut Env<'_>) -> Plan {
+    pub(super) fn begin(&mut self, env: &mut Env<'_>) -> DeliveryPlan {
         if self.page.is_none() {
             self.page = Some((self.first_page(env), env.recorder.now()));
         }

@@ -3,11 +3,11 @@
 
 use super::env::Env;
 use super::pages;
-use crate::clients::{Client, Plan, Reading, SnapshotClient, Workload};
+use crate::clients::{Client, DeliveryPlan, Reading, SnapshotClient, Workload};
 use crate::invariants::snapshots_are_consistent;
 use crate::kernel::{MS, SECOND};
 use crate::oracle::Oracle;
-use crate::oracle::snapshots::Origin;
+use crate::oracle::snapshots::ContentOrigin;
 use crate::recorder::{Invariant, Situation};
 use anser_model::{KeyspaceId, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -44,7 +44,7 @@ fn name_of(oracle: &Oracle, keyspace: KeyspaceId) -> KeyspaceName {
 }
 
 /// Starts a client's next request. Random snapshots end with the faults.
-pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
+pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let request = continue_reading(env).or_else(|| {
         let keyspaces = env.oracle.newest.linearizable.iter().map(|id| (*id, name_of(env.oracle, *id)));
         (!env.is_healed || state(env.client).is_asked).then(|| SnapshotRequest::Take(keyspaces.collect()))
@@ -194,9 +194,9 @@ fn check(env: &mut Env<'_>, reading: &Reading) {
         env.oracle.register_slots().any(|slot| env.oracle.slots[slot].moved > history.ring_version);
     env.recorder.sometimes(Situation::SnapshotCompleted);
     env.recorder.sometimes_if(Situation::SnapshotSpannedMove, has_moved);
-    env.recorder.sometimes_if(Situation::SnapshotHadUndecided, origins.contains(&Origin::Undecided));
-    env.recorder.sometimes_if(Situation::SnapshotInstalledDraft, origins.contains(&Origin::Draft));
-    env.recorder.sometimes_if(Situation::SnapshotOmittedExpired, origins.contains(&Origin::Expired));
+    env.recorder.sometimes_if(Situation::SnapshotHadUndecided, origins.contains(&ContentOrigin::Undecided));
+    env.recorder.sometimes_if(Situation::SnapshotInstalledDraft, origins.contains(&ContentOrigin::Draft));
+    env.recorder.sometimes_if(Situation::SnapshotOmittedExpired, origins.contains(&ContentOrigin::Expired));
     env.recorder.verify(Invariant::SnapshotsAreConsistent, result.map(drop));
     state(env.client).is_asked = false;
 }

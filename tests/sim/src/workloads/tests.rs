@@ -5,7 +5,7 @@ use crate::clients::RegisterIntent;
 use crate::cluster::Cluster;
 use crate::job::Undo;
 use crate::kernel::{MS, SECOND};
-use crate::linearizability::{Command as Invoked, Outcome, Reply};
+use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply};
 use crate::phases::init;
 use crate::world::World;
 use crate::{Options, Profile, profile};
@@ -23,7 +23,7 @@ fn contended_counter() -> (World, usize) {
         Profile { nodes_per_dc: (3, 3), spares: 0, clients: CLIENTS + 1, think_ms: 500, loss: 0, ..usual };
     let mut world = World::new(1, profile, Options::default());
     for node in &mut world.cluster.nodes {
-        node.bounds.replica = anser_replica::Limits::default();
+        node.bounds.replica = anser_replica::ShardLimits::default();
         node.bounds.inflight = 4096;
         node.bounds.requests = 4096;
     }
@@ -62,11 +62,14 @@ fn increments_of_500_clients_resume_within_a_second_of_a_paused_proposer() {
     let history = &world.cluster.oracle.registers.history;
     let mut acked = Vec::new();
     let mut unknown = 0;
-    for event in history.iter().filter(|event| event.command != Invoked::Get) {
+    for event in history.iter().filter(|event| event.command != CheckedCommand::Get) {
         match event.outcome {
-            Outcome::Replied { at, reply: Reply::Value { .. } | Reply::Written { .. } } => acked.push(at),
-            Outcome::Unknown => unknown += 1,
-            Outcome::Replied { .. } | Outcome::Failed => {}
+            CheckedOutcome::Replied {
+                at,
+                reply: CheckedReply::Value { .. } | CheckedReply::Written { .. },
+            } => acked.push(at),
+            CheckedOutcome::Unknown => unknown += 1,
+            CheckedOutcome::Replied { .. } | CheckedOutcome::Failed => {}
         }
     }
     acked.sort_unstable();
@@ -74,7 +77,7 @@ fn increments_of_500_clients_resume_within_a_second_of_a_paused_proposer() {
     assert!(during_pause.count() > CLIENTS / 2, "few of {} writes succeeded during the pause", acked.len());
     let longest_gap = acked.windows(2).map(|pair| pair[1] - pair[0]).max();
     assert!(longest_gap < Some(SECOND), "no write succeeded for {longest_gap:?} us");
-    let Some(Outcome::Replied { reply: Reply::Value { value, .. }, .. }) =
+    let Some(CheckedOutcome::Replied { reply: CheckedReply::Value { value, .. }, .. }) =
         history.last().map(|last| last.outcome)
     else {
         panic!("the final read ended as {:?}", history.last());

@@ -7,15 +7,15 @@ mod program;
 
 use super::env::Env;
 use super::{history, micros, registers};
-use crate::clients::{Client, Plan, Transaction, Workload};
+use crate::clients::{Client, DeliveryPlan, Transaction, Workload};
 use crate::invariants::{transactions_are_atomic, transactions_finish};
 use crate::kernel::MS;
 use crate::recorder::{Invariant, Situation};
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, Kind, OpError};
-use anser_proto::transaction::{Ending, PartError, Step};
+use anser_proto::retry::{Attempt, OpError, RetryKind};
+use anser_proto::transaction::{PartError, RunEnding, Step};
 use std::time::Duration;
 
 /// Probability, per million, that a client's next operation is a transaction.
@@ -40,7 +40,7 @@ fn mishap(env: &mut Env<'_>) -> Option<u64> {
 }
 
 /// Starts the next request of a client's transaction. `None` if its next operation is no transaction.
-pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
+pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     if env.client.transaction.is_none() {
         let is_released = env.client.registers.as_ref()?.is_released;
         let may_choose = env.profile.has_transactions && !is_released && !env.client.stopping;
@@ -70,9 +70,9 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
         timeout_us = env.client.rng.between(SHORT_TIMEOUT_MS.0, SHORT_TIMEOUT_MS.1) * MS;
     }
     let slot = current_slot(env);
-    Some(Plan {
+    Some(DeliveryPlan {
         workload: Workload::Transactions,
-        kind: Kind::Linearizable,
+        kind: RetryKind::Linearizable,
         bytes: 0,
         timeout_us,
         candidates: registers::proposers(env, slot),
@@ -158,21 +158,25 @@ fn advance(env: &mut Env<'_>, mut transaction: Transaction) -> u64 {
 }
 
 /// Checks the end of a run. Returns the pause before the next one, if the transaction restarts.
-fn end_run(env: &mut Env<'_>, transaction: &mut Transaction, ending: &Ending<OpError>) -> Option<Duration> {
+fn end_run(
+    env: &mut Env<'_>,
+    transaction: &mut Transaction,
+    ending: &RunEnding<OpError>,
+) -> Option<Duration> {
     let run = env.oracle.registers.run(transaction.driver.id());
     let pause = transaction.driver.restart(env.client.rng.below(1000) as f64 / 1000.0);
     let pause = if transaction.program.must_succeed || !env.client.stopping { pause } else { None };
     run.is_taken_as_committed = match ending {
-        Ending::Committed => Some(true),
-        Ending::Unknown(_) if pause.is_none() => None,
+        RunEnding::Committed => Some(true),
+        RunEnding::Unknown(_) if pause.is_none() => None,
         // It has no effect either way.
-        Ending::Failed(_) if transaction.program.writes.is_empty() => None,
+        RunEnding::Failed(_) if transaction.program.writes.is_empty() => None,
         _ => Some(false),
     };
     env.recorder.verify(Invariant::TransactionsAreAtomic, transactions_are_atomic::check(run));
     let has_several = run.events.iter().any(|event| event.key != run.events[0].key);
     env.recorder.sometimes_if(Situation::TransactionCommitted, run.is_committed && has_several);
-    env.recorder.sometimes_if(Situation::TransactionUnknown, matches!(ending, Ending::Unknown(_)));
+    env.recorder.sometimes_if(Situation::TransactionUnknown, matches!(ending, RunEnding::Unknown(_)));
     env.recorder.sometimes_if(Situation::TransactionRestarted, pause.is_some());
     if pause.is_none() && transaction.program.must_succeed {
         env.recorder.verify(Invariant::TransactionsFinish, transactions_finish::check_ending(ending));

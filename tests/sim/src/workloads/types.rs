@@ -2,11 +2,11 @@
 
 use super::acks;
 use super::env::Env;
-use crate::clients::{Client, Plan, TypedClient, TypedIntent, TypedOperation, Workload};
+use crate::clients::{Client, DeliveryPlan, TypedClient, TypedIntent, TypedOperation, Workload};
 use crate::invariants::{replies_match_plain_values, updates_execute_once};
 use crate::kernel::true_wall_ms;
 use crate::observers::types::states;
-use crate::oracle::{Change, Expected, Fate, Likelihood, Mark, Oracle, WriteOutcome};
+use crate::oracle::{Change, ChangeFate, Expected, Likelihood, Mark, Oracle, WriteOutcome};
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
 use anser_model::Level;
@@ -14,7 +14,7 @@ use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, GetReply, GetRequest, Outcome, PutReceipt};
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
-use anser_proto::retry::{Kind, OpError};
+use anser_proto::retry::{OpError, RetryKind};
 use anser_proto::update::{executor_rank, stays_local};
 
 /// Probability, per million, that a client tries the nodes in random order, as a client of the gateway does.
@@ -32,7 +32,7 @@ pub(super) fn next_attempt(client: &mut Client) -> ClientRequest {
 }
 
 /// Starts a client's next request. Returns `None` if it has none, or has scripted a blind write instead.
-pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
+pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let at = env.recorder.now();
     let types = &env.oracle.types;
     let is_known = |slot| types.sequential.contains_key(&slot);
@@ -46,9 +46,9 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
     let request =
         Request { rid, issued, retry: false, commands: env.oracle.types.requests[number].commands.clone() };
     env.log(|| format!("request {number} on key {}: {:?}", intent.slot, request.commands));
-    let plan = Plan {
+    let plan = DeliveryPlan {
         workload: Workload::Types,
-        kind: if request.is_read() { Kind::Read } else { Kind::Update },
+        kind: if request.is_read() { RetryKind::Read } else { RetryKind::Update },
         bytes: request.payload_bytes(),
         timeout_us: intent.timeout_us,
         candidates: executors(env, &intent),
@@ -215,7 +215,7 @@ fn expect_read(env: &Env<'_>, operation: &TypedOperation, must_see: &[usize]) ->
     for (change, is_included) in history.changes.iter().zip(&mut lower.includes) {
         *is_included &= matches!(change.mark, Mark::Cells(_));
     }
-    history.expect(&lower, &history.horizon_where(latest_ms, |change| change.fate != Fate::Lost))
+    history.expect(&lower, &history.horizon_where(latest_ms, |change| change.fate != ChangeFate::Lost))
 }
 
 /// Checks that a plain get finds a typed key exactly if it exists.
@@ -250,7 +250,8 @@ fn verify_sequential(env: &mut Env<'_>, operation: &TypedOperation, replies: &[R
             let Some(state) = request.change.and_then(|it| history.changes[it].replacement.as_ref()) else {
                 return;
             };
-            let is_passed = |it: &Change| it.fate == Fate::Lost || it.mark.is_covered_by(state, it.last);
+            let is_passed =
+                |it: &Change| it.fate == ChangeFate::Lost || it.mark.is_covered_by(state, it.last);
             if !history.changes.iter().all(is_passed) {
                 return;
             }

@@ -2,15 +2,15 @@
 
 use super::env::Env;
 use super::{micros, pages};
-use crate::clients::{Client, Plan, RangeProgress, Round, WatchClient, Watching, Workload};
+use crate::clients::{Client, DeliveryPlan, RangeProgress, WatchClient, WatchRound, Watching, Workload};
 use crate::invariants::ranges_are_complete::{self, Cursor};
 use crate::invariants::scans_are_complete::Requested;
 use crate::invariants::{changes_are_reported, reports_are_reads};
 use crate::recorder::{Invariant, Situation};
 use anser_proto::client::{ClientRequest, GetReply, GetRequest, Outcome};
 use anser_proto::range::{LISTED_KEYS_MAX, RangeReply, RangeRequest};
-use anser_proto::retry::{Kind, OpError};
-use anser_proto::watch::{Difference, ReadBy, WaitReply, WatchStep, earliest_expiry_ms};
+use anser_proto::retry::{OpError, RetryKind};
+use anser_proto::watch::{KeyDifference, ReadBy, WaitReply, WatchStep, earliest_expiry_ms};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn watch_of(client: &mut Client) -> &mut WatchClient {
 }
 
 /// Starts a watch's next request.
-pub(super) fn begin(env: &mut Env<'_>) -> Plan {
+pub(super) fn begin(env: &mut Env<'_>) -> DeliveryPlan {
     let at = env.recorder.now();
     let watch = watch_of(env.client);
     let step = watch.steps().next(Duration::from_micros(at));
@@ -32,7 +32,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Plan {
         _ => None,
     };
     watch.pinned_to = node.map(|node| env.oracle.node(&node));
-    let mut plan = Plan { kind: Kind::Read, ..pages::plan(env, Workload::Watches) };
+    let mut plan = DeliveryPlan { kind: RetryKind::Read, ..pages::plan(env, Workload::Watches) };
     let watch = watch_of(env.client);
     let request = match step {
         WatchStep::Pause(_) => unreachable!("the client wakes after its pause"),
@@ -116,7 +116,7 @@ fn wait_done(env: &mut Env<'_>, reply: Option<WaitReply>, at: u64) {
         env.recorder
             .sometimes_if(Situation::JournalGap, changes.keys.is_none() && !progress.listed.is_empty());
         if changes.replicas.iter().all(|(_, position)| position.is_some()) {
-            progress.round = Some(Round { asked_at: at, read: BTreeSet::new() });
+            progress.round = Some(WatchRound { asked_at: at, read: BTreeSet::new() });
             progress.unheard_us = 0;
         }
     } else {
@@ -140,7 +140,7 @@ fn get_done(env: &mut Env<'_>, reply: GetReply, at: u64) -> Result<(), String> {
     };
     watcher.on_read(earliest_expiry_ms(&versions));
     let contents = vec![(watch.slots[0], versions.clone())];
-    let report = marker.record_key(key, &versions).then(|| Difference { key: key.clone(), versions });
+    let report = marker.record_key(key, &versions).then(|| KeyDifference { key: key.clone(), versions });
     reports_are_reads::check(env.oracle, &mut watch.reported, &contents, report.as_slice())?;
     pages::check_keys(env, contents, Requested { at, level: None, has_fallbacks: receipt.fallbacks > 0 })
 }
@@ -206,7 +206,7 @@ fn end_round(env: &mut Env<'_>) {
 /// Checks the reports of the keys that a complete round has not read, as if it had read them (I-83).
 fn check_unread_keys(env: &mut Env<'_>) -> Result<(), String> {
     let watch = watch_of(env.client);
-    let Some(Round { asked_at, read }) = watch.progress.round.take() else { return Ok(()) };
+    let Some(WatchRound { asked_at, read }) = watch.progress.round.take() else { return Ok(()) };
     if matches!(&watch.watching, Watching::Range(watcher) if watcher.request().is_some()) {
         return Ok(());
     }

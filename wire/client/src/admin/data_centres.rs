@@ -6,7 +6,7 @@ use super::survey;
 use crate::client::Client;
 use crate::ring::Ring;
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::NodeId;
 use anser_model::ring::DcName;
 use anser_proto::Role;
@@ -121,7 +121,7 @@ impl WanLink {
 }
 
 /// The reports of the members that reply.
-async fn reports(shared: &Arc<Shared>, cluster: &ClusterReply) -> Vec<(NodeId, Vec<WanLinkReport>)> {
+async fn reports(shared: &Arc<ClientCore>, cluster: &ClusterReply) -> Vec<(NodeId, Vec<WanLinkReport>)> {
     let view = shared.view();
     let mut requests = JoinSet::new();
     let members = cluster.members.iter().filter(|member| member.state != PeerState::Dead);
@@ -133,7 +133,7 @@ async fn reports(shared: &Arc<Shared>, cluster: &ClusterReply) -> Vec<(NodeId, V
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-async fn ask(shared: &Shared, peer: &Arc<Peer>) -> Option<Vec<WanLinkReport>> {
+async fn ask(shared: &ClientCore, peer: &Arc<Peer>) -> Option<Vec<WanLinkReport>> {
     let peer = Some(Arc::clone(peer));
     let request = ClientRequest::DescribeWanLinks;
     match survey::ask(shared, peer, Role::Membership, request).await? {

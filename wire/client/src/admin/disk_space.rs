@@ -4,7 +4,7 @@
 
 use crate::client::Client;
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::NodeId;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
@@ -36,7 +36,7 @@ impl Client {
     }
 }
 
-async fn is_full(shared: &Shared, peer: &Arc<Peer>) -> bool {
+async fn is_full(shared: &ClientCore, peer: &Arc<Peer>) -> bool {
     let request = ClientRequest::Repair { begin: false, keyspace: None };
     let reply = shared.send(peer, Role::Syncer, request, REPLY_TIMEOUT).await;
     matches!(reply, Attempt::Done(Outcome::Repair(status)) if status.is_full)

@@ -12,7 +12,7 @@ use anser_model::level::ReplicaSite;
 use anser_model::ring::{Change, Record, intersects_majorities};
 use anser_model::{KeyspaceName, Member, NodeId, PartitionId};
 use anser_proto::admin::{AdminReply, AdminRequest, ReplicasDescription};
-use anser_proto::sync::TreeName;
+use anser_proto::sync::MerkleTreeName;
 use anser_proto::{Body, Refusal, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub struct Losses {
     /// The keyspaces that lose their last replicas with the members in `given_up`.
     pub warnings: Vec<Warning>,
     members: Vec<Member>,
-    trees: Vec<TreeName>,
+    trees: Vec<MerkleTreeName>,
 }
 
 impl Losses {

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::RepairError;
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RepairReply};
@@ -101,7 +101,11 @@ impl NodeProgress {
         self.failed_polls >= FAILED_POLLS_MAX
     }
 
-    async fn poll(&mut self, shared: &Shared, keyspace: Option<&KeyspaceName>) -> Result<(), RepairError> {
+    async fn poll(
+        &mut self,
+        shared: &ClientCore,
+        keyspace: Option<&KeyspaceName>,
+    ) -> Result<(), RepairError> {
         if self.is_down() || self.is_full() || (self.has_started && self.latest.left.is_empty()) {
             return Ok(());
         }

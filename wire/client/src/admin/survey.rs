@@ -1,7 +1,7 @@
 //! Sends one request to every member, for answers that a single node cannot give.
 
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::ring::NodeName;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
@@ -17,7 +17,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks all members concurrently. The outcome is `None` for a member that did not reply.
 pub(crate) async fn ask_members(
-    shared: &Arc<Shared>,
+    shared: &Arc<ClientCore>,
     role: Role,
     request: &ClientRequest,
 ) -> Vec<(NodeName, Option<Outcome>)> {
@@ -35,7 +35,7 @@ pub(crate) async fn ask_members(
 
 /// Asks one member. `None` if it does not reply.
 pub(super) async fn ask(
-    shared: &Shared,
+    shared: &ClientCore,
     peer: Option<Arc<Peer>>,
     role: Role,
     request: ClientRequest,

@@ -7,7 +7,7 @@ use crate::revision::Revision;
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::Failure;
 use anser_proto::retry::{Cause, OpError};
-use anser_proto::transaction::Ending;
+use anser_proto::transaction::RunEnding;
 
 impl Error {
     /// The error of a conditional write that found the key at the revision `current`, or absent.
@@ -28,24 +28,24 @@ impl Error {
     }
 
     /// The error of a call in a transaction whose run has ended.
-    pub(crate) fn of_transaction(ending: Ending<OpError>, keyspace: &KeyspaceName) -> Error {
+    pub(crate) fn of_transaction(ending: RunEnding<OpError>, keyspace: &KeyspaceName) -> Error {
         match ending {
-            Ending::Committed | Ending::Cancelled => Error::transaction_ended(),
-            Ending::Conflict => Error::new(
+            RunEnding::Committed | RunEnding::Cancelled => Error::transaction_ended(),
+            RunEnding::Conflict => Error::new(
                 ErrorKind::Contended,
                 "the transaction lost its keys to other requests; nothing was written; retry it, shorten it, \
                  or raise the timeout",
             ),
-            Ending::TooLarge(limit) => {
+            RunEnding::TooLarge(limit) => {
                 let message = format!("{limit}; nothing was written; split the transaction");
                 Details { exceeds_limit: true, ..Details::new(ErrorKind::InvalidInput, message) }.build()
             }
-            Ending::Rejected(why) => {
+            RunEnding::Rejected(why) => {
                 let details = Details::new(ErrorKind::InvalidInput, format!("{why}; nothing was written"));
                 Details { exceeds_limit: why.is_limit(), ..details }.build()
             }
-            Ending::Failed(last) => Error::of_failed_transaction(last, keyspace),
-            Ending::Unknown(last) => {
+            RunEnding::Failed(last) => Error::of_failed_transaction(last, keyspace),
+            RunEnding::Unknown(last) => {
                 let message = format!(
                     "unknown: {}; the transaction takes effect on all its keys or on none; read them before \
                      you repeat it",

@@ -6,17 +6,17 @@ use crate::client::Client;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Stored;
 use crate::error::{Error, ErrorKind, PutError, Result, path, unexpected};
-use crate::handle::{KeyspaceHandle, Target};
+use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::operations::delivery::{Delivery, Subject};
-use crate::operations::trace::Span;
+use crate::operations::trace::TraceSpan;
 use crate::options::Options;
 use crate::replace::StoredValue;
 use crate::transport::monitor;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{self, COMMANDS_MAX, Condition, Expiry};
 use anser_model::state::register::Request;
-use anser_model::{Body, Key, KeyspaceName, Level};
+use anser_model::{Key, KeyspaceName, Level, VersionBody};
 use anser_proto::client::{ClientRequest, Failure, Outcome, PutReceipt};
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
 use anser_proto::retry::{Cause, OpError};
@@ -118,7 +118,7 @@ impl KeyspaceHandle {
     }
 }
 
-impl Shared {
+impl ClientCore {
     async fn run_commands(
         &self,
         keyspace: &KeyspaceName,
@@ -144,7 +144,7 @@ impl Shared {
                 write_level: None,
             }))
         };
-        let span = Span::new("execute", keyspace);
+        let span = TraceSpan::new("execute", keyspace);
         let delivery =
             Delivery { subject: Subject::Linearizable { keyspace, key, is_write }, bytes, timeout };
         let done = span.instrument(self.execute(delivery, request)).await;
@@ -187,7 +187,7 @@ fn convert(last: OpError, keyspace: &KeyspaceName, is_write: bool) -> Error {
 
 /// Runs one command. A failed condition and a rejection are errors.
 pub(crate) async fn execute_one(
-    target: &Target,
+    target: &HandleCore,
     key: &Key,
     command: Command,
     timeout: Duration,
@@ -206,16 +206,16 @@ pub(crate) async fn execute_one(
 
 /// Writes a value or a tombstone if `condition` holds.
 pub(crate) async fn write_if(
-    target: &Target,
+    target: &HandleCore,
     key: &Key,
-    body: Body,
+    body: VersionBody,
     condition: Condition,
     options: Options,
 ) -> Result<Stored> {
     let expiry = options.expiry.map_or(Expiry::KeyspaceDefault, Expiry::from);
     let command = match body {
-        Body::Value(value) => Command::put(value).expiring(expiry),
-        Body::Tombstone => Command::delete(),
+        VersionBody::Value(value) => Command::put(value).expiring(expiry),
+        VersionBody::Tombstone => Command::delete(),
     };
     let (reply, receipt) = execute_one(target, key, command.only_if(condition), options.timeout).await?;
     let revision = match reply {

@@ -11,8 +11,8 @@ use crate::handle::KeyspaceHandle;
 use anser_model::Key;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Expiry, Value};
-use anser_proto::transaction::{Driver, Ending};
-use run::Run;
+use anser_proto::transaction::{RunEnding, TransactionDriver};
+use run::TransactionState;
 use std::convert::Infallible;
 use std::fmt;
 use std::pin::Pin;
@@ -31,7 +31,7 @@ type Values<'a, V> = Pin<Box<dyn Future<Output = Result<Vec<Option<V>>>> + Send 
 pub struct Transaction<C: Codec = Raw> {
     keyspace: KeyspaceHandle<C>,
     /// `None` once the closure has returned.
-    run: Arc<Mutex<Option<Run>>>,
+    run: Arc<Mutex<Option<TransactionState>>>,
 }
 
 impl<C: Codec> KeyspaceHandle<C> {
@@ -107,14 +107,15 @@ impl<C: Codec> KeyspaceHandle<C> {
         let name = target.name()?;
         let shared = &target.client.shared;
         let started = Instant::now();
-        let mut driver = Driver::new(shared.request_ids(1), shared.clock.stamp().hlc, VALUE_BYTES_MAX);
+        let mut driver =
+            TransactionDriver::new(shared.request_ids(1), shared.clock.stamp().hlc, VALUE_BYTES_MAX);
         loop {
-            let slot = Arc::new(Mutex::new(Some(Run::new(driver))));
+            let slot = Arc::new(Mutex::new(Some(TransactionState::new(driver))));
             let result = body(Transaction { keyspace: self.clone(), run: Arc::clone(&slot) }).await;
             let mut run = slot.lock().await.take().ok_or_else(Error::transaction_ended)?;
             let ending = run.commit(target, matches!(result, Ok(Ok(_)))).await?;
             // An unknown error comes from a write outside the transaction, which must not be repeated.
-            if ending == Ending::Committed || result.as_ref().is_err_and(Error::is_unknown) {
+            if ending == RunEnding::Committed || result.as_ref().is_err_and(Error::is_unknown) {
                 return result;
             }
             driver = run.into_driver();
@@ -194,7 +195,7 @@ impl<C: Codec> Transaction<C> {
         keys.iter().map(decode).collect()
     }
 
-    async fn run(&self) -> Result<MappedMutexGuard<'_, Run>> {
+    async fn run(&self) -> Result<MappedMutexGuard<'_, TransactionState>> {
         MutexGuard::try_map(self.run.lock().await, Option::as_mut).map_err(|_| Error::transaction_ended())
     }
 }

@@ -6,13 +6,13 @@ use super::overdue::Overdue;
 use crate::transport::attempt;
 use crate::transport::monitor;
 use crate::transport::peer::{OpKind, Peer};
-use crate::transport::shared::Shared;
-use crate::transport::throttle::Slot;
+use crate::transport::shared::ClientCore;
+use crate::transport::throttle::ThrottlePermit;
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::client_clock::Timestamp;
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, Driver, Patience};
+use anser_proto::retry::{Attempt, AttemptLimits, RetryDriver};
 use anser_proto::update::needs_probe;
 use anser_proto::{Body, Role};
 use anser_quic::CallError;
@@ -26,8 +26,8 @@ const OVERDUE_MIN: Duration = Duration::from_millis(10);
 
 /// One attempt.
 #[derive(Clone, Copy)]
-pub(super) struct Call<'a> {
-    pub shared: &'a Shared,
+pub(super) struct NodeAttempt<'a> {
+    pub shared: &'a ClientCore,
     pub candidates: &'a Candidates,
     pub peer: &'a Arc<Peer>,
     pub is_first_candidate: bool,
@@ -41,10 +41,10 @@ pub(super) struct Call<'a> {
     pub limit: Duration,
 }
 
-impl<'a> Call<'a> {
+impl<'a> NodeAttempt<'a> {
     /// Sends a request, and waits for its reply until the attempt times out.
     pub async fn plain(&self, to: Role, request: impl FnOnce() -> ClientRequest) -> Attempt {
-        let Call { shared, peer, .. } = *self;
+        let NodeAttempt { shared, peer, .. } = *self;
         let measure = self.candidates.measure;
         let mut slot = None;
         let mut sent = self.started;
@@ -87,7 +87,7 @@ impl<'a> Call<'a> {
         &self,
         keyspace: &KeyspaceName,
         key: &Key,
-        driver: &mut Driver,
+        driver: &mut RetryDriver,
         request: impl FnOnce() -> ClientRequest,
     ) -> Attempt {
         let slot = match self.prepare().await {
@@ -122,15 +122,15 @@ impl<'a> Call<'a> {
             Err(answer) => return Some(answer),
         };
         let sent = Instant::now();
-        let patience = Patience::new(bytes, self.slice, self.left());
+        let patience = AttemptLimits::new(bytes, self.slice, self.left());
         let request = request();
         let call = async move { self.send_prepared(slot, request, patience.timeout).await };
         overdue.race(Box::pin(call), || patience.left(sent.elapsed(), self.peer.silence())).await
     }
 
     /// Connects to the node, and waits for its throttle.
-    async fn prepare(&self) -> Result<Slot<'a>, Attempt> {
-        let Call { shared, peer, slice, limit, .. } = *self;
+    async fn prepare(&self) -> Result<ThrottlePermit<'a>, Attempt> {
+        let NodeAttempt { shared, peer, slice, limit, .. } = *self;
         match peer.version_within(&shared.endpoint, slice).await {
             Some(_) => peer.throttle(self.kind()).enter(slice, limit).await.ok_or(Attempt::Overloaded),
             None if peer.is_revoked() => Err(Attempt::Denied(Failure::NotAllowed)),
@@ -138,8 +138,13 @@ impl<'a> Call<'a> {
         }
     }
 
-    async fn send_prepared(&self, slot: Slot<'_>, request: ClientRequest, timeout: Duration) -> Attempt {
-        let Call { shared, peer, .. } = *self;
+    async fn send_prepared(
+        &self,
+        slot: ThrottlePermit<'_>,
+        request: ClientRequest,
+        timeout: Duration,
+    ) -> Attempt {
+        let NodeAttempt { shared, peer, .. } = *self;
         let sent = Instant::now();
         let left = self.left();
         let body = Body::Client(request);
@@ -154,7 +159,7 @@ impl<'a> Call<'a> {
     }
 
     /// Classifies a result, and passes its reply to the throttle and the clock.
-    fn receive(&self, result: Result<Body, CallError>, slot: Option<Slot<'_>>) -> Attempt {
+    fn receive(&self, result: Result<Body, CallError>, slot: Option<ThrottlePermit<'_>>) -> Attempt {
         let throttles = self.candidates.peers.iter().map(|peer| peer.throttle(self.kind()));
         match (slot, &result) {
             (Some(slot), Ok(reply)) => slot.finish(reply, throttles),
@@ -187,7 +192,7 @@ impl<'a> Call<'a> {
 /// therefore demotes the node, or that caller would never fail over. It does not count as a failure, which
 /// could send the next request to another data centre.
 struct PendingAttempt<'a> {
-    shared: &'a Shared,
+    shared: &'a ClientCore,
     peer: &'a Peer,
     started: Instant,
     measure: Option<OpKind>,

@@ -7,7 +7,7 @@ use crate::error::RingError;
 use crate::transport::attempt;
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
@@ -26,12 +26,12 @@ const MEMBERS_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Commits a change.
-pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingError> {
+pub(crate) async fn change(shared: &ClientCore, change: Change) -> Result<(), RingError> {
     commit(shared, change).await.map(|_| ())
 }
 
 /// Commits a change, and returns a ring version that includes it.
-pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersion, RingError> {
+pub(crate) async fn commit(shared: &ClientCore, change: Change) -> Result<RingVersion, RingError> {
     let id = ChangeId(shared.random().u64(..));
     let started = Instant::now();
     let mut is_pending = false;
@@ -100,7 +100,7 @@ fn classify(answer: Result<Body, anser_quic::CallError>) -> ChangeAttempt {
 }
 
 /// The nodes to try, connected ones first.
-pub(crate) fn order(shared: &Shared) -> Vec<Arc<Peer>> {
+pub(crate) fn order(shared: &ClientCore) -> Vec<Arc<Peer>> {
     let mut order = route::any_order(&shared.view(), &mut shared.random());
     order.sort_by_key(|peer| !peer.is_connected());
     order

@@ -1,12 +1,12 @@
 //! The kinds of request that the client sends, each with its retry rules and its order of nodes.
 
 use crate::transport::peer::{OpKind, Peer};
-use crate::transport::routing::rotation::Run;
+use crate::transport::routing::rotation::RotationRun;
 use crate::transport::routing::route;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::{Key, KeyspaceName, PartitionId, RequestId};
 use anser_proto::overload::THROTTLED_LATENCY;
-use anser_proto::retry::{Kind, Route};
+use anser_proto::retry::{RetryKind, RetryRoute};
 use fastrand::Rng;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,20 +49,20 @@ pub(super) struct Candidates {
     pub peers: Vec<Arc<Peer>>,
     /// Selects the latency estimate and the throttle; `None` if the request has neither.
     pub measure: Option<OpKind>,
-    pub route: Route,
+    pub route: RetryRoute,
 }
 
 impl Subject<'_> {
-    pub(super) fn kind(self) -> Kind {
+    pub(super) fn kind(self) -> RetryKind {
         match self {
-            Subject::Get(..) | Subject::Query(..) | Subject::Status(_) => Kind::Read,
-            Subject::Range { is_foreground: true, .. } | Subject::Ticket(..) => Kind::Read,
-            Subject::Range { is_foreground: false, .. } | Subject::Snapshot => Kind::Page,
-            Subject::Put(..) => Kind::Put,
-            Subject::Update(..) => Kind::Update,
-            Subject::Linearizable { .. } => Kind::Linearizable,
-            Subject::Page { is_prefetch: false, .. } => Kind::Page,
-            Subject::Page { is_prefetch: true, .. } => Kind::Prefetch,
+            Subject::Get(..) | Subject::Query(..) | Subject::Status(_) => RetryKind::Read,
+            Subject::Range { is_foreground: true, .. } | Subject::Ticket(..) => RetryKind::Read,
+            Subject::Range { is_foreground: false, .. } | Subject::Snapshot => RetryKind::Page,
+            Subject::Put(..) => RetryKind::Put,
+            Subject::Update(..) => RetryKind::Update,
+            Subject::Linearizable { .. } => RetryKind::Linearizable,
+            Subject::Page { is_prefetch: false, .. } => RetryKind::Page,
+            Subject::Page { is_prefetch: true, .. } => RetryKind::Prefetch,
         }
     }
 
@@ -81,7 +81,7 @@ impl Subject<'_> {
     }
 
     /// Orders the nodes. A put also advances `rid` to the reserved ID that maps to the first of them.
-    pub(super) fn candidates(self, shared: &Shared, rid: &mut RequestId, random: &mut Rng) -> Candidates {
+    pub(super) fn candidates(self, shared: &ClientCore, rid: &mut RequestId, random: &mut Rng) -> Candidates {
         let view = shared.view();
         let run = || shared.rotation.next_run();
         let (measure, peers) = match self {
@@ -110,13 +110,13 @@ impl Subject<'_> {
             }
             // A watch stays with its node, so watches are spread at random.
             Subject::Ticket(keyspace, key) => {
-                (None, route::get_order(&view, keyspace, key, Run(random.usize(..)), random).1)
+                (None, route::get_order(&view, keyspace, key, RotationRun(random.usize(..)), random).1)
             }
             Subject::Snapshot => (None, route::any_order(&view, random)),
             Subject::Status(peers) => (None, peers.to_vec()),
         };
         let latency = peers.first().zip(measure).map(|(peer, kind)| self.expected_latency(peer, kind));
-        let route = Route { candidates: peers.len(), latency: latency.unwrap_or_default() };
+        let route = RetryRoute { candidates: peers.len(), latency: latency.unwrap_or_default() };
         Candidates { peers, measure, route }
     }
 

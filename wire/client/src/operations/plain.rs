@@ -1,12 +1,12 @@
 //! Builds a get, put or delete, and converts its result. Both handles and the low-level calls use it.
 
 use super::delivery::{Delivery, Subject};
-use super::trace::Span;
+use super::trace::TraceSpan;
 use crate::error::{GetError, PutError};
 use crate::options::{Found, Options, Written};
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
-use anser_model::{Body as Value, Key, KeyspaceName, Level};
+use anser_model::{Key, KeyspaceName, Level, VersionBody};
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, Outcome, PutRequest, body_bytes};
 use anser_proto::mismatch::Mismatch;
 use anser_proto::retry::{Cause, OpError};
@@ -35,7 +35,7 @@ impl From<PutError> for WriteError {
     }
 }
 
-impl Shared {
+impl ClientCore {
     /// Reads all versions of a key. `convert` turns the driver's final error into the caller's type.
     pub async fn read<E: From<GetError>>(
         &self,
@@ -45,7 +45,7 @@ impl Shared {
         timeout: Duration,
         convert: impl FnOnce(OpError) -> E,
     ) -> Result<Found, E> {
-        let span = Span::new("get", keyspace);
+        let span = TraceSpan::new("get", keyspace);
         let delivery =
             Delivery { subject: Subject::Get(keyspace, key), bytes: key.as_bytes().len(), timeout };
         let request =
@@ -67,19 +67,19 @@ impl Shared {
         &self,
         keyspace: &KeyspaceName,
         key: &Key,
-        value: Value,
+        value: VersionBody,
         context: &ContextArg,
         options: Options,
     ) -> Result<Written, WriteError> {
         let span = match &value {
-            Value::Value(bytes) if bytes.len() > VALUE_BYTES_MAX => {
+            VersionBody::Value(bytes) if bytes.len() > VALUE_BYTES_MAX => {
                 return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 }.into());
             }
-            Value::Value(bytes) => {
+            VersionBody::Value(bytes) => {
                 self.rotation.carried(bytes.len());
-                Span::new("put", keyspace)
+                TraceSpan::new("put", keyspace)
             }
-            Value::Tombstone => Span::new("delete", keyspace),
+            VersionBody::Tombstone => TraceSpan::new("delete", keyspace),
         };
         let is_linearizable = self.view().is_linearizable(keyspace);
         let (subject, bytes) = match is_linearizable {

@@ -3,7 +3,7 @@
 use super::delivery::{Delivery, Subject};
 use crate::error::{Error, ErrorKind, Result};
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::NodeId;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
@@ -13,7 +13,7 @@ use anser_proto::watch::{Following, ReadBy, WaitRequest};
 use std::sync::Arc;
 use std::time::Duration;
 
-impl Shared {
+impl ClientCore {
     /// Reads one page of a range.
     pub async fn range_page(&self, request: &RangeRequest, timeout: Duration) -> Result<RangeReply> {
         self.range_page_at(None, request, timeout).await

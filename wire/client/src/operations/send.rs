@@ -1,29 +1,29 @@
-//! Performs the steps of a request's [`Driver`], which makes every retry decision.
+//! Performs the steps of a request's [`RetryDriver`], which makes every retry decision.
 //!
 //! Invariant: a write that a node may have accepted is recorded in the clock, even if its caller cancels it.
 
-use super::call::Call;
+use super::call::NodeAttempt;
 use super::delivery::{Candidates, Delivery, Subject};
 use super::overdue::Overdue;
 use super::trace;
 use crate::transport::monitor;
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::{Hlc, RequestId};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::client_clock::Timestamp;
-use anser_proto::retry::{Attempt, Cause, Driver, Kind, OpError, Step};
+use anser_proto::retry::{Attempt, Cause, OpError, RetryDriver, RetryKind, RetryStep};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// A request in flight.
 struct Sending<'a> {
-    shared: &'a Shared,
+    shared: &'a ClientCore,
     delivery: Delivery<'a>,
-    driver: Driver,
+    driver: RetryDriver,
     started: Instant,
     /// The time from `started` to the current step.
     elapsed: Duration,
@@ -36,7 +36,7 @@ struct Sending<'a> {
     maybe_accepted: bool,
 }
 
-impl Shared {
+impl ClientCore {
     /// Runs one request. `request` builds an attempt from the request ID, the timestamp and the `retry` flag.
     pub async fn execute(
         &self,
@@ -57,7 +57,7 @@ impl Shared {
 }
 
 impl<'a> Sending<'a> {
-    fn start(shared: &'a Shared, delivery: Delivery<'a>) -> (Sending<'a>, Candidates) {
+    fn start(shared: &'a ClientCore, delivery: Delivery<'a>) -> (Sending<'a>, Candidates) {
         let Delivery { subject, bytes, timeout } = delivery;
         // The IDs are reserved in one step, right after the timestamp: nodes infer a wrong clock if IDs and
         // timestamps are in different orders.
@@ -71,7 +71,7 @@ impl<'a> Sending<'a> {
         let sending = Sending {
             shared,
             delivery,
-            driver: Driver::new(subject.kind(), bytes, timeout, candidates.route),
+            driver: RetryDriver::new(subject.kind(), bytes, timeout, candidates.route),
             started: Instant::now(),
             elapsed: Duration::ZERO,
             random,
@@ -95,7 +95,7 @@ impl<'a> Sending<'a> {
         let mut overdue = Overdue::default();
         loop {
             let answer = match self.driver.next(self.elapsed, self.random.f64()) {
-                Step::Try { candidate, slice, retry } => {
+                RetryStep::Try { candidate, slice, retry } => {
                     let Some(call) = self.start_call(candidates, candidate, slice, retry) else { continue };
                     let request = || request(self.rid, self.issued.hlc, retry);
                     let answer = match subject {
@@ -124,23 +124,23 @@ impl<'a> Sending<'a> {
                     }
                     answer
                 }
-                Step::Wait(wait) => overdue.unless_decided(sleep(wait)).await.err(),
-                Step::AwaitOverdue(wait) => overdue.finish(wait).await,
-                Step::Reissue { node_ms } => {
+                RetryStep::Wait(wait) => overdue.unless_decided(sleep(wait)).await.err(),
+                RetryStep::AwaitOverdue(wait) => overdue.finish(wait).await,
+                RetryStep::Reissue { node_ms } => {
                     self.reissue(node_ms);
                     None
                 }
-                Step::Reroute(_) if is_locked_out(self.driver.error(), candidates) => {
+                RetryStep::Reroute(_) if is_locked_out(self.driver.error(), candidates) => {
                     return Err(self.give_up(self.driver.error().clone(), candidates));
                 }
-                Step::Reroute(pause) => {
-                    if subject.kind() == Kind::Page {
+                RetryStep::Reroute(pause) => {
+                    if subject.kind() == RetryKind::Page {
                         monitor::refresh_soon(self.shared);
                     }
                     sleep(pause).await;
                     return Ok(None);
                 }
-                Step::GiveUp(error) => return Err(self.give_up(error, candidates)),
+                RetryStep::GiveUp(error) => return Err(self.give_up(error, candidates)),
             };
             if let Some(outcome) = answer.and_then(|answer| self.driver.record(answer)) {
                 return Ok(Some(outcome));
@@ -155,17 +155,18 @@ impl<'a> Sending<'a> {
         candidate: usize,
         slice: Duration,
         retry: bool,
-    ) -> Option<Call<'c>>
+    ) -> Option<NodeAttempt<'c>>
     where
         'a: 'c,
     {
         self.shared.attempts.fetch_add(1, Ordering::Relaxed);
-        self.maybe_accepted = matches!(self.delivery.subject.kind(), Kind::Put | Kind::Linearizable);
+        self.maybe_accepted =
+            matches!(self.delivery.subject.kind(), RetryKind::Put | RetryKind::Linearizable);
         let peer = candidates.peers.get(candidate)?;
         if !retry && self.driver.refused() > 0 {
             self.move_minting_to(peer);
         }
-        Some(Call {
+        Some(NodeAttempt {
             shared: self.shared,
             candidates,
             peer,

@@ -10,11 +10,11 @@ use anser_proto::client::Outcome;
 use anser_proto::retry::{Attempt, OpError};
 
 /// The span of one get, put or delete, over all its attempts.
-pub(crate) struct Span(#[cfg(feature = "tracing")] tracing::Span);
+pub(crate) struct TraceSpan(#[cfg(feature = "tracing")] tracing::Span);
 
-impl Span {
-    pub fn new(op: &'static str, keyspace: &KeyspaceName) -> Span {
-        Span(
+impl TraceSpan {
+    pub fn new(op: &'static str, keyspace: &KeyspaceName) -> TraceSpan {
+        TraceSpan(
             #[cfg(feature = "tracing")]
             tracing::debug_span!(
                 target: "anser_client",

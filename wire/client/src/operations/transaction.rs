@@ -1,26 +1,26 @@
-//! Performs the steps of a transaction's [`Driver`], which makes every decision.
+//! Performs the steps of a transaction's [`TransactionDriver`], which makes every decision.
 
 use super::delivery::{Delivery, Subject};
-use super::trace::Span;
-use crate::transport::shared::Shared;
+use super::trace::TraceSpan;
+use crate::transport::shared::ClientCore;
 use anser_model::KeyspaceName;
 use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Cause, OpError};
-use anser_proto::transaction::{Driver, Ending, Part, PartError, Step};
+use anser_proto::transaction::{Part, PartError, RunEnding, Step, TransactionDriver};
 use futures_util::future::join_all;
 use std::time::Duration;
 
-impl Shared {
+impl ClientCore {
     /// Sends requests until the staged commands have their replies, or the run ends.
     pub async fn drive(
         &self,
-        driver: &mut Driver<OpError>,
+        driver: &mut TransactionDriver<OpError>,
         keyspace: &KeyspaceName,
         timeout: Duration,
-    ) -> Result<Vec<Reply>, Ending<OpError>> {
+    ) -> Result<Vec<Reply>, RunEnding<OpError>> {
         loop {
             let parts = match driver.step() {
                 Step::Send(parts) => parts,
@@ -52,7 +52,7 @@ impl Shared {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         let subject = Subject::Linearizable { keyspace, key: &key, is_write: true };
         let delivery = Delivery { subject, bytes, timeout };
-        let span = Span::new("transaction", keyspace);
+        let span = TraceSpan::new("transaction", keyspace);
         let done = span.instrument(self.execute(delivery, request)).await;
         span.finish(&done, true);
         let error = match done {

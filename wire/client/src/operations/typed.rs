@@ -7,9 +7,9 @@
 
 use crate::error::{Error, PutError, Result, unexpected};
 use crate::operations::delivery::{Delivery, Subject};
-use crate::operations::trace::Span;
+use crate::operations::trace::TraceSpan;
 use crate::options::{Options, TIMEOUT_MAX};
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;
@@ -54,7 +54,7 @@ impl Commands<'_> {
     }
 }
 
-impl Shared {
+impl ClientCore {
     /// Runs commands on one key in one step, and returns a reply for each.
     pub async fn run_typed(
         &self,
@@ -69,7 +69,7 @@ impl Shared {
         }
         let is_write = !commands.iter().all(Command::is_read);
         let request = Commands { keyspace, key, commands, options, bytes, is_write };
-        let span = Span::new("execute", keyspace);
+        let span = TraceSpan::new("execute", keyspace);
         let done = span.instrument(self.deliver(&request)).await;
         span.finish(&done, is_write);
         match done {

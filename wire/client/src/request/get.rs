@@ -4,7 +4,7 @@ use super::parse_key;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Entry;
 use crate::error::{Error, Result};
-use crate::handle::{KeyspaceHandle, Target};
+use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::options::{Found, Options};
 use anser_model::operation::Collection;
 use anser_model::token::RevisionToken;
@@ -100,7 +100,7 @@ impl<C: Codec, T> Get<C, T> {
 awaitable!([C: Codec, T: 'static] Get<C, T>, 'static, Result<T>, keyspace.target);
 
 /// Fails if a read has returned a collection as JSON. Only a value that looks like one costs any work.
-pub(crate) fn refuse_collection(target: &Target, key: &Key, found: &Found) -> Result<()> {
+pub(crate) fn refuse_collection(target: &HandleCore, key: &Key, found: &Found) -> Result<()> {
     let Some(first) = found.versions.first().filter(|first| first.value.starts_with(RENDERING_START)) else {
         return Ok(());
     };
@@ -115,7 +115,7 @@ pub(crate) fn refuse_collection(target: &Target, key: &Key, found: &Found) -> Re
 }
 
 /// Reads the stored versions of a key.
-pub(crate) async fn read(target: &Target, key: &Key, options: Options) -> Result<Found> {
+pub(crate) async fn read(target: &HandleCore, key: &Key, options: Options) -> Result<Found> {
     let name = target.name()?;
     target
         .client

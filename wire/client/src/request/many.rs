@@ -8,7 +8,7 @@ use super::{Get, Put, parse_key};
 use crate::codec::{Codec, Encode, IntoBytes};
 use crate::entry::Stored;
 use crate::error::{Error, ErrorKind, Result};
-use crate::handle::{KeyspaceHandle, Target};
+use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::options::Options;
 use anser_model::Key;
 use bytes::Bytes;
@@ -37,7 +37,7 @@ pub struct GetMany<C: Codec> {
 /// Writes of many keys. Created by [`KeyspaceHandle::put_many`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct PutMany {
-    target: Arc<Target>,
+    target: Arc<HandleCore>,
     items: Vec<Result<(Key, Bytes)>>,
     options: Options,
     concurrency: usize,

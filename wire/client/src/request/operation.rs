@@ -4,7 +4,7 @@
 
 use crate::codec::CodecError;
 use crate::error::{Error, Result, unexpected};
-use crate::handle::Target;
+use crate::handle::HandleCore;
 use crate::options::Options;
 use anser_model::Key;
 use anser_model::operation::{Command, Comparison, KeyCommand, Kind, Presence, Rejection, Reply};
@@ -17,7 +17,7 @@ use std::time::Instant;
 /// and is set in the same step.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Operation<T> {
-    target: Arc<Target>,
+    target: Arc<HandleCore>,
     item: Result<(Key, Command)>,
     options: Options,
     presence: Presence,
@@ -39,7 +39,7 @@ pub(crate) enum Unfit {
 
 impl<T> Operation<T> {
     /// The handle's TTL applies only to commands that store data.
-    pub(crate) fn new(target: &Arc<Target>, item: Result<(Key, Command)>, finish: Finish<T>) -> Self {
+    pub(crate) fn new(target: &Arc<HandleCore>, item: Result<(Key, Command)>, finish: Finish<T>) -> Self {
         let stores = item.as_ref().is_ok_and(|(_, command)| command.stores_data());
         let expiry = if stores { target.options.expiry } else { None };
         let options = Options { expiry, ..target.options };
@@ -98,7 +98,7 @@ impl<T> Operation<T> {
 awaitable!([T: Send + 'static] Operation<T>, 'static, Result<T>, target);
 
 /// The type of a key; `None` if it does not exist.
-async fn kind_of(target: &Target, key: &Key, options: Options) -> Result<Option<Kind>> {
+async fn kind_of(target: &HandleCore, key: &Key, options: Options) -> Result<Option<Kind>> {
     let commands = [Command::Key(KeyCommand::Kind)];
     match target.client.shared.run_typed(target.name()?, key, &commands, options).await?.as_slice() {
         [Reply::Kind(kind)] => Ok(*kind),

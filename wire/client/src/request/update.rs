@@ -13,11 +13,11 @@ use super::write::{Basis, write};
 use crate::codec::{Codec, IntoBytes};
 use crate::error::{Error, ErrorKind, Result, path};
 use crate::handle::KeyspaceHandle;
-use crate::options::{Expiry, Found, Options};
+use crate::options::{Found, Options, WriteExpiry};
 use crate::transport::monitor;
 use anser_model::ring::Conflicts;
 use anser_model::token::RevisionToken;
-use anser_model::{Body, Key, Token, backoff};
+use anser_model::{Key, Token, VersionBody, backoff};
 use anser_proto::client::{ContextArg, ShownVersion};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ pub struct Update<'a, C: Codec, T> {
 }
 
 /// Maps the current value to the bytes to write, if any, and the result of the request.
-type Change<'a, V, T> = dyn FnMut(Option<V>) -> Result<(Option<Body>, T)> + Send + 'a;
+type Change<'a, V, T> = dyn FnMut(Option<V>) -> Result<(Option<VersionBody>, T)> + Send + 'a;
 
 impl<C: Codec> KeyspaceHandle<C> {
     /// Reads a key, [resolves](Self::resolve) its siblings, applies `change`, and writes the result with the
@@ -86,7 +86,7 @@ impl<C: Codec> KeyspaceHandle<C> {
         Update::new(self, key, move |current| {
             let mut value = current.unwrap_or_default();
             change(&mut value);
-            Ok((Some(Body::Value(encode::<C>(&value)?)), value))
+            Ok((Some(VersionBody::Value(encode::<C>(&value)?)), value))
         })
     }
 
@@ -111,8 +111,8 @@ impl<C: Codec> KeyspaceHandle<C> {
         change: impl FnOnce(Option<C::Value>) -> Option<C::Value> + Clone + Send + 'a,
     ) -> Update<'a, C, Option<C::Value>> {
         Update::new(self, key, move |current| match change(current) {
-            Some(value) => Ok((Some(Body::Value(encode::<C>(&value)?)), Some(value))),
-            None => Ok((Some(Body::Tombstone), None)),
+            Some(value) => Ok((Some(VersionBody::Value(encode::<C>(&value)?)), Some(value))),
+            None => Ok((Some(VersionBody::Tombstone), None)),
         })
     }
 
@@ -143,7 +143,7 @@ impl<C: Codec> KeyspaceHandle<C> {
             let mut value = current.unwrap_or_default();
             let result = change(&mut value);
             let bytes = result.is_ok().then(|| encode::<C>(&value)).transpose()?;
-            Ok((bytes.map(Body::Value), result))
+            Ok((bytes.map(VersionBody::Value), result))
         });
         update.atomic()
     }
@@ -153,7 +153,7 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
     fn new(
         keyspace: &KeyspaceHandle<C>,
         key: impl IntoBytes,
-        change: impl FnOnce(Option<C::Value>) -> Result<(Option<Body>, T)> + Clone + Send + 'a,
+        change: impl FnOnce(Option<C::Value>) -> Result<(Option<VersionBody>, T)> + Clone + Send + 'a,
     ) -> Self {
         let options = keyspace.target.options;
         let change = Box::new(move |current| change.clone()(current));
@@ -212,9 +212,9 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
         let kept = latest_expiry(&versions);
         let (body, result) = (self.change)(self.keyspace.merge(key, versions, Some(context))?)?;
         let (body, expiry) = match body {
-            Some(value @ Body::Value(_)) => (value, self.options.expiry.or(kept)),
-            Some(Body::Tombstone) if exists => (Body::Tombstone, None),
-            Some(Body::Tombstone) | None => return Ok(result),
+            Some(value @ VersionBody::Value(_)) => (value, self.options.expiry.or(kept)),
+            Some(VersionBody::Tombstone) if exists => (VersionBody::Tombstone, None),
+            Some(VersionBody::Tombstone) | None => return Ok(result),
         };
         write(target, key, body, &basis, Options { expiry, ..self.options }).await?;
         Ok(result)
@@ -251,7 +251,7 @@ fn encode<C: Codec>(value: &C::Value) -> Result<Bytes> {
 }
 
 /// The time at which the last of the versions expires; `None` if there is none, or one never expires.
-fn latest_expiry(versions: &[ShownVersion]) -> Option<Expiry> {
+fn latest_expiry(versions: &[ShownVersion]) -> Option<WriteExpiry> {
     let times: Option<Vec<u64>> = versions.iter().map(|version| version.expires_at_ms).collect();
-    times?.into_iter().max().map(Expiry::AtMs)
+    times?.into_iter().max().map(WriteExpiry::AtMs)
 }

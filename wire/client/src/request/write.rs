@@ -4,14 +4,14 @@ use super::parse_key;
 use crate::codec::{Codec, Encode, IntoBytes};
 use crate::entry::Stored;
 use crate::error::{Error, Result};
-use crate::handle::{KeyspaceHandle, Target};
+use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::linearizable::execute::write_if;
 use crate::operations::plain::WriteError;
 use crate::options::{Options, Written};
 use crate::revision::Revision;
 use anser_model::operation::Condition;
 use anser_model::token::RevisionToken;
-use anser_model::{Body, Key};
+use anser_model::{Key, VersionBody};
 use anser_proto::client::ContextArg;
 use anser_proto::mismatch::Mismatch;
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// A write of one value. Created by [`KeyspaceHandle::put`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Put {
-    target: Arc<Target>,
+    target: Arc<HandleCore>,
     item: Result<(Key, Bytes)>,
     basis: Basis,
     options: Options,
@@ -29,7 +29,7 @@ pub struct Put {
 /// A delete of one key. Created by [`KeyspaceHandle::delete`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Delete {
-    target: Arc<Target>,
+    target: Arc<HandleCore>,
     key: Result<Key>,
     basis: Basis,
     options: Options,
@@ -87,7 +87,7 @@ impl<C: Codec> KeyspaceHandle<C> {
 }
 
 impl Put {
-    pub(super) fn new(target: &Arc<Target>, item: Result<(Key, Bytes)>, options: Options) -> Put {
+    pub(super) fn new(target: &Arc<HandleCore>, item: Result<(Key, Bytes)>, options: Options) -> Put {
         Put { target: Arc::clone(target), item, basis: Basis::BLIND, options }
     }
 
@@ -139,7 +139,7 @@ impl Put {
     /// Sends the request, as `.await` does.
     pub async fn send(self) -> Result<Stored> {
         let (key, value) = self.item?;
-        write(&self.target, &key, Body::Value(value), &self.basis, self.options).await
+        write(&self.target, &key, VersionBody::Value(value), &self.basis, self.options).await
     }
 }
 
@@ -170,7 +170,7 @@ impl Delete {
 
     /// Sends the request, as `.await` does.
     pub async fn send(self) -> Result<Stored> {
-        write(&self.target, &self.key?, Body::Tombstone, &self.basis, self.options).await
+        write(&self.target, &self.key?, VersionBody::Tombstone, &self.basis, self.options).await
     }
 }
 
@@ -184,9 +184,9 @@ pub(super) fn encode_item<C: Codec>(key: impl IntoBytes, value: impl Encode<C>) 
 
 /// Writes a value or a tombstone.
 pub(super) async fn write(
-    target: &Target,
+    target: &HandleCore,
     key: &Key,
-    body: Body,
+    body: VersionBody,
     basis: &Basis,
     options: Options,
 ) -> Result<Stored> {

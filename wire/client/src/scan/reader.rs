@@ -1,9 +1,9 @@
-//! A started scan: runs the fetches that its [`Window`] asks for, and returns the keys in order.
+//! A started scan: runs the fetches that its [`PrefetchWindow`] asks for, and returns the keys in order.
 
 use super::UnreadReplica;
 use super::cursor::{Cursor, PARTITION_WIDTH};
-use super::source::{Fetched, PageSource, Source};
-use super::window::{Fetch, Window};
+use super::source::{Fetched, PageSource, ScannedKeyspace};
+use super::window::{Fetch, PrefetchWindow};
 use crate::error::{Error, ErrorKind, Result};
 use anser_model::NodeId;
 use std::collections::{BTreeMap, VecDeque};
@@ -28,11 +28,11 @@ struct Page<E> {
 type Completed<E> = (Fetch, Result<Fetched<E>>);
 
 /// The state of a started scan. Dropping it cancels its fetches.
-pub(super) struct Reader<S: PageSource = Source> {
+pub(super) struct ScanReader<S: PageSource = ScannedKeyspace> {
     source: Arc<S>,
     /// The offsets of the scanned part, including those before the initial cursor.
     part: Range<u64>,
-    window: Window<Page<S::Entry>>,
+    window: PrefetchWindow<Page<S::Entry>>,
     fetches: JoinSet<Completed<S::Entry>>,
     /// The page being returned.
     page: Page<S::Entry>,
@@ -42,9 +42,9 @@ pub(super) struct Reader<S: PageSource = Source> {
     unread: BTreeMap<NodeId, (u32, Option<u64>)>,
 }
 
-impl<S: PageSource> Reader<S> {
+impl<S: PageSource> ScanReader<S> {
     /// Starts at `after`, in one of several equal parts of the hash space.
-    pub fn new(source: Arc<S>, index: u32, count: u32, after: Cursor) -> Result<Reader<S>> {
+    pub fn new(source: Arc<S>, index: u32, count: u32, after: Cursor) -> Result<ScanReader<S>> {
         let space = source.scope().space;
         let invalid = |message: String| Error::new(ErrorKind::InvalidInput, message);
         let part = space.part(index, count).ok_or_else(|| {
@@ -62,9 +62,9 @@ impl<S: PageSource> Reader<S> {
             group.clamp(part.start, part.end)..(group + 1).clamp(part.start, part.end)
         });
         let start = start.clamp(part.start, part.end);
-        Ok(Reader {
+        Ok(ScanReader {
             source,
-            window: Window::new(start..part.end),
+            window: PrefetchWindow::new(start..part.end),
             part,
             fetches: JoinSet::new(),
             page: Page { base: 0, entries: VecDeque::new(), next: start, unread: Vec::new() },
@@ -117,7 +117,7 @@ impl<S: PageSource> Reader<S> {
     /// Cancels the fetches and frees the buffered pages.
     pub fn stop(&mut self) {
         self.fetches = JoinSet::new();
-        self.window = Window::new(0..0);
+        self.window = PrefetchWindow::new(0..0);
     }
 
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<S::Entry>>> {

@@ -8,7 +8,7 @@ mod pieces;
 mod pins;
 mod remainder;
 
-use super::source::{PageOptions, Source, denied};
+use super::source::{FetchOptions, ScannedKeyspace, denied};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result, unexpected};
 use crate::operations::delivery::{Delivery, Subject};
@@ -76,7 +76,7 @@ impl Snapshot {
 
     /// Starts to read a keyspace. Sends no request.
     pub fn scan(&self, keyspace: &KeyspaceName) -> Result<SnapshotScan> {
-        let options = PageOptions {
+        let options = FetchOptions {
             prefix: Bytes::new(),
             has_values: true,
             is_typed: true,
@@ -84,7 +84,8 @@ impl Snapshot {
             all_reachable: false,
             timeout: self.timeout,
         };
-        let scope = Source::new(self.client.clone(), keyspace.clone(), options, self.record.clone())?;
+        let scope =
+            ScannedKeyspace::new(self.client.clone(), keyspace.clone(), options, self.record.clone())?;
         if !scope.is_linearizable() {
             return Err(denied(Failure::UnknownKeyspace, keyspace));
         }

@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The options that apply to every page.
 #[derive(Clone, Debug)]
-pub(super) struct PageOptions {
+pub(super) struct FetchOptions {
     pub prefix: Bytes,
     pub has_values: bool,
     pub is_typed: bool,
@@ -43,7 +43,7 @@ pub(super) trait PageSource: Send + Sync + 'static {
     type Entry: Send + 'static;
 
     /// The keyspace and the options.
-    fn scope(&self) -> &Source;
+    fn scope(&self) -> &ScannedKeyspace;
 
     /// An entry's position in its partition.
     fn position(entry: &Self::Entry) -> u32;
@@ -53,18 +53,18 @@ pub(super) trait PageSource: Send + Sync + 'static {
 }
 
 /// A keyspace that is being scanned, and the source of its current keys.
-pub(super) struct Source {
+pub(super) struct ScannedKeyspace {
     pub client: Client,
     pub name: KeyspaceName,
-    options: PageOptions,
+    options: FetchOptions,
     /// The ring record at the scan's start.
     pub record: Record,
     pub space: HashSpace,
 }
 
-impl Source {
+impl ScannedKeyspace {
     /// Looks up the keyspace. Retries until the timeout.
-    pub async fn open(client: Client, name: KeyspaceName, options: PageOptions) -> Result<Source> {
+    pub async fn open(client: Client, name: KeyspaceName, options: FetchOptions) -> Result<ScannedKeyspace> {
         let started = Instant::now();
         let record = loop {
             match client.ring().await {
@@ -74,13 +74,18 @@ impl Source {
             }
             tokio::time::sleep(PAUSE).await;
         };
-        Source::new(client, name, options, record)
+        ScannedKeyspace::new(client, name, options, record)
     }
 
     /// Looks up the keyspace in a given ring record.
-    pub fn new(client: Client, name: KeyspaceName, options: PageOptions, record: Record) -> Result<Source> {
+    pub fn new(
+        client: Client,
+        name: KeyspaceName,
+        options: FetchOptions,
+        record: Record,
+    ) -> Result<ScannedKeyspace> {
         let keyspace = record.keyspace(&name).ok_or_else(|| denied(Failure::UnknownKeyspace, &name))?;
-        Ok(Source { space: HashSpace::new(&record, keyspace.id), client, name, options, record })
+        Ok(ScannedKeyspace { space: HashSpace::new(&record, keyspace.id), client, name, options, record })
     }
 
     /// Whether the keyspace is linearizable.
@@ -139,10 +144,10 @@ impl Source {
     }
 }
 
-impl PageSource for Source {
+impl PageSource for ScannedKeyspace {
     type Entry = ScannedKey;
 
-    fn scope(&self) -> &Source {
+    fn scope(&self) -> &ScannedKeyspace {
         self
     }
 
@@ -152,7 +157,7 @@ impl PageSource for Source {
 
     async fn page(&self, fetch: &Fetch) -> Result<Fetched<ScannedKey>> {
         let keys = self.selection(fetch);
-        let PageOptions { is_typed, level, all_reachable, .. } = self.options;
+        let FetchOptions { is_typed, level, all_reachable, .. } = self.options;
         let scan =
             ScanRequest { keyspace: self.name.clone(), keys: keys.clone(), level, all_reachable, is_typed };
         let is_grouped = self.record.is_grouped(self.space.keyspace);

@@ -51,7 +51,7 @@ struct Segment<P> {
 
 /// The pages of type `P` ahead of a reader.
 #[derive(Debug)]
-pub(super) struct Window<P> {
+pub(super) struct PrefetchWindow<P> {
     segments: VecDeque<Segment<P>>,
     /// The offsets that belong to no segment yet.
     left: Range<u64>,
@@ -62,9 +62,9 @@ pub(super) struct Window<P> {
     segments_created: usize,
 }
 
-impl<P> Window<P> {
-    pub fn new(offsets: Range<u64>) -> Window<P> {
-        Window {
+impl<P> PrefetchWindow<P> {
+    pub fn new(offsets: Range<u64>) -> PrefetchWindow<P> {
+        PrefetchWindow {
             segments: VecDeque::new(),
             left: offsets,
             width: PARTITION_WIDTH,
@@ -74,8 +74,8 @@ impl<P> Window<P> {
         }
     }
 
-    /// The next page to fetch now, if any. Its result must be reported to [`Window::add`] or
-    /// [`Window::hold`].
+    /// The next page to fetch now, if any. Its result must be reported to [`PrefetchWindow::add`] or
+    /// [`PrefetchWindow::hold`].
     pub fn next_fetch(&mut self) -> Option<Fetch> {
         let in_flight = self.segments.iter().filter(|segment| segment.is_fetching).count();
         let may_prefetch = in_flight < self.fetches_max && self.buffered_bytes < BUFFER_BYTES_MAX;
@@ -177,7 +177,7 @@ mod tests {
     /// Reads `offsets` through a window whose fetches complete in random order. `serve` returns the end of a
     /// page, or `None` for a prefetch without one. Returns the number of fetches and the most in flight.
     fn read(offsets: Range<u64>, seed: u64, mut serve: impl FnMut(&Fetch) -> Option<u64>) -> (usize, usize) {
-        let mut window = Window::new(offsets.clone());
+        let mut window = PrefetchWindow::new(offsets.clone());
         let mut random = fastrand::Rng::with_seed(seed);
         let mut in_flight = Vec::new();
         let mut position = offsets.start;

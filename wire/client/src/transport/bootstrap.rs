@@ -11,12 +11,12 @@ use crate::transport::routing::view::View;
 use crate::transport::settings::Tls;
 use anser_model::NodeId;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
-use anser_proto::client_clock::Sample;
+use anser_proto::client_clock::ClockSample;
 use anser_proto::retry::Attempt;
 use anser_proto::{Body, Role};
 use anser_quic::{
-    ClientConnection, ClientEndpoint, ConnectError as DialError, CredentialFiles, Credentials, HostPort,
-    Rejection, Unresolved,
+    ClientConnection, ClientEndpoint, CredentialFiles, Credentials, DialError, HostPort, Rejection,
+    Unresolved,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -46,7 +46,7 @@ pub(crate) struct Bootstrap {
     pub view: View,
     /// The node that returned the ring, and the sample of its clock.
     pub node: NodeId,
-    pub sample: Option<Sample>,
+    pub sample: Option<ClockSample>,
 }
 
 /// The resolved addresses, each with the index of its first host in the profile.
@@ -221,7 +221,7 @@ pub(crate) struct AddressError {
 pub(crate) struct RingResponse {
     pub connection: ClientConnection,
     pub ring: RingReply,
-    pub sample: Option<Sample>,
+    pub sample: Option<ClockSample>,
 }
 
 /// Dials an address and requests the ring. Retries while the node is not ready or is overloaded.
@@ -291,7 +291,7 @@ fn dial_error(error: DialError) -> AddressError {
 struct FirstView {
     view: View,
     node: NodeId,
-    sample: Option<Sample>,
+    sample: Option<ClockSample>,
 }
 
 /// Builds the first view, and keeps the connection. The home data centre is that of the profile's first node,

@@ -2,28 +2,28 @@
 //!
 //! No safety guarantee depends on it, but the order of blind writes does.
 
-use crate::options::{Expiry, millis};
+use crate::options::{WriteExpiry, millis};
 use anser_model::Hlc;
-use anser_proto::client_clock::{ClientClock, Reading, Sample, Timestamp};
+use anser_proto::client_clock::{ClientClock, ClockSample, Reading, Timestamp};
 use anser_proto::retry::Attempt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Issues the timestamps of one client.
 #[derive(Debug)]
-pub(crate) struct Clock {
+pub(crate) struct TimestampClock {
     start: Instant,
     state: Mutex<ClientClock>,
 }
 
-impl Default for Clock {
-    fn default() -> Clock {
+impl Default for TimestampClock {
+    fn default() -> TimestampClock {
         let now = Reading::new(system_ms(), 0);
-        Clock { start: Instant::now(), state: Mutex::new(ClientClock::new(now)) }
+        TimestampClock { start: Instant::now(), state: Mutex::new(ClientClock::new(now)) }
     }
 }
 
-impl Clock {
+impl TimestampClock {
     /// Returns the next timestamp.
     pub fn stamp(&self) -> Timestamp {
         let now = self.read();
@@ -37,10 +37,10 @@ impl Clock {
     }
 
     /// The expiry time of a value that is written now.
-    pub fn expiry_ms(&self, expiry: Expiry) -> u64 {
+    pub fn expiry_ms(&self, expiry: WriteExpiry) -> u64 {
         match expiry {
-            Expiry::After(ttl) => self.now_ms().saturating_add(millis(ttl)),
-            Expiry::AtMs(ms) => ms,
+            WriteExpiry::After(ttl) => self.now_ms().saturating_add(millis(ttl)),
+            WriteExpiry::AtMs(ms) => ms,
         }
     }
 
@@ -82,18 +82,18 @@ impl Clock {
     }
 
     /// Whether other nodes must be sampled before this sample is adopted.
-    pub fn needs_witnesses(&self, sample: Sample) -> bool {
+    pub fn needs_witnesses(&self, sample: ClockSample) -> bool {
         self.state().needs_witnesses(sample)
     }
 
     /// Updates the correction from samples of different nodes.
-    pub fn adopt(&self, samples: &[Sample]) {
+    pub fn adopt(&self, samples: &[ClockSample]) {
         let now = self.read();
         self.state().adopt(samples, now);
     }
 
     /// Handles a sample whose witnesses have not answered.
-    pub fn adopt_unwitnessed(&self, sample: Sample) {
+    pub fn adopt_unwitnessed(&self, sample: ClockSample) {
         let now = self.read();
         self.state().adopt_unwitnessed(sample, now);
     }
@@ -108,13 +108,14 @@ impl Clock {
     }
 }
 
-/// The system clock, in milliseconds since the Unix epoch. It is also the local time of a new [`Clock`].
+/// The system clock, in milliseconds since the Unix epoch. It is also the local time of a new
+/// [`TimestampClock`].
 pub(crate) fn system_ms() -> u64 {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// The sample in a reply of membership, unless the node has reported no time.
-pub(crate) fn sample_of(sent_ms: u64, reported: Option<Hlc>, received_ms: u64) -> Option<Sample> {
+pub(crate) fn sample_of(sent_ms: u64, reported: Option<Hlc>, received_ms: u64) -> Option<ClockSample> {
     let node_ms = reported?.ms();
-    (node_ms > 0).then(|| Sample::new(sent_ms, node_ms, received_ms))
+    (node_ms > 0).then(|| ClockSample::new(sent_ms, node_ms, received_ms))
 }

@@ -1,7 +1,7 @@
 //! Asks a node which keyspaces of a ring record are linearizable, and which are grouped.
 
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
@@ -28,7 +28,7 @@ fn may_lack_linearizable(record: &Record) -> bool {
 /// Adds the modes, which records for clients omit. `peer` must have sent the record, so that it knows all its
 /// keyspaces. Returns `None` if the node does not reply.
 pub(crate) async fn with_modes(
-    shared: &Shared,
+    shared: &ClientCore,
     peer: &Arc<Peer>,
     mut record: Record,
     timeout: Duration,

@@ -6,10 +6,10 @@ use crate::transport::bootstrap;
 use crate::transport::clock::sample_of;
 use crate::transport::modes;
 use crate::transport::peer::Peer;
-use crate::transport::probes::Probes;
+use crate::transport::probes::NodeProbes;
 use crate::transport::routing::route;
 use crate::transport::routing::view::View;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use crate::transport::witnesses;
 use anser_proto::client::{ClientRequest, Outcome, RingReply};
 use anser_proto::retry::Attempt;
@@ -30,7 +30,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Spawns the task. It ends soon after the last clone of the client is dropped.
-pub(crate) fn spawn(shared: &Arc<Shared>) {
+pub(crate) fn spawn(shared: &Arc<ClientCore>) {
     let wake_monitor = Arc::clone(&shared.wake_monitor);
     let shared = Arc::downgrade(shared);
     tokio::spawn(async move {
@@ -40,7 +40,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
         {
             learn_modes(&shared, peer).await;
         }
-        let mut probes = Probes::default();
+        let mut probes = NodeProbes::default();
         let mut pause = REFRESH_INTERVAL;
         loop {
             if pause > PROBE_INTERVAL {
@@ -58,7 +58,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
 
 /// Schedules a refresh of the view, which may list removed nodes or lack new ones. A refresh also samples the
 /// nodes' clocks.
-pub(crate) fn refresh_soon(shared: &Shared) {
+pub(crate) fn refresh_soon(shared: &ClientCore) {
     shared.used.store(true, Ordering::Relaxed);
     shared.outdated.store(true, Ordering::Relaxed);
     shared.wake_monitor.notify_one();
@@ -66,7 +66,11 @@ pub(crate) fn refresh_soon(shared: &Shared) {
 
 /// Probes the failed nodes, and refreshes the view if that is due. Returns the pause before the next round,
 /// or `None` if the client was dropped.
-async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant, probes: &mut Probes) -> Option<Duration> {
+async fn tick(
+    shared: &Weak<ClientCore>,
+    refreshed: &mut Instant,
+    probes: &mut NodeProbes,
+) -> Option<Duration> {
     let shared = shared.upgrade()?;
     probes.start(&shared);
     let view = shared.view();
@@ -97,7 +101,7 @@ async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant, probes: &mut Probe
 
 /// Requests the ring from the members or, if none is reachable, from the profile's hosts, which are resolved
 /// again.
-async fn refresh(shared: &Shared, view: &View) {
+async fn refresh(shared: &ClientCore, view: &View) {
     let mut is_any_slow = false;
     for peer in route::any_order(view, &mut shared.random()) {
         // Timeouts at several nodes suggest an overload, to which further requests would add.
@@ -138,7 +142,7 @@ async fn refresh(shared: &Shared, view: &View) {
 }
 
 /// Adds the modes that a node knows to the view. Missing ones are requested again at the next refresh.
-async fn learn_modes(shared: &Shared, peer: &Arc<Peer>) {
+async fn learn_modes(shared: &ClientCore, peer: &Arc<Peer>) {
     let view = shared.view();
     if modes::may_lack_modes(&view.record)
         && let Some(record) = modes::with_modes(shared, peer, view.record.clone(), REQUEST_TIMEOUT).await
@@ -150,7 +154,7 @@ async fn learn_modes(shared: &Shared, peer: &Arc<Peer>) {
 }
 
 /// Replaces the view if `ring` is newer. An undecodable reply is ignored until the next refresh.
-fn update(shared: &Shared, view: &View, ring: RingReply) {
+fn update(shared: &ClientCore, view: &View, ring: RingReply) {
     if let Ok(Some(newer)) = View::update(Some(view), ring) {
         shared.set_view(newer);
     }

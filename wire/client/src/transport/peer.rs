@@ -1,10 +1,10 @@
 //! The client's state for one node: its address, its connection, its recent latency and its failures.
 
 use crate::transport::redial::Redial;
-use crate::transport::throttle::Throttle;
+use crate::transport::throttle::NodeThrottle;
 use anser_model::NodeId;
 use anser_proto::{Body, Refusal, Role, Version};
-use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
+use anser_quic::{CallError, ClientConnection, ClientEndpoint, Credentials, DialError, Rejection};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -23,7 +23,7 @@ pub(crate) struct Peer {
     dialling: Arc<tokio::sync::Mutex<()>>,
     redial: Mutex<Redial>,
     latency_us: [AtomicU64; 2],
-    throttles: [Throttle; 2],
+    throttles: [NodeThrottle; 2],
     /// When the node last completed a typed command, or a request in a linearizable keyspace.
     progressed: RwLock<Option<Instant>>,
     updates: AtomicUsize,
@@ -61,7 +61,7 @@ impl Peer {
             dialling: Arc::default(),
             redial: Mutex::default(),
             latency_us: Default::default(),
-            throttles: [Throttle::new(), Throttle::new()],
+            throttles: [NodeThrottle::new(), NodeThrottle::new()],
             progressed: RwLock::new(None),
             updates: AtomicUsize::new(0),
             failures: AtomicU32::new(0),
@@ -98,19 +98,19 @@ impl Peer {
     }
 
     /// Reads and writes are throttled separately, as nodes shed them.
-    pub fn throttle(&self, kind: OpKind) -> &Throttle {
+    pub fn throttle(&self, kind: OpKind) -> &NodeThrottle {
         let [reads, writes] = &self.throttles;
         if kind == OpKind::Write { writes } else { reads }
     }
 
     /// Whether the node is connected, and its reads or writes are throttled.
     pub fn is_overloaded(&self) -> bool {
-        self.throttles.iter().any(Throttle::is_in_force) && self.is_connected()
+        self.throttles.iter().any(NodeThrottle::is_in_force) && self.is_connected()
     }
 
     /// Whether the node is so overloaded that it gets no reads or no writes at present.
     pub fn is_paused(&self) -> bool {
-        self.throttles.iter().any(Throttle::is_paused)
+        self.throttles.iter().any(NodeThrottle::is_paused)
     }
 
     /// Whether there is an open connection.
@@ -310,7 +310,7 @@ impl Peer {
                     Ok(_) | Err(_) => peer.redial().on_answered(),
                 }
                 *peer.rejection.write().unwrap_or_else(PoisonError::into_inner) = match &link {
-                    Err(ConnectError::RefusedByPeer { why, .. }) => Some(*why),
+                    Err(DialError::RefusedByPeer { why, .. }) => Some(*why),
                     Ok(_) | Err(_) => None,
                 };
                 let link = link.ok().filter(|link| link.node() == peer.node)?;

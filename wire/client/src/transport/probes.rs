@@ -5,7 +5,7 @@
 //! The transport retransmits that probe, and the node answers it as soon as it can.
 
 use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_proto::client::ClientRequest;
 use anser_proto::{Body, Role};
 use fastrand::Rng;
@@ -20,16 +20,16 @@ const PROBES_MAX: usize = 16;
 
 /// The probes in flight. Dropping this cancels them.
 #[derive(Default)]
-pub(crate) struct Probes(Vec<Probe>);
+pub(crate) struct NodeProbes(Vec<Probe>);
 
 struct Probe {
     peer: Arc<Peer>,
     task: JoinHandle<()>,
 }
 
-impl Probes {
+impl NodeProbes {
     /// Probes the failed nodes, except those that are throttled or have a probe in flight.
-    pub fn start(&mut self, shared: &Shared) {
+    pub fn start(&mut self, shared: &ClientCore) {
         self.0.retain(|probe| !probe.task.is_finished());
         for peer in self.choose(&shared.view().peers, &mut shared.random()) {
             self.0.push(Probe::start(shared, peer));
@@ -52,7 +52,7 @@ impl Probes {
 }
 
 impl Probe {
-    fn start(shared: &Shared, peer: &Arc<Peer>) -> Probe {
+    fn start(shared: &ClientCore, peer: &Arc<Peer>) -> Probe {
         let endpoint = shared.endpoint.clone();
         let target = Arc::clone(peer);
         let task = tokio::spawn(async move {
@@ -86,7 +86,7 @@ mod tests {
         let mut random = Rng::with_seed(1);
         let mut probed = BTreeSet::new();
         for _ in 0..40 {
-            let chosen = Probes::default().choose(&peers, &mut random);
+            let chosen = NodeProbes::default().choose(&peers, &mut random);
             assert_eq!(chosen.len(), PROBES_MAX);
             probed.extend(chosen.iter().map(|peer| peer.node));
         }

@@ -3,7 +3,7 @@
 //! Invariant: open connections stay, unless the node's CA was removed. Unusable files change nothing, since
 //! they may be only partly copied.
 
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_quic::CredentialFiles;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Spawns the task. It ends soon after the last clone of the client is dropped.
-pub(crate) fn spawn(shared: &Arc<Shared>, mut files: CredentialFiles) {
+pub(crate) fn spawn(shared: &Arc<ClientCore>, mut files: CredentialFiles) {
     let shared = Arc::downgrade(shared);
     tokio::spawn(async move {
         loop {

@@ -15,15 +15,15 @@ pub(crate) enum Tls {
 }
 
 /// The complete settings of a client.
-pub(crate) struct Settings {
+pub(crate) struct ClientSettings {
     pub hosts: Vec<HostPort>,
     pub tls: Tls,
     pub timeout: Duration,
 }
 
-impl From<HostProfile> for Settings {
-    fn from(HostProfile { hosts, ca, cert, key }: HostProfile) -> Settings {
-        Settings { hosts, tls: Tls::Files { ca, cert, key }, timeout: TIMEOUT_DEFAULT }
+impl From<HostProfile> for ClientSettings {
+    fn from(HostProfile { hosts, ca, cert, key }: HostProfile) -> ClientSettings {
+        ClientSettings { hosts, tls: Tls::Files { ca, cert, key }, timeout: TIMEOUT_DEFAULT }
     }
 }
 

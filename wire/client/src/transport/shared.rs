@@ -1,11 +1,11 @@
 //! The state that a client's clones and background tasks share.
 
 use crate::transport::attempt;
-use crate::transport::clock::Clock;
+use crate::transport::clock::TimestampClock;
 use crate::transport::peer::Peer;
 use crate::transport::routing::rotation::Rotation;
 use crate::transport::routing::view::View;
-use crate::transport::settings::Settings;
+use crate::transport::settings::ClientSettings;
 use anser_model::RequestId;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::Attempt;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The state shared by all clones of a client and its background tasks.
-pub(crate) struct Shared {
+pub(crate) struct ClientCore {
     pub endpoint: ClientEndpoint,
     pub hosts: Vec<HostPort>,
     /// The default timeout of keyspace handles.
@@ -25,7 +25,7 @@ pub(crate) struct Shared {
     /// Set only in a blocking client.
     #[cfg(feature = "blocking")]
     pub thread: std::sync::OnceLock<super::runtime::RuntimeThread>,
-    pub clock: Clock,
+    pub clock: TimestampClock,
     /// Wakes the monitor task, after a failure or a newer ring version.
     pub wake_monitor: Arc<Notify>,
     /// Whether an operation has run since the last refresh of the view.
@@ -44,15 +44,15 @@ pub(crate) struct Shared {
     pub refused: AtomicU64,
 }
 
-impl Shared {
-    pub fn new(endpoint: ClientEndpoint, settings: Settings, view: View, writer: u128) -> Shared {
-        Shared {
+impl ClientCore {
+    pub fn new(endpoint: ClientEndpoint, settings: ClientSettings, view: View, writer: u128) -> ClientCore {
+        ClientCore {
             endpoint,
             hosts: settings.hosts,
             timeout: settings.timeout,
             #[cfg(feature = "blocking")]
             thread: std::sync::OnceLock::new(),
-            clock: Clock::default(),
+            clock: TimestampClock::default(),
             wake_monitor: Arc::default(),
             used: AtomicBool::new(false),
             outdated: AtomicBool::new(false),

@@ -1,9 +1,10 @@
-//! Holds a client's requests back while a node's [throttle](anser_proto::overload::Throttle) is closed.
+//! Holds a client's requests back while a node's [throttle](anser_proto::overload::AdaptiveThrottle) is
+//! closed.
 //!
 //! Invariant: requests that wait are sent in order. Without recent refusals, a request takes no lock.
 
 use anser_proto::client::{ClientReply, Failure, Outcome};
-use anser_proto::overload::{self, Refused};
+use anser_proto::overload::{self, RefusedAttempt};
 use anser_proto::{Body, Refusal, Tick};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 /// The throttle of one node's reads or writes, and the requests that wait for it.
-pub(crate) struct Throttle {
+pub(crate) struct NodeThrottle {
     /// The origin of the ticks.
     created: Instant,
     /// The tick at which the last request was sent.
@@ -20,24 +21,24 @@ pub(crate) struct Throttle {
     in_flight: AtomicU64,
     /// Whether `limits` may be in force; read without the lock.
     is_active: AtomicBool,
-    limits: Mutex<overload::Throttle>,
+    limits: Mutex<overload::AdaptiveThrottle>,
     /// A fair lock, held by the first waiting request.
     queue: tokio::sync::Mutex<()>,
     finished: Notify,
 }
 
 /// Counts a request as in flight until it is dropped.
-pub(crate) struct Slot<'a> {
-    throttle: &'a Throttle,
+pub(crate) struct ThrottlePermit<'a> {
+    throttle: &'a NodeThrottle,
     sent: Tick,
     /// The time since the previous request, or since the node became known.
     interval_us: u64,
     left_us: u64,
 }
 
-impl Throttle {
-    pub fn new() -> Throttle {
-        Throttle {
+impl NodeThrottle {
+    pub fn new() -> NodeThrottle {
+        NodeThrottle {
             created: Instant::now(),
             last_sent: AtomicU64::new(0),
             in_flight: AtomicU64::new(0),
@@ -53,7 +54,7 @@ impl Throttle {
         self.is_active.load(SeqCst)
     }
 
-    /// Like [`Throttle::is_active`], but also ends on time if no request follows.
+    /// Like [`NodeThrottle::is_active`], but also ends on time if no request follows.
     pub fn is_in_force(&self) -> bool {
         self.is_active() && self.lock().is_in_force(self.now())
     }
@@ -65,17 +66,17 @@ impl Throttle {
 
     /// Takes a slot for an attempt whose timeout is `slice`, in an operation that has `left`. Returns `None`
     /// if none becomes free in time, so that other nodes can be tried.
-    pub async fn enter(&self, slice: Duration, left: Duration) -> Option<Slot<'_>> {
+    pub async fn enter(&self, slice: Duration, left: Duration) -> Option<ThrottlePermit<'_>> {
         let left_us = micros(left);
         if !self.is_active() {
             return Some(self.slot(left_us));
         }
-        let wait_max = Duration::from_micros(overload::Throttle::wait_us_max(micros(slice), left_us));
+        let wait_max = Duration::from_micros(overload::AdaptiveThrottle::wait_us_max(micros(slice), left_us));
         // Boxed, because few operations wait and this future would enlarge all of them.
         Box::pin(tokio::time::timeout(wait_max, self.wait(left_us))).await.ok()
     }
 
-    async fn wait(&self, left_us: u64) -> Slot<'_> {
+    async fn wait(&self, left_us: u64) -> ThrottlePermit<'_> {
         let _first = self.queue.lock().await;
         while let Some(until) = self.closed_until() {
             let _ = timeout_at(self.created + Duration::from_micros(until.0), self.finished.notified()).await;
@@ -83,11 +84,11 @@ impl Throttle {
         self.slot(left_us)
     }
 
-    fn slot(&self, left_us: u64) -> Slot<'_> {
+    fn slot(&self, left_us: u64) -> ThrottlePermit<'_> {
         self.in_flight.fetch_add(1, SeqCst);
         let sent = self.now();
         let interval_us = sent.since_us(Tick(self.last_sent.swap(sent.0, SeqCst)));
-        Slot { throttle: self, sent, interval_us, left_us }
+        ThrottlePermit { throttle: self, sent, interval_us, left_us }
     }
 
     fn closed_until(&self) -> Option<Tick> {
@@ -98,7 +99,7 @@ impl Throttle {
     }
 
     /// Changes the limits, given the number of requests in flight and the time.
-    fn tighten(&self, change: impl FnOnce(&mut overload::Throttle, u64, Tick)) {
+    fn tighten(&self, change: impl FnOnce(&mut overload::AdaptiveThrottle, u64, Tick)) {
         let mut limits = self.lock();
         let now = self.now();
         change(&mut limits, self.in_flight.load(SeqCst), now);
@@ -109,18 +110,18 @@ impl Throttle {
         Tick(micros(self.created.elapsed()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, overload::Throttle> {
+    fn lock(&self) -> MutexGuard<'_, overload::AdaptiveThrottle> {
         self.limits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Slot<'_> {
+impl ThrottlePermit<'_> {
     /// Adjusts the throttle according to the node's reply. `all` are the throttles of the request's nodes.
-    pub fn finish<'a>(self, reply: &Body, all: impl Iterator<Item = &'a Throttle> + Clone) {
+    pub fn finish<'a>(self, reply: &Body, all: impl Iterator<Item = &'a NodeThrottle> + Clone) {
         let throttle = self.throttle;
         if is_overloaded(reply) {
             let refused = self.refused(matches!(reply, Body::Refused(_)));
-            if !all.clone().any(Throttle::is_in_force) {
+            if !all.clone().any(NodeThrottle::is_in_force) {
                 for other in all.filter(|other| !std::ptr::eq(*other, throttle)) {
                     other.tighten(|limits, in_flight, now| {
                         limits.on_refused_elsewhere(refused, in_flight, now, fastrand::f64())
@@ -145,13 +146,13 @@ impl Slot<'_> {
         });
     }
 
-    fn refused(&self, is_early: bool) -> Refused {
+    fn refused(&self, is_early: bool) -> RefusedAttempt {
         let latency_us = self.throttle.now().since_us(self.sent);
-        Refused { latency_us, interval_us: self.interval_us, left_us: self.left_us, is_early }
+        RefusedAttempt { latency_us, interval_us: self.interval_us, left_us: self.left_us, is_early }
     }
 }
 
-impl Drop for Slot<'_> {
+impl Drop for ThrottlePermit<'_> {
     fn drop(&mut self) {
         self.throttle.in_flight.fetch_sub(1, SeqCst);
         if self.throttle.is_active() {
@@ -186,7 +187,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// Takes all slots that are free now, up to 100.
-    fn free_slots(throttle: &Throttle) -> Vec<Slot<'_>> {
+    fn free_slots(throttle: &NodeThrottle) -> Vec<ThrottlePermit<'_>> {
         (0..100)
             .map_while(|_| tokio::task::unconstrained(throttle.enter(MINUTE, MINUTE)).now_or_never()?)
             .collect()
@@ -194,8 +195,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn refusals_narrow_the_window_and_other_replies_widen_it() {
-        let throttle = Throttle::new();
-        let mut slots: Vec<Slot<'_>> = (0..10).map(|_| throttle.slot(micros(MINUTE))).collect();
+        let throttle = NodeThrottle::new();
+        let mut slots: Vec<ThrottlePermit<'_>> = (0..10).map(|_| throttle.slot(micros(MINUTE))).collect();
         slots.drain(..6).for_each(|slot| slot.finish(&REFUSED, empty()));
         assert!(free_slots(&throttle).is_empty());
         assert!(throttle.enter(Duration::from_millis(100), MINUTE).await.is_none());
@@ -210,7 +211,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_first_slow_refusal_throttles_the_other_nodes() {
-        let throttles = [Throttle::new(), Throttle::new()];
+        let throttles = [NodeThrottle::new(), NodeThrottle::new()];
         let [refusing, other] = &throttles;
         for is_first in [true, false] {
             let slot = refusing.slot(0);
@@ -224,7 +225,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn client_that_sends_little_pauses_for_up_to_three_times_its_interval() {
-        let throttle = Throttle::new();
+        let throttle = NodeThrottle::new();
         tokio::time::sleep(Duration::from_millis(300)).await;
         throttle.slot(micros(MINUTE)).finish(&REFUSED, empty());
         assert!(throttle.enter(MINUTE, Duration::from_millis(1_335)).await.is_none() && throttle.is_paused());
@@ -233,7 +234,7 @@ mod tests {
     }
 
     /// Sends a request that the node serves in 100 ms. Returns how long it waited for the throttle.
-    async fn serve_slowly(throttle: &Throttle) -> Duration {
+    async fn serve_slowly(throttle: &NodeThrottle) -> Duration {
         let started = Instant::now();
         let slot = throttle.enter(MINUTE, 3 * MINUTE).await.unwrap();
         let waited = started.elapsed();
@@ -244,7 +245,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waiting_requests_are_released_gradually_even_long_after_the_refusal() {
-        let throttle = Throttle::new();
+        let throttle = NodeThrottle::new();
         tokio::time::sleep(Duration::from_secs(1)).await;
         throttle.slot(micros(MINUTE)).finish(&REFUSED, empty());
         let mut waited = join_all((0..30).map(|_| serve_slowly(&throttle))).await;
@@ -256,7 +257,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_client_can_retry_its_first_refusal_in_time() {
-        let throttle = Throttle::new();
+        let throttle = NodeThrottle::new();
         let timeout = Duration::from_millis(300);
         tokio::time::sleep(MINUTE).await;
         throttle.enter(timeout, timeout).await.unwrap().finish(&REFUSED, empty());
@@ -265,7 +266,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waiting_requests_are_sent_in_order_even_if_calls_are_cancelled() {
-        let throttle = Throttle::new();
+        let throttle = NodeThrottle::new();
         let order = Mutex::new(Vec::new());
         throttle.slot(micros(MINUTE)).finish(&REFUSED, empty());
         let started = Instant::now();

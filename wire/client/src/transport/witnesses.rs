@@ -6,10 +6,10 @@ use crate::transport::attempt;
 use crate::transport::clock::sample_of;
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
-use crate::transport::shared::Shared;
+use crate::transport::shared::ClientCore;
 use anser_model::NodeId;
 use anser_proto::client::ClientRequest;
-use anser_proto::client_clock::{Sample, WITNESSES};
+use anser_proto::client_clock::{ClockSample, WITNESSES};
 use anser_proto::retry::Attempt;
 use anser_proto::{Body, Role};
 use futures_util::future::join_all;
@@ -20,7 +20,7 @@ use std::time::Duration;
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Updates the clock from a sample of `node`.
-pub(crate) async fn check_clock(shared: &Shared, node: NodeId, sample: Sample) {
+pub(crate) async fn check_clock(shared: &ClientCore, node: NodeId, sample: ClockSample) {
     let mut samples = vec![sample];
     if shared.clock.needs_witnesses(sample) {
         let peers = route::any_order(&shared.view(), &mut shared.random());
@@ -35,7 +35,7 @@ pub(crate) async fn check_clock(shared: &Shared, node: NodeId, sample: Sample) {
     shared.clock.adopt(&samples);
 }
 
-async fn take_sample(shared: &Shared, peer: &Arc<Peer>) -> Option<Sample> {
+async fn take_sample(shared: &ClientCore, peer: &Arc<Peer>) -> Option<ClockSample> {
     // A handshake within the round trip would make the sample less precise.
     peer.version(&shared.endpoint).await?;
     // The cheapest request that a node answers.

@@ -3,8 +3,8 @@
 use super::reply;
 use crate::codec::{Codec, Encode, IntoBytes};
 use crate::error::{Error, Result, unexpected};
-use crate::handle::Target;
-use crate::options::{Expiry, Options};
+use crate::handle::HandleCore;
+use crate::options::{Options, WriteExpiry};
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
 use anser_model::operation::{Command, Comparison, KeyCommand, Presence, Reply};
@@ -17,12 +17,12 @@ use std::time::Duration;
 /// A key in a keyspace.
 #[derive(Clone)]
 pub(super) struct Place {
-    target: Arc<Target>,
+    target: Arc<HandleCore>,
     key: Result<Key>,
 }
 
 impl Place {
-    pub fn new(target: &Arc<Target>, key: impl IntoBytes) -> Place {
+    pub fn new(target: &Arc<HandleCore>, key: impl IntoBytes) -> Place {
         Place { target: Arc::clone(target), key: Key::new(key.into_bytes()).map_err(Error::from) }
     }
 
@@ -70,7 +70,7 @@ impl Place {
     }
 
     pub fn expire(&self, ttl: Duration) -> Operation<bool> {
-        let expiry = Expiry::After(ttl).into();
+        let expiry = WriteExpiry::After(ttl).into();
         let command = KeyCommand::Expire { expiry, presence: Presence::Any, comparison: Comparison::Any };
         self.request(Ok(Command::Key(command)), reply::flag)
     }

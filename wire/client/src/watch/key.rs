@@ -1,7 +1,7 @@
 //! [`Watch`]: the states of one key.
 
 use super::marker::Marker;
-use super::run::{Read, Run};
+use super::run::{WatchDriver, WatchRead};
 use crate::codec::{Codec, IntoBytes, Raw};
 use crate::entry::Entry;
 use crate::error::{Error, Result};
@@ -10,7 +10,7 @@ use crate::options::Found;
 use crate::request::get::{read, refuse_collection};
 use crate::request::parse_key;
 use anser_model::Key;
-use anser_proto::watch::{Selection, Watcher, earliest_expiry_ms};
+use anser_proto::watch::{WatchSelection, Watcher, earliest_expiry_ms};
 use futures_util::Stream;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -28,7 +28,7 @@ pub struct Watch<C: Codec = Raw> {
 
 struct Active {
     key: Key,
-    run: Run<Watcher, Found>,
+    run: WatchDriver<Watcher, Found>,
 }
 
 impl<C: Codec> KeyspaceHandle<C> {
@@ -45,9 +45,9 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// ```
     pub fn watch(&self, key: impl IntoBytes) -> Watch<C> {
         let start = |key: Key| {
-            let selection = Selection::Key(key.clone());
+            let selection = WatchSelection::Key(key.clone());
             let watcher = Watcher::new(self.target.name()?.clone(), selection, self.target.options.level);
-            Ok(Active { key, run: Run::new(&self.target, watcher) })
+            Ok(Active { key, run: WatchDriver::new(&self.target, watcher) })
         };
         Watch {
             keyspace: self.clone(),
@@ -94,9 +94,9 @@ impl<C: Codec> Watch<C> {
             });
             match ready!(polled) {
                 None => return Poll::Ready(None),
-                Some(Read::Failed(None)) => {}
-                Some(Read::Failed(Some(error))) => return Poll::Ready(Some(Err(error))),
-                Some(Read::Succeeded(found)) => {
+                Some(WatchRead::Failed(None)) => {}
+                Some(WatchRead::Failed(Some(error))) => return Poll::Ready(Some(Err(error))),
+                Some(WatchRead::Succeeded(found)) => {
                     run.watcher.on_read(earliest_expiry_ms(&found.versions));
                     if self.marker.0.record_key(key, &found.versions) {
                         return Poll::Ready(Some(Ok((key.clone(), found))));

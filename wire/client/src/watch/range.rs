@@ -1,7 +1,7 @@
 //! [`RangeWatch`]: the changed and removed keys of a range.
 
 use super::marker::Marker;
-use super::run::{Read, Run};
+use super::run::{WatchDriver, WatchRead};
 use crate::codec::{Codec, Raw};
 use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
@@ -9,7 +9,7 @@ use crate::handle::KeyspaceHandle;
 use crate::scan::Range;
 use anser_model::Key;
 use anser_proto::range::{InvalidPage, RangeReply};
-use anser_proto::watch::{Difference, RangeWatcher, ReadBy};
+use anser_proto::watch::{KeyDifference, RangeWatcher, ReadBy};
 use bytes::Bytes;
 use futures_util::Stream;
 use std::collections::VecDeque;
@@ -47,14 +47,14 @@ pub struct RangeWatch<C: Codec = Raw> {
 }
 
 struct Active {
-    run: Run<RangeWatcher, (RangeReply, ReadBy)>,
+    run: WatchDriver<RangeWatcher, (RangeReply, ReadBy)>,
     /// The unreported differences of the last page.
-    differences: VecDeque<Difference>,
+    differences: VecDeque<KeyDifference>,
 }
 
 /// A [`RangeEvent`] whose values are not decoded yet.
 enum Report {
-    Difference(Difference),
+    Difference(KeyDifference),
     Listed,
 }
 
@@ -90,7 +90,7 @@ impl<C: Codec> Range<C> {
         }
         let keys = self.selected_keys()?;
         let watcher = RangeWatcher::new(keyspace.target.name()?.clone(), keys, options.level);
-        Ok(Active { run: Run::new(&keyspace.target, watcher), differences: VecDeque::new() })
+        Ok(Active { run: WatchDriver::new(&keyspace.target, watcher), differences: VecDeque::new() })
     }
 }
 
@@ -98,7 +98,7 @@ impl<C: Codec> RangeWatch<C> {
     /// Reports only the differences from the states that an earlier watch has reported.
     pub fn after(mut self, marker: Marker) -> Self {
         if let Ok(active) = &mut self.active {
-            let run = Run::new(&self.keyspace.target, active.run.watcher.after(marker.0));
+            let run = WatchDriver::new(&self.keyspace.target, active.run.watcher.after(marker.0));
             *active = Active { run, differences: VecDeque::new() };
         }
         self
@@ -117,7 +117,7 @@ impl<C: Codec> RangeWatch<C> {
     /// Like [`next`](RangeWatch::next), but merges siblings as a get does. A removed key has no value.
     pub async fn next_value(&mut self) -> Option<Result<(Key, Option<C::Value>)>> {
         let difference = poll_fn(|cx| self.poll_difference(cx)).await?;
-        Some(difference.and_then(|Difference { key, versions }| {
+        Some(difference.and_then(|KeyDifference { key, versions }| {
             let value = self.keyspace.merge(&key, versions, None)?;
             Ok((key, value))
         }))
@@ -148,11 +148,11 @@ impl<C: Codec> RangeWatch<C> {
         }))
     }
 
-    fn decode(&self, Difference { key, versions }: Difference) -> Result<Change<C::Value>> {
+    fn decode(&self, KeyDifference { key, versions }: KeyDifference) -> Result<Change<C::Value>> {
         Ok(Change { versions: self.keyspace.decode(&key, versions)?, key })
     }
 
-    fn poll_difference(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Difference>>> {
+    fn poll_difference(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<KeyDifference>>> {
         loop {
             match ready!(self.poll_report(cx)) {
                 None => return Poll::Ready(None),
@@ -185,9 +185,9 @@ impl<C: Codec> RangeWatch<C> {
             });
             match ready!(polled) {
                 None => return Poll::Ready(None),
-                Some(Read::Succeeded((page, read_by))) => active.on_page(page, read_by)?,
-                Some(Read::Failed(None)) => {}
-                Some(Read::Failed(Some(error))) => return Poll::Ready(Some(Err(error))),
+                Some(WatchRead::Succeeded((page, read_by))) => active.on_page(page, read_by)?,
+                Some(WatchRead::Failed(None)) => {}
+                Some(WatchRead::Failed(Some(error))) => return Poll::Ready(Some(Err(error))),
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Performs the steps of a watcher between its reads, and decides which failed reads are reported.
 
 use crate::error::{Error, Result};
-use crate::handle::Target;
+use crate::handle::HandleCore;
 use anser_proto::client::Outcome;
 use anser_proto::watch::{WatchStep, WatchSteps};
 use futures_util::future::BoxFuture;
@@ -15,8 +15,8 @@ use tokio::time::{Instant, Sleep, sleep};
 const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The loop of one watch, whose reads return a `T`.
-pub(super) struct Run<W, T> {
-    target: Arc<Target>,
+pub(super) struct WatchDriver<W, T> {
+    target: Arc<HandleCore>,
     pub watcher: W,
     started: Instant,
     step: Step<T>,
@@ -33,16 +33,16 @@ enum Step<T> {
 }
 
 /// The result of one read request.
-pub(super) enum Read<T> {
+pub(super) enum WatchRead<T> {
     Succeeded(T),
     /// The error, if the application must see it.
     Failed(Option<Error>),
 }
 
-impl<W: WatchSteps, T> Run<W, T> {
-    pub fn new(target: &Arc<Target>, watcher: W) -> Run<W, T> {
+impl<W: WatchSteps, T> WatchDriver<W, T> {
+    pub fn new(target: &Arc<HandleCore>, watcher: W) -> WatchDriver<W, T> {
         let started = Instant::now();
-        Run {
+        WatchDriver {
             target: Arc::clone(target),
             watcher,
             started,
@@ -61,8 +61,8 @@ impl<W: WatchSteps, T> Run<W, T> {
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        mut read: impl FnMut(Arc<Target>, &W) -> BoxFuture<'static, Result<T>>,
-    ) -> Poll<Option<Read<T>>> {
+        mut read: impl FnMut(Arc<HandleCore>, &W) -> BoxFuture<'static, Result<T>>,
+    ) -> Poll<Option<WatchRead<T>>> {
         loop {
             self.step = match &mut self.step {
                 Step::Ended => return Poll::Ready(None),
@@ -91,9 +91,10 @@ impl<W: WatchSteps, T> Run<W, T> {
                     if result.is_ok() {
                         self.reports_failure_at = None;
                     }
-                    return Poll::Ready(Some(
-                        result.map_or_else(|error| Read::Failed(self.on_error(error)), Read::Succeeded),
-                    ));
+                    return Poll::Ready(Some(result.map_or_else(
+                        |error| WatchRead::Failed(self.on_error(error)),
+                        WatchRead::Succeeded,
+                    )));
                 }
             };
         }

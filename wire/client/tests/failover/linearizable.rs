@@ -5,7 +5,7 @@ use crate::{FULL_ROTATION, SHORT, VALUE};
 use anser_client::keyspaces::QuorumKind;
 use anser_client::{ErrorKind, KeyspaceHandle};
 use anser_model::operation::{Command, Reply, Revision};
-use anser_model::state::register::{Proposer, Register, Request, Step, Verdict};
+use anser_model::state::register::{ProposeStep, ProposingReplica, Register, Request, Verdict};
 use anser_model::token::RevisionToken;
 use anser_model::{Hlc, Key, KeyspaceId, KeyspaceName, Level, RingVersion, proposer_rank};
 use anser_proto::client::{ClientRequest, Failure, GetReceipt, GetReply, Outcome};
@@ -179,7 +179,7 @@ async fn update_that_keeps_losing_ends_as_retryable() {
 fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
     let floor = Hlc(0);
     let issued_max = Hlc(u64::MAX);
-    let proposer = Proposer {
+    let proposer = ProposingReplica {
         owner: 1,
         clock: request.issued,
         floor,
@@ -191,9 +191,9 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
     let mut prepared = None;
     loop {
         match register.propose(&proposer, prepared, std::slice::from_ref(request)) {
-            Step::Preparing(ballot) => prepared = Some(ballot),
-            Step::Faulted(_) => unreachable!("the register has no pages"),
-            Step::Proposed(verdicts) => {
+            ProposeStep::Preparing(ballot) => prepared = Some(ballot),
+            ProposeStep::Faulted(_) => unreachable!("the register has no pages"),
+            ProposeStep::Proposed(verdicts) => {
                 let [Verdict::Replied(replies)] = verdicts.as_slice() else { panic!("{verdicts:?}") };
                 return replies.clone();
             }

@@ -10,8 +10,8 @@ use anser_proto::client::{
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Role, Tick, Version};
 use anser_quic::{
-    ClusterCell, Credentials, Identity, InboundSink, Kind, Limits, NetworkConfig, NetworkHandle, NodeNetwork,
-    PemPair, Source, create_ca, issue,
+    ClusterCell, Credentials, Identity, InboundOrigin, InboundSink, Kind, Limits, NetworkConfig,
+    NetworkHandle, NodeNetwork, PemPair, create_ca, issue,
 };
 use std::net::SocketAddr;
 use std::path::Path;
@@ -289,7 +289,7 @@ impl MockNode {
 }
 
 impl InboundSink for MockNode {
-    fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
+    fn deliver(&self, _from: InboundOrigin, batch: Vec<Envelope>) {
         for envelope in batch {
             if let (Body::Admin(_), Some(script)) = (&envelope.body, self.admin.get()) {
                 self.send_back(envelope, Body::AdminReply(script()));

@@ -7,24 +7,24 @@ use alloc::vec::Vec;
 /// The changed leaves of a tree of some depth, in ascending order. A delta can be made coarser, but not
 /// finer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Delta {
+pub struct MerkleDelta {
     depth: u8,
     leaves: Vec<(u32, HashSum)>,
 }
 
-impl Delta {
+impl MerkleDelta {
     /// An empty delta. The depth is capped at [`DEPTH_MAX`].
-    pub fn new(depth: u8) -> Delta {
-        Delta { depth: depth.min(DEPTH_MAX), leaves: Vec::new() }
+    pub fn new(depth: u8) -> MerkleDelta {
+        MerkleDelta { depth: depth.min(DEPTH_MAX), leaves: Vec::new() }
     }
 
     /// Assembles a decoded delta. `None` if the depth is too great, or the leaves are unsorted or out of
     /// range.
-    pub fn from_parts(depth: u8, leaves: Vec<(u32, HashSum)>) -> Option<Delta> {
+    pub fn from_parts(depth: u8, leaves: Vec<(u32, HashSum)>) -> Option<MerkleDelta> {
         let inside = |leaf: u32| usize::try_from(leaf).is_ok_and(|leaf| leaf < leaves_at(depth));
         let last_is_inside = leaves.last().is_none_or(|(leaf, _)| inside(*leaf));
         let in_order = leaves.is_sorted_by(|(a, _), (b, _)| a < b);
-        (depth <= DEPTH_MAX && last_is_inside && in_order).then_some(Delta { depth, leaves })
+        (depth <= DEPTH_MAX && last_is_inside && in_order).then_some(MerkleDelta { depth, leaves })
     }
 
     /// The depth of the tree that the leaf indices refer to.
@@ -58,11 +58,11 @@ impl Delta {
 
     /// The same changes for a tree of at most `depth`.
     #[must_use]
-    pub fn coarsened(&self, depth: u8) -> Delta {
+    pub fn coarsened(&self, depth: u8) -> MerkleDelta {
         if depth >= self.depth {
             return self.clone();
         }
-        let mut coarse = Delta::new(depth);
+        let mut coarse = MerkleDelta::new(depth);
         for (leaf, tally) in &self.leaves {
             coarse.push_leaf(coarser_leaf(*leaf, self.depth, depth), *tally);
         }
@@ -71,8 +71,8 @@ impl Delta {
 
     /// The changes that undo these.
     #[must_use]
-    pub fn negated(&self) -> Delta {
-        Delta {
+    pub fn negated(&self) -> MerkleDelta {
+        MerkleDelta {
             depth: self.depth,
             leaves: self.leaves.iter().map(|(leaf, tally)| (*leaf, -*tally)).collect(),
         }
@@ -80,11 +80,11 @@ impl Delta {
 
     /// The sum of two deltas, at the smaller of their depths.
     #[must_use]
-    pub fn plus(&self, other: &Delta) -> Delta {
+    pub fn plus(&self, other: &MerkleDelta) -> MerkleDelta {
         let depth = self.depth.min(other.depth);
         let ours = self.coarsened(depth);
         let theirs = other.coarsened(depth);
-        let mut sum = Delta::new(depth);
+        let mut sum = MerkleDelta::new(depth);
         let mut ours = ours.leaves.iter().peekable();
         let mut theirs = theirs.leaves.iter().peekable();
         loop {

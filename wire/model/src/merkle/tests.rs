@@ -1,7 +1,7 @@
 //! Golden fingerprints and unit tests of Merkle trees. The algebraic laws are in `tests/properties`.
 
 use super::*;
-use crate::Body;
+use crate::VersionBody;
 use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
 use crate::ring::KeyPosition;
 use crate::state::{Supersedes, Write};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 const ACTOR: DotAuthor = DotAuthor { node: NodeId([7; 16]), life: InstanceId(3) };
 
-fn minted(bodies: &[Body]) -> KeyState {
+fn minted(bodies: &[VersionBody]) -> KeyState {
     let mut state = KeyState::default();
     for (body, seq) in bodies.iter().zip(1..) {
         let rid = RequestId { writer: 1, seq };
@@ -29,9 +29,9 @@ fn minted(bodies: &[Body]) -> KeyState {
 
 #[test]
 fn fingerprints_are_golden() {
-    let value = Body::Value(Bytes::from_static(b"v"));
+    let value = VersionBody::Value(Bytes::from_static(b"v"));
     let one = minted(std::slice::from_ref(&value));
-    let two = minted(&[value, Body::Tombstone]);
+    let two = minted(&[value, VersionBody::Tombstone]);
     let fingerprints = [Fingerprint::of(b"key", &one), Fingerprint::of(b"key", &two)];
     assert_eq!(fingerprints.map(|fingerprint| format!("{:032x}", fingerprint.0)), GOLDEN);
     assert_eq!(
@@ -44,10 +44,10 @@ const GOLDEN: [&str; 2] = ["41ee634e493fe0ecffd4dc06afc9934f", "883ccc8f2652fb68
 
 #[test]
 fn fingerprint_covers_only_the_key_and_live_dots() {
-    let of = |text: &'static str| minted(&[Body::Value(Bytes::from_static(text.as_bytes()))]);
+    let of = |text: &'static str| minted(&[VersionBody::Value(Bytes::from_static(text.as_bytes()))]);
     assert_eq!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"k", &of("b")), "the value is excluded");
     assert_ne!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"l", &of("a")));
-    assert_ne!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"k", &minted(&[Body::Tombstone])));
+    assert_ne!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"k", &minted(&[VersionBody::Tombstone])));
     assert_eq!(Fingerprint::of(b"k", &KeyState::default()), Fingerprint::NONE);
 }
 
@@ -59,13 +59,13 @@ fn depth_grows_with_the_key_count() {
 
 #[test]
 fn leaves_cover_ranges_of_key_positions() {
-    assert_eq!(Tree::positions(0, 0), KeyPosition(0)..=KeyPosition(u32::MAX));
-    assert_eq!(Tree::positions(1, 15), KeyPosition(0xf000_0000)..=KeyPosition(u32::MAX));
-    assert_eq!(Tree::positions(6, 1), KeyPosition(0x100)..=KeyPosition(0x1ff));
+    assert_eq!(MerkleTree::positions(0, 0), KeyPosition(0)..=KeyPosition(u32::MAX));
+    assert_eq!(MerkleTree::positions(1, 15), KeyPosition(0xf000_0000)..=KeyPosition(u32::MAX));
+    assert_eq!(MerkleTree::positions(6, 1), KeyPosition(0x100)..=KeyPosition(0x1ff));
     for depth in 0..=DEPTH_MAX {
         for position in [0, 1, 0x1234_5678, u32::MAX].map(KeyPosition) {
             assert!(
-                Tree::positions(depth, leaf_of(position, depth)).contains(&position),
+                MerkleTree::positions(depth, leaf_of(position, depth)).contains(&position),
                 "{depth} {position:?}"
             );
         }
@@ -75,11 +75,11 @@ fn leaves_cover_ranges_of_key_positions() {
 #[test]
 fn delta_leaves_are_sorted_and_in_range() {
     let one = HashSum { hash: 1, keys: 1 };
-    assert!(Delta::from_parts(1, alloc::vec![(3, one), (15, one)]).is_some());
-    assert_eq!(Delta::from_parts(1, alloc::vec![(3, one), (16, one)]), None);
-    assert_eq!(Delta::from_parts(1, alloc::vec![(3, one), (3, one)]), None);
-    assert_eq!(Delta::from_parts(DEPTH_MAX + 1, Vec::new()), None);
-    let mut delta = Delta::new(1);
+    assert!(MerkleDelta::from_parts(1, alloc::vec![(3, one), (15, one)]).is_some());
+    assert_eq!(MerkleDelta::from_parts(1, alloc::vec![(3, one), (16, one)]), None);
+    assert_eq!(MerkleDelta::from_parts(1, alloc::vec![(3, one), (3, one)]), None);
+    assert_eq!(MerkleDelta::from_parts(DEPTH_MAX + 1, Vec::new()), None);
+    let mut delta = MerkleDelta::new(1);
     delta.push(KeyPosition(0), one);
     delta.push(KeyPosition(5), -one);
     assert!(delta.leaves().is_empty(), "changes that cancel out are not stored");
@@ -87,7 +87,7 @@ fn delta_leaves_are_sorted_and_in_range() {
 
 #[test]
 fn nodes_outside_the_tree_are_empty() {
-    let mut tree = Tree::new(1);
+    let mut tree = MerkleTree::new(1);
     tree.change(KeyPosition(0), HashSum { hash: 9, keys: 1 });
     assert_eq!(tree.node(0, 0), tree.root());
     assert!(
@@ -96,7 +96,7 @@ fn nodes_outside_the_tree_are_empty() {
             .all(HashSum::is_zero)
     );
     assert_eq!((tree.children(0, 0).len(), tree.children(1, 0).len()), (FAN_OUT, 0));
-    assert!(!Tree::new(2).apply(&Delta::new(1)), "the delta is too coarse");
+    assert!(!MerkleTree::new(2).apply(&MerkleDelta::new(1)), "the delta is too coarse");
 }
 
 #[test]

@@ -1,23 +1,27 @@
 //! The Merkle tree over one replica's keys in one partition and keyspace.
 
-use super::{DEPTH_MAX, Delta, FAN_OUT, FAN_OUT_BITS, HashSum, coarser_leaf, leaf_of, leaves_at};
+use super::{DEPTH_MAX, FAN_OUT, FAN_OUT_BITS, HashSum, MerkleDelta, coarser_leaf, leaf_of, leaves_at};
 use crate::ring::KeyPosition;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 /// A Merkle tree. Only the leaves and the root are stored; inner nodes are summed on demand.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tree {
+pub struct MerkleTree {
     depth: u8,
     leaves: Vec<HashSum>,
     root: HashSum,
 }
 
-impl Tree {
+impl MerkleTree {
     /// An empty tree. The depth is capped at [`DEPTH_MAX`].
-    pub fn new(depth: u8) -> Tree {
+    pub fn new(depth: u8) -> MerkleTree {
         let depth = depth.min(DEPTH_MAX);
-        Tree { depth, leaves: alloc::vec![HashSum::default(); leaves_at(depth)], root: HashSum::default() }
+        MerkleTree {
+            depth,
+            leaves: alloc::vec![HashSum::default(); leaves_at(depth)],
+            root: HashSum::default(),
+        }
     }
 
     /// The level of the leaves. The root is at level 0.
@@ -37,7 +41,7 @@ impl Tree {
 
     /// The memory used, in bytes.
     pub fn bytes(&self) -> usize {
-        size_of::<Tree>() + self.leaves.len() * size_of::<HashSum>()
+        size_of::<MerkleTree>() + self.leaves.len() * size_of::<HashSum>()
     }
 
     /// The node at `index` among the `16^level` nodes of a level. Zero for a node outside the tree.
@@ -72,7 +76,7 @@ impl Tree {
     }
 
     /// Applies a delta. Returns `false` and changes nothing if the delta is coarser than the tree.
-    pub fn apply(&mut self, delta: &Delta) -> bool {
+    pub fn apply(&mut self, delta: &MerkleDelta) -> bool {
         if delta.depth() < self.depth {
             return false;
         }
@@ -84,7 +88,7 @@ impl Tree {
 
     /// The leaves in which two trees differ, at the smaller of their depths. Descends level by level, as two
     /// replicas do.
-    pub fn diff(&self, other: &Tree) -> Vec<u32> {
+    pub fn diff(&self, other: &MerkleTree) -> Vec<u32> {
         let depth = self.depth.min(other.depth);
         let mut differing = alloc::vec![0];
         if self.root == other.root {

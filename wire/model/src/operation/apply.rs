@@ -20,9 +20,9 @@ mod view;
 use super::environment::Environment;
 use super::{Command, Condition, Edits, Entry, Expiry, Rejection, Reply, Revision};
 use super::{Comparison, KeyCommand, MERGED_BYTES_MAX, Presence, StringCommand, Value};
-use crate::pages::Base;
-use source::Source;
-use view::View;
+use crate::pages::BaseLayers;
+use source::EvaluatedKey;
+use view::PagedView;
 
 /// Largest [reply](Reply::payload_bytes) of a command that can repeat elements of an unpaged collection.
 pub const REPLY_BYTES_MAX: usize = MERGED_BYTES_MAX;
@@ -32,7 +32,7 @@ type Outcome = Result<(Reply, Edits), Rejection>;
 /// Evaluates a command on a key's content, which must be neither expired nor paged.
 pub fn apply(command: &Command, current: Option<&Entry>, environment: &Environment) -> (Reply, Edits) {
     assert!(current.is_none_or(|entry| !entry.value.is_paged()), "a paged value needs its base");
-    let source = Source { entry: current, view: None, can_page: environment.can_page };
+    let source = EvaluatedKey { entry: current, view: None, can_page: environment.can_page };
     evaluate(command, source, environment).unwrap_or_else(rejected)
 }
 
@@ -40,15 +40,15 @@ pub fn apply(command: &Command, current: Option<&Entry>, environment: &Environme
 pub fn apply_over(
     command: &Command,
     current: Option<&Entry>,
-    base: &Base<'_>,
+    base: &BaseLayers<'_>,
     environment: &Environment,
 ) -> (Reply, Edits) {
     let Some(Entry { value: Value::Paged(paged), .. }) = current else {
         return apply(command, current, environment);
     };
-    let view = View::new(paged, base);
+    let view = PagedView::new(paged, base);
     let outcome =
-        evaluate(command, Source { entry: current, view: Some(&view), can_page: true }, environment);
+        evaluate(command, EvaluatedKey { entry: current, view: Some(&view), can_page: true }, environment);
     if view.is_over_budget() {
         rejected(Rejection::TooManyElements)
     } else {
@@ -90,7 +90,7 @@ pub fn is_absent_delete(command: &Command, current: Option<&Entry>, environment:
         }
 }
 
-fn evaluate(command: &Command, source: Source<'_>, environment: &Environment) -> Outcome {
+fn evaluate(command: &Command, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
     let current = source.entry;
     let revision = current.map(|entry| entry.revision);
     let write = |value: &Value, expiry: Expiry, revision| {

@@ -5,12 +5,12 @@
 use super::image::{FLAG_EXPIRES, FLAG_TREE, flags};
 use super::{Command, Entry, Environment, Image, Reply, Revision, apply_over, execute_over, read_value};
 use crate::encoding::ByteReader;
-use crate::pages::{Base, Layer, PageRef, Pages};
+use crate::pages::{BaseLayers, Layer, PageRef, Pages};
 use alloc::collections::BTreeSet;
 
 /// A decoded [`Image`], which commands can read and change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Content {
+pub struct DecodedImage {
     /// `None` for an absent key.
     pub entry: Option<Entry>,
     tree: Option<PageRef>,
@@ -19,9 +19,9 @@ pub struct Content {
 
 impl Image {
     /// `None` if the image is malformed.
-    pub fn decode(&self) -> Option<Content> {
+    pub fn decode(&self) -> Option<DecodedImage> {
         if self.encoded.is_empty() {
-            return Some(Content::default());
+            return Some(DecodedImage::default());
         }
         let keep = |part: &[u8]| self.encoded.slice_ref(part);
         let reader = &mut ByteReader::new(&self.encoded);
@@ -33,14 +33,14 @@ impl Image {
         let tree = if is_paged && found & FLAG_TREE != 0 { Some(PageRef::read(reader)?) } else { None };
         let frozen = if is_paged { Layer::read(reader, keep)? } else { Layer::new() };
         let is_canonical = flags(&entry, tree) == found && reader.rest().is_empty();
-        is_canonical.then_some(Content { entry: Some(entry), tree, frozen })
+        is_canonical.then_some(DecodedImage { entry: Some(entry), tree, frozen })
     }
 }
 
-impl Content {
+impl DecodedImage {
     /// The content of a key that is absent, or whose value is not paged.
-    pub fn unpaged(entry: Option<Entry>) -> Content {
-        Content { entry, ..Content::default() }
+    pub fn unpaged(entry: Option<Entry>) -> DecodedImage {
+        DecodedImage { entry, ..DecodedImage::default() }
     }
 
     /// Evaluates a read. Returns its reply, which is invalid if it also returns the pages that it lacked.
@@ -50,19 +50,19 @@ impl Content {
         pages: &Pages,
         environment: &Environment,
     ) -> (Reply, BTreeSet<PageRef>) {
-        let base = Base::new(self.tree, Some(&self.frozen), pages);
+        let base = BaseLayers::new(self.tree, Some(&self.frozen), pages);
         let (reply, _) = apply_over(command, self.entry.as_ref(), &base, environment);
         (reply, base.into_faults())
     }
 
-    /// Like [`Content::read`], for any command. It also returns whether the command has changed the key.
+    /// Like [`DecodedImage::read`], for any command. It also returns whether the command has changed the key.
     pub fn execute(
         &mut self,
         command: &Command,
         pages: &Pages,
         environment: &Environment,
     ) -> (Reply, BTreeSet<PageRef>, bool) {
-        let base = Base::new(self.tree, Some(&self.frozen), pages);
+        let base = BaseLayers::new(self.tree, Some(&self.frozen), pages);
         let (reply, revision) = execute_over(command, &mut self.entry, &base, environment);
         (reply, base.into_faults(), revision.is_some())
     }

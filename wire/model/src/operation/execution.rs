@@ -2,12 +2,12 @@
 
 use super::collection::element_bytes;
 use super::edit::Edit;
-use super::paged::{ElementChange, Paged, element_row};
+use super::paged::{ElementChange, Paged, element_tuple};
 use super::{
     COMMAND_BYTES_MAX, Command, Edits, Entry, Environment, KeyCommand, READ_BYTES_MAX, Rejection, Reply,
     Revision, StringCommand, Value, apply, apply_over,
 };
-use crate::pages::{Base, Rows};
+use crate::pages::{BaseLayers, VisibleTuples};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -38,7 +38,7 @@ pub fn execute(
 pub(crate) fn execute_over(
     command: &Command,
     entry: &mut Option<Entry>,
-    base: &Base<'_>,
+    base: &BaseLayers<'_>,
     environment: &Environment,
 ) -> (Reply, Option<Revision>) {
     entry.take_if(|entry| entry.is_expired(environment.now_ms));
@@ -59,8 +59,8 @@ pub(crate) fn execute_over(
     (reply, Some(environment.next_revision))
 }
 
-fn edit_paged(paged: &mut Paged, edits: Edits, base: &Base<'_>) -> Result<(), Rejection> {
-    let rows = Rows::new(&paged.edits, base);
+fn edit_paged(paged: &mut Paged, edits: Edits, base: &BaseLayers<'_>) -> Result<(), Rejection> {
+    let tuples = VisibleTuples::new(&paged.edits, base);
     let mut changes = Vec::with_capacity(edits.len());
     let mut bytes = 0;
     for edit in edits {
@@ -72,7 +72,7 @@ fn edit_paged(paged: &mut Paged, edits: Edits, base: &Base<'_>) -> Result<(), Re
             }
         };
         bytes += element_bytes(&name, new.as_deref().unwrap_or_default());
-        changes.push(ElementChange { old: rows.get(&element_row(paged.kind, &name)), name, new });
+        changes.push(ElementChange { old: tuples.get(&element_tuple(paged.kind, &name)), name, new });
     }
     if changes.iter().all(|change| change.new.is_none()) {
         return remove_paged(paged, changes, bytes, base);
@@ -91,7 +91,7 @@ fn remove_paged(
     paged: &mut Paged,
     removals: Vec<ElementChange>,
     bytes: usize,
-    base: &Base<'_>,
+    base: &BaseLayers<'_>,
 ) -> Result<(), Rejection> {
     if bytes > READ_BYTES_MAX {
         return Err(Rejection::TooManyElements);

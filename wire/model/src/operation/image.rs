@@ -11,7 +11,7 @@
 
 use super::{Entry, put_value};
 use crate::encoding::put_varint;
-use crate::pages::{Base, PageMap, PageRef};
+use crate::pages::{BaseLayers, PageMap, PageRef};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub struct Image {
 
 impl Image {
     /// The image of a value that may be paged over `base`.
-    pub fn of(entry: Option<&Entry>, base: &Base<'_>) -> Image {
+    pub fn of(entry: Option<&Entry>, base: &BaseLayers<'_>) -> Image {
         let Some(entry) = entry else { return Image::default() };
         let (tree, frozen) = base.layers();
         let tree = if entry.value.is_paged() { tree } else { None };

@@ -1,6 +1,6 @@
-//! A collection whose elements are [rows](crate::pages), and the names of those rows.
+//! A collection whose elements are [tuples](crate::pages), and the names of those tuples.
 //!
-//! | type | row name | content |
+//! | type | tuple name | content |
 //! |---|---|---|
 //! | list | position | item |
 //! | map, set, sorted set | 0, hash of the name 6, name | as in a [`Collection`] |
@@ -12,7 +12,7 @@
 use super::collection::{Collection, element_bytes};
 use super::kind::Kind;
 use super::score::Score;
-use crate::pages::{Layer, RowChange};
+use crate::pages::{Layer, TupleChange};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -50,7 +50,7 @@ pub(super) struct ElementChange {
 }
 
 impl Paged {
-    /// A whole collection, as edits over no rows.
+    /// A whole collection, as edits over no tuples.
     pub(crate) fn of(collection: &Collection) -> Paged {
         let kind = collection.kind();
         let mut paged = Paged { kind, length: 0, payload_bytes: 0, replaced_bytes: 0, edits: Layer::new() };
@@ -72,7 +72,7 @@ impl Paged {
 
     /// Applies changes to distinct elements.
     pub(super) fn change(&mut self, changes: impl Iterator<Item = ElementChange>) {
-        let mut rows = Vec::new();
+        let mut tuples = Vec::new();
         for ElementChange { name, old, new } in changes.filter(|change| change.old != change.new) {
             if let Some(old) = &old {
                 self.length = self.length.saturating_sub(1);
@@ -85,22 +85,22 @@ impl Paged {
             }
             let score = |content: &Option<Bytes>| Score::from_bytes(content.as_ref()?);
             if self.kind == Kind::SortedSet && score(&old) != score(&new) {
-                let row = |score| score_row(score_order(score), &name);
-                rows.extend(score(&old).map(row).map(|name| RowChange {
+                let tuple = |score| score_tuple(score_order(score), &name);
+                tuples.extend(score(&old).map(tuple).map(|name| TupleChange {
                     name,
                     content: None,
                     existed: true,
                 }));
-                let added = |name| RowChange { name, content: Some(Bytes::new()), existed: false };
-                rows.extend(score(&new).map(row).map(added));
+                let added = |name| TupleChange { name, content: Some(Bytes::new()), existed: false };
+                tuples.extend(score(&new).map(tuple).map(added));
             }
-            rows.push(RowChange {
-                name: element_row(self.kind, &name),
+            tuples.push(TupleChange {
+                name: element_tuple(self.kind, &name),
                 content: new,
                 existed: old.is_some(),
             });
         }
-        self.edits = self.edits.with(rows);
+        self.edits = self.edits.with(tuples);
     }
 }
 
@@ -108,14 +108,14 @@ pub(super) fn name_hash(name: &[u8]) -> u64 {
     xxh3_64(name) >> (u64::BITS - HASH_BITS)
 }
 
-/// The least row name with this hash. For a number beyond all hashes, it follows all such rows.
+/// The least tuple name with this hash. For a number beyond all hashes, it follows all such tuples.
 pub(super) fn hash_prefix(hash: u64) -> [u8; HASH_PREFIX_BYTES] {
     let [_, prefix @ ..] = (u64::from(BY_HASH) << HASH_BITS | hash.min(1 << HASH_BITS)).to_be_bytes();
     prefix
 }
 
-/// The name of the row that has an element's content.
-pub(super) fn element_row(kind: Kind, name: &[u8]) -> Bytes {
+/// The name of the tuple that has an element's content.
+pub(super) fn element_tuple(kind: Kind, name: &[u8]) -> Bytes {
     match kind {
         Kind::List => Bytes::copy_from_slice(name),
         _ => [&hash_prefix(name_hash(name)), name].concat().into(),
@@ -128,20 +128,20 @@ pub(super) fn score_order(score: Score) -> u64 {
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }
 
-/// The name of the row that ranks a member.
-pub(super) fn score_row(order: u64, member: &[u8]) -> Bytes {
+/// The name of the tuple that ranks a member.
+pub(super) fn score_tuple(order: u64, member: &[u8]) -> Bytes {
     [&[BY_SCORE][..], &order.to_be_bytes(), member].concat().into()
 }
 
-/// The name and content of the element that a row of either form stands for.
-pub(super) fn element_of(kind: Kind, (row, content): (Bytes, Bytes)) -> (Bytes, Bytes) {
+/// The name and content of the element that a tuple of either form stands for.
+pub(super) fn element_of(kind: Kind, (tuple, content): (Bytes, Bytes)) -> (Bytes, Bytes) {
     if kind == Kind::List {
-        return (row, content);
+        return (tuple, content);
     }
-    let Some((order, member)) = row.strip_prefix(&[BY_SCORE]).and_then(<[u8]>::split_first_chunk) else {
-        return (row.slice(HASH_PREFIX_BYTES.min(row.len())..), content);
+    let Some((order, member)) = tuple.strip_prefix(&[BY_SCORE]).and_then(<[u8]>::split_first_chunk) else {
+        return (tuple.slice(HASH_PREFIX_BYTES.min(tuple.len())..), content);
     };
     let order = u64::from_be_bytes(*order);
     let bits = if order & SIGN == 0 { !order } else { order & !SIGN };
-    (row.slice_ref(member), Bytes::copy_from_slice(&bits.to_be_bytes()))
+    (tuple.slice_ref(member), Bytes::copy_from_slice(&bits.to_be_bytes()))
 }

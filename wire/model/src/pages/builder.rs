@@ -1,11 +1,11 @@
-//! Builds a tree from left to right, out of rows and of unchanged subtrees.
+//! Builds a tree from left to right, out of tuples and of unchanged subtrees.
 //!
 //! Invariant (I-72): every page that it produces is part of the final tree. Its choices are part of the
 //! stored format, since nodes of different releases must produce the same pages for one flush.
 
 use super::name::{FlushId, PageRef};
 use super::page::Page;
-use super::run::{ROW_OVERHEAD_BYTES, RunWriter};
+use super::run::{RunWriter, TUPLE_OVERHEAD_BYTES};
 use crate::encoding::ByteReader;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ const SMALL_PARTS: usize = 4;
 pub(super) struct Builder {
     flush: FlushId,
     page_bytes: usize,
-    /// The rows that are in no page yet, by height. No level is empty, and a higher one has lesser names.
+    /// The tuples that are in no page yet, by height. No level is empty, and a higher one has lesser names.
     levels: BTreeMap<u8, Level>,
     /// The separator of the next leaf.
     separator: Bytes,
@@ -28,7 +28,7 @@ pub(super) struct Builder {
 
 #[derive(Debug, Default)]
 struct Level {
-    rows: VecDeque<(Bytes, Bytes)>,
+    tuples: VecDeque<(Bytes, Bytes)>,
     bytes: usize,
 }
 
@@ -37,22 +37,22 @@ impl Builder {
         Builder { flush, page_bytes, levels: BTreeMap::new(), separator: Bytes::new(), built: Vec::new() }
     }
 
-    /// Announces rows from `separator` on, which is above all earlier rows.
+    /// Announces tuples from `separator` on, which is above all earlier tuples.
     pub fn begin_leaf(&mut self, separator: Bytes) {
         if !self.levels.contains_key(&0) {
             self.separator = separator;
         }
     }
 
-    pub fn push_row(&mut self, row: (Bytes, Bytes)) {
-        self.push(0, row);
+    pub fn push_tuple(&mut self, tuple: (Bytes, Bytes)) {
+        self.push(0, tuple);
     }
 
-    /// Adds a whole subtree, unless the rows before it are too few for a page. The caller then adds its
+    /// Adds a whole subtree, unless the tuples before it are too few for a page. The caller then adds its
     /// parts.
     pub fn try_reuse(&mut self, separator: &Bytes, page: PageRef) -> bool {
         while let Some((&height, level)) = self.levels.range(..=page.height).next() {
-            if level.bytes < self.page_bytes / SMALL_PARTS || level.rows.len() < rows_min(height) {
+            if level.bytes < self.page_bytes / SMALL_PARTS || level.tuples.len() < tuples_min(height) {
                 return false;
             }
             self.close(height);
@@ -65,8 +65,8 @@ impl Builder {
     pub fn finish(&mut self) -> Option<PageRef> {
         loop {
             let (&height, level) = self.levels.first_key_value()?;
-            if height > 0 && self.levels.len() == 1 && level.rows.len() == 1 {
-                return PageRef::read(&mut ByteReader::new(&level.rows.front()?.1));
+            if height > 0 && self.levels.len() == 1 && level.tuples.len() == 1 {
+                return PageRef::read(&mut ByteReader::new(&level.tuples.front()?.1));
             }
             self.close(height);
         }
@@ -78,54 +78,55 @@ impl Builder {
         self.push(page.height + 1, (separator, reference.into()));
     }
 
-    fn push(&mut self, height: u8, row: (Bytes, Bytes)) {
+    fn push(&mut self, height: u8, tuple: (Bytes, Bytes)) {
         let level = self.levels.entry(height).or_default();
-        level.bytes += row_bytes(&row);
-        level.rows.push_back(row);
+        level.bytes += tuple_bytes(&tuple);
+        level.tuples.push_back(tuple);
         // A page's worth stays behind, so that the last page is not small.
         while self.splittable_bytes(height) / 2 > self.page_bytes {
-            self.cut(height, self.page_bytes, rows_min(height));
+            self.cut(height, self.page_bytes, tuples_min(height));
         }
     }
 
-    /// Puts all rows of a level into one page, or into two of similar size.
+    /// Puts all tuples of a level into one page, or into two of similar size.
     fn close(&mut self, height: u8) {
         let bytes = self.splittable_bytes(height);
         if bytes > self.page_bytes {
-            self.cut(height, bytes / 2, rows_min(height));
+            self.cut(height, bytes / 2, tuples_min(height));
         }
         self.cut(height, usize::MAX, 0);
     }
 
-    /// The size of a level; 0 if it has too few rows for two pages.
+    /// The size of a level; 0 if it has too few tuples for two pages.
     fn splittable_bytes(&self, height: u8) -> usize {
         self.levels
             .get(&height)
-            .filter(|level| level.rows.len() >= 2 * rows_min(height))
+            .filter(|level| level.tuples.len() >= 2 * tuples_min(height))
             .map_or(0, |level| level.bytes)
     }
 
-    /// Builds a page of about `bytes_max` from the first rows of a level, and leaves at least `rows_left`.
-    fn cut(&mut self, height: u8, bytes_max: usize, rows_left: usize) {
+    /// Builds a page of about `bytes_max` from the first tuples of a level, and leaves at least
+    /// `tuples_left`.
+    fn cut(&mut self, height: u8, bytes_max: usize, tuples_left: usize) {
         let Some(mut level) = self.levels.remove(&height) else { return };
-        let mut writer = RunWriter::with_capacity(level.rows.len(), level.bytes.min(bytes_max));
+        let mut writer = RunWriter::with_capacity(level.tuples.len(), level.bytes.min(bytes_max));
         let mut count = 0;
         let mut bytes = 0;
-        for row in level.rows.iter().take(level.rows.len() - rows_left) {
-            if count >= rows_min(height) && bytes + row_bytes(row) > bytes_max {
+        for tuple in level.tuples.iter().take(level.tuples.len() - tuples_left) {
+            if count >= tuples_min(height) && bytes + tuple_bytes(tuple) > bytes_max {
                 break;
             }
-            writer.push(&row.0, &row.1);
+            writer.push(&tuple.0, &tuple.1);
             count += 1;
-            bytes += row_bytes(row);
+            bytes += tuple_bytes(tuple);
         }
-        level.rows.drain(..count);
+        level.tuples.drain(..count);
         level.bytes -= bytes;
         let page = Page::new(self.flush, height, &writer.finish());
-        let separator = if height == 0 { self.separator.clone() } else { page.rows().shared_row(0).0 };
-        if let Some((next, _)) = level.rows.front() {
+        let separator = if height == 0 { self.separator.clone() } else { page.tuples().shared_tuple(0).0 };
+        if let Some((next, _)) = level.tuples.front() {
             if height == 0 {
-                self.separator = shortest_separator(page.rows().row(count - 1).0, next);
+                self.separator = shortest_separator(page.tuples().tuple(count - 1).0, next);
             }
             self.levels.insert(height, level);
         }
@@ -135,12 +136,12 @@ impl Builder {
 }
 
 /// Two children per branch keep the height logarithmic, however long the separators are.
-fn rows_min(height: u8) -> usize {
+fn tuples_min(height: u8) -> usize {
     if height == 0 { 1 } else { 2 }
 }
 
-fn row_bytes((name, content): &(Bytes, Bytes)) -> usize {
-    ROW_OVERHEAD_BYTES + name.len() + content.len()
+fn tuple_bytes((name, content): &(Bytes, Bytes)) -> usize {
+    TUPLE_OVERHEAD_BYTES + name.len() + content.len()
 }
 
 /// The shortest prefix of `next` that is greater than `last`.

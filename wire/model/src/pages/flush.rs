@@ -8,7 +8,7 @@ use super::layer::Layer;
 use super::loaded::Pages;
 use super::name::{FlushId, PageRef};
 use super::page::Page;
-use super::run::Run;
+use super::run::TupleRun;
 use super::{STEP_BYTES_MAX, STEP_PAGES_MAX, one_step};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use core::ops::Range;
 
 /// The edits that a pending flush merges into the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frozen {
+pub struct FrozenEdits {
     /// The ID of the proposal that froze them.
     pub flush: FlushId,
     /// The Unix time of that proposal.
@@ -34,7 +34,7 @@ pub enum FlushStep {
     Load(Vec<PageRef>),
     /// Store these pages of the new tree.
     Write(Vec<Page>),
-    /// The flush is complete, with this tree; `None` if it has no rows.
+    /// The flush is complete, with this tree; `None` if it has no tuples.
     Done(Option<PageRef>),
 }
 
@@ -57,13 +57,13 @@ struct Subtree {
 
 impl Flush {
     /// Both arguments must be from one decided proposal.
-    pub fn new(tree: Option<PageRef>, frozen: &Frozen) -> Flush {
-        let edits = 0..frozen.edits.rows.len();
+    pub fn new(tree: Option<PageRef>, frozen: &FrozenEdits) -> Flush {
+        let edits = 0..frozen.edits.tuples.len();
         let builder = Builder::new(frozen.flush, frozen.page_bytes);
         let mut flush = Flush { edits: frozen.edits.clone(), unvisited: Vec::new(), builder };
         match tree {
             Some(page) => flush.unvisited.push(Subtree { separator: Bytes::new(), page, edits }),
-            None => flush.merge(&Run::new(), edits),
+            None => flush.merge(&TupleRun::new(), edits),
         }
         flush
     }
@@ -100,36 +100,36 @@ impl Flush {
             || built.iter().map(|page| page.encoded().len()).sum::<usize>() >= STEP_BYTES_MAX
     }
 
-    /// Replaces a subtree with its children, or with its edited rows.
+    /// Replaces a subtree with its children, or with its edited tuples.
     fn open(&mut self, subtree: Subtree, page: &Page) {
         if subtree.page.height == 0 {
             self.builder.begin_leaf(subtree.separator);
-            return self.merge(page.rows(), subtree.edits);
+            return self.merge(page.tuples(), subtree.edits);
         }
         let mut end = subtree.edits.end;
         for child in page.children().iter().rev() {
             let separator = match child.index {
                 0 => subtree.separator.clone(),
-                index => page.rows().shared_row(index).0,
+                index => page.tuples().shared_tuple(index).0,
             };
-            let start = self.edits.rows.rank(&separator);
+            let start = self.edits.tuples.rank(&separator);
             self.unvisited.push(Subtree { separator, page: child.page, edits: start..end });
             end = start;
         }
     }
 
-    fn merge(&mut self, leaf: &Run, edits: Range<usize>) {
-        let mut stored = (0..leaf.len()).map(|index| leaf.shared_row(index)).peekable();
+    fn merge(&mut self, leaf: &TupleRun, edits: Range<usize>) {
+        let mut stored = (0..leaf.len()).map(|index| leaf.shared_tuple(index)).peekable();
         for index in edits {
-            let (edited, _) = self.edits.rows.row(index);
-            while let Some(row) = stored.next_if(|(name, _)| name.as_ref() < edited) {
-                self.builder.push_row(row);
+            let (edited, _) = self.edits.tuples.tuple(index);
+            while let Some(tuple) = stored.next_if(|(name, _)| name.as_ref() < edited) {
+                self.builder.push_tuple(tuple);
             }
             stored.next_if(|(name, _)| name == edited);
-            if let Some(row) = self.edits.written(index) {
-                self.builder.push_row(row);
+            if let Some(tuple) = self.edits.written(index) {
+                self.builder.push_tuple(tuple);
             }
         }
-        stored.for_each(|row| self.builder.push_row(row));
+        stored.for_each(|tuple| self.builder.push_tuple(tuple));
     }
 }

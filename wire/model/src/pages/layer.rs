@@ -1,13 +1,13 @@
-//! A layer of edits over the rows below it.
+//! A layer of edits over the tuples below it.
 //!
-//! Invariant: each edit records whether the layers below have its row. The number of rows before any name is
-//! therefore known without reading the edited pages.
+//! Invariant: each edit records whether the layers below have its tuple. The number of tuples before any name
+//! is therefore known without reading the edited pages.
 //!
 //! ```text
-//! nothing if empty | rows (see `run.rs`) | (0 removes, 1 replaces or 2 adds the row 1)*
+//! nothing if empty | tuples (see `run.rs`) | (0 removes, 1 replaces or 2 adds the tuple 1)*
 //! ```
 
-use super::run::{ROW_OVERHEAD_BYTES, Run, RunWriter};
+use super::run::{RunWriter, TUPLE_OVERHEAD_BYTES, TupleRun};
 use crate::encoding::{ByteReader, put_length};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -16,46 +16,46 @@ const REMOVES: u8 = 0;
 const REPLACES: u8 = 1;
 const ADDS: u8 = 2;
 
-/// The edits of a paged collection, in the order of their rows.
+/// The edits of a paged collection, in the order of their tuples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layer {
-    pub(super) rows: Run,
+    pub(super) tuples: TupleRun,
     effects: Bytes,
 }
 
-/// A change of one row.
+/// A change of one tuple.
 #[derive(Debug)]
-pub(crate) struct RowChange {
+pub(crate) struct TupleChange {
     pub name: Bytes,
-    /// `None` removes the row.
+    /// `None` removes the tuple.
     pub content: Option<Bytes>,
-    /// Whether the row was visible before, in any layer.
+    /// Whether the tuple was visible before, in any layer.
     pub existed: bool,
 }
 
 impl Layer {
     pub(crate) const fn new() -> Layer {
-        Layer { rows: Run::new(), effects: Bytes::new() }
+        Layer { tuples: TupleRun::new(), effects: Bytes::new() }
     }
 
     /// The encoded size.
     pub fn bytes(&self) -> usize {
-        if self.effects.is_empty() { 0 } else { self.rows.encoded_bytes() + self.effects.len() }
+        if self.effects.is_empty() { 0 } else { self.tuples.encoded_bytes() + self.effects.len() }
     }
 
-    /// This layer with changes to distinct rows.
-    pub(crate) fn with(&self, mut changes: Vec<RowChange>) -> Layer {
+    /// This layer with changes to distinct tuples.
+    pub(crate) fn with(&self, mut changes: Vec<TupleChange>) -> Layer {
         changes.sort_unstable_by(|left, right| left.name.cmp(&right.name));
-        let count = self.rows.len() + changes.len();
-        let added_bytes: usize = changes.iter().map(RowChange::bytes).sum();
-        let mut rows = RunWriter::with_capacity(count, self.bytes() + added_bytes);
+        let count = self.tuples.len() + changes.len();
+        let added_bytes: usize = changes.iter().map(TupleChange::bytes).sum();
+        let mut tuples = RunWriter::with_capacity(count, self.bytes() + added_bytes);
         let mut effects = Vec::with_capacity(count);
         let mut copied = 0;
-        for RowChange { name, content, existed } in changes {
-            let index = self.rows.rank(&name).max(copied);
-            rows.copy(&self.rows, copied..index);
+        for TupleChange { name, content, existed } in changes {
+            let index = self.tuples.rank(&name).max(copied);
+            tuples.copy(&self.tuples, copied..index);
             effects.extend_from_slice(self.effects.get(copied..index).unwrap_or_default());
-            let is_edited = self.rows.name(index) == Some(&name);
+            let is_edited = self.tuples.name(index) == Some(&name);
             copied = index + usize::from(is_edited);
             let is_below = if is_edited { self.effects.get(index) != Some(&ADDS) } else { existed };
             effects.push(match (&content, is_below) {
@@ -64,19 +64,19 @@ impl Layer {
                 (Some(_), true) => REPLACES,
                 (Some(_), false) => ADDS,
             });
-            rows.push(&name, &content.unwrap_or_default());
+            tuples.push(&name, &content.unwrap_or_default());
         }
-        rows.copy(&self.rows, copied..self.rows.len());
+        tuples.copy(&self.tuples, copied..self.tuples.len());
         effects.extend_from_slice(self.effects.get(copied..).unwrap_or_default());
-        Layer { rows: rows.finish(), effects: effects.into() }
+        Layer { tuples: tuples.finish(), effects: effects.into() }
     }
 
-    /// The row that an edit writes; `None` if it removes the row.
+    /// The tuple that an edit writes; `None` if it removes the tuple.
     pub(super) fn written(&self, index: usize) -> Option<(Bytes, Bytes)> {
-        (*self.effects.get(index)? != REMOVES).then(|| self.rows.shared_row(index))
+        (*self.effects.get(index)? != REMOVES).then(|| self.tuples.shared_tuple(index))
     }
 
-    /// For each edit, the net number of rows that it and the earlier ones add.
+    /// For each edit, the net number of tuples that it and the earlier ones add.
     pub(super) fn running_growth(&self) -> Vec<isize> {
         let mut growth = 0;
         let add = |effect: &u8| {
@@ -90,7 +90,7 @@ impl Layer {
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
         put_length(out, self.bytes());
         if !self.effects.is_empty() {
-            self.rows.encode_into(out);
+            self.tuples.encode_into(out);
             out.extend_from_slice(&self.effects);
         }
     }
@@ -99,22 +99,22 @@ impl Layer {
     pub(crate) fn read(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Layer> {
         let length = reader.count(1)?;
         let encoded = reader.take(length)?;
-        if !encoded.is_empty() && !has_one_effect_per_row(encoded) {
+        if !encoded.is_empty() && !has_one_effect_per_tuple(encoded) {
             return None;
         }
         let mut rest = keep(encoded);
-        let rows = Run::split_from(&mut rest).unwrap_or_default();
-        Some(Layer { rows, effects: rest })
+        let tuples = TupleRun::split_from(&mut rest).unwrap_or_default();
+        Some(Layer { tuples, effects: rest })
     }
 }
 
-impl RowChange {
+impl TupleChange {
     fn bytes(&self) -> usize {
-        ROW_OVERHEAD_BYTES + self.name.len() + self.content.as_ref().map_or(0, Bytes::len)
+        TUPLE_OVERHEAD_BYTES + self.name.len() + self.content.as_ref().map_or(0, Bytes::len)
     }
 }
 
-fn has_one_effect_per_row(encoded: &[u8]) -> bool {
+fn has_one_effect_per_tuple(encoded: &[u8]) -> bool {
     let mut reader = ByteReader::new(encoded);
-    Run::skip(&mut reader).is_some_and(|count| count > 0 && count == reader.rest().len())
+    TupleRun::skip(&mut reader).is_some_and(|count| count > 0 && count == reader.rest().len())
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! key       = prefix 16 | partition 2 | hash of the collection's key 16 | flush ID 24 | content hash 16
-//! reference = flush ID 24 | content hash 16 | height 1 | rows 4 | bytes 4
+//! reference = flush ID 24 | content hash 16 | height 1 | tuples 4 | bytes 4
 //! ```
 //!
 //! Invariant: no two collections or flushes share a key, so a deleted page is never needed again.
@@ -37,8 +37,8 @@ pub struct PageRef {
     pub id: PageId,
     /// 0 for a leaf.
     pub height: u8,
-    /// The number of rows in the tree.
-    pub rows: u32,
+    /// The number of tuples in the tree.
+    pub tuples: u32,
     /// The encoded size of the page itself.
     pub bytes: u32,
 }
@@ -98,12 +98,12 @@ impl PageRef {
         self.id.flush.encode_into(out);
         out.extend_from_slice(&self.id.hash);
         out.push(self.height);
-        out.extend_from_slice(&self.rows.to_le_bytes());
+        out.extend_from_slice(&self.tuples.to_le_bytes());
         out.extend_from_slice(&self.bytes.to_le_bytes());
     }
 
     pub(crate) fn read(reader: &mut ByteReader<'_>) -> Option<PageRef> {
         let id = PageId { flush: FlushId::read(reader)?, hash: reader.array()? };
-        Some(PageRef { id, height: reader.byte()?, rows: reader.u32()?, bytes: reader.u32()? })
+        Some(PageRef { id, height: reader.byte()?, tuples: reader.u32()?, bytes: reader.u32()? })
     }
 }

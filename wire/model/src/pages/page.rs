@@ -1,14 +1,14 @@
 //! An immutable page of a tree.
 //!
 //! ```text
-//! format 1 | height 1 | rows (see `run.rs`)
+//! format 1 | height 1 | tuples (see `run.rs`)
 //! ```
 //!
-//! Each row of a branch is a separator and a reference to a child. The child has the names from its separator
-//! up to the next one. The first child also has all lesser names.
+//! Each tuple of a branch is a separator and a reference to a child. The child has the names from its
+//! separator up to the next one. The first child also has all lesser names.
 
 use super::name::{FlushId, PageId, PageRef, hash};
-use super::run::Run;
+use super::run::TupleRun;
 use crate::encoding::ByteReader;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ pub struct Page(Arc<Decoded>);
 struct Decoded {
     reference: PageRef,
     encoded: Bytes,
-    rows: Run,
+    tuples: TupleRun,
     children: Vec<Child>,
 }
 
@@ -35,8 +35,8 @@ pub(super) struct Child {
     /// Its position in the branch.
     pub index: usize,
     pub page: PageRef,
-    /// The number of rows below the earlier children.
-    pub rows_before: usize,
+    /// The number of tuples below the earlier children.
+    pub tuples_before: usize,
 }
 
 impl Page {
@@ -45,22 +45,23 @@ impl Page {
     pub fn decode(flush: FlushId, encoded: Bytes) -> Option<Page> {
         let &[FORMAT, height] = encoded.first_chunk()? else { return None };
         let mut rest = encoded.slice(HEADER_BYTES..);
-        let rows = Run::split_from(&mut rest).filter(|rows| rows.len() > 0 && rest.is_empty())?;
-        let children = if height == 0 { Vec::new() } else { read_children(&rows, height - 1)? };
-        let count = children.last().map_or(rows.len(), |last| last.rows_before + last.page.rows as usize);
+        let tuples = TupleRun::split_from(&mut rest).filter(|tuples| tuples.len() > 0 && rest.is_empty())?;
+        let children = if height == 0 { Vec::new() } else { read_children(&tuples, height - 1)? };
+        let count =
+            children.last().map_or(tuples.len(), |last| last.tuples_before + last.page.tuples as usize);
         let reference = PageRef {
             id: PageId { flush, hash: hash(&encoded) },
             height,
-            rows: count.try_into().ok()?,
+            tuples: count.try_into().ok()?,
             bytes: encoded.len().try_into().ok()?,
         };
-        Some(Page(Arc::new(Decoded { reference, encoded, rows, children })))
+        Some(Page(Arc::new(Decoded { reference, encoded, tuples, children })))
     }
 
-    pub(super) fn new(flush: FlushId, height: u8, rows: &Run) -> Page {
-        let mut encoded = Vec::with_capacity(HEADER_BYTES + rows.encoded_bytes());
+    pub(super) fn new(flush: FlushId, height: u8, tuples: &TupleRun) -> Page {
+        let mut encoded = Vec::with_capacity(HEADER_BYTES + tuples.encoded_bytes());
         encoded.extend_from_slice(&[FORMAT, height]);
-        rows.encode_into(&mut encoded);
+        tuples.encode_into(&mut encoded);
         Page::decode(flush, encoded.into()).unwrap_or_else(|| unreachable!("a flush built an invalid page"))
     }
 
@@ -84,8 +85,8 @@ impl Page {
         self.children().iter().map(|child| child.page)
     }
 
-    pub(super) fn rows(&self) -> &Run {
-        &self.0.rows
+    pub(super) fn tuples(&self) -> &TupleRun {
+        &self.0.tuples
     }
 
     pub(super) fn children(&self) -> &[Child] {
@@ -95,19 +96,19 @@ impl Page {
     /// The child whose range includes a name; `None` in a leaf.
     pub(super) fn child_for(&self, name: &[u8]) -> Option<&Child> {
         self.children().first()?;
-        self.children().get(self.rows().partition_point(|separator| separator <= name).saturating_sub(1))
+        self.children().get(self.tuples().partition_point(|separator| separator <= name).saturating_sub(1))
     }
 }
 
-fn read_children(rows: &Run, height: u8) -> Option<Vec<Child>> {
-    let mut children = Vec::with_capacity(rows.len());
-    let mut rows_before = 0;
-    for index in 0..rows.len() {
-        let mut reader = ByteReader::new(rows.row(index).1);
+fn read_children(tuples: &TupleRun, height: u8) -> Option<Vec<Child>> {
+    let mut children = Vec::with_capacity(tuples.len());
+    let mut tuples_before = 0;
+    for index in 0..tuples.len() {
+        let mut reader = ByteReader::new(tuples.tuple(index).1);
         let page =
             PageRef::read(&mut reader).filter(|page| page.height == height && reader.rest().is_empty())?;
-        children.push(Child { index, page, rows_before });
-        rows_before += page.rows as usize;
+        children.push(Child { index, page, tuples_before });
+        tuples_before += page.tuples as usize;
     }
     Some(children)
 }

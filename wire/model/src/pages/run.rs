@@ -1,42 +1,42 @@
-//! Rows in the order of their names, which are searched and copied without being decoded.
+//! Tuples in the order of their names, which are searched and copied without being decoded.
 //!
 //! ```text
-//! count 4 | (end of the row 4)* | (name length, name, content)*
+//! count 4 | (end of the tuple 4)* | (name length, name, content)*
 //! ```
 //!
 //! Decoding takes constant time, since every replica decodes the edits at every update. Checksums and hashes
-//! protect the rows. A malformed one reads as empty.
+//! protect the tuples. A malformed one reads as empty.
 
 use crate::encoding::{ByteReader, put_length_prefixed};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// The least encoded size of a row, besides its name and content.
-pub(super) const ROW_OVERHEAD_BYTES: usize = END_BYTES + 1;
+/// The least encoded size of a tuple, besides its name and content.
+pub(super) const TUPLE_OVERHEAD_BYTES: usize = END_BYTES + 1;
 const END_BYTES: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct TupleRun {
     ends: Bytes,
     data: Bytes,
 }
 
-impl Run {
-    pub const fn new() -> Run {
-        Run { ends: Bytes::new(), data: Bytes::new() }
+impl TupleRun {
+    pub const fn new() -> TupleRun {
+        TupleRun { ends: Bytes::new(), data: Bytes::new() }
     }
 
     /// Reads the run at the start of `bytes`, and leaves the rest.
-    pub fn split_from(bytes: &mut Bytes) -> Option<Run> {
+    pub fn split_from(bytes: &mut Bytes) -> Option<TupleRun> {
         let mut reader = ByteReader::new(bytes);
         let (ends, data) = read_parts(&mut reader)?;
-        let run = Run { ends: bytes.slice_ref(ends), data: bytes.slice_ref(data) };
+        let run = TupleRun { ends: bytes.slice_ref(ends), data: bytes.slice_ref(data) };
         *bytes = bytes.slice_ref(reader.rest());
         Some(run)
     }
 
-    /// Skips a run, and returns its number of rows.
+    /// Skips a run, and returns its number of tuples.
     pub fn skip(reader: &mut ByteReader<'_>) -> Option<usize> {
         read_parts(reader).map(|(ends, _)| ends.len() / END_BYTES)
     }
@@ -55,40 +55,40 @@ impl Run {
         self.ends.len() / END_BYTES
     }
 
-    /// The name of a row; `None` past the last one.
+    /// The name of a tuple; `None` past the last one.
     pub fn name(&self, index: usize) -> Option<&[u8]> {
-        (index < self.len()).then(|| self.row(index).0)
+        (index < self.len()).then(|| self.tuple(index).0)
     }
 
-    /// The name and content of a row.
-    pub fn row(&self, index: usize) -> (&[u8], &[u8]) {
+    /// The name and content of a tuple.
+    pub fn tuple(&self, index: usize) -> (&[u8], &[u8]) {
         let mut reader = ByteReader::new(self.encoded(index..index + 1));
         let name = reader.length_prefixed().unwrap_or_default();
         (name, reader.rest())
     }
 
-    /// Like [`Run::row`], but shares the run's buffer.
-    pub fn shared_row(&self, index: usize) -> (Bytes, Bytes) {
-        let (name, content) = self.row(index);
+    /// Like [`TupleRun::tuple`], but shares the run's buffer.
+    pub fn shared_tuple(&self, index: usize) -> (Bytes, Bytes) {
+        let (name, content) = self.tuple(index);
         (self.data.slice_ref(name), self.data.slice_ref(content))
     }
 
-    /// The number of rows before `name`.
+    /// The number of tuples before `name`.
     pub fn rank(&self, name: &[u8]) -> usize {
         self.partition_point(|other| other < name)
     }
 
-    /// The index of the row with this name.
+    /// The index of the tuple with this name.
     pub fn find(&self, name: &[u8]) -> Option<usize> {
         Some(self.rank(name)).filter(|index| self.name(*index) == Some(name))
     }
 
-    /// The number of leading rows whose names satisfy a condition that no later name satisfies.
+    /// The number of leading tuples whose names satisfy a condition that no later name satisfies.
     pub fn partition_point(&self, holds: impl Fn(&[u8]) -> bool) -> usize {
         let mut open = 0..self.len();
         while !open.is_empty() {
             let middle = open.start.midpoint(open.end);
-            if holds(self.row(middle).0) {
+            if holds(self.tuple(middle).0) {
                 open.start = middle + 1;
             } else {
                 open.end = middle;
@@ -97,8 +97,8 @@ impl Run {
         open.start
     }
 
-    fn encoded(&self, rows: Range<usize>) -> &[u8] {
-        self.data.get(self.start(rows.start) as usize..self.start(rows.end) as usize).unwrap_or_default()
+    fn encoded(&self, tuples: Range<usize>) -> &[u8] {
+        self.data.get(self.start(tuples.start) as usize..self.start(tuples.end) as usize).unwrap_or_default()
     }
 
     fn start(&self, index: usize) -> u32 {
@@ -119,7 +119,7 @@ fn read_parts<'a>(reader: &mut ByteReader<'a>) -> Option<(&'a [u8], &'a [u8])> {
     Some((ends, reader.take(data_bytes as usize)?))
 }
 
-/// Builds a run from rows in ascending order.
+/// Builds a run from tuples in ascending order.
 #[derive(Debug, Default)]
 pub(super) struct RunWriter {
     ends: Vec<[u8; END_BYTES]>,
@@ -127,8 +127,8 @@ pub(super) struct RunWriter {
 }
 
 impl RunWriter {
-    pub fn with_capacity(rows: usize, bytes: usize) -> RunWriter {
-        RunWriter { ends: Vec::with_capacity(rows), data: Vec::with_capacity(bytes) }
+    pub fn with_capacity(tuples: usize, bytes: usize) -> RunWriter {
+        RunWriter { ends: Vec::with_capacity(tuples), data: Vec::with_capacity(bytes) }
     }
 
     pub fn push(&mut self, name: &[u8], content: &[u8]) {
@@ -137,15 +137,15 @@ impl RunWriter {
         self.ends.push((self.data.len() as u32).to_le_bytes());
     }
 
-    /// Appends consecutive rows of another run.
-    pub fn copy(&mut self, run: &Run, rows: Range<usize>) {
-        let shift = (self.data.len() as u32).wrapping_sub(run.start(rows.start));
-        let ends = run.ends().get(rows.clone()).unwrap_or_default();
+    /// Appends consecutive tuples of another run.
+    pub fn copy(&mut self, run: &TupleRun, tuples: Range<usize>) {
+        let shift = (self.data.len() as u32).wrapping_sub(run.start(tuples.start));
+        let ends = run.ends().get(tuples.clone()).unwrap_or_default();
         self.ends.extend(ends.iter().map(|end| u32::from_le_bytes(*end).wrapping_add(shift).to_le_bytes()));
-        self.data.extend_from_slice(run.encoded(rows));
+        self.data.extend_from_slice(run.encoded(tuples));
     }
 
-    pub fn finish(self) -> Run {
-        Run { ends: self.ends.into_flattened().into(), data: self.data.into() }
+    pub fn finish(self) -> TupleRun {
+        TupleRun { ends: self.ends.into_flattened().into(), data: self.data.into() }
     }
 }

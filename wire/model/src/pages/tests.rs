@@ -8,7 +8,7 @@ mod limits;
 
 use super::*;
 use crate::operation::{Command, End, ListCommand, PageCommand, Reply};
-use crate::state::register::{Backing, Paging, Proposer, Register, Request, Step, Verdict};
+use crate::state::register::{Backing, Paging, ProposeStep, ProposingReplica, Register, Request, Verdict};
 use crate::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ const TINY: PageSizes =
 #[derive(Clone)]
 struct Store {
     register: Register,
-    proposer: Proposer,
+    proposer: ProposingReplica,
     sizes: Option<PageSizes>,
     pages: BTreeMap<PageId, Page>,
     requests: u64,
@@ -32,7 +32,7 @@ struct Store {
 
 impl Store {
     fn new(sizes: impl Into<Option<PageSizes>>) -> Store {
-        let proposer = Proposer {
+        let proposer = ProposingReplica {
             owner: 1,
             clock: Hlc::from_ms(NOW_MS),
             floor: Hlc::default(),
@@ -67,16 +67,16 @@ impl Store {
                 &requests,
                 Paging { sizes: self.sizes, pages: &pages },
             ) {
-                Step::Faulted(wanted) => {
+                ProposeStep::Faulted(wanted) => {
                     self.loaded += wanted.len();
                     wanted.iter().for_each(|page| pages.pinned.insert(self.pages[&page.id].clone()));
                 }
-                Step::Proposed(mut verdicts) => {
+                ProposeStep::Proposed(mut verdicts) => {
                     self.register =
                         KeyState::decode(&KeyState::from(register).encode()).unwrap().into_register();
                     return verdicts.remove(0);
                 }
-                Step::Preparing(_) => panic!("the replica owns its key"),
+                ProposeStep::Preparing(_) => panic!("the replica owns its key"),
             }
         }
     }

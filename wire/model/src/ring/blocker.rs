@@ -77,11 +77,11 @@ impl Record {
     fn blocked_moves(&self, is_up: impl Fn(&NodeId) -> bool) -> Vec<Blocker> {
         let Some(target) = &self.target else { return Vec::new() };
         let mut blocked: BTreeMap<Replicas, (usize, BTreeSet<NodeId>)> = BTreeMap::new();
-        for row in self.pending_rows(target) {
-            if self.next_move(&row, target, |member| is_up(&member.node), &is_up).is_some() {
+        for set in self.pending_sets(target) {
+            if self.next_move(&set, target, |member| is_up(&member.node), &is_up).is_some() {
                 continue;
             }
-            let (partition, profile) = row;
+            let (partition, profile) = set;
             let involved =
                 self.placement.replicas(&profile, partition).chain(target.replicas(&profile, partition));
             let (partitions, down) = blocked.entry(profile.clone()).or_default();

@@ -17,7 +17,7 @@ use super::access::{AccessChange, AccessError};
 use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use super::join_policy::JoinPolicyChange;
 use super::placement::{Placement, PlacementError};
-use super::record::{BadRecord, CHANGES_MAX, ChangeId, KEYSPACES_MAX, Record};
+use super::record::{BadRingRecord, CHANGES_MAX, ChangeId, KEYSPACES_MAX, Record};
 use crate::id::{Member, NodeId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
@@ -486,8 +486,8 @@ impl From<PlacementError> for ChangeError {
     }
 }
 
-impl From<BadRecord> for ChangeError {
-    fn from(error: BadRecord) -> ChangeError {
+impl From<BadRingRecord> for ChangeError {
+    fn from(error: BadRingRecord) -> ChangeError {
         ChangeError::Other(error.to_string())
     }
 }

@@ -21,7 +21,7 @@ mod tests;
 use super::catalogue::Replicas;
 use super::record::Record;
 use super::roster::{MemberState, RosterEntry};
-use super::standings::{Confirmations, QuorumSizes, Standing};
+use super::standings::{Confirmations, DirectoryStanding, QuorumSizes};
 use crate::id::{Member, NodeId, PartitionId};
 use crate::name::DcName;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -162,7 +162,7 @@ impl Record {
         let staying = self.roster.iter().filter(|entry| before.entry(&entry.member.node).is_some());
         let gone = before.roster.iter().filter(|entry| lost.contains(&entry.member));
         for entry in staying.chain(gone) {
-            self.confirmations.standings.entry(entry.member).or_insert_with(|| Standing {
+            self.confirmations.standings.entry(entry.member).or_insert_with(|| DirectoryStanding {
                 dc: entry.dc.clone(),
                 confirmed: before.ring_version,
                 excluded_at: None,
@@ -174,7 +174,7 @@ impl Record {
     /// Forgets the members that have confirmed, and the lost directories that share writes with no member.
     fn forget_confirmed(&mut self) {
         let Confirmations { asked_at, standings } = core::mem::take(&mut self.confirmations);
-        let (mut kept, mut lost): (BTreeMap<Member, Standing>, BTreeMap<Member, Standing>) =
+        let (mut kept, mut lost): (BTreeMap<Member, DirectoryStanding>, BTreeMap<Member, DirectoryStanding>) =
             standings.into_iter().partition(|(member, _)| self.lists(member));
         kept.retain(|_, standing| standing.excluded_at.is_some() || standing.confirmed < asked_at);
         // A directory that this record loses is not excluded yet.

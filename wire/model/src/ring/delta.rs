@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn size_follows_the_edits_and_not_the_record() {
-        // Like a placement: varied rows, then a long run of equal epochs.
+        // Like a placement: varied replica sets, then a long run of equal epochs.
         let old = [noise(1, 20_000), [1].repeat(20_000), noise(2, 1000)].concat();
         for seed in 0..50 {
             let mut new = old.clone();

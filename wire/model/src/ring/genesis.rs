@@ -3,7 +3,7 @@
 use super::access::AccessList;
 use super::catalogue::Keyspace;
 use super::placement::Placement;
-use super::record::{BadRecord, Record};
+use super::record::{BadRingRecord, Record};
 use super::roster::RosterEntry;
 use crate::id::{ClusterId, RingVersion};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,7 @@ pub struct ClusterSpec {
 impl Record {
     /// The first record of a cluster. It has the keyspace `default` (ID 1, 3 replicas per data centre) with
     /// its placement. All initial members are voters, unless there are more than 32.
-    pub fn genesis(spec: ClusterSpec) -> Result<Record, BadRecord> {
+    pub fn genesis(spec: ClusterSpec) -> Result<Record, BadRingRecord> {
         let mut roster = spec.roster;
         roster.sort_by_key(|entry| entry.member);
         let keyspace = Keyspace::first();

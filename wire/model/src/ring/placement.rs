@@ -1,4 +1,4 @@
-//! The placement: one table per replication setting, with one row per partition that lists its replica set.
+//! The placement: one table per replication setting, with one replica set per partition.
 //!
 //! Invariant: a replica set has distinct nodes, the replication factor's number in each data centre, and
 //! distinct zones where there are enough. Nodes agree on the table itself, not on its inputs, because another
@@ -17,19 +17,20 @@ use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use assign::DataCentre;
+use assign::DcConstraints;
 pub(crate) use format1::PlacementOfFormat1;
 use serde::{Deserialize, Serialize};
 
-/// The number of rows that the search for fallback nodes scans before it tries all members in turn.
-const FALLBACK_ROWS_MAX: usize = 64;
-/// Pads a row that is shorter than the widest row of its table, which happens during rebalancing.
+/// The number of replica sets that the search for fallback nodes scans before it tries all members in turn.
+const FALLBACK_SETS_MAX: usize = 64;
+/// Pads a replica set that is shorter than the widest replica set of its table, which happens during
+/// rebalancing.
 const PADDING: u16 = u16::MAX;
 
 /// The replica sets of all partitions, stored compactly as indices into a member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// The members that rows may refer to, sorted.
+    /// The members that replica sets may refer to, sorted.
     members: Vec<Member>,
     /// The data centres, sorted by name.
     dcs: Vec<DcName>,
@@ -39,14 +40,15 @@ pub struct Placement {
     tables: Vec<Table>,
 }
 
-/// The concatenated rows of one replication setting. A row holds indices into `members`, in preference order.
+/// The concatenated replica sets of one replication setting. A replica set holds indices into `members`, in
+/// preference order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Table {
     profile: Replicas,
-    /// The length of the widest row. Shorter rows are padded with [`PADDING`].
+    /// The length of the widest replica set. Shorter replica sets are padded with [`PADDING`].
     width: u16,
-    rows: Vec<u16>,
-    /// For each row, the ring version that last changed it.
+    sets: Vec<u16>,
+    /// For each replica set, the ring version that last changed it.
     epochs: Vec<RingVersion>,
 }
 
@@ -66,8 +68,8 @@ pub enum PlacementError {
 
 impl Placement {
     /// Assigns `partitions` partitions of each replication setting to the serving members, moving as few
-    /// replicas from `before` as balance allows. Every row gets the epoch `ring_version`. The result is
-    /// deterministic.
+    /// replicas from `before` as balance allows. Every replica set gets the epoch `ring_version`. The result
+    /// is deterministic.
     pub fn compute(
         ring_version: RingVersion,
         partitions: u16,
@@ -89,19 +91,19 @@ impl Placement {
         profiles.dedup();
         let mut tables = Vec::with_capacity(profiles.len());
         for profile in profiles {
-            let held = previous_rows(before, profile, &placement.members, partitions);
+            let held = previous_sets(before, profile, &placement.members, partitions);
             let blocks: Vec<assign::Block> = placement
                 .dcs
                 .iter()
-                .filter_map(|dc| DataCentre::of(dc, &serving, profile.in_dc(dc), partitions))
+                .filter_map(|dc| DcConstraints::of(dc, &serving, profile.in_dc(dc), partitions))
                 .map(|data_centre| assign::assign(data_centre, &held))
                 .collect();
-            let (width, rows) = order::in_preference(&blocks, partitions);
+            let (width, sets) = order::in_preference(&blocks, partitions);
             if width == 0 {
                 return Err(PlacementError::NoMembers);
             }
             let epochs = alloc::vec![ring_version; usize::from(partitions)];
-            tables.push(Table { profile: profile.clone(), width, rows, epochs });
+            tables.push(Table { profile: profile.clone(), width, sets, epochs });
         }
         placement.tables = tables;
         Ok(placement)
@@ -122,14 +124,14 @@ impl Placement {
 
     /// A partition's replica set, in preference order. Empty for an unknown replication setting.
     pub fn replicas(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
-        let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
-        row.unwrap_or_default().iter().filter_map(|index| self.members.get(usize::from(*index)).copied())
+        let set = self.table(profile).and_then(|table| table.set_of(usize::from(partition.0)));
+        set.unwrap_or_default().iter().filter_map(|index| self.members.get(usize::from(*index)).copied())
     }
 
     /// The number of replicas on each node that has any, over all replication settings.
     pub fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
         let mut counts = alloc::vec![0; self.members.len()];
-        for index in self.tables.iter().flat_map(|table| &table.rows) {
+        for index in self.tables.iter().flat_map(|table| &table.sets) {
             if let Some(count) = counts.get_mut(usize::from(*index)) {
                 *count += 1;
             }
@@ -139,18 +141,18 @@ impl Placement {
 
     /// Like [`Placement::replicas`], with each replica's data centre, for quorum arithmetic.
     pub fn sites(&self, profile: &Replicas, partition: PartitionId) -> Vec<ReplicaSite> {
-        let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
+        let set = self.table(profile).and_then(|table| table.set_of(usize::from(partition.0)));
         let site = |index: &u16| {
             let member = self.members.get(usize::from(*index))?;
             let dc = self.dcs.get(usize::from(self.dc(*index)))?;
             Some(ReplicaSite { node: member.node, dc: dc.clone() })
         };
-        row.unwrap_or_default().iter().filter_map(site).collect()
+        set.unwrap_or_default().iter().filter_map(site).collect()
     }
 
     /// A partition's fallback nodes for sloppy quorums, in order of preference. They come from the following
-    /// rows of the table. Each data centre provides one per replica that it holds, if it has enough other
-    /// members.
+    /// replica sets of the table. Each data centre provides one per replica that it holds, if it has enough
+    /// other members.
     pub fn fallbacks(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
         let indices = self.table(profile).map(|table| self.fallback_order(table, usize::from(partition.0)));
         indices.into_iter().flatten().filter_map(|index| self.members.get(usize::from(index)).copied())
@@ -167,7 +169,7 @@ impl Placement {
     }
 
     fn fallback_order(&self, table: &Table, partition: usize) -> Vec<u16> {
-        let own = table.row(partition).unwrap_or_default();
+        let own = table.set_of(partition).unwrap_or_default();
         let mut wanted: Vec<(u16, usize)> = Vec::new();
         for dc in own.iter().map(|index| self.dc(*index)) {
             match wanted.iter_mut().find(|(known, _)| *known == dc) {
@@ -181,14 +183,14 @@ impl Placement {
         }
         let mut total: usize = wanted.iter().map(|(_, count)| count).sum();
         let mut found: Vec<u16> = Vec::with_capacity(total);
-        let rows = table.rows.len() / usize::from(table.width).max(1);
-        let next_rows = (1..rows.min(FALLBACK_ROWS_MAX))
-            .filter_map(|step| table.row((partition + step) % rows))
+        let sets = table.sets.len() / usize::from(table.width).max(1);
+        let next_sets = (1..sets.min(FALLBACK_SETS_MAX))
+            .filter_map(|step| table.set_of((partition + step) % sets))
             .flatten()
             .copied();
         let any = u16::try_from(self.members.len()).unwrap_or(u16::MAX);
         let rest = (0..any).cycle().skip(partition).take(usize::from(any));
-        for index in next_rows.chain(rest) {
+        for index in next_sets.chain(rest) {
             if total == 0 {
                 break;
             }
@@ -214,7 +216,8 @@ impl Placement {
         self.dc_of.get(usize::from(index)).copied().unwrap_or(0)
     }
 
-    /// Validates a decoded placement: tables are complete, and each row lists distinct, known members.
+    /// Validates a decoded placement: tables are complete, and each replica set lists distinct, known
+    /// members.
     pub(super) fn check(
         &self,
         partitions: u16,
@@ -241,27 +244,27 @@ impl Placement {
 }
 
 impl Table {
-    fn row(&self, partition: usize) -> Option<&[u16]> {
+    fn set_of(&self, partition: usize) -> Option<&[u16]> {
         let width = usize::from(self.width);
         let start = partition.checked_mul(width)?;
-        self.rows.get(start..start.checked_add(width)?).map(without_padding)
+        self.sets.get(start..start.checked_add(width)?).map(without_padding)
     }
 
     fn check(&self, partitions: u16, members: usize) -> Result<(), &'static str> {
         let width = usize::from(self.width);
         let partitions = usize::from(partitions);
-        if width == 0 || self.rows.len() != width * partitions || self.epochs.len() != partitions {
+        if width == 0 || self.sets.len() != width * partitions || self.epochs.len() != partitions {
             return Err("has an incomplete placement table");
         }
-        let mut row: Vec<u16> = Vec::with_capacity(width);
-        for indices in self.rows.chunks(width) {
-            row.clear();
-            row.extend_from_slice(without_padding(indices));
-            row.sort_unstable();
-            if !row.is_sorted_by(|a, b| a < b) {
+        let mut set: Vec<u16> = Vec::with_capacity(width);
+        for indices in self.sets.chunks(width) {
+            set.clear();
+            set.extend_from_slice(without_padding(indices));
+            set.sort_unstable();
+            if !set.is_sorted_by(|a, b| a < b) {
                 return Err("places a partition on one node twice");
             }
-            if row.last().is_none_or(|index| usize::from(*index) >= members) {
+            if set.last().is_none_or(|index| usize::from(*index) >= members) {
                 return Err("has a partition without valid replicas");
             }
         }
@@ -269,15 +272,15 @@ impl Table {
     }
 }
 
-/// A row without its padding.
-fn without_padding(row: &[u16]) -> &[u16] {
-    let padding = row.iter().rev().take_while(|index| **index == PADDING).count();
-    row.get(..row.len() - padding).unwrap_or_default()
+/// A replica set without its padding.
+fn without_padding(set: &[u16]) -> &[u16] {
+    let padding = set.iter().rev().take_while(|index| **index == PADDING).count();
+    set.get(..set.len() - padding).unwrap_or_default()
 }
 
-/// The rows of the previous placement, as indices into the current `members`. The rows are empty if there is
-/// no previous table with the same number of partitions.
-fn previous_rows(
+/// The replica sets of the previous placement, as indices into the current `members`. The replica sets are
+/// empty if there is no previous table with the same number of partitions.
+fn previous_sets(
     before: Option<&Placement>,
     profile: &Replicas,
     members: &[Member],
@@ -288,15 +291,15 @@ fn previous_rows(
         return held;
     };
     let width = usize::from(table.width).max(1);
-    if table.rows.len() != width * held.len() {
+    if table.sets.len() != width * held.len() {
         return held;
     }
     // A node keeps its replicas when its data directory changes.
     let at = |was: &Member| members.binary_search_by_key(&was.node, |member| member.node).ok();
     let now = |was: &Member| at(was).and_then(|at| u16::try_from(at).ok());
     let indices: Vec<Option<u16>> = placement.members.iter().map(now).collect();
-    for (row, was) in held.iter_mut().zip(table.rows.chunks(width)) {
-        row.extend(was.iter().filter_map(|index| indices.get(usize::from(*index)).copied().flatten()));
+    for (set, was) in held.iter_mut().zip(table.sets.chunks(width)) {
+        set.extend(was.iter().filter_map(|index| indices.get(usize::from(*index)).copied().flatten()));
     }
     held
 }

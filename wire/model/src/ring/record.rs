@@ -91,7 +91,7 @@ pub struct Record {
 
 /// Why a ring record could not be decoded or created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadRecord {
+pub enum BadRingRecord {
     /// The format version is unknown to this build.
     #[error("unsupported ring record format {0}")]
     UnknownFormat(u8),

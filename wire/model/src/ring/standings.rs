@@ -15,12 +15,12 @@ pub struct Confirmations {
     pub(super) asked_at: RingVersion,
     /// The data directories that are excluded, or have not confirmed since `asked_at`. A lost directory needs
     /// an operator or a new disk, so these grow no faster than the list of removed nodes.
-    pub(super) standings: BTreeMap<Member, Standing>,
+    pub(super) standings: BTreeMap<Member, DirectoryStanding>,
 }
 
 /// What is known of the writes in one data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Standing {
+pub(super) struct DirectoryStanding {
     pub dc: DcName,
     /// The ring version up to which it has confirmed the exclusions.
     pub confirmed: RingVersion,
@@ -47,13 +47,13 @@ impl QuorumSizes {
     }
 }
 
-impl Standing {
-    fn has_confirmed(&self, other: &Standing) -> bool {
+impl DirectoryStanding {
+    fn has_confirmed(&self, other: &DirectoryStanding) -> bool {
         other.excluded_at.is_some_and(|excluded_at| excluded_at <= self.confirmed)
     }
 
     /// One confirmation suffices for a pair, since either of the two has all the writes that they share.
-    pub fn may_share_writes_with(&self, other: &Standing) -> bool {
+    pub fn may_share_writes_with(&self, other: &DirectoryStanding) -> bool {
         !self.has_confirmed(other) && !other.has_confirmed(self)
     }
 }
@@ -85,7 +85,7 @@ impl Confirmations {
     }
 
     pub(super) fn check(&self, ring_version: RingVersion) -> Result<(), &'static str> {
-        let is_valid = |standing: &Standing| {
+        let is_valid = |standing: &DirectoryStanding| {
             standing.confirmed <= self.asked_at && standing.excluded_at <= Some(self.asked_at)
         };
         if self.asked_at <= ring_version && self.standings.values().all(is_valid) {

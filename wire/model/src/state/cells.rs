@@ -12,8 +12,8 @@
 //!
 //! Invariants I-40 (merging is commutative, associative and idempotent), I-42 and I-44 (an update stays until
 //! it is removed, and never returns) and I-46 (a removed entry leaves nothing). They rely on each writer
-//! having all its earlier writes of the key: see [`Executor::writer`]. Deliberately absent: the semantics of
-//! commands, which are in [`operation`](crate::operation); deltas; and the folding of shares.
+//! having all its earlier writes of the key: see [`ExecutingReplica::writer`]. Deliberately absent: the
+//! semantics of commands, which are in [`operation`](crate::operation); deltas; and the folding of shares.
 
 mod changes;
 mod codec;
@@ -27,8 +27,8 @@ mod view;
 
 pub(super) use codec::KIND;
 pub use inspect::{CellBody, CellInfo};
-pub use update::{Batch, Executor, Updated};
-pub use view::Shown;
+pub use update::{BatchStamp, ExecutingReplica, Updated};
+pub use view::ShownValue;
 
 use super::KeyState;
 use crate::hlc::Hlc;

@@ -21,7 +21,7 @@
 use super::cells::{self, Cells};
 use super::register::{self, Register};
 use super::superseded::SupersededSet;
-use super::{BadState, Body, Dots, KeyState, Stamp, Version, body_bytes};
+use super::{BadState, Dots, KeyState, Stamp, Version, VersionBody, body_bytes};
 use crate::context::Context;
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
@@ -169,7 +169,7 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &
         put_varint(out, dot.counter);
     }
     out.extend_from_slice(&version.issued.0.to_le_bytes());
-    let tombstone = if version.body == Body::Tombstone { FLAG_TOMBSTONE } else { 0 };
+    let tombstone = if version.body == VersionBody::Tombstone { FLAG_TOMBSTONE } else { 0 };
     let stub = if version.is_stub { FLAG_STUB } else { 0 };
     out.push(tombstone | stub | if version.expires.is_some() { FLAG_EXPIRES } else { 0 });
     if let Some(expires_ms) = version.expires {
@@ -269,10 +269,10 @@ fn read_version(
     let body = match flags & (FLAG_TOMBSTONE | FLAG_STUB) {
         0 => {
             let length = reader.count(1)?;
-            Body::Value(keep(reader.take(length)?))
+            VersionBody::Value(keep(reader.take(length)?))
         }
-        FLAG_TOMBSTONE => Body::Tombstone,
-        FLAG_STUB => Body::Value(Bytes::new()),
+        FLAG_TOMBSTONE => VersionBody::Tombstone,
+        FLAG_STUB => VersionBody::Value(Bytes::new()),
         _ => return None,
     };
     Some((rid, Version { dots, issued, expires, body, is_stub: flags & FLAG_STUB != 0 }))

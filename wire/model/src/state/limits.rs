@@ -2,12 +2,12 @@
 //!
 //! Invariant: a write that supersedes all siblings is accepted however far merges have grown the state.
 
-use super::{Body, KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Stamp, Supersedes, Version, body_bytes};
+use super::{KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Stamp, Supersedes, Version, VersionBody, body_bytes};
 use crate::id::RequestId;
 
 impl KeyState {
     /// Whether a write respects the limits. Above the size limit, it must not increase the total.
-    pub(super) fn has_capacity_for(&self, body: &Body, seen: &Supersedes, stamp: Stamp) -> bool {
+    pub(super) fn has_capacity_for(&self, body: &VersionBody, seen: &Supersedes, stamp: Stamp) -> bool {
         // Cells share the frame with the siblings, unless the write sweeps them.
         let cells =
             if matches!(seen, Supersedes::Older | Supersedes::Ordered) { 0 } else { self.cells_bytes() };
@@ -41,15 +41,15 @@ mod tests {
     /// Seven values of this size are exactly at the limit.
     const SEVENTH: usize = SIBLING_BYTES_MAX / 7;
 
-    fn value(bytes: usize) -> Body {
-        Body::Value(vec![0; bytes].into())
+    fn value(bytes: usize) -> VersionBody {
+        VersionBody::Value(vec![0; bytes].into())
     }
 
     fn mint(
         state: &mut KeyState,
         node: u8,
         seq: u64,
-        body: Body,
+        body: VersionBody,
         seen: Supersedes,
     ) -> Result<Minted, MintError> {
         let rid = RequestId { writer: node.into(), seq };
@@ -92,7 +92,7 @@ mod tests {
         let first = context(&siblings(1, 1, SEVENTH));
         for (body, seen, is_accepted) in [
             (value(1), Supersedes::Nothing, false),
-            (Body::Tombstone, Supersedes::Nothing, true),
+            (VersionBody::Tombstone, Supersedes::Nothing, true),
             (value(SEVENTH), first.clone(), true),
             (value(SEVENTH + 1), first, false),
         ] {

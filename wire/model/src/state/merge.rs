@@ -4,7 +4,7 @@
 //! commutative, associative and idempotent over reachable states). The `superseded` module describes the cost
 //! of bounding the set of superseded request IDs.
 
-use super::{Body, Dots, KeyState, MergeOutcome, Version};
+use super::{Dots, KeyState, MergeOutcome, Version, VersionBody};
 use crate::context::Context;
 use crate::id::{Dot, RequestId};
 use core::cmp::Ordering;
@@ -125,8 +125,7 @@ fn add_dots(mine: &mut Dots, theirs: &[Dot]) -> bool {
 /// Whether two versions are equal apart from their dots.
 fn same(a: &Version, b: &Version) -> bool {
     // Equal values in one process usually share their buffer.
-    let is_shared =
-        matches!((&a.body, &b.body), (Body::Value(a), Body::Value(b)) if core::ptr::eq(&**a, &**b));
+    let is_shared = matches!((&a.body, &b.body), (VersionBody::Value(a), VersionBody::Value(b)) if core::ptr::eq(&**a, &**b));
     a.issued == b.issued
         && a.expires == b.expires
         && a.is_stub == b.is_stub

@@ -16,13 +16,13 @@ mod recent;
 pub use backing::{Backing, RETIRED_MAX, Retired};
 pub(super) use codec::KIND;
 pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_BYTES_MAX, RECORDS_MAX};
-pub use propose::{Paging, Proposer, Request, Step, Verdict};
+pub use propose::{Paging, ProposeStep, ProposingReplica, Request, Verdict};
 pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 
 use super::KeyState;
 use crate::hlc::Hlc;
 use crate::operation::{Collection, Entry, Image, Revision, Value};
-use crate::pages::{Base, Layer, Pages};
+use crate::pages::{BaseLayers, Layer, Pages};
 use alloc::boxed::Box;
 use recent::RecentRequests;
 use serde::{Deserialize, Serialize};
@@ -145,7 +145,7 @@ impl Register {
     }
 
     /// The layers below [`Register::entry`], if that is paged.
-    pub fn base<'a>(&'a self, pages: &'a Pages) -> Base<'a> {
+    pub fn base<'a>(&'a self, pages: &'a Pages) -> BaseLayers<'a> {
         Backing::base(self.backing(), pages)
     }
 

@@ -11,7 +11,7 @@
 //! registers and of elements, which are removed by writes.
 
 use super::codec::{KIND_WITH_STUBS, KIND_WITH_STUBS_AND_WATERMARK};
-use super::{Body, KeyState, cells};
+use super::{KeyState, VersionBody, cells};
 use bytes::Bytes;
 
 impl KeyState {
@@ -39,7 +39,7 @@ impl KeyState {
         }
         let mut is_changed = false;
         for (_, version) in self.live.iter_mut().filter(|(_, version)| version.value().is_some()) {
-            version.body = Body::Value(Bytes::new());
+            version.body = VersionBody::Value(Bytes::new());
             version.is_stub = true;
             is_changed = true;
         }

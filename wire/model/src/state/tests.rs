@@ -14,12 +14,12 @@ fn rid(seq: u64) -> RequestId {
 }
 
 fn write(seq: u64, value: &str, seen: Supersedes) -> Write {
-    let body = Body::Value(Bytes::copy_from_slice(value.as_bytes()));
+    let body = VersionBody::Value(Bytes::copy_from_slice(value.as_bytes()));
     Write { rid: rid(seq), issued: Hlc::from_ms(1_000 + seq), expires: None, body, seen, retry: false }
 }
 
 fn delete(seq: u64, seen: Supersedes) -> Write {
-    Write { body: Body::Tombstone, ..write(seq, "", seen) }
+    Write { body: VersionBody::Tombstone, ..write(seq, "", seen) }
 }
 
 /// The state of a new key after its author's first write.
@@ -31,8 +31,8 @@ fn minted(author: DotAuthor, write: &Write) -> KeyState {
 
 fn values(state: &KeyState) -> Vec<Bytes> {
     let value = |(_, version): &(RequestId, Version)| match &version.body {
-        Body::Value(value) => value.clone(),
-        Body::Tombstone => unreachable!("reads do not return tombstones"),
+        VersionBody::Value(value) => value.clone(),
+        VersionBody::Tombstone => unreachable!("reads do not return tombstones"),
     };
     state.visible(0).map(value).collect()
 }

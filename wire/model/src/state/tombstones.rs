@@ -7,7 +7,7 @@ use super::codec::{
     KIND_WITH_STUBS_AND_WATERMARK, KIND_WITH_WATERMARK, VERSION_BYTES_MIN,
 };
 use super::register::{self, Register};
-use super::{Body, KeyState};
+use super::{KeyState, VersionBody};
 use crate::context::ENTRY_BYTES_MIN;
 use crate::encoding::ByteReader;
 
@@ -29,9 +29,9 @@ impl KeyState {
             return self.cells_dead_from_ms(cells);
         }
         let dead_from = |version: &super::Version| match (&version.body, version.expires) {
-            (Body::Tombstone, _) => Some(version.issued.ms()),
-            (Body::Value(_), Some(end)) => Some(end.max(version.issued.ms())),
-            (Body::Value(_), None) => None,
+            (VersionBody::Tombstone, _) => Some(version.issued.ms()),
+            (VersionBody::Value(_), Some(end)) => Some(end.max(version.issued.ms())),
+            (VersionBody::Value(_), None) => None,
         };
         let mut latest = None;
         for (_, version) in &self.live {
@@ -47,7 +47,7 @@ impl KeyState {
             register.clear_value();
         }
         for (_, version) in &mut self.live {
-            if let Body::Value(value) = &mut version.body {
+            if let VersionBody::Value(value) = &mut version.body {
                 value.clear();
             }
         }
@@ -100,16 +100,16 @@ mod tests {
 
     #[test]
     fn key_is_dead_once_all_versions_are_deleted_or_expired() {
-        let value = |end| (Body::Value(Bytes::from_static(b"v")), end);
+        let value = |end| (VersionBody::Value(Bytes::from_static(b"v")), end);
         let cases = [
             (vec![], None),
-            (vec![(Body::Tombstone, None)], Some(100)),
-            (vec![(Body::Tombstone, Some(900))], Some(100)),
+            (vec![(VersionBody::Tombstone, None)], Some(100)),
+            (vec![(VersionBody::Tombstone, Some(900))], Some(100)),
             (vec![value(None)], None),
             (vec![value(Some(500))], Some(500)),
             (vec![value(Some(50))], Some(100)),
-            (vec![value(Some(500)), (Body::Tombstone, None)], Some(500)),
-            (vec![(Body::Tombstone, None), value(None)], None),
+            (vec![value(Some(500)), (VersionBody::Tombstone, None)], Some(500)),
+            (vec![(VersionBody::Tombstone, None), value(None)], None),
         ];
         for (versions, dead_from) in cases {
             let mut state = KeyState::default();

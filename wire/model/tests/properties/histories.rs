@@ -5,7 +5,7 @@
 //! one of its superseding blind writes.
 
 use anser_model::id::{Dot, DotAuthor, InstanceId, NodeId, RequestId};
-use anser_model::state::{Body, KeyState, Minted, SUPERSEDED_MAX, Stamp, Supersedes, Write};
+use anser_model::state::{KeyState, Minted, SUPERSEDED_MAX, Stamp, Supersedes, VersionBody, Write};
 use anser_model::{Hlc, Token};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -202,7 +202,7 @@ impl History {
                     Claim::Present => (self.rule.seen(self.writes.len(), self.writes.len(), false), None),
                     Claim::Nothing => (Supersedes::Nothing, Some(BTreeSet::new())),
                 };
-                let value = Body::Value(Bytes::from(seq.to_string()));
+                let value = VersionBody::Value(Bytes::from(seq.to_string()));
                 let behind = if self.rule == Rule::Present { 0 } else { *behind };
                 let newest = match &seen {
                     Supersedes::Token { clocks, .. } => clocks.newest,
@@ -214,7 +214,7 @@ impl History {
                     rid: RequestId { writer: 5, seq },
                     issued: Hlc(Hlc::from_ms(1_000 + seq - behind).0 + seq).max(newest.tick(0)),
                     expires: None,
-                    body: if *delete { Body::Tombstone } else { value },
+                    body: if *delete { VersionBody::Tombstone } else { value },
                     seen,
                     retry: false,
                 };

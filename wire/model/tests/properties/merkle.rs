@@ -1,6 +1,6 @@
 //! Properties of Merkle trees: comparing two trees agrees with comparing their key sets.
 
-use anser_model::merkle::{DEPTH_MAX, Delta, Fingerprint, HashSum, Tree};
+use anser_model::merkle::{DEPTH_MAX, Fingerprint, HashSum, MerkleDelta, MerkleTree};
 use anser_model::ring::KeyPosition;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +21,8 @@ fn tally(fingerprint: u128) -> HashSum {
     HashSum::of(Fingerprint(fingerprint))
 }
 
-fn tree(depth: u8, keys: impl IntoIterator<Item = (u32, u128)>) -> Tree {
-    let mut tree = Tree::new(depth);
+fn tree(depth: u8, keys: impl IntoIterator<Item = (u32, u128)>) -> MerkleTree {
+    let mut tree = MerkleTree::new(depth);
     keys.into_iter()
         .for_each(|(position, fingerprint)| tree.change(KeyPosition(position), tally(fingerprint)));
     tree
@@ -33,21 +33,21 @@ fn leaf(position: u32, depth: u8) -> u32 {
 }
 
 /// The same tree, reduced to at most `depth`.
-fn coarsened(tree: &Tree, depth: u8) -> Tree {
-    let mut coarse = Tree::new(depth.min(tree.depth()));
+fn coarsened(tree: &MerkleTree, depth: u8) -> MerkleTree {
+    let mut coarse = MerkleTree::new(depth.min(tree.depth()));
     for (leaf, tally) in (0..).zip(tree.leaves()) {
-        coarse.change(*Tree::positions(tree.depth(), leaf).start(), *tally);
+        coarse.change(*MerkleTree::positions(tree.depth(), leaf).start(), *tally);
     }
     coarse
 }
 
 /// The delta from one key set to another.
-fn delta(depth: u8, old: &Keys, new: &Keys) -> Delta {
+fn delta(depth: u8, old: &Keys, new: &Keys) -> MerkleDelta {
     let places: BTreeSet<u32> = old.keys().chain(new.keys()).copied().collect();
     let fingerprint = |keys: &Keys, position| {
         keys.get(&position).map_or(Fingerprint::NONE, |fingerprint| Fingerprint(*fingerprint))
     };
-    let mut delta = Delta::new(depth);
+    let mut delta = MerkleDelta::new(depth);
     for position in places {
         delta.push(
             KeyPosition(position),
@@ -112,16 +112,16 @@ proptest! {
             before = set.clone();
         }
         let sum = deltas.iter().skip(1).fold(deltas[0].clone(), |sum, delta| sum.plus(delta));
-        let coarsest = deltas.iter().map(Delta::depth).min().unwrap();
+        let coarsest = deltas.iter().map(MerkleDelta::depth).min().unwrap();
         prop_assert_eq!(&sum, &delta(coarsest, &Keys::new(), &before));
         prop_assert_eq!(sum.coarsened(depth), delta(coarsest.min(depth), &Keys::new(), &before));
-        let mut applied = Tree::new(depth);
+        let mut applied = MerkleTree::new(depth);
         let all = deltas.iter().all(|delta| applied.apply(delta));
         if all {
             prop_assert_eq!(&applied, &tree(depth, before.clone()));
         }
         prop_assert_eq!(all, depth <= coarsest);
         prop_assert_eq!(sum.total(), tree(0, before).root());
-        prop_assert_eq!(Delta::from_parts(sum.depth(), sum.leaves().to_vec()), Some(sum));
+        prop_assert_eq!(MerkleDelta::from_parts(sum.depth(), sum.leaves().to_vec()), Some(sum));
     }
 }

@@ -42,7 +42,7 @@ fn changed(record: &Record, id: u64, at: Index, change: MemberChange) -> Record 
     next.ok().flatten().unwrap_or_else(|| record.clone())
 }
 
-pub fn row(record: &Record, profile: &Replicas, partition: u16) -> BTreeSet<NodeId> {
+pub fn replica_set(record: &Record, profile: &Replicas, partition: u16) -> BTreeSet<NodeId> {
     record.placement.replicas(profile, PartitionId(partition)).map(|member| member.node).collect()
 }
 
@@ -52,8 +52,8 @@ pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
     assert_eq!(Record::decode(&after.encode()).as_ref(), Ok(after));
     assert!(Record::decode(&after.encode_as_genesis()).is_ok());
     for partition in 0..PARTITIONS {
-        let was = row(before, profile, partition);
-        let is = row(after, profile, partition);
+        let was = replica_set(before, profile, partition);
+        let is = replica_set(after, profile, partition);
         let moving =
             [before, after].map(|record| record.move_in_flight(profile, PartitionId(partition)).cloned());
         let epochs = [before, after].map(|record| record.placement.epoch(profile, PartitionId(partition)));
@@ -65,7 +65,7 @@ pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
             let one = moving[0].as_ref().expect("a replica set changes only through a move");
             let next: Vec<BTreeSet<NodeId>> = before
                 .replica_sets(profile, PartitionId(partition))
-                .map(|row| row.iter().map(|site| site.node).collect())
+                .map(|replica_set| replica_set.iter().map(|site| site.node).collect())
                 .collect();
             assert_eq!(next, [was.clone(), is.clone()]);
             assert!(one.joins.is_none_or(|joins| is.contains(&joins.node)));
@@ -137,13 +137,13 @@ proptest! {
         let serving = record.roster.iter().filter(|entry| entry.state == MemberState::Serving);
         let serving: BTreeMap<NodeId, &DcName> = serving.map(|entry| (entry.member.node, &entry.dc)).collect();
         for partition in 0..PARTITIONS {
-            let row = row(&record, &profile, partition);
+            let replica_set = replica_set(&record, &profile, partition);
             for dc in serving.values() {
                 let here = |node: &&NodeId| serving.get(*node) == Some(dc);
                 let there = serving.keys().filter(here).count();
-                prop_assert_eq!(row.iter().filter(here).count(), there.min(3));
+                prop_assert_eq!(replica_set.iter().filter(here).count(), there.min(3));
             }
-            prop_assert!(row.iter().all(|node| serving.contains_key(node)));
+            prop_assert!(replica_set.iter().all(|node| serving.contains_key(node)));
         }
     }
 }
@@ -162,8 +162,11 @@ fn weight_change_moves_no_replica_twice() {
         begun += next.moves.len();
         record = next;
     }
-    let gained =
-        |partition| row(&record, &profile, partition).difference(&row(&before, &profile, partition)).count();
+    let gained = |partition| {
+        replica_set(&record, &profile, partition)
+            .difference(&replica_set(&before, &profile, partition))
+            .count()
+    };
     assert_eq!((begun, planned), (planned, (0..PARTITIONS).map(gained).sum()));
     assert_eq!(record.target, None);
 }

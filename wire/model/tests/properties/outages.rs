@@ -1,7 +1,7 @@
 //! Topology changes while members are down or permanently lost: each finishes or names its blocker, and no
 //! data is lost without a warning.
 
-use crate::moves::{PARTITIONS, STEPS_MAX, check_step, cluster, row};
+use crate::moves::{PARTITIONS, STEPS_MAX, check_step, cluster, replica_set};
 use anser_model::ring::{
     Blocker, Change, ChangeError, ChangeId, DcName, MemberChange, MemberChanges, Move, MoveProgress,
     NodeName, Properties, Record, Replicas, Warning, Weight, ZoneName,
@@ -88,7 +88,7 @@ fn converged(record: Record) -> Record {
 }
 
 fn held_by(record: &Record, profile: &Replicas, id: u8) -> usize {
-    (0..PARTITIONS).filter(|partition| row(record, profile, *partition).contains(&node(id))).count()
+    (0..PARTITIONS).filter(|partition| replica_set(record, profile, *partition).contains(&node(id))).count()
 }
 
 /// A cluster with several replication settings and drained nodes, with moves in flight; and some of its
@@ -143,7 +143,7 @@ proptest! {
         let next = apply(&record, &change).unwrap();
         let mut expected = Vec::new();
         for one in &record.keyspaces {
-            let partitions = (0..PARTITIONS).filter(|at| row(&record, &one.replicas, *at).is_subset(&lost)).count();
+            let partitions = (0..PARTITIONS).filter(|at| replica_set(&record, &one.replicas, *at).is_subset(&lost)).count();
             let keyspace = one.name.clone();
             if next.keyspace(&keyspace).is_none() {
                 prop_assert_eq!(partitions, usize::from(PARTITIONS), "a keyspace with surviving data was dropped");

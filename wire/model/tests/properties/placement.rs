@@ -36,13 +36,13 @@ fn rosters() -> impl Strategy<Value = Vec<RosterEntry>> {
     })
 }
 
-fn rows(placement: &Placement, profile: &Replicas, partitions: u16) -> Vec<Vec<Member>> {
+fn sets(placement: &Placement, profile: &Replicas, partitions: u16) -> Vec<Vec<Member>> {
     (0..partitions).map(|p| placement.replicas(profile, PartitionId(p)).collect()).collect()
 }
 
-fn counts(rows: &[Vec<Member>]) -> BTreeMap<Member, usize> {
+fn counts(sets: &[Vec<Member>]) -> BTreeMap<Member, usize> {
     let mut counts = BTreeMap::new();
-    rows.iter().flatten().for_each(|member| *counts.entry(*member).or_insert(0) += 1);
+    sets.iter().flatten().for_each(|member| *counts.entry(*member).or_insert(0) += 1);
     counts
 }
 
@@ -52,12 +52,12 @@ fn moved(before: &[Vec<Member>], after: &[Vec<Member>]) -> usize {
 }
 
 /// Checks the constraints that take priority over balance.
-fn check_rows(rows: &[Vec<Member>], roster: &[RosterEntry], replicas: u8) {
+fn check_sets(sets: &[Vec<Member>], roster: &[RosterEntry], replicas: u8) {
     let mut dcs: BTreeMap<&DcName, Vec<&RosterEntry>> = BTreeMap::new();
     roster.iter().for_each(|entry| dcs.entry(&entry.dc).or_default().push(entry));
-    for row in rows {
-        let nodes: BTreeSet<Member> = row.iter().copied().collect();
-        assert_eq!(nodes.len(), row.len(), "a replica set lists a node twice");
+    for set in sets {
+        let nodes: BTreeSet<Member> = set.iter().copied().collect();
+        assert_eq!(nodes.len(), set.len(), "a replica set lists a node twice");
         let mut total = 0;
         for there in dcs.values() {
             let here: Vec<_> = there.iter().filter(|entry| nodes.contains(&entry.member)).collect();
@@ -70,7 +70,7 @@ fn check_rows(rows: &[Vec<Member>], roster: &[RosterEntry], replicas: u8) {
                 assert_eq!(used.len(), wanted, "replicas share a zone although there are enough zones");
             }
         }
-        assert_eq!(row.len(), total);
+        assert_eq!(set.len(), total);
     }
 }
 
@@ -86,20 +86,20 @@ fn check_weight_change(weights: &[u16], at: usize, weight: u16, replicas: u8) {
     other[at].weight = Weight::new(weight).unwrap();
     let before = compute(256, replicas, &roster, None);
     let after = compute(256, replicas, &other, Some(&before));
-    let old = rows(&before, &profile, 256);
-    let new = rows(&after, &profile, 256);
+    let old = sets(&before, &profile, 256);
+    let new = sets(&after, &profile, 256);
     let had = counts(&old);
     let have = counts(&new);
     let gained: usize = have.iter().map(|(member, count)| count.saturating_sub(had[member])).sum();
-    // A member that must hold nearly every partition leaves few rows to choose from.
+    // A member that must hold nearly every partition leaves few replica sets to choose from.
     let spare = if have.values().all(|count| *count < 240) { 0 } else { 16 };
     let moves = moved(&old, &new);
     // A gain in a row without a shrinking member displaces another member, which takes a second move.
     let shrinks = |member: &Member| have.get(member) < had.get(member);
-    let open_rows =
-        |member| old.iter().filter(|row| !row.contains(member) && row.iter().any(shrinks)).count();
+    let open_sets =
+        |member| old.iter().filter(|set| !set.contains(member) && set.iter().any(shrinks)).count();
     let forced: usize =
-        have.iter().map(|(member, count)| count.saturating_sub(had[member] + open_rows(member))).sum();
+        have.iter().map(|(member, count)| count.saturating_sub(had[member] + open_sets(member))).sum();
     assert!(moves <= gained + forced + spare, "{moves} moved, {gained} gained, {forced} forced");
 }
 
@@ -118,7 +118,7 @@ fn recomputing_an_unbalanced_placement_moves_nothing() {
             (first_id..).zip(members).map(|(id, (zone, weight))| entry(id, 0, zone, weight)).collect();
         let placement = compute(2, 5, &roster, None);
         let again = compute(2, 5, &roster, Some(&placement));
-        assert_eq!(moved(&rows(&placement, &profile, 2), &rows(&again, &profile, 2)), 0, "{first_id}");
+        assert_eq!(moved(&sets(&placement, &profile, 2), &sets(&again, &profile, 2)), 0, "{first_id}");
     }
 }
 
@@ -130,20 +130,20 @@ proptest! {
         mut roster in rosters(), bits in 0..9_u32, replicas in 1..6_u8,
     ) {
         let placement = compute(1 << bits, replicas, &roster, None);
-        check_rows(&rows(&placement, &Replicas::PerDc(replicas), 1 << bits), &roster, replicas);
+        check_sets(&sets(&placement, &Replicas::PerDc(replicas), 1 << bits), &roster, replicas);
         roster.reverse();
         prop_assert_eq!(&compute(1 << bits, replicas, &roster, None), &placement);
         let again = compute(1 << bits, replicas, &roster, Some(&placement));
         let old = &Replicas::PerDc(replicas);
         let new = 1 << bits;
-        prop_assert_eq!(moved(&rows(&placement, old, new), &rows(&again, old, new)), 0);
+        prop_assert_eq!(moved(&sets(&placement, old, new), &sets(&again, old, new)), 0);
     }
 
     #[test]
     fn shares_follow_weights(weights in prop::collection::vec(50..200_u16, 8..40), replicas in 1..4_u8) {
         let roster: Vec<_> = (0..).zip(&weights).map(|(id, weight)| entry(id, 0, 0, *weight)).collect();
         let placement = compute(1024, replicas, &roster, None);
-        let counts = counts(&rows(&placement, &Replicas::PerDc(replicas), 1024));
+        let counts = counts(&sets(&placement, &Replicas::PerDc(replicas), 1024));
         let total: f64 = weights.iter().map(|weight| f64::from(*weight)).sum();
         for entry in &roster {
             let fair = 1024.0 * f64::from(replicas) * f64::from(entry.weight.get()) / total;
@@ -172,9 +172,9 @@ proptest! {
         }
         let before = compute(256, replicas, &roster, None);
         let after = compute(256, replicas, &other, Some(&before));
-        let old = rows(&before, &profile, 256);
-        let new = rows(&after, &profile, 256);
-        check_rows(&new, &other, replicas);
+        let old = sets(&before, &profile, 256);
+        let new = sets(&after, &profile, 256);
+        check_sets(&new, &other, replicas);
         // The total gain is a lower bound. Balance and zone constraints cost a few more moves.
         let had = counts(&old);
         let have = counts(&new);
@@ -221,14 +221,14 @@ fn equal_members_hold_equal_shares_and_lead_equally_often() {
     {
         let profile = Replicas::PerDc(3);
         let roster = even(members, zones);
-        let rows = rows(&compute(partitions, 3, &roster, None), &profile, partitions);
-        check_rows(&rows, &roster, 3);
+        let sets = sets(&compute(partitions, 3, &roster, None), &profile, partitions);
+        check_sets(&sets, &roster, 3);
         let fair = |replicas: u16| f64::from(partitions) * f64::from(replicas) / f64::from(members);
         let zones_even = members % zones == 0;
-        for (member, held) in counts(&rows) {
+        for (member, held) in counts(&sets) {
             let off = (held as f64 - fair(3)).abs();
             assert!(!zones_even || off <= 2.0, "{members}: {held} held by {member:?}, {} fair", fair(3));
-            let led = rows.iter().filter(|row| row[0] == member).count() as f64;
+            let led = sets.iter().filter(|set| set[0] == member).count() as f64;
             assert!(!zones_even || (led - fair(1)).abs() <= 2.0 + fair(1) / 10.0, "{members}: {led} led");
         }
     }
@@ -240,9 +240,9 @@ fn known_changes_move_the_minimum_number_of_replicas() {
     let moves = |from: &[RosterEntry], to: &[RosterEntry]| {
         let before = compute(256, 3, from, None);
         let after = compute(256, 3, to, Some(&before));
-        let old = rows(&before, &profile, 256);
-        let new = rows(&after, &profile, 256);
-        check_rows(&new, to, 3);
+        let old = sets(&before, &profile, 256);
+        let new = sets(&after, &profile, 256);
+        check_sets(&new, to, 3);
         moved(&old, &new)
     };
     let five = even(5, 1);
@@ -275,10 +275,10 @@ fn a_cluster_that_grows_and_shrinks_stays_balanced() {
     sizes.extend((3..24).rev());
     for size in sizes {
         roster = even(size, 3);
-        let before = rows(&placement, &profile, 256);
+        let before = sets(&placement, &profile, 256);
         placement = compute(256, 3, &roster, Some(&placement));
-        let after = rows(&placement, &profile, 256);
-        check_rows(&after, &roster, 3);
+        let after = sets(&placement, &profile, 256);
+        check_sets(&after, &roster, 3);
         // Three zones, three replicas: each zone's members share all partitions.
         for (member, held) in counts(&after) {
             let zone = &roster.iter().find(|entry| entry.member == member).unwrap().zone;
@@ -300,11 +300,11 @@ fn data_centres_alternate_in_first_position() {
     ]);
     let placement =
         Placement::compute(RingVersion(7), 64, std::slice::from_ref(&profile), &roster, None).unwrap();
-    let rows = rows(&placement, &profile, 64);
+    let sets = sets(&placement, &profile, 64);
     let dc_of = |member: &Member| roster.iter().find(|e| e.member == *member).unwrap().dc.as_str();
-    assert_eq!(rows.iter().filter(|row| dc_of(&row[0]) == "dc0").count(), 32);
-    assert!(rows.iter().all(|row| row.iter().filter(|m| dc_of(m) == "dc1").count() == 2 && row.len() == 5));
-    let leads: BTreeSet<_> = rows.iter().map(|row| row[0]).collect();
+    assert_eq!(sets.iter().filter(|set| dc_of(&set[0]) == "dc0").count(), 32);
+    assert!(sets.iter().all(|set| set.iter().filter(|m| dc_of(m) == "dc1").count() == 2 && set.len() == 5));
+    let leads: BTreeSet<_> = sets.iter().map(|set| set[0]).collect();
     assert_eq!(leads.len(), 8, "every member leads some partition");
     assert_eq!(placement.replicas(&Replicas::PerDc(3), PartitionId(0)).count(), 0);
     assert_eq!(placement.replicas(&profile, PartitionId(64)).count(), 0);
@@ -335,16 +335,16 @@ fn a_thousand_members_are_placed_evenly() {
         let started = std::time::Instant::now();
         let before = compute(partitions, 3, &roster, None);
         let fresh_ms = started.elapsed().as_millis();
-        let old = rows(&before, &profile, partitions);
-        check_rows(&old[..64], &roster, 3);
+        let old = sets(&before, &profile, partitions);
+        check_sets(&old[..64], &roster, 3);
         let fair = f64::from(partitions) * 3.0 / 1000.0;
         let most = counts(&old).into_values().max().unwrap() as f64;
         assert!(most <= fair + 2.0, "{most} held, {fair} fair");
         let started = std::time::Instant::now();
         let after = compute(partitions, 3, &roster[..999], Some(&before));
         println!("{partitions} partitions: {fresh_ms} ms, then {} ms", started.elapsed().as_millis());
-        let new = rows(&after, &profile, partitions);
-        check_rows(&new[..64], &roster[..999], 3);
+        let new = sets(&after, &profile, partitions);
+        check_sets(&new[..64], &roster[..999], 3);
         assert!(moved(&old, &new) as f64 <= fair + 8.0, "{}", moved(&old, &new));
     }
 }

@@ -16,26 +16,26 @@ const DRIFT_PERIOD_MS: u64 = 2000;
 
 /// A node's time, and the local times between which the node has read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub struct ClockSample {
     sent_ms: u64,
     node_ms: u64,
     received_ms: u64,
 }
 
-impl Sample {
+impl ClockSample {
     /// All times are in milliseconds since the Unix epoch. `node_ms` must be the node's wall clock, which the
     /// replies of membership carry. A coordinator's hybrid logical clock may be a second ahead of that.
-    pub fn new(sent_ms: u64, node_ms: u64, received_ms: u64) -> Sample {
+    pub fn new(sent_ms: u64, node_ms: u64, received_ms: u64) -> ClockSample {
         // The local clock may have been set back meanwhile.
-        Sample { sent_ms: sent_ms.min(received_ms), node_ms, received_ms }
+        ClockSample { sent_ms: sent_ms.min(received_ms), node_ms, received_ms }
     }
 
     pub(super) fn received_ms(self) -> u64 {
         self.received_ms
     }
 
-    pub(super) fn bounds(self) -> Bounds {
-        Bounds {
+    pub(super) fn bounds(self) -> OffsetBounds {
+        OffsetBounds {
             low_ms: difference_ms(self.node_ms, self.received_ms),
             high_ms: difference_ms(self.node_ms, self.sent_ms),
         }
@@ -44,23 +44,23 @@ impl Sample {
 
 /// An inclusive, non-empty range of the nodes' time minus the local time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Bounds {
+pub(super) struct OffsetBounds {
     low_ms: i64,
     high_ms: i64,
 }
 
-impl Bounds {
-    pub const UNKNOWN: Bounds = Bounds { low_ms: i64::MIN, high_ms: i64::MAX };
+impl OffsetBounds {
+    pub const UNKNOWN: OffsetBounds = OffsetBounds { low_ms: i64::MIN, high_ms: i64::MAX };
 
     /// The bounds that a majority of the samples proves. They contain the true offset if a majority of the
     /// sampled clocks is right, or one of two.
-    pub fn of_majority(samples: &[Sample]) -> Bounds {
+    pub fn of_majority(samples: &[ClockSample]) -> OffsetBounds {
         let mut lows: Vec<i64> = samples.iter().map(|sample| sample.bounds().low_ms).collect();
         let mut highs: Vec<i64> = samples.iter().map(|sample| sample.bounds().high_ms).collect();
         lows.sort_unstable();
         highs.sort_unstable();
         let outvoted = samples.len().saturating_sub(1) / 2;
-        Bounds {
+        OffsetBounds {
             low_ms: lows.into_iter().nth(outvoted).unwrap_or(i64::MIN),
             high_ms: highs.into_iter().nth_back(outvoted).unwrap_or(i64::MAX),
         }
@@ -77,19 +77,19 @@ impl Bounds {
     }
 
     /// The bounds that still hold after the clocks have drifted for `elapsed_ms`.
-    pub fn after_ms(self, elapsed_ms: u64) -> Bounds {
+    pub fn after_ms(self, elapsed_ms: u64) -> OffsetBounds {
         let drift_ms = elapsed_ms.div_ceil(DRIFT_PERIOD_MS);
-        Bounds {
+        OffsetBounds {
             low_ms: self.low_ms.saturating_sub_unsigned(drift_ms),
             high_ms: self.high_ms.saturating_add_unsigned(drift_ms),
         }
     }
 
     /// The offsets that both allow, or `None` if they contradict each other.
-    pub fn intersection(self, other: Bounds) -> Option<Bounds> {
+    pub fn intersection(self, other: OffsetBounds) -> Option<OffsetBounds> {
         let low_ms = self.low_ms.max(other.low_ms);
         let high_ms = self.high_ms.min(other.high_ms);
-        (low_ms <= high_ms).then_some(Bounds { low_ms, high_ms })
+        (low_ms <= high_ms).then_some(OffsetBounds { low_ms, high_ms })
     }
 
     fn nearest_to(self, offset_ms: i64) -> i64 {

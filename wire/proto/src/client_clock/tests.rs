@@ -49,12 +49,12 @@ impl Machine {
         self.clock.now_ms(self.read()).cast_signed() - self.true_ms.cast_signed()
     }
 
-    fn sample(&mut self, node_error_ms: i64, delays: Delays) -> Sample {
+    fn sample(&mut self, node_error_ms: i64, delays: Delays) -> ClockSample {
         let sent_ms = self.clock.local_ms(self.read());
         self.wait(delays.up_ms);
         let node_ms = self.true_ms.saturating_add_signed(node_error_ms);
         self.wait(delays.down_ms);
-        Sample::new(sent_ms, node_ms, self.clock.local_ms(self.read()))
+        ClockSample::new(sent_ms, node_ms, self.clock.local_ms(self.read()))
     }
 
     /// Samples the first of the nodes with these errors, and the others if the clock needs witnesses.
@@ -316,7 +316,7 @@ fn suspension_within_a_round_trip_causes_no_correction() {
     let mut machine = Machine::new(0);
     let sent_ms = machine.clock.local_ms(machine.read());
     machine.true_ms += 60_000;
-    let sample = Sample::new(sent_ms, sent_ms + 1, machine.clock.local_ms(machine.read()));
+    let sample = ClockSample::new(sent_ms, sent_ms + 1, machine.clock.local_ms(machine.read()));
     machine.clock.adopt(&[sample], machine.read());
     assert_eq!(machine.off_ms(), 0);
 }

@@ -26,8 +26,8 @@ macro_rules! sole_value {
     ($body:expr, $($mutable:tt)?) => {
         match &$($mutable)? $body {
             Body::Client(ClientRequest::Put(put)) | Body::ForwardPut(put) => match &$($mutable)? put.body {
-                anser_model::Body::Value(value) => Some(value),
-                anser_model::Body::Tombstone => None,
+                anser_model::VersionBody::Value(value) => Some(value),
+                anser_model::VersionBody::Tombstone => None,
             },
             Body::Replicate(ReplicaRequest::StoreState { state, .. })
             | Body::Replicated(ReplicaReply::State { state, .. }) => Some(state),

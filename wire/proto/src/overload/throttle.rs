@@ -42,7 +42,7 @@ const QUEUED_US_MIN: u64 = 10_000;
 /// The limits on a client's reads or writes at one node. Its caller counts the requests in flight, and passes
 /// a random `jitter` from 0 to 1.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Throttle(Option<Window>);
+pub struct AdaptiveThrottle(Option<Window>);
 
 #[derive(Clone, Copy, Debug)]
 struct Window {
@@ -58,7 +58,7 @@ struct Window {
 
 /// The timing of an attempt that a node has refused, or has not answered.
 #[derive(Clone, Copy, Debug)]
-pub struct Refused {
+pub struct RefusedAttempt {
     /// The time from the request to its end.
     pub latency_us: u64,
     /// The time from the previous request to this one.
@@ -70,7 +70,7 @@ pub struct Refused {
     pub is_early: bool,
 }
 
-impl Throttle {
+impl AdaptiveThrottle {
     /// How long an attempt with the timeout `slice_us` waits for a throttle, before the next node is tried.
     pub fn wait_us_max(slice_us: u64, left_us: u64) -> u64 {
         slice_us.min(left_us / WAIT_PARTS)
@@ -111,13 +111,13 @@ impl Throttle {
     }
 
     /// Tightens the limits after a refusal. `in_flight` counts the other requests at this node.
-    pub fn on_refused(&mut self, refused: Refused, in_flight: u64, now: Tick, jitter: f64) {
+    pub fn on_refused(&mut self, refused: RefusedAttempt, in_flight: u64, now: Tick, jitter: f64) {
         self.tighten(refused, in_flight, now).pause(u64::MAX, now, jitter);
     }
 
     /// Counts a timeout as a refusal if the node is known to be overloaded. Its queue may be longer than an
     /// attempt, so that no refusal arrives in time.
-    pub fn on_timed_out(&mut self, refused: Refused, in_flight: u64, now: Tick, jitter: f64) {
+    pub fn on_timed_out(&mut self, refused: RefusedAttempt, in_flight: u64, now: Tick, jitter: f64) {
         if self.is_in_force(now) {
             self.on_refused(refused, in_flight, now, jitter);
         }
@@ -129,7 +129,7 @@ impl Throttle {
     /// Replicas share their load, so they probably all have a long queue if one has. Learning that from each
     /// of them would triple the refusals at the start of an overload. This node may be idle after all, so
     /// its first pause is short and only follows an early refusal, and a prompt reply ends the pauses.
-    pub fn on_refused_elsewhere(&mut self, refused: Refused, in_flight: u64, now: Tick, jitter: f64) {
+    pub fn on_refused_elsewhere(&mut self, refused: RefusedAttempt, in_flight: u64, now: Tick, jitter: f64) {
         if refused.latency_us >= QUEUED_US_MIN {
             let us_max =
                 if refused.is_early { SHARED_PAUSE_US_MAX.min(refused.left_us / WAIT_PARTS) } else { 0 };
@@ -138,7 +138,7 @@ impl Throttle {
     }
 
     /// Narrows the window, or else lengthens the pause.
-    fn tighten(&mut self, refused: Refused, in_flight: u64, now: Tick) -> &mut Window {
+    fn tighten(&mut self, refused: RefusedAttempt, in_flight: u64, now: Tick) -> &mut Window {
         let unlimited = Window { size: u64::MAX, served: 0, pause_us: 0, paused_until: now, ends: now };
         let window = self.0.get_or_insert(unlimited);
         window.served = 0;
@@ -174,16 +174,16 @@ mod tests {
 
     const NOW: Tick = Tick(1_000_000);
     /// A client that sends every 300 ms is refused after 50 ms.
-    const SLOW: Refused =
-        Refused { latency_us: 50_000, interval_us: 300_000, left_us: 2_000_000, is_early: true };
+    const SLOW: RefusedAttempt =
+        RefusedAttempt { latency_us: 50_000, interval_us: 300_000, left_us: 2_000_000, is_early: true };
 
-    fn closed_ms(throttle: &mut Throttle, in_flight: u64) -> Option<u64> {
+    fn closed_ms(throttle: &mut AdaptiveThrottle, in_flight: u64) -> Option<u64> {
         throttle.closed_until(in_flight, NOW).map(|until| until.since_us(NOW) / 1000)
     }
 
     #[test]
     fn pause_doubles_up_to_its_bound_and_a_prompt_reply_ends_it() {
-        let mut throttle = Throttle::default();
+        let mut throttle = AdaptiveThrottle::default();
         for pause_ms in [900, 1_800, 2_000, 2_000] {
             throttle.on_refused(SLOW, 0, NOW, 1.0);
             assert_eq!(closed_ms(&mut throttle, 0), Some(pause_ms));
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn timeout_tightens_only_a_throttle_that_is_in_force() {
-        let mut throttle = Throttle::default();
+        let mut throttle = AdaptiveThrottle::default();
         throttle.on_timed_out(SLOW, 0, NOW, 1.0);
         assert!(!throttle.is_in_force(NOW));
         throttle.on_refused(SLOW, 0, NOW, 1.0);
@@ -207,12 +207,15 @@ mod tests {
 
     #[test]
     fn only_very_slow_early_refusals_justify_the_longest_pause() {
-        let mut throttle = Throttle::default();
-        let very_slow = Refused { latency_us: 500_000, interval_us: 3_000_000, ..SLOW };
+        let mut throttle = AdaptiveThrottle::default();
+        let very_slow = RefusedAttempt { latency_us: 500_000, interval_us: 3_000_000, ..SLOW };
         throttle.on_refused(very_slow, 0, NOW, 1.0);
         assert_eq!(closed_ms(&mut throttle, 0), Some(6_000));
         assert!(throttle.is_in_force(NOW.plus_ms(7_999)) && !throttle.is_in_force(NOW.plus_ms(8_000)));
-        for other in [Refused { latency_us: 1_000, ..very_slow }, Refused { is_early: false, ..very_slow }] {
+        for other in [
+            RefusedAttempt { latency_us: 1_000, ..very_slow },
+            RefusedAttempt { is_early: false, ..very_slow },
+        ] {
             let mut throttle = throttle;
             throttle.on_refused(other, 0, NOW, 1.0);
             assert_eq!(closed_ms(&mut throttle, 0), Some(2_000));
@@ -221,12 +224,12 @@ mod tests {
 
     #[test]
     fn slow_early_refusal_elsewhere_pauses_briefly() {
-        let mut throttle = Throttle::default();
-        throttle.on_refused_elsewhere(Refused { latency_us: 1_000, ..SLOW }, 0, NOW, 1.0);
+        let mut throttle = AdaptiveThrottle::default();
+        throttle.on_refused_elsewhere(RefusedAttempt { latency_us: 1_000, ..SLOW }, 0, NOW, 1.0);
         assert!(!throttle.is_in_force(NOW), "a prompt refusal concerns only its node");
         for (refused, pause_ms) in [
-            (Refused { is_early: false, ..SLOW }, None),
-            (Refused { left_us: 30_000_000, ..SLOW }, Some(700)),
+            (RefusedAttempt { is_early: false, ..SLOW }, None),
+            (RefusedAttempt { left_us: 30_000_000, ..SLOW }, Some(700)),
         ] {
             let mut throttle = throttle;
             throttle.on_refused_elsewhere(refused, 0, NOW, 1.0);

@@ -11,10 +11,10 @@
 //! An attempt that was not sent, or that a node refused without effect, does not count. Marking its successor
 //! as a retry would make a busy key's horizon refuse writes that were merely delayed by overload.
 //!
-//! The attempts over one [`Route`] form a *pass*. Only a reissued put and a scan page have several.
+//! The attempts over one [`RetryRoute`] form a *pass*. Only a reissued put and a scan page have several.
 
 use super::policy::RetryPolicy;
-use super::{Attempt, Cause, OpError, Step, patience};
+use super::{Attempt, Cause, OpError, RetryStep, patience};
 use crate::client::{Failure, Outcome};
 use crate::update::PROBE_PATIENCE;
 use core::mem;
@@ -39,7 +39,7 @@ const PROLONGATION_MIN: Duration = Duration::from_millis(20);
 
 /// Selects the retry rules of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RetryKind {
     /// A request without effect.
     Read,
     /// A scan page. Unlike a read, it retries an unavailable partition until the timeout, so that a long scan
@@ -52,30 +52,30 @@ pub enum Kind {
     /// Commands that write in an available keyspace. They are sent again only after a refusal without effect,
     /// so an attempt gets all the remaining time.
     Update,
-    /// A request in a linearizable keyspace. See [`Patience`](super::Patience).
+    /// A request in a linearizable keyspace. See [`AttemptLimits`](super::AttemptLimits).
     Linearizable,
 }
 
 /// The nodes that a request can try. The caller keeps the list, best first.
 #[derive(Clone, Copy, Debug)]
-pub struct Route {
+pub struct RetryRoute {
     /// The number of nodes.
     pub candidates: usize,
     /// The first node's usual latency; zero if it is not known.
     pub latency: Duration,
 }
 
-impl Route {
+impl RetryRoute {
     /// A route whose latency is not known.
-    pub fn unmeasured(candidates: usize) -> Route {
-        Route { candidates, latency: Duration::ZERO }
+    pub fn unmeasured(candidates: usize) -> RetryRoute {
+        RetryRoute { candidates, latency: Duration::ZERO }
     }
 }
 
 /// The state of one request. Its methods take the time that has `elapsed` since the request's start.
 #[derive(Debug)]
-pub struct Driver {
-    kind: Kind,
+pub struct RetryDriver {
+    kind: RetryKind,
     bytes: usize,
     timeout: Duration,
     pass: Pass,
@@ -99,32 +99,33 @@ struct Pass {
 }
 
 impl Pass {
-    fn new(kind: Kind, bytes: usize, timeout: Duration, route: Route, elapsed: Duration) -> Pass {
-        let Route { candidates, latency } = route;
+    fn new(kind: RetryKind, bytes: usize, timeout: Duration, route: RetryRoute, elapsed: Duration) -> Pass {
+        let RetryRoute { candidates, latency } = route;
         let mut policy = RetryPolicy::new(candidates, bytes).with_latency(latency);
         let mut left = timeout.saturating_sub(elapsed);
         let mut is_repeatable = false;
         match kind {
-            Kind::Read | Kind::Put | Kind::Update => {}
+            RetryKind::Read | RetryKind::Put | RetryKind::Update => {}
             // A silent node can be left early, because its attempt stays open.
-            Kind::Linearizable => policy = policy.with_first_attempt(patience::first_slice(latency)),
-            Kind::Page | Kind::Prefetch => {
+            RetryKind::Linearizable => policy = policy.with_first_attempt(patience::first_slice(latency)),
+            RetryKind::Page | RetryKind::Prefetch => {
                 // The earlier passes end before the reserved time, and the last pass gets all of it.
                 let reserved = timeout / PAGE_RESERVED_PARTS;
                 let is_last = left < reserved + PAGE_PAUSE;
                 left = if is_last { reserved } else { left - reserved };
-                is_repeatable = kind == Kind::Page && !is_last;
+                is_repeatable = kind == RetryKind::Page && !is_last;
             }
         }
         Pass { policy, latency, deadline: elapsed + left.min(TIMEOUT_MAX), is_repeatable }
     }
 }
 
-impl Driver {
+impl RetryDriver {
     /// Starts a request with `bytes` of payload.
-    pub fn new(kind: Kind, bytes: usize, timeout: Duration, route: Route) -> Driver {
-        let bytes = if matches!(kind, Kind::Page | Kind::Prefetch) { PAGE_ALLOWANCE_BYTES } else { bytes };
-        Driver {
+    pub fn new(kind: RetryKind, bytes: usize, timeout: Duration, route: RetryRoute) -> RetryDriver {
+        let bytes =
+            if matches!(kind, RetryKind::Page | RetryKind::Prefetch) { PAGE_ALLOWANCE_BYTES } else { bytes };
+        RetryDriver {
             kind,
             bytes,
             timeout,
@@ -138,33 +139,33 @@ impl Driver {
     }
 
     /// Decides the next step, given a random `jitter` from 0 to 1.
-    pub fn next(&mut self, elapsed: Duration, jitter: f64) -> Step {
+    pub fn next(&mut self, elapsed: Duration, jitter: f64) -> RetryStep {
         let left = self.left(elapsed);
         // A reissued write first waits until the nodes accept its new timestamp. A put also needs a new
         // route, since its new request ID may select another minter.
         match self.delay.take() {
-            Some(delay) if self.kind != Kind::Put => return Step::Wait(delay.min(left)),
-            Some(delay) if delay < left => return Step::Reroute(delay),
-            Some(_) => return Step::GiveUp(self.error().clone()),
+            Some(delay) if self.kind != RetryKind::Put => return RetryStep::Wait(delay.min(left)),
+            Some(delay) if delay < left => return RetryStep::Reroute(delay),
+            Some(_) => return RetryStep::GiveUp(self.error().clone()),
             None => {}
         }
         match self.pass.policy.next(left, jitter) {
             // An update is never repeated after a timeout, so it keeps no time for a further attempt.
-            Step::Try { candidate, retry, .. } if self.kind == Kind::Update => {
-                Step::Try { candidate, slice: left, retry }
+            RetryStep::Try { candidate, retry, .. } if self.kind == RetryKind::Update => {
+                RetryStep::Try { candidate, slice: left, retry }
             }
-            Step::GiveUp(error) => self.recover(error, left),
+            RetryStep::GiveUp(error) => self.recover(error, left),
             step => step,
         }
     }
 
     /// Decides whether the request continues although its attempts have ended with `error`.
-    fn recover(&mut self, error: OpError, left: Duration) -> Step {
+    fn recover(&mut self, error: OpError, left: Duration) -> RetryStep {
         let has_reissue = match self.kind {
             // Even without time left, since the reissue corrects the caller's clock.
-            Kind::Put => self.reissues < PUT_REISSUES_MAX,
-            Kind::Linearizable => self.reissues < LINEARIZABLE_REISSUES_MAX && !left.is_zero(),
-            Kind::Read | Kind::Page | Kind::Prefetch | Kind::Update => false,
+            RetryKind::Put => self.reissues < PUT_REISSUES_MAX,
+            RetryKind::Linearizable => self.reissues < LINEARIZABLE_REISSUES_MAX && !left.is_zero(),
+            RetryKind::Read | RetryKind::Page | RetryKind::Prefetch | RetryKind::Update => false,
         };
         // Nodes recognize a duplicate only by its request ID. Under a new ID, a write in doubt could take
         // effect twice.
@@ -172,36 +173,36 @@ impl Driver {
         // An attempt that is still open may yet report the outcome. It is awaited once, and without a result
         // the next call continues below.
         if mem::take(&mut self.has_overdue) {
-            return Step::AwaitOverdue(patience::overdue_wait(self.pass.latency).min(left));
+            return RetryStep::AwaitOverdue(patience::overdue_wait(self.pass.latency).min(left));
         }
         let is_temporary = !matches!(error.cause, Cause::Denied(_));
         match error.cause {
             // These two refusals concern only the timestamp, which a reissue replaces.
             Cause::Denied(Failure::BadClock { node_ms }) if may_reissue => self.reissue(Some(node_ms)),
             Cause::Denied(Failure::TooOld) if may_reissue => self.reissue(None),
-            _ if is_temporary && self.pass.is_repeatable => Step::Reroute(PAGE_PAUSE),
-            _ => Step::GiveUp(error),
+            _ if is_temporary && self.pass.is_repeatable => RetryStep::Reroute(PAGE_PAUSE),
+            _ => RetryStep::GiveUp(error),
         }
     }
 
-    fn reissue(&mut self, node_ms: Option<u64>) -> Step {
+    fn reissue(&mut self, node_ms: Option<u64>) -> RetryStep {
         self.reissues += 1;
         match self.kind {
             // Even a delay of zero makes the next step a reroute, which starts a new pass.
-            Kind::Put => self.delay = Some(Duration::ZERO),
+            RetryKind::Put => self.delay = Some(Duration::ZERO),
             // A linearizable write continues its pass at the node that has refused it.
             _ => self.pass.policy.resume(),
         }
-        Step::Reissue { node_ms }
+        RetryStep::Reissue { node_ms }
     }
 
-    /// After [`Step::GiveUp`], lets a linearizable write in doubt continue under its request ID for `time`.
-    /// Returns false for any other request, and if a further attempt cannot learn the outcome.
+    /// After [`RetryStep::GiveUp`], lets a linearizable write in doubt continue under its request ID for
+    /// `time`. Returns false for any other request, and if a further attempt cannot learn the outcome.
     pub fn prolong(&mut self, time: Duration, elapsed: Duration) -> bool {
         // The request ID stays the same, so its time limit covers all prolongations together.
         let time = time.min(TIMEOUT_MAX.saturating_sub(elapsed));
         let error = self.error();
-        let is_in_doubt = self.kind == Kind::Linearizable && error.maybe_applied;
+        let is_in_doubt = self.kind == RetryKind::Linearizable && error.maybe_applied;
         // A denial holds on every node, so a further attempt would only be denied again.
         if !is_in_doubt || matches!(error.cause, Cause::Denied(_)) || time < PROLONGATION_MIN {
             return false;
@@ -211,17 +212,17 @@ impl Driver {
         true
     }
 
-    /// After [`Step::Reissue`], reports that nodes will accept the new timestamp only after `delay`.
+    /// After [`RetryStep::Reissue`], reports that nodes will accept the new timestamp only after `delay`.
     pub fn delay_reissue(&mut self, delay: Duration) {
         self.delay = Some(delay);
     }
 
-    /// After [`Step::Reroute`], starts a pass over the new candidates.
+    /// After [`RetryStep::Reroute`], starts a pass over the new candidates.
     ///
     /// # Panics
     /// If the request is a write that may have been applied, which a new pass would forget.
-    pub fn reroute(&mut self, route: Route, elapsed: Duration) {
-        assert!(self.kind == Kind::Page || !self.error().maybe_applied, "a write in doubt was rerouted");
+    pub fn reroute(&mut self, route: RetryRoute, elapsed: Duration) {
+        assert!(self.kind == RetryKind::Page || !self.error().maybe_applied, "a write in doubt was rerouted");
         self.pass = Pass::new(self.kind, self.bytes, self.timeout, route, elapsed);
     }
 
@@ -230,10 +231,10 @@ impl Driver {
         match attempt {
             Attempt::Overloaded | Attempt::NotReady => self.refused = self.refused.saturating_add(1),
             // An update is not idempotent: a second attempt could apply an increment twice.
-            Attempt::Unknown { .. } if self.kind == Kind::Update => self.pass.policy.stop(),
+            Attempt::Unknown { .. } if self.kind == RetryKind::Update => self.pass.policy.stop(),
             // A register gives all attempts of a request the same result. A failed condition therefore proves
             // that the unconfirmed attempts have no effect either.
-            _ if self.kind == Kind::Linearizable && attempt.is_decided() => {
+            _ if self.kind == RetryKind::Linearizable && attempt.is_decided() => {
                 self.pass.policy.exclude_earlier_attempts();
             }
             _ => {}

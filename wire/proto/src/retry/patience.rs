@@ -28,26 +28,26 @@ const BUSY_PATIENCES: u32 = 8;
 
 /// The time limits of one attempt.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct AttemptLimits {
     /// The timeout that is sent to the node, and for which the attempt stays open.
     pub timeout: Duration,
     silence_max: Duration,
     total_max: Duration,
 }
 
-impl Patience {
+impl AttemptLimits {
     /// The limits of an attempt with this `slice`, in a request that has `bytes` of payload and `left`.
-    pub fn new(bytes: usize, slice: Duration, left: Duration) -> Patience {
+    pub fn new(bytes: usize, slice: Duration, left: Duration) -> AttemptLimits {
         if bytes >= LARGE_BYTES {
             let timeout = slice.max(LARGE_TIMEOUT_MIN.min(left / 2));
-            return Patience { timeout, silence_max: left, total_max: left };
+            return AttemptLimits { timeout, silence_max: left, total_max: left };
         }
         // Half of the time is kept for other nodes.
         let total_max = slice.saturating_mul(BUSY_PATIENCES).min(left / 2).max(slice).min(left);
-        Patience { timeout: left, silence_max: slice, total_max }
+        AttemptLimits { timeout: left, silence_max: slice, total_max }
     }
 
-    /// The time until an attempt that has `waited` is [overdue](super::Driver::record_overdue).
+    /// The time until an attempt that has `waited` is [overdue](super::RetryDriver::record_overdue).
     ///
     /// It counts from the node's last completed request, `silence` ago: a node that is only busy would get
     /// the retry forwarded, and become busier.
@@ -86,15 +86,15 @@ mod tests {
             (600, 300, 0, 0),
             (40, 0, 0, 40),
         ] {
-            assert_eq!(Patience::new(0, ms(100), ms(limit)).left(ms(waited), ms(silence)), ms(expected));
+            assert_eq!(AttemptLimits::new(0, ms(100), ms(limit)).left(ms(waited), ms(silence)), ms(expected));
         }
     }
 
     #[test]
     fn large_write_has_time_for_rounds_between_distant_sites() {
         let ms = Duration::from_millis;
-        assert_eq!(Patience::new(LARGE_BYTES, ms(100), ms(5000)).timeout, ms(2000));
-        assert_eq!(Patience::new(LARGE_BYTES, ms(100), ms(1000)).timeout, ms(500));
-        assert_eq!(Patience::new(LARGE_BYTES, ms(3000), ms(5000)).timeout, ms(3000));
+        assert_eq!(AttemptLimits::new(LARGE_BYTES, ms(100), ms(5000)).timeout, ms(2000));
+        assert_eq!(AttemptLimits::new(LARGE_BYTES, ms(100), ms(1000)).timeout, ms(500));
+        assert_eq!(AttemptLimits::new(LARGE_BYTES, ms(3000), ms(5000)).timeout, ms(3000));
     }
 }

@@ -6,7 +6,7 @@
 //! Invariant (I-7): once an attempt's outcome is unknown, `maybe_applied` stays set, so the operation is
 //! never reported as failed. Deliberately absent: any knowledge of the operation's type.
 
-use super::{Attempt, Cause, OpError, Step};
+use super::{Attempt, Cause, OpError, RetryStep};
 use crate::client::Outcome;
 use alloc::borrow::ToOwned;
 use anser_model::backoff;
@@ -131,20 +131,20 @@ impl RetryPolicy {
     }
 
     /// Decides the next step, given the remaining time and a random `jitter` from 0 to 1.
-    pub fn next(&mut self, left: Duration, jitter: f64) -> Step {
+    pub fn next(&mut self, left: Duration, jitter: f64) -> RetryStep {
         if self.denied || self.candidates == 0 || left < ATTEMPT_MIN {
-            return Step::GiveUp(self.error.clone());
+            return RetryStep::GiveUp(self.error.clone());
         }
         self.timeout = self.timeout.max(left);
         let has_failed_so_far = self.is_overloaded && !self.error.maybe_applied;
         if has_failed_so_far && left < ATTEMPT_FIRST_MAX.min(self.timeout / OVERLOADED_PARTS) {
-            return Step::Wait(left);
+            return RetryStep::Wait(left);
         }
         if self.wait_due {
             self.wait_due = false;
             let delay = Duration::from_millis(backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, self.waits));
             self.waits = self.waits.saturating_add(1);
-            return Step::Wait(delay.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
+            return RetryStep::Wait(delay.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
         }
         let slice_max = self.first_max.saturating_mul(1 << self.unconfirmed.min(16)).min(self.cap);
         if slice_max == self.cap {
@@ -161,7 +161,7 @@ impl RetryPolicy {
         // Overloaded nodes are slow, but the next one may also be dead.
         let patient = ATTEMPT_FIRST_MAX.min(left - left / OVERLOADED_PARTS);
         let slice = if self.is_overloaded { slice.max(patient) } else { slice };
-        Step::Try { candidate: self.at % self.candidates, slice, retry: self.error.maybe_applied }
+        RetryStep::Try { candidate: self.at % self.candidates, slice, retry: self.error.maybe_applied }
     }
 
     /// Records the result of an attempt. Returns the outcome if the operation succeeded.

@@ -5,8 +5,8 @@ use core::time::Duration;
 
 /// The caller's next action. After each but the last, it asks the driver again.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Step {
-    /// Send an attempt, and [record](super::Driver::record) its result.
+pub enum RetryStep {
+    /// Send an attempt, and [record](super::RetryDriver::record) its result.
     Try {
         /// The index of the node to ask.
         candidate: usize,
@@ -23,9 +23,9 @@ pub enum Step {
         /// The time that the node asks for, as Unix time in milliseconds; `None` for the current time.
         node_ms: Option<u64>,
     },
-    /// Wait this long, choose the candidates again, and [report them](super::Driver::reroute).
+    /// Wait this long, choose the candidates again, and [report them](super::RetryDriver::reroute).
     Reroute(Duration),
-    /// Wait at most this long for the [overdue](super::Driver::record_overdue) attempts.
+    /// Wait at most this long for the [overdue](super::RetryDriver::record_overdue) attempts.
     AwaitOverdue(Duration),
     /// The request has ended. A write is unknown if [`OpError::maybe_applied`] is set, and failed otherwise.
     GiveUp(OpError),

@@ -7,8 +7,8 @@ use super::Unresolvable;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::operation::{
-    Bookmark, COMMAND_BYTES_MAX, Command, Content, Entry, Environment, Piece, PieceCommand, Reply, Revision,
-    Summary,
+    Bookmark, COMMAND_BYTES_MAX, Command, DecodedImage, Entry, Environment, Piece, PieceCommand, Reply,
+    Revision, Summary,
 };
 use anser_model::pages::{Page, PageRef, Pages, one_step};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ pub enum WholeContent {
 /// The content of one key, with the pages that have been loaded.
 #[derive(Debug)]
 pub struct ContentReader {
-    content: Content,
+    content: DecodedImage,
     pages: Pages,
     loaded_bytes: usize,
     /// The pages that the last evaluation lacked, and that have not been requested yet.
@@ -56,7 +56,7 @@ pub struct ContentReader {
 
 impl ContentReader {
     /// Starts without pages.
-    pub fn new(content: Content) -> ContentReader {
+    pub fn new(content: DecodedImage) -> ContentReader {
         ContentReader { content, pages: Pages::default(), loaded_bytes: 0, missing: BTreeSet::new() }
     }
 

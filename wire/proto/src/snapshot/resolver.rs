@@ -9,7 +9,7 @@
 use super::{PinnedDraft, PinnedKey};
 use alloc::collections::{BTreeSet, VecDeque};
 use anser_model::Key;
-use anser_model::operation::{Content, TransactionId};
+use anser_model::operation::{DecodedImage, TransactionId};
 
 /// Most memory for the commit records and the deferred keys of one keyspace.
 pub const UNRESOLVED_BYTES_MAX: usize = 256 << 20;
@@ -33,7 +33,7 @@ pub struct ResolvedKey {
     /// The key.
     pub key: Key,
     /// The content, which has an entry. Read it with a [`ContentReader`](super::ContentReader).
-    pub content: Content,
+    pub content: DecodedImage,
 }
 
 /// The transactions of one keyspace that were unfinished at the cut.

@@ -1,13 +1,13 @@
 //! Samples of the messages of pub/sub.
 
 use crate::Body;
-use crate::channel::{Broadcast, ChannelReply, ChannelRequest, Message, Position};
+use crate::channel::{Broadcast, ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_model::KeyspaceId;
 
 pub(super) fn samples() -> Vec<Body> {
     let first = Position { incarnation: 0x0123_4567_89ab_cdef, number: 300 };
     let messages =
-        || vec![Message { keyspace: KeyspaceId(2), channel: "news".into(), payload: "hello".into() }];
+        || vec![ChannelMessage { keyspace: KeyspaceId(2), channel: "news".into(), payload: "hello".into() }];
     vec![
         Body::Channel(ChannelRequest::Broadcast(Broadcast {
             first,

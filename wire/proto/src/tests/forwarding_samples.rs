@@ -1,7 +1,7 @@
 //! Samples of the messages with which coordinators wait for locks, bypass cut links and forward reads.
 
 use super::samples::{key, node};
-use crate::channel::{Broadcast, Message, Position};
+use crate::channel::{Broadcast, ChannelMessage, Position};
 use crate::indirect::{Content, Indirect};
 use crate::register::ExecuteRequest;
 use crate::update::{EarlyRead, ForwardUpdate};
@@ -17,7 +17,8 @@ pub(super) fn samples() -> Vec<Body> {
         answered: 2,
     };
     let first = Position { incarnation: 5, number: 300 };
-    let messages = vec![Message { keyspace: KeyspaceId(2), channel: "news".into(), payload: "hello".into() }];
+    let messages =
+        vec![ChannelMessage { keyspace: KeyspaceId(2), channel: "news".into(), payload: "hello".into() }];
     let indirect = |content| {
         let op = OpId { generation: 2, seq: 300 };
         Body::Indirect(Box::new(Indirect { origin: node(1), destination: node(3), op, content }))

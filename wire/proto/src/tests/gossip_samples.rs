@@ -1,7 +1,7 @@
 //! One sample of every gossip message.
 
 use super::samples::{node, rumours};
-use crate::gossip::{Ballot, DirectoryCheck, DirectoryMark, Gossip, RememberedMark};
+use crate::gossip::{DirectoryCheck, DirectoryMark, Gossip, RememberedMark, RingBallot};
 use crate::{Body, Version};
 use anser_model::ring::RecordDelta;
 use anser_model::{DirectoryId, RingVersion};
@@ -47,6 +47,6 @@ pub(super) fn gossip() -> Vec<Body> {
     all.into_iter().map(Body::Gossip).collect()
 }
 
-fn ballot() -> Ballot {
-    Ballot { number: 300, proposer: node(3), draw: u64::MAX }
+fn ballot() -> RingBallot {
+    RingBallot { number: 300, proposer: node(3), draw: u64::MAX }
 }

@@ -6,14 +6,15 @@ use crate::client::{ClientReply, ClientRequest, Outcome};
 use crate::cut::CutReport;
 use crate::frame::LANE_FRAME_BYTES_MAX;
 use crate::risk::{
-    CertificateRisks, Corruption, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply, ScrubStatus,
+    CertificateRisks, CorruptionReport, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply,
+    ScrubStatus,
 };
-use crate::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
+use crate::sync::{LISTED_PARTITIONS_MAX, MemberCondition, SyncReply};
 use anser_model::ring::{DiskUsage, HeldHealing, HeldRemoval};
 use anser_model::{Hlc, KeyspaceId, PartitionId};
 
 fn notice(rebuilding_partitions: Vec<PartitionId>) -> Body {
-    let condition = Condition {
+    let condition = MemberCondition {
         is_disk_full: true,
         is_not_serving: false,
         rebuilding: 2,
@@ -50,7 +51,7 @@ pub(super) fn samples() -> Vec<Body> {
 fn risk_report() -> RiskReport {
     RiskReport {
         disk: Some(DiskUsage { stored_bytes: 1, free_bytes: 2 }),
-        corruption: Corruption { holes: 3, stuck_partitions: 4, found: 5, repaired: 6 },
+        corruption: CorruptionReport { holes: 3, stuck_partitions: 4, found: 5, repaired: 6 },
         scrub: Some(ScrubStatus { since_ms: 7, has_finished: true, due_at_ms: 8 }),
         lost_page: Some(LostPage { keyspace: KeyspaceId(9), at_ms: 10 }),
         gc_pause: Some(GcPauseReport { cause: GcPauseCause::NoReply, members: vec![node(3)], since_ms: 11 }),

@@ -11,9 +11,10 @@ use crate::replicate::{ReplicaReply, ReplicaRequest};
 use crate::scan::{
     KeyContent, KeyFingerprint, KeySelection, ListKeys, ScanRequest, ScannedKey, WantedStates,
 };
-use crate::sync::{SyncReply, TreeName};
+use crate::sync::{MerkleTreeName, SyncReply};
 use crate::watch::{
-    Arm, ChangesReply, Follow, Following, JournalExcerpt, JournalPosition, Selection, Ticket, WaitRequest,
+    Arm, ChangesReply, Follow, Following, JournalExcerpt, JournalPosition, Ticket, WaitRequest,
+    WatchSelection,
 };
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::ring::{Change, ChangeId, Properties};
@@ -47,7 +48,7 @@ pub(super) fn ranges() -> Vec<Body> {
         has_values: true,
         defers_large: false,
     };
-    let tree = TreeName { partition: keys.partition, keyspace: keys.keyspace };
+    let tree = MerkleTreeName { partition: keys.partition, keyspace: keys.keyspace };
     let scan = ScanRequest {
         keyspace: KeyspaceName::default(),
         keys: keys.clone(),
@@ -100,12 +101,13 @@ pub(super) fn watches() -> Vec<Body> {
     let ticket = Some(Ticket { node: node(2), generation: 3, number: 300 });
     let wait = WaitRequest {
         keyspace: KeyspaceName::default(),
-        selection: Selection::Range(range()),
+        selection: WatchSelection::Range(range()),
         level: Some(Level::Quorum),
         ticket,
         expires_at_ms: Some(7),
     };
-    let arm = Arm { keyspace: KeyspaceId(1), partition: PartitionId(300), selection: Selection::Key(key()) };
+    let arm =
+        Arm { keyspace: KeyspaceId(1), partition: PartitionId(300), selection: WatchSelection::Key(key()) };
     vec![
         Body::Client(ClientRequest::Wait(Box::new(wait))),
         reply(Outcome::Ticket(ticket)),
@@ -119,7 +121,7 @@ pub(super) fn watches() -> Vec<Body> {
 pub(super) fn journals() -> Vec<Body> {
     let ticket = Ticket { node: node(2), generation: 3, number: 300 };
     let position = JournalPosition { owner: 4, number: 500 };
-    let selection = Selection::Range(range());
+    let selection = WatchSelection::Range(range());
     let wait = WaitRequest {
         keyspace: KeyspaceName::default(),
         selection: selection.clone(),

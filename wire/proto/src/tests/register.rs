@@ -93,7 +93,7 @@ pub(super) fn samples() -> Vec<Body> {
         RegisterReply::Faulted(vec![PageRef {
             id: PageId { flush: FlushId([1, 2, 3]), hash: [4; 16] },
             height: 5,
-            rows: 6,
+            tuples: 6,
             bytes: 7,
         }]),
     ];

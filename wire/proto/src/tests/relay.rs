@@ -1,12 +1,12 @@
 //! Samples of relayed writes.
 
 use super::samples::{key, node, place};
-use crate::relay::{Origin, Relay};
+use crate::relay::{Relay, RelayOrigin};
 use crate::{Body, OpId};
 use bytes::Bytes;
 
 pub(super) fn samples() -> Vec<Body> {
-    let origin = Origin { node: node(1), op: OpId { generation: 2, seq: 300 } };
+    let origin = RelayOrigin { node: node(1), op: OpId { generation: 2, seq: 300 } };
     let relay = |origin| Relay {
         place: place(),
         key: key(),

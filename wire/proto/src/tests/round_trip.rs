@@ -40,8 +40,8 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
 
 fn put() -> impl Strategy<Value = PutRequest> {
     let body = prop_oneof![
-        Just(anser_model::Body::Tombstone),
-        bytes().prop_map(|value| anser_model::Body::Value(value.into()))
+        Just(anser_model::VersionBody::Tombstone),
+        bytes().prop_map(|value| anser_model::VersionBody::Value(value.into()))
     ];
     let context = prop_oneof![
         Just(ContextArg::Blind),

@@ -12,7 +12,7 @@ use crate::gossip::{PeerState, Rumour};
 use crate::key_location::KeyLocation;
 use crate::replicate::{PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest};
 use crate::shown_version::ShownVersion;
-use crate::sync::{KeyRange, SyncReply, SyncRequest, TreeName};
+use crate::sync::{KeyRange, MerkleTreeName, SyncReply, SyncRequest};
 use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_model::ring::{
     AccessAction, AccessError, Blind, Change, ChangeError, ChangeId, Compression, Conflicts, DcName,
@@ -66,8 +66,8 @@ fn dot() -> Dot {
     Dot { actor: DotAuthor { node: node(3), life: InstanceId(u64::MAX) }, counter: 5 }
 }
 
-fn value() -> anser_model::Body {
-    anser_model::Body::Value(Bytes::from_static(b"value"))
+fn value() -> anser_model::VersionBody {
+    anser_model::VersionBody::Value(Bytes::from_static(b"value"))
 }
 
 pub(super) fn rumours() -> Vec<Rumour> {
@@ -81,11 +81,11 @@ pub(super) fn rumours() -> Vec<Rumour> {
     states.into_iter().zip(4..).map(rumour).collect()
 }
 
-fn write(body: anser_model::Body, seen: Supersedes) -> Write {
+fn write(body: anser_model::VersionBody, seen: Supersedes) -> Write {
     Write { rid: rid(), issued: Hlc::from_ms(1), expires: Some(99), body, seen, retry: false }
 }
 
-fn put(body: anser_model::Body, context: ContextArg) -> PutRequest {
+fn put(body: anser_model::VersionBody, context: ContextArg) -> PutRequest {
     PutRequest {
         keyspace: KeyspaceName::new("default").unwrap(),
         key: key(),
@@ -121,7 +121,7 @@ fn read_range(after: Option<Key>, except: Vec<u64>) -> ReplicaRequest {
 }
 
 fn sync() -> Vec<Body> {
-    let tree = TreeName { partition: place().partition, keyspace: KeyspaceId(1) };
+    let tree = MerkleTreeName { partition: place().partition, keyspace: KeyspaceId(1) };
     vec![
         Body::Sync(SyncRequest::CompareRoots { roots: vec![(tree, u64::MAX), (tree, 0)] }),
         Body::Sync(SyncRequest::RepairTree { tree, with: node(3) }),
@@ -158,7 +158,7 @@ fn replicate() -> Vec<Body> {
     };
     let requests = [
         mint(value(), Supersedes::Token { context, rids: vec![1, u64::MAX], clocks: TokenClocks::default() }),
-        mint(anser_model::Body::Tombstone, Supersedes::Present),
+        mint(anser_model::VersionBody::Tombstone, Supersedes::Present),
         mint(value(), Supersedes::Nothing),
         mint(value(), Supersedes::Older),
         mint(value(), Supersedes::Ordered),
@@ -200,7 +200,10 @@ fn client_requests() -> Vec<Body> {
     vec![
         Body::ForwardPut(Box::new(put(value(), ContextArg::Blind))),
         Body::Client(ClientRequest::Put(Box::new(put(value(), ContextArg::Blind)))),
-        Body::Client(ClientRequest::Put(Box::new(put(anser_model::Body::Tombstone, ContextArg::Sibling)))),
+        Body::Client(ClientRequest::Put(Box::new(put(
+            anser_model::VersionBody::Tombstone,
+            ContextArg::Sibling,
+        )))),
         Body::Client(ClientRequest::Put(Box::new(put(value(), ContextArg::Token("AQID".into()))))),
         Body::Client(ClientRequest::Get(get)),
         Body::Client(ClientRequest::DescribeRing),
@@ -318,7 +321,7 @@ fn admin() -> Vec<Body> {
         address: v4(),
         genesis: None,
     };
-    let tree = TreeName { partition: PartitionId(300), keyspace: KeyspaceId(2) };
+    let tree = MerkleTreeName { partition: PartitionId(300), keyspace: KeyspaceId(2) };
     let found = AdminRequest::InitCluster {
         record: Bytes::from_static(b"genesis"),
         addresses: vec![(node(1), v4())],

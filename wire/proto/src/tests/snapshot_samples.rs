@@ -3,7 +3,7 @@
 use super::samples::{key, node};
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use crate::pin::{Held, PinAction, PinObstacle, PinReply, PinRequest, PinToken};
+use crate::pin::{PinAction, PinContents, PinObstacle, PinReply, PinRequest, PinToken};
 use crate::range::{Boundary, KeyBounds, ListRange};
 use crate::replicate::{ReplicaReply, ReplicaRequest};
 use crate::scan::{KeySelection, ListKeys, WantedStates};
@@ -65,7 +65,7 @@ fn pin_actions() -> Vec<PinAction> {
 }
 
 fn pin_replies() -> Vec<PinReply> {
-    let held = Held { token: TOKEN, ring_version: RingVersion(4), intact: vec![vec![PARTITION]] };
+    let held = PinContents { token: TOKEN, ring_version: RingVersion(4), intact: vec![vec![PARTITION]] };
     vec![
         PinReply::Shards(4),
         PinReply::Held(Box::new(held)),
@@ -95,7 +95,7 @@ fn requests() -> Vec<SnapshotRequest> {
             keyspace_id: KEYSPACE,
             partition: PARTITION,
             key: key(),
-            pages: vec![PageRef { id, height: 1, rows: 6, bytes: 7 }],
+            pages: vec![PageRef { id, height: 1, tuples: 6, bytes: 7 }],
             quorum: quorum(),
         }),
         SnapshotRequest::Renew(vec![pin()]),

@@ -10,7 +10,7 @@ use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, Reply};
 
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct StagingBatch {
     /// Each command with its position in `replies`. No queue is empty.
     unsent: BTreeMap<Key, VecDeque<(usize, Command)>>,
     /// The positions of the commands in flight, in the order of their parts.
@@ -28,14 +28,14 @@ pub(super) fn fitting<'a>(commands: impl Iterator<Item = &'a Command>, bytes_max
     commands.take(COMMANDS_MAX - 1).enumerate().take_while(fits).count()
 }
 
-impl Batch {
-    pub fn new(commands: Vec<(Key, Command)>) -> Batch {
+impl StagingBatch {
+    pub fn new(commands: Vec<(Key, Command)>) -> StagingBatch {
         let replies = vec![Reply::Skipped; commands.len()];
         let mut unsent: BTreeMap<Key, VecDeque<_>> = BTreeMap::new();
         for (position, (key, command)) in commands.into_iter().enumerate() {
             unsent.entry(key).or_default().push_back((position, command));
         }
-        Batch { unsent, awaited: VecDeque::new(), replies }
+        StagingBatch { unsent, awaited: VecDeque::new(), replies }
     }
 
     /// The keys that have unsent commands.

@@ -1,12 +1,12 @@
 //! The footprint of one run of a transaction: its keys, and the size of its commands and replies.
 
-use super::step::{COMMAND_BYTES_MAX, Limit, check_keys};
+use super::step::{COMMAND_BYTES_MAX, TransactionLimit, check_keys};
 use alloc::collections::BTreeSet;
 use anser_model::Key;
 use anser_model::operation::Command;
 
 #[derive(Debug, Default)]
-pub(super) struct Run {
+pub(super) struct TransactionRun {
     /// The key that decides the run. It and the secondaries may have an intent.
     pub primary: Option<Key>,
     pub secondaries: BTreeSet<Key>,
@@ -19,7 +19,7 @@ pub(super) struct Run {
     pub has_unconfirmed_stage: bool,
 }
 
-impl Run {
+impl TransactionRun {
     pub fn has(&self, key: &Key) -> bool {
         self.primary.as_ref() == Some(key) || self.secondaries.contains(key)
     }
@@ -48,7 +48,7 @@ impl Run {
     }
 
     /// Returns the number of keys that the run has with some further distinct ones, unless it is too large.
-    pub fn check<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Result<usize, Limit> {
+    pub fn check<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Result<usize, TransactionLimit> {
         let mut count = self.secondaries.len() + usize::from(self.primary.is_some());
         let mut bytes = self.key_bytes;
         for key in keys.filter(|key| !self.has(key)) {
@@ -56,6 +56,6 @@ impl Run {
             bytes += key.as_bytes().len();
         }
         check_keys(count, bytes)?;
-        if self.command_bytes > COMMAND_BYTES_MAX { Err(Limit::CommandBytes) } else { Ok(count) }
+        if self.command_bytes > COMMAND_BYTES_MAX { Err(TransactionLimit::CommandBytes) } else { Ok(count) }
     }
 }

@@ -14,11 +14,11 @@ pub const KEYS_MAX: usize = 4096;
 pub const KEY_BYTES_MAX: usize = 256 << 10;
 
 /// Checks the number of a run's keys, and their total length.
-pub fn check_keys(count: usize, bytes: usize) -> Result<(), Limit> {
+pub fn check_keys(count: usize, bytes: usize) -> Result<(), TransactionLimit> {
     if count > KEYS_MAX {
-        Err(Limit::Keys(KEYS_MAX))
+        Err(TransactionLimit::Keys(KEYS_MAX))
     } else if bytes > KEY_BYTES_MAX {
-        Err(Limit::KeyBytes(KEY_BYTES_MAX))
+        Err(TransactionLimit::KeyBytes(KEY_BYTES_MAX))
     } else {
         Ok(())
     }
@@ -26,12 +26,12 @@ pub fn check_keys(count: usize, bytes: usize) -> Result<(), Limit> {
 
 /// The writes that make the whole draft of a secondary.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Replacement {
+pub struct DraftReplacement {
     /// The key.
     pub key: Key,
     /// The content on which the writes were evaluated. It is compared unless the run holds the key already.
     pub guess: ImageDigest,
-    /// As many writes as [fit one request](super::Driver::fitting). None only locks the key.
+    /// As many writes as [fit one request](super::TransactionDriver::fitting). None only locks the key.
     pub writes: Vec<Command>,
 }
 
@@ -43,7 +43,7 @@ pub enum Step<E> {
     /// The staged commands have run, with these provisional replies, in the order of the commands.
     Staged(Vec<Reply>),
     /// The run has ended.
-    Ended(Ending<E>),
+    Ended(RunEnding<E>),
 }
 
 /// One request of a transaction. It is retried like any other linearizable write.
@@ -73,7 +73,7 @@ pub struct PartError<E> {
 
 /// The outcome of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending<E> {
+pub enum RunEnding<E> {
     /// All changes took effect, and all replies are confirmed.
     Committed,
     /// The run lost a key to another request. Nothing changed, and the transaction may restart.
@@ -81,7 +81,7 @@ pub enum Ending<E> {
     /// The caller cancelled the run. Nothing changed.
     Cancelled,
     /// The run exceeded a limit. Nothing changed.
-    TooLarge(Limit),
+    TooLarge(TransactionLimit),
     /// A replica rejected one of the last writes. Nothing changed.
     Rejected(Rejection),
     /// A request did not succeed. Nothing changed, even if that request's own outcome is unknown.
@@ -92,7 +92,7 @@ pub enum Ending<E> {
 
 /// A limit on the size of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Limit {
+pub enum TransactionLimit {
     /// The number of keys, with its maximum.
     #[error("a transaction has at most {0} keys")]
     Keys(usize),

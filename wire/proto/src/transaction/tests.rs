@@ -5,8 +5,8 @@ use anser_model::operation::{Condition, Expiry, ImageDigest, Rejection, Value};
 
 const WRITE: Command = Command::Increment { by: 1 };
 
-fn driver() -> Driver<()> {
-    Driver::new(RequestId { writer: 1, seq: 1 }, Hlc(1), 100)
+fn driver() -> TransactionDriver<()> {
+    TransactionDriver::new(RequestId { writer: 1, seq: 1 }, Hlc(1), 100)
 }
 
 fn on(keys: &str, command: Command) -> Vec<(Key, Command)> {
@@ -21,7 +21,7 @@ fn put(bytes: usize) -> Command {
     }
 }
 
-fn parts(driver: &mut Driver<()>) -> Vec<Part> {
+fn parts(driver: &mut TransactionDriver<()>) -> Vec<Part> {
     let Step::Send(parts) = driver.step() else { panic!("{driver:?}") };
     parts
 }
@@ -36,7 +36,7 @@ fn keys(count: usize, width: usize) -> String {
 }
 
 /// Answers every command with its key. Returns the keys of each `Send`, and the step after them.
-fn serve(driver: &mut Driver<()>) -> (String, Step<()>) {
+fn serve(driver: &mut TransactionDriver<()>) -> (String, Step<()>) {
     let mut sent = Vec::new();
     loop {
         let step = driver.step();
@@ -68,11 +68,11 @@ fn least_key_is_staged_alone_and_replies_keep_their_order() {
 fn only_an_aborted_commit_restarts_and_an_unknown_one_releases_nothing() {
     let error = |maybe_applied| Err(PartError { error: (), maybe_applied });
     for (command, result, released, ending) in [
-        (WRITE, Ok(vec![Reply::Committed]), "", Ending::Committed),
-        (WRITE, Ok(vec![Reply::Aborted]), "ab", Ending::Conflict),
-        (WRITE, error(false), "ab", Ending::Failed(())),
-        (WRITE, error(true), "", Ending::Unknown(())),
-        (Command::Get, error(true), "", Ending::Failed(())),
+        (WRITE, Ok(vec![Reply::Committed]), "", RunEnding::Committed),
+        (WRITE, Ok(vec![Reply::Aborted]), "ab", RunEnding::Conflict),
+        (WRITE, error(false), "ab", RunEnding::Failed(())),
+        (WRITE, error(true), "", RunEnding::Unknown(())),
+        (Command::Get, error(true), "", RunEnding::Failed(())),
     ] {
         let mut driver = driver();
         driver.stage(on("a b", command));
@@ -82,7 +82,7 @@ fn only_an_aborted_commit_restarts_and_an_unknown_one_releases_nothing() {
         driver.record(vec![result]);
         driver.cancel();
         assert_eq!(serve(&mut driver), (released.into(), Step::Ended(ending.clone())));
-        assert_eq!(driver.restart(0.5).is_some(), ending == Ending::Conflict);
+        assert_eq!(driver.restart(0.5).is_some(), ending == RunEnding::Conflict);
     }
 }
 
@@ -94,7 +94,7 @@ fn abandoned_run_restarts_with_its_age_a_new_id_and_a_longer_lease() {
         let Command::Transaction(step) = parts(&mut driver).remove(0).commands.remove(0) else { panic!() };
         let TransactionCommand::Stage { claim, is_first: true } = *step else { panic!() };
         driver.commit(Vec::new());
-        assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(Ending::Conflict)));
+        assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(RunEnding::Conflict)));
         driver.restart(0.0).unwrap();
         claim
     });
@@ -105,9 +105,9 @@ fn abandoned_run_restarts_with_its_age_a_new_id_and_a_longer_lease() {
 #[test]
 fn exceeded_limit_releases_the_keys() {
     for (commands, limit) in [
-        (on(&keys(4096, 1), WRITE), Limit::Keys(4096)),
-        (on(&keys(256, 1024), WRITE), Limit::KeyBytes(256 << 10)),
-        (on("b", put(COMMAND_BYTES_MAX)), Limit::CommandBytes),
+        (on(&keys(4096, 1), WRITE), TransactionLimit::Keys(4096)),
+        (on(&keys(256, 1024), WRITE), TransactionLimit::KeyBytes(256 << 10)),
+        (on("b", put(COMMAND_BYTES_MAX)), TransactionLimit::CommandBytes),
     ] {
         let mut fitting = driver();
         fitting.stage(commands.clone());
@@ -116,7 +116,7 @@ fn exceeded_limit_releases_the_keys() {
         driver.stage(on("a", put(1)));
         serve(&mut driver);
         driver.stage(commands);
-        assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(Ending::TooLarge(limit))));
+        assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(RunEnding::TooLarge(limit))));
     }
 }
 
@@ -127,7 +127,7 @@ fn unconfirmed_stage_may_restart_unlike_a_refused_one() {
         driver.stage(on("a", WRITE));
         parts(&mut driver);
         driver.record(vec![Err(PartError { error: (), maybe_applied })]);
-        assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(Ending::Failed(()))));
+        assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(RunEnding::Failed(()))));
         assert_eq!(driver.restart(0.0).is_some(), maybe_applied);
     }
 }
@@ -139,7 +139,7 @@ fn commit_carries_the_writes_of_the_primary_if_they_fit() {
         driver.stage(on("a", Command::Get));
         serve(&mut driver);
         driver.commit(writes);
-        assert_eq!(serve(&mut driver), (sent.into(), Step::Ended(Ending::Committed)));
+        assert_eq!(serve(&mut driver), (sent.into(), Step::Ended(RunEnding::Committed)));
     }
 }
 
@@ -153,14 +153,14 @@ fn rejected_last_write_aborts_the_run() {
         driver.commit(on(key, WRITE));
         parts(&mut driver);
         driver.record(vec![Ok(replies.into())]);
-        assert_eq!(serve(&mut driver), ("ab".into(), Step::Ended(Ending::Rejected(Rejection::WrongType))));
+        assert_eq!(serve(&mut driver), ("ab".into(), Step::Ended(RunEnding::Rejected(Rejection::WrongType))));
     }
 }
 
 #[test]
 fn replacements_go_in_waves_with_a_longer_lease_and_compare_only_their_first_guess() {
     let guess = ImageDigest([1; 16]);
-    let replacement = |(key, write)| Replacement { key, guess, writes: vec![write] };
+    let replacement = |(key, write)| DraftReplacement { key, guess, writes: vec![write] };
     let mut driver = driver();
     driver.stage(on("a", Command::Get));
     serve(&mut driver);

@@ -5,7 +5,7 @@
 //!
 //! Encoding: a version byte, the map from keys to digests in postcard, and the xxh3-64 of both.
 
-use super::Selection;
+use super::WatchSelection;
 use crate::scan::{KeyContent, ScannedKey};
 use crate::shown_version::ShownVersion;
 use alloc::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub(super) fn key_memory_bytes(key: &Key) -> usize {
 
 /// A key of a range whose state differs from the one last reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub struct KeyDifference {
     /// The key.
     pub key: Key,
     /// Its versions; none if it no longer exists.
@@ -38,7 +38,7 @@ pub struct Difference {
 
 /// The digests of the reported states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Marker {
+pub struct WatchMarker {
     states: BTreeMap<Key, Reported>,
     key_bytes: usize,
 }
@@ -69,10 +69,10 @@ impl Reported {
     }
 }
 
-impl Marker {
-    fn of(states: BTreeMap<Key, Reported>) -> Marker {
+impl WatchMarker {
+    fn of(states: BTreeMap<Key, Reported>) -> WatchMarker {
         let key_bytes = states.keys().map(|key| key.as_bytes().len()).sum();
-        Marker { states, key_bytes }
+        WatchMarker { states, key_bytes }
     }
 
     /// The approximate size in memory.
@@ -81,9 +81,9 @@ impl Marker {
     }
 
     /// Forgets the keys that a watch does not select.
-    pub fn restrict(&mut self, selection: &Selection) {
+    pub fn restrict(&mut self, selection: &WatchSelection) {
         self.states.retain(|key, _| selection.contains(key));
-        *self = Marker::of(core::mem::take(&mut self.states));
+        *self = WatchMarker::of(core::mem::take(&mut self.states));
     }
 
     /// Records the state of a single watched key, which may be absent. Returns whether it is new.
@@ -155,16 +155,16 @@ impl Marker {
 
     /// The differences in an ascending page with values, which covers the keys `covered`. They are in key
     /// order, and are not recorded yet.
-    pub(super) fn compare(&self, covered: &GroupRange, page: Vec<ScannedKey>) -> Vec<Difference> {
+    pub(super) fn compare(&self, covered: &GroupRange, page: Vec<ScannedKey>) -> Vec<KeyDifference> {
         let is_removed = |key: &&Key| page.binary_search_by(|entry| entry.key.cmp(key)).is_err();
         let removed = self.keys_in(covered).filter(is_removed);
-        let mut differences: Vec<Difference> =
-            removed.map(|key| Difference { key: key.clone(), versions: Vec::new() }).collect();
+        let mut differences: Vec<KeyDifference> =
+            removed.map(|key| KeyDifference { key: key.clone(), versions: Vec::new() }).collect();
         for ScannedKey { key, content, .. } in page {
             if let KeyContent::Values(versions) = content
                 && self.states.get(&key) != Some(&Reported::of(&versions))
             {
-                differences.push(Difference { key, versions });
+                differences.push(KeyDifference { key, versions });
             }
         }
         differences.sort_by(|a, b| a.key.cmp(&b.key));
@@ -172,7 +172,7 @@ impl Marker {
     }
 
     /// Records that a difference was reported.
-    pub fn record(&mut self, Difference { key, versions }: &Difference) {
+    pub fn record(&mut self, KeyDifference { key, versions }: &KeyDifference) {
         if versions.is_empty() {
             if self.states.remove(key).is_some() {
                 self.key_bytes -= key.as_bytes().len();
@@ -192,10 +192,10 @@ impl Marker {
     }
 
     /// Decodes a marker; `None` if it is damaged, or has an unknown version.
-    pub fn decode(bytes: &[u8]) -> Option<Marker> {
+    pub fn decode(bytes: &[u8]) -> Option<WatchMarker> {
         let (content, checksum) = bytes.split_last_chunk()?;
         let (digests, rest) = postcard::take_from_bytes(content.strip_prefix(&[VERSION])?).ok()?;
-        (rest.is_empty() && xxh3_64(content).to_le_bytes() == *checksum).then(|| Marker::of(digests))
+        (rest.is_empty() && xxh3_64(content).to_le_bytes() == *checksum).then(|| WatchMarker::of(digests))
     }
 }
 
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn value_and_expiry_count_although_the_dot_is_the_same() {
         let key = Key::new("k").unwrap();
-        let mut marker = Marker::default();
+        let mut marker = WatchMarker::default();
         let expiring = ShownVersion { expires_at_ms: Some(9), ..version("2") };
         for state in [vec![], vec![version("1")], vec![version("2")], vec![expiring], vec![]] {
             assert!(marker.record_key(&key, &state), "{state:?}");
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn only_the_keys_that_a_page_covers_count_as_removed() {
         let mut covered = GroupRange::whole(KeyGroup::named(b"g").unwrap());
-        let mut marker = Marker::default();
+        let mut marker = WatchMarker::default();
         let first = ["{g}a", "{g}b", "{g}c", "{g}d"].map(|key| entry(key, "1"));
         marker.compare(&covered, first.into()).iter().for_each(|difference| marker.record(difference));
         covered.end_before(b"d");
@@ -258,17 +258,17 @@ mod tests {
 
     #[test]
     fn encoding_is_golden_and_detects_damage() {
-        let mut marker = Marker::default();
+        let mut marker = WatchMarker::default();
         marker.record_key(&Key::new("k").unwrap(), &[version("1")]);
         let bytes = marker.encode();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, "0101016b9a86e7f4e1dda9d5d10186ba334a43206bcc");
-        assert_eq!(Marker::decode(&bytes), Some(marker));
+        assert_eq!(WatchMarker::decode(&bytes), Some(marker));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
-            assert_eq!(Marker::decode(&damaged), None);
-            assert_eq!(Marker::decode(&bytes[..at]), None);
+            assert_eq!(WatchMarker::decode(&damaged), None);
+            assert_eq!(WatchMarker::decode(&bytes[..at]), None);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! A *round* is one wait and the reads that follow it. A *rescan* reads all keys between two bounds, and may
 //! take several rounds.
 //!
-//! Invariant (I-83): a key whose state may differ from the last report is in the [`Backlog`], or after the
+//! Invariant (I-83): a key whose state may differ from the last report is in the [`UnreadKeys`], or after the
 //! watcher's position in a journal, or has an expiry time that is not due yet.
 
 mod backlog;
@@ -15,16 +15,17 @@ mod tests;
 
 use super::marker::{earliest_expiry_ms, key_memory_bytes};
 use super::{
-    ARMING_TIMEOUT, ChangesReply, Difference, Marker, Selection, WaitReply, WatchStep, WatchSteps, Watcher,
+    ARMING_TIMEOUT, ChangesReply, KeyDifference, WaitReply, WatchMarker, WatchSelection, WatchStep,
+    WatchSteps, Watcher,
 };
 use crate::range::{InvalidPage, RangeOptions, RangeQuery, RangeReply, RangeRequest};
 use alloc::vec::Vec;
 use anser_model::group::GroupRange;
 use anser_model::{Key, KeyspaceName, Level, NodeId};
-use backlog::{Backlog, Span};
+use backlog::{UnreadKeys, UnreadSpan};
 use core::time::Duration;
 use expiries::Expiries;
-use replicas::Replicas;
+use replicas::WatchedReplicas;
 
 /// A rescan pauses after this time to fetch the changes, so that they are not delayed and do not overflow.
 const ROUND_MAX: Duration = Duration::from_secs(1);
@@ -38,10 +39,10 @@ pub struct RangeWatcher {
     range: GroupRange,
     level: Option<Level>,
     watcher: Watcher,
-    marker: Marker,
+    marker: WatchMarker,
     expiries: Expiries,
-    replicas: Replicas,
-    backlog: Backlog,
+    replicas: WatchedReplicas,
+    backlog: UnreadKeys,
     /// `None` if the last wait did not name the changes.
     round: Option<Round>,
     listing: Listing,
@@ -69,7 +70,7 @@ enum Listing {
 #[derive(Clone, Debug)]
 pub struct ComparedPage {
     /// The keys to report, in order.
-    pub differences: Vec<Difference>,
+    pub differences: Vec<KeyDifference>,
     covered: GroupRange,
     /// The requested keys after the page.
     rest: Option<GroupRange>,
@@ -90,14 +91,14 @@ impl RangeWatcher {
     /// Starts a watch.
     pub fn new(keyspace: KeyspaceName, range: GroupRange, level: Option<Level>) -> RangeWatcher {
         RangeWatcher {
-            watcher: Watcher::new(keyspace.clone(), Selection::Range(range.clone()), level),
+            watcher: Watcher::new(keyspace.clone(), WatchSelection::Range(range.clone()), level),
             keyspace,
             range,
             level,
-            marker: Marker::default(),
+            marker: WatchMarker::default(),
             expiries: Expiries::default(),
-            replicas: Replicas::default(),
-            backlog: Backlog::default(),
+            replicas: WatchedReplicas::default(),
+            backlog: UnreadKeys::default(),
             round: None,
             listing: Listing::Unfinished,
         }
@@ -105,8 +106,8 @@ impl RangeWatcher {
 
     /// A new watch of the same range, which reports only the differences from a marker.
     #[must_use]
-    pub fn after(&self, mut marker: Marker) -> RangeWatcher {
-        marker.restrict(&Selection::Range(self.range.clone()));
+    pub fn after(&self, mut marker: WatchMarker) -> RangeWatcher {
+        marker.restrict(&WatchSelection::Range(self.range.clone()));
         let expiries = Expiries::of(&marker);
         RangeWatcher {
             marker,
@@ -116,15 +117,15 @@ impl RangeWatcher {
     }
 
     /// The marker of all recorded reports.
-    pub fn marker(&self) -> &Marker {
+    pub fn marker(&self) -> &WatchMarker {
         &self.marker
     }
 
     /// The approximate size in memory, once these differences are recorded.
-    pub fn memory_bytes_with(&self, differences: &[Difference]) -> usize {
+    pub fn memory_bytes_with(&self, differences: &[KeyDifference]) -> usize {
         let mut bytes = self.marker.memory_bytes() + self.backlog.memory_bytes();
         let mut expiring = 0;
-        for Difference { key, versions } in differences {
+        for KeyDifference { key, versions } in differences {
             match (self.marker.own_key(key), versions.as_slice()) {
                 (None, [_, ..]) => bytes += key_memory_bytes(key),
                 (Some(_), []) => bytes = bytes.saturating_sub(key_memory_bytes(key)),
@@ -148,7 +149,7 @@ impl RangeWatcher {
 
     /// The request of a [`WatchStep::Read`].
     pub fn request(&self) -> Option<RangeRequest> {
-        let Span { keys, limit, is_foreground } = self.backlog.next(&self.range, &self.marker)?;
+        let UnreadSpan { keys, limit, is_foreground } = self.backlog.next(&self.range, &self.marker)?;
         let request = self.query(keys, limit).request()?;
         Some(RangeRequest { is_foreground, ..request })
     }
@@ -160,7 +161,7 @@ impl RangeWatcher {
 
     /// Compares the reply to [`RangeWatcher::request`] with the recorded reports.
     pub fn compare(&self, page: RangeReply) -> Result<ComparedPage, InvalidPage> {
-        let Span { keys, .. } = self.backlog.next(&self.range, &self.marker).ok_or(InvalidPage)?;
+        let UnreadSpan { keys, .. } = self.backlog.next(&self.range, &self.marker).ok_or(InvalidPage)?;
         let mut query = self.query(keys, u64::MAX);
         let covered = query.advance(&page)?;
         Ok(ComparedPage {
@@ -173,7 +174,7 @@ impl RangeWatcher {
 
     /// Advances past a page, and returns its differences. The caller must [record](RangeWatcher::record) all
     /// of them before its next step.
-    pub fn advance(&mut self, page: ComparedPage, read_by: ReadBy, now: Duration) -> Vec<Difference> {
+    pub fn advance(&mut self, page: ComparedPage, read_by: ReadBy, now: Duration) -> Vec<KeyDifference> {
         let ComparedPage { differences, covered, rest, expiries } = page;
         for (key, at_ms) in expiries {
             let previous_ms = self.marker.set_expiry(&key, at_ms);
@@ -198,7 +199,7 @@ impl RangeWatcher {
     }
 
     /// Records that a difference was reported.
-    pub fn record(&mut self, difference: &Difference) {
+    pub fn record(&mut self, difference: &KeyDifference) {
         let key = &difference.key;
         let previous_ms = self.marker.expiry_ms(key);
         self.marker.record(difference);
@@ -263,7 +264,7 @@ impl WatchSteps for RangeWatcher {
         self.watcher.on_wait(reply, now);
         if self.watcher.next(now) == WatchStep::Read {
             // Any node may read this rescan, so the next journals cannot build on it.
-            self.replicas = Replicas::default();
+            self.replicas = WatchedReplicas::default();
             self.round = None;
             self.backlog.rescan(self.range.clone());
         }

@@ -5,7 +5,8 @@
 //! that the read has missed therefore fires the ticket.
 
 use super::{
-    ARMING_TIMEOUT, ChangesReply, Following, POLL_INTERVAL_MS, Selection, TICKET_LIFE_MS, Ticket, WaitRequest,
+    ARMING_TIMEOUT, ChangesReply, Following, POLL_INTERVAL_MS, TICKET_LIFE_MS, Ticket, WaitRequest,
+    WatchSelection,
 };
 use alloc::boxed::Box;
 use anser_model::{KeyspaceName, Level, backoff};
@@ -72,7 +73,7 @@ pub struct Watcher {
 
 impl Watcher {
     /// Starts a watch.
-    pub fn new(keyspace: KeyspaceName, selection: Selection, level: Option<Level>) -> Watcher {
+    pub fn new(keyspace: KeyspaceName, selection: WatchSelection, level: Option<Level>) -> Watcher {
         Watcher {
             request: WaitRequest { keyspace, selection, level, ticket: None, expires_at_ms: None },
             is_reading: false,
@@ -162,7 +163,8 @@ mod tests {
     }
 
     fn reading() -> Watcher {
-        let mut watcher = Watcher::new(KeyspaceName::default(), Selection::Key(Key::new("k").unwrap()), None);
+        let mut watcher =
+            Watcher::new(KeyspaceName::default(), WatchSelection::Key(Key::new("k").unwrap()), None);
         assert_eq!(wait(&watcher, 0), (None, ms(1000)));
         watcher.on_ticket(Some(TICKET), ms(100));
         assert_eq!(watcher.next(ms(100)), WatchStep::Read);

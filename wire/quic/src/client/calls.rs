@@ -2,8 +2,8 @@
 //!
 //! Invariant: every call ends exactly once: answered, definitely not sent, or lost.
 
-use crate::stream::content::Content;
-use crate::stream::outbox::Outbox;
+use crate::stream::content::FrameBytes;
+use crate::stream::outbox::SessionOutbox;
 use crate::stream::writer::Handler;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, FrameError};
@@ -38,7 +38,7 @@ pub enum CallError {
 }
 
 /// How a call ended.
-pub(crate) enum Outcome {
+pub(crate) enum CallEnding {
     Answered(Body),
     /// The request never left this process.
     Unsent,
@@ -51,7 +51,7 @@ pub(crate) struct Calls {
     me: NodeId,
     pub node: NodeId,
     created: Instant,
-    pub outbox: Outbox,
+    pub outbox: SessionOutbox,
     pending: Mutex<Pending>,
 }
 
@@ -62,19 +62,19 @@ struct Pending {
     last_progress: Option<Tick>,
     /// The number of calls that are waits of watches.
     waits: usize,
-    calls: HashMap<u64, oneshot::Sender<Outcome>>,
+    calls: HashMap<u64, oneshot::Sender<CallEnding>>,
 }
 
 /// One outstanding call. Dropping it abandons the call.
-pub(crate) struct Call {
+pub(crate) struct OpenCall {
     pub seq: u64,
-    pub answer: oneshot::Receiver<Outcome>,
+    pub answer: oneshot::Receiver<CallEnding>,
     is_wait: bool,
     calls: Arc<Calls>,
 }
 
 impl Calls {
-    pub fn new(me: NodeId, node: NodeId, created: Instant, outbox: Outbox) -> Calls {
+    pub fn new(me: NodeId, node: NodeId, created: Instant, outbox: SessionOutbox) -> Calls {
         Calls { me, node, created, outbox, pending: Mutex::default() }
     }
 
@@ -83,7 +83,7 @@ impl Calls {
     }
 
     /// Registers a call under the next sequence number.
-    pub fn register(self: &Arc<Calls>, is_wait: bool) -> Result<Call, CallError> {
+    pub fn register(self: &Arc<Calls>, is_wait: bool) -> Result<OpenCall, CallError> {
         let (sender, answer) = oneshot::channel();
         let mut pending = self.lock();
         if pending.ended {
@@ -100,7 +100,7 @@ impl Calls {
         pending.last_seq += 1;
         let seq = pending.last_seq;
         pending.calls.insert(seq, sender);
-        Ok(Call { seq, answer, is_wait, calls: Arc::clone(self) })
+        Ok(OpenCall { seq, answer, is_wait, calls: Arc::clone(self) })
     }
 
     /// Addresses a request to the node.
@@ -124,7 +124,7 @@ impl Calls {
         self.lock().last_progress
     }
 
-    fn finish(&self, seq: u64, outcome: Outcome) {
+    fn finish(&self, seq: u64, outcome: CallEnding) {
         if let Some(sender) = self.lock().calls.remove(&seq) {
             // The caller may have stopped waiting.
             let _ = sender.send(outcome);
@@ -139,16 +139,16 @@ impl Calls {
         drop(pending);
         for envelope in unsent {
             if let Some(sender) = calls.remove(&envelope.op.seq) {
-                let _ = sender.send(Outcome::Unsent);
+                let _ = sender.send(CallEnding::Unsent);
             }
         }
         for (_, sender) in calls {
-            let _ = sender.send(Outcome::Lost);
+            let _ = sender.send(CallEnding::Lost);
         }
     }
 }
 
-impl Drop for Call {
+impl Drop for OpenCall {
     fn drop(&mut self) {
         if self.is_wait {
             self.calls.lock().waits -= 1;
@@ -166,7 +166,7 @@ impl Handler for Calls {
         Tick(u64::try_from(self.created.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError> {
+    fn decode(&self, content: FrameBytes<'_>, now: Tick) -> Result<Envelope, FrameError> {
         content.decode(self.node, self.me, now)
     }
 
@@ -174,7 +174,7 @@ impl Handler for Calls {
         let mut pending = self.lock();
         for envelope in batch {
             if let Some(sender) = pending.calls.remove(&envelope.op.seq) {
-                let _ = sender.send(Outcome::Answered(envelope.body));
+                let _ = sender.send(CallEnding::Answered(envelope.body));
             }
         }
     }
@@ -182,13 +182,13 @@ impl Handler for Calls {
     fn large(&self, envelope: Envelope) {
         match self.outbox.large.push(envelope, self.now()) {
             Ok(()) => self.outbox.large.wake(),
-            Err(envelope) => self.finish(envelope.op.seq, Outcome::Unsent),
+            Err(envelope) => self.finish(envelope.op.seq, CallEnding::Unsent),
         }
     }
 
     fn unsent(&self, batch: Vec<Envelope>, _why: Refusal) {
         for envelope in batch {
-            self.finish(envelope.op.seq, Outcome::Unsent);
+            self.finish(envelope.op.seq, CallEnding::Unsent);
         }
     }
 

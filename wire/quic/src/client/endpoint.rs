@@ -3,13 +3,13 @@
 //! Invariant: a failed call reports whether the request may have left this process. Deliberately absent:
 //! retries and node selection, which belong to the SDK.
 
-use crate::client::calls::{CallError, Calls, OUTSTANDING_MAX, Outcome};
-use crate::connection::dial::{Dialled, Target, dial};
+use crate::client::calls::{CallEnding, CallError, Calls, OUTSTANDING_MAX};
+use crate::connection::dial::{DialTarget, Dialled, dial};
 use crate::connection::handshake::HelloValidator;
-use crate::connection::settings::{self, Side};
-use crate::rejection::{CLOSE_SHUTDOWN, ConnectError};
-use crate::stream::outbox::Outbox;
-use crate::stream::queue::Queue;
+use crate::connection::settings::{self, ConnectionSide};
+use crate::rejection::{CLOSE_SHUTDOWN, DialError};
+use crate::stream::outbox::SessionOutbox;
+use crate::stream::queue::SendQueue;
 use crate::stream::reader::{self, PERMIT_BYTES};
 use crate::stream::writer::Handler;
 use crate::tls::credentials::Credentials;
@@ -100,11 +100,11 @@ impl ClientEndpoint {
         &self,
         address: SocketAddr,
         timeout: Duration,
-    ) -> Result<ClientConnection, ConnectError> {
-        let socket = |why: String| ConnectError::Socket { address, why };
+    ) -> Result<ClientConnection, DialError> {
+        let socket = |why: String| DialError::Socket { address, why };
         let endpoint = self.endpoint(address).map_err(|error| socket(error.to_string()))?;
         let credentials = self.credentials();
-        let config = settings::client_config(&credentials, Side::ClientDials)
+        let config = settings::client_config(&credentials, ConnectionSide::ClientDials)
             .map_err(|error| socket(error.to_string()))?;
         let identity = credentials.identity();
         let hello = Hello {
@@ -121,7 +121,7 @@ impl ClientEndpoint {
             me: identity.node,
             min_version: credentials.oldest_node_version(),
         };
-        let target = Target { address, expected: None, timeout, answer_timeout: timeout };
+        let target = DialTarget { address, expected: None, timeout, answer_timeout: timeout };
         let dialled = dial(&endpoint, config, target, &hello, validator).await?;
         Ok(ClientConnection::start(dialled, identity.node, self.0.created))
     }
@@ -155,8 +155,8 @@ impl ClientEndpoint {
 impl ClientConnection {
     fn start(dialled: Dialled, me: NodeId, created: Instant) -> ClientConnection {
         let Dialled { connection, streams, identity, hello: _ } = dialled;
-        let queue = |messages_max| Queue::new(messages_max, QUEUED_BYTES_MAX);
-        let outbox = Outbox::new(queue(OUTSTANDING_MAX), queue(QUEUED_LARGE_MAX));
+        let queue = |messages_max| SendQueue::new(messages_max, QUEUED_BYTES_MAX);
+        let outbox = SessionOutbox::new(queue(OUTSTANDING_MAX), queue(QUEUED_LARGE_MAX));
         let calls = Arc::new(Calls::new(me, identity.node, created, outbox));
         let handler = Arc::clone(&calls) as Arc<dyn Handler>;
         let [lane, large] = calls.outbox.writers(&handler);
@@ -196,9 +196,9 @@ impl ClientConnection {
         let mut wait = deadline;
         loop {
             match tokio::time::timeout(wait, &mut call.answer).await {
-                Ok(Ok(Outcome::Answered(body))) => return Ok(body),
-                Ok(Ok(Outcome::Unsent)) => return Err(CallError::NotSent),
-                Ok(Ok(Outcome::Lost) | Err(_)) => return Err(self.unanswered(call.seq, CallError::Lost)),
+                Ok(Ok(CallEnding::Answered(body))) => return Ok(body),
+                Ok(Ok(CallEnding::Unsent)) => return Err(CallError::NotSent),
+                Ok(Ok(CallEnding::Lost) | Err(_)) => return Err(self.unanswered(call.seq, CallError::Lost)),
                 Err(_) => wait = self.extension(now, deadline, limit),
             }
             if wait.is_zero() {
@@ -219,7 +219,7 @@ impl ClientConnection {
     /// The error for an unanswered call. Writers take no request after its deadline or after the connection
     /// is lost, so a request that is still queued will never be sent.
     fn unanswered(&self, seq: u64, otherwise: CallError) -> CallError {
-        let Outbox { lane, large, .. } = &self.0.calls.outbox;
+        let SessionOutbox { lane, large, .. } = &self.0.calls.outbox;
         if seq > lane.taken().max(large.taken()) { CallError::NotSent } else { otherwise }
     }
 

@@ -2,7 +2,7 @@
 //! hellos. Deliberately absent: retries.
 
 use crate::connection::handshake::{self, HelloValidator};
-use crate::rejection::{ConnectError, Rejection};
+use crate::rejection::{DialError, Rejection};
 use crate::tls::identity::Identity;
 use crate::tls::verify::{SERVER_NAME, identity_of, version_of};
 use anser_model::NodeId;
@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The node to dial.
-pub(crate) struct Target {
+pub(crate) struct DialTarget {
     pub address: SocketAddr,
     /// The ID that the node must have, if known.
     pub expected: Option<NodeId>,
@@ -41,41 +41,41 @@ pub(crate) struct Dialled {
 pub(crate) async fn dial(
     endpoint: &Endpoint,
     config: ClientConfig,
-    target: Target,
+    target: DialTarget,
     hello: &Hello,
     validator: HelloValidator<'_>,
-) -> Result<Dialled, ConnectError> {
+) -> Result<Dialled, DialError> {
     let address = target.address;
     let attempt = attempt(endpoint, config, &target, hello, validator);
-    tokio::time::timeout(target.timeout, attempt).await.unwrap_or(Err(ConnectError::TimedOut { address }))
+    tokio::time::timeout(target.timeout, attempt).await.unwrap_or(Err(DialError::TimedOut { address }))
 }
 
 async fn attempt(
     endpoint: &Endpoint,
     config: ClientConfig,
-    target: &Target,
+    target: &DialTarget,
     hello: &Hello,
     validator: HelloValidator<'_>,
-) -> Result<Dialled, ConnectError> {
+) -> Result<Dialled, DialError> {
     let address = target.address;
     let mut connecting = endpoint
         .connect_with(config, address, SERVER_NAME)
-        .map_err(|error| ConnectError::Socket { address, why: error.to_string() })?;
+        .map_err(|error| DialError::Socket { address, why: error.to_string() })?;
     // Any other failure is also the result of the handshake.
     if tokio::time::timeout(target.answer_timeout, connecting.handshake_data()).await.is_err() {
-        return Err(ConnectError::TimedOut { address });
+        return Err(DialError::TimedOut { address });
     }
-    let connection = connecting.await.map_err(|error| ConnectError::of_connection(address, &error))?;
+    let connection = connecting.await.map_err(|error| DialError::of_connection(address, &error))?;
     let refuse = |why| {
         handshake::refuse(&connection, why);
-        ConnectError::RefusedByUs { address, why }
+        DialError::RefusedByUs { address, why }
     };
     let identity = identity_of(&connection).map_err(refuse)?;
     let version = version_of(&connection);
     if let Err(why) = validator.check_version(&identity, version) {
         let error = refuse(why);
         return Err(if version < Version::OLDEST {
-            ConnectError::RetiredRelease { address, version }
+            DialError::RetiredRelease { address, version }
         } else {
             error
         });
@@ -83,7 +83,7 @@ async fn attempt(
     if target.expected.is_some_and(|expected| expected != identity.node) {
         return Err(refuse(Rejection::OtherNode));
     }
-    let lost = |error: &quinn::ConnectionError| ConnectError::of_connection(address, error);
+    let lost = |error: &quinn::ConnectionError| DialError::of_connection(address, error);
     let (mut send, mut recv) = connection.open_bi().await.map_err(|error| lost(&error))?;
     let failure = |error| handshake::dial_failure(&connection, error);
     handshake::send_hello(&mut send, hello).await.map_err(failure)?;

@@ -4,7 +4,7 @@
 //! enough, because the dialler's handshake completes before the acceptor has verified the dialler's
 //! certificate.
 
-use crate::rejection::{CLOSE_REFUSED, ConnectError, Rejection, reason_of};
+use crate::rejection::{CLOSE_REFUSED, DialError, Rejection, reason_of};
 use crate::tls::identity::{Identity, Kind};
 use anser_model::{ClusterId, Member, NodeId};
 use anser_proto::Version;
@@ -133,18 +133,16 @@ pub(crate) fn failure_reason(connection: &Connection) -> &'static str {
 
 /// Converts a failed exchange of hellos into the dialler's error, and closes the connection if the hello was
 /// invalid.
-pub(crate) fn dial_failure(connection: &Connection, error: HelloError) -> ConnectError {
+pub(crate) fn dial_failure(connection: &Connection, error: HelloError) -> DialError {
     let address = connection.remote_address();
     match error {
         HelloError::Refused(why) => {
             refuse(connection, why);
-            ConnectError::RefusedByUs { address, why }
+            DialError::RefusedByUs { address, why }
         }
         HelloError::Lost => match connection.close_reason() {
-            Some(reason) => ConnectError::of_connection(address, &reason),
-            None => {
-                ConnectError::Closed { address, why: "the stream was closed before the hello".to_owned() }
-            }
+            Some(reason) => DialError::of_connection(address, &reason),
+            None => DialError::Closed { address, why: "the stream was closed before the hello".to_owned() },
         },
     }
 }

@@ -26,7 +26,7 @@ const DATAGRAM_OVERHEAD_BYTES: usize = 1024;
 
 /// A marker datagram: its time in the low half, and the bytes read until then in the high half. No QUIC
 /// packet is as short. Only the process that sent it reads it, so it has no version.
-pub(crate) type Marker = [u8; 16];
+pub(crate) type DelayMarker = [u8; 16];
 
 /// The delays of one endpoint. Times are in microseconds since `created`.
 #[derive(Debug)]
@@ -101,7 +101,7 @@ impl ReceiveDelay {
 
     /// Notes any other read, with the lengths of its datagrams. Returns a marker, if the socket must send one
     /// to itself.
-    pub fn socket_read(&self, lengths: impl Iterator<Item = usize>) -> Option<Marker> {
+    pub fn socket_read(&self, lengths: impl Iterator<Item = usize>) -> Option<DelayMarker> {
         self.mark_workers();
         let bytes = lengths.map(|length| (length + DATAGRAM_OVERHEAD_BYTES) as u64).sum();
         let read_bytes = self.read_bytes.fetch_add(bytes, Relaxed) + bytes;
@@ -113,7 +113,7 @@ impl ReceiveDelay {
     }
 
     /// Notes a marker that came out of the socket. A forged one can hide a delay, but not invent one.
-    pub(super) fn marker_received(&self, marker: Marker) {
+    pub(super) fn marker_received(&self, marker: DelayMarker) {
         let marker = u128::from_le_bytes(marker);
         let time = marker as u64;
         if time <= self.socket.marked.load(Relaxed) {

@@ -13,7 +13,7 @@
 use crate::connection::probe_timeout::PatientConfig;
 use crate::connection::receive_delay::ReceiveDelay;
 use crate::connection::resets::{ConnectionIds, ResetKey};
-use crate::connection::socket::Socket;
+use crate::connection::socket::QuicSocket;
 use crate::tls::credentials::Credentials;
 use anser_proto::keep_alive::{CLIENT_KEEP_ALIVE_MS, KEEP_ALIVE_MS_MIN, keep_alive_ms};
 use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime, TransportConfig, VarInt};
@@ -49,7 +49,7 @@ const SEND_WINDOW_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The local role in a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum ConnectionSide {
     /// A node dials a node.
     NodeDials,
     /// A node dials a node's bulk endpoint.
@@ -61,19 +61,19 @@ pub(crate) enum Side {
 }
 
 /// The transport settings for one role.
-pub(crate) fn transport(side: Side) -> Arc<TransportConfig> {
+pub(crate) fn transport(side: ConnectionSide) -> Arc<TransportConfig> {
     transport_among(side, 0)
 }
 
 /// Like [`transport`], for a node with this number of peers.
-pub(crate) fn transport_among(side: Side, peers: usize) -> Arc<TransportConfig> {
+pub(crate) fn transport_among(side: ConnectionSide, peers: usize) -> Arc<TransportConfig> {
     let node_keep_alive_ms = keep_alive_ms(peers);
     let stretch_ms = u32::try_from(node_keep_alive_ms - KEEP_ALIVE_MS_MIN).unwrap_or(0);
     let (idle_ms, keep_alive_ms) = match side {
-        Side::NodeDials => (NODE_IDLE_MS + stretch_ms, Some(node_keep_alive_ms)),
-        Side::NodeDialsBulk => (BULK_IDLE_MS + stretch_ms, Some(node_keep_alive_ms)),
-        Side::ClientDials => (CLIENT_IDLE_MS, Some(CLIENT_KEEP_ALIVE_MS)),
-        Side::Accepts => (ACCEPTED_IDLE_MS, None),
+        ConnectionSide::NodeDials => (NODE_IDLE_MS + stretch_ms, Some(node_keep_alive_ms)),
+        ConnectionSide::NodeDialsBulk => (BULK_IDLE_MS + stretch_ms, Some(node_keep_alive_ms)),
+        ConnectionSide::ClientDials => (CLIENT_IDLE_MS, Some(CLIENT_KEEP_ALIVE_MS)),
+        ConnectionSide::Accepts => (ACCEPTED_IDLE_MS, None),
     };
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(UDP_PAYLOAD_MAX).interval(MTU_DISCOVERY_INTERVAL);
@@ -104,7 +104,7 @@ pub(crate) fn open_endpoint(
     delay: Option<Arc<ReceiveDelay>>,
 ) -> io::Result<quinn::Endpoint> {
     let config = endpoint_config(credentials, boot)?;
-    let socket = Arc::new(Socket::new(open_socket(address)?, delay)?);
+    let socket = Arc::new(QuicSocket::new(open_socket(address)?, delay)?);
     quinn::Endpoint::new_with_abstract_socket(config, accepts, socket, Arc::new(TokioRuntime))
 }
 
@@ -124,7 +124,7 @@ pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerCo
     let tls = quinn::crypto::rustls::QuicServerConfig::try_from(tls)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
-    config.transport_config(transport(Side::Accepts));
+    config.transport_config(transport(ConnectionSide::Accepts));
     config.migration(false);
     Ok(config)
 }
@@ -132,14 +132,14 @@ pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerCo
 /// The QUIC and TLS settings for dialling.
 pub(crate) fn client_config(
     credentials: &Credentials,
-    side: Side,
+    side: ConnectionSide,
 ) -> Result<quinn::ClientConfig, rustls::Error> {
     let tls = crate::tls::verify::dialler_config(credentials)?;
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ClientConfig::new(match side {
-        Side::ClientDials => Arc::new(PatientConfig(Arc::new(tls))),
-        Side::NodeDials | Side::NodeDialsBulk | Side::Accepts => Arc::new(tls),
+        ConnectionSide::ClientDials => Arc::new(PatientConfig(Arc::new(tls))),
+        ConnectionSide::NodeDials | ConnectionSide::NodeDialsBulk | ConnectionSide::Accepts => Arc::new(tls),
     });
     config.transport_config(transport(side));
     Ok(config)

@@ -2,7 +2,7 @@
 //! buffers has emptied the socket, so it is not followed by a second one that could only fail. And it can
 //! measure the [`ReceiveDelay`].
 
-use crate::connection::receive_delay::{Marker, ReceiveDelay};
+use crate::connection::receive_delay::{DelayMarker, ReceiveDelay};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::fmt;
@@ -15,7 +15,7 @@ use tokio::io::Interest;
 
 /// A socket that the runtime in which it was created polls. Any thread can send on it.
 #[derive(Debug)]
-pub(super) struct Socket {
+pub(super) struct QuicSocket {
     io: tokio::net::UdpSocket,
     state: UdpSocketState,
     /// The address at which the socket reaches itself.
@@ -33,14 +33,14 @@ pub(crate) fn reachable_locally(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-impl Socket {
-    pub fn new(socket: std::net::UdpSocket, delay: Option<Arc<ReceiveDelay>>) -> io::Result<Socket> {
+impl QuicSocket {
+    pub fn new(socket: std::net::UdpSocket, delay: Option<Arc<ReceiveDelay>>) -> io::Result<QuicSocket> {
         let state = UdpSocketState::new((&socket).into())?;
         if let Some(delay) = &delay {
             delay.set_buffer_bytes(socket2::SockRef::from(&socket).recv_buffer_size()?);
         }
         let own_address = reachable_locally(socket.local_addr()?);
-        Ok(Socket { io: tokio::net::UdpSocket::from_std(socket)?, state, own_address, delay })
+        Ok(QuicSocket { io: tokio::net::UdpSocket::from_std(socket)?, state, own_address, delay })
     }
 
     /// Passes the result of a receive to the measurement. quinn discards the markers as malformed packets.
@@ -51,7 +51,7 @@ impl Socket {
         }
         for (buffer, meta) in buffers.iter().zip(received) {
             if meta.addr == self.own_address
-                && let Some(Ok(marker)) = buffer.get(..meta.len).map(Marker::try_from)
+                && let Some(Ok(marker)) = buffer.get(..meta.len).map(DelayMarker::try_from)
             {
                 delay.marker_received(marker);
             }
@@ -63,7 +63,7 @@ impl Socket {
     }
 }
 
-impl AsyncUdpSocket for Socket {
+impl AsyncUdpSocket for QuicSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Box::pin(SendPoller { socket: self, waiting: None })
     }
@@ -111,7 +111,7 @@ impl AsyncUdpSocket for Socket {
 
 /// Lets one connection wait for room in the send buffer. `poll_send_ready` would wake only one of several.
 struct SendPoller {
-    socket: Arc<Socket>,
+    socket: Arc<QuicSocket>,
     waiting: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>>,
 }
 
@@ -149,7 +149,7 @@ mod tests {
     async fn no_packet_is_left_behind_after_a_full_or_partial_batch() {
         let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
         let sender = bind();
-        let socket = Socket::new(bind(), None).unwrap();
+        let socket = QuicSocket::new(bind(), None).unwrap();
         let mut storage = [[0; 16]; BATCH_SIZE];
         let mut meta = [RecvMeta::default(); BATCH_SIZE];
         let mut buffers = storage.each_mut().map(|buffer| IoSliceMut::new(buffer));
@@ -170,7 +170,8 @@ mod tests {
     async fn marker_passes_through_a_backlogged_socket() {
         let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
         let delay = Arc::new(ReceiveDelay::new([]));
-        let socket = Socket::new(UdpSocket::bind("0.0.0.0:0").unwrap(), Some(Arc::clone(&delay))).unwrap();
+        let socket =
+            QuicSocket::new(UdpSocket::bind("0.0.0.0:0").unwrap(), Some(Arc::clone(&delay))).unwrap();
         socket.io.writable().await.unwrap();
         tokio::time::pause();
         let mut storage = [[0; 32]; BATCH_SIZE];
@@ -191,7 +192,7 @@ mod tests {
     #[tokio::test]
     async fn every_waiting_sender_is_woken() {
         // A new socket is not known to be writable until the runtime has polled it.
-        let socket = Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap(), None).unwrap());
+        let socket = Arc::new(QuicSocket::new(UdpSocket::bind("127.0.0.1:0").unwrap(), None).unwrap());
         let mut senders = tokio::task::JoinSet::new();
         for _ in 0..3 {
             let mut poller = Arc::clone(&socket).create_io_poller();

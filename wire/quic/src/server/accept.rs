@@ -13,8 +13,8 @@ use crate::server::peer::duplicates;
 use crate::server::peer::install;
 use crate::server::peer::retired;
 use crate::server::session;
-use crate::server::shared::Shared;
-use crate::server::workers::Assignment;
+use crate::server::shared::NetworkState;
+use crate::server::workers::WorkerAssignment;
 use crate::tls::identity::{Identity, Kind};
 use crate::tls::verify::{identity_of, version_of};
 use anser_proto::Version;
@@ -29,7 +29,7 @@ const HANDSHAKES_MAX: usize = 256;
 
 /// Accepts connections at the main or the bulk endpoint until that endpoint is closed or its driver task
 /// ends.
-pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
+pub(crate) async fn accept(shared: Arc<NetworkState>, bulk: bool) {
     let _ended = shared.watchdog.ended.clone().drop_guard();
     let slots = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let bound = if bulk { &shared.bulk } else { &shared.main };
@@ -56,9 +56,9 @@ pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
 /// Creates a connection and its tasks on the assigned runtime. Runs on the endpoint's thread, because it
 /// takes a lock that a busy endpoint holds nearly all the time.
 fn begin_handshake(
-    shared: Arc<Shared>,
+    shared: Arc<NetworkState>,
     incoming: Incoming,
-    assignment: Assignment,
+    assignment: WorkerAssignment,
     slot: OwnedSemaphorePermit,
     bulk: bool,
 ) {
@@ -82,7 +82,7 @@ fn begin_handshake(
     });
 }
 
-fn report_rejection(shared: &Shared, address: SocketAddr, why: &'static str) {
+fn report_rejection(shared: &NetworkState, address: SocketAddr, why: &'static str) {
     // A seed list may include the node itself, which is not worth a warning.
     if why != Rejection::Oneself.words()
         && let Some(suppressed) = shared.rejection_log.admit((address.ip(), why))
@@ -94,7 +94,7 @@ fn report_rejection(shared: &Shared, address: SocketAddr, why: &'static str) {
 
 /// Takes one connection through its handshake and installs it. The error is the reason for logs and metrics.
 async fn admit(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkState>,
     connecting: Connecting,
     bulk: bool,
 ) -> Result<(Connection, Purpose), &'static str> {
@@ -137,7 +137,7 @@ async fn admit(
 
 /// Checks that the node is no duplicate, sends this node's hello, and installs the connection.
 async fn admit_node(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkState>,
     connection: &Connection,
     mut streams: Streams,
     identity: &Identity,

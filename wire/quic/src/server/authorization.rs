@@ -5,7 +5,7 @@
 
 use crate::rejection::Rejection;
 use crate::server::old_clients;
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use crate::tls::identity::Identity;
 use crate::tls::verify::version_of;
 use anser_model::ring::Change;
@@ -29,7 +29,7 @@ impl Remote {
     }
 
     /// Decides whether a message from this end may be delivered.
-    pub fn authorize(&self, shared: &Shared, envelope: &Envelope) -> Result<(), Refusal> {
+    pub fn authorize(&self, shared: &NetworkState, envelope: &Envelope) -> Result<(), Refusal> {
         shared.inbound.authorize(&self.identity, envelope).map_err(|denial| {
             self.report(shared, denial, Some(&envelope.body));
             denial.refusal()
@@ -37,7 +37,7 @@ impl Remote {
     }
 
     /// Decides whether this end may connect.
-    pub fn admit(&self, shared: &Shared, connection: &Connection) -> Result<(), Rejection> {
+    pub fn admit(&self, shared: &NetworkState, connection: &Connection) -> Result<(), Rejection> {
         if !shared.inbound.is_revoked(&self.identity) {
             return Ok(());
         }
@@ -47,7 +47,7 @@ impl Remote {
 
     /// Counts and logs the denial of a message or, without one, of the connection.
     #[cold]
-    fn report(&self, shared: &Shared, denial: Denial, body: Option<&Body>) {
+    fn report(&self, shared: &NetworkState, denial: Denial, body: Option<&Body>) {
         let Some(reason) = denial.reason() else { return };
         shared.inbound.denied(reason);
         let Some(suppressed) = shared.denial_log.admit((self.identity.node, reason)) else { return };

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The process's monotonic clock.
-pub type Clock = Arc<dyn Fn() -> Tick + Send + Sync>;
+pub type TickSource = Arc<dyn Fn() -> Tick + Send + Sync>;
 
 /// The configuration of a [`NodeNetwork`](crate::NodeNetwork).
 #[derive(Clone)]
@@ -27,7 +27,7 @@ pub struct NetworkConfig {
     /// A random ID of this process, by which peers detect a restart.
     pub boot: u64,
     /// The clock that deadlines refer to.
-    pub clock: Clock,
+    pub clock: TickSource,
     /// Limits on sessions and queues.
     pub limits: Limits,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The origin of a batch of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Source {
+pub enum InboundOrigin {
     /// A peer. Every `from.node` in the batch is this ID, taken from the peer's certificate.
     Node(NodeId),
     /// A session. Every `from` in the batch is the session's address at this node.
@@ -54,7 +54,7 @@ pub trait InboundSink: Send + Sync + 'static {
     fn denied(&self, _reason: &'static str) {}
 
     /// Delivers the messages that were read in one wakeup.
-    fn deliver(&self, from: Source, batch: Vec<Envelope>);
+    fn deliver(&self, from: InboundOrigin, batch: Vec<Envelope>);
 
     /// A peer's control connection is up: both sides have accepted each other's certificate and hello.
     fn peer_up(&self, node: NodeId, rtt: Duration);

@@ -13,8 +13,8 @@ use crate::server::peer::{dialler, stalls};
 use crate::server::security::revalidation;
 use crate::server::shared::handshake_timeouts::HandshakeTimeouts;
 use crate::server::shared::tls_context::TlsContext;
-use crate::server::shared::{BoundEndpoint, Shared};
-use crate::server::stats::Stats;
+use crate::server::shared::{BoundEndpoint, NetworkState};
+use crate::server::stats::NetworkStats;
 use crate::server::workers::Workers;
 use crate::stream::reader::PERMIT_BYTES;
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ pub(crate) fn start(
     config: NetworkConfig,
     inbound: Arc<dyn InboundSink>,
     workers: Workers,
-) -> Result<Arc<Shared>, BindError> {
+) -> Result<Arc<NetworkState>, BindError> {
     let tls = TlsContext::new(config.credentials.clone(), config.member.node)?;
     let bulk_error = |address, why| BindError::Socket { address, purpose: "bulk", why };
     let bulk_runtime =
@@ -69,9 +69,9 @@ pub(crate) fn run(
     tls: TlsContext,
     main: BoundEndpoint,
     bulk: BoundEndpoint,
-) -> Arc<Shared> {
+) -> Arc<NetworkState> {
     let budget = || Arc::new(Semaphore::new(config.limits.bulk_receive_bytes_max.div_ceil(PERMIT_BYTES)));
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(NetworkState {
         me: config.member.node,
         member: config.member,
         cluster: config.cluster,
@@ -79,7 +79,7 @@ pub(crate) fn run(
         clock: config.clock,
         limits: config.limits,
         inbound,
-        stats: Stats::default(),
+        stats: NetworkStats::default(),
         handshake_timeouts: HandshakeTimeouts::default(),
         arrivals: Default::default(),
         rejection_log: Default::default(),
@@ -133,7 +133,7 @@ fn bind(
     Ok(BoundEndpoint { address, endpoint, runtime: runtime.clone(), workers, delay })
 }
 
-async fn sweep(shared: Arc<Shared>) {
+async fn sweep(shared: Arc<NetworkState>) {
     let mut ticks = tokio::time::interval(Duration::from_millis(SWEEP_MS));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !shared.is_closing() {
@@ -144,7 +144,7 @@ async fn sweep(shared: Arc<Shared>) {
 }
 
 /// Shuts down gracefully.
-pub(crate) async fn close(shared: &Arc<Shared>) {
+pub(crate) async fn close(shared: &Arc<NetworkState>) {
     shared.closing.store(true, Ordering::Release);
     for bound in [&shared.main, &shared.bulk] {
         bound.endpoint.set_server_config(None);
@@ -175,7 +175,7 @@ pub(crate) async fn close(shared: &Arc<Shared>) {
 }
 
 /// Closes both endpoints without sending the queued messages.
-pub(crate) fn abort(shared: &Arc<Shared>) {
+pub(crate) fn abort(shared: &Arc<NetworkState>) {
     shared.closing.store(true, Ordering::Release);
     for bound in [&shared.main, &shared.bulk] {
         bound.endpoint.close(CLOSE_SHUTDOWN, REASON);

@@ -10,8 +10,8 @@
 use crate::server::backlog::Backlog;
 use crate::server::config::{BindError, NetworkConfig};
 use crate::server::inbound_sink::InboundSink;
-use crate::server::shared::Shared;
-use crate::server::stats::Stats;
+use crate::server::shared::NetworkState;
+use crate::server::stats::NetworkStats;
 use crate::server::workers::Workers;
 use crate::tls::credentials::Credentials;
 use anser_model::NodeId;
@@ -22,11 +22,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// Owns a node's two endpoints. Dropping it closes them without sending the queued messages.
-pub struct NodeNetwork(Arc<Shared>);
+pub struct NodeNetwork(Arc<NetworkState>);
 
 /// A handle for sending and monitoring from any thread. Cheap to clone.
 #[derive(Clone)]
-pub struct NetworkHandle(Arc<Shared>);
+pub struct NetworkHandle(Arc<NetworkState>);
 
 impl NodeNetwork {
     /// Binds both endpoints and starts their tasks. Call it inside the runtime or arbiter that should drive
@@ -99,7 +99,7 @@ impl Drop for NodeNetwork {
 
 impl NetworkHandle {
     /// Sends messages to other nodes and to sessions. A request that cannot be sent is returned as
-    /// [`anser_proto::Body::Refused`] through [`InboundSink::deliver`], from [`crate::Source::Own`].
+    /// [`anser_proto::Body::Refused`] through [`InboundSink::deliver`], from [`crate::InboundOrigin::Own`].
     pub fn send(&self, batch: Vec<Envelope>) {
         self.0.send(batch);
     }
@@ -125,7 +125,7 @@ impl NetworkHandle {
     }
 
     /// The traffic counters.
-    pub fn stats(&self) -> &Stats {
+    pub fn stats(&self) -> &NetworkStats {
         &self.0.stats
     }
 
@@ -154,7 +154,7 @@ impl NetworkHandle {
     /// Probes the endpoints and workers, and completes when one has failed so that only a restart helps, or
     /// when the network is closed. Must not run on the network's threads.
     pub async fn failed(&self) {
-        let Shared { watchdog, main, bulk, .. } = &*self.0;
+        let NetworkState { watchdog, main, bulk, .. } = &*self.0;
         tokio::select! {
             () = watchdog.failed([(main.address, &main.delay), (bulk.address, &bulk.delay)]) => {}
             () = watchdog.worker_failed(&main.workers) => {}

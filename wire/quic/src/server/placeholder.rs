@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::thread::{Builder, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
-/// Answers diallers with [`ConnectError::NotAccepting`](crate::ConnectError::NotAccepting). Its port is free
+/// Answers diallers with [`DialError::NotAccepting`](crate::DialError::NotAccepting). Its port is free
 /// as soon as it has been dropped.
 pub struct Placeholder {
     stopping: CancellationToken,

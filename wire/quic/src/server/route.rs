@@ -4,8 +4,8 @@
 //! Invariant: a request that is refused as not sent or busy has not left this process. Gossip that does not
 //! fit a datagram uses the control lane.
 
-use crate::server::inbound_sink::Source;
-use crate::server::shared::Shared;
+use crate::server::inbound_sink::InboundOrigin;
+use crate::server::shared::NetworkState;
 use crate::server::shared::link::Link;
 use crate::server::shared::peer::Peer;
 use crate::server::stats::{Direction, Traffic};
@@ -34,9 +34,9 @@ pub(crate) fn refusal(envelope: &Envelope, why: Refusal) -> Option<Envelope> {
     envelope.body.is_request().then(|| envelope.refusal(why))
 }
 
-impl Shared {
+impl NetworkState {
     /// Routes a batch. Never blocks.
-    pub fn send(self: &Arc<Shared>, batch: Vec<Envelope>) {
+    pub fn send(self: &Arc<NetworkState>, batch: Vec<Envelope>) {
         let now = self.now();
         let mut touched: Vec<(Arc<Peer>, Arc<Link>)> = Vec::new();
         let mut last: Option<Arc<Peer>> = None;
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     /// Exchanges a write's relay with one of its peers, and keeps dialling the former.
-    fn change_relay(self: &Arc<Shared>, envelope: &mut Envelope, at: usize) {
+    fn change_relay(self: &Arc<NetworkState>, envelope: &mut Envelope, at: usize) {
         if let Some(blocked) = self.peer(envelope.to.node) {
             blocked.backlog.wanted.store(true, Ordering::Release);
             self.wake_or_dial(&blocked, &blocked.backlog);
@@ -135,7 +135,7 @@ impl Shared {
     }
 
     /// Queues a message that is too large for a lane on the bulk link.
-    pub fn send_large(self: &Arc<Shared>, node: NodeId, envelope: Envelope) {
+    pub fn send_large(self: &Arc<NetworkState>, node: NodeId, envelope: Envelope) {
         let Some(peer) = self.peer(node) else {
             self.unsent(vec![envelope], Refusal::NotSent);
             return;
@@ -158,7 +158,7 @@ impl Shared {
     }
 
     /// Wakes a link's writer or, if the link is not connected, starts its dial task.
-    pub fn wake_or_dial(self: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+    pub fn wake_or_dial(self: &Arc<NetworkState>, peer: &Arc<Peer>, link: &Arc<Link>) {
         if link.is_connected() {
             link.queue.wake();
         } else if !self.is_closing() && !link.dialling.swap(true, Ordering::AcqRel) {
@@ -167,7 +167,7 @@ impl Shared {
     }
 
     /// Dials a peer's new address without backoff, for each link that has queued messages.
-    pub fn address_changed(self: &Arc<Shared>, node: NodeId) {
+    pub fn address_changed(self: &Arc<NetworkState>, node: NodeId) {
         let Some(peer) = self.peer(node) else { return };
         for link in peer.links() {
             link.reset_backoff();
@@ -187,7 +187,7 @@ impl Shared {
         self.stats.count_refused(refusals.len());
         self.stats.count_dropped(all - refusals.len());
         if !refusals.is_empty() {
-            self.inbound.deliver(Source::Own, refusals);
+            self.inbound.deliver(InboundOrigin::Own, refusals);
         }
     }
 
@@ -214,7 +214,7 @@ impl Shared {
     /// Divides the backlog's memory evenly among the peers in other data centres, so that a slow link cannot
     /// take the share of a fast one. Moves the backlogs of unreachable relays to others, and reports whether
     /// a backlog is arriving.
-    pub fn review_backlogs(self: &Arc<Shared>) {
+    pub fn review_backlogs(self: &Arc<NetworkState>) {
         let mut peers = self.all_peers();
         peers.iter().for_each(|peer| peer.set_remote(self.inbound.is_remote(&peer.node)));
         peers.retain(|peer| peer.is_remote());

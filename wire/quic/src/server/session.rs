@@ -9,13 +9,13 @@ use crate::connection::dial::Streams;
 use crate::connection::handshake::{self, failure_reason};
 use crate::rejection::{CLOSE_REPLACED, Rejection};
 use crate::server::authorization::Remote;
-use crate::server::inbound_sink::Source;
+use crate::server::inbound_sink::InboundOrigin;
 use crate::server::old_clients;
 use crate::server::route::refusal;
-use crate::server::shared::Shared;
-use crate::server::shared::sessions::Session;
+use crate::server::shared::NetworkState;
+use crate::server::shared::sessions::ClientSession;
 use crate::server::stats::{Direction, Traffic};
-use crate::stream::content::Content;
+use crate::stream::content::FrameBytes;
 use crate::stream::queue::weight;
 use crate::stream::reader;
 use crate::stream::writer::Handler;
@@ -31,7 +31,7 @@ use std::sync::Arc;
 /// Opens a session after the client's hello was accepted: sends this node's hello and starts the session's
 /// tasks.
 pub(crate) async fn open(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkState>,
     connection: &Connection,
     mut streams: Streams,
     identity: Identity,
@@ -62,8 +62,8 @@ pub(crate) async fn open(
 
 /// Reads requests until the connection closes or the session is retired, then removes the session.
 async fn read(
-    shared: Arc<Shared>,
-    session: Arc<Session>,
+    shared: Arc<NetworkState>,
+    session: Arc<ClientSession>,
     connection: Connection,
     stream: RecvStream,
     handler: Arc<dyn Handler>,
@@ -82,8 +82,8 @@ async fn read(
 
 /// The handler of a session's connection.
 struct SessionHandler {
-    shared: Arc<Shared>,
-    session: Arc<Session>,
+    shared: Arc<NetworkState>,
+    session: Arc<ClientSession>,
     remote: Remote,
     /// The worker that serves the connection, if any.
     worker: Option<usize>,
@@ -115,7 +115,8 @@ impl SessionHandler {
         false
     }
 
-    /// Bypasses `Session::send_reply`, because an earlier request with the same ID may still be in flight.
+    /// Bypasses `ClientSession::send_reply`, because an earlier request with the same ID may still be in
+    /// flight.
     fn refuse(&self, refusal: Envelope, now: Tick) {
         self.shared.stats.count_refused(1);
         match self.session.outbox.lane.push(refusal, now) {
@@ -166,7 +167,7 @@ impl Handler for SessionHandler {
         true
     }
 
-    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError> {
+    fn decode(&self, content: FrameBytes<'_>, now: Tick) -> Result<Envelope, FrameError> {
         let me = self.shared.me;
         let envelope = content.decode(me, me, now)?;
         Ok(Envelope { from: self.address(), to: Address { slot: 0, ..envelope.to }, ..envelope })
@@ -177,7 +178,7 @@ impl Handler for SessionHandler {
         let now = self.shared.now();
         batch.retain(|envelope| self.admit(envelope, now));
         if !batch.is_empty() {
-            self.shared.inbound.deliver(Source::Session(self.session.number), batch);
+            self.shared.inbound.deliver(InboundOrigin::Session(self.session.number), batch);
         }
     }
 

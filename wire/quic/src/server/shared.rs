@@ -15,15 +15,15 @@ use crate::connection::receive_delay::ReceiveDelay;
 use crate::log_limiter::LogLimiter;
 use crate::server::backlog::Arrivals;
 use crate::server::cluster_cell::ClusterCell;
-use crate::server::config::{Clock, Limits};
+use crate::server::config::{Limits, TickSource};
 use crate::server::inbound_sink::InboundSink;
-use crate::server::stats::Stats;
-use crate::server::watchdog::Watchdog;
+use crate::server::stats::NetworkStats;
+use crate::server::watchdog::NetworkWatchdog;
 use crate::server::workers::Workers;
 use anser_model::{Member, NodeId};
 use anser_proto::Tick;
 use anser_proto::hello::{Hello, Purpose};
-use fence::Fence;
+use fence::DuplicateFence;
 use handshake_timeouts::HandshakeTimeouts;
 use link::Link;
 use peer::Peer;
@@ -49,7 +49,7 @@ pub(crate) struct BoundEndpoint {
 }
 
 /// The state of a node's network.
-pub(crate) struct Shared {
+pub(crate) struct NetworkState {
     pub me: NodeId,
     pub member: Member,
     pub cluster_name: String,
@@ -57,10 +57,10 @@ pub(crate) struct Shared {
     pub tls: RwLock<Arc<TlsContext>>,
     pub cluster: Arc<ClusterCell>,
     pub boot: u64,
-    pub clock: Clock,
+    pub clock: TickSource,
     pub limits: Limits,
     pub inbound: Arc<dyn InboundSink>,
-    pub stats: Stats,
+    pub stats: NetworkStats,
     pub arrivals: Arrivals,
     pub handshake_timeouts: HandshakeTimeouts,
     /// Limits the log of rejected connections, per address and reason.
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub denial_log: LogLimiter<(NodeId, &'static str)>,
     /// Limits the reports of nodes that run a retired release.
     pub retired_log: LogLimiter<SocketAddr>,
-    pub fence: Fence,
+    pub fence: DuplicateFence,
     /// For control, data and session connections.
     pub main: BoundEndpoint,
     /// For large messages and backlogs between nodes; runs on its own thread.
@@ -83,14 +83,14 @@ pub(crate) struct Shared {
     /// Ends the bulk thread.
     pub stop_bulk: CancellationToken,
     pub closing: AtomicBool,
-    pub watchdog: Watchdog,
+    pub watchdog: NetworkWatchdog,
     /// Spawns a link's dial task. A function pointer breaks the module cycle: sending needs dialling, and a
     /// dialled connection sends.
-    pub connect: fn(&Arc<Shared>, &Arc<Peer>, &Arc<Link>),
+    pub connect: fn(&Arc<NetworkState>, &Arc<Peer>, &Arc<Link>),
     pub peers: RwLock<HashMap<NodeId, Arc<Peer>>>,
 }
 
-impl Shared {
+impl NetworkState {
     pub fn now(&self) -> Tick {
         (self.clock)()
     }

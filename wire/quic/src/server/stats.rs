@@ -68,7 +68,7 @@ impl Direction {
 
 /// The monotonic counters of one network.
 #[derive(Debug, Default)]
-pub struct Stats {
+pub struct NetworkStats {
     cells: [[Cell; 2]; Traffic::ALL.len()],
     dropped: AtomicU64,
     refused: AtomicU64,
@@ -83,7 +83,7 @@ struct Cell {
     messages: AtomicU64,
 }
 
-impl Stats {
+impl NetworkStats {
     fn cell(&self, traffic: Traffic, direction: Direction) -> &Cell {
         let [datagram, control, data, bulk, session, backlog] = &self.cells;
         let [received, sent] = match traffic {

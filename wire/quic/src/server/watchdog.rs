@@ -42,14 +42,14 @@ enum Sign {
 
 /// The health of a node's two endpoints and its workers.
 #[derive(Default)]
-pub(crate) struct Watchdog {
+pub(crate) struct NetworkWatchdog {
     /// Cancelled when an endpoint stops accepting connections: it was closed, or its driver task ended.
     pub ended: CancellationToken,
     /// Consecutive missed probes of the main endpoint, the bulk endpoint and the workers.
     unanswered: [AtomicU32; 3],
 }
 
-impl Watchdog {
+impl NetworkWatchdog {
     /// Whether an endpoint has ended, or probes are being missed.
     pub fn is_unresponsive(&self) -> bool {
         let is_silent = |count: &AtomicU32| count.load(Ordering::Relaxed) >= UNRESPONSIVE_PROBES;

@@ -15,14 +15,14 @@ use tokio::runtime::Handle;
 /// The workers of one endpoint. Without any, the endpoint's own runtime serves its connections.
 #[derive(Default)]
 pub(crate) struct Workers {
-    /// Each [`Assignment`] holds a reference, so the reference count is the worker's load.
+    /// Each [`WorkerAssignment`] holds a reference, so the reference count is the worker's load.
     runtimes: Vec<Arc<Handle>>,
     /// Rotates among equally loaded workers.
     turn: AtomicUsize,
 }
 
 /// The runtime of one connection. It counts towards the worker's load until it is dropped.
-pub(crate) struct Assignment(Arc<Handle>);
+pub(crate) struct WorkerAssignment(Arc<Handle>);
 
 impl Workers {
     pub fn new(runtimes: Vec<Handle>) -> Workers {
@@ -34,16 +34,16 @@ impl Workers {
     }
 
     /// Chooses the runtime of a new connection; `own` if there are no workers.
-    pub fn assign(&self, own: &Handle) -> Assignment {
+    pub fn assign(&self, own: &Handle) -> WorkerAssignment {
         let count = self.runtimes.len();
         let first = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(count).unwrap_or(0);
         let candidates = self.runtimes.iter().cycle().skip(first).take(count);
         let least_loaded = candidates.min_by_key(|runtime| Arc::strong_count(runtime));
-        Assignment(least_loaded.map_or_else(|| Arc::new(own.clone()), Arc::clone))
+        WorkerAssignment(least_loaded.map_or_else(|| Arc::new(own.clone()), Arc::clone))
     }
 }
 
-impl Assignment {
+impl WorkerAssignment {
     pub fn runtime(&self) -> Handle {
         Handle::clone(&self.0)
     }

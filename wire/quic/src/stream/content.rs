@@ -7,26 +7,26 @@ use bytes::Bytes;
 
 /// The bytes of a frame after its length prefix.
 #[derive(Clone, Copy)]
-pub(crate) enum Content<'a> {
+pub(crate) enum FrameBytes<'a> {
     /// Part of a buffer that holds other data too. Values are copied out of it.
     Part(&'a [u8]),
     /// An entire buffer, which a large value may share.
     Whole(&'a Bytes),
 }
 
-impl<'a> Content<'a> {
+impl<'a> FrameBytes<'a> {
     pub fn bytes(self) -> &'a [u8] {
         match self {
-            Content::Part(bytes) => bytes,
-            Content::Whole(bytes) => bytes,
+            FrameBytes::Part(bytes) => bytes,
+            FrameBytes::Whole(bytes) => bytes,
         }
     }
 
     /// Decodes the message that `from` sent to `me`.
     pub fn decode(self, from: NodeId, me: NodeId, now: Tick) -> Result<Envelope, FrameError> {
         match self {
-            Content::Part(bytes) => frame::decode(bytes, from, me, now),
-            Content::Whole(bytes) => frame::decode_shared(bytes, from, me, now),
+            FrameBytes::Part(bytes) => frame::decode(bytes, from, me, now),
+            FrameBytes::Whole(bytes) => frame::decode_shared(bytes, from, me, now),
         }
     }
 }

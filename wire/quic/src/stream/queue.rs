@@ -22,11 +22,11 @@ const BATCH_MAX: usize = anser_proto::batch::FRAMES_MAX;
 const CANCELLED_MAX: usize = 64;
 
 /// Identifies a page by its requester and operation.
-pub(crate) type PageId = (Address, OpId);
+pub(crate) type PageReplyId = (Address, OpId);
 
 /// A message without its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct MessageHeader {
     from: Address,
     to: Address,
     pub op: OpId,
@@ -35,26 +35,26 @@ pub(crate) struct Header {
     pub is_page: bool,
 }
 
-impl Header {
-    pub fn of(envelope: &Envelope) -> Header {
+impl MessageHeader {
+    pub fn of(envelope: &Envelope) -> MessageHeader {
         let Envelope { from, to, op, ring_version, deadline, .. } = *envelope;
-        Header { from, to, op, ring_version, deadline, is_page: envelope.body.is_page() }
+        MessageHeader { from, to, op, ring_version, deadline, is_page: envelope.body.is_page() }
     }
 
     /// Another message of the same operation, to the same receiver.
     pub fn with(self, body: Body) -> Envelope {
-        let Header { from, to, op, ring_version, deadline, .. } = self;
+        let MessageHeader { from, to, op, ring_version, deadline, .. } = self;
         Envelope { from, to, op, ring_version, deadline, body }
     }
 
-    pub fn is_page_of(&self, page: PageId) -> bool {
+    pub fn is_page_of(&self, page: PageReplyId) -> bool {
         self.is_page && (self.to, self.op) == page
     }
 }
 
 /// A send queue, bounded by message count and bytes.
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct SendQueue {
     inner: Mutex<Inner>,
     ready: Notify,
     messages_max: usize,
@@ -67,7 +67,7 @@ struct Inner {
     queued: VecDeque<Queued>,
     bytes: usize,
     /// Cancelled pages that the writer had already taken.
-    cancelled: Vec<PageId>,
+    cancelled: Vec<PageReplyId>,
 }
 
 #[derive(Debug)]
@@ -81,9 +81,9 @@ pub(crate) fn weight(envelope: &Envelope) -> usize {
     ENVELOPE_BYTES + envelope.body.payload_bytes()
 }
 
-impl Queue {
-    pub fn new(messages_max: usize, bytes_max: usize) -> Queue {
-        Queue {
+impl SendQueue {
+    pub fn new(messages_max: usize, bytes_max: usize) -> SendQueue {
+        SendQueue {
             inner: Mutex::default(),
             ready: Notify::new(),
             messages_max,
@@ -101,7 +101,8 @@ impl Queue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a message, or returns it if the queue is full. Call [`Queue::wake`] afterwards, once per batch.
+    /// Queues a message, or returns it if the queue is full. Call [`SendQueue::wake`] afterwards, once per
+    /// batch.
     pub fn push(&self, envelope: Envelope, now: Tick) -> Result<(), Box<Envelope>> {
         let factor = if envelope.body.is_request() { 1 } else { NON_REQUEST_FACTOR };
         let weight = weight(&envelope);
@@ -175,19 +176,19 @@ impl Queue {
     }
 
     /// The queued pages.
-    pub fn pages(&self) -> Vec<Header> {
+    pub fn pages(&self) -> Vec<MessageHeader> {
         let inner = self.lock();
         inner
             .queued
             .iter()
-            .map(|queued| Header::of(&queued.envelope))
+            .map(|queued| MessageHeader::of(&queued.envelope))
             .filter(|header| header.is_page)
             .collect()
     }
 
     /// Drops a queued page, or asks the writer to cancel its stream.
-    pub fn cancel(&self, page: PageId) {
-        if self.remove(|envelope| Header::of(envelope).is_page_of(page)).is_empty() {
+    pub fn cancel(&self, page: PageReplyId) {
+        if self.remove(|envelope| MessageHeader::of(envelope).is_page_of(page)).is_empty() {
             let mut inner = self.lock();
             if inner.cancelled.len() < CANCELLED_MAX {
                 inner.cancelled.push(page);
@@ -196,7 +197,7 @@ impl Queue {
     }
 
     /// The pages whose streams the writer must cancel.
-    pub fn take_cancelled(&self) -> Vec<PageId> {
+    pub fn take_cancelled(&self) -> Vec<PageReplyId> {
         std::mem::take(&mut self.lock().cancelled)
     }
 
@@ -235,7 +236,7 @@ mod tests {
 
     #[test]
     fn full_queue_refuses_requests_but_accepts_other_messages() {
-        let queue = Queue::new(4, 1024 * 1024);
+        let queue = SendQueue::new(4, 1024 * 1024);
         for seq in 0..4 {
             queue.push(request(seq, 10), Tick(0)).unwrap();
         }
@@ -249,7 +250,7 @@ mod tests {
 
     #[test]
     fn bytes_are_bounded_but_a_single_message_always_fits() {
-        let queue = Queue::new(100, 1000);
+        let queue = SendQueue::new(100, 1000);
         queue.push(request(1, 5000), Tick(0)).unwrap();
         assert!(queue.push(request(2, 1), Tick(0)).is_err());
         let mut out = Vec::new();
@@ -260,7 +261,7 @@ mod tests {
 
     #[test]
     fn take_returns_the_oldest_messages_up_to_the_byte_limit() {
-        let queue = Queue::new(100, 1_000_000);
+        let queue = SendQueue::new(100, 1_000_000);
         for seq in 1..=10 {
             queue.push(request(seq, 1), Tick(0)).unwrap();
         }
@@ -275,7 +276,7 @@ mod tests {
 
     #[test]
     fn expire_removes_old_messages_and_late_requests() {
-        let queue = Queue::new(100, 1_000_000);
+        let queue = SendQueue::new(100, 1_000_000);
         let late = Envelope { deadline: Tick(50), ..request(2, 0) };
         queue.push(request(1, 0), Tick(10)).unwrap();
         queue.push(late, Tick(90)).unwrap();

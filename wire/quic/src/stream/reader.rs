@@ -6,7 +6,7 @@
 mod large;
 
 use crate::rejection::CLOSE_MALFORMED;
-use crate::stream::content::Content;
+use crate::stream::content::FrameBytes;
 use crate::stream::writer::Handler;
 use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use anser_proto::{Envelope, Tick, batch};
@@ -24,11 +24,11 @@ const PARTIAL_KEPT_BYTES: usize = 64 * 1024;
 
 /// Splits a stream of chunks into frames. A frame that lies within one chunk is not copied.
 #[derive(Debug, Default)]
-pub(crate) struct Frames {
+pub(crate) struct FrameSplitter {
     partial: BytesMut,
 }
 
-impl Frames {
+impl FrameSplitter {
     /// Consumes a chunk, and calls `each` with the content of every frame that it completes.
     pub fn feed(
         &mut self,
@@ -101,7 +101,7 @@ fn split(bytes: &[u8], max: usize) -> Result<Option<SplitFrame<'_>>, FrameError>
 
 /// Reads a lane until it ends.
 pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, handler: Arc<dyn Handler>) {
-    let mut frames = Frames::default();
+    let mut frames = FrameSplitter::default();
     let mut chunks: [Bytes; CHUNKS] = std::array::from_fn(|_| Bytes::new());
     let mut batch = Vec::new();
     while let Ok(Some(count)) = stream.read_chunks(&mut chunks).await {
@@ -120,7 +120,7 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
                     if batch.len() >= batch::FRAMES_MAX {
                         handler.deliver(std::mem::take(&mut batch), 0);
                     }
-                    decode(handler.as_ref(), Content::Part(content), LANE_FRAME_BYTES_MAX, now, &mut batch)
+                    decode(handler.as_ref(), FrameBytes::Part(content), LANE_FRAME_BYTES_MAX, now, &mut batch)
                 })
             });
         }
@@ -139,15 +139,15 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
 /// Decodes a frame's message, or the messages of a batch that is at most `bytes_max` when uncompressed.
 fn decode(
     handler: &dyn Handler,
-    content: Content<'_>,
+    content: FrameBytes<'_>,
     bytes_max: usize,
     now: Tick,
     into: &mut Vec<Envelope>,
 ) -> Result<(), FrameError> {
     let mut decode_one =
-        |content: Content<'_>| handler.decode(content, now).map(|envelope| into.push(envelope));
+        |content: FrameBytes<'_>| handler.decode(content, now).map(|envelope| into.push(envelope));
     if batch::is_batch(content.bytes()) && handler.accepts_batches() {
-        batch::unpack(content.bytes(), bytes_max, |part| decode_one(Content::Part(part)))
+        batch::unpack(content.bytes(), bytes_max, |part| decode_one(FrameBytes::Part(part)))
     } else {
         decode_one(content)
     }
@@ -180,7 +180,7 @@ mod tests {
             cut in 1usize..64,
         ) {
             let bytes = framed(&contents);
-            let mut frames = Frames::default();
+            let mut frames = FrameSplitter::default();
             let mut seen = Vec::new();
             for chunk in bytes.chunks(cut) {
                 frames.feed(chunk, 1000, |content| { seen.push(content.to_vec()); Ok(()) }).unwrap();
@@ -190,7 +190,7 @@ mod tests {
 
         #[test]
         fn arbitrary_bytes_yield_frames_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..500)) {
-            let mut frames = Frames::default();
+            let mut frames = FrameSplitter::default();
             let _ = frames.feed(&bytes, 300, |_| Ok(()));
             prop_assert!(frames.partial.len() <= 500);
         }
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn length_prefix_is_checked_and_allocates_nothing() {
-        let mut frames = Frames::default();
+        let mut frames = FrameSplitter::default();
         let error = frames.feed(&u32::MAX.to_le_bytes(), 32 * 1024, |_| Ok(())).unwrap_err();
         assert!(matches!(error, FrameError::TooLong(_)));
         assert!(frames.partial.capacity() < 1024);
@@ -206,6 +206,6 @@ mod tests {
         frames.feed(&claimed, 32 * 1024, |_| Ok(())).unwrap();
         assert!(frames.partial.capacity() < 1024, "a prefix alone allocates nothing");
         assert_eq!(frames.feed(&[0; 4], 100, |_| Ok(())), Err(FrameError::TooLong(20 * 1024)));
-        assert_eq!(Frames::default().feed(&[0; 4], 100, |_| Ok(())), Err(FrameError::Empty));
+        assert_eq!(FrameSplitter::default().feed(&[0; 4], 100, |_| Ok(())), Err(FrameError::Empty));
     }
 }

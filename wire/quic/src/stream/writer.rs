@@ -7,8 +7,8 @@
 mod backlog;
 mod large;
 
-use crate::stream::content::Content;
-use crate::stream::queue::Queue;
+use crate::stream::content::FrameBytes;
+use crate::stream::queue::SendQueue;
 use anser_proto::frame::{self, FrameError, LANE_FRAME_BYTES_MAX};
 use anser_proto::{Envelope, OpId, Refusal, Tick, batch};
 use bytes::{Bytes, BytesMut};
@@ -32,7 +32,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// The owner's clock.
     fn now(&self) -> Tick;
     /// Decodes a frame's content, and fills in the authenticated sender.
-    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError>;
+    fn decode(&self, content: FrameBytes<'_>, now: Tick) -> Result<Envelope, FrameError>;
     /// Delivers the messages that were read in one wakeup.
     fn deliver(&self, batch: Vec<Envelope>, bytes: usize);
     /// Sends a message that is too large for a lane.
@@ -107,26 +107,26 @@ impl WriterState {
 
 /// Drains one queue into a connection.
 #[derive(Clone)]
-pub(crate) struct Writer {
+pub(crate) struct QueueWriter {
     pub handler: Arc<dyn Handler>,
-    pub queue: Arc<Queue>,
+    pub queue: Arc<SendQueue>,
     pub state: Arc<WriterState>,
 }
 
-impl Writer {
+impl QueueWriter {
     /// Writes frames to one stream until the connection closes, or the writer is stopped or drained.
     pub async fn run_lane(self, stream: SendStream) {
         self.write_frames(stream).await;
         self.pass_wakeup();
     }
 
-    /// Like [`Writer::run_lane`], but gives each message its own stream.
+    /// Like [`QueueWriter::run_lane`], but gives each message its own stream.
     pub async fn run_streams(self, connection: Connection) {
         StreamWriter::new(&self, &connection).run().await;
         self.pass_wakeup();
     }
 
-    /// Like [`Writer::run_lane`], but gives each batch of messages its own stream.
+    /// Like [`QueueWriter::run_lane`], but gives each batch of messages its own stream.
     pub async fn run_backlog(self, connection: Connection) {
         backlog::run(&self, &connection).await;
         self.pass_wakeup();

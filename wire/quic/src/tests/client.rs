@@ -1,7 +1,7 @@
 //! Calls from clients and operators: multiplexing, authorization, limits and errors.
 
 use super::harness::{Node, Settings, TIMEOUT, TestCa, put, value_of};
-use crate::{CallError, ConnectError, Kind, Limits, OUTSTANDING_MAX, Rejection};
+use crate::{CallError, DialError, Kind, Limits, OUTSTANDING_MAX, Rejection};
 use anser_proto::admin::AdminRequest;
 use anser_proto::{Body, Refusal, Role};
 use std::time::{Duration, Instant};
@@ -159,6 +159,6 @@ async fn connecting_to_a_silent_address_times_out() {
     let started = Instant::now();
     let timeout = Duration::from_millis(300);
     let error = ca.client(Kind::Client).connect(silent.local_addr().unwrap(), timeout).await.err();
-    assert!(matches!(error, Some(ConnectError::TimedOut { .. })), "{error:?}");
+    assert!(matches!(error, Some(DialError::TimedOut { .. })), "{error:?}");
     assert!(started.elapsed() < TIMEOUT);
 }

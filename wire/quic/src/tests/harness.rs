@@ -2,8 +2,8 @@
 
 use crate::tests::samples;
 use crate::{
-    BindError, ClientEndpoint, Clock, ClusterCell, Credentials, Identity, InboundSink, Kind, Limits,
-    NetworkConfig, NetworkHandle, NodeNetwork, PemPair, Source, create_ca, issue,
+    BindError, ClientEndpoint, ClusterCell, Credentials, Identity, InboundOrigin, InboundSink, Kind, Limits,
+    NetworkConfig, NetworkHandle, NodeNetwork, PemPair, TickSource, create_ca, issue,
 };
 use anser_model::{DirectoryId, Hlc, Key, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion};
 use anser_proto::client::{
@@ -115,7 +115,7 @@ pub(super) struct RecordingSink {
 
 #[derive(Default)]
 pub(super) struct Events {
-    pub answers: Vec<(Source, Envelope)>,
+    pub answers: Vec<(InboundOrigin, Envelope)>,
     pub requests: usize,
     /// The [`mark`] of each received request.
     pub taken: Vec<u64>,
@@ -149,8 +149,8 @@ impl RecordingSink {
         let body = match &request.body {
             Body::Replicate(_) => Body::Replicated(ReplicaReply::Durable),
             Body::Client(ClientRequest::Put(put)) => Body::ClientReply(reply_with(match &put.body {
-                anser_model::Body::Value(value) => value.clone(),
-                anser_model::Body::Tombstone => Bytes::new(),
+                anser_model::VersionBody::Value(value) => value.clone(),
+                anser_model::VersionBody::Tombstone => Bytes::new(),
             })),
             Body::Client(_) | Body::Admin(_) => Body::ClientReply(reply_with(Bytes::new())),
             _ => return None,
@@ -176,7 +176,7 @@ impl InboundSink for RecordingSink {
         self.inspect(|events| events.revoked.contains(&identity.name.as_str()))
     }
 
-    fn deliver(&self, from: Source, batch: Vec<Envelope>) {
+    fn deliver(&self, from: InboundOrigin, batch: Vec<Envelope>) {
         let mut answers = Vec::new();
         {
             let mut events = self.state.lock().unwrap();
@@ -251,7 +251,7 @@ impl Node {
     ) -> Node {
         let id = settings.credentials.identity().node;
         let sink = Arc::new(RecordingSink { mute: settings.mute, ..RecordingSink::default() });
-        let clock: Clock = Arc::new(now);
+        let clock: TickSource = Arc::new(now);
         let config = NetworkConfig {
             credentials: settings.credentials,
             quic: settings.quic,
@@ -305,7 +305,7 @@ impl Node {
         self.sink.until(|events| events.answers.len() == before + count).await;
         self.sink.inspect(|events| {
             for (source, answer) in events.answers.drain(..) {
-                assert_eq!((source, answer.from.node), (Source::Node(to), to), "{answer:?}");
+                assert_eq!((source, answer.from.node), (InboundOrigin::Node(to), to), "{answer:?}");
                 assert_eq!(answer.body, Body::Replicated(ReplicaReply::Durable));
             }
         });
@@ -335,7 +335,7 @@ impl RecordingSink {
 /// Identifies a request: a client's put by the first bytes of its value, any other by its sequence number.
 fn mark(request: &Envelope) -> u64 {
     if let Body::Client(ClientRequest::Put(put)) = &request.body
-        && let anser_model::Body::Value(value) = &put.body
+        && let anser_model::VersionBody::Value(value) = &put.body
     {
         return value.first_chunk().map_or(0, |mark| u64::from_le_bytes(*mark));
     }
@@ -362,7 +362,7 @@ pub(super) fn put(value: Vec<u8>) -> Body {
         rid: RequestId { writer: 1, seq: 1 },
         issued: Hlc::default(),
         expires: None,
-        body: anser_model::Body::Value(value.into()),
+        body: anser_model::VersionBody::Value(value.into()),
         context: ContextArg::Blind,
         level: None,
         retry: false,

@@ -2,7 +2,7 @@
 
 use super::harness::{LOOPBACK, Node, Settings, TestCa};
 use crate::server::shared::link::Link;
-use crate::{Kind, Source};
+use crate::{InboundOrigin, Kind};
 use anser_proto::hello::Purpose;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -85,7 +85,7 @@ async fn moved_peer_replies(stale: SocketAddr, prepare: impl Fn(&Link)) -> bool 
     tokio::time::sleep(Duration::from_millis(50)).await;
     a.add_peer(&b);
     a.sink.until(|events| events.answers.len() == 1).await;
-    a.sink.inspect(|events| events.answers[0].0 == Source::Node(b.id))
+    a.sink.inspect(|events| events.answers[0].0 == InboundOrigin::Node(b.id))
 }
 
 #[tokio::test]

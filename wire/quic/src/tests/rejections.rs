@@ -1,11 +1,11 @@
 //! Rejected connections: which side rejects, and with which reason.
 
 use super::harness::{LOOPBACK, Node, Settings, TIMEOUT, TestCa};
-use crate::connection::dial::{Dialled, Target, dial};
+use crate::connection::dial::{DialTarget, Dialled, dial};
 use crate::connection::handshake::HelloValidator;
-use crate::connection::settings::{self, Side};
+use crate::connection::settings::{self, ConnectionSide};
 use crate::tls::verify;
-use crate::{BindError, ClusterCell, ConnectError, Credentials, Kind, Limits, Rejection};
+use crate::{BindError, ClusterCell, Credentials, DialError, Kind, Limits, Rejection};
 use anser_model::{ClusterId, DirectoryId, Member};
 use anser_proto::hello::{Hello, Purpose};
 use rustls::client::ResolvesClientCert;
@@ -17,12 +17,12 @@ pub(super) async fn dial_with(
     credentials: &Credentials,
     address: SocketAddr,
     change: impl FnOnce(&mut rustls::ClientConfig),
-) -> Result<Dialled, ConnectError> {
+) -> Result<Dialled, DialError> {
     let mut tls = verify::dialler_config(credentials).unwrap();
     change(&mut tls);
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
     let mut config = quinn::ClientConfig::new(Arc::new(tls));
-    config.transport_config(settings::transport(Side::ClientDials));
+    config.transport_config(settings::transport(ConnectionSide::ClientDials));
     let endpoint = settings::open_endpoint(LOOPBACK, credentials, 1, None, None).unwrap();
     let identity = credentials.identity();
     let hello = Hello {
@@ -36,22 +36,22 @@ pub(super) async fn dial_with(
     let min_version = anser_proto::Version::OLDEST;
     let validator =
         HelloValidator { cluster_name: &identity.cluster, cluster: None, me: identity.node, min_version };
-    let target = Target { address, expected: None, timeout: TIMEOUT, answer_timeout: TIMEOUT };
+    let target = DialTarget { address, expected: None, timeout: TIMEOUT, answer_timeout: TIMEOUT };
     dial(&endpoint, config, target, &hello, validator).await
 }
 
 #[track_caller]
-fn by_peer(result: Result<Dialled, ConnectError>, expected: Rejection) {
+fn by_peer(result: Result<Dialled, DialError>, expected: Rejection) {
     match result.err() {
-        Some(ConnectError::RefusedByPeer { why, .. }) if why == expected => {}
+        Some(DialError::RefusedByPeer { why, .. }) if why == expected => {}
         other => panic!("{other:?} instead of {expected:?}"),
     }
 }
 
 #[track_caller]
-fn by_us(result: Result<Dialled, ConnectError>, expected: Rejection) {
+fn by_us(result: Result<Dialled, DialError>, expected: Rejection) {
     match result.err() {
-        Some(ConnectError::RefusedByUs { why, .. }) if why == expected => {}
+        Some(DialError::RefusedByUs { why, .. }) if why == expected => {}
         other => panic!("{other:?} instead of {expected:?}"),
     }
 }

@@ -167,7 +167,7 @@ async fn until_answered(a: &Process, b: &Process, first: u64) -> Duration {
     for seq in first.. {
         a.handle.send(vec![a.request(b.id, seq, 10)]);
         advance(ms(20)).await;
-        let answered = |(source, _): &(crate::Source, _)| *source == crate::Source::Node(b.id);
+        let answered = |(source, _): &(crate::InboundOrigin, _)| *source == crate::InboundOrigin::Node(b.id);
         if a.sink.inspect(|events| events.answers.iter().any(answered)) {
             break;
         }

@@ -1,15 +1,15 @@
 //! Requests that cannot be sent are refused to their sender, and queues stay bounded.
 
 use super::harness::{Node, Settings, TestCa, now};
-use crate::{Kind, Limits, Source};
+use crate::{InboundOrigin, Kind, Limits};
 use anser_model::NodeId;
 use anser_proto::{Body, Envelope, Refusal};
 use std::time::{Duration, Instant};
 
 fn refused(node: &Node, why: Refusal) -> usize {
     node.sink.inspect(|events| {
-        let own = |(source, answer): &&(Source, Envelope)| {
-            *source == Source::Own && answer.body == Body::Refused(why) && answer.to.node == node.id
+        let own = |(source, answer): &&(InboundOrigin, Envelope)| {
+            *source == InboundOrigin::Own && answer.body == Body::Refused(why) && answer.to.node == node.id
         };
         events.answers.iter().filter(own).count()
     })
@@ -71,5 +71,5 @@ async fn queued_request_is_sent_once_the_node_is_up() {
     node.handle.send(vec![node.request(id, 1, 10)]);
     let late = Node::start(Settings { quic: address, ..Settings::new(late) });
     node.sink.until(|events| events.answers.len() == 1).await;
-    node.sink.inspect(|events| assert_eq!(events.answers[0].0, Source::Node(late.id)));
+    node.sink.inspect(|events| assert_eq!(events.answers[0].0, InboundOrigin::Node(late.id)));
 }

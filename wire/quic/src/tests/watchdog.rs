@@ -2,7 +2,7 @@
 
 use super::harness::{TIMEOUT, TestCa};
 use crate::connection::receive_delay::ReceiveDelay;
-use crate::server::watchdog::Watchdog;
+use crate::server::watchdog::NetworkWatchdog;
 use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
@@ -28,7 +28,7 @@ async fn endpoint_fails_only_if_it_has_replied_before() {
         silent.send_to(b"yes", from).await.unwrap();
         std::future::pending::<()>().await;
     };
-    let watchdog = Watchdog::default();
+    let watchdog = NetworkWatchdog::default();
     let noticed = async {
         tokio::select! {
             () = watchdog.failed(addresses) => {}
@@ -38,7 +38,7 @@ async fn endpoint_fails_only_if_it_has_replied_before() {
     timeout(TIMEOUT, noticed).await.unwrap();
     assert!(watchdog.is_unresponsive());
 
-    let watchdog = Watchdog::default();
+    let watchdog = NetworkWatchdog::default();
     assert!(timeout(SEVERAL_PROBES, watchdog.failed([addresses[1]; 2])).await.is_err());
     assert!(!watchdog.is_unresponsive());
 }
@@ -55,7 +55,7 @@ async fn endpoint_that_reads_a_backlog_is_responsive() {
             delay.socket_read([100].into_iter());
         }
     };
-    let watchdog = Watchdog::default();
+    let watchdog = NetworkWatchdog::default();
     tokio::select! {
         () = watchdog.failed([(socket.local_addr().unwrap(), &delay); 2]) => panic!("the endpoint has failed"),
         () = answers_once_then_lags => assert!(!watchdog.is_unresponsive()),

@@ -1,7 +1,7 @@
 //! Connections that are spread over worker threads.
 
 use super::harness::{Node, Settings, TIMEOUT, TestCa, put, value_of};
-use crate::server::watchdog::Watchdog;
+use crate::server::watchdog::NetworkWatchdog;
 use crate::server::workers::Workers;
 use crate::{ClientConnection, Kind, NodeNetwork};
 use anser_proto::{Body, Refusal, Role};
@@ -139,7 +139,7 @@ async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() 
 #[tokio::test(start_paused = true)]
 async fn worker_that_stops_running_tasks_is_detected() {
     let stalling = Builder::new_current_thread().build().unwrap();
-    let watchdog = Watchdog::default();
+    let watchdog = NetworkWatchdog::default();
     let workers = Workers::new(vec![stalling.handle().clone()]);
     let mut failed = std::pin::pin!(watchdog.worker_failed(&workers));
     // The worker runs the first probe, and then nothing.

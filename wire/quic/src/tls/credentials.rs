@@ -37,12 +37,12 @@ pub struct CredentialsError {
 }
 
 /// PEM text, and the file name to use in errors.
-struct Source<'a> {
+struct PemText<'a> {
     file: &'a str,
     pem: &'a [u8],
 }
 
-impl Source<'_> {
+impl PemText<'_> {
     fn error(&self, why: impl ToString) -> CredentialsError {
         CredentialsError { file: self.file.to_owned(), why: why.to_string() }
     }
@@ -68,25 +68,25 @@ impl Credentials {
         let certificate = read(certificate)?;
         let key = read(key)?;
         Credentials::build(
-            &Source { file: &ca.0, pem: &ca.1 },
-            &Source { file: &certificate.0, pem: &certificate.1 },
-            &Source { file: &key.0, pem: &key.1 },
+            &PemText { file: &ca.0, pem: &ca.1 },
+            &PemText { file: &certificate.0, pem: &certificate.1 },
+            &PemText { file: &key.0, pem: &key.1 },
         )
     }
 
     /// Parses three PEM texts.
     pub fn from_pem(ca: &str, certificate: &str, key: &str) -> Result<Credentials, CredentialsError> {
         Credentials::build(
-            &Source { file: "CA certificate", pem: ca.as_bytes() },
-            &Source { file: "certificate", pem: certificate.as_bytes() },
-            &Source { file: "private key", pem: key.as_bytes() },
+            &PemText { file: "CA certificate", pem: ca.as_bytes() },
+            &PemText { file: "certificate", pem: certificate.as_bytes() },
+            &PemText { file: "private key", pem: key.as_bytes() },
         )
     }
 
     fn build(
-        ca: &Source<'_>,
-        certificate: &Source<'_>,
-        key: &Source<'_>,
+        ca: &PemText<'_>,
+        certificate: &PemText<'_>,
+        key: &PemText<'_>,
     ) -> Result<Credentials, CredentialsError> {
         let mut roots = RootCertStore::empty();
         let mut ca_expires_at_s = i64::MAX;

@@ -11,7 +11,7 @@ const ELEMENT_COST_BYTES: usize = 512;
 
 /// A frame that is being encoded. It releases each element once that is encoded.
 #[derive(Debug)]
-pub struct Encoder {
+pub struct FrameEncoder {
     protocol: Protocol,
     /// The remaining work. The last entry is next.
     stack: Vec<Remainder>,
@@ -29,10 +29,10 @@ enum Remainder {
     Content(Bytes),
 }
 
-impl Encoder {
+impl FrameEncoder {
     /// Starts the encoding of a frame.
-    pub fn new(frame: Frame, protocol: Protocol) -> Encoder {
-        Encoder { protocol, stack: vec![Remainder::Frame(frame)] }
+    pub fn new(frame: Frame, protocol: Protocol) -> FrameEncoder {
+        FrameEncoder { protocol, stack: vec![Remainder::Frame(frame)] }
     }
 
     /// Whether the whole frame is encoded.
@@ -113,7 +113,7 @@ mod tests {
             let mut expected = BytesMut::new();
             frame.encode(protocol, &mut expected);
             for cost_max in [1, 700, 5000, 1 << 30] {
-                let mut encoder = Encoder::new(frame.clone(), protocol);
+                let mut encoder = FrameEncoder::new(frame.clone(), protocol);
                 let mut out = BytesMut::new();
                 while !encoder.has_finished() {
                     let cost = encoder.advance(cost_max, &mut out);

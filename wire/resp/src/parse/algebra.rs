@@ -1,7 +1,7 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
 use super::{Parsed, Request, at_least, is, keyword, on_keys, split_keys};
-use crate::combine::{Aggregate, Algebra, Combination, Operator, Output};
+use crate::combine::{Aggregate, Algebra, Combination, CombineOutput, Operator};
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
@@ -25,7 +25,7 @@ fn on_sets(keys: &[Bytes], algebra: Algebra) -> Parsed {
 }
 
 pub(crate) fn sets(request: &Request, operator: Operator) -> Parsed {
-    on_sets(request.rest(1), Algebra::new(operator, Output::Set))
+    on_sets(request.rest(1), Algebra::new(operator, CombineOutput::Set))
 }
 
 pub(crate) fn sintercard(request: &Request) -> Parsed {
@@ -43,7 +43,7 @@ fn cardinality(options: &[Bytes]) -> Result<Algebra, Frame> {
             _ => return Err(errors::syntax()),
         }
     }
-    Ok(Algebra::new(Operator::Intersection, Output::Count(if limit == 0 { u64::MAX } else { limit })))
+    Ok(Algebra::new(Operator::Intersection, CombineOutput::Count(if limit == 0 { u64::MAX } else { limit })))
 }
 
 pub(crate) fn zintercard(request: &Request) -> Parsed {
@@ -54,7 +54,7 @@ pub(crate) fn sorted_sets(request: &Request, operator: Operator) -> Parsed {
     const AGGREGATES: [(&str, Aggregate); 3] =
         [("sum", Aggregate::Sum), ("min", Aggregate::Min), ("max", Aggregate::Max)];
     on_sorted_sets(request, |count, mut options| {
-        let mut algebra = Algebra::new(operator, Output::Members);
+        let mut algebra = Algebra::new(operator, CombineOutput::Members);
         let adds_scores = operator != Operator::Difference;
         while let [option, rest @ ..] = options {
             options = match (rest.split_at_checked(count), rest) {
@@ -68,7 +68,7 @@ pub(crate) fn sorted_sets(request: &Request, operator: Operator) -> Parsed {
                     rest
                 }
                 _ if is(option, "withscores") && !request.is_store() => {
-                    algebra.output = Output::MembersWithScores;
+                    algebra.output = CombineOutput::MembersWithScores;
                     rest
                 }
                 _ => return Err(errors::syntax()),

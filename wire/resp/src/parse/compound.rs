@@ -2,8 +2,8 @@
 
 use super::{Parsed, Request, is, key, keyword, pop, string};
 use crate::action::{Action, Blocking};
-use crate::combine::{Algebra, Combination, Combine, Operator, Output};
-use crate::compound::{Compound, Operation, Route};
+use crate::combine::{Algebra, Combination, Combine, CombineOutput, Operator};
+use crate::compound::{Compound, MoveKeys, Operation};
 use crate::error_reply::ErrorClass;
 use crate::errors::{self, error};
 use crate::frame::Frame;
@@ -15,8 +15,8 @@ fn action(operation: Operation) -> Parsed {
     Ok(Action::Compound { compound: Compound(Box::new(operation)), blocking: Blocking::No })
 }
 
-fn route(request: &Request) -> Result<Route, Frame> {
-    Ok(Route { source: key(request.at(1)?)?, destination: key(request.at(2)?)? })
+fn route(request: &Request) -> Result<MoveKeys, Frame> {
+    Ok(MoveKeys { source: key(request.at(1)?)?, destination: key(request.at(2)?)? })
 }
 
 /// `LMOVE` and `BLMOVE`.
@@ -76,7 +76,7 @@ pub(crate) fn store(request: &Request, parse: fn(&Request) -> Parsed) -> Parsed 
         Action::Keys { parts, combine } => (parts, combine),
         // A range is the union of one operand.
         Action::Key { key, command, .. } => {
-            let union = Algebra::new(Operator::Union, Output::Members);
+            let union = Algebra::new(Operator::Union, CombineOutput::Members);
             (vec![(key, command)], Combine(Combination::Algebra(Box::new(union))))
         }
         _ => return Err(errors::syntax()),

@@ -10,21 +10,21 @@ use bytes::Bytes;
 
 /// The type to pop from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Source {
+pub(crate) enum PopType {
     List,
     SortedSet,
 }
 
-impl Source {
+impl PopType {
     /// `count` is `None` for the commands that pop one element, and do not nest it in their reply.
     fn action(self, names: &[Bytes], from: End, count: Option<u64>, blocking: Blocking) -> Parsed {
         let is_nested = count.is_some();
         let count = count.unwrap_or(1);
         let (command, probe) = match self {
-            Source::List => {
+            PopType::List => {
                 (Command::List(ListCommand::Pop { from, count }), Command::List(ListCommand::Length))
             }
-            Source::SortedSet => (
+            PopType::SortedSet => (
                 Command::SortedSet(SortedSetCommand::Pop { from, count }),
                 Command::SortedSet(SortedSetCommand::Length),
             ),
@@ -34,19 +34,19 @@ impl Source {
 }
 
 /// `BLPOP`, `BZPOPMIN` and their opposites.
-pub(crate) fn one(request: &Request, source: Source, from: End) -> Parsed {
+pub(crate) fn one(request: &Request, source: PopType, from: End) -> Parsed {
     let (seconds, names) = request.rest(1).split_last().ok_or_else(errors::syntax)?;
     source.action(names, from, None, timeout(seconds, request.now_ms)?)
 }
 
 /// `LMPOP` and `ZMPOP`.
-pub(crate) fn many(request: &Request, source: Source) -> Parsed {
+pub(crate) fn many(request: &Request, source: PopType) -> Parsed {
     let (names, from, count) = many_arguments(request, 1, source)?;
     source.action(names, from, Some(count), Blocking::No)
 }
 
 /// `BLMPOP` and `BZMPOP`.
-pub(crate) fn many_blocking(request: &Request, source: Source) -> Parsed {
+pub(crate) fn many_blocking(request: &Request, source: PopType) -> Parsed {
     let (names, from, count) = many_arguments(request, 2, source)?;
     source.action(names, from, Some(count), timeout(request.at(1)?, request.now_ms)?)
 }
@@ -55,15 +55,15 @@ pub(crate) fn many_blocking(request: &Request, source: Source) -> Parsed {
 fn many_arguments<'a>(
     request: &Request<'a>,
     position: usize,
-    source: Source,
+    source: PopType,
 ) -> Result<(&'a [Bytes], End, u64), Frame> {
     let key_count = at_least(1, request.at(position)?, "numkeys should be greater than 0")?;
     let Some((names, [end, options @ ..])) = split_keys(request.rest(position + 1), key_count) else {
         return Err(errors::syntax());
     };
     let from = match source {
-        Source::List => keyword(end, &[("left", End::Front), ("right", End::Back)])?,
-        Source::SortedSet => keyword(end, &[("min", End::Front), ("max", End::Back)])?,
+        PopType::List => keyword(end, &[("left", End::Front), ("right", End::Back)])?,
+        PopType::SortedSet => keyword(end, &[("min", End::Front), ("max", End::Back)])?,
     };
     let (count, rest) = match options {
         [name, count, rest @ ..] if is(name, "count") => {

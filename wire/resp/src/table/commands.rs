@@ -2,14 +2,14 @@
 
 pub(super) mod introspection;
 
-use super::spec::{Group, Keys, Spec, control, read, write};
+use super::spec::{CommandFamily, KeyPositions, Spec, control, read, write};
 use crate::action::{
     Action, ClientAction, ConnectionAction, KeyspaceAction, ScriptAction, TransactionAction,
 };
 use crate::combine::Operator;
 use crate::frame::Frame;
 use crate::parse::expiry::{Unit, expire};
-use crate::parse::pop::Source;
+use crate::parse::pop::PopType;
 use crate::parse::range::By;
 use crate::parse::{
     algebra, bit_fields, compound, connection, hash, key, list, pop, pubsub, range, scan, script, set,
@@ -23,20 +23,20 @@ use anser_model::operation::{
     KeyCommand, ListCommand, MapCommand, SetCommand, SortedSetCommand, StringCommand,
 };
 
-pub(super) static GROUPS: &[Group] = &[
-    Group { name: "string", category: "@string", specs: STRINGS },
-    Group { name: "bitmap", category: "@bitmap", specs: BITS },
-    Group { name: "generic", category: "@keyspace", specs: KEYS },
-    Group { name: "hash", category: "@hash", specs: HASHES },
-    Group { name: "set", category: "@set", specs: SETS },
-    Group { name: "sorted-set", category: "@sortedset", specs: SORTED_SETS },
-    Group { name: "list", category: "@list", specs: LISTS },
-    Group { name: "pubsub", category: "@pubsub", specs: PUBSUB },
-    Group { name: "transactions", category: "@transaction", specs: TRANSACTIONS },
-    Group { name: "scripting", category: "@scripting", specs: SCRIPTS },
-    Group { name: "connection", category: "@connection", specs: CONNECTION },
-    Group { name: "server", category: "@connection", specs: SERVER },
-    Group { name: "sentinel", category: "@connection", specs: SENTINEL },
+pub(super) static GROUPS: &[CommandFamily] = &[
+    CommandFamily { name: "string", category: "@string", specs: STRINGS },
+    CommandFamily { name: "bitmap", category: "@bitmap", specs: BITS },
+    CommandFamily { name: "generic", category: "@keyspace", specs: KEYS },
+    CommandFamily { name: "hash", category: "@hash", specs: HASHES },
+    CommandFamily { name: "set", category: "@set", specs: SETS },
+    CommandFamily { name: "sorted-set", category: "@sortedset", specs: SORTED_SETS },
+    CommandFamily { name: "list", category: "@list", specs: LISTS },
+    CommandFamily { name: "pubsub", category: "@pubsub", specs: PUBSUB },
+    CommandFamily { name: "transactions", category: "@transaction", specs: TRANSACTIONS },
+    CommandFamily { name: "scripting", category: "@scripting", specs: SCRIPTS },
+    CommandFamily { name: "connection", category: "@connection", specs: CONNECTION },
+    CommandFamily { name: "server", category: "@connection", specs: SERVER },
+    CommandFamily { name: "sentinel", category: "@connection", specs: SENTINEL },
 ];
 
 static STRINGS: &[Spec] = &[
@@ -45,9 +45,9 @@ static STRINGS: &[Spec] = &[
     write("setex", 4, |r| string::setex(r, Unit::Seconds)),
     write("psetex", 4, |r| string::setex(r, Unit::Milliseconds)),
     write("getex", -2, string::getex),
-    read("mget", -2, string::mget).keys(Keys::ALL),
-    write("mset", -3, string::mset).keys(Keys::Range { last: -1, step: 2 }),
-    write("msetnx", -3, compound::msetnx).transactional(Keys::Range { last: -1, step: 2 }),
+    read("mget", -2, string::mget).keys(KeyPositions::ALL),
+    write("mset", -3, string::mset).keys(KeyPositions::Range { last: -1, step: 2 }),
+    write("msetnx", -3, compound::msetnx).transactional(KeyPositions::Range { last: -1, step: 2 }),
     read("strlen", 2, |r| r.string(StringCommand::Length, Plain)),
     read("getrange", 4, string::getrange),
     read("substr", 4, string::getrange),
@@ -73,13 +73,13 @@ static BITS: &[Spec] = &[
 ];
 
 static KEYS: &[Spec] = &[
-    write("rename", 3, compound::rename).transactional(Keys::TWO),
-    write("renamenx", 3, compound::renamenx).transactional(Keys::TWO),
-    write("copy", -3, compound::copy).transactional(Keys::TWO),
-    write("del", -2, |r| key::count(r, KeyCommand::Delete)).keys(Keys::ALL),
-    write("unlink", -2, |r| key::count(r, KeyCommand::Delete)).keys(Keys::ALL),
-    read("exists", -2, |r| key::count(r, KeyCommand::Kind)).keys(Keys::ALL),
-    read("touch", -2, |r| key::count(r, KeyCommand::Kind)).keys(Keys::ALL),
+    write("rename", 3, compound::rename).transactional(KeyPositions::TWO),
+    write("renamenx", 3, compound::renamenx).transactional(KeyPositions::TWO),
+    write("copy", -3, compound::copy).transactional(KeyPositions::TWO),
+    write("del", -2, |r| key::count(r, KeyCommand::Delete)).keys(KeyPositions::ALL),
+    write("unlink", -2, |r| key::count(r, KeyCommand::Delete)).keys(KeyPositions::ALL),
+    read("exists", -2, |r| key::count(r, KeyCommand::Kind)).keys(KeyPositions::ALL),
+    read("touch", -2, |r| key::count(r, KeyCommand::Kind)).keys(KeyPositions::ALL),
     read("type", 2, |r| r.any_type(KeyCommand::Kind, Plain)),
     read("ttl", 2, |r| r.any_type(KeyCommand::TimeToLive, Shape::Seconds)),
     read("pttl", 2, |r| r.any_type(KeyCommand::TimeToLive, Plain)),
@@ -126,18 +126,18 @@ static SETS: &[Spec] = &[
     read("scard", 2, |r| r.set(SetCommand::Length, Plain)),
     read("sscan", -3, scan::set),
     read("srandmember", -2, set::random),
-    read("sinter", -2, |r| algebra::sets(r, Operator::Intersection)).keys(Keys::ALL),
-    read("sunion", -2, |r| algebra::sets(r, Operator::Union)).keys(Keys::ALL),
-    read("sdiff", -2, |r| algebra::sets(r, Operator::Difference)).keys(Keys::ALL),
-    read("sintercard", -3, algebra::sintercard).keys(Keys::Counted(1)),
+    read("sinter", -2, |r| algebra::sets(r, Operator::Intersection)).keys(KeyPositions::ALL),
+    read("sunion", -2, |r| algebra::sets(r, Operator::Union)).keys(KeyPositions::ALL),
+    read("sdiff", -2, |r| algebra::sets(r, Operator::Difference)).keys(KeyPositions::ALL),
+    read("sintercard", -3, algebra::sintercard).keys(KeyPositions::Counted(1)),
     write("spop", -2, set::pop).conditional(),
-    write("smove", 4, compound::smove).transactional(Keys::TWO),
+    write("smove", 4, compound::smove).transactional(KeyPositions::TWO),
     write("sinterstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Intersection)))
-        .transactional(Keys::ALL),
+        .transactional(KeyPositions::ALL),
     write("sunionstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Union)))
-        .transactional(Keys::ALL),
+        .transactional(KeyPositions::ALL),
     write("sdiffstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Difference)))
-        .transactional(Keys::ALL),
+        .transactional(KeyPositions::ALL),
 ];
 
 static SORTED_SETS: &[Spec] = &[
@@ -162,23 +162,24 @@ static SORTED_SETS: &[Spec] = &[
     read("zrevrangebylex", -4, |r| range::read(r, Some((By::Name, Back)))),
     read("zscan", -3, scan::sorted_set),
     read("zrandmember", -2, sorted_set::random),
-    read("zinter", -3, |r| algebra::sorted_sets(r, Operator::Intersection)).keys(Keys::Counted(1)),
-    read("zunion", -3, |r| algebra::sorted_sets(r, Operator::Union)).keys(Keys::Counted(1)),
-    read("zdiff", -3, |r| algebra::sorted_sets(r, Operator::Difference)).keys(Keys::Counted(1)),
-    read("zintercard", -3, algebra::zintercard).keys(Keys::Counted(1)),
+    read("zinter", -3, |r| algebra::sorted_sets(r, Operator::Intersection)).keys(KeyPositions::Counted(1)),
+    read("zunion", -3, |r| algebra::sorted_sets(r, Operator::Union)).keys(KeyPositions::Counted(1)),
+    read("zdiff", -3, |r| algebra::sorted_sets(r, Operator::Difference)).keys(KeyPositions::Counted(1)),
+    read("zintercard", -3, algebra::zintercard).keys(KeyPositions::Counted(1)),
     write("zpopmin", -2, |r| sorted_set::pop(r, Front)).conditional(),
     write("zpopmax", -2, |r| sorted_set::pop(r, Back)).conditional(),
-    write("zmpop", -4, |r| pop::many(r, Source::SortedSet)).keys(Keys::Counted(1)).conditional(),
-    write("bzpopmin", -3, |r| pop::one(r, Source::SortedSet, Front)).blocking(Keys::ALL_BUT_LAST),
-    write("bzpopmax", -3, |r| pop::one(r, Source::SortedSet, Back)).blocking(Keys::ALL_BUT_LAST),
-    write("bzmpop", -5, |r| pop::many_blocking(r, Source::SortedSet)).blocking(Keys::Counted(2)),
+    write("zmpop", -4, |r| pop::many(r, PopType::SortedSet)).keys(KeyPositions::Counted(1)).conditional(),
+    write("bzpopmin", -3, |r| pop::one(r, PopType::SortedSet, Front)).blocking(KeyPositions::ALL_BUT_LAST),
+    write("bzpopmax", -3, |r| pop::one(r, PopType::SortedSet, Back)).blocking(KeyPositions::ALL_BUT_LAST),
+    write("bzmpop", -5, |r| pop::many_blocking(r, PopType::SortedSet)).blocking(KeyPositions::Counted(2)),
     write("zinterstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Intersection)))
-        .transactional(Keys::OneThenCounted),
+        .transactional(KeyPositions::OneThenCounted),
     write("zunionstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Union)))
-        .transactional(Keys::OneThenCounted),
+        .transactional(KeyPositions::OneThenCounted),
     write("zdiffstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Difference)))
-        .transactional(Keys::OneThenCounted),
-    write("zrangestore", -5, |r| compound::store(r, |r| range::read(r, None))).transactional(Keys::TWO),
+        .transactional(KeyPositions::OneThenCounted),
+    write("zrangestore", -5, |r| compound::store(r, |r| range::read(r, None)))
+        .transactional(KeyPositions::TWO),
 ];
 
 static LISTS: &[Spec] = &[
@@ -196,13 +197,13 @@ static LISTS: &[Spec] = &[
     read("lpos", -3, list::find),
     write("lpop", -2, |r| list::pop(r, Front)).conditional(),
     write("rpop", -2, |r| list::pop(r, Back)).conditional(),
-    write("lmpop", -4, |r| pop::many(r, Source::List)).keys(Keys::Counted(1)).conditional(),
-    write("blpop", -3, |r| pop::one(r, Source::List, Front)).blocking(Keys::ALL_BUT_LAST),
-    write("brpop", -3, |r| pop::one(r, Source::List, Back)).blocking(Keys::ALL_BUT_LAST),
-    write("blmpop", -5, |r| pop::many_blocking(r, Source::List)).blocking(Keys::Counted(2)),
-    write("lmove", 5, compound::lmove).transactional(Keys::TWO),
+    write("lmpop", -4, |r| pop::many(r, PopType::List)).keys(KeyPositions::Counted(1)).conditional(),
+    write("blpop", -3, |r| pop::one(r, PopType::List, Front)).blocking(KeyPositions::ALL_BUT_LAST),
+    write("brpop", -3, |r| pop::one(r, PopType::List, Back)).blocking(KeyPositions::ALL_BUT_LAST),
+    write("blmpop", -5, |r| pop::many_blocking(r, PopType::List)).blocking(KeyPositions::Counted(2)),
+    write("lmove", 5, compound::lmove).transactional(KeyPositions::TWO),
     write("blmove", 6, compound::lmove).blocking_move(),
-    write("rpoplpush", 3, compound::rpoplpush).transactional(Keys::TWO),
+    write("rpoplpush", 3, compound::rpoplpush).transactional(KeyPositions::TWO),
     write("brpoplpush", 4, compound::rpoplpush).blocking_move(),
 ];
 
@@ -223,14 +224,16 @@ static TRANSACTIONS: &[Spec] = &[
     control("exec", 1, |_| Ok(Action::Transaction(TransactionAction::Exec))),
     control("discard", 1, |_| Ok(Action::Transaction(TransactionAction::Discard))),
     control("unwatch", 1, |_| Ok(Action::Transaction(TransactionAction::Unwatch))),
-    control("watch", -2, key::watch).keys(Keys::ALL).conditional(),
+    control("watch", -2, key::watch).keys(KeyPositions::ALL).conditional(),
 ];
 
 static SCRIPTS: &[Spec] = &[
-    control("eval", -3, script::eval).keys(Keys::Counted(2)).conditional_if("if the script writes"),
-    control("evalsha", -3, script::evalsha).keys(Keys::Counted(2)).conditional_if("if the script writes"),
-    control("eval_ro", -3, script::eval).keys(Keys::Counted(2)),
-    control("evalsha_ro", -3, script::evalsha).keys(Keys::Counted(2)),
+    control("eval", -3, script::eval).keys(KeyPositions::Counted(2)).conditional_if("if the script writes"),
+    control("evalsha", -3, script::evalsha)
+        .keys(KeyPositions::Counted(2))
+        .conditional_if("if the script writes"),
+    control("eval_ro", -3, script::eval).keys(KeyPositions::Counted(2)),
+    control("evalsha_ro", -3, script::evalsha).keys(KeyPositions::Counted(2)),
     control("script|load", 3, |r| Ok(Action::Script(ScriptAction::Load(r.bytes(2)?)))),
     control("script|exists", -3, script::exists),
     control("script|flush", -2, script::flush),

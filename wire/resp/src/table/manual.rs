@@ -1,7 +1,7 @@
 //! Checks the manual's tables of commands against the command table. `UPDATE=1` rewrites them.
 
 use super::commands::introspection::display_name;
-use super::spec::{Class, Spec};
+use super::spec::{CommandClass, Spec};
 use super::{GROUPS, REFUSALS};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/docs/reference/redis-commands.md");
@@ -14,16 +14,17 @@ fn supported() -> String {
     let mut table = "| group | merged | conditional | transactional |\n|---|---|---|---|\n".to_owned();
     for group in GROUPS {
         let merged = |spec: &Spec| {
-            matches!(spec.class, Class::Merged | Class::ConditionalIf(_)).then(|| code(spec.name))
+            matches!(spec.class, CommandClass::Merged | CommandClass::ConditionalIf(_))
+                .then(|| code(spec.name))
         };
         let conditional = |spec: &Spec| match spec.class {
-            Class::Merged | Class::Transactional => None,
-            Class::Conditional => Some(code(spec.name)),
-            Class::ConditionalIf(case) => Some(format!("{} ({case})", code(spec.name))),
+            CommandClass::Merged | CommandClass::Transactional => None,
+            CommandClass::Conditional => Some(code(spec.name)),
+            CommandClass::ConditionalIf(case) => Some(format!("{} ({case})", code(spec.name))),
         };
         let merged: Vec<_> = group.specs.iter().filter_map(merged).collect();
         let conditional: Vec<_> = group.specs.iter().filter_map(conditional).collect();
-        let transactional = group.specs.iter().filter(|spec| spec.class == Class::Transactional);
+        let transactional = group.specs.iter().filter(|spec| spec.class == CommandClass::Transactional);
         let transactional: Vec<_> = transactional.map(|spec| code(spec.name)).collect();
         let cells = [merged, conditional, transactional].map(|names| names.join(", "));
         table += &format!("| {} | {} |\n", group.name, cells.join(" | "));

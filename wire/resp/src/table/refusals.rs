@@ -6,7 +6,7 @@ use crate::frame::Frame;
 use bytes::Bytes;
 
 /// Commands that are refused for one reason.
-pub(super) struct Refusal {
+pub(super) struct RefusedCommands {
     /// The names, separated by spaces.
     names: &'static str,
     pub reason: &'static str,
@@ -14,7 +14,7 @@ pub(super) struct Refusal {
     class: ErrorClass,
 }
 
-impl Refusal {
+impl RefusedCommands {
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.names.split(' ')
     }
@@ -32,114 +32,114 @@ impl Refusal {
 
 const CLUSTER: &str = "cluster asking readonly readwrite";
 
-pub(super) static REFUSALS: &[Refusal] = &[
-    Refusal {
+pub(super) static REFUSALS: &[RefusedCommands] = &[
+    RefusedCommands {
         names: "move",
         reason: "a transaction stays within one keyspace",
         remedy: "read the key, write it in the other database, and delete it",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "sort sort_ro lcs bitop",
         reason: "the gateway does not compute this result",
         remedy: "read the values, and compute it in the client",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "ssubscribe sunsubscribe spublish pubsub|shardchannels pubsub|shardnumsub",
         reason: "channels are not sharded",
         remedy: "use SUBSCRIBE and PUBLISH",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "xadd xack xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
                 xrevrange xsetid xtrim",
         reason: "Anser has no streams",
         remedy: "use a list or a sorted set",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
                 georadiusbymember_ro geosearch geosearchstore",
         reason: "Anser has no geospatial indexes",
         remedy: "store geohashes as the scores of a sorted set",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "pfadd pfcount pfmerge pfdebug pfselftest",
         reason: "Anser has no HyperLogLog",
         remedy: "use a set or a counter",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "hexpire hpexpire hexpireat hpexpireat hexpiretime hpexpiretime httl hpttl hpersist hgetex hsetex",
         reason: "only whole keys expire",
         remedy: "use EXPIRE, with one key per field",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "function|load function|delete function|dump function|restore function|kill function|stats \
                 fcall fcall_ro",
         reason: "Anser stores no functions",
         remedy: "use EVAL",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "script|kill script|debug",
         reason: "scripts cannot be interrupted",
         remedy: "wait for the script's time limit",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "dump restore restore-asking migrate save bgsave bgrewriteaof lastsave",
         reason: "Anser does not use the file formats of Redis",
         remedy: "use `anser backup` and `anser restore`",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "client|tracking client|trackinginfo client|caching client|getredir",
         reason: "the gateway sends no invalidation messages",
         remedy: "turn off client-side caching",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "client|kill client|pause client|unpause client|unblock client|reply client|no-evict \
                 client|no-touch",
         reason: "the gateway has no such control over connections",
         remedy: "omit the command, or close the connection in the client",
         class: Probe,
     },
-    Refusal {
+    RefusedCommands {
         names: "config|set config|rewrite config|resetstat",
         reason: "settings cannot be changed through the gateway",
         remedy: "edit the node's configuration file",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "acl",
         reason: "Anser has its own access control",
         remedy: "use `anser access`",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "monitor slowlog latency memory object debug lolwut command|getkeysandflags",
         reason: "it inspects the internals of Redis",
         remedy: "use `anser cluster status` and the node's metrics",
         class: Probe,
     },
-    Refusal {
+    RefusedCommands {
         names: "replicaof slaveof replconf sync psync failover waitaof shutdown swapdb module",
         reason: "it administers a Redis server",
         remedy: "use the `anser` command line",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: "sentinel|failover sentinel|monitor sentinel|remove sentinel|reset sentinel|set sentinel|ckquorum",
         reason: "every node is a master, and none is elected",
         remedy: "use `anser cluster status`",
         class: Unsupported,
     },
-    Refusal {
+    RefusedCommands {
         names: CLUSTER,
         reason: "every node serves every key",
         remedy: "connect with a standalone client",

@@ -1,4 +1,4 @@
-//! One row of the command table.
+//! One entry of the command table.
 
 use crate::action::Action;
 use crate::frame::Frame;
@@ -14,9 +14,9 @@ pub struct Spec {
     pub(crate) name: &'static str,
     /// The number of arguments, including the name. A negative number is a minimum.
     pub(crate) arity: i8,
-    pub(super) access: Access,
-    pub(crate) class: Class,
-    pub(super) keys: Keys,
+    pub(super) access: KeyAccess,
+    pub(crate) class: CommandClass,
+    pub(super) keys: KeyPositions,
     pub(super) is_blocking: bool,
     is_allowed_before_login: bool,
     is_allowed_in_script: bool,
@@ -24,7 +24,7 @@ pub struct Spec {
 }
 
 /// The commands of one data type or purpose.
-pub(super) struct Group {
+pub(super) struct CommandFamily {
     /// The group's name in `COMMAND DOCS`.
     pub name: &'static str,
     /// The group's ACL category in `COMMAND INFO`.
@@ -33,7 +33,7 @@ pub(super) struct Group {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum KeyAccess {
     None,
     Read,
     Write,
@@ -41,7 +41,7 @@ pub(super) enum Access {
 
 /// Whether a command needs a single executor per key, which an available keyspace cannot guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum CommandClass {
     Merged,
     Conditional,
     /// Conditional in the given case, and otherwise merged.
@@ -52,7 +52,7 @@ pub(crate) enum Class {
 
 /// The positions of a command's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Keys {
+pub(super) enum KeyPositions {
     None,
     /// From position 1 on. A negative `last` counts from the end.
     Range {
@@ -65,24 +65,24 @@ pub(super) enum Keys {
     OneThenCounted,
 }
 
-impl Keys {
-    pub const ONE: Keys = Keys::Range { last: 1, step: 1 };
-    pub const TWO: Keys = Keys::Range { last: 2, step: 1 };
-    pub const ALL: Keys = Keys::Range { last: -1, step: 1 };
-    pub const ALL_BUT_LAST: Keys = Keys::Range { last: -2, step: 1 };
+impl KeyPositions {
+    pub const ONE: KeyPositions = KeyPositions::Range { last: 1, step: 1 };
+    pub const TWO: KeyPositions = KeyPositions::Range { last: 2, step: 1 };
+    pub const ALL: KeyPositions = KeyPositions::Range { last: -1, step: 1 };
+    pub const ALL_BUT_LAST: KeyPositions = KeyPositions::Range { last: -2, step: 1 };
 
     /// The keys of a request; `None` if their number is invalid.
     pub fn of(self, arguments: &[Bytes]) -> Option<Vec<Bytes>> {
         match self {
-            Keys::None => Some(Vec::new()),
-            Keys::Range { last, step } => {
+            KeyPositions::None => Some(Vec::new()),
+            KeyPositions::Range { last, step } => {
                 let last = usize::try_from(last).ok().or(arguments.len().checked_add_signed(last.into()))?;
                 Some(arguments.get(1..=last)?.iter().step_by(step.into()).cloned().collect())
             }
-            Keys::OneThenCounted => {
-                Some([Keys::ONE.of(arguments)?, Keys::Counted(2).of(arguments)?].concat())
+            KeyPositions::OneThenCounted => {
+                Some([KeyPositions::ONE.of(arguments)?, KeyPositions::Counted(2).of(arguments)?].concat())
             }
-            Keys::Counted(position) => {
+            KeyPositions::Counted(position) => {
                 let (count, rest) = arguments.get(position.into()..)?.split_first()?;
                 Some(rest.get(..usize::try_from(number::integer(count)?).ok()?)?.to_vec())
             }
@@ -92,12 +92,17 @@ impl Keys {
 
 /// A command that reads the key at position 1.
 pub(super) const fn read(name: &'static str, arity: i8, parser: Parser) -> Spec {
-    Spec { access: Access::Read, keys: Keys::ONE, is_allowed_in_script: true, ..control(name, arity, parser) }
+    Spec {
+        access: KeyAccess::Read,
+        keys: KeyPositions::ONE,
+        is_allowed_in_script: true,
+        ..control(name, arity, parser)
+    }
 }
 
 /// A command that may write the key at position 1.
 pub(super) const fn write(name: &'static str, arity: i8, parser: Parser) -> Spec {
-    Spec { access: Access::Write, ..read(name, arity, parser) }
+    Spec { access: KeyAccess::Write, ..read(name, arity, parser) }
 }
 
 /// A command that accesses no data itself, and that scripts cannot call.
@@ -105,9 +110,9 @@ pub(super) const fn control(name: &'static str, arity: i8, parser: Parser) -> Sp
     Spec {
         name,
         arity,
-        access: Access::None,
-        class: Class::Merged,
-        keys: Keys::None,
+        access: KeyAccess::None,
+        class: CommandClass::Merged,
+        keys: KeyPositions::None,
         is_blocking: false,
         is_allowed_before_login: false,
         is_allowed_in_script: false,
@@ -116,34 +121,34 @@ pub(super) const fn control(name: &'static str, arity: i8, parser: Parser) -> Sp
 }
 
 impl Spec {
-    pub(super) const fn keys(self, keys: Keys) -> Spec {
+    pub(super) const fn keys(self, keys: KeyPositions) -> Spec {
         Spec { keys, ..self }
     }
 
     pub(super) const fn conditional(self) -> Spec {
-        Spec { class: Class::Conditional, ..self }
+        Spec { class: CommandClass::Conditional, ..self }
     }
 
     pub(super) const fn conditional_if(self, case: &'static str) -> Spec {
-        Spec { class: Class::ConditionalIf(case), ..self }
+        Spec { class: CommandClass::ConditionalIf(case), ..self }
     }
 
-    pub(super) const fn transactional(self, keys: Keys) -> Spec {
-        Spec { class: Class::Transactional, keys, ..self }
+    pub(super) const fn transactional(self, keys: KeyPositions) -> Spec {
+        Spec { class: CommandClass::Transactional, keys, ..self }
     }
 
     pub(super) const fn blocking_move(self) -> Spec {
-        Spec { is_blocking: true, ..self.transactional(Keys::TWO) }
+        Spec { is_blocking: true, ..self.transactional(KeyPositions::TWO) }
     }
 
     /// A blocking pop.
-    pub(super) const fn blocking(self, keys: Keys) -> Spec {
+    pub(super) const fn blocking(self, keys: KeyPositions) -> Spec {
         Spec { is_blocking: true, keys, ..self.conditional() }
     }
 
     /// A command on all keys, which a script cannot call.
     pub(super) const fn on_keyspace(self) -> Spec {
-        Spec { keys: Keys::None, is_allowed_in_script: false, ..self }
+        Spec { keys: KeyPositions::None, is_allowed_in_script: false, ..self }
     }
 
     pub(super) const fn before_login(self) -> Spec {
@@ -171,12 +176,12 @@ impl Spec {
 
     /// Whether the command reads data, and changes none. Scripts do not count.
     pub fn is_read(&self) -> bool {
-        self.access == Access::Read
+        self.access == KeyAccess::Read
     }
 
     /// Whether the command may change data. Scripts do not count.
     pub fn is_write(&self) -> bool {
-        self.access == Access::Write
+        self.access == KeyAccess::Write
     }
 
     /// Whether a client may send the command before it has authenticated.

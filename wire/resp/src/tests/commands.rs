@@ -1,7 +1,7 @@
 //! Requests, from parsing through execution to the encoded reply.
 
 use super::{NOW_MS, Server, encode, shown, words};
-use crate::table::{Class, specs};
+use crate::table::{CommandClass, specs};
 use crate::{Action, Blocking, Frame, Protocol, lookup, parse};
 use anser_model::operation::{Reply, Score};
 use bytes::Bytes;
@@ -89,14 +89,14 @@ fn only_the_handshake_precedes_login() {
     assert_eq!(names, ["hello", "auth", "quit", "reset"]);
 }
 
-/// Checks a row against the commands that its parser produces.
-fn check_row(arguments: &[Bytes]) {
+/// Checks an entry against the commands that its parser produces.
+fn check_entry(arguments: &[Bytes]) {
     let (keys, commands): (Vec<_>, Vec<_>) = match parse(arguments, NOW_MS) {
         Ok(Action::Key { key, command, .. }) => (vec![key], vec![command]),
         Ok(Action::Keys { parts, .. }) => parts.into_iter().unzip(),
         Ok(Action::Pop(pop)) => (pop.keys, vec![pop.command]),
         Ok(Action::Compound { compound, .. }) => {
-            assert_eq!(lookup(arguments).unwrap().class, Class::Transactional);
+            assert_eq!(lookup(arguments).unwrap().class, CommandClass::Transactional);
             (compound.keys().into_iter().cloned().collect(), Vec::new())
         }
         _ => return,
@@ -104,8 +104,8 @@ fn check_row(arguments: &[Bytes]) {
     let spec = lookup(arguments).unwrap();
     for command in commands {
         assert!(spec.is_write() || command.is_read(), "{arguments:?}");
-        if !matches!(spec.class, Class::ConditionalIf(_)) {
-            assert_eq!(command.is_conditional(), spec.class == Class::Conditional, "{arguments:?}");
+        if !matches!(spec.class, CommandClass::ConditionalIf(_)) {
+            assert_eq!(command.is_conditional(), spec.class == CommandClass::Conditional, "{arguments:?}");
         }
     }
     let getkeys = Server::default().run(&[&words("command getkeys"), arguments].concat());
@@ -116,7 +116,7 @@ fn check_row(arguments: &[Bytes]) {
 fn rows_agree_with_their_parsers() {
     let lines = [include_str!("transcripts/redis.txt"), include_str!("transcripts/anser.txt")].concat();
     let requests: Vec<_> = lines.lines().filter_map(|line| Some(words(line.split_once(" => ")?.0))).collect();
-    requests.iter().for_each(|request| check_row(request));
+    requests.iter().for_each(|request| check_entry(request));
     let tested: Vec<_> = requests.iter().filter_map(|request| lookup(request).ok()).collect();
     let untested = specs().filter(|spec| !tested.iter().any(|other| std::ptr::eq(*spec, *other)));
     let untested: Vec<_> = untested.map(|spec| spec.name()).collect();
@@ -156,7 +156,7 @@ proptest! {
     fn every_request_gets_one_well_formed_reply(requests in vec(request(), 40)) {
         let mut server = Server::default();
         for request in requests {
-            check_row(&request);
+            check_entry(&request);
             let reply = server.run(&request);
             prop_assert_ne!(&reply, &crate::render::unexpected());
             let bytes = encode(&reply, Protocol::Resp2);

@@ -3,7 +3,7 @@
 //! Invariant (I-70): pages are immutable, so the replies are those of the decided state however long the
 //! loads take. If a page has been deleted meanwhile, the call goes to a proposer.
 
-use super::{Call, Next};
+use super::{Next, RegisterCall};
 use crate::operation::Cx;
 use crate::register::pages::working_set::{Load, WorkingSet, too_many_pages};
 use crate::register::preference::Preference;
@@ -13,15 +13,15 @@ use anser_model::operation::{Command, Environment, Revision, apply_over, run_req
 use anser_model::state::register::Register;
 
 #[derive(Debug)]
-pub(super) struct Evaluation {
+pub(super) struct ReadEvaluation {
     register: Box<Register>,
     /// The same in every pass, so that random choices need the same pages.
     environment: Environment,
     pub working_set: WorkingSet,
 }
 
-impl Evaluation {
-    pub fn new(register: Box<Register>, cx: &mut Cx<'_>) -> Evaluation {
+impl ReadEvaluation {
+    pub fn new(register: Box<Register>, cx: &mut Cx<'_>) -> ReadEvaluation {
         // Read commands use the revision and the writer only to seed their random choices.
         let environment = Environment {
             next_revision: Revision::default(),
@@ -31,18 +31,18 @@ impl Evaluation {
             value_bytes_max: cx.view.config.value_bytes_max,
             can_page: false,
         };
-        Evaluation { register, environment, working_set: WorkingSet::default() }
+        ReadEvaluation { register, environment, working_set: WorkingSet::default() }
     }
 }
 
-impl Call {
+impl RegisterCall {
     pub(super) fn evaluate(
         &mut self,
-        mut evaluation: Evaluation,
+        mut evaluation: ReadEvaluation,
         preference: &Preference,
         cx: &mut Cx<'_>,
     ) -> Next {
-        let Evaluation { register, environment, working_set } = &mut evaluation;
+        let ReadEvaluation { register, environment, working_set } = &mut evaluation;
         let pages = working_set.pages(&self.target, cx.view);
         let base = register.base(&pages);
         let read = |command: &Command| apply_over(command, register.entry(), &base, environment).0;
@@ -59,7 +59,7 @@ impl Call {
 
     pub(super) fn after_load(
         &mut self,
-        evaluation: Box<Evaluation>,
+        evaluation: Box<ReadEvaluation>,
         load: Load,
         preference: &Preference,
         cx: &mut Cx<'_>,

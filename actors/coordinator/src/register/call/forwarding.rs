@@ -1,10 +1,10 @@
 //! A call's attempts at the proposers of other nodes: sends them, waits, and classifies their answers.
 
-use super::{ATTEMPTS_MAX, Call, Next};
+use super::{ATTEMPTS_MAX, Next, RegisterCall};
 use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::operation::Cx;
 use crate::register::answer::Answer;
-use crate::register::preference::{Preference, Route, SILENCE_US_MAX};
+use crate::register::preference::{Preference, ProposerRoute, SILENCE_US_MAX};
 use crate::register::target::transfer_us;
 use crate::view::Attempt;
 use alloc::boxed::Box;
@@ -29,14 +29,14 @@ const NOTICE_INTERVAL_MS: u64 = 50;
 /// An attempt at another node's proposer that has not been answered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Forward {
-    route: Route,
+    route: ProposerRoute,
     attempt: Attempt,
     sent: Tick,
 }
 
 /// When the call stops waiting for its latest forward.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(super) struct ForwardWait {
     forward: Forward,
     /// The next check that the proposer is running.
     pub until: Tick,
@@ -46,13 +46,13 @@ pub(super) struct Patience {
     limit: Tick,
 }
 
-impl Patience {
+impl ForwardWait {
     pub fn receiver(&self) -> NodeId {
         self.forward.route.receiver()
     }
 }
 
-impl Call {
+impl RegisterCall {
     /// Keeps waiting for the latest forward, or turns to the next proposer.
     pub(super) fn check_proposer(&mut self, preference: &mut Preference, cx: &mut Cx<'_>) -> Next {
         let now = cx.now.tick;
@@ -97,7 +97,7 @@ impl Call {
         Next::Wait
     }
 
-    pub(super) fn forward(&mut self, route: Route, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+    pub(super) fn forward(&mut self, route: ProposerRoute, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         let Some(forward) = self.send_forward(route, cx) else { return self.fail(Failure::UnknownKeyspace) };
         let now = cx.now.tick;
         let left_us = self.answer_by.since_us(now);
@@ -107,7 +107,7 @@ impl Call {
         let sent_by = now.plus_us(transfer_us(self.request.payload_bytes()));
         let until = sent_by.plus_us(SILENCE_US_MAX).min(limit);
         let resend_at = sent_by.plus_us(RESEND_US_FIRST.max(usual_us));
-        self.patience = Some(Patience { forward, until, resend_at, limit });
+        self.patience = Some(ForwardWait { forward, until, resend_at, limit });
         self.tried.push(route);
         Next::Wait
     }
@@ -115,18 +115,18 @@ impl Call {
     /// Repeats the latest forward. Not to the next proposer, since this one may only be waiting for a flush.
     fn resend_if_due(&mut self, cx: &mut Cx<'_>) -> Next {
         let now = cx.now.tick;
-        let is_due = |patience: &Patience| patience.resend_at <= now && self.attempt < ATTEMPTS_MAX;
+        let is_due = |patience: &ForwardWait| patience.resend_at <= now && self.attempt < ATTEMPTS_MAX;
         let Some(patience) = self.patience.filter(is_due) else { return Next::Wait };
         let Forward { route, sent, .. } = patience.forward;
         self.attempt = self.attempt.next();
         let Some(forward) = self.send_forward(route, cx) else { return self.fail(Failure::UnknownKeyspace) };
         let resend_at = now.plus_us(2 * now.since_us(sent));
-        self.patience = Some(Patience { forward, resend_at, ..patience });
+        self.patience = Some(ForwardWait { forward, resend_at, ..patience });
         Next::Wait
     }
 
     /// Sends the current attempt to another node's proposer, unless the keyspace was dropped.
-    fn send_forward(&mut self, route: Route, cx: &mut Cx<'_>) -> Option<Forward> {
+    fn send_forward(&mut self, route: ProposerRoute, cx: &mut Cx<'_>) -> Option<Forward> {
         let request = ExecuteRequest {
             keyspace: self.target.keyspace_name(cx.view)?,
             key: self.target.key.clone(),

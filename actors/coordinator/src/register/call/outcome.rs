@@ -1,10 +1,10 @@
 //! Translates a call's result into the reply that its request expects.
 
-use super::Call;
+use super::RegisterCall;
 use crate::commands::{Receipt, executed};
 use crate::failure::count_u8;
 use crate::operation::Cx;
-use crate::register::request::Form;
+use crate::register::request::RequestForm;
 use crate::register::target::Target;
 use crate::view::View;
 use alloc::string::String;
@@ -18,7 +18,7 @@ use anser_proto::mismatch::Mismatch;
 use anser_proto::objection::Objection;
 
 /// Sends a call's result to its requester.
-pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut Cx<'_>) {
+pub(super) fn answer(call: RegisterCall, result: Result<Vec<Reply>, Failure>, cx: &mut Cx<'_>) {
     if let Err(Failure::BadClock { node_ms }) = &result {
         cx.view.note_requested(*node_ms);
     }
@@ -39,9 +39,9 @@ pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut C
     call.requester.answer(outcome.unwrap_or_else(Outcome::Failed), cx);
 }
 
-fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome, Failure> {
+fn outcome(call: &RegisterCall, mut replies: Vec<Reply>, view: &View) -> Result<Outcome, Failure> {
     match (call.form, replies.as_mut_slice()) {
-        (Form::Execute | Form::GcRead, all) => {
+        (RequestForm::Execute | RequestForm::GcRead, all) => {
             for reply in all {
                 if let Reply::Image(image) = reply {
                     image.pages = view.page_cache.pages(call.target.keyspace, &call.target.key);
@@ -53,7 +53,7 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
             let failure = |too_large| if call.request.is_read() { too_large } else { call.unknown() };
             executed(replies, receipt).map(Outcome::Executed).map_err(failure)
         }
-        (Form::Get, [Reply::Value(entry)]) => {
+        (RequestForm::Get, [Reply::Value(entry)]) => {
             let is_rendered = entry.as_ref().is_some_and(|entry| entry.value.kind() != Kind::String);
             let context = token(call, entry.as_ref().map(|entry| entry.revision), is_rendered, view)?;
             let (replicas, answered) = participants(&call.target);
@@ -70,18 +70,18 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
                 receipt,
             }))
         }
-        (Form::Get, [Reply::Rejected(why)]) => Err(Objection::Unreadable(*why).into()),
-        (Form::Put, [Reply::Written { revision }]) => written(call, Some(*revision), view),
-        (Form::Put, [Reply::Deleted { .. }]) => written(call, None, view),
-        (Form::Put, [Reply::ConditionFailed { current }]) => {
+        (RequestForm::Get, [Reply::Rejected(why)]) => Err(Objection::Unreadable(*why).into()),
+        (RequestForm::Put, [Reply::Written { revision }]) => written(call, Some(*revision), view),
+        (RequestForm::Put, [Reply::Deleted { .. }]) => written(call, None, view),
+        (RequestForm::Put, [Reply::ConditionFailed { current }]) => {
             Err(Failure::RevisionMismatch(Mismatch(*current)))
         }
         // The recorded replies of another request, whose ID the client has used again.
-        (Form::Get | Form::Put, _) => Err(call.unknown()),
+        (RequestForm::Get | RequestForm::Put, _) => Err(call.unknown()),
     }
 }
 
-fn written(call: &Call, revision: Option<Revision>, view: &View) -> Result<Outcome, Failure> {
+fn written(call: &RegisterCall, revision: Option<Revision>, view: &View) -> Result<Outcome, Failure> {
     let (replicas, durable) = participants(&call.target);
     let receipt = PutReceipt {
         replicas,
@@ -100,7 +100,7 @@ fn participants(target: &Target) -> (u8, u8) {
 }
 
 fn token(
-    call: &Call,
+    call: &RegisterCall,
     revision: Option<Revision>,
     is_read_only: bool,
     view: &View,

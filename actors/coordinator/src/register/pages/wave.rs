@@ -30,7 +30,7 @@ const _: () = assert!(2 * STEP_PAGES_MAX <= Attempt::ARMING.0 as usize);
 
 /// One request of a wave.
 #[derive(Clone, Debug)]
-pub(in crate::register) enum PageRequest {
+pub(in crate::register) enum WaveRequest {
     Load(PageRef),
     Write {
         page: Page,
@@ -43,12 +43,12 @@ pub(in crate::register) enum PageRequest {
 
 /// The results of a wave.
 #[derive(Debug, Default)]
-pub(in crate::register) struct Results {
+pub(in crate::register) struct WaveResults {
     pub loaded: Vec<Page>,
     /// The pages that a quorum lacks.
     pub missing: Vec<PageId>,
     /// The requests that were not acknowledged, and may be repeated.
-    pub failed: Vec<PageRequest>,
+    pub failed: Vec<WaveRequest>,
     /// The number of requests that were sent.
     pub sent: usize,
     /// Whether a page was refused, because it may have been deleted.
@@ -61,31 +61,31 @@ pub(in crate::register) struct Wave {
     pub op: OpNumber,
     pub deadline: Tick,
     keys: PageKeys,
-    awaited: BTreeMap<Attempt, PageRequest>,
-    results: Results,
+    awaited: BTreeMap<Attempt, WaveRequest>,
+    results: WaveResults,
 }
 
 impl Wave {
     /// Sends at least one request, and at most [`STEP_PAGES_MAX`].
-    pub fn send(requests: Vec<PageRequest>, target: &Target, deadline: Tick, cx: &mut Cx<'_>) -> Wave {
+    pub fn send(requests: Vec<WaveRequest>, target: &Target, deadline: Tick, cx: &mut Cx<'_>) -> Wave {
         assert!((1..=STEP_PAGES_MAX).contains(&requests.len()), "a wave has the size of a step");
         let keys = PageKeys::new(&target.key, target.plan.partition);
-        let results = Results { sent: requests.len(), ..Results::default() };
+        let results = WaveResults { sent: requests.len(), ..WaveResults::default() };
         let awaited = (0..THROUGH_CONSENSUS).map(Attempt).zip(requests).collect();
         let wave = Wave { op: cx.view.next_number(), deadline, keys, awaited, results };
         for (&attempt, request) in &wave.awaited {
             let (key, command) = match request {
-                PageRequest::Load(page) => {
+                WaveRequest::Load(page) => {
                     wave.read_locally(attempt, page.id, target, cx);
                     continue;
                 }
-                PageRequest::Write { page, pending_at } => {
+                WaveRequest::Write { page, pending_at } => {
                     let write =
                         PageCommand::Write { content: page.encoded().clone(), pending_at: *pending_at };
                     (keys.key(page.reference().id), write)
                 }
-                PageRequest::Delete(page) => (keys.key(*page), PageCommand::Delete),
-                PageRequest::Root(command) => (target.key.clone(), command.clone()),
+                WaveRequest::Delete(page) => (keys.key(*page), PageCommand::Delete),
+                WaveRequest::Root(command) => (target.key.clone(), command.clone()),
             };
             wave.execute(attempt, key, command.into(), target, cx);
         }
@@ -97,14 +97,14 @@ impl Wave {
     }
 
     /// Ends the wave. Unanswered requests count as failed.
-    pub fn finish(&mut self) -> Results {
+    pub fn finish(&mut self) -> WaveResults {
         self.results.failed.extend(core::mem::take(&mut self.awaited).into_values());
         core::mem::take(&mut self.results)
     }
 
     pub fn on_answer(&mut self, attempt: Attempt, answer: Answer, target: &Target, cx: &mut Cx<'_>) {
         let Some(request) = self.awaited.remove(&attempt) else { return };
-        if let PageRequest::Load(wanted) = request
+        if let WaveRequest::Load(wanted) = request
             && attempt.0 < THROUGH_CONSENSUS
         {
             return self.on_local(attempt, wanted, answer, target, cx);
@@ -113,21 +113,21 @@ impl Wave {
             return self.results.failed.push(request);
         };
         match (request, executed.replies.as_slice()) {
-            (PageRequest::Load(wanted), [Reply::Value(None)]) => self.results.missing.push(wanted.id),
-            (PageRequest::Load(wanted), [Reply::Value(Some(entry))]) => match verified(wanted, entry) {
+            (WaveRequest::Load(wanted), [Reply::Value(None)]) => self.results.missing.push(wanted.id),
+            (WaveRequest::Load(wanted), [Reply::Value(Some(entry))]) => match verified(wanted, entry) {
                 Some(page) => self.on_loaded(page, target, cx),
-                None => self.results.failed.push(PageRequest::Load(wanted)),
+                None => self.results.failed.push(WaveRequest::Load(wanted)),
             },
-            (PageRequest::Write { page, .. }, [Reply::Done]) => {
+            (WaveRequest::Write { page, .. }, [Reply::Done]) => {
                 count(PageCount::Written, cx);
                 cx.view.page_cache.insert(target.keyspace, &target.key, page);
             }
-            (PageRequest::Write { .. }, [Reply::Aborted]) => self.results.is_aborted = true,
-            (PageRequest::Delete(page), [Reply::Done]) => {
+            (WaveRequest::Write { .. }, [Reply::Aborted]) => self.results.is_aborted = true,
+            (WaveRequest::Delete(page), [Reply::Done]) => {
                 count(PageCount::Deleted, cx);
                 cx.view.page_cache.remove(target.keyspace, &target.key, page);
             }
-            (PageRequest::Root(_), [Reply::Done]) => {}
+            (WaveRequest::Root(_), [Reply::Done]) => {}
             (request, _) => self.results.failed.push(request),
         }
     }
@@ -147,7 +147,7 @@ impl Wave {
         }
         let attempt = Attempt(attempt.0 + THROUGH_CONSENSUS);
         self.execute(attempt, self.keys.key(wanted.id), Command::Get, target, cx);
-        self.awaited.insert(attempt, PageRequest::Load(wanted));
+        self.awaited.insert(attempt, WaveRequest::Load(wanted));
     }
 
     fn on_loaded(&mut self, page: Page, target: &Target, cx: &mut Cx<'_>) {

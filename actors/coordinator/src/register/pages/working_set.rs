@@ -2,7 +2,7 @@
 //!
 //! Invariant: every load adds pages, and their size is bounded. A request therefore faults finitely often.
 
-use super::wave::{PageRequest, Wave};
+use super::wave::{Wave, WaveRequest};
 use crate::operation::Cx;
 use crate::register::answer::Answer;
 use crate::register::target::Target;
@@ -81,7 +81,7 @@ impl WorkingSet {
         if count == 0 {
             return Load::Complete;
         }
-        let requests = self.unsent.drain(..count).map(PageRequest::Load).collect();
+        let requests = self.unsent.drain(..count).map(WaveRequest::Load).collect();
         self.wave = Some(Box::new(Wave::send(requests, target, deadline, cx)));
         Load::Pending
     }

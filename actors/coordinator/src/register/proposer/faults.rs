@@ -17,7 +17,7 @@ use anser_proto::risk::LostPage;
 
 /// The page faults of the current batch.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(super) struct BatchFaults {
     pub working_set: WorkingSet,
     /// The pages that a quorum lacked in the last load.
     missing: Vec<PageId>,
@@ -27,10 +27,10 @@ pub(super) struct Faults {
     pub is_isolating: bool,
 }
 
-impl Faults {
+impl BatchFaults {
     pub fn on_decided(&mut self) {
         if !core::mem::take(&mut self.needs_root) {
-            *self = Faults::default();
+            *self = BatchFaults::default();
         }
     }
 }
@@ -55,11 +55,11 @@ impl Proposer {
             Load::Pending => return,
             Load::Complete => {}
             Load::Missing(pages) => {
-                self.faults = Faults {
+                self.faults = BatchFaults {
                     missing: pages,
                     needs_root: true,
                     is_isolating: self.faults.is_isolating,
-                    ..Faults::default()
+                    ..BatchFaults::default()
                 }
             }
             Load::TooLarge => return self.fail_faulting_call(too_many_pages(), cx),

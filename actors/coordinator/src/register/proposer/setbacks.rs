@@ -6,9 +6,9 @@ use crate::commands::stores_value;
 use crate::config::LAG_US_MIN;
 use crate::failure::Setback;
 use crate::operation::Cx;
-use crate::register::call::Call;
+use crate::register::call::RegisterCall;
 use crate::register::pages::working_set::WorkingSet;
-use crate::register::request::Form;
+use crate::register::request::RequestForm;
 use anser_machine::{Count, RegisterCount};
 use anser_model::{NodeId, backoff};
 use anser_proto::client::Failure;
@@ -102,7 +102,7 @@ impl Proposer {
         }
         let setback = Setback::Elsewhere(Failure::NotReady);
         // A read for tombstone GC must run at this node's proposer, so it stays.
-        self.queue.give_up(|call, _| (call.form != Form::GcRead).then(|| setback.clone()));
+        self.queue.give_up(|call, _| (call.form != RequestForm::GcRead).then(|| setback.clone()));
         self.restart_if_empty(cx);
     }
 
@@ -127,7 +127,7 @@ impl Proposer {
 
     /// Marks the calls at the selected positions of the last proposal as possibly applied.
     pub(super) fn mark_proposed(&mut self, is_applied: impl Fn(usize) -> bool) {
-        self.queue.batched_at(is_applied).for_each(Call::mark_proposed);
+        self.queue.batched_at(is_applied).for_each(RegisterCall::mark_proposed);
     }
 
     fn abandon(&mut self) {

@@ -12,7 +12,7 @@ use crate::dispatcher::KeyId;
 use crate::operation::Cx;
 use crate::register::answer::Answer;
 use crate::register::request::read;
-use crate::register::runner::{Budget, Runner, Task, WaveEnd};
+use crate::register::runner::{Runner, Task, TaskBudget, WaveEnd};
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
@@ -116,7 +116,7 @@ impl Cleanup {
 
 impl Task for Cleanup {
     type Id = CleanupId;
-    const BUDGET: Budget = Budget {
+    const BUDGET: TaskBudget = TaskBudget {
         tasks_max: 4096,
         held_bytes_max: 64 << 20,
         sending_max: 1024,

@@ -10,9 +10,9 @@
 use super::cleanup::Work;
 use crate::operation::Cx;
 use crate::queue::{BatchSize, KeyQueue};
-use crate::register::call::Call;
+use crate::register::call::RegisterCall;
 use crate::register::pages::wave::count;
-use crate::register::request::Form;
+use crate::register::request::RequestForm;
 use crate::table::NEVER;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -100,7 +100,7 @@ impl Parking {
     /// The last proposal is decided, in a round of `round_us`. Its blocked calls return to the queue.
     pub fn on_decided(
         &mut self,
-        queue: &mut KeyQueue<Call>,
+        queue: &mut KeyQueue<RegisterCall>,
         verdicts: &[Verdict],
         round_us: u64,
         cx: &mut Cx<'_>,
@@ -119,7 +119,7 @@ impl Parking {
         let is_same_holder = self.holder() == previous;
         if blocked > 0 || !is_same_holder {
             self.retries = if is_same_holder { self.retries.saturating_add(1) } else { 0 };
-            let is_gc_alone = blocked > 0 && queue.waiting().all(|call| call.form == Form::GcRead);
+            let is_gc_alone = blocked > 0 && queue.waiting().all(|call| call.form == RequestForm::GcRead);
             let pause_ms =
                 if is_gc_alone { RETRY_MS_GC } else { backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.retries) };
             self.pause_ms_min = (round_us.saturating_mul(RETRY_ROUNDS) / 1000).min(RETRY_ROUNDS_MS_MAX);
@@ -128,7 +128,12 @@ impl Parking {
     }
 
     /// Fills the batch. Parked calls join it behind a request that ends the intent, or when they are due.
-    pub fn fill(&self, queue: &mut KeyQueue<Call>, now: Tick, fits: impl Fn(BatchSize, &Request) -> bool) {
+    pub fn fill(
+        &self,
+        queue: &mut KeyQueue<RegisterCall>,
+        now: Tick,
+        fits: impl Fn(BatchSize, &Request) -> bool,
+    ) {
         if let Some(holder) = self.holder() {
             queue.fill(|call| !call.request.waits_for(holder), &fits);
             if now < self.retry_at && !queue.batched().any(|call| call.request.unlocks(holder)) {
@@ -145,7 +150,7 @@ impl Parking {
         queue.fill(|_| true, fits);
     }
 
-    fn park_backlogged(&mut self, queue: &mut KeyQueue<Call>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
+    fn park_backlogged(&mut self, queue: &mut KeyQueue<RegisterCall>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
         if queue.batched().any(is_upkeep) {
             self.backlogged_until = Tick(0);
         }
@@ -161,7 +166,7 @@ impl Parking {
     }
 
     /// The cleanups that are due. `round_us` is the duration of the proposer's last round.
-    pub fn review(&mut self, queue: &KeyQueue<Call>, round_us: u64, cx: &Cx<'_>) -> Vec<Work> {
+    pub fn review(&mut self, queue: &KeyQueue<RegisterCall>, round_us: u64, cx: &Cx<'_>) -> Vec<Work> {
         let now = cx.now;
         if now.tick < self.review_at {
             return Vec::new();
@@ -194,12 +199,12 @@ impl Parking {
 }
 
 /// Whether a call may end a flush or a sweep.
-fn is_upkeep(call: &Call) -> bool {
+fn is_upkeep(call: &RegisterCall) -> bool {
     call.request.page_command().is_some()
 }
 
 /// Requests that take no lock run first, and then the transactions from the oldest on.
-fn rank(call: &Call) -> Option<Age> {
+fn rank(call: &RegisterCall) -> Option<Age> {
     call.request.new_claim().map(|claim| claim.age)
 }
 

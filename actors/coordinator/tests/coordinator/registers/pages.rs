@@ -22,7 +22,7 @@ fn without_its_page() -> Bank {
     let add = bank.request(Command::Set(SetCommand::Add(vec!["member".into()]))).request;
     register.propose_paged(&proposer, None, &[add], paging);
     let flush = register.backing().unwrap().frozen.as_ref().unwrap().flush;
-    let tree = Some(PageRef { id: PageId { flush, hash: [0; 16] }, height: 0, rows: 1, bytes: 30 });
+    let tree = Some(PageRef { id: PageId { flush, hash: [0; 16] }, height: 0, tuples: 1, bytes: 30 });
     register.propose(&proposer, None, &[bank.request(PageCommand::Install { flush, tree }.into()).request]);
     bank.merge_into(&[1, 2, 3], &register);
     bank

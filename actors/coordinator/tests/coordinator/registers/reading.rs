@@ -48,10 +48,12 @@ fn unclean_and_expired_states_are_never_read_fast() {
     assert_eq!((number(bank.execute(Command::Get)), paths(&bank)), (1, (0, 1)));
 
     let mut bank = Bank::new();
-    let earlier = Proposer { clock: Hlc::from_ms(WALL_MS - 100), ..bank.proposer(99) };
+    let earlier = ProposingReplica { clock: Hlc::from_ms(WALL_MS - 100), ..bank.proposer(99) };
     let mut lease = Register::default();
     let requests = [bank.request(write("v", Expiry::AfterMs(50))).request];
-    let Step::Preparing(ballot) = lease.propose(&earlier, None, &requests) else { panic!("not prepared") };
+    let ProposeStep::Preparing(ballot) = lease.propose(&earlier, None, &requests) else {
+        panic!("not prepared")
+    };
     lease.propose(&earlier, Some(ballot), &requests);
     assert!(lease.entry().is_some());
     bank.merge_into(&[1, 2, 3], &lease);

@@ -49,7 +49,7 @@ fn token_makes_a_write_conditional_on_its_revision_or_on_absence() {
     let mismatch = |current| Err(Failure::RevisionMismatch(Mismatch(current)));
     assert_eq!(put_with(&mut bank, "b", ContextArg::Token(absent.clone())), mismatch(Some(revision)));
     let delete = PutRequest {
-        body: anser_model::Body::Tombstone,
+        body: anser_model::VersionBody::Tombstone,
         ..put_request(&mut bank, "", ContextArg::Token(written.clone()))
     };
     assert_eq!(store(&mut bank, delete), Ok(absent));

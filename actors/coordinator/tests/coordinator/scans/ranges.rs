@@ -22,7 +22,7 @@ fn numbered(number: u64) -> Key {
 }
 
 fn deleted() -> KeyState {
-    superseded(Value::Tombstone, None)
+    superseded(VersionBody::Tombstone, None)
 }
 
 fn query(is_reverse: bool, limit: u64) -> RangeQuery {

@@ -3,7 +3,7 @@
 use super::{Stored, asked, list, page, request, scan, shown};
 use crate::rig::*;
 use anser_model::operation::{Command, Condition, Entry, Expiry, PieceCommand, Reply, Revision, Value};
-use anser_model::state::register::{Ballot, Proposer, Register, Request};
+use anser_model::state::register::{Ballot, ProposingReplica, Register, Request};
 use anser_model::{Hlc, KeyState, KeyspaceId, Level, RequestId, RingVersion};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -45,7 +45,7 @@ fn bank() -> ScanRequest {
 
 /// A clean register after one proposal for each command.
 fn register(commands: &[Command]) -> Register {
-    let proposer = Proposer {
+    let proposer = ProposingReplica {
         owner: 7,
         clock: WRITTEN,
         floor: Hlc(0),

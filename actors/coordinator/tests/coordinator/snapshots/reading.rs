@@ -4,7 +4,7 @@ use super::{BANK, INVALID, action, answer, ask, number, pin, reply, rig_of, toke
 use crate::rig::*;
 use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::pages::{FlushId, Page};
-use anser_model::state::register::{Proposer, Register, Request};
+use anser_model::state::register::{ProposingReplica, Register, Request};
 use anser_model::{Hlc, KeyState, PartitionId, RequestId};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -41,7 +41,7 @@ fn read_keys(rig: &mut Rig, nodes: &[u8]) -> Vec<Envelope> {
 /// A register after one proposal for each value.
 fn state_of(values: &[&[u8]]) -> KeyState {
     let clock = Hlc::from_ms(WALL_MS);
-    let proposer = Proposer {
+    let proposer = ProposingReplica {
         owner: 7,
         clock,
         floor: Hlc(0),
@@ -143,9 +143,9 @@ fn reads_that_no_backup_sends_reach_no_pin() {
     }
 }
 
-/// A leaf with one row.
-fn page(row: u8) -> Page {
-    let encoded = [&b"\x01\0\x01\0\0\0\x02\0\0\0\x01"[..], &[row]].concat();
+/// A leaf with one tuple.
+fn page(tuple: u8) -> Page {
+    let encoded = [&b"\x01\0\x01\0\0\0\x02\0\0\0\x01"[..], &[tuple]].concat();
     Page::decode(FlushId([1; 3]), encoded.into()).unwrap()
 }
 

@@ -12,7 +12,7 @@ use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DamagedTable, Group, Repair, TableId, Ticket};
+use anser_machine::{DamagedTable, FetchId, PartitionGroup, Repair, TableId};
 use anser_model::PartitionId;
 use anser_proto::replicate::KeySpan;
 use anser_storage::{StoreKey, group_of};
@@ -56,7 +56,7 @@ struct StoredHole {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredDamage {
     id: u64,
-    group: Group,
+    group: PartitionGroup,
     age: u64,
     is_index_lost: bool,
     blocks: Vec<(u64, u32)>,
@@ -83,7 +83,7 @@ pub(crate) struct Holes {
     /// The number of the save that records the newest hole.
     opening_save: u64,
     /// Identifies the current damage in repairs. `None` until the engine has been told of any.
-    pub ticket: Option<Ticket>,
+    pub ticket: Option<FetchId>,
 }
 
 impl Holes {

@@ -8,7 +8,7 @@ use super::writers::StoredWriters;
 use crate::shard::fence::Fence;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::Group;
+use anser_machine::PartitionGroup;
 use anser_model::{DirectoryId, PartitionId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -28,7 +28,7 @@ const FORMAT_UNFENCED: u8 = 1;
 pub(super) struct SlotV1 {
     pub ring_directory: Option<DirectoryId>,
     pub lost: BTreeSet<PartitionId>,
-    pub wiping: BTreeSet<Group>,
+    pub wiping: BTreeSet<PartitionGroup>,
 }
 
 /// The slot in format 2.

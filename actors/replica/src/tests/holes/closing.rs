@@ -39,7 +39,7 @@ fn a_key_that_the_bloom_filter_rules_out_keeps_its_older_entry() {
     neighbours.sort_by_key(|name| node.stored_key(name));
     let ends = [neighbours[0].clone(), neighbours.last().unwrap().clone()];
     for (counter, end) in (500..).zip(&ends) {
-        node.put(end, successor(&node.peers[end], counter, Value::Value(noise(counter, 10))));
+        node.put(end, successor(&node.peers[end], counter, VersionBody::Value(noise(counter, 10))));
     }
     node.flush();
     node.open_hole(&ends[0]);
@@ -56,7 +56,7 @@ fn a_repair_waits_for_the_flush_of_writes_that_predate_the_hole() {
     let damage = node.block_of("k0");
     let neighbour = (1..KEYS).map(name).find(|name| node.block_of(name) == damage).unwrap();
     // This write describes the entry in the block as the one that it supersedes.
-    node.put(&neighbour, successor(&node.peers[&neighbour], 500, Value::Value(noise(500, 10))));
+    node.put(&neighbour, successor(&node.peers[&neighbour], 500, VersionBody::Value(noise(500, 10))));
     node.corrupt("k0");
     node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
     node.bench.serve_one();
@@ -127,7 +127,7 @@ fn a_hole_outlives_a_compaction_that_had_read_its_block() {
     let damage = node.block_of("k0");
     let replaced = node.compact(&CompactionInputs::Single(damage.sstable));
     node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
-    node.put("k0", successor(&node.peers["k0"], 500, Value::Value(noise(500, 10))));
+    node.put("k0", successor(&node.peers["k0"], 500, VersionBody::Value(noise(500, 10))));
     node.bench.own(replaced);
     assert_eq!(node.get("k0"), Err(Refusal::NotServing));
     node.heal();

@@ -84,7 +84,7 @@ fn corrupt(node: &Node, table: Index, chunk: Index, is_value: bool) {
 fn take(node: &mut Node, step: Step, counter: u64) {
     match step {
         Step::Put { key, is_large } => {
-            let value = Value::Value(noise(counter, if is_large { LARGE_BYTES } else { SMALL_BYTES }));
+            let value = VersionBody::Value(noise(counter, if is_large { LARGE_BYTES } else { SMALL_BYTES }));
             let before = node.peers.get(&name(key)).cloned().unwrap_or_default();
             node.put(&name(key), successor(&before, counter, value));
         }

@@ -64,7 +64,7 @@ fn a_hole_refuses_mints_and_listings_but_accepts_stores() {
     let listing = ReplicaRequest::ListKeys(Box::new(all_of(&node.bench, "k0")));
     node.bench.pass_ms(2000);
     assert_eq!(node.ask(node.header(), listing), refused(Refusal::NotServing));
-    let newer = successor(&node.peers["k0"], 500, Value::Value(noise(500, 10)));
+    let newer = successor(&node.peers["k0"], 500, VersionBody::Value(noise(500, 10)));
     node.put("k0", newer);
     assert_eq!(node.get("k0"), Err(Refusal::NotServing), "one store does not fill the hole");
 }

@@ -177,7 +177,7 @@ fn overlapping_holes_wait_and_alert_until_the_loss_is_accepted() {
     assert_eq!(node.get("k0"), Err(Refusal::NotServing));
 
     // Only node 2 has the newest version, outside its own hole.
-    let newest = successor(&node.peers["k0"], 500, Value::Value(noise(500, 10)));
+    let newest = successor(&node.peers["k0"], 500, VersionBody::Value(noise(500, 10)));
     let entries = [node.bench.entry("k0", &newest)];
     // No earlier request may fetch it.
     for asked in node.fetch_except(is_for_node_two) {

@@ -10,10 +10,10 @@ use anser_machine::{CompactionInputs, PinEnd};
 use anser_model::pages::{FlushId, PageId, PageKeys};
 use anser_model::ring::Keyspace;
 use anser_model::{KeyspaceName, PartitionId};
-use anser_proto::pin::{HOLD_US_MAX, Held, PinAction, PinObstacle, PinReply, PinRequest, PinToken};
+use anser_proto::pin::{HOLD_US_MAX, PinAction, PinContents, PinObstacle, PinReply, PinRequest, PinToken};
 use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
 use anser_storage::StoreKey;
-use anser_storage::conformance::table_store::TableStore;
+use anser_storage::conformance::table_store::MemoryTables;
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 
@@ -64,7 +64,7 @@ fn page_keys(count: u64) -> Vec<Key> {
 }
 
 impl Bench {
-    fn tables(&self) -> RefMut<'_, TableStore> {
+    fn tables(&self) -> RefMut<'_, MemoryTables> {
         self.disk.store.as_deref().unwrap().borrow_mut()
     }
 
@@ -118,7 +118,7 @@ impl Bench {
     }
 
     #[track_caller]
-    fn hold_all(&mut self, keyspaces: &[KeyspaceId]) -> Held {
+    fn hold_all(&mut self, keyspaces: &[KeyspaceId]) -> PinContents {
         match self.pin(PinAction::Hold(keyspaces.to_vec())).as_slice() {
             [Body::Replicated(ReplicaReply::Pin(PinReply::Held(held)))] => (**held).clone(),
             other => panic!("not held: {other:?}"),

@@ -150,7 +150,7 @@ fn ballots_revisions_and_requests_exceed_the_gc_floor_of_a_slow_clock() {
 fn a_timestamp_may_exceed_the_clock_or_the_key_only_by_the_allowed_drift() {
     let mut bench = empty();
     bench.take_over(put(1, "a"));
-    let limit_ms = WALL_MS + Limits::default().max_drift_ms;
+    let limit_ms = WALL_MS + ShardLimits::default().max_drift_ms;
     let issued_at = |seq, ms| propose(Request { issued: Hlc::from_ms(ms), ..put(seq, "b") }, None);
     assert_eq!(bench.proposed(issued_at(2, limit_ms + 1)).1, Verdict::TooNew);
     for (seq, ms) in [(3, limit_ms), (4, limit_ms + 1)] {

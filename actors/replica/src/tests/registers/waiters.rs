@@ -5,7 +5,7 @@ use super::*;
 use crate::tests::journals::{follow, whole};
 use crate::tests::waiters::arm;
 use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
-use anser_proto::watch::Selection;
+use anser_proto::watch::WatchSelection;
 
 #[test]
 fn only_a_new_revision_or_a_removal_notifies_a_waiter() {
@@ -21,7 +21,7 @@ fn only_a_new_revision_or_a_removal_notifies_a_waiter() {
     let mut register = Register::default();
     for (request, notifies) in steps {
         let seq = request.rid.seq;
-        arm(&mut bench, Selection::Key(key("k")));
+        arm(&mut bench, WatchSelection::Key(key("k")));
         register = successor(register, ballot(seq), request);
         bench.call(prepare(ballot(seq)));
         assert!(bench.replica.waiters() > 0, "the promise of request {seq}");

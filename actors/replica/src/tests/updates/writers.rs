@@ -3,7 +3,7 @@
 use super::*;
 use crate::shard::ReplicaStatus;
 use anser_model::ring::Keyspace;
-use anser_proto::sync::{SyncRequest, TreeName};
+use anser_proto::sync::{MerkleTreeName, SyncRequest};
 
 /// A key for which `matches` holds.
 fn name_where(matches: impl Fn(&str) -> bool) -> String {
@@ -89,7 +89,7 @@ fn dropping_a_keyspace_discards_the_id_first() {
 /// Asks the shard to drop the hints in the tree of a key, which have been delivered.
 fn drop_hints(bench: &mut Bench, name: &str) {
     let KeyLocation { keyspace, partition, .. } = bench.place(&key(name));
-    let trees = vec![(TreeName { partition, keyspace }, bench.replica.shard.log.last().0)];
+    let trees = vec![(MerkleTreeName { partition, keyspace }, bench.replica.shard.log.last().0)];
     bench.step(Event::Message(bench.sync_request(Role::Hints, SyncRequest::DropHints { trees })));
     assert!(matches!(bench.disk.asked.back(), Some(DiskRequest::DropTrees { .. })));
 }

@@ -19,7 +19,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DamagedPart, DamagedTable, Feedback, Repair, StoredTable, TableId};
 use anser_model::KeyspaceId;
-use anser_model::merkle::{Delta, HashSum, TreeId};
+use anser_model::merkle::{HashSum, MerkleDelta, TreeId};
 use anser_model::ring::KeyPosition;
 use bytes::Bytes;
 
@@ -99,7 +99,7 @@ impl Compaction {
                     (false, true) => deltas.add(tree, delta.clone()),
                     (false, false) => {}
                     // Only its depth counts.
-                    (true, true) => deltas.add(tree, Delta::new(delta.depth())),
+                    (true, true) => deltas.add(tree, MerkleDelta::new(delta.depth())),
                     (true, false) => deltas.add(tree, delta.negated()),
                 }
             }

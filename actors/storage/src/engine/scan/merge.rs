@@ -3,11 +3,11 @@
 //! A head counts with the size of its complete state, so replicas end their pages at the same key however
 //! each has stored it.
 
-use super::source::{PageError, Source, TableCursor};
-use super::{EXPECTED_ENTRIES_MAX, NeedsValues, Page, Scan};
+use super::source::{MergeCursor, PageError, TableCursor};
+use super::{EXPECTED_ENTRIES_MAX, EntryPage, NeedsValues, Scan};
 use crate::compaction::PURGED_STATE;
 use crate::engine::Engine;
-use crate::engine::block_range::Missing;
+use crate::engine::block_range::MissingBlock;
 use crate::store_key::{StoreKey, position_prefix};
 use crate::table::Stored;
 use crate::table::block::StateRef;
@@ -29,7 +29,7 @@ struct PageBuilder<'a> {
     last_at: usize,
     entries: Vec<(usize, Stored)>,
     bytes: usize,
-    missing_values: Vec<(Missing, Bytes)>,
+    missing_values: Vec<(MissingBlock, Bytes)>,
 }
 
 impl PageBuilder<'_> {
@@ -61,7 +61,7 @@ impl PageBuilder<'_> {
         if key.is_some_and(|key| !(self.needs_values)(&key, &stored)) {
             return Ok(stored);
         }
-        let block = Missing::value(cursor.table(), head);
+        let block = MissingBlock::value(cursor.table(), head);
         let Some(content) = self.scan.content_of(block.place(), &self.engine.cache) else {
             self.missing_values.push((block, Bytes::copy_from_slice(self.last_key())));
             return Ok(stored);
@@ -95,9 +95,9 @@ struct Nearest<'a> {
     is_shared: bool,
 }
 
-fn nearest<'a>(sources: &'a mut [Source<'_>], is_reverse: bool) -> Option<Nearest<'a>> {
+fn nearest<'a>(sources: &'a mut [MergeCursor<'_>], is_reverse: bool) -> Option<Nearest<'a>> {
     let mut nearest: Option<Nearest<'a>> = None;
-    for (source, entry) in sources.iter_mut().map(Source::peek).enumerate() {
+    for (source, entry) in sources.iter_mut().map(MergeCursor::peek).enumerate() {
         let Some((key, state, lsn)) = entry else { continue };
         let compare = |other: &[u8]| if is_reverse { other.cmp(key) } else { key.cmp(other) };
         match nearest.as_mut().map(|nearest| (compare(nearest.key), nearest)) {
@@ -113,18 +113,18 @@ fn nearest<'a>(sources: &'a mut [Source<'_>], is_reverse: bool) -> Option<Neares
 
 /// Merges the sources until the page is full or the scan ends.
 pub(super) fn fill_page(
-    sources: &mut [Source<'_>],
+    sources: &mut [MergeCursor<'_>],
     scan: &Scan,
     engine: &Engine,
     needs_values: &NeedsValues<'_>,
-) -> Result<Page<Stored>, PageError> {
+) -> Result<EntryPage<Stored>, PageError> {
     let cache = &engine.cache;
     for source in &mut *sources {
-        if let Source::Table(cursor) = source {
+        if let MergeCursor::Table(cursor) = source {
             cursor.load(scan, cache)?;
         }
     }
-    let mut page = Page { entries: Vec::new(), lsn: None, more: false };
+    let mut page = EntryPage { entries: Vec::new(), lsn: None, more: false };
     let expected = scan.entries_max.min(EXPECTED_ENTRIES_MAX);
     let mut builder = PageBuilder {
         scan,
@@ -150,13 +150,13 @@ pub(super) fn fill_page(
         let source = next.source;
         let is_shared = next.is_shared;
         let state = match sources.get(source) {
-            Some(Source::Table(cursor)) => builder.resolve(cursor, entry)?,
-            Some(Source::Memory(_)) | None => Stored::State(entry),
+            Some(MergeCursor::Table(cursor)) => builder.resolve(cursor, entry)?,
+            Some(MergeCursor::Memory(_)) | None => Stored::State(entry),
         };
         builder.push_state(state);
         // Only this source and older ones can be at the key.
         for (index, other) in sources.iter_mut().enumerate().skip(source) {
-            let has_it = |other: &mut Source<'_>| {
+            let has_it = |other: &mut MergeCursor<'_>| {
                 is_shared && other.peek().is_some_and(|(key, ..)| key == builder.last_key())
             };
             if index == source || has_it(other) {

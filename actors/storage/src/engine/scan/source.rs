@@ -1,9 +1,9 @@
 //! The sources of a scan: cursors over memtables and SSTables that skip dropped trees and bad blocks.
 
 use super::Scan;
-use crate::cache::Cache;
+use crate::cache::BlockCache;
 use crate::engine::DropSet;
-use crate::engine::block_range::{Missing, RANGE_BLOCKS_MAX};
+use crate::engine::block_range::{MissingBlock, RANGE_BLOCKS_MAX};
 use crate::engine::dropping::is_dropped;
 use crate::engine::tables::OpenTable;
 use crate::table::Stored;
@@ -17,7 +17,7 @@ use core::iter::Peekable;
 use core::ops::Range;
 
 /// A cursor over a memtable or an SSTable.
-pub(super) enum Source<'a> {
+pub(super) enum MergeCursor<'a> {
     Memory(Peekable<MemtableCursor<'a>>),
     Table(TableCursor<'a>),
 }
@@ -76,7 +76,7 @@ pub(super) enum PageError {
     /// A block is missing; the page had `bytes` so far.
     Missing { bytes: usize },
     /// Only these blocks of value tables are missing, each with its key.
-    MissingValues(Vec<(Missing, Bytes)>),
+    MissingValues(Vec<(MissingBlock, Bytes)>),
     /// A block is malformed.
     Malformed(Damage),
 }
@@ -152,7 +152,7 @@ impl<'a> TableCursor<'a> {
     }
 
     /// Loads blocks until the cursor is at a visible entry or at its end.
-    pub fn load(&mut self, scan: &Scan, cache: &Cache) -> Result<(), PageError> {
+    pub fn load(&mut self, scan: &Scan, cache: &BlockCache) -> Result<(), PageError> {
         let id = self.open.table.id();
         while !self.is_at_entry() {
             let Some(block) = self.block() else { return Ok(()) };
@@ -203,33 +203,40 @@ impl<'a> TableCursor<'a> {
     }
 
     /// The blocks in `ahead`, relative to the cursor, that are neither held nor cached.
-    pub fn missing(&self, ahead: Range<usize>, scan: &Scan, cache: &Cache) -> impl Iterator<Item = Missing> {
+    pub fn missing(
+        &self,
+        ahead: Range<usize>,
+        scan: &Scan,
+        cache: &BlockCache,
+    ) -> impl Iterator<Item = MissingBlock> {
         let table = &self.open.table;
-        let block = move |position| Some(Missing::entries(table, position, table.block_at(position)?));
+        let block = move |position| Some(MissingBlock::entries(table, position, table.block_at(position)?));
         self.positions_of(ahead).map_while(block).filter(move |block| {
             scan.content_of(block.place(), cache).is_none() && !self.is_bad(block.place())
         })
     }
 }
 
-impl Source<'_> {
+impl MergeCursor<'_> {
     /// The current key and state, with the LSN for a memtable entry.
     pub fn peek(&mut self) -> Option<(&[u8], StateRef<'_>, Option<Lsn>)> {
         match self {
-            Source::Memory(range) => range.peek().map(|(key, stored)| {
+            MergeCursor::Memory(range) => range.peek().map(|(key, stored)| {
                 (key.as_bytes().as_ref(), StateRef::whole(&stored.state), Some(stored.lsn))
             }),
-            Source::Table(cursor) => cursor.entries.as_ref()?.entry().map(|(key, state)| (key, state, None)),
+            MergeCursor::Table(cursor) => {
+                cursor.entries.as_ref()?.entry().map(|(key, state)| (key, state, None))
+            }
         }
     }
 
     /// Moves to the next entry.
-    pub fn advance(&mut self, scan: &Scan, cache: &Cache) -> Result<(), PageError> {
+    pub fn advance(&mut self, scan: &Scan, cache: &BlockCache) -> Result<(), PageError> {
         match self {
-            Source::Memory(range) => {
+            MergeCursor::Memory(range) => {
                 range.next();
             }
-            Source::Table(cursor) => {
+            MergeCursor::Table(cursor) => {
                 if let Some(entries) = &mut cursor.entries {
                     entries.advance().map_err(|_| cursor.malformed())?;
                 }
@@ -241,9 +248,11 @@ impl Source<'_> {
 }
 
 /// The SSTable cursors among the sources.
-pub(super) fn table_cursors<'a, 'b>(sources: &'b [Source<'a>]) -> impl Iterator<Item = &'b TableCursor<'a>> {
+pub(super) fn table_cursors<'a, 'b>(
+    sources: &'b [MergeCursor<'a>],
+) -> impl Iterator<Item = &'b TableCursor<'a>> {
     sources.iter().filter_map(|source| match source {
-        Source::Memory(_) => None,
-        Source::Table(cursor) => Some(cursor),
+        MergeCursor::Memory(_) => None,
+        MergeCursor::Table(cursor) => Some(cursor),
     })
 }

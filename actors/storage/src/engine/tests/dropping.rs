@@ -2,7 +2,7 @@
 //! visible, later writes survive, and the space is reclaimed.
 
 use super::*;
-use anser_model::merkle::{HashSum, Tree};
+use anser_model::merkle::{HashSum, MerkleTree};
 use std::collections::BTreeSet;
 
 /// The number of partitions, all in one group, and of keyspaces in each.
@@ -10,7 +10,7 @@ const PARTITIONS: u16 = 2;
 const KEYSPACES: u16 = 3;
 const TREES: u16 = PARTITIONS * KEYSPACES;
 const KEYS: u16 = 90;
-const LIMITS: Limits = Limits { memtable_bytes: 6_000, frozen_max: 2, cache_bytes: 3_000 };
+const LIMITS: EngineLimits = EngineLimits { memtable_bytes: 6_000, frozen_max: 2, cache_bytes: 3_000 };
 
 fn tree(number: u16) -> TreeId {
     let partition = PartitionId(number % PARTITIONS);
@@ -188,8 +188,8 @@ impl Dropping {
         }
         for of in 0..TREES {
             let TreeId { partition, keyspace } = tree(of);
-            let kept = self.engine.leaves(partition, keyspace).cloned().unwrap_or_else(|| Tree::new(0));
-            let mut expected = Tree::new(kept.depth());
+            let kept = self.engine.leaves(partition, keyspace).cloned().unwrap_or_else(|| MerkleTree::new(0));
+            let mut expected = MerkleTree::new(kept.depth());
             for (number, state) in self.map.iter().filter(|(number, _)| *number % TREES == of) {
                 expected.change(within(*number), HashSum::of(fingerprint(&key(*number), Some(state))));
             }

@@ -15,7 +15,7 @@ pub(super) fn batch(
     meanwhile: &mut dyn FnMut(&mut Model, usize),
 ) -> (Vec<Option<Bytes>>, usize) {
     let keys = numbers.iter().map(|number| key(*number)).collect();
-    let mut batch = Batch::new(keys).unwrap();
+    let mut batch = LookupBatch::new(keys).unwrap();
     let mut fetches = 0;
     for _ in 0..1000 {
         let mut out = Outbox::new();
@@ -40,7 +40,7 @@ pub(super) fn batch(
 
 /// A model with keys 0, 3, 6 and so on, all in one partition and in one SSTable of many blocks.
 fn flushed_model(keys: u16, cache_bytes: usize) -> Model {
-    let limits = Limits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes };
+    let limits = EngineLimits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes };
     let mut model = Model::new(limits);
     (0..keys).for_each(|number| model.insert(number * 3, 400));
     // Fill the memtable with a key of another group.
@@ -57,7 +57,7 @@ struct Requested {
     all: usize,
 }
 
-fn page(model: &mut Model, scan: &mut Scan) -> (Page, Requested) {
+fn page(model: &mut Model, scan: &mut Scan) -> (EntryPage, Requested) {
     let mut asked = Requested::default();
     loop {
         match model.engine.scan(scan) {
@@ -133,7 +133,7 @@ fn page_waits_for_read_ahead_without_requesting_it_again() {
 
 #[test]
 fn scan_of_large_states_holds_few_blocks() {
-    let limits = Limits { memtable_bytes: 12_000_000, frozen_max: 2, cache_bytes: 0 };
+    let limits = EngineLimits { memtable_bytes: 12_000_000, frozen_max: 2, cache_bytes: 0 };
     let mut model = Model::new(limits);
     model.engine.separate_values(INLINE);
     (0..40).for_each(|number| model.insert(number * 3, 300_000));
@@ -219,7 +219,7 @@ fn long_range_is_split_in_two_and_a_short_one_is_not() {
 
 #[test]
 fn fetch_stops_at_its_byte_limit() {
-    let limits = Limits { memtable_bytes: 900_000, frozen_max: 2, cache_bytes: 0 };
+    let limits = EngineLimits { memtable_bytes: 900_000, frozen_max: 2, cache_bytes: 0 };
     let mut model = Model::new(limits);
     model.engine.separate_values(INLINE);
     (0..30).for_each(|number| model.insert(number * 3, 40_000));
@@ -268,18 +268,18 @@ fn batch_is_a_snapshot_and_reports_lsns() {
     assert_eq!(found, [Some(state(0, 7)), Some(state(600, 8))], "both reflect the moment of the result");
     let mut out = Outbox::new();
     let newest = Lsn(model.store.log.len() as u64);
-    let BatchStep::Done(found) = model.engine.batch(&mut Batch::new(vec![key(600)]).unwrap(), &mut out)
+    let BatchStep::Done(found) = model.engine.batch(&mut LookupBatch::new(vec![key(600)]).unwrap(), &mut out)
     else {
         panic!("expected a memtable hit");
     };
-    assert_eq!(found, [Found { state: Some(state(600, 8)), lsn: Some(newest) }]);
-    assert!(Batch::new((0..=1024).map(key).collect()).is_none(), "one too many");
+    assert_eq!(found, [FoundState { state: Some(state(600, 8)), lsn: Some(newest) }]);
+    assert!(LookupBatch::new((0..=1024).map(key).collect()).is_none(), "one too many");
 }
 
 #[test]
 fn malformed_block_fails_batch_and_scan() {
     let mut model = flushed_model(20, 0);
-    let mut asked = Batch::new(vec![key(3)]).unwrap();
+    let mut asked = LookupBatch::new(vec![key(3)]).unwrap();
     let mut out = Outbox::new();
     let BatchStep::Fetch(ranges) = model.engine.batch(&mut asked, &mut out) else {
         panic!("expected a fetch")

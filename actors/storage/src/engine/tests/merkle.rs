@@ -2,7 +2,7 @@
 //! crashes.
 
 use super::*;
-use anser_model::merkle::{HashSum, Tree, TreeId};
+use anser_model::merkle::{HashSum, MerkleTree, TreeId};
 use anser_model::ring::KeyPosition;
 
 /// The partitions of the test keys, each in a different group.
@@ -25,8 +25,8 @@ pub fn all_of(engine: &mut Engine, store: &Store, partition: u16) -> Vec<(StoreK
 }
 
 /// Computes a Merkle tree from scratch.
-fn summed_up(entries: &[(StoreKey, Bytes)], depth: u8) -> Tree {
-    let mut tree = Tree::new(depth);
+fn summed_up(entries: &[(StoreKey, Bytes)], depth: u8) -> MerkleTree {
+    let mut tree = MerkleTree::new(depth);
     for (key, state) in entries {
         let within = u32::from_be_bytes(*key.as_bytes()[6..].first_chunk().unwrap());
         tree.change(KeyPosition(within), HashSum::of(fingerprint(key, Some(state))));
@@ -38,8 +38,8 @@ fn check(engine: &mut Engine, store: &Store, when: &dyn std::fmt::Debug) {
     for partition in PARTITIONS {
         let entries = all_of(engine, store, partition);
         let driver = engine.leaves(PartitionId(partition), KeyspaceId(1));
-        let depth = driver.map_or(0, Tree::depth);
-        let driver = driver.cloned().unwrap_or_else(|| Tree::new(0));
+        let depth = driver.map_or(0, MerkleTree::depth);
+        let driver = driver.cloned().unwrap_or_else(|| MerkleTree::new(0));
         assert_eq!(driver, summed_up(&entries, depth), "partition {partition} after {when:?}");
     }
 }
@@ -80,7 +80,7 @@ struct Driver {
     engine: Engine,
     store: Store,
     frozen: Vec<(Arc<FrozenMemtable>, Lsn)>,
-    limits: Limits,
+    limits: EngineLimits,
 }
 
 impl Driver {
@@ -155,7 +155,7 @@ impl Driver {
     }
 }
 
-fn driver(limits: Limits) -> Driver {
+fn driver(limits: EngineLimits) -> Driver {
     let engine = Engine::new(limits);
     Driver { engine, store: Store::default(), frozen: Vec::new(), limits }
 }
@@ -167,7 +167,7 @@ proptest! {
     fn merkle_trees_match_the_contents(
         changes in prop::collection::vec(change(), 1..40), memtable_bytes in 4000..40_000_usize,
     ) {
-        let mut driver = driver(Limits { memtable_bytes, frozen_max: 2, cache_bytes: 1 << 20 });
+        let mut driver = driver(EngineLimits { memtable_bytes, frozen_max: 2, cache_bytes: 1 << 20 });
         changes.into_iter().for_each(|change| driver.change(change));
         driver.change(Change::Crash);
     }
@@ -176,7 +176,7 @@ proptest! {
 #[test]
 fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
     // The tree alone exceeds this cache size.
-    let mut driver = driver(Limits { memtable_bytes: 20_000, frozen_max: 1, cache_bytes: 400 });
+    let mut driver = driver(EngineLimits { memtable_bytes: 20_000, frozen_max: 1, cache_bytes: 400 });
     let depth = |driver: &Driver| driver.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
     let id = TreeId { partition: PartitionId(0), keyspace: KeyspaceId(1) };
     let write = |driver: &mut Driver, keys: std::ops::Range<u16>| {
@@ -218,7 +218,7 @@ fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
 
 #[test]
 fn merge_without_the_pruned_keys_does_not_deepen_trees() {
-    let mut driver = driver(Limits::default());
+    let mut driver = driver(EngineLimits::default());
     let write = |driver: &mut Driver, keys: std::ops::Range<u16>| {
         keys.for_each(|number| driver.write(number * 3, 10));
         driver.frozen.extend(driver.engine.freeze_early());
@@ -242,7 +242,7 @@ fn merge_without_the_pruned_keys_does_not_deepen_trees() {
 
 #[test]
 fn trees_deepen_as_the_memtable_grows() {
-    let mut engine = Engine::new(Limits::default());
+    let mut engine = Engine::new(EngineLimits::default());
     for number in 0..200 {
         put(&mut engine, number * 3, state(number, 1), u64::from(number) + 1);
         let tree = engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap();
@@ -254,7 +254,7 @@ fn trees_deepen_as_the_memtable_grows() {
 
 #[test]
 fn cache_yields_to_metadata_but_keeps_a_minimum() {
-    let limits = Limits { cache_bytes: 800, ..Limits::default() };
+    let limits = EngineLimits { cache_bytes: 800, ..EngineLimits::default() };
     let table = [(0, 800), (800, 800), (801, 799), (1500, 100), (1501, 100), (usize::MAX, 100)];
     for (trees, cache) in table {
         assert_eq!(limits.cache_bytes_given(trees), cache, "with {trees} bytes of trees");

@@ -52,7 +52,7 @@ struct Groups {
 
 impl Groups {
     fn new(cache_bytes: usize) -> Groups {
-        let mut engine = Engine::new(Limits { memtable_bytes: 1 << 30, frozen_max: 2, cache_bytes });
+        let mut engine = Engine::new(EngineLimits { memtable_bytes: 1 << 30, frozen_max: 2, cache_bytes });
         engine.separate_values(Separation { inline_bytes_max: 500, table_bytes_min: 0 });
         Groups {
             engine,
@@ -90,7 +90,7 @@ impl Groups {
         self.engine.trees_dropped();
     }
 
-    fn page(&mut self, scan: &mut Scan) -> Page {
+    fn page(&mut self, scan: &mut Scan) -> EntryPage {
         for _ in 0..20 {
             match self.engine.scan(scan) {
                 ScanStep::Page(page) => return page,

@@ -4,14 +4,14 @@ use super::*;
 
 #[test]
 fn memtable_tombstones_are_found_incrementally() {
-    let mut engine = Engine::new(Limits { memtable_bytes: 1 << 30, frozen_max: 1, cache_bytes: 0 });
+    let mut engine = Engine::new(EngineLimits { memtable_bytes: 1 << 30, frozen_max: 1, cache_bytes: 0 });
     let deleted = |counter| {
         let rid = RequestId { writer: 1, seq: counter };
         let write = Write {
             rid,
             issued: Hlc::from_ms(7),
             expires: None,
-            body: Body::Tombstone,
+            body: VersionBody::Tombstone,
             seen: Supersedes::Nothing,
             retry: false,
         };

@@ -13,13 +13,13 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
-use anser_machine::Group;
+use anser_machine::PartitionGroup;
 use anser_model::merkle::{Fingerprint, HashSum};
 use bytes::Bytes;
 
 /// The fingerprint change made by one log record.
 #[derive(Debug)]
-pub(super) struct Change {
+pub(super) struct FingerprintChange {
     pub key: Bytes,
     /// The previous fingerprint, according to the record.
     pub replaces: Fingerprint,
@@ -37,8 +37,8 @@ pub(super) struct Replaced {
 
 impl Replaced {
     /// Checks a shard's next record against the previous one for the same key.
-    pub fn follow(&mut self, shard: u32, change: Change, report: &mut Reporter<'_>) {
-        let Change { key, replaces, fingerprint } = change;
+    pub fn follow(&mut self, shard: u32, change: FingerprintChange, report: &mut Reporter<'_>) {
+        let FingerprintChange { key, replaces, fingerprint } = change;
         let key = (shard, key);
         match self.last.insert(key.clone(), fingerprint) {
             Some(before) if before != replaces => {
@@ -54,7 +54,7 @@ impl Replaced {
         }
     }
 
-    fn of_group(&self, shard: u32, group: Group) -> BTreeMap<&[u8], Fingerprint> {
+    fn of_group(&self, shard: u32, group: PartitionGroup) -> BTreeMap<&[u8], Fingerprint> {
         let first =
             self.first.iter().filter(|((of, key), _)| *of == shard && group_of_key(key) == Some(group));
         first.map(|((_, key), replaces)| (key.as_ref(), *replaces)).collect()
@@ -64,12 +64,12 @@ impl Replaced {
 /// Finds the longest run of keys at one hash position.
 #[derive(Default)]
 struct KeyGroups {
-    current: Run,
-    largest: Run,
+    current: KeyGroupSize,
+    largest: KeyGroupSize,
 }
 
 #[derive(Default)]
-struct Run {
+struct KeyGroupSize {
     first: Vec<u8>,
     keys: u64,
 }
@@ -92,7 +92,7 @@ impl KeyGroups {
 
     fn report(mut self, report: &mut Reporter<'_>) {
         self.end_run();
-        let Run { first, keys } = self.largest;
+        let KeyGroupSize { first, keys } = self.largest;
         if keys > 1 {
             report(Finding::LargestKeyGroup { first: first.into(), keys });
         }
@@ -107,7 +107,7 @@ pub(super) fn check(
     replaced: &Replaced,
     report: &mut Reporter<'_>,
 ) {
-    let mut groups: BTreeMap<(u32, Group), Vec<TableEntry>> = BTreeMap::new();
+    let mut groups: BTreeMap<(u32, PartitionGroup), Vec<TableEntry>> = BTreeMap::new();
     for entry in &manifest.tables {
         groups.entry((entry.shard, entry.group)).or_default().push(entry.clone());
     }

@@ -6,11 +6,11 @@ use crate::dropped_trees::DroppedTrees;
 use crate::store::chunks::{ChunkReader, ChunkSource};
 use crate::store::manifest::value_tables::value_tables_of;
 use crate::store::manifest::{Manifest, TableEntry};
-use crate::store::recovery::ReadError;
+use crate::store::recovery::ChunkReadError;
 use crate::store::value_table::ValueReader;
 use crate::store_key::group_of_key;
 use crate::table::references::ReferenceCounter;
-use crate::table::{Head, Stored, Table, ValueLocation, block, chunk};
+use crate::table::{Head, Stored, TableMeta, ValueLocation, block, chunk};
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use anser_machine::TableId;
@@ -26,7 +26,7 @@ pub(super) fn check(
 ) {
     let place = Location::Table { table: entry.id, shard: entry.shard };
     let opened = join(store, &mut ChunkReader::of(TableId(entry.id)), entry.meta_at).and_then(|joined| {
-        let table = Table::open(TableId(entry.id), joined.content).map_err(|error| error.to_string())?;
+        let table = TableMeta::open(TableId(entry.id), joined.content).map_err(|error| error.to_string())?;
         let end = u64::from(entry.meta_at) + u64::from(joined.chunks);
         if end == u64::from(entry.chunks) {
             Ok((table, joined.bytes))
@@ -59,14 +59,14 @@ fn join(store: &impl ChunkSource, reader: &mut ChunkReader, first: u32) -> Resul
     let id = reader.table();
     let mut bytes = 0;
     let get = |number: u32| {
-        let stored = reader.chunk(store, number).map_err(ReadError::Store)?;
+        let stored = reader.chunk(store, number).map_err(ChunkReadError::Store)?;
         bytes += stored.as_ref().map_or(0, |stored| count(stored.len()));
         Ok(stored)
     };
     match chunk::join(id, first, get) {
         Ok((content, chunks)) => Ok(Joined { content, chunks, bytes }),
-        Err(ReadError::Store(error)) => Err(message_of(error)),
-        Err(ReadError::Chunk(error)) => Err(error.to_string()),
+        Err(ChunkReadError::Store(error)) => Err(message_of(error)),
+        Err(ChunkReadError::Chunk(error)) => Err(error.to_string()),
     }
 }
 
@@ -74,7 +74,7 @@ fn join(store: &impl ChunkSource, reader: &mut ChunkReader, first: u32) -> Resul
 struct Reader<'a, T> {
     store: &'a T,
     entry: &'a TableEntry,
-    table: &'a Table,
+    table: &'a TableMeta,
     reader: ChunkReader,
     values: ValueReader,
     references: ReferenceCounter,
@@ -89,7 +89,7 @@ struct Reader<'a, T> {
 }
 
 impl<'a, T: ChunkSource> Reader<'a, T> {
-    fn new(store: &'a T, entry: &'a TableEntry, table: &'a Table, hidden: DroppedTrees) -> Reader<'a, T> {
+    fn new(store: &'a T, entry: &'a TableEntry, table: &'a TableMeta, hidden: DroppedTrees) -> Reader<'a, T> {
         let seen = TableStats {
             entry: entry.clone(),
             values: table.references().tables.to_vec(),

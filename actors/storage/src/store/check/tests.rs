@@ -11,9 +11,9 @@ use anser_machine::{CompactionInputs, FrozenMemtable, MemtableEntry, Superseded,
 use anser_model::merkle::Fingerprint;
 use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::ring::{Compression, KeyPosition};
-use anser_model::state::register::{Ballot, Proposer, Register, Request};
+use anser_model::state::register::{Ballot, ProposingReplica, Register, Request};
 use anser_model::state::{Supersedes, Write};
-use anser_model::{Body, DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, RequestId};
+use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, RequestId, VersionBody};
 
 const SHARDS: u32 = 2;
 
@@ -36,7 +36,7 @@ fn state(number: u32, length: usize) -> Bytes {
         rid: RequestId { writer: 1, seq: u64::from(number) },
         issued: Hlc(1),
         expires: (number % 40 == 7).then_some(9),
-        body: if number % 40 == 5 { Body::Tombstone } else { Body::Value(value.into()) },
+        body: if number % 40 == 5 { VersionBody::Tombstone } else { VersionBody::Value(value.into()) },
         seen: Supersedes::Present,
         retry: false,
     };
@@ -147,7 +147,7 @@ fn registers_without_a_value() -> [Bytes; 3] {
     let [deleted, expired] = commands.map(|command| {
         let mut register = Register::promise(ballot);
         let clock = ballot.time;
-        let proposer = Proposer {
+        let proposer = ProposingReplica {
             owner: 7,
             clock,
             floor: Hlc(0),
@@ -180,7 +180,7 @@ fn registers_without_a_value_survive_a_full_compaction_and_pass_the_check() {
     let mut merge = Compaction::begin(&tables, &manifest, 0, &inputs, &Default::default()).unwrap().unwrap();
     assert!(merge.step(&tables, usize::MAX, &mut || TableId(4)).unwrap());
     let merged = merge.finish();
-    let table = table::Table::open(TableId(4), merged.added[0].1.clone()).unwrap();
+    let table = table::TableMeta::open(TableId(4), merged.added[0].1.clone()).unwrap();
     manifest.replace(&merged.removed, merged.added.into_iter().map(|(entry, _)| entry), merged.clear_through);
 
     let block = crate::store::recovery::read_block(&tables, TableId(4), 0).unwrap();
@@ -339,7 +339,7 @@ fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Location, String)> {
         let get =
             |number: u32| Ok::<_, chunk::BadChunk>(chunks.get(number as usize).cloned().map(Bytes::from));
         let (meta, _) = chunk::join(TableId(1), entry.meta_at, get).unwrap();
-        let meta = table::Table::old_metadata(&meta, 3);
+        let meta = table::TableMeta::old_metadata(&meta, 3);
         let mut meta = meta[..meta.len() - 4].to_vec();
         change(&mut meta);
         crate::checksum::put_checksum(&mut meta);

@@ -12,7 +12,7 @@ use crate::record;
 use crate::store_key::{bit_of, group_of, partitions_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Group, GroupTrees, Lsn, StoredTable, TableId};
+use anser_machine::{GroupTrees, Lsn, PartitionGroup, StoredTable, TableId};
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -214,7 +214,7 @@ impl Manifest {
         let listed: BTreeSet<u64> = self.tables.iter().map(|table| table.id).collect();
         self.drops.clear.retain(|table, _| listed.contains(table));
         // For each group, the lowest marker number that all its SSTables have applied.
-        let mut oldest: BTreeMap<(u32, Group), u64> = BTreeMap::new();
+        let mut oldest: BTreeMap<(u32, PartitionGroup), u64> = BTreeMap::new();
         for table in &self.tables {
             let clear = self.drops.clear_through(table);
             let lowest = oldest.entry((table.shard, table.group)).or_insert(clear);
@@ -244,7 +244,7 @@ mod tests {
         TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(keyspace) }
     }
 
-    fn table(id: u64, group: Group) -> TableEntry {
+    fn table(id: u64, group: PartitionGroup) -> TableEntry {
         TableEntry {
             id,
             shard: 1,
@@ -261,7 +261,7 @@ mod tests {
         }
     }
 
-    fn with_tables(tables: &[(u64, Group)]) -> Manifest {
+    fn with_tables(tables: &[(u64, PartitionGroup)]) -> Manifest {
         let tables: Vec<TableEntry> = tables.iter().map(|(id, group)| table(*id, *group)).collect();
         let mut manifest = Manifest::default();
         manifest.install(1, tables, Lsn(5));

@@ -3,13 +3,13 @@
 use crate::catalogue::tests::after_each_crash;
 use crate::compaction::Compaction;
 use crate::conformance::shard::{fingerprint, state, tree, within};
-use crate::conformance::table_store::{MemoryChunks, TableStore};
+use crate::conformance::table_store::{MemoryChunks, MemoryTables};
 use crate::store::check::{Finding, Location, check};
 use crate::store::memory::Memory;
 use crate::store::{Manifest, StoreError, TableEntry, install, recovery, value_tables_of};
-use crate::table::Table;
-use crate::{Batch, BatchStep, Engine, Limits, Lookup, Scan, ScanStep, Search, StoreKey};
-use anser_machine::{CompactionInputs, DiskRequest, Lsn, Outbox, Separation, Superseded, TableId, Ticket};
+use crate::table::TableMeta;
+use crate::{BatchStep, Engine, EngineLimits, Lookup, LookupBatch, PendingLookup, Scan, ScanStep, StoreKey};
+use anser_machine::{CompactionInputs, DiskRequest, FetchId, Lsn, Outbox, Separation, Superseded, TableId};
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,16 +41,16 @@ fn corruptions(chunks: &MemoryChunks, manifest: &Manifest) -> Vec<Location> {
 
 struct Fixture {
     engine: Engine,
-    store: TableStore,
+    store: MemoryTables,
     expected: BTreeMap<StoreKey, Bytes>,
     writes: u64,
 }
 
 impl Fixture {
     fn new() -> Fixture {
-        let mut engine = Engine::new(Limits { cache_bytes: 0, ..Limits::default() });
+        let mut engine = Engine::new(EngineLimits { cache_bytes: 0, ..EngineLimits::default() });
         engine.separate_values(Separation { table_bytes_min: 2 * LARGE, ..Separation::default() });
-        Fixture { engine, store: TableStore::default(), expected: BTreeMap::new(), writes: 0 }
+        Fixture { engine, store: MemoryTables::default(), expected: BTreeMap::new(), writes: 0 }
     }
 
     /// A store with one value table, which both groups reference.
@@ -113,8 +113,8 @@ impl Fixture {
         recovery::read_blocks(&self.store.chunks, table, block, count).unwrap()
     }
 
-    fn block(&self, search: &Search) -> Bytes {
-        self.fetch(&search.request(Ticket(0))).remove(0)
+    fn block(&self, search: &PendingLookup) -> Bytes {
+        self.fetch(&search.request(FetchId(0))).remove(0)
     }
 
     fn finish(&mut self, lookup: Lookup) -> Option<Bytes> {
@@ -130,7 +130,7 @@ impl Fixture {
     }
 
     /// A lookup that has found the key's head.
-    fn at_head(&mut self, number: u32) -> Search {
+    fn at_head(&mut self, number: u32) -> PendingLookup {
         let mut lookup = self.engine.lookup(&key(number), &mut Outbox::new());
         loop {
             let Lookup::Fetch(search) = lookup else { panic!("no head: {lookup:?}") };
@@ -150,7 +150,7 @@ impl Fixture {
                 ScanStep::Page(page) => return (page.entries, fetches),
                 ScanStep::Fetch(ranges) => {
                     fetches += ranges.len();
-                    ranges.iter().for_each(|range| scan.hold(range, self.fetch(&range.request(Ticket(0)))));
+                    ranges.iter().for_each(|range| scan.hold(range, self.fetch(&range.request(FetchId(0)))));
                 }
                 corrupt @ ScanStep::Corrupt(_) => panic!("{corrupt:?}"),
             }
@@ -158,12 +158,12 @@ impl Fixture {
     }
 
     fn batch(&mut self) -> Vec<Bytes> {
-        let mut batch = Batch::new(self.expected.keys().cloned().collect()).unwrap();
+        let mut batch = LookupBatch::new(self.expected.keys().cloned().collect()).unwrap();
         loop {
             match self.engine.batch(&mut batch, &mut Outbox::new()) {
                 BatchStep::Done(found) => return found.into_iter().filter_map(|found| found.state).collect(),
                 BatchStep::Fetch(ranges) => {
-                    ranges.iter().for_each(|range| batch.hold(range, self.fetch(&range.request(Ticket(0)))));
+                    ranges.iter().for_each(|range| batch.hold(range, self.fetch(&range.request(FetchId(0)))));
                 }
                 corrupt @ BatchStep::Corrupt { .. } => panic!("{corrupt:?}"),
             }
@@ -172,7 +172,7 @@ impl Fixture {
 
     /// Checks the store with its Merkle sums, that it has no unlisted table, and every kind of read.
     fn verify(&mut self) {
-        let TableStore { chunks, manifest, .. } = &self.store;
+        let MemoryTables { chunks, manifest, .. } = &self.store;
         assert_eq!(corruptions(chunks, manifest), []);
         assert!(chunks.tables().iter().all(|table| manifest.lists(*table)), "a table has leaked");
         for (key, state) in self.expected.clone() {
@@ -367,8 +367,8 @@ fn flush_with_a_value_table_matches_golden_bytes() {
     let chunk = fixture.store.chunks.all_of(TableId(0)).concat();
     let bundle = Bytes::from([(chunk.len() as u32).to_le_bytes().as_slice(), chunk.as_slice()].concat());
     let meta = recovery::meta_of(&fixture.store.chunks, &fixture.store.manifest.tables[0]).unwrap();
-    let meta = Table::old_metadata(&meta, 4);
-    assert!(Table::open(TableId(1), meta.clone()).unwrap().references().includes(TableId(0)));
+    let meta = TableMeta::old_metadata(&meta, 4);
+    assert!(TableMeta::open(TableId(1), meta.clone()).unwrap().references().includes(TableId(0)));
     let block = recovery::read_block(&fixture.store.chunks, TableId(1), 0).unwrap();
     let found =
         format!("value_table_bundle {bundle:x}\nsstable_block {block:x}\nsstable_metadata {meta:x}\n");
@@ -384,7 +384,7 @@ fn pin_keeps_its_values_and_dropped_trees_through_relocations_and_drops() {
     assert!(fixture.engine.pin(&trees).is_none(), "the memtable must be frozen first");
     let (frozen, through) = fixture.engine.freeze_early().unwrap();
     let mut pin = fixture.engine.pin(&trees).unwrap();
-    assert!(fixture.store.pins.pin(0, Ticket(1), pin.tables().clone()));
+    assert!(fixture.store.pins.pin(0, FetchId(1), pin.tables().clone()));
     let mut expected = fixture.expected.clone();
     expected.retain(|key, _| key.parts().unwrap().0 == PartitionId(0));
 
@@ -405,7 +405,7 @@ fn pin_keeps_its_values_and_dropped_trees_through_relocations_and_drops() {
                 ScanStep::Fetch(ranges) => {
                     ranges
                         .iter()
-                        .for_each(|range| scan.hold(range, fixture.fetch(&range.request(Ticket(0)))));
+                        .for_each(|range| scan.hold(range, fixture.fetch(&range.request(FetchId(0)))));
                 }
                 ScanStep::Corrupt(damage) => panic!("{damage:?}"),
             }

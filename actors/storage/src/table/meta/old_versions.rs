@@ -2,7 +2,7 @@
 
 use super::*;
 
-impl Table {
+impl TableMeta {
     /// Converts encoded metadata to version 2, 3 or 4.
     pub(crate) fn old_metadata(meta: &[u8], version: u8) -> Bytes {
         let mut reader = ByteReader::new(checked(meta).unwrap());

@@ -16,7 +16,7 @@ pub(super) enum Only {
 
 /// A member of the ring.
 #[derive(Clone, Debug)]
-pub(super) struct Member {
+pub(super) struct MemberStatus {
     pub name: NodeName,
     pub is_leaving: bool,
     pub is_alive: bool,
@@ -24,7 +24,7 @@ pub(super) struct Member {
 
 /// The work that makes the members equal the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Difference {
+pub(super) struct MemberDiff {
     /// Listed nodes that are not members.
     pub join: Vec<NodeName>,
     /// Listed members whose removal must be cancelled.
@@ -39,11 +39,11 @@ pub(super) struct Difference {
     pub down: Vec<NodeName>,
 }
 
-impl Difference {
-    pub fn between(listed: &[NodeName], members: &[Member], only: Option<Only>) -> Difference {
+impl MemberDiff {
+    pub fn between(listed: &[NodeName], members: &[MemberStatus], only: Option<Only>) -> MemberDiff {
         let adds = only != Some(Only::Remove);
         let removes = only != Some(Only::Add);
-        let mut difference = Difference::default();
+        let mut difference = MemberDiff::default();
         for member in members {
             let names = match (listed.contains(&member.name), member.is_leaving) {
                 (true, true) => &mut difference.keep,
@@ -61,7 +61,7 @@ impl Difference {
     }
 
     /// Whether this needs no ring change that `earlier` did not need too.
-    pub fn is_within(&self, earlier: &Difference) -> bool {
+    pub fn is_within(&self, earlier: &MemberDiff) -> bool {
         let pairs =
             [(&self.join, &earlier.join), (&self.keep, &earlier.keep), (&self.remove, &earlier.remove)];
         pairs.iter().all(|(now, earlier)| now.iter().all(|name| earlier.contains(name)))
@@ -70,7 +70,7 @@ impl Difference {
 
 /// The state of a node at an address, when no address has returned a ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum AddressState {
     /// No node answered.
     Nothing,
     /// A node that has never been in a cluster, or has lost its data directory.
@@ -81,8 +81,8 @@ pub(super) enum Found {
 
 /// Whether the nodes at the listed and the profile's addresses prove that no cluster exists. A node that
 /// does not answer may be the one that has the cluster.
-pub(super) fn has_no_cluster(mut found: impl Iterator<Item = Found>) -> bool {
-    found.all(|found| found == Found::Empty)
+pub(super) fn has_no_cluster(mut found: impl Iterator<Item = AddressState>) -> bool {
+    found.all(|found| found == AddressState::Empty)
 }
 
 #[cfg(test)]
@@ -92,15 +92,15 @@ mod tests {
     /// Members are written `a`, `a-leaving` or `a-down`.
     fn decide(listed: &str, members: &str, only: Option<Only>) -> String {
         let name = |word: &str| NodeName::new(&word[..1]).unwrap();
-        let member = |word| Member {
+        let member = |word| MemberStatus {
             name: name(word),
             is_leaving: word.contains("-leaving"),
             is_alive: !word.contains("-down"),
         };
         let listed: Vec<_> = listed.split(' ').map(name).collect();
         let members: Vec<_> = members.split(' ').map(member).collect();
-        let Difference { join, keep, remove, leaving, unlisted, down } =
-            Difference::between(&listed, &members, only);
+        let MemberDiff { join, keep, remove, leaving, unlisted, down } =
+            MemberDiff::between(&listed, &members, only);
         let labels = ["join", "keep", "remove", "leaving", "unlisted", "down"];
         let all = labels.into_iter().zip([join, keep, remove, leaving, unlisted, down]);
         let words =
@@ -131,24 +131,24 @@ mod tests {
     #[test]
     fn work_that_appears_during_a_run_is_a_concurrent_change() {
         let b = || vec![NodeName::new("b").unwrap()];
-        let none = Difference::default;
+        let none = MemberDiff::default;
         let all = [
-            Difference { join: b(), ..none() },
-            Difference { keep: b(), ..none() },
-            Difference { remove: b(), ..none() },
+            MemberDiff { join: b(), ..none() },
+            MemberDiff { keep: b(), ..none() },
+            MemberDiff { remove: b(), ..none() },
         ];
         for now in &all {
             assert!(none().is_within(now) && !now.is_within(&none()));
             assert!(all.iter().all(|earlier| now.is_within(earlier) == (now == earlier)));
         }
-        assert!(Difference { leaving: b(), unlisted: b(), down: b(), ..none() }.is_within(&none()));
+        assert!(MemberDiff { leaving: b(), unlisted: b(), down: b(), ..none() }.is_within(&none()));
     }
 
     #[test]
     fn cluster_is_initialized_only_if_every_node_is_empty() {
-        assert!(has_no_cluster([Found::Empty; 3].into_iter()));
-        for other in [Found::Nothing, Found::Clustered] {
-            assert!(!has_no_cluster([Found::Empty, Found::Empty, other].into_iter()));
+        assert!(has_no_cluster([AddressState::Empty; 3].into_iter()));
+        for other in [AddressState::Nothing, AddressState::Clustered] {
+            assert!(!has_no_cluster([AddressState::Empty, AddressState::Empty, other].into_iter()));
         }
     }
 }

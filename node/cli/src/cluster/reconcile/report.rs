@@ -12,7 +12,7 @@ const LISTED_MAX: usize = 8;
 
 /// What a run has done, or with `--dry-run` would do, as printed with `--json`.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Report {
+pub(super) struct ReconcileReport {
     pub dry_run: bool,
     pub initialized: bool,
     pub joined: BTreeSet<NodeName>,
@@ -32,7 +32,7 @@ pub(super) struct Report {
     pub warnings: Vec<Explained<Warning>>,
 }
 
-impl Report {
+impl ReconcileReport {
     /// Whether the members differ, or will differ, from those at the start.
     pub fn has_changes(&self) -> bool {
         self.initialized || [&self.joined, &self.kept, &self.removed].iter().any(|names| !names.is_empty())

@@ -5,10 +5,10 @@
 //! runs with different lists cannot alternate.
 
 use super::ReconcileArgs;
-use super::difference::{Difference, Found, Member, Only, has_no_cluster};
-use super::report::{Report, list};
+use super::difference::{AddressState, MemberDiff, MemberStatus, Only, has_no_cluster};
+use super::report::{ReconcileReport, list};
 use super::stragglers::Stragglers;
-use super::survey::{Answers, Survey};
+use super::survey::{NodeAnswers, NodeSurvey};
 use crate::cluster::change::{self, ChangeRequest};
 use crate::cluster::{failover_advice, init, plan, rebalance};
 use crate::failure::{Failure, FailureKind};
@@ -30,7 +30,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether a run changes the cluster, and whether it waits after a temporary failure.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(super) enum ReconcileMode {
     /// It does both.
     Apply,
     /// It does neither.
@@ -40,17 +40,17 @@ pub(super) enum Mode {
 }
 
 /// The state of a run.
-pub(super) struct Run<'a> {
+pub(super) struct Reconciliation<'a> {
     args: &'a ReconcileArgs,
-    mode: Mode,
+    mode: ReconcileMode,
     /// Sorted, so that concurrent initializations start with the same node, which accepts only one of them.
     listed: BTreeMap<NodeName, HostPort>,
     /// The operator's profile, with the listed addresses added.
     profile: HostProfile,
-    survey: Survey,
+    survey: NodeSurvey,
     started: Instant,
     /// The difference when the ring was first seen, or none at all once that is committed.
-    allowed: Option<Difference>,
+    allowed: Option<MemberDiff>,
     /// A ring version that includes the nodes which joined ahead of others.
     early_step: u64,
     stragglers: Stragglers,
@@ -58,7 +58,7 @@ pub(super) struct Run<'a> {
     obstacle: Option<Failure>,
     /// Whether a change may have been committed without a confirmation.
     is_uncertain: bool,
-    report: Report,
+    report: ReconcileReport,
 }
 
 /// Why an attempt has ended early.
@@ -83,17 +83,17 @@ impl From<Failure> for Stop {
     }
 }
 
-impl<'a> Run<'a> {
-    pub fn new(args: &'a ReconcileArgs, mode: Mode) -> Result<Run<'a>, Failure> {
+impl<'a> Reconciliation<'a> {
+    pub fn new(args: &'a ReconcileArgs, mode: ReconcileMode) -> Result<Reconciliation<'a>, Failure> {
         let listed = args.members.iter().map(|(name, host)| Ok((change::node(name)?, host.clone())));
         let listed: BTreeMap<_, _> = listed.collect::<Result<_, String>>().map_err(Failure::usage)?;
         let mut profile = args.client.operator_profile()?;
         let further: Vec<_> = listed.values().filter(|host| !profile.hosts.contains(host)).cloned().collect();
         profile.hosts.extend(further);
-        let survey = Survey::new(&profile)?;
+        let survey = NodeSurvey::new(&profile)?;
         let started = Instant::now();
-        let report = Report::default();
-        Ok(Run {
+        let report = ReconcileReport::default();
+        Ok(Reconciliation {
             args,
             mode,
             listed,
@@ -129,9 +129,9 @@ impl<'a> Run<'a> {
     }
 
     /// The report, or the failure with the state in which it leaves the cluster.
-    pub fn finish(self, result: Result<(), Failure>) -> Result<Report, Failure> {
+    pub fn finish(self, result: Result<(), Failure>) -> Result<ReconcileReport, Failure> {
         match result {
-            Ok(()) => Ok(Report { seconds: self.started.elapsed().as_secs_f64(), ..self.report }),
+            Ok(()) => Ok(ReconcileReport { seconds: self.started.elapsed().as_secs_f64(), ..self.report }),
             Err(failure) if self.may_have_changed() => {
                 Err(failure.and("committed changes stay in effect, and running the command again resumes"))
             }
@@ -140,14 +140,14 @@ impl<'a> Run<'a> {
     }
 
     fn may_have_changed(&self) -> bool {
-        self.mode == Mode::Apply && (self.is_uncertain || self.report.has_changes())
+        self.mode == ReconcileMode::Apply && (self.is_uncertain || self.report.has_changes())
     }
 
     async fn retry(&mut self) -> Result<(), Failure> {
         loop {
             match self.attempt().await {
                 Ok(()) => return Ok(()),
-                Err(Stop::Retry(failure)) if self.mode != Mode::Preview => {
+                Err(Stop::Retry(failure)) if self.mode != ReconcileMode::Preview => {
                     if self.obstacle.as_ref() != Some(&failure) {
                         output::note(&format!("waiting: {failure}"));
                     }
@@ -179,9 +179,9 @@ impl<'a> Run<'a> {
     async fn initialize(&mut self, unreachable: Failure) -> Result<(), Stop> {
         let answers = self.survey.describe(self.profile.hosts.iter().cloned()).await;
         let found = answers.values().map(|answer| match answer {
-            Ok(node) if node.genesis.is_none() => Found::Empty,
-            Ok(_) => Found::Clustered,
-            Err(_) => Found::Nothing,
+            Ok(node) if node.genesis.is_none() => AddressState::Empty,
+            Ok(_) => AddressState::Clustered,
+            Err(_) => AddressState::Nothing,
         });
         if !has_no_cluster(found) {
             let nodes = self.profile.hosts.iter().map(|host| (self.name_at(host), host));
@@ -189,7 +189,7 @@ impl<'a> Run<'a> {
             return Err(silent.map_or(unreachable, |failure| failure.at("no cluster found yet")).into());
         }
         require(self.listed.iter().map(|(name, host)| (Some(name), host)), &answers)?;
-        if self.mode == Mode::Apply {
+        if self.mode == ReconcileMode::Apply {
             let members = self.listed.iter().map(|(name, host)| (name.to_string(), host.clone())).collect();
             let was_uncertain = std::mem::replace(&mut self.is_uncertain, true);
             let result = init::initialize_with(&self.profile, members, self.args.partitions).await;
@@ -212,7 +212,7 @@ impl<'a> Run<'a> {
     /// Changes the members of an existing cluster, and waits for the result.
     async fn converge(&mut self, client: &Client) -> Result<(), Stop> {
         let (cluster, mut difference) = self.observe(client, self.early_step).await?;
-        if self.mode != Mode::Apply {
+        if self.mode != ReconcileMode::Apply {
             return self.preview(client, &cluster, difference).await;
         }
         let mut step = cluster.step.0;
@@ -235,7 +235,7 @@ impl<'a> Run<'a> {
             self.report.joined.extend(difference.join);
             self.report.removed.extend(difference.remove);
         }
-        self.allowed = Some(Difference::default());
+        self.allowed = Some(MemberDiff::default());
         self.obstacle = None;
         if self.args.only == Some(Only::Remove) && self.report.removed.is_empty() {
             return Ok(());
@@ -271,7 +271,7 @@ impl<'a> Run<'a> {
     }
 
     /// Compares the list with a ring of at least version `step`. Fails if this run may not close the gap.
-    async fn observe(&mut self, client: &Client, step: u64) -> Result<(ClusterReply, Difference), Stop> {
+    async fn observe(&mut self, client: &Client, step: u64) -> Result<(ClusterReply, MemberDiff), Stop> {
         let cluster = self.survey.newest(client.cluster().await.map_err(Failure::from)?).await;
         let ring = rebalance::ring_from(client, step.max(cluster.step.0)).await?;
         if self.args.partitions.is_some_and(|wanted| wanted != ring.partitions()) {
@@ -279,13 +279,13 @@ impl<'a> Run<'a> {
                 format!("the cluster has {} partitions; the number cannot be changed", ring.partitions());
             return Err(Failure::usage(line).into());
         }
-        let members = ring.members().into_iter().map(|member| Member {
+        let members = ring.members().into_iter().map(|member| MemberStatus {
             is_alive: live_address(&cluster, &member.name).is_some(),
             is_leaving: member.is_leaving,
             name: member.name,
         });
         let listed: Vec<NodeName> = self.listed.keys().cloned().collect();
-        let difference = Difference::between(&listed, &members.collect::<Vec<_>>(), self.args.only);
+        let difference = MemberDiff::between(&listed, &members.collect::<Vec<_>>(), self.args.only);
         if !difference.is_within(self.allowed.get_or_insert_with(|| difference.clone())) {
             let line = "the members were changed concurrently, and differ from the list; check the list";
             return Err(Stop::Fail(Failure::new(FailureKind::Conflict, line)));
@@ -306,7 +306,7 @@ impl<'a> Run<'a> {
     async fn requests(
         &mut self,
         cluster: &ClusterReply,
-        difference: &Difference,
+        difference: &MemberDiff,
     ) -> Result<Vec<ChangeRequest>, Failure> {
         let with_host = |name| self.listed.get_key_value(name);
         let joining: Vec<_> = difference.join.iter().filter_map(with_host).collect();
@@ -360,7 +360,7 @@ impl<'a> Run<'a> {
         &mut self,
         client: &Client,
         cluster: &ClusterReply,
-        difference: Difference,
+        difference: MemberDiff,
     ) -> Result<(), Stop> {
         let mut requests: Vec<_> = difference.keep.iter().cloned().map(ChangeRequest::Keep).collect();
         requests.extend(self.requests(cluster, &difference).await?);
@@ -390,7 +390,7 @@ fn live_address(cluster: &ClusterReply, name: &NodeName) -> Option<HostPort> {
 /// Checks that a node has answered at each address, with the expected name if there is one.
 fn require<'a>(
     nodes: impl Iterator<Item = (Option<&'a NodeName>, &'a HostPort)>,
-    answers: &Answers,
+    answers: &NodeAnswers,
 ) -> Result<(), Failure> {
     let mut silent = Vec::new();
     for (name, host) in nodes {

@@ -18,22 +18,22 @@ const MEMBERS_ASKED_MAX: usize = 16;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Each address's node, or the reason why there is none.
-pub(super) type Answers = HashMap<HostPort, Result<NodeDescription, Failure>>;
+pub(super) type NodeAnswers = HashMap<HostPort, Result<NodeDescription, Failure>>;
 
 /// An operator's endpoint.
-pub(super) struct Survey(ClientEndpoint);
+pub(super) struct NodeSurvey(ClientEndpoint);
 
-impl Survey {
+impl NodeSurvey {
     /// Fails unless the profile has an operator certificate.
-    pub fn new(profile: &HostProfile) -> Result<Survey, Failure> {
+    pub fn new(profile: &HostProfile) -> Result<NodeSurvey, Failure> {
         let credentials =
             Credentials::load(&profile.ca, &profile.cert, &profile.key).map_err(Failure::usage)?;
         init::check_operator(credentials.identity())?;
-        Ok(Survey(ClientEndpoint::new(credentials)))
+        Ok(NodeSurvey(ClientEndpoint::new(credentials)))
     }
 
     /// Asks the node at each address to describe itself.
-    pub async fn describe(&self, hosts: impl Iterator<Item = HostPort>) -> Answers {
+    pub async fn describe(&self, hosts: impl Iterator<Item = HostPort>) -> NodeAnswers {
         let mut requests = JoinSet::new();
         for host in hosts {
             let endpoint = self.0.clone();

@@ -4,7 +4,9 @@
 
 use super::difference::unusable;
 use super::series::Series;
-use crate::data::backup_file::{BadBackup, BaseId, Batches, CHAIN_FILES_MAX, Chain, Header, Reader};
+use crate::data::backup_file::{
+    BackupBatches, BackupHeader, BackupReader, BadBackup, BaseId, CHAIN_FILES_MAX, Chain,
+};
 use crate::failure::Failure;
 use crate::{output, parse};
 use std::fs::{self, File};
@@ -29,7 +31,7 @@ pub(super) struct BaseArgs {
 }
 
 /// A base whose chain is complete, as far as the headers show.
-pub(super) struct Base {
+pub(super) struct BaseBackup {
     pub path: PathBuf,
     pub id: BaseId,
     pub chain: Chain<File>,
@@ -37,7 +39,7 @@ pub(super) struct Base {
 
 impl BaseArgs {
     /// The base for a backup with this header at `target`, or `None` if the backup must be a full one.
-    pub async fn choose(&self, target: &Path, header: &Header) -> Result<Option<Base>, Failure> {
+    pub async fn choose(&self, target: &Path, header: &BackupHeader) -> Result<Option<BaseBackup>, Failure> {
         let Some(first) = self.base.first() else { return Ok(None) };
         let series = Series::of(first);
         let base = match &series {
@@ -61,7 +63,11 @@ impl BaseArgs {
         Ok(None)
     }
 
-    async fn open_newest(&self, series: &Series<'_>, header: &Header) -> Result<Option<Base>, Failure> {
+    async fn open_newest(
+        &self,
+        series: &Series<'_>,
+        header: &BackupHeader,
+    ) -> Result<Option<BaseBackup>, Failure> {
         let now = series.at(SystemTime::now());
         let Some(newest) = series.files()?.into_iter().rfind(|path| *path <= now) else {
             output::note("writing a full backup: no file matches --base");
@@ -77,29 +83,29 @@ impl BaseArgs {
     }
 
     /// Reads the whole chain first. If only the scan found its damage, every later run would fail too.
-    async fn open_verified(&self, path: &Path, header: &Header) -> Result<Base, Failure> {
-        Batches::start(self.open(path, header)?.chain).finish().await?;
+    async fn open_verified(&self, path: &Path, header: &BackupHeader) -> Result<BaseBackup, Failure> {
+        BackupBatches::start(self.open(path, header)?.chain).finish().await?;
         self.open(path, header)
     }
 
-    fn open(&self, path: &Path, header: &Header) -> Result<Base, Failure> {
+    fn open(&self, path: &Path, header: &BackupHeader) -> Result<BaseBackup, Failure> {
         if path == Path::new("-") || !fs::metadata(path).map_err(BadBackup::Unreadable)?.is_file() {
             return Err(Failure::usage("a base must be a regular file"));
         }
         let open = || File::open(path).map_err(BadBackup::Unreadable);
         // This finds an incomplete file before the scan instead of after it.
-        Reader::open(open()?)?.skim()?;
+        BackupReader::open(open()?)?.skim()?;
         let file = open()?;
         let chain = Chain::open(file.try_clone().map_err(BadBackup::Unreadable)?, path, &self.base)?;
         if let Some(difference) = chain.header().origin_difference(header) {
             return Err(Failure::usage(difference));
         }
         let id = BaseId::of(&file, path, chain.header().started_at_ms).map_err(BadBackup::Unreadable)?;
-        Ok(Base { path: path.to_owned(), id, chain })
+        Ok(BaseBackup { path: path.to_owned(), id, chain })
     }
 }
 
-impl Base {
+impl BaseBackup {
     /// The files of the chain, from this base to the full backup.
     pub fn files(&self) -> Vec<(BaseId, PathBuf)> {
         let files = [(&self.id, self.path.as_path())].into_iter().chain(self.chain.bases());
@@ -107,7 +113,7 @@ impl Base {
     }
 }
 
-/// Fails if another job has deleted or replaced one of a chain's [files](Base::files).
+/// Fails if another job has deleted or replaced one of a chain's [files](BaseBackup::files).
 pub(super) fn require_unchanged(files: &[(BaseId, PathBuf)]) -> Result<(), Failure> {
     match files.iter().find(|(id, path)| !id.is_at(path)) {
         Some((_, path)) => {

@@ -1,6 +1,6 @@
 //! The description of a backup that `backup` and `backup --verify` print, and the check that produces it.
 
-use crate::data::backup_file::{BadBackup, Chain, Definition, Header, Part, Summary};
+use crate::data::backup_file::{BackupHeader, BackupPart, BackupSummary, BadBackup, Chain, SavedKeyspace};
 use crate::data::full_scan::Omissions;
 use crate::data::saved::SavedKey;
 use crate::failure::Failure;
@@ -15,11 +15,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The contents of a complete backup.
-pub struct Contents {
-    pub header: Header,
+pub struct BackupContents {
+    pub header: BackupHeader,
     /// The numbers of keys of each keyspace in the header.
     pub keys: Vec<KeyCounts>,
-    pub summary: Summary,
+    pub summary: BackupSummary,
     /// The size of the file.
     pub bytes: u64,
     /// The other files of its chain, from its base to the full backup.
@@ -68,9 +68,9 @@ pub fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Contents {
+impl BackupContents {
     /// Reads a whole [chain](Chain::open), and checks every checksum and record.
-    pub fn verify(file: File, path: &Path, named: &[PathBuf]) -> Result<Contents, Failure> {
+    pub fn verify(file: File, path: &Path, named: &[PathBuf]) -> Result<BackupContents, Failure> {
         let length = file.metadata().ok().filter(|kind| kind.is_file()).map(|kind| kind.len());
         let mut chain = Chain::open(file, path, named)?;
         let base_bytes: u64 = chain.bases().map(|(id, _)| id.bytes).sum();
@@ -83,7 +83,7 @@ impl Contents {
                 bar.set_position(chain.bytes_read());
             }
         }
-        Ok(Contents {
+        Ok(BackupContents {
             header: chain.header().clone(),
             keys,
             summary: chain.summary().cloned().unwrap_or_default(),
@@ -94,7 +94,7 @@ impl Contents {
     }
 
     /// Warns of the replicas, hints, collections and keyspaces that a backup could not include.
-    pub(in crate::data) fn warn_of_omissions(summary: &Summary) {
+    pub(in crate::data) fn warn_of_omissions(summary: &BackupSummary) {
         let unread_nodes = summary.unread_nodes.iter().cloned().collect();
         let torn = summary.torn.clone();
         Omissions { unread_nodes, undelivered_hints: summary.undelivered_hints, torn }.warn();
@@ -140,7 +140,7 @@ impl Contents {
     /// The number of keys, the part and the size.
     pub(super) fn totals(&self) -> String {
         let part = self.header.part;
-        let part = if part == Part::ALL { String::new() } else { format!("part {part}, ") };
+        let part = if part == BackupPart::ALL { String::new() } else { format!("part {part}, ") };
         format!("{} keys ({part}{})", self.summary.keys, HumanBytes(self.bytes))
     }
 
@@ -176,7 +176,7 @@ impl Contents {
 
     fn keyspace_lines(&self) -> String {
         let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
-        let line = |(keyspace, keys): (&Definition, &KeyCounts)| {
+        let line = |(keyspace, keys): (&SavedKeyspace, &KeyCounts)| {
             let kind = match (keyspace.is_linearizable, self.summary.is_snapshot(&keyspace.name)) {
                 (false, _) => "",
                 (true, true) => " (linearizable), a snapshot",

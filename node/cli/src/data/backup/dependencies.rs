@@ -3,7 +3,7 @@
 //! Every file counts, whatever its name: those of other series, and the partial files of running jobs.
 
 use super::series::Series;
-use crate::data::backup_file::{BadBackup, BaseId, Reader};
+use crate::data::backup_file::{BackupReader, BadBackup, BaseId};
 use crate::failure::Failure;
 use crate::files::directory_of;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,5 +75,5 @@ fn base_of(path: &Path) -> Result<Option<BaseId>, BadBackup> {
     if !fs::metadata(path).map_err(BadBackup::Unreadable)?.is_file() {
         return Ok(None);
     }
-    Ok(Reader::open(File::open(path).map_err(BadBackup::Unreadable)?)?.header().base.clone())
+    Ok(BackupReader::open(File::open(path).map_err(BadBackup::Unreadable)?)?.header().base.clone())
 }

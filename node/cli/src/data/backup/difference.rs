@@ -4,7 +4,7 @@
 //! affects the size of the file, but never its contents. Timestamps take no part, since hints and repairs
 //! deliver old ones late, and tombstone GC erases those of deletes.
 
-use crate::data::backup_file::{Batches, Chain, Encoder};
+use crate::data::backup_file::{BackupBatches, BackupEncoder, Chain};
 use crate::data::saved::SavedKey;
 use crate::failure::Failure;
 use anser_client::{Key, KeyspaceName};
@@ -12,18 +12,18 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// A base that is being read beside a scan.
-pub(super) struct Difference {
+pub(super) struct BaseDiff {
     path: PathBuf,
-    base: Batches,
+    base: BackupBatches,
     keyspaces: Vec<KeyspaceName>,
     /// The index in the base of the keyspace that is being scanned.
     keyspace: Option<usize>,
 }
 
-impl Difference {
-    pub fn start(path: &Path, base: Chain<File>) -> Difference {
+impl BaseDiff {
+    pub fn start(path: &Path, base: Chain<File>) -> BaseDiff {
         let keyspaces = base.header().keyspaces.iter().map(|keyspace| keyspace.name.clone()).collect();
-        Difference { path: path.to_owned(), base: Batches::start(base), keyspaces, keyspace: None }
+        BaseDiff { path: path.to_owned(), base: BackupBatches::start(base), keyspaces, keyspace: None }
     }
 
     /// The place of a keyspace in the base. Keyspaces must be scanned in this order.
@@ -39,7 +39,7 @@ impl Difference {
     /// Encodes a key, and returns the next bytes of the file. The scan is ordered by `position`, then by key.
     pub async fn encode<P: Ord>(
         &mut self,
-        encoder: &mut Encoder,
+        encoder: &mut BackupEncoder,
         saved: SavedKey,
         position: impl Fn(&Key) -> P,
     ) -> Result<Vec<u8>, Failure> {

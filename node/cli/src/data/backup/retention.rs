@@ -6,10 +6,10 @@
 //!
 //! Deliberately absent: verifying the older files, which would read the whole series after every backup.
 
-use super::contents::Contents;
+use super::contents::BackupContents;
 use super::dependencies::Dependencies;
 use super::series::Series;
-use crate::data::backup_file::{BadBackup, Chain, Reader};
+use crate::data::backup_file::{BackupReader, BadBackup, Chain};
 use crate::failure::Failure;
 use crate::output;
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ struct Plan {
 pub(super) fn delete_old(
     series: &Series,
     written: &Path,
-    contents: &Contents,
+    contents: &BackupContents,
     keep: NonZeroUsize,
 ) -> Result<(), Failure> {
     let now = series.at(SystemTime::now());
@@ -79,7 +79,7 @@ fn plan(
     series: &Series,
     written: &Path,
     now: &Path,
-    contents: &Contents,
+    contents: &BackupContents,
     keep: NonZeroUsize,
 ) -> Result<Plan, Failure> {
     let mut plan = Plan::default();
@@ -111,7 +111,7 @@ fn plan(
     Ok(plan)
 }
 
-fn standing(path: &Path, new: &Contents) -> Standing {
+fn standing(path: &Path, new: &BackupContents) -> Standing {
     match compare(path, new) {
         Ok(standing) => standing,
         Err(BadBackup::Unreadable(error)) if error.kind() == ErrorKind::NotFound => Standing::Gone,
@@ -121,9 +121,9 @@ fn standing(path: &Path, new: &Contents) -> Standing {
     }
 }
 
-fn compare(path: &Path, new: &Contents) -> Result<Standing, BadBackup> {
+fn compare(path: &Path, new: &BackupContents) -> Result<Standing, BadBackup> {
     let open = || File::open(path).map_err(BadBackup::Unreadable);
-    let reader = Reader::open(open()?)?;
+    let reader = BackupReader::open(open()?)?;
     if let Some(difference) = reader.header().origin_difference(&new.header) {
         return Ok(Standing::Spared(difference));
     }

@@ -2,8 +2,8 @@
 
 use super::blocks::BadBackup;
 use super::chain::Chain;
-use super::reader::Entry;
-use super::records::Summary;
+use super::reader::BackupEntry;
+use super::records::BackupSummary;
 use crate::failure::Failure;
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,20 +16,20 @@ const BATCH_BYTES: usize = 256 * 1024;
 const QUEUED_BATCHES_MAX: usize = 1;
 
 /// The receiving side of the reader thread, which ends when this is dropped.
-pub struct Batches {
+pub struct BackupBatches {
     queue: mpsc::Receiver<Result<Batch, BadBackup>>,
     current: Batch,
 }
 
 #[derive(Default)]
 struct Batch {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<BackupEntry>,
     /// Set in the last batch.
-    summary: Option<Summary>,
+    summary: Option<BackupSummary>,
 }
 
-impl Batches {
-    pub fn start(mut chain: Chain<File>) -> Batches {
+impl BackupBatches {
+    pub fn start(mut chain: Chain<File>) -> BackupBatches {
         let (sender, queue) = mpsc::channel(QUEUED_BATCHES_MAX);
         std::thread::spawn(move || {
             loop {
@@ -40,11 +40,11 @@ impl Batches {
                 }
             }
         });
-        Batches { queue, current: Batch::default() }
+        BackupBatches { queue, current: Batch::default() }
     }
 
     /// The key that [`Self::next`] will return.
-    pub async fn peek(&mut self) -> Result<Option<&Entry>, Failure> {
+    pub async fn peek(&mut self) -> Result<Option<&BackupEntry>, Failure> {
         if self.current.entries.is_empty() && self.current.summary.is_none() {
             self.current =
                 self.queue.recv().await.ok_or_else(|| Failure::bug("the reader thread panicked"))??;
@@ -53,13 +53,13 @@ impl Batches {
     }
 
     /// The next key, or `None` at the end of an intact backup.
-    pub async fn next(&mut self) -> Result<Option<Entry>, Failure> {
+    pub async fn next(&mut self) -> Result<Option<BackupEntry>, Failure> {
         self.peek().await?;
         Ok(self.current.entries.pop_front())
     }
 
     /// Checks the rest of the backup, and returns its summary.
-    pub async fn finish(mut self) -> Result<Summary, Failure> {
+    pub async fn finish(mut self) -> Result<BackupSummary, Failure> {
         while self.next().await?.is_some() {}
         Ok(self.current.summary.unwrap_or_default())
     }

@@ -5,8 +5,8 @@
 
 use super::base::BaseId;
 use super::blocks::BadBackup;
-use super::reader::{Edit, Entry, Reader};
-use super::records::{Header, Summary};
+use super::reader::{BackupEdit, BackupEntry, BackupReader};
+use super::records::{BackupHeader, BackupSummary};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ pub const CHAIN_FILES_MAX: usize = 32;
 
 /// A backup that is being read, with its bases.
 pub struct Chain<R> {
-    reader: Reader<R>,
+    reader: BackupReader<R>,
     base: Option<Box<Base<R>>>,
     /// The keys that are still to be copied from the base, and the index of their keyspace.
     copies: u64,
@@ -45,7 +45,7 @@ impl<R: Read> Chain<R> {
         files_max: usize,
         find: &impl Fn(&BaseId, &Path) -> Result<(PathBuf, R), BadBackup>,
     ) -> Result<Chain<R>, BadBackup> {
-        let reader = Reader::open(source)?;
+        let reader = BackupReader::open(source)?;
         let mut base = None;
         if let Some(id) = reader.header().base.clone() {
             if files_max <= 1 {
@@ -64,12 +64,12 @@ impl<R: Read> Chain<R> {
         Ok(Chain { reader, base, copies: 0, copies_keyspace: 0 })
     }
 
-    pub fn header(&self) -> &Header {
+    pub fn header(&self) -> &BackupHeader {
         self.reader.header()
     }
 
     /// The summary, once [`Self::next`] has returned `None`.
-    pub fn summary(&self) -> Option<&Summary> {
+    pub fn summary(&self) -> Option<&BackupSummary> {
         self.reader.summary()
     }
 
@@ -85,15 +85,17 @@ impl<R: Read> Chain<R> {
     }
 
     /// The next key. `None` means that every file is complete and intact.
-    pub fn next(&mut self) -> Result<Option<Entry>, BadBackup> {
+    pub fn next(&mut self) -> Result<Option<BackupEntry>, BadBackup> {
         while self.copies == 0 {
             match self.reader.next()? {
-                Some(Edit::Insert(entry)) => return Ok(Some(entry)),
-                Some(Edit::Copy { keyspace, count }) => {
+                Some(BackupEdit::Insert(entry)) => return Ok(Some(entry)),
+                Some(BackupEdit::Copy { keyspace, count }) => {
                     self.copies = count;
                     self.copies_keyspace = keyspace;
                 }
-                Some(Edit::Skip(count)) => (0..count).try_for_each(|_| self.next_of_base().map(drop))?,
+                Some(BackupEdit::Skip(count)) => {
+                    (0..count).try_for_each(|_| self.next_of_base().map(drop))?
+                }
                 None => {
                     self.base.iter_mut().try_for_each(|base| base.finish())?;
                     return Ok(None);
@@ -104,25 +106,25 @@ impl<R: Read> Chain<R> {
         self.copy().map(Some)
     }
 
-    fn copy(&mut self) -> Result<Entry, BadBackup> {
-        let Entry { keyspace, saved } = self.next_of_base()?;
+    fn copy(&mut self) -> Result<BackupEntry, BadBackup> {
+        let BackupEntry { keyspace, saved } = self.next_of_base()?;
         let from = self.base.as_ref().and_then(|base| base.chain.header().keyspaces.get(keyspace));
         let to = self.header().keyspaces.get(self.copies_keyspace);
         let fits = from.zip(to).is_some_and(|(from, to)| from.name == to.name && from.mode() == to.mode());
         if !fits || saved.piece.is_some() {
             return Err(self.reader.corrupt("it copies a piece, or a key of another keyspace"));
         }
-        Ok(Entry { keyspace: self.copies_keyspace, saved })
+        Ok(BackupEntry { keyspace: self.copies_keyspace, saved })
     }
 
-    fn next_of_base(&mut self) -> Result<Entry, BadBackup> {
+    fn next_of_base(&mut self) -> Result<BackupEntry, BadBackup> {
         let entry = self.base.as_mut().map_or(Ok(None), |base| base.next())?;
         entry.ok_or_else(|| self.reader.corrupt("it refers to more keys than its base has"))
     }
 }
 
 impl<R: Read> Base<R> {
-    fn next(&mut self) -> Result<Option<Entry>, BadBackup> {
+    fn next(&mut self) -> Result<Option<BackupEntry>, BadBackup> {
         self.chain.next().map_err(|error| in_base(&self.path, error))
     }
 

@@ -1,7 +1,7 @@
 //! Turns keys into the bytes of a backup file. Performs no I/O.
 
 use super::blocks::{BLOCK_BYTES, BlockEncoder};
-use super::records::{Header, Record, Summary};
+use super::records::{BackupHeader, BackupSummary, Record};
 use crate::data::saved::SavedKey;
 use anser_client::{Revision, StoredValue};
 use anser_model::operation::Kind;
@@ -10,7 +10,7 @@ use std::mem;
 
 /// Encodes one backup. Its methods return the next bytes of the file, which are often none.
 #[derive(Debug, Default)]
-pub struct Encoder {
+pub struct BackupEncoder {
     blocks: BlockEncoder,
     /// The records of the open block.
     content: Vec<u8>,
@@ -19,10 +19,10 @@ pub struct Encoder {
     keys: u64,
 }
 
-impl Encoder {
+impl BackupEncoder {
     /// Starts a file. The header has a block of its own, so that a reader of a pipe can start immediately.
-    pub fn start(mut header: Header) -> (Encoder, Vec<u8>) {
-        let mut encoder = Encoder::default();
+    pub fn start(mut header: BackupHeader) -> (BackupEncoder, Vec<u8>) {
+        let mut encoder = BackupEncoder::default();
         let access = mem::take(&mut header.access);
         if let Some(base) = header.base.take() {
             encoder.append(&Record::Base(base));
@@ -105,7 +105,7 @@ impl Encoder {
 
     /// Completes the file.
     #[must_use]
-    pub fn finish(mut self, summary: Summary) -> Vec<u8> {
+    pub fn finish(mut self, summary: BackupSummary) -> Vec<u8> {
         for name in &summary.dropped_keyspaces {
             self.append(&Record::Dropped(name.clone()));
         }

@@ -1,13 +1,13 @@
 //! The entry point through which `tests/fuzz` reaches the backup reader.
 
 use super::blocks::BlockEncoder;
-use super::reader::Entry;
+use super::reader::BackupEntry;
 use super::records::Record;
-use super::{BadBackup, BaseId, CHAIN_FILES_MAX, Chain, Encoder, Header, Summary};
+use super::{BackupEncoder, BackupHeader, BackupSummary, BadBackup, BaseId, CHAIN_FILES_MAX, Chain};
 use std::path::{Path, PathBuf};
 
 /// The content of a backup file.
-pub(super) type Content = (Header, Vec<Entry>, Summary);
+pub(super) type DecodedBackup = (BackupHeader, Vec<BackupEntry>, BackupSummary);
 
 /// Reads `input` as a file, and again as the records of a block with correct checksums, which a fuzzer could
 /// not guess. Its two halves are also read as the records of a base and of an incremental backup. Returns
@@ -18,14 +18,14 @@ pub(super) type Content = (Header, Vec<Entry>, Summary);
 pub fn read_backup(input: &[u8]) -> bool {
     let block = BlockEncoder::default().encode(input);
     let results = [decode(input), decode(&block), decode_halves(input)];
-    let valid: Vec<Content> = results.into_iter().flatten().collect();
+    let valid: Vec<DecodedBackup> = results.into_iter().flatten().collect();
     for content in &valid {
         assert_eq!(decode(&encode(content)).ok().as_ref(), Some(content));
     }
     !valid.is_empty()
 }
 
-fn decode_halves(input: &[u8]) -> Result<Content, BadBackup> {
+fn decode_halves(input: &[u8]) -> Result<DecodedBackup, BadBackup> {
     let (base, edits) = input.split_at(input.len() / 2);
     let base = BlockEncoder::default().encode(base);
     let first = postcard::to_allocvec(&Record::Base(id_of(&base)?)).unwrap_or_default();
@@ -41,24 +41,24 @@ pub(super) fn id_of(file: &[u8]) -> Result<BaseId, BadBackup> {
     })
 }
 
-pub(super) fn decode(file: &[u8]) -> Result<Content, BadBackup> {
+pub(super) fn decode(file: &[u8]) -> Result<DecodedBackup, BadBackup> {
     decode_with_base(file, &[])
 }
 
 /// The content of the equivalent full backup.
-pub(super) fn decode_with_base(file: &[u8], base: &[u8]) -> Result<Content, BadBackup> {
+pub(super) fn decode_with_base(file: &[u8], base: &[u8]) -> Result<DecodedBackup, BadBackup> {
     let mut chain =
         Chain::open_with(file, Path::new(""), CHAIN_FILES_MAX, &|_, _| Ok((PathBuf::new(), base)))?;
     let mut entries = Vec::new();
     while let Some(entry) = chain.next()? {
         entries.push(entry);
     }
-    let header = Header { base: None, ..chain.header().clone() };
+    let header = BackupHeader { base: None, ..chain.header().clone() };
     Ok((header, entries, chain.summary().cloned().unwrap_or_default()))
 }
 
-pub(super) fn encode((header, entries, summary): &Content) -> Vec<u8> {
-    let (mut encoder, mut file) = Encoder::start(header.clone());
+pub(super) fn encode((header, entries, summary): &DecodedBackup) -> Vec<u8> {
+    let (mut encoder, mut file) = BackupEncoder::start(header.clone());
     for entries in entries.chunk_by(|a, b| a.keyspace == b.keyspace) {
         entries.iter().take(1).for_each(|first| encoder.keyspace(first.keyspace));
         for entry in entries {

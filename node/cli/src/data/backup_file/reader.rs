@@ -3,7 +3,7 @@
 //! Memory is bounded by one block, and one key or piece.
 
 use super::blocks::{BadBackup, BlockReader};
-use super::records::{Header, Record, Summary};
+use super::records::{BackupHeader, BackupSummary, Record};
 use crate::data::saved::{Piece, SavedKey};
 use anser_client::access::AccessList;
 use anser_client::types::StoredCollection;
@@ -25,7 +25,7 @@ const MISSING_PIECE: &str = "a piece of a collection is missing";
 
 /// A key of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct BackupEntry {
     /// The index of its keyspace in the header.
     pub keyspace: usize,
     pub saved: SavedKey,
@@ -33,8 +33,8 @@ pub struct Entry {
 
 /// A step that builds a backup's keys from those of its base. A full backup only inserts.
 #[derive(Debug)]
-pub(super) enum Edit {
-    Insert(Entry),
+pub(super) enum BackupEdit {
+    Insert(BackupEntry),
     Copy { keyspace: usize, count: u64 },
     Skip(u64),
 }
@@ -69,37 +69,36 @@ impl OpenCollection {
 }
 
 /// A backup file that is being read.
-pub struct Reader<R> {
+pub struct BackupReader<R> {
     records: Records<R>,
-    header: Header,
+    header: BackupHeader,
     keyspace: Option<usize>,
     /// The latest key. It is complete once another key, a keyspace or the end follows.
-    open: Option<Entry>,
+    open: Option<BackupEntry>,
     open_collection: Option<OpenCollection>,
     open_bytes: usize,
     /// A copy or skip that follows the key which was returned last.
-    pending: Option<Edit>,
+    pending: Option<BackupEdit>,
     keys: u64,
     /// The parts of the summary that have records of their own.
-    trailer: Summary,
+    trailer: BackupSummary,
     /// The keyspaces that end within a collection, which only a dropped one may.
     interrupted: BTreeSet<usize>,
-    summary: Option<Summary>,
+    summary: Option<BackupSummary>,
 }
 
-impl<R: Read> Reader<R> {
+impl<R: Read> BackupReader<R> {
     /// Reads the signature, and the header with its access rules.
-    pub fn open(source: R) -> Result<Reader<R>, BadBackup> {
+    pub fn open(source: R) -> Result<BackupReader<R>, BadBackup> {
         let mut records = Records { blocks: BlockReader::open(source)?, content: Vec::new(), position: 0 };
         let header = match records.next()? {
-            Record::Base(id) if id.is_valid() => {
-                Header::from_record(records.next()?).map(|header| Header { base: Some(id), ..header })
-            }
-            record => Header::from_record(record),
+            Record::Base(id) if id.is_valid() => BackupHeader::from_record(records.next()?)
+                .map(|header| BackupHeader { base: Some(id), ..header }),
+            record => BackupHeader::from_record(record),
         };
         let mut header = header.ok_or_else(|| records.blocks.corrupt("it has no valid header"))?;
         header.access = records.next_access().unwrap_or_default();
-        Ok(Reader {
+        Ok(BackupReader {
             records,
             header,
             keyspace: None,
@@ -108,18 +107,18 @@ impl<R: Read> Reader<R> {
             open_bytes: 0,
             pending: None,
             keys: 0,
-            trailer: Summary::default(),
+            trailer: BackupSummary::default(),
             interrupted: BTreeSet::new(),
             summary: None,
         })
     }
 
-    pub fn header(&self) -> &Header {
+    pub fn header(&self) -> &BackupHeader {
         &self.header
     }
 
     /// The summary, once the whole file has been checked.
-    pub fn summary(&self) -> Option<&Summary> {
+    pub fn summary(&self) -> Option<&BackupSummary> {
         self.summary.as_ref()
     }
 
@@ -133,7 +132,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// The next edit. `None` means that the file is complete and intact.
-    pub(super) fn next(&mut self) -> Result<Option<Edit>, BadBackup> {
+    pub(super) fn next(&mut self) -> Result<Option<BackupEdit>, BadBackup> {
         while self.summary.is_none() && self.pending.is_none() {
             let record = self.records.next()?;
             if !matches!(record, Record::Element { .. }) {
@@ -180,11 +179,11 @@ impl<R: Read> Reader<R> {
                 }
                 Record::Copy(count) => {
                     let keyspace = self.count_keys(count)?;
-                    self.pending = Some(Edit::Copy { keyspace, count });
+                    self.pending = Some(BackupEdit::Copy { keyspace, count });
                     self.open.take()
                 }
                 Record::Skip(count) => {
-                    self.pending = Some(Edit::Skip(count));
+                    self.pending = Some(BackupEdit::Skip(count));
                     self.open.take()
                 }
                 Record::Access(_) => return Err(self.corrupt("its access rules are out of place")),
@@ -198,7 +197,7 @@ impl<R: Read> Reader<R> {
                 }
             };
             if let Some(entry) = complete {
-                return Ok(Some(Edit::Insert(entry)));
+                return Ok(Some(BackupEdit::Insert(entry)));
             }
         }
         Ok(self.pending.take())
@@ -231,7 +230,7 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    fn finish(&mut self, summary: Summary) -> Result<(), BadBackup> {
+    fn finish(&mut self, summary: BackupSummary) -> Result<(), BadBackup> {
         if summary.keys != self.keys {
             return Err(self.corrupt("the number of keys differs from its summary"));
         }
@@ -240,8 +239,8 @@ impl<R: Read> Reader<R> {
             return Err(self.corrupt(MISSING_PIECE));
         }
         self.records.end()?;
-        let Summary { dropped_keyspaces, snapshot, torn, .. } = mem::take(&mut self.trailer);
-        self.summary = Some(Summary { dropped_keyspaces, snapshot, torn, ..summary });
+        let BackupSummary { dropped_keyspaces, snapshot, torn, .. } = mem::take(&mut self.trailer);
+        self.summary = Some(BackupSummary { dropped_keyspaces, snapshot, torn, ..summary });
         Ok(())
     }
 
@@ -251,7 +250,7 @@ impl<R: Read> Reader<R> {
         key: Key,
         version: Option<StoredValue>,
         revision: Option<u64>,
-    ) -> Result<Option<Entry>, BadBackup> {
+    ) -> Result<Option<BackupEntry>, BadBackup> {
         let keyspace = self.count_keys(1)?;
         if self.header.keyspaces.get(keyspace).is_none_or(|known| known.is_linearizable != revision.is_some())
         {
@@ -261,7 +260,7 @@ impl<R: Read> Reader<R> {
         let versions = Vec::from_iter(version);
         let revision = revision.map(Revision::new);
         let saved = SavedKey { key, versions, collections: Vec::new(), revision, piece: None };
-        Ok(self.open.replace(Entry { keyspace, saved }))
+        Ok(self.open.replace(BackupEntry { keyspace, saved }))
     }
 
     /// Starts a piece, and returns the previous key or piece.
@@ -270,7 +269,7 @@ impl<R: Read> Reader<R> {
         key: Key,
         revision: Option<u64>,
         piece: Piece,
-    ) -> Result<Option<Entry>, BadBackup> {
+    ) -> Result<Option<BackupEntry>, BadBackup> {
         let revision = revision.ok_or_else(|| self.corrupt("a piece has no revision"))?;
         let previous = self.open_key(key, None, Some(revision))?;
         self.keys -= u64::from(piece.offset > 0);
@@ -282,7 +281,7 @@ impl<R: Read> Reader<R> {
 
     /// Checks that a record continues a collection exactly if its last piece is still to come.
     fn check_continuity(&mut self, record: &Record) -> Result<(), BadBackup> {
-        let expected = self.open.as_ref().and_then(|Entry { saved, .. }| {
+        let expected = self.open.as_ref().and_then(|BackupEntry { saved, .. }| {
             let piece = saved.piece.filter(|piece| !piece.is_last)?;
             let collection = saved.collections.first()?;
             Some((&saved.key, collection.elements().kind(), piece.offset + collection.len()))
@@ -352,7 +351,7 @@ impl<R: Read> Reader<R> {
     }
 }
 
-impl<R: Read + Seek> Reader<R> {
+impl<R: Read + Seek> BackupReader<R> {
     /// The number of keys according to the summary. It skips the blocks before the last, so it detects an
     /// incomplete file, but not every corruption.
     pub fn skim(self) -> Result<u64, BadBackup> {

@@ -24,7 +24,7 @@ const TORN_NAMED_MAX: usize = 100;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The first record, if every keyspace is available.
-    Header(Header),
+    Header(BackupHeader),
     /// The following keys belong to the keyspace with this index in the header.
     Keyspace(usize),
     /// A key and its oldest version.
@@ -32,9 +32,9 @@ pub(super) enum Record {
     /// Another version of the preceding key.
     Sibling { value: Bytes, expires_at_ms: Option<u64> },
     /// The last record.
-    End(Summary),
+    End(BackupSummary),
     /// The first record, if the keyspaces with these indexes in the header are linearizable.
-    HeaderWithModes { header: Header, linearizable: Vec<usize> },
+    HeaderWithModes { header: BackupHeader, linearizable: Vec<usize> },
     /// A key of a linearizable keyspace.
     Register { key: Key, value: Bytes, expires_at_ms: Option<u64>, revision: u64 },
     /// A key that holds a map, set, sorted set or list, with a revision in a linearizable keyspace. Its
@@ -52,7 +52,7 @@ pub(super) enum Record {
     /// This keyspace was dropped during the backup, so the file has at most some of its keys.
     Dropped(KeyspaceName),
     /// Like `HeaderWithModes`, if any keyspace is grouped.
-    HeaderWithGroups { header: Header, linearizable: Vec<usize>, grouped: Vec<usize> },
+    HeaderWithGroups { header: BackupHeader, linearizable: Vec<usize>, grouped: Vec<usize> },
     /// Like `Collection`, for a part of a large one. Only its first piece counts as a key.
     Piece { key: Key, kind: Kind, expires_at_ms: Option<u64>, revision: Option<u64>, piece: Piece },
     /// The base of an incremental backup. It precedes the header, so that older releases refuse the file
@@ -70,14 +70,14 @@ pub(super) enum Record {
 
 /// The origin and scope of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Header {
+pub struct BackupHeader {
     /// When the backup started, as Unix time in milliseconds.
     pub started_at_ms: u64,
     pub cluster_name: String,
     /// The cluster's ID, in hexadecimal.
     pub cluster_id: String,
-    pub part: Part,
-    pub keyspaces: Vec<Definition>,
+    pub part: BackupPart,
+    pub keyspaces: Vec<SavedKeyspace>,
     /// The grants and revocations. Encoded apart, in [`Record::Access`].
     #[serde(skip)]
     pub access: AccessList,
@@ -88,7 +88,7 @@ pub struct Header {
 
 /// A keyspace's name, properties and mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Definition {
+pub struct SavedKeyspace {
     pub name: KeyspaceName,
     /// Every property is set. The protocol's released `CreateKeyspace` fixes this encoding.
     pub properties: Properties,
@@ -102,7 +102,7 @@ pub struct Definition {
 
 /// The outcome of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Summary {
+pub struct BackupSummary {
     /// The number of keys, including those that an incremental backup takes from its base.
     pub keys: u64,
     /// The nodes with replicas that were not read.
@@ -139,14 +139,14 @@ pub struct TornCollections {
 
 /// One of `count` equal shares of the hash space, numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
+pub struct BackupPart {
     pub number: u16,
     pub count: u16,
 }
 
-impl Header {
+impl BackupHeader {
     /// How this backup differs from `other` in its cluster or part, if it does.
-    pub fn origin_difference(&self, other: &Header) -> Option<String> {
+    pub fn origin_difference(&self, other: &BackupHeader) -> Option<String> {
         if self.cluster_id != other.cluster_id {
             let name = self.cluster_name.escape_debug();
             let id = self.cluster_id.escape_debug();
@@ -157,7 +157,7 @@ impl Header {
 
     /// The first record of a file.
     pub(super) fn into_record(self) -> Record {
-        let indexes = |is_selected: fn(&Definition) -> bool| -> Vec<usize> {
+        let indexes = |is_selected: fn(&SavedKeyspace) -> bool| -> Vec<usize> {
             let keyspaces = self.keyspaces.iter().enumerate();
             keyspaces.filter(|(_, keyspace)| is_selected(keyspace)).map(|(index, _)| index).collect()
         };
@@ -171,7 +171,7 @@ impl Header {
     }
 
     /// The header in a file's first record; `None` if that is not a valid header.
-    pub(super) fn from_record(record: Record) -> Option<Header> {
+    pub(super) fn from_record(record: Record) -> Option<BackupHeader> {
         let (mut header, linearizable) = match record {
             Record::Header(header) => (header, Vec::new()),
             Record::HeaderWithModes { header, linearizable } => (header, linearizable),
@@ -190,7 +190,7 @@ impl Header {
     }
 }
 
-impl Summary {
+impl BackupSummary {
     /// Whether a keyspace is a snapshot.
     pub fn is_snapshot(&self, keyspace: &KeyspaceName) -> bool {
         self.snapshot.as_ref().is_some_and(|snapshot| snapshot.keyspaces.contains(keyspace))
@@ -210,34 +210,34 @@ impl TornCollections {
     }
 }
 
-impl Part {
+impl BackupPart {
     /// All keys.
-    pub const ALL: Part = Part { number: 1, count: 1 };
+    pub const ALL: BackupPart = BackupPart { number: 1, count: 1 };
 
     fn is_valid(self) -> bool {
         (1..=self.count).contains(&self.number)
     }
 }
 
-impl FromStr for Part {
+impl FromStr for BackupPart {
     type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Part, &'static str> {
+    fn from_str(text: &str) -> Result<BackupPart, &'static str> {
         let parse = |(number, count): (&str, &str)| {
-            Some(Part { number: number.parse().ok()?, count: count.parse().ok()? })
+            Some(BackupPart { number: number.parse().ok()?, count: count.parse().ok()? })
         };
         let part = text.split_once('/').and_then(parse).filter(|part| part.is_valid());
         part.ok_or("expected I/N with I from 1 to N and N up to 65535, such as 2/4")
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for BackupPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.number, self.count)
     }
 }
 
-impl Definition {
+impl SavedKeyspace {
     /// A keyspace with this name and these properties.
     pub fn keyspace(&self) -> Keyspace {
         let properties = self.properties.clone();
@@ -263,7 +263,7 @@ impl Definition {
     }
 
     /// The definition of a keyspace that is not grouped.
-    pub fn new(keyspace: &Keyspace, mode: Mode) -> Definition {
+    pub fn new(keyspace: &Keyspace, mode: Mode) -> SavedKeyspace {
         // Without `..`, so that a new property cannot be left out of backups by accident.
         let Keyspace {
             id: _,
@@ -290,12 +290,15 @@ impl Definition {
             ttl_ms: Some(ttl_ms.unwrap_or(0)),
             compression: Some(compression),
         };
-        Definition { name, properties, is_linearizable: mode == Mode::Linearizable, is_grouped: false }
+        SavedKeyspace { name, properties, is_linearizable: mode == Mode::Linearizable, is_grouped: false }
     }
 }
 
-impl From<&definition::Definition> for Definition {
-    fn from(current: &definition::Definition) -> Definition {
-        Definition { is_grouped: current.is_grouped, ..Definition::new(&current.keyspace, current.mode) }
+impl From<&definition::KeyspaceSpec> for SavedKeyspace {
+    fn from(current: &definition::KeyspaceSpec) -> SavedKeyspace {
+        SavedKeyspace {
+            is_grouped: current.is_grouped,
+            ..SavedKeyspace::new(&current.keyspace, current.mode)
+        }
     }
 }

@@ -3,8 +3,8 @@
 mod incremental;
 
 use super::blocks::{BLOCK_BYTES, BlockEncoder, BlockReader};
-use super::fuzzing::{Content, decode, encode, read_backup};
-use super::reader::Entry;
+use super::fuzzing::{DecodedBackup, decode, encode, read_backup};
+use super::reader::BackupEntry;
 use super::records::Record;
 use super::*;
 use crate::data::saved::{Piece, SavedKey};
@@ -31,7 +31,7 @@ const GOLDEN_PIECES: &str = include_str!("golden_pieces.txt");
 /// The records of [`snapshot_sample`]. Every release from 0.5.0 must read them.
 const GOLDEN_SNAPSHOT: &str = include_str!("golden_snapshot.txt");
 
-fn header() -> Header {
+fn header() -> BackupHeader {
     let carts = Keyspace {
         name: KeyspaceName::new("carts").unwrap(),
         replicas: Replicas::Table(vec![(DcName::new("eu").unwrap(), 2)]),
@@ -39,40 +39,45 @@ fn header() -> Header {
         ttl_ms: Some(60_000),
         ..Keyspace::first()
     };
-    Header {
+    BackupHeader {
         started_at_ms: 1_700_000_000_000,
         cluster_name: "prod".to_owned(),
         cluster_id: "0f".to_owned(),
-        part: Part { number: 2, count: 3 },
+        part: BackupPart { number: 2, count: 3 },
         keyspaces: vec![
-            Definition::new(&Keyspace::first(), Mode::Available),
-            Definition::new(&carts, Mode::Available),
+            SavedKeyspace::new(&Keyspace::first(), Mode::Available),
+            SavedKeyspace::new(&carts, Mode::Available),
         ],
         access: AccessList::default(),
         base: None,
     }
 }
 
-fn entry(keyspace: usize, key: &[u8], versions: &[(&[u8], Option<u64>)]) -> Entry {
+fn entry(keyspace: usize, key: &[u8], versions: &[(&[u8], Option<u64>)]) -> BackupEntry {
     let version = |(value, expires): &(&[u8], _)| StoredValue::new(Bytes::copy_from_slice(value), *expires);
     let key = Key::new(key.to_vec()).unwrap();
     let versions = versions.iter().map(version).collect();
-    Entry {
+    BackupEntry {
         keyspace,
         saved: SavedKey { key, versions, collections: Vec::new(), revision: None, piece: None },
     }
 }
 
-fn content(entries: Vec<Entry>) -> Content {
+fn content(entries: Vec<BackupEntry>) -> DecodedBackup {
     let keys = entries.len() as u64;
     (
         header(),
         entries,
-        Summary { keys, unread_nodes: vec!["n3".to_owned()], undelivered_hints: 4, ..Summary::default() },
+        BackupSummary {
+            keys,
+            unread_nodes: vec!["n3".to_owned()],
+            undelivered_hints: 4,
+            ..BackupSummary::default()
+        },
     )
 }
 
-fn sample() -> Content {
+fn sample() -> DecodedBackup {
     content(vec![
         entry(0, b"greeting", &[(b"hello", None)]),
         entry(0, b"\xff\0", &[(b"", Some(1_800_000_000_000))]),
@@ -81,7 +86,7 @@ fn sample() -> Content {
 }
 
 /// A backup whose second keyspace is linearizable.
-fn linearizable_sample() -> Content {
+fn linearizable_sample() -> DecodedBackup {
     let register = |key, version, revision| {
         let mut entry = entry(1, key, &[version]);
         entry.saved.revision = Some(Revision::new(revision));
@@ -97,7 +102,7 @@ fn linearizable_sample() -> Content {
 }
 
 /// A backup with every type, a key with several, and a collection in a linearizable keyspace.
-fn typed_sample() -> Content {
+fn typed_sample() -> DecodedBackup {
     let typed = |keyspace, key, texts: &[&str], strings: &[(&[u8], Option<u64>)]| {
         let mut entry = entry(keyspace, key, strings);
         entry.saved.collections =
@@ -118,7 +123,7 @@ fn typed_sample() -> Content {
 }
 
 /// A backup with grants and a revocation, whose second keyspace was dropped after its first key.
-fn access_sample() -> Content {
+fn access_sample() -> DecodedBackup {
     let (mut header, entries, mut summary) = content(vec![entry(1, b"ada", &[(b"bread", None)])]);
     let rules = serde_json::json!({
         "idle": { "Granted": {} },
@@ -131,7 +136,7 @@ fn access_sample() -> Content {
 }
 
 /// A backup with a list in three pieces.
-fn pieces_sample() -> Content {
+fn pieces_sample() -> DecodedBackup {
     let piece = |offset| {
         let mut entry = entry(1, b"jobs", &[]);
         entry.saved.collections.push(StoredCollection::new(Collection::list(["a".into()]), Some(5)));
@@ -139,11 +144,15 @@ fn pieces_sample() -> Content {
         entry.saved.piece = Some(Piece { offset, is_last: offset == 2 });
         entry
     };
-    (linearizable_sample().0, (0..3).map(piece).collect(), Summary { keys: 1, ..Summary::default() })
+    (
+        linearizable_sample().0,
+        (0..3).map(piece).collect(),
+        BackupSummary { keys: 1, ..BackupSummary::default() },
+    )
 }
 
 /// A backup with a snapshot, and with a torn collection in another keyspace.
-fn snapshot_sample() -> Content {
+fn snapshot_sample() -> DecodedBackup {
     let (header, entries, mut summary) = linearizable_sample();
     let keyspaces = vec![header.keyspaces[1].name.clone()];
     summary.snapshot = Some(SavedSnapshot { time_ms: 1_700_000_000_123, keyspaces });
@@ -219,8 +228,8 @@ fn only_a_linearizable_keyspace_can_be_a_snapshot() {
 
 #[test]
 fn access_rules_are_known_after_the_first_block() {
-    let (_, first_block) = Encoder::start(access_sample().0);
-    let reader = Reader::open(first_block.as_slice()).unwrap();
+    let (_, first_block) = BackupEncoder::start(access_sample().0);
+    let reader = BackupReader::open(first_block.as_slice()).unwrap();
     assert_eq!(reader.header().access.permission("web", &KeyspaceName::default()), Permission::Read);
 }
 
@@ -228,7 +237,7 @@ fn access_rules_are_known_after_the_first_block() {
 fn skimming_counts_the_keys_of_a_complete_file_only() {
     let large = vec![7; BLOCK_BYTES];
     let file = encode(&content(Vec::from([b"a", b"b", b"c"].map(|key| entry(0, key, &[(&large, None)])))));
-    let skim = |file: &[u8]| Reader::open(Cursor::new(file)).and_then(Reader::skim);
+    let skim = |file: &[u8]| BackupReader::open(Cursor::new(file)).and_then(BackupReader::skim);
     assert_eq!(skim(&file).unwrap(), 3);
     for length in 1..file.len() {
         assert!(matches!(skim(&file[..length]), Err(BadBackup::Truncated(_))), "{length}");
@@ -332,11 +341,11 @@ fn backup_that_was_converted_or_compressed_is_explained() {
 #[test]
 fn intact_blocks_in_the_wrong_place_are_detected() {
     let blocks = |started_at_ms| {
-        let (mut encoder, first) = Encoder::start(Header { started_at_ms, ..header() });
+        let (mut encoder, first) = BackupEncoder::start(BackupHeader { started_at_ms, ..header() });
         encoder.keyspace(0);
         let [a, b] = [b"a", b"b"].map(|key| entry(0, key, &[(&vec![7; BLOCK_BYTES], None)]));
         let [a, b] = [a, b].map(|entry| encoder.key(entry.saved));
-        [first, a, b, encoder.finish(Summary { keys: 2, ..Summary::default() })]
+        [first, a, b, encoder.finish(BackupSummary { keys: 2, ..BackupSummary::default() })]
     };
     let [first, a, b, end] = blocks(1);
     let [_, _, foreign, _] = blocks(2);
@@ -356,7 +365,7 @@ fn intact_blocks_in_the_wrong_place_are_detected() {
 fn key_is_withheld_while_a_sibling_may_follow() {
     let large = vec![7; BLOCK_BYTES];
     let file = encode(&content(vec![entry(0, b"a", &[(&large, None), (b"second", None)])]));
-    let mut reader = Reader::open(&file[..file.len() - 1]).unwrap();
+    let mut reader = BackupReader::open(&file[..file.len() - 1]).unwrap();
     assert!(matches!(reader.next(), Err(BadBackup::Truncated(_))));
 }
 
@@ -365,7 +374,7 @@ fn records_out_of_order_are_refused() {
     let key = || Record::Key { key: Key::new("k").unwrap(), value: Bytes::new(), expires_at_ms: None };
     let sibling = || Record::Sibling { value: Bytes::new(), expires_at_ms: None };
     let start = || Record::Header(header());
-    let end = || Record::End(Summary::default());
+    let end = || Record::End(BackupSummary::default());
     let modes = |index| Record::HeaderWithModes { header: header(), linearizable: vec![index] };
     let register = || Record::Register {
         key: Key::new("k").unwrap(),
@@ -376,7 +385,10 @@ fn records_out_of_order_are_refused() {
     let endless = [start(), Record::Keyspace(0), key()].into_iter().chain((0..65_536).map(|_| sibling()));
     for (records, expected) in [
         (vec![key()], "no valid header"),
-        (vec![Record::Header(Header { part: Part { number: 2, count: 1 }, ..header() })], "no valid header"),
+        (
+            vec![Record::Header(BackupHeader { part: BackupPart { number: 2, count: 1 }, ..header() })],
+            "no valid header",
+        ),
         (vec![start(), start()], "second header"),
         (vec![start(), key()], "no keyspace"),
         (vec![start(), Record::Keyspace(2)], "not in the header"),
@@ -407,8 +419,8 @@ fn record_of_a_later_release_is_refused_not_skipped() {
 
 #[test]
 fn part_is_numbered_from_one() {
-    assert_eq!("2/4".parse(), Ok(Part { number: 2, count: 4 }));
+    assert_eq!("2/4".parse(), Ok(BackupPart { number: 2, count: 4 }));
     for text in ["0/4", "5/4", "1/0", "1", "a/b", "1/65536"] {
-        assert!(text.parse::<Part>().is_err(), "{text}");
+        assert!(text.parse::<BackupPart>().is_err(), "{text}");
     }
 }

@@ -1,6 +1,6 @@
 //! Latency histograms of a benchmark run, and their report as text or JSON.
 
-use super::workload::Op;
+use super::workload::BenchOp;
 use crate::failure::Failure;
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -16,7 +16,7 @@ const SECONDS_MAX: usize = 24 * 3600;
 
 /// Latencies and error count of one kind of operation, or of one second.
 #[derive(Debug)]
-pub struct Stats {
+pub struct LatencyStats {
     latency: Histogram<u64>,
     errors: u64,
 }
@@ -25,13 +25,13 @@ pub struct Stats {
 #[derive(Debug)]
 pub struct Recorder {
     empty: Histogram<u64>,
-    by_op: BTreeMap<Op, Stats>,
+    by_op: BTreeMap<BenchOp, LatencyStats>,
     /// Number of gets that found no value.
     pub missing: u64,
     /// Number of read-modify-writes whose key changed between the read and the conditional write.
     pub conditions_failed: u64,
     /// The current second; `seconds` holds the completed ones.
-    second: Stats,
+    second: LatencyStats,
     seconds: Vec<SecondReport>,
 }
 
@@ -46,7 +46,7 @@ struct SecondReport {
 
 /// Output of `bench --json`.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct BenchReport {
     ops: u64,
     errors: u64,
     refused: u64,
@@ -82,7 +82,7 @@ struct Latency {
 impl Recorder {
     pub fn new() -> Result<Recorder, Failure> {
         let empty = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).map_err(Failure::bug)?;
-        let second = Stats { latency: empty.clone(), errors: 0 };
+        let second = LatencyStats { latency: empty.clone(), errors: 0 };
         Ok(Recorder {
             empty,
             by_op: BTreeMap::new(),
@@ -95,12 +95,12 @@ impl Recorder {
 
     /// Records an operation that completed at `ended`, relative to the start of the run. Failed operations
     /// are counted, but their latency is not recorded.
-    pub fn record(&mut self, op: Op, ended: Duration, latency_us: u64, done: bool) {
+    pub fn record(&mut self, op: BenchOp, ended: Duration, latency_us: u64, done: bool) {
         let second = usize::try_from(ended.as_secs()).unwrap_or(usize::MAX).min(SECONDS_MAX);
         while self.seconds.len() < second {
             self.end_second();
         }
-        let fresh = || Stats { latency: self.empty.clone(), errors: 0 };
+        let fresh = || LatencyStats { latency: self.empty.clone(), errors: 0 };
         let of_op = self.by_op.entry(op).or_insert_with(fresh);
         for measure in [of_op, &mut self.second] {
             if done {
@@ -118,7 +118,7 @@ impl Recorder {
     }
 
     /// Builds the report of a run that took `seconds`.
-    pub fn report(&self, seconds: f64, refused: u64, verified: u64) -> Report {
+    pub fn report(&self, seconds: f64, refused: u64, verified: u64) -> BenchReport {
         let mut all = self.empty.clone();
         for measure in self.by_op.values() {
             let _same_bounds = all.add(&measure.latency);
@@ -129,7 +129,7 @@ impl Recorder {
             let ops_per_second = rate(ops, seconds);
             (op.name(), OpReport { ops, errors: measure.errors, ops_per_second, latency_us })
         });
-        Report {
+        BenchReport {
             ops: all.len(),
             errors: self.by_op.values().map(|measure| measure.errors).sum(),
             refused,
@@ -145,7 +145,7 @@ impl Recorder {
     }
 }
 
-impl Stats {
+impl LatencyStats {
     fn summary(&self) -> SecondReport {
         let latency = &self.latency;
         let p99 = latency.value_at_quantile(0.99);
@@ -154,7 +154,7 @@ impl Stats {
     }
 }
 
-impl Report {
+impl BenchReport {
     /// Number of failed operations.
     pub fn errors(&self) -> u64 {
         self.errors
@@ -208,10 +208,10 @@ mod tests {
     fn json_report_has_the_documented_fields() {
         let mut recorder = Recorder::new().unwrap();
         for latency_us in 1..=1000 {
-            recorder.record(Op::Put, Duration::ZERO, latency_us, true);
+            recorder.record(BenchOp::Put, Duration::ZERO, latency_us, true);
         }
-        recorder.record(Op::Get, Duration::from_millis(2500), 50, true);
-        recorder.record(Op::Get, Duration::from_millis(2400), 0, false);
+        recorder.record(BenchOp::Get, Duration::from_millis(2500), 50, true);
+        recorder.record(BenchOp::Get, Duration::from_millis(2400), 0, false);
         let json = serde_json::to_value(recorder.report(2.0, 3, 4)).unwrap();
         for (field, expected) in [
             ("/ops", json!(1001)),

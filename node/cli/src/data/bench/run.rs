@@ -1,9 +1,9 @@
 //! Executes a benchmark: preloading, the measured workers, and the final verification.
 
 use super::BenchArgs;
-use super::report::{Recorder, Report};
-use super::sample::{self, Sample, Verdict};
-use super::workload::{KeyChooser, Op, Workload};
+use super::report::{BenchReport, Recorder};
+use super::sample::{self, SampleVerdict, WriteSample};
+use super::workload::{BenchOp, BenchWorkload, KeyChooser};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use anser_client::{Client, Entry, ErrorKind, KeyspaceHandle};
@@ -29,7 +29,7 @@ pub(super) struct Bench {
 
 struct Shared {
     client: Client,
-    workload: Workload,
+    workload: BenchWorkload,
     keys: u64,
     value_bytes: usize,
     concurrency: u16,
@@ -41,7 +41,7 @@ struct Shared {
     chooser: KeyChooser,
     writes: AtomicU64,
     recorder: Mutex<Recorder>,
-    sample: Mutex<Sample>,
+    sample: Mutex<WriteSample>,
     failure: Mutex<Option<Failure>>,
 }
 
@@ -163,11 +163,11 @@ impl Bench {
                 break;
             }
             match shared.verify(key).await {
-                Ok(Verdict::Valid) => verification.verified += 1,
-                Ok(Verdict::Lost) => {
+                Ok(SampleVerdict::Valid) => verification.verified += 1,
+                Ok(SampleVerdict::Lost) => {
                     verification.wrong.push(format!("{} is missing an acknowledged write", name(key)))
                 }
-                Ok(Verdict::Altered) => {
+                Ok(SampleVerdict::Altered) => {
                     verification.wrong.push(format!("{} has a value that was never written", name(key)))
                 }
                 Err(failure) => shared.fail(failure.at(format_args!("read back {}", name(key)))),
@@ -176,7 +176,7 @@ impl Bench {
         verification
     }
 
-    pub fn report(&self, measured: Measured, verified: u64) -> Report {
+    pub fn report(&self, measured: Measured, verified: u64) -> BenchReport {
         self.shared.recorder().report(measured.seconds, measured.refused, verified)
     }
 
@@ -230,12 +230,12 @@ impl Shared {
         }
     }
 
-    async fn operate(&self, op: Op, random: &mut Rng) -> Result<(), Failure> {
+    async fn operate(&self, op: BenchOp, random: &mut Rng) -> Result<(), Failure> {
         match op {
-            Op::Put => self.write(self.chooser.choose(random), None).await,
-            Op::Insert => self.write(self.chooser.insert(), None).await,
-            Op::Get => self.read(self.chooser.choose(random)).await.map(drop),
-            Op::ReadModifyWrite => {
+            BenchOp::Put => self.write(self.chooser.choose(random), None).await,
+            BenchOp::Insert => self.write(self.chooser.insert(), None).await,
+            BenchOp::Get => self.read(self.chooser.choose(random)).await.map(drop),
+            BenchOp::ReadModifyWrite => {
                 let key = self.chooser.choose(random);
                 let found = self.read(key).await?;
                 self.write(key, Some(found.context)).await
@@ -275,8 +275,8 @@ impl Shared {
     }
 
     /// Reads a key until it verifies, at most `VERIFY_TRIES` times.
-    async fn verify(&self, key: u64) -> Result<Verdict, Failure> {
-        let mut last = Ok(Verdict::Valid);
+    async fn verify(&self, key: u64) -> Result<SampleVerdict, Failure> {
+        let mut last = Ok(SampleVerdict::Valid);
         for _ in 0..VERIFY_TRIES {
             last = match self.gets.entry(name(key)).send().await {
                 Ok(found) => {
@@ -287,8 +287,10 @@ impl Shared {
                 Err(error) => Err(Failure::from(error)),
             };
             match last {
-                Ok(Verdict::Valid) => break,
-                Ok(Verdict::Lost | Verdict::Altered) | Err(_) => tokio::time::sleep(VERIFY_PAUSE).await,
+                Ok(SampleVerdict::Valid) => break,
+                Ok(SampleVerdict::Lost | SampleVerdict::Altered) | Err(_) => {
+                    tokio::time::sleep(VERIFY_PAUSE).await
+                }
             }
         }
         last
@@ -309,7 +311,7 @@ impl Shared {
         self.recorder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn sample(&self) -> MutexGuard<'_, Sample> {
+    fn sample(&self) -> MutexGuard<'_, WriteSample> {
         self.sample.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -48,7 +48,7 @@ struct WriteRecord {
 
 /// The result of verifying one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SampleVerdict {
     /// The key has an allowed value.
     Valid,
     /// The key has neither the newest acknowledged write nor one that may have superseded it.
@@ -59,11 +59,11 @@ pub enum Verdict {
 
 /// The writes to the sampled keys.
 #[derive(Debug, Default)]
-pub struct Sample {
+pub struct WriteSample {
     keys: BTreeMap<u64, BTreeMap<u64, WriteRecord>>,
 }
 
-impl Sample {
+impl WriteSample {
     /// Records the start of a write.
     pub fn start(&mut self, key: u64, write: u64) {
         let full = self.keys.len() >= KEYS_MAX;
@@ -96,22 +96,22 @@ impl Sample {
     }
 
     /// Verifies the values read from a key. No write to it may be in flight.
-    pub fn verify(&self, key: u64, returned: &[impl AsRef<[u8]>]) -> Verdict {
+    pub fn verify(&self, key: u64, returned: &[impl AsRef<[u8]>]) -> SampleVerdict {
         if returned.iter().any(|value| !is_valid(key, value.as_ref())) {
-            return Verdict::Altered;
+            return SampleVerdict::Altered;
         }
-        let Some(writes) = self.keys.get(&key) else { return Verdict::Valid };
+        let Some(writes) = self.keys.get(&key) else { return SampleVerdict::Valid };
         let newest = writes.values().filter(|record| record.acknowledged).map(|record| record.started).max();
-        let Some(newest) = newest else { return Verdict::Valid };
+        let Some(newest) = newest else { return SampleVerdict::Valid };
         let is_allowed = |record: &WriteRecord| record.ended.is_none_or(|ended| ended >= newest);
         let matches_allowed_write = |value: &[u8]| {
             let mut candidates = writes.iter().filter(|(_, record)| is_allowed(record));
             candidates.any(|(write, _)| self::value(key, *write, value.len()) == value)
         };
         if returned.iter().any(|value| matches_allowed_write(value.as_ref())) {
-            Verdict::Valid
+            SampleVerdict::Valid
         } else {
-            Verdict::Lost
+            SampleVerdict::Lost
         }
     }
 }
@@ -120,27 +120,27 @@ impl Sample {
 mod tests {
     use super::*;
 
-    fn write(sample: &mut Sample, write: u64) {
+    fn write(sample: &mut WriteSample, write: u64) {
         sample.start(4, write);
         sample.end(4, write, true, false);
     }
 
     #[test]
     fn newest_write_must_be_returned() {
-        let mut sample = Sample::default();
+        let mut sample = WriteSample::default();
         write(&mut sample, 1);
         std::thread::sleep(std::time::Duration::from_millis(2));
         write(&mut sample, 2);
         assert_eq!(sample.keys(), [4]);
-        assert_eq!(sample.verify(4, &[value(4, 2, 100)]), Verdict::Valid);
-        assert_eq!(sample.verify(4, &[value(4, 1, 100)]), Verdict::Lost);
-        assert_eq!(sample.verify(4, &[] as &[Vec<u8>]), Verdict::Lost);
-        assert_eq!(sample.verify(4, &[value(8, 2, 100)]), Verdict::Altered);
+        assert_eq!(sample.verify(4, &[value(4, 2, 100)]), SampleVerdict::Valid);
+        assert_eq!(sample.verify(4, &[value(4, 1, 100)]), SampleVerdict::Lost);
+        assert_eq!(sample.verify(4, &[] as &[Vec<u8>]), SampleVerdict::Lost);
+        assert_eq!(sample.verify(4, &[value(8, 2, 100)]), SampleVerdict::Altered);
     }
 
     #[test]
     fn concurrent_and_unknown_writes_may_be_returned() {
-        let mut sample = Sample::default();
+        let mut sample = WriteSample::default();
         sample.start(4, 1);
         sample.start(4, 2);
         sample.end(4, 2, true, false);
@@ -148,11 +148,11 @@ mod tests {
         sample.start(4, 3);
         sample.end(4, 3, false, false);
         for returned in 1..=3 {
-            assert_eq!(sample.verify(4, &[value(4, returned, 100)]), Verdict::Valid);
+            assert_eq!(sample.verify(4, &[value(4, returned, 100)]), SampleVerdict::Valid);
         }
         sample.start(4, 5);
         sample.end(4, 5, false, true);
-        assert_eq!(sample.verify(4, &[value(4, 5, 100)]), Verdict::Lost);
+        assert_eq!(sample.verify(4, &[value(4, 5, 100)]), SampleVerdict::Lost);
     }
 
     #[test]
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_sample_is_bounded() {
-        let mut sample = Sample::default();
+        let mut sample = WriteSample::default();
         for key in 0..10_000 {
             sample.start(key, key);
         }

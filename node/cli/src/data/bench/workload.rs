@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A mix of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Workload {
+pub enum BenchWorkload {
     /// 100 % puts
     Put,
     /// 100 % gets
@@ -40,7 +40,7 @@ pub enum Distribution {
 
 /// One kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Op {
+pub enum BenchOp {
     /// Overwrites an existing key.
     Put,
     /// Reads a key.
@@ -51,39 +51,41 @@ pub enum Op {
     ReadModifyWrite,
 }
 
-impl Op {
+impl BenchOp {
     /// The name in reports.
     pub fn name(self) -> &'static str {
         match self {
-            Op::Put => "put",
-            Op::Get => "get",
-            Op::Insert => "insert",
-            Op::ReadModifyWrite => "read_modify_write",
+            BenchOp::Put => "put",
+            BenchOp::Get => "get",
+            BenchOp::Insert => "insert",
+            BenchOp::ReadModifyWrite => "read_modify_write",
         }
     }
 }
 
-impl Workload {
+impl BenchWorkload {
     /// The workload's default key distribution.
     pub fn distribution(self) -> Distribution {
         match self {
-            Workload::Put | Workload::Get => Distribution::Uniform,
-            Workload::A | Workload::B | Workload::C | Workload::E | Workload::F => Distribution::Zipfian,
-            Workload::D => Distribution::Latest,
+            BenchWorkload::Put | BenchWorkload::Get => Distribution::Uniform,
+            BenchWorkload::A | BenchWorkload::B | BenchWorkload::C | BenchWorkload::E | BenchWorkload::F => {
+                Distribution::Zipfian
+            }
+            BenchWorkload::D => Distribution::Latest,
         }
     }
 
     /// Maps a random number from 0 to 99 to an operation.
-    pub fn op(self, percent: u8) -> Op {
+    pub fn op(self, percent: u8) -> BenchOp {
         let (gets, other) = match self {
-            Workload::Put => (0, Op::Put),
-            Workload::Get | Workload::C | Workload::E => (100, Op::Get),
-            Workload::A => (50, Op::Put),
-            Workload::B => (95, Op::Put),
-            Workload::D => (95, Op::Insert),
-            Workload::F => (50, Op::ReadModifyWrite),
+            BenchWorkload::Put => (0, BenchOp::Put),
+            BenchWorkload::Get | BenchWorkload::C | BenchWorkload::E => (100, BenchOp::Get),
+            BenchWorkload::A => (50, BenchOp::Put),
+            BenchWorkload::B => (95, BenchOp::Put),
+            BenchWorkload::D => (95, BenchOp::Insert),
+            BenchWorkload::F => (50, BenchOp::ReadModifyWrite),
         };
-        if percent < gets { Op::Get } else { other }
+        if percent < gets { BenchOp::Get } else { other }
     }
 }
 
@@ -121,23 +123,23 @@ impl KeyChooser {
 mod tests {
     use super::*;
 
-    fn share(workload: Workload, op: Op) -> usize {
+    fn share(workload: BenchWorkload, op: BenchOp) -> usize {
         (0..100).filter(|percent| workload.op(*percent) == op).count()
     }
 
     #[test]
     fn mixes_match_ycsb() {
         for (workload, op, percent) in [
-            (Workload::Put, Op::Put, 100),
-            (Workload::Get, Op::Get, 100),
-            (Workload::A, Op::Get, 50),
-            (Workload::A, Op::Put, 50),
-            (Workload::B, Op::Get, 95),
-            (Workload::B, Op::Put, 5),
-            (Workload::C, Op::Get, 100),
-            (Workload::D, Op::Get, 95),
-            (Workload::D, Op::Insert, 5),
-            (Workload::F, Op::ReadModifyWrite, 50),
+            (BenchWorkload::Put, BenchOp::Put, 100),
+            (BenchWorkload::Get, BenchOp::Get, 100),
+            (BenchWorkload::A, BenchOp::Get, 50),
+            (BenchWorkload::A, BenchOp::Put, 50),
+            (BenchWorkload::B, BenchOp::Get, 95),
+            (BenchWorkload::B, BenchOp::Put, 5),
+            (BenchWorkload::C, BenchOp::Get, 100),
+            (BenchWorkload::D, BenchOp::Get, 95),
+            (BenchWorkload::D, BenchOp::Insert, 5),
+            (BenchWorkload::F, BenchOp::ReadModifyWrite, 50),
         ] {
             assert_eq!(share(workload, op), percent, "{workload:?} {op:?}");
         }

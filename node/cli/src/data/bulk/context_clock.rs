@@ -40,12 +40,12 @@ fn skip_versions(reader: &mut ByteReader<'_>) -> Option<()> {
 mod tests {
     use super::*;
     use anser_model::operation::{Command, Expiry, Presence, SetCommand, StringCommand};
-    use anser_model::state::Executor;
+    use anser_model::state::ExecutingReplica;
     use anser_model::{DotAuthor, InstanceId, Key, KeyState, KeyspaceId, NodeId, Token};
 
     /// Runs a command, and returns the context of a later read.
     fn run(state: &mut KeyState, now_ms: u64, command: Command) -> String {
-        let executor = Executor {
+        let executor = ExecutingReplica {
             writer: 1,
             author: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) },
             counter: now_ms,

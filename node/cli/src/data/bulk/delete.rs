@@ -3,7 +3,7 @@
 //! Invariant: the delete depends on the read that found the key old, so a write between the two survives.
 
 use super::context_clock;
-use super::target::Target;
+use super::target::BulkKeyspace;
 use crate::data::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
 use anser_client::{Error, Key, KeyspaceHandle};
@@ -23,7 +23,7 @@ enum Verdict {
 
 /// Deletes the key. Fails with [`FailureKind::Conflict`] only if it was written at or after `time_ms`, by the
 /// cluster's clock.
-pub(super) async fn if_older(target: &Target, key: &Key, time_ms: u64) -> Result<(), Failure> {
+pub(super) async fn if_older(target: &BulkKeyspace, key: &Key, time_ms: u64) -> Result<(), Failure> {
     let model = target.model().await?;
     for _ in 0..READS_MAX {
         match target.retry(false, || attempt(&target.keyspace, model, key, time_ms)).await {

@@ -9,23 +9,23 @@ use tokio::task::JoinSet;
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The requests in flight. Dropping it cancels them.
-pub(super) struct InFlight<T> {
-    tasks: JoinSet<Finished<T>>,
+pub(super) struct BulkRequests<T> {
+    tasks: JoinSet<FinishedRequest<T>>,
     tasks_max: usize,
     keys: BTreeSet<Key>,
     bytes: usize,
 }
 
 /// A request that has ended.
-pub(super) struct Finished<T> {
+pub(super) struct FinishedRequest<T> {
     pub key: Key,
     pub output: T,
     bytes: usize,
 }
 
-impl<T: Send + 'static> InFlight<T> {
+impl<T: Send + 'static> BulkRequests<T> {
     pub fn new(tasks_max: usize) -> Self {
-        InFlight { tasks: JoinSet::new(), tasks_max, keys: BTreeSet::new(), bytes: 0 }
+        BulkRequests { tasks: JoinSet::new(), tasks_max, keys: BTreeSet::new(), bytes: 0 }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -42,11 +42,11 @@ impl<T: Send + 'static> InFlight<T> {
     pub fn start(&mut self, key: Key, bytes: usize, request: impl Future<Output = T> + Send + 'static) {
         self.bytes += bytes;
         self.keys.insert(key.clone());
-        self.tasks.spawn(async move { Finished { key, output: request.await, bytes } });
+        self.tasks.spawn(async move { FinishedRequest { key, output: request.await, bytes } });
     }
 
     /// Waits for the next request to end; `None` if nothing is in flight. Cancel-safe.
-    pub async fn next(&mut self) -> Result<Option<Finished<T>>, Failure> {
+    pub async fn next(&mut self) -> Result<Option<FinishedRequest<T>>, Failure> {
         let Some(joined) = self.tasks.join_next().await else { return Ok(None) };
         let finished =
             joined.map_err(|error| Failure::bug(error).and("the outcome of its key is unknown"))?;
@@ -63,7 +63,7 @@ mod tests {
     #[tokio::test]
     async fn request_waits_for_its_key_for_bytes_and_for_a_task() {
         let [a, b, c] = ["a", "b", "c"].map(|name| Key::new(name).unwrap());
-        let mut requests = InFlight::new(2);
+        let mut requests = BulkRequests::new(2);
         assert!(requests.admits(&a, 10 * BYTES_MAX), "a large request goes alone");
         requests.start(a.clone(), BYTES_MAX - 1, async {});
         assert!(!requests.admits(&a, 1) && !requests.admits(&b, 2) && requests.admits(&b, 1));

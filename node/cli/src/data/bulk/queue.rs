@@ -17,14 +17,14 @@ const ITEM_BYTES_MIN: usize = 4 * 1024;
 pub struct Closed;
 
 /// The end for a thread outside the runtime.
-pub struct Sender<T> {
+pub struct QueueSender<T> {
     items: mpsc::UnboundedSender<(T, usize)>,
     room: Arc<Semaphore>,
     runtime: Handle,
 }
 
 /// The end for the writer's source.
-pub struct Receiver<T> {
+pub struct QueueReceiver<T> {
     items: mpsc::UnboundedReceiver<(T, usize)>,
     room: Arc<Semaphore>,
     /// The room of received items that has not been returned yet.
@@ -32,14 +32,14 @@ pub struct Receiver<T> {
 }
 
 /// Creates a queue. Must be called within the runtime.
-pub fn new<T>() -> (Sender<T>, Receiver<T>) {
+pub fn new<T>() -> (QueueSender<T>, QueueReceiver<T>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let room = Arc::new(Semaphore::new(BYTES_MAX));
-    let sender = Sender { items: sender, room: Arc::clone(&room), runtime: Handle::current() };
-    (sender, Receiver { items: receiver, room, freed_bytes: 0 })
+    let sender = QueueSender { items: sender, room: Arc::clone(&room), runtime: Handle::current() };
+    (sender, QueueReceiver { items: receiver, room, freed_bytes: 0 })
 }
 
-impl<T> Sender<T> {
+impl<T> QueueSender<T> {
     /// Blocks until there is room for an item of this size.
     pub fn send(&self, item: T, bytes: usize) -> Result<(), Closed> {
         let bytes = bytes.clamp(ITEM_BYTES_MIN, BYTES_MAX);
@@ -52,7 +52,7 @@ impl<T> Sender<T> {
     }
 }
 
-impl<T> Receiver<T> {
+impl<T> QueueReceiver<T> {
     /// The next item; `None` once the sender is gone. Cancel-safe.
     pub async fn next(&mut self) -> Option<T> {
         if self.freed_bytes >= BYTES_MAX / 2 || self.items.is_empty() {
@@ -64,7 +64,7 @@ impl<T> Receiver<T> {
     }
 }
 
-impl<T> Drop for Receiver<T> {
+impl<T> Drop for QueueReceiver<T> {
     fn drop(&mut self) {
         self.room.close();
     }

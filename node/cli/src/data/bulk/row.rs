@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 /// A key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
+pub struct ImportRow {
     pub key: Key,
     pub content: Content,
 }
 
-impl Row {
+impl ImportRow {
     /// Whether the row adds to the collection of an earlier row, and so is no duplicate of it.
     pub fn is_continuation(&self) -> bool {
         self.content.piece().is_some_and(|piece| piece.offset > 0)
@@ -24,15 +24,15 @@ impl Row {
     }
 }
 
-impl From<SavedKey> for Row {
-    fn from(saved: SavedKey) -> Row {
+impl From<SavedKey> for ImportRow {
+    fn from(saved: SavedKey) -> ImportRow {
         let hidden = saved.hidden();
         let SavedKey { key, versions, collections, revision, piece } = saved;
         let content = match collections.into_iter().next() {
             Some(collection) => Content::Collection { collection, hidden, revision, piece },
             None => Content::Versions(versions, revision),
         };
-        Row { key, content }
+        ImportRow { key, content }
     }
 }
 

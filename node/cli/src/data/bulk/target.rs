@@ -17,7 +17,7 @@ const WAITING_ATTEMPTS_MAX: u32 = 30;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A keyspace, with the options of its writes.
-pub(in crate::data) struct Target {
+pub(in crate::data) struct BulkKeyspace {
     /// Has the level, timeout and TTL of the command.
     pub keyspace: KeyspaceHandle,
     pub name: KeyspaceName,
@@ -25,11 +25,11 @@ pub(in crate::data) struct Target {
     pub may_hold_keys: bool,
     /// Whether a replacement is tried again after its timeout. A command that can be resumed need not.
     pub retries: bool,
-    pub model: Model,
+    pub model: LazyKeyModel,
 }
 
 /// How a keyspace stores keys.
-pub(in crate::data) enum Model {
+pub(in crate::data) enum LazyKeyModel {
     Known(KeyModel),
     /// Looked up for the first key that is replaced. Plain values do not need it.
     OnDemand {
@@ -59,9 +59,9 @@ impl From<Error> for JobError {
     }
 }
 
-impl Model {
-    pub fn on_demand(client: &Client, timeout: Duration) -> Model {
-        Model::OnDemand { client: client.clone(), timeout, found: OnceCell::new() }
+impl LazyKeyModel {
+    pub fn on_demand(client: &Client, timeout: Duration) -> LazyKeyModel {
+        LazyKeyModel::OnDemand { client: client.clone(), timeout, found: OnceCell::new() }
     }
 
     /// Finds a keyspace's model.
@@ -73,19 +73,19 @@ impl Model {
     /// The model, unless no key has needed it yet.
     pub fn get(&self) -> Option<KeyModel> {
         match self {
-            Model::Known(model) => Some(*model),
-            Model::OnDemand { found, .. } => found.get().copied(),
+            LazyKeyModel::Known(model) => Some(*model),
+            LazyKeyModel::OnDemand { found, .. } => found.get().copied(),
         }
     }
 }
 
-impl Target {
+impl BulkKeyspace {
     /// After a failure the next key looks again. The keys take turns, so each one's wait is bounded.
     pub(super) async fn model(&self) -> Result<KeyModel, Failure> {
         match &self.model {
-            Model::Known(model) => Ok(*model),
-            Model::OnDemand { client, timeout, found } => {
-                let lookup = found.get_or_try_init(|| Model::look_up(client, &self.name));
+            LazyKeyModel::Known(model) => Ok(*model),
+            LazyKeyModel::OnDemand { client, timeout, found } => {
+                let lookup = found.get_or_try_init(|| LazyKeyModel::look_up(client, &self.name));
                 let late =
                     "the keyspace could not be looked up in time; nothing was written; try again later";
                 let model = tokio::time::timeout(*timeout, lookup).await;

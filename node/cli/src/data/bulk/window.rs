@@ -21,12 +21,12 @@ use std::ops::Range;
 const WINDOW_BYTES: usize = 14 * 1024 * 1024;
 /// Most pieces that a window takes.
 const WINDOW_PIECES_MAX: usize = 1024;
-/// The size of a rearranged piece, unless one member is larger. Its rows take twice as much, and a key
+/// The size of a rearranged piece, unless one member is larger. Its tuples take twice as much, and a key
 /// holds at most 8 MiB of edits, including 1 MiB of earlier ones.
 const PIECE_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 /// The members of consecutive pieces. They share one buffer, which takes a quarter of the pieces' memory.
-pub(in crate::data) struct Window {
+pub(in crate::data) struct MemberWindow {
     /// The offset of the first piece, and whether the last one ends the sorted set.
     pub place: Piece,
     expires_at_ms: Option<u64>,
@@ -53,13 +53,13 @@ pub(super) enum Order {
     Original,
 }
 
-impl Window {
+impl MemberWindow {
     /// Starts a window, if the content is a piece of a sorted set.
-    pub(super) fn open(content: &Content) -> Option<Window> {
+    pub(super) fn open(content: &Content) -> Option<MemberWindow> {
         let Content::Collection { collection, revision, piece: Some(piece), .. } = content else {
             return None;
         };
-        let mut window = Window {
+        let mut window = MemberWindow {
             place: Piece { offset: piece.offset, is_last: false },
             expires_at_ms: collection.expires_at_ms,
             revision: *revision,
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn pieces_are_cut_again_by_score_and_keep_their_members() {
         let originals = [piece(0..4), piece(4..19), piece(19..MEMBERS)];
-        let mut window = Window::open(&originals[0]).unwrap();
+        let mut window = MemberWindow::open(&originals[0]).unwrap();
         assert!(window.take(&originals[1]) && !window.is_full());
         assert!(window.take(&originals[2]) && window.is_full());
         assert!(window.pieces(Order::Original).eq(originals));
@@ -192,12 +192,12 @@ mod tests {
 
     #[test]
     fn window_takes_only_the_next_piece_of_a_sorted_set() {
-        let mut window = Window::open(&piece(2..4)).unwrap();
+        let mut window = MemberWindow::open(&piece(2..4)).unwrap();
         assert!(!window.take(&piece(5..6)) && !window.take(&piece(0..2)));
         let collection = StoredCollection::new(Collection::set([Bytes::new()]), None);
         let place = Some(Piece { offset: 4, is_last: false });
         let set = Content::Collection { collection, hidden: 0, revision: None, piece: place };
-        assert!(!window.take(&set) && Window::open(&set).is_none());
+        assert!(!window.take(&set) && MemberWindow::open(&set).is_none());
         assert!(window.pieces(Order::ByScore).eq([piece(2..4)]));
     }
 }

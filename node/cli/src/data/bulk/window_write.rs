@@ -4,14 +4,14 @@
 
 use super::row::Content;
 use super::target::JobError;
-use super::window::{Order, Window};
+use super::window::{MemberWindow, Order};
 use crate::data::saved::Piece;
 use crate::failure::FailureKind;
 use anser_client::types::StoredCollection;
 use anser_model::operation::Collection;
 
 /// Writes all members of a window through `write`, which stores one piece.
-pub(super) async fn store<F>(window: &Window, write: impl Fn(Content) -> F) -> Result<(), JobError>
+pub(super) async fn store<F>(window: &MemberWindow, write: impl Fn(Content) -> F) -> Result<(), JobError>
 where
     F: Future<Output = Result<(), JobError>>,
 {
@@ -36,11 +36,11 @@ where
 }
 
 /// Whether an earlier import may have ended within the window, after pieces that were cut differently.
-fn may_be_begun(window: &Window, error: &JobError) -> bool {
+fn may_be_begun(window: &MemberWindow, error: &JobError) -> bool {
     error.failure.kind == FailureKind::Conflict && window.place.offset > 0
 }
 
-async fn store_original<F>(window: &Window, write: &impl Fn(Content) -> F) -> Result<(), JobError>
+async fn store_original<F>(window: &MemberWindow, write: &impl Fn(Content) -> F) -> Result<(), JobError>
 where
     F: Future<Output = Result<(), JobError>>,
 {
@@ -52,7 +52,7 @@ where
 
 /// Writes a piece or, if it is refused, its halves. The refusal of a single member ends this.
 async fn store_halving<F>(
-    window: &Window,
+    window: &MemberWindow,
     piece: Content,
     write: &impl Fn(Content) -> F,
 ) -> Result<(), JobError>
@@ -107,7 +107,7 @@ mod tests {
     const NAME_BYTES: usize = 300 * 1024;
 
     /// Ten pieces of three members, whose scores are scattered.
-    fn window() -> Window {
+    fn window() -> MemberWindow {
         let member = |number: u8| {
             let score = Score::new(f64::from(number * 7 % 30)).unwrap();
             (Bytes::from(vec![number; NAME_BYTES]), score)
@@ -118,7 +118,7 @@ mod tests {
             revision: None,
             piece: Some(Piece { offset: start.into(), is_last: start + 3 == END }),
         });
-        let mut window = Window::open(&pieces.next().unwrap()).unwrap();
+        let mut window = MemberWindow::open(&pieces.next().unwrap()).unwrap();
         assert!(pieces.all(|piece| window.take(&piece)));
         window
     }

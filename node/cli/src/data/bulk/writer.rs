@@ -1,9 +1,9 @@
 //! Runs the jobs of a source concurrently, until the source ends, fails or is interrupted.
 
-use super::in_flight::{Finished, InFlight};
-use super::job::{Action, Job, Outcome};
+use super::in_flight::{BulkRequests, FinishedRequest};
+use super::job::{BulkAction, BulkJob, JobOutcome};
 use super::target::JobError;
-use super::window::Window;
+use super::window::MemberWindow;
 use crate::failure::Failure;
 use crate::interruption::Signals;
 use anser_client::Key;
@@ -15,27 +15,27 @@ use std::time::Duration;
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The keys of a bulk command.
-pub(in crate::data) trait Source {
+pub(in crate::data) trait JobSource {
     /// What the source needs to know of a job when it has finished.
     type Tag: Send + 'static;
 
     /// The next job, or `None` at the end. Must be cancel-safe.
-    async fn next(&mut self) -> Result<Option<Job<Self::Tag>>, Failure>;
+    async fn next(&mut self) -> Result<Option<BulkJob<Self::Tag>>, Failure>;
 
     /// Takes note of a finished job. An error ends the run. The jobs that a run abandons get no outcome.
-    fn record(&mut self, outcome: Outcome<Self::Tag>) -> Result<(), Failure>;
+    fn record(&mut self, outcome: JobOutcome<Self::Tag>) -> Result<(), Failure>;
 }
 
 /// Runs sources, one after another. It receives the signals from its creation on.
-pub(in crate::data) struct Writer {
+pub(in crate::data) struct BulkWriter {
     concurrency: usize,
     signals: Signals,
 }
 
 /// One source's jobs in flight.
-struct Run<'a, S: Source> {
+struct SourceJobs<'a, S: JobSource> {
     source: &'a mut S,
-    requests: InFlight<Reply<S::Tag>>,
+    requests: BulkRequests<Reply<S::Tag>>,
     /// The collection of which a piece failed last. Its later pieces fail too, without a request.
     broken: Option<(Key, JobError)>,
 }
@@ -55,19 +55,19 @@ struct Reply<T> {
 enum Filled<T> {
     Completely,
     /// This job does not continue it.
-    Before(Job<T>),
+    Before(BulkJob<T>),
     /// The source has ended.
     AtEnd,
 }
 
-impl Writer {
-    pub fn new(concurrency: u16) -> Result<Writer, Failure> {
-        Ok(Writer { concurrency: concurrency.into(), signals: Signals::listen()? })
+impl BulkWriter {
+    pub fn new(concurrency: u16) -> Result<BulkWriter, Failure> {
+        Ok(BulkWriter { concurrency: concurrency.into(), signals: Signals::listen()? })
     }
 
     /// Runs all jobs of a source. After a failure it starts no more, but awaits those in flight.
-    pub async fn run<S: Source>(&mut self, source: &mut S) -> Result<(), Failure> {
-        let mut run = Run { source, requests: InFlight::new(self.concurrency), broken: None };
+    pub async fn run<S: JobSource>(&mut self, source: &mut S) -> Result<(), Failure> {
+        let mut run = SourceJobs { source, requests: BulkRequests::new(self.concurrency), broken: None };
         let interrupted = tokio::select! {
             biased;
             interrupted = self.signals.next() => interrupted,
@@ -81,7 +81,7 @@ impl Writer {
     }
 }
 
-impl<S: Source> Run<'_, S> {
+impl<S: JobSource> SourceJobs<'_, S> {
     async fn complete(&mut self) -> Result<(), Failure> {
         let started = self.start_all().await;
         started.and(self.drain().await)
@@ -91,12 +91,12 @@ impl<S: Source> Run<'_, S> {
         let mut following = None;
         loop {
             let next = if following.is_some() { following.take() } else { self.next_job().await? };
-            let Some(Job { tag, target, key, action }) = next else { return Ok(()) };
-            let mut job = Job { tag: vec![tag], target, key, action };
-            if let Action::Store(content) = &job.action
-                && let Some(window) = Window::open(content)
+            let Some(BulkJob { tag, target, key, action }) = next else { return Ok(()) };
+            let mut job = BulkJob { tag: vec![tag], target, key, action };
+            if let BulkAction::Store(content) = &job.action
+                && let Some(window) = MemberWindow::open(content)
             {
-                job.action = Action::StoreWindow(Box::new(window));
+                job.action = BulkAction::StoreWindow(Box::new(window));
                 match self.fill_window(&mut job).await? {
                     Filled::Completely => {}
                     Filled::Before(other) => following = Some(other),
@@ -108,13 +108,13 @@ impl<S: Source> Run<'_, S> {
     }
 
     /// Adds the source's next jobs to a window, as long as they continue it.
-    async fn fill_window(&mut self, job: &mut Job<Vec<S::Tag>>) -> Result<Filled<S::Tag>, Failure> {
-        while let Action::StoreWindow(window) = &mut job.action
+    async fn fill_window(&mut self, job: &mut BulkJob<Vec<S::Tag>>) -> Result<Filled<S::Tag>, Failure> {
+        while let BulkAction::StoreWindow(window) = &mut job.action
             && !window.is_full()
         {
             let Some(next) = self.next_job().await? else { return Ok(Filled::AtEnd) };
             let is_same_key = next.key == job.key && Arc::ptr_eq(&next.target, &job.target);
-            if !(is_same_key && matches!(&next.action, Action::Store(content) if window.take(content))) {
+            if !(is_same_key && matches!(&next.action, BulkAction::Store(content) if window.take(content))) {
                 return Ok(Filled::Before(next));
             }
             job.tag.push(next.tag);
@@ -123,7 +123,7 @@ impl<S: Source> Run<'_, S> {
     }
 
     /// Records outcomes while it waits, since a source can be silent for long.
-    async fn next_job(&mut self) -> Result<Option<Job<S::Tag>>, Failure> {
+    async fn next_job(&mut self) -> Result<Option<BulkJob<S::Tag>>, Failure> {
         loop {
             tokio::select! {
                 biased;
@@ -133,8 +133,8 @@ impl<S: Source> Run<'_, S> {
         }
     }
 
-    async fn start(&mut self, job: Job<Vec<S::Tag>>) -> Result<(), Failure> {
-        let Job { tag: tags, target, key, action } = job;
+    async fn start(&mut self, job: BulkJob<Vec<S::Tag>>) -> Result<(), Failure> {
+        let BulkJob { tag: tags, target, key, action } = job;
         let bytes = key.as_bytes().len() + action.bytes();
         let piece = action.piece();
         while !self.requests.admits(&key, bytes) {
@@ -165,15 +165,15 @@ impl<S: Source> Run<'_, S> {
         result
     }
 
-    fn record(&mut self, finished: Option<Finished<Reply<S::Tag>>>) -> Result<(), Failure> {
-        let Some(Finished { key, output, .. }) = finished else { return Ok(()) };
+    fn record(&mut self, finished: Option<FinishedRequest<Reply<S::Tag>>>) -> Result<(), Failure> {
+        let Some(FinishedRequest { key, output, .. }) = finished else { return Ok(()) };
         let Reply { tags, is_continued, is_inherited, result } = output;
         if is_continued && let Err(error) = &result {
             self.broken = Some((key.clone(), error.clone()));
         }
         for (index, tag) in tags.into_iter().enumerate() {
             let is_inherited = is_inherited || index > 0;
-            self.source.record(Outcome { tag, key: key.clone(), result: result.clone(), is_inherited })?;
+            self.source.record(JobOutcome { tag, key: key.clone(), result: result.clone(), is_inherited })?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 #[derive(Serialize)]
-struct Row<'a> {
+struct ExportRow<'a> {
     #[serde(flatten)]
     key: RowKey<'a>,
     #[serde(flatten)]
@@ -94,7 +94,7 @@ pub(in crate::data) fn append(
             Content::Exact { versions, revision: revision.map(|revision| revision.to_string()) }
         }
     };
-    serde_json::to_writer(&mut *out, &Row { key, content })?;
+    serde_json::to_writer(&mut *out, &ExportRow { key, content })?;
     out.push(b'\n');
     Ok(())
 }

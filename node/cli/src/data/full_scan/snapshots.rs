@@ -3,7 +3,7 @@
 //! The cut is taken when the first of those keyspaces is read, and released after the last. Not at the start
 //! of the backup, since pins hold disk space while the available keyspaces are read.
 
-use crate::data::backup_file::{Definition, SavedSnapshot};
+use crate::data::backup_file::{SavedKeyspace, SavedSnapshot};
 use crate::failure::Failure;
 use crate::output;
 use anser_client::scan::snapshot::{Snapshot, SnapshotScan};
@@ -40,7 +40,7 @@ impl Snapshots {
 
     /// Selects the linearizable keyspaces of a backup. A backup of one part has no snapshot, since the commit
     /// records of its transactions are in all parts.
-    pub fn select(&mut self, keyspaces: &[Definition], is_whole: bool) {
+    pub fn select(&mut self, keyspaces: &[SavedKeyspace], is_whole: bool) {
         let linearizable = keyspaces.iter().filter(|keyspace| keyspace.is_linearizable);
         let names: Vec<KeyspaceName> = linearizable.map(|keyspace| keyspace.name.clone()).collect();
         if names.is_empty() || self.choice == SnapshotChoice::Off {

@@ -11,7 +11,7 @@ use anser_client::types::{Pieces, StoredCollection};
 use anser_client::{Error, Key, KeyspaceHandle};
 
 /// Where the next key comes from.
-pub(super) enum Keys {
+pub(super) enum KeyStream {
     Scan(Box<Scan>),
     Snapshot(Box<SnapshotScan>),
     Remainder(Box<Remainder>),
@@ -27,19 +27,19 @@ enum KeyPieces {
 /// A keyspace that is being read.
 pub(super) struct KeySource<'a> {
     pub keyspace: KeyspaceHandle,
-    pub keys: Keys,
+    pub keys: KeyStream,
     pieces: KeyPieces,
     snapshots: &'a mut Snapshots,
 }
 
 impl<'a> KeySource<'a> {
-    pub fn new(keyspace: KeyspaceHandle, keys: Keys, snapshots: &'a mut Snapshots) -> KeySource<'a> {
+    pub fn new(keyspace: KeyspaceHandle, keys: KeyStream, snapshots: &'a mut Snapshots) -> KeySource<'a> {
         KeySource { keyspace, keys, pieces: KeyPieces::Unread, snapshots }
     }
 
     pub async fn next_key(&mut self) -> Result<Option<ScanEntry>, Failure> {
         self.pieces = KeyPieces::Unread;
-        if let Keys::Snapshot(scan) = &mut self.keys {
+        if let KeyStream::Snapshot(scan) = &mut self.keys {
             match scan.next().await {
                 Ok(None) => return Ok(None),
                 Ok(Some((entry, pieces))) => {
@@ -52,9 +52,9 @@ impl<'a> KeySource<'a> {
             }
         }
         match &mut self.keys {
-            Keys::Scan(scan) => Ok(scan.next().await.transpose()?),
-            Keys::Remainder(remainder) => Ok(remainder.next().await?),
-            Keys::Snapshot(_) => unreachable!("a snapshot that fails is left"),
+            KeyStream::Scan(scan) => Ok(scan.next().await.transpose()?),
+            KeyStream::Remainder(remainder) => Ok(remainder.next().await?),
+            KeyStream::Snapshot(_) => unreachable!("a snapshot that fails is left"),
         }
     }
 
@@ -88,16 +88,16 @@ impl<'a> KeySource<'a> {
     /// The fraction of the keyspace that has been read: from 0 to 1.
     pub fn progress(&self) -> f64 {
         match &self.keys {
-            Keys::Scan(scan) => scan.progress(),
-            Keys::Snapshot(scan) => scan.progress(),
-            Keys::Remainder(remainder) => remainder.progress(),
+            KeyStream::Scan(scan) => scan.progress(),
+            KeyStream::Snapshot(scan) => scan.progress(),
+            KeyStream::Remainder(remainder) => remainder.progress(),
         }
     }
 
     async fn leave_snapshot(&mut self, error: Error) -> Result<(), Failure> {
         self.snapshots.on_read_failure(error).await?;
-        if let Keys::Snapshot(scan) = &self.keys {
-            self.keys = Keys::Remainder(Box::new(scan.remainder()));
+        if let KeyStream::Snapshot(scan) = &self.keys {
+            self.keys = KeyStream::Remainder(Box::new(scan.remainder()));
         }
         Ok(())
     }

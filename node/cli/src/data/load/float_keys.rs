@@ -3,18 +3,18 @@
 //! Such keys are stored as written, since `1.0` may be a version number, but a later `get 101` would not find
 //! `101.0`.
 
-use super::record::{Position, excerpt};
+use super::record::{InputPosition, excerpt};
 use anser_client::Key;
 
 /// Counts suspicious keys and remembers the first.
 #[derive(Default)]
 pub(super) struct FloatKeys {
     count: u64,
-    first: Option<(Position, String)>,
+    first: Option<(InputPosition, String)>,
 }
 
 impl FloatKeys {
-    pub fn check(&mut self, position: Position, key: &Key) {
+    pub fn check(&mut self, position: InputPosition, key: &Key) {
         if let Some(text) = std::str::from_utf8(key.as_bytes()).ok().filter(|text| is_reformatted(text)) {
             self.count += 1;
             self.first.get_or_insert_with(|| (position, excerpt(text)));

@@ -1,7 +1,7 @@
 //! The entry point through which `tests/fuzz` reaches the CSV reader.
 
-use super::record::Record;
-use super::source::{Format, ParseOptions, read};
+use super::record::InputRecord;
+use super::source::{InputFormat, ParseOptions, read};
 
 /// Reads `text` as CSV, and returns the values of its valid rows.
 pub fn read_csv_values(
@@ -11,10 +11,10 @@ pub fn read_csv_values(
     plain_quotes: bool,
 ) -> Vec<Vec<u8>> {
     let key_field = key_field.map(str::to_owned);
-    let options = ParseOptions { format: Some(Format::Csv), key_field, separator, plain_quotes };
+    let options = ParseOptions { format: Some(InputFormat::Csv), key_field, separator, plain_quotes };
     let mut values = Vec::new();
     // Rejecting the input is a valid outcome.
-    let _ = read(&mut text, &options, &mut Vec::new(), &mut |record: Record| {
+    let _ = read(&mut text, &options, &mut Vec::new(), &mut |record: InputRecord| {
         values.extend(record.row.iter().flat_map(|row| row.content.values()).map(|value| value.to_vec()));
         true
     });

@@ -1,9 +1,9 @@
 //! The rows of a file as a source of the bulk writer.
 
 use super::reader::QueuedRow;
-use super::record::Position;
-use super::tally::Tally;
-use crate::data::bulk::{Content, Job, Outcome, Source, Target, queue};
+use super::record::InputPosition;
+use super::tally::ImportTally;
+use crate::data::bulk::{BulkJob, BulkKeyspace, Content, JobOutcome, JobSource, queue};
 use crate::data::siblings::KeyModel;
 use crate::failure::Failure;
 use crate::output;
@@ -13,24 +13,24 @@ use std::time::Instant;
 
 /// An import, or its verification.
 pub(super) struct Import {
-    pub target: Arc<Target>,
+    pub target: Arc<BulkKeyspace>,
     pub verifies: bool,
-    pub rows: queue::Receiver<QueuedRow>,
-    pub tally: Tally,
+    pub rows: queue::QueueReceiver<QueuedRow>,
+    pub tally: ImportTally,
     pub bar: ProgressBar,
     pub started: Instant,
 }
 
 /// A row in flight.
 pub(super) struct StartedRow {
-    position: Position,
+    position: InputPosition,
     has_siblings: bool,
 }
 
-impl Source for Import {
+impl JobSource for Import {
     type Tag = StartedRow;
 
-    async fn next(&mut self) -> Result<Option<Job<StartedRow>>, Failure> {
+    async fn next(&mut self) -> Result<Option<BulkJob<StartedRow>>, Failure> {
         while let Some(QueuedRow { position, row, repeated }) = self.rows.next().await {
             self.tally.take(position, repeated);
             match row {
@@ -40,8 +40,8 @@ impl Source for Import {
                     let has_siblings = matches!(&row.content, Content::Versions(all, _) if all.len() > 1);
                     let tag = StartedRow { position, has_siblings };
                     return Ok(Some(match self.verifies {
-                        true => Job::verify(tag, &self.target, row, 0),
-                        false => Job::store(tag, &self.target, row),
+                        true => BulkJob::verify(tag, &self.target, row, 0),
+                        false => BulkJob::store(tag, &self.target, row),
                     }));
                 }
             }
@@ -49,8 +49,8 @@ impl Source for Import {
         Ok(None)
     }
 
-    fn record(&mut self, outcome: Outcome<StartedRow>) -> Result<(), Failure> {
-        let Outcome { tag, key, result, is_inherited } = outcome;
+    fn record(&mut self, outcome: JobOutcome<StartedRow>) -> Result<(), Failure> {
+        let JobOutcome { tag, key, result, is_inherited } = outcome;
         let keeps_newest = self.target.model.get() == Some(KeyModel::LastWriteWins);
         self.tally.resolved += u64::from(result.is_ok() && tag.has_siblings && keeps_newest);
         match result.map_err(|error| error.failure.at(output::key(&key))) {
@@ -65,7 +65,7 @@ impl Source for Import {
 
 impl Import {
     /// Records a row's outcome, and ends the import after too many consecutive failures.
-    fn count(&mut self, position: Position, result: Result<(), Failure>) -> Result<(), Failure> {
+    fn count(&mut self, position: InputPosition, result: Result<(), Failure>) -> Result<(), Failure> {
         match result {
             Ok(()) => self.tally.done(position),
             Err(failure) => self.tally.failed(position, failure),

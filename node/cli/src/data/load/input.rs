@@ -16,7 +16,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Cursor, Read, Seek};
 use std::path::Path;
 use text::AsUtf8;
-use zstd::Frames;
+use zstd::ZstdFrames;
 
 /// Number of leading bytes that identify a format.
 const HEAD_BYTES: u64 = 8;
@@ -26,44 +26,44 @@ const LAYERS_MAX: usize = 2;
 const SPOOL_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 
 /// A byte stream that can be read once.
-pub(super) type Source = Box<dyn BufRead + Send>;
+pub(super) type ByteStream = Box<dyn BufRead + Send>;
 
 /// The input of `load`.
-pub(super) enum Input {
+pub(super) enum LoadInput {
     /// A regular file, which can be rewound.
     File(File),
     /// Stdin or a pipe, which can be read only once.
     Stream(Box<dyn Read + Send>),
 }
 
-impl Input {
+impl LoadInput {
     /// Opens a file; `-` is stdin.
-    pub fn open(path: &Path) -> Result<Input, Failure> {
+    pub fn open(path: &Path) -> Result<LoadInput, Failure> {
         if path == Path::new("-") {
-            return Ok(Input::Stream(Box::new(std::io::stdin())));
+            return Ok(LoadInput::Stream(Box::new(std::io::stdin())));
         }
         let file = File::open(path).map_err(Failure::usage)?;
         let kind = file.metadata().map_err(Failure::usage)?;
         if kind.is_dir() {
             return Err(Failure::usage("this is a directory, not a file"));
         }
-        Ok(if kind.is_file() { Input::File(file) } else { Input::Stream(Box::new(file)) })
+        Ok(if kind.is_file() { LoadInput::File(file) } else { LoadInput::Stream(Box::new(file)) })
     }
 
     /// The size in bytes, if known.
     pub fn length(&self) -> Option<u64> {
         match self {
-            Input::File(file) => file.metadata().ok().map(|file| file.len()),
-            Input::Stream(_) => None,
+            LoadInput::File(file) => file.metadata().ok().map(|file| file.len()),
+            LoadInput::Stream(_) => None,
         }
     }
 
     /// Returns two handles, to be read one after the other. A stream is first copied to an anonymous
     /// temporary file.
-    pub fn twice(self) -> Result<(Input, Input), Failure> {
+    pub fn twice(self) -> Result<(LoadInput, LoadInput), Failure> {
         let file = match self {
-            Input::File(file) => file,
-            Input::Stream(stream) => {
+            LoadInput::File(file) => file,
+            LoadInput::Stream(stream) => {
                 let no_copy = |reason: std::io::Error| {
                     Failure::usage(format!(
                         "--verify reads its input twice and cannot buffer it in {}: {reason}; set TMPDIR or \
@@ -80,37 +80,37 @@ impl Input {
             }
         };
         let again = file.try_clone().map_err(unreadable)?;
-        Ok((Input::File(file), Input::File(again)))
+        Ok((LoadInput::File(file), LoadInput::File(again)))
     }
 
     /// Returns the input as UTF-8 text, from its start. `bar` tracks the raw bytes read.
-    pub fn text(self, encoding: Option<&'static Encoding>, bar: &ProgressBar) -> Result<Source, Failure> {
+    pub fn text(self, encoding: Option<&'static Encoding>, bar: &ProgressBar) -> Result<ByteStream, Failure> {
         bar.set_position(0);
         let raw: Box<dyn Read + Send> = match self {
-            Input::File(mut file) => {
+            LoadInput::File(mut file) => {
                 file.rewind().map_err(unreadable)?;
                 Box::new(file)
             }
-            Input::Stream(stream) => stream,
+            LoadInput::Stream(stream) => stream,
         };
         decode(decompress(Box::new(BufReader::new(bar.wrap_read(raw))))?, encoding)
     }
 }
 
 /// Returns the first bytes of a source, and a source that still includes them.
-fn peek(mut source: Source) -> Result<(Vec<u8>, Source), Failure> {
+fn peek(mut source: ByteStream) -> Result<(Vec<u8>, ByteStream), Failure> {
     let mut head = Vec::new();
     source.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(unreadable)?;
     Ok((head.clone(), Box::new(Cursor::new(head).chain(source))))
 }
 
-fn decompress(mut source: Source) -> Result<Source, Failure> {
+fn decompress(mut source: ByteStream) -> Result<ByteStream, Failure> {
     for _ in 0..LAYERS_MAX {
         let (head, input) = peek(source)?;
         source = match head.as_slice() {
             [0x1f, 0x8b, ..] => Box::new(BufReader::new(MultiGzDecoder::new(input))),
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-                Box::new(BufReader::new(Frames::of(input)))
+                Box::new(BufReader::new(ZstdFrames::of(input)))
             }
             _ => match unsupported_format(&head) {
                 Some(advice) => return Err(Failure::usage(advice)),
@@ -149,7 +149,7 @@ fn unsupported_format(head: &[u8]) -> Option<&'static str> {
 }
 
 /// Converts a source to UTF-8 and strips its byte order mark, which takes precedence over `--encoding`.
-fn decode(source: Source, declared: Option<&'static Encoding>) -> Result<Source, Failure> {
+fn decode(source: ByteStream, declared: Option<&'static Encoding>) -> Result<ByteStream, Failure> {
     let (head, mut source) = peek(source)?;
     let (encoding, mark_bytes) = match (Encoding::for_bom(&head), declared, head.as_slice()) {
         (Some(marked), _, _) => marked,

@@ -7,7 +7,7 @@
 mod array;
 
 use super::lines::{Line, Lines, unreadable};
-use super::record::{Position, Record, Sink};
+use super::record::{InputPosition, InputRecord, Sink};
 use super::row::{self, Object};
 use crate::failure::Failure;
 use serde_json::value::RawValue;
@@ -32,7 +32,7 @@ pub(super) fn read(mut lines: Lines<'_>, key_field: Option<&str>, sink: Sink<'_>
     while let Some(line) = lines.next_non_blank()? {
         let text = line.text().map_err(|reason| format!("{reason}; use value_base64 for binary values"));
         let row = text.and_then(|text| row::of_json(text, key_field));
-        if !sink(Record { position: Position::Line(line.number), row }) {
+        if !sink(InputRecord { position: InputPosition::Line(line.number), row }) {
             break;
         }
     }
@@ -99,7 +99,7 @@ fn each<'a>(
 ) -> Result<(), Failure> {
     for (text, number) in rows.zip(1..) {
         let row = row::of_json(text.map_err(syntax_error)?, key_field);
-        if !sink(Record { position: Position::Element(number), row }) {
+        if !sink(InputRecord { position: InputPosition::Element(number), row }) {
             break;
         }
     }

@@ -2,10 +2,10 @@
 
 use super::duplicates::{LastRows, SeenKeys};
 use super::float_keys::FloatKeys;
-use super::input::Input;
-use super::record::{Position, Record};
+use super::input::LoadInput;
+use super::record::{InputPosition, InputRecord};
 use super::source::{self, ParseOptions};
-use crate::data::bulk::{Row, queue};
+use crate::data::bulk::{ImportRow, queue};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
@@ -13,16 +13,16 @@ use std::thread::JoinHandle;
 
 /// A row in the queue.
 pub(super) struct QueuedRow {
-    pub position: Position,
+    pub position: InputPosition,
     /// The parsed row, or the reason why it is invalid.
-    pub row: Result<Row, String>,
+    pub row: Result<ImportRow, String>,
     /// Whether the key is a duplicate: of an earlier row when storing, or of a later row when verifying.
     pub repeated: bool,
 }
 
 /// The input and the options for reading it.
-pub(super) struct Reader {
-    pub input: Input,
+pub(super) struct InputReader {
+    pub input: LoadInput,
     pub options: ParseOptions,
     pub encoding: Option<&'static Encoding>,
     /// Rows before this line or element are skipped.
@@ -36,34 +36,38 @@ pub(super) struct Reader {
 pub(super) struct ReaderResult {
     pub read: Result<(), Failure>,
     /// The last row that was skipped because of `--from`.
-    pub last_skipped: Option<Position>,
+    pub last_skipped: Option<InputPosition>,
     /// Whether there were too many keys to detect all duplicates.
     pub key_limit_reached: bool,
     /// Remarks on how the file was interpreted.
     pub notes: Vec<String>,
 }
 
-impl Reader {
+impl InputReader {
     /// Spawns the reader thread.
-    pub fn start(self) -> (queue::Receiver<QueuedRow>, JoinHandle<ReaderResult>) {
+    pub fn start(self) -> (queue::QueueReceiver<QueuedRow>, JoinHandle<ReaderResult>) {
         let (sender, rows) = queue::new();
         (rows, std::thread::spawn(move || self.read(&sender)))
     }
 
-    fn read(self, sender: &queue::Sender<QueuedRow>) -> ReaderResult {
+    fn read(self, sender: &queue::QueueSender<QueuedRow>) -> ReaderResult {
         let mut result =
             ReaderResult { read: Ok(()), last_skipped: None, key_limit_reached: false, notes: Vec::new() };
         result.read = self.read_rows(sender, &mut result);
         result
     }
 
-    fn read_rows(self, sender: &queue::Sender<QueuedRow>, result: &mut ReaderResult) -> Result<(), Failure> {
-        let Reader { mut input, options, encoding, from, verify, bar } = self;
+    fn read_rows(
+        self,
+        sender: &queue::QueueSender<QueuedRow>,
+        result: &mut ReaderResult,
+    ) -> Result<(), Failure> {
+        let InputReader { mut input, options, encoding, from, verify, bar } = self;
         let mut keys = SeenKeys::default();
         let mut last_rows = LastRows::default();
         if verify {
             let (first, second) = input.twice()?;
-            let mut sink = |Record { position, row }| {
+            let mut sink = |InputRecord { position, row }| {
                 if let Ok(row) = row
                     && !row.is_continuation()
                 {
@@ -79,7 +83,7 @@ impl Reader {
         }
         let mut float_keys = FloatKeys::default();
         let mut ends_in_collection = false;
-        let mut sink = |Record { position, row }: Record| {
+        let mut sink = |InputRecord { position, row }: InputRecord| {
             if position.number() < from {
                 result.last_skipped = Some(position);
                 return true;
@@ -92,7 +96,7 @@ impl Reader {
                 true => last_rows.has_later_row(&row.key, position.number()),
                 false => !row.is_continuation() && keys.is_duplicate(&row.key),
             });
-            let bytes = row.as_ref().map_or_else(String::len, Row::bytes);
+            let bytes = row.as_ref().map_or_else(String::len, ImportRow::bytes);
             sender.send(QueuedRow { position, row, repeated }, bytes).is_ok()
         };
         let read = source::read(&mut input.text(encoding, &bar)?, &options, &mut result.notes, &mut sink);

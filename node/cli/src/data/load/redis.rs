@@ -23,15 +23,15 @@ mod tls;
 mod unusable;
 mod url;
 
-use crate::data::bulk::{Model, Target, Writer};
+use crate::data::bulk::{BulkKeyspace, BulkWriter, LazyKeyModel};
 use crate::data::preflight::{definitions, no_keyspace, require_keyspace};
 use crate::data::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
 use crate::{ClientArgs, output};
 use anser_client::{Client, KeyspaceName, Level};
-use connection::Server;
-use database::Database;
-use keys::{Counts, RedisKeys};
+use connection::RedisServer;
+use database::RedisDatabase;
+use keys::{CopyCounts, RedisKeys};
 use mirror::{Extra, ExtraKeys, Treatment};
 use serde::Serialize;
 use std::os::unix::ffi::OsStringExt;
@@ -84,7 +84,7 @@ impl RedisLoad<'_> {
         self.client.run(copy).await.map_err(|failure| failure.at(&context))
     }
 
-    fn server(&self, mut url: RedisUrl) -> Result<Server, Failure> {
+    fn server(&self, mut url: RedisUrl) -> Result<RedisServer, Failure> {
         if url.password.is_empty() {
             url.password = std::env::var_os(PASSWORD_VARIABLE).unwrap_or_default().into_vec();
         }
@@ -92,23 +92,23 @@ impl RedisLoad<'_> {
             true => Some(self.tls.config()?),
             false => self.tls.require_none().map(|()| None)?,
         };
-        Ok(Server { url, tls, timeout: self.timeout })
+        Ok(RedisServer { url, tls, timeout: self.timeout })
     }
 
-    async fn target(&self, client: &Client, level: Option<Level>) -> Result<Arc<Target>, Failure> {
+    async fn target(&self, client: &Client, level: Option<Level>) -> Result<Arc<BulkKeyspace>, Failure> {
         require_keyspace(client, self.keyspace).await?;
         let keyspace = client.keyspace(self.keyspace.as_str()).with_level(level);
-        Ok(Arc::new(Target {
+        Ok(Arc::new(BulkKeyspace {
             keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
             name: self.keyspace.clone(),
             may_hold_keys: true,
             retries: true,
-            model: Model::Known(Model::look_up(client, self.keyspace).await?),
+            model: LazyKeyModel::Known(LazyKeyModel::look_up(client, self.keyspace).await?),
         }))
     }
 
     /// The target with the level at which `--mirror` looks for extra keys, and deletes them.
-    async fn mirror_target(&self, client: &Client) -> Result<Arc<Target>, Failure> {
+    async fn mirror_target(&self, client: &Client) -> Result<Arc<BulkKeyspace>, Failure> {
         if self.verify {
             return self.target(client, Some(self.level.unwrap_or(Level::Quorum))).await;
         }
@@ -118,14 +118,14 @@ impl RedisLoad<'_> {
         self.target(client, Some(mirror::delete_level(&levels))).await
     }
 
-    async fn copy(&self, client: &Client, server: Server, started: Instant) -> Result<(), Failure> {
+    async fn copy(&self, client: &Client, server: RedisServer, started: Instant) -> Result<(), Failure> {
         let started_at_ms = client.cluster_time_ms().saturating_sub(started.elapsed().as_millis() as u64);
         let target = self.target(client, self.level).await?;
         let extra_target = match self.mirror {
             true => self.mirror_target(client).await?,
             false => Arc::clone(&target),
         };
-        let mut writer = Writer::new(self.concurrency)?;
+        let mut writer = BulkWriter::new(self.concurrency)?;
         let (mut counts, database) = self.copy_keys(&mut writer, server, &target).await?;
         let mut extra = Extra::default();
         let mut compared = Ok(());
@@ -146,7 +146,7 @@ impl RedisLoad<'_> {
             }
         }
         self.print_summary(&counts, extra, started.elapsed())?;
-        let Counts { done, failed, failure_kind, .. } = counts;
+        let CopyCounts { done, failed, failure_kind, .. } = counts;
         let line = format!("{failed} of {} keys failed; each is listed above", failed + done);
         let result = compared.and(failure_kind.map_or(Ok(()), |kind| Err(Failure::new(kind, line))));
         result.map_err(|failure| self.with_deletions(failure, extra))
@@ -155,16 +155,16 @@ impl RedisLoad<'_> {
     /// Copies or verifies the keys of the source.
     async fn copy_keys(
         &self,
-        writer: &mut Writer,
-        server: Server,
-        target: &Arc<Target>,
-    ) -> Result<(Counts, Database), Failure> {
+        writer: &mut BulkWriter,
+        server: RedisServer,
+        target: &Arc<BulkKeyspace>,
+    ) -> Result<(CopyCounts, RedisDatabase), Failure> {
         let events = reader::start(server, target.model.get() == Some(KeyModel::Register));
         let mut keys = RedisKeys::new(events, Arc::clone(target), self.verify);
         let ended = writer.run(&mut keys).await;
         let database = keys.database.take();
         let counts = keys.finish(ended.is_ok());
-        let Counts { expected, done, failed, .. } = counts;
+        let CopyCounts { expected, done, failed, .. } = counts;
         ended.map_err(|failure| match done {
             0 => failure,
             _ => failure.and(format!("stopped after {done} keys; it is safe to run the command again")),
@@ -178,7 +178,7 @@ impl RedisLoad<'_> {
     }
 
     /// What happens to the keys that the source lacks; `None` if they are not looked for.
-    fn treatment(&self, counts: &Counts, started_at_ms: u64) -> Option<Treatment> {
+    fn treatment(&self, counts: &CopyCounts, started_at_ms: u64) -> Option<Treatment> {
         match (self.verify, self.mirror) {
             (true, true) => Some(Treatment::List),
             (true, false) => Some(Treatment::Count),
@@ -203,8 +203,8 @@ impl RedisLoad<'_> {
         }
     }
 
-    fn print_summary(&self, counts: &Counts, extra: Extra, took: Duration) -> Result<(), Failure> {
-        let Counts { done, failed, .. } = *counts;
+    fn print_summary(&self, counts: &CopyCounts, extra: Extra, took: Duration) -> Result<(), Failure> {
+        let CopyCounts { done, failed, .. } = *counts;
         let Extra { deleted, kept, .. } = extra;
         let seconds = took.as_secs_f64();
         if self.client.json {

@@ -2,7 +2,7 @@
 
 mod versions;
 
-use crate::data::bulk::{Content, Row};
+use crate::data::bulk::{Content, ImportRow};
 use anser_client::Key;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -71,7 +71,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
 ///
 /// `key_base64` and `versions` count only in rows that would be invalid without them, because files written
 /// for earlier releases may use these names for fields that are ignored.
-pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String> {
+pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<ImportRow, String> {
     let text = text.trim();
     let object: Object<'_> = serde_json::from_str(text).map_err(|error| {
         let reason = error.to_string().replace(" at line 1 column ", " at column ");
@@ -79,7 +79,7 @@ pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String
     })?;
     if let Some(field) = key_field {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
-        return Ok(Row { key: key_of(&object, field)?, content });
+        return Ok(ImportRow { key: key_of(&object, field)?, content });
     }
     let binary_key = if object.has("key") { None } else { object.get("key_base64")? };
     let key = match binary_key {
@@ -90,14 +90,14 @@ pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String
         Some(value) => Content::Value(value),
         None => versions::parse(object.get("versions")?.ok_or(NO_VALUE)?, versions::revision(&object))?,
     };
-    Ok(Row { key, content })
+    Ok(ImportRow { key, content })
 }
 
 /// Builds a row from a table's named fields. The value is a JSON object of the fields, in column order.
 pub(super) fn of_table<'a>(
     fields: impl Iterator<Item = (&'a str, &'a str)>,
     key: &str,
-) -> Result<Row, String> {
+) -> Result<ImportRow, String> {
     let quote = |text: &str| serde_json::to_string(text).map_err(|error| error.to_string());
     let mut value = String::from("{");
     for (name, field) in fields {
@@ -109,7 +109,7 @@ pub(super) fn of_table<'a>(
         value.push_str(&quote(field)?);
     }
     value.push('}');
-    Ok(Row { key: parse_key(key)?, content: Content::Value(Bytes::from(value)) })
+    Ok(ImportRow { key: parse_key(key)?, content: Content::Value(Bytes::from(value)) })
 }
 
 fn key_of(object: &Object<'_>, field: &str) -> Result<Key, String> {
@@ -163,7 +163,7 @@ fn decode_base64(field: &str, raw: &RawValue) -> Result<Bytes, String> {
 mod tests {
     use super::*;
 
-    fn pair(row: Result<Row, String>) -> (String, String) {
+    fn pair(row: Result<ImportRow, String>) -> (String, String) {
         let row = row.unwrap();
         (row.key.to_string(), String::from_utf8(row.content.values()[0].to_vec()).unwrap())
     }

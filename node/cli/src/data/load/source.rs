@@ -14,7 +14,7 @@ use std::path::Path;
 
 /// The format of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Format {
+pub enum InputFormat {
     /// JSON Lines, an array, or an object that contains exactly one array
     Json,
     /// A header row and data rows; the separator is detected from the header
@@ -26,7 +26,7 @@ pub enum Format {
 /// The parsing options from the command line.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ParseOptions {
-    pub format: Option<Format>,
+    pub format: Option<InputFormat>,
     pub key_field: Option<String>,
     pub separator: Option<char>,
     /// Whether quotes are ordinary characters.
@@ -41,13 +41,13 @@ impl ParseOptions {
     }
 }
 
-fn by_name(path: &Path) -> Option<Format> {
+fn by_name(path: &Path) -> Option<InputFormat> {
     let extension = path.extension().and_then(OsStr::to_str)?.to_ascii_lowercase();
     match extension.as_str() {
         "gz" | "zst" => by_name(Path::new(path.file_stem()?)),
-        "csv" => Some(Format::Csv),
-        "tsv" | "tab" => Some(Format::Tsv),
-        "json" | "jsonl" | "ndjson" => Some(Format::Json),
+        "csv" => Some(InputFormat::Csv),
+        "tsv" | "tab" => Some(InputFormat::Tsv),
+        "json" | "jsonl" | "ndjson" => Some(InputFormat::Json),
         _ => None,
     }
 }
@@ -64,13 +64,13 @@ pub(super) fn read(
     let Some(first) = lines.first_byte()? else { return Ok(()) };
     let format = match options.format {
         Some(format) => format,
-        None if options.separator.is_some() => Format::Csv,
+        None if options.separator.is_some() => InputFormat::Csv,
         None => by_content(first, &mut lines, options.key_field.as_deref())?,
     };
-    let tabs = format == Format::Tsv;
+    let tabs = format == InputFormat::Tsv;
     match format {
-        Format::Json => json::read(lines, options.key_field.as_deref(), sink),
-        Format::Csv | Format::Tsv => {
+        InputFormat::Json => json::read(lines, options.key_field.as_deref(), sink),
+        InputFormat::Csv | InputFormat::Tsv => {
             let dialect = Dialect { separator: options.separator, tabs, plain_quotes: options.plain_quotes };
             table::read(lines, dialect, options.key_field.as_deref(), notes, sink)
         }
@@ -80,10 +80,10 @@ pub(super) fn read(
 /// Detects the format from the content. The input is JSON if either of its first two lines starts like JSON,
 /// so that an invalid first line does not hide the rest. It is a table if its first line has columns, or is a
 /// title above a header.
-fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<Format, Failure> {
+fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<InputFormat, Failure> {
     let like_json = |first: u8| matches!(first, b'{' | b'[');
     if like_json(first) {
-        return Ok(Format::Json);
+        return Ok(InputFormat::Json);
     }
     let head: Vec<Line> = [lines.next_non_blank()?, lines.next_non_blank()?].into_iter().flatten().collect();
     let first_byte = |line: &Line| line.bytes.iter().copied().find(|byte| !byte.is_ascii_whitespace());
@@ -92,10 +92,10 @@ fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Resu
     let excerpt = head.first().map(|line| excerpt(&String::from_utf8_lossy(&line.bytes))).unwrap_or_default();
     lines.put_back(head.into_iter());
     match (is_json, has_columns) {
-        (true, _) => Ok(Format::Json),
-        (false, true) => Ok(Format::Csv),
+        (true, _) => Ok(InputFormat::Json),
+        (false, true) => Ok(InputFormat::Csv),
         (false, false) if (HeaderSearch { separator: None, key_field }).preamble_length(lines)? > 0 => {
-            Ok(Format::Csv)
+            Ok(InputFormat::Csv)
         }
         (false, false) => Err(Failure::usage(format!(
             "the input starts with {excerpt}, which is neither JSON nor a header row; specify the format \

@@ -9,15 +9,15 @@ mod preamble;
 mod rows;
 
 use super::lines::Lines;
-use super::record::{Position, Record, Sink, excerpt};
+use super::record::{InputPosition, InputRecord, Sink, excerpt};
 use super::row;
-use crate::data::bulk::Row;
+use crate::data::bulk::ImportRow;
 use crate::failure::Failure;
 use fields::Field;
 use header::Column;
 pub(super) use header::has_columns;
 pub(super) use preamble::HeaderSearch;
-use rows::{Rows, SplitRow};
+use rows::{CsvRows, SplitRow};
 
 /// The syntax options of a table.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub(super) fn read(
     let separator = dialect.separator.or(header::declared_separator(&mut lines)?);
     notes.extend(HeaderSearch { separator, key_field }.skip_preamble(&mut lines)?);
     let separator = separator.map_or_else(|| header::separator(&mut lines, &dialect), Ok)?;
-    let mut rows = Rows { lines, separator, plain_quotes: dialect.plain_quotes };
+    let mut rows = CsvRows { lines, separator, plain_quotes: dialect.plain_quotes };
     let Some(SplitRow { line, fields }) = rows.next()? else { return Ok(()) };
     let bad_header = |reason: String| Failure::usage(format!("line {line}: {reason}"));
     let names = fields.map_err(bad_header)?;
@@ -70,7 +70,7 @@ pub(super) fn read(
             continue;
         }
         let row = fields.and_then(|fields| table.row(&fields));
-        if !sink(Record { position: Position::Line(line), row }) {
+        if !sink(InputRecord { position: InputPosition::Line(line), row }) {
             break;
         }
     }
@@ -100,7 +100,7 @@ impl Table {
         matches!(row, [only] if !self.separator_given && !only.quoted && only.text.contains([';', '\t']))
     }
 
-    fn row(&self, fields: &[Field]) -> Result<Row, String> {
+    fn row(&self, fields: &[Field]) -> Result<ImportRow, String> {
         let (declared, more) = fields.split_at(fields.len().min(self.columns.len()));
         let too_many = more.iter().any(|field| !field.trimmed().is_empty());
         if too_many || declared.len() < self.columns.len() {

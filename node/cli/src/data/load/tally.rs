@@ -1,6 +1,6 @@
 //! Counts the outcomes of rows, and derives the failure report, the resume position and the exit status.
 
-use super::record::Position;
+use super::record::InputPosition;
 use crate::failure::{Failure, FailureKind};
 use std::collections::BTreeSet;
 
@@ -11,17 +11,17 @@ const CONSECUTIVE_FAILURES_MAX: u64 = 200;
 
 /// The outcomes of the rows processed so far.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct ImportTally {
     pub done: u64,
     pub failed: u64,
     /// Rows with a duplicate key.
     pub repeated: u64,
     /// Rows with siblings in a last-write-wins keyspace, which keeps only the newest.
     pub resolved: u64,
-    taken: Option<(Position, Position)>,
+    taken: Option<(InputPosition, InputPosition)>,
     /// The rows that were taken, and have no outcome yet.
-    unfinished: BTreeSet<Position>,
-    first_failed: Option<Position>,
+    unfinished: BTreeSet<InputPosition>,
+    first_failed: Option<InputPosition>,
     consecutive_failures: u64,
     listed: Vec<String>,
     worst: Option<Failure>,
@@ -30,9 +30,9 @@ pub(super) struct Tally {
     transient_failure: bool,
 }
 
-impl Tally {
+impl ImportTally {
     /// Records that a row was taken from the reader.
-    pub fn take(&mut self, position: Position, repeated: bool) {
+    pub fn take(&mut self, position: InputPosition, repeated: bool) {
         let (first, last) = self.taken.unwrap_or((position, position));
         self.taken = Some((first.min(position), last.max(position)));
         self.unfinished.insert(position);
@@ -45,26 +45,26 @@ impl Tally {
     }
 
     /// Records a row that needs no request.
-    pub fn skip(&mut self, position: Position) {
+    pub fn skip(&mut self, position: InputPosition) {
         self.unfinished.remove(&position);
     }
 
     /// Records a row that was stored or verified.
-    pub fn done(&mut self, position: Position) {
+    pub fn done(&mut self, position: InputPosition) {
         self.unfinished.remove(&position);
         self.done += 1;
         self.consecutive_failures = 0;
     }
 
     /// Records a row that failed, or whose outcome is unknown.
-    pub fn failed(&mut self, position: Position, failure: Failure) {
+    pub fn failed(&mut self, position: InputPosition, failure: Failure) {
         self.consecutive_failures += 1;
         self.failed_with_earlier_row(position, failure);
     }
 
     /// Records a row that failed with an earlier piece of its collection. That says nothing new about the
     /// cluster or the file, so it does not count towards the consecutive failures.
-    pub fn failed_with_earlier_row(&mut self, position: Position, failure: Failure) {
+    pub fn failed_with_earlier_row(&mut self, position: InputPosition, failure: Failure) {
         self.unfinished.remove(&position);
         self.failed += 1;
         self.first_failed = Some(self.first_failed.map_or(position, |first| first.min(position)));
@@ -137,11 +137,11 @@ mod tests {
         Failure::new(kind, "why")
     }
 
-    fn taken(rows: u64) -> Tally {
-        let mut tally = Tally::default();
+    fn taken(rows: u64) -> ImportTally {
+        let mut tally = ImportTally::default();
         for line in 1..=rows {
-            tally.take(Position::Line(line), false);
-            tally.skip(Position::Line(line));
+            tally.take(InputPosition::Line(line), false);
+            tally.skip(InputPosition::Line(line));
         }
         tally
     }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn load_without_failures_succeeds() {
         let mut tally = taken(1);
-        tally.done(Position::Line(1));
+        tally.done(InputPosition::Line(1));
         assert_eq!(tally.end(), Ok(()));
         assert_eq!(tally.resume_from(false), None);
         assert_eq!(tally.resume_from(true), Some(2));
@@ -159,8 +159,8 @@ mod tests {
     #[test]
     fn resumes_at_the_first_failed_row() {
         let mut tally = taken(9);
-        tally.failed(Position::Line(7), failure(FailureKind::Usage));
-        tally.failed(Position::Line(4), failure(FailureKind::Unavailable));
+        tally.failed(InputPosition::Line(7), failure(FailureKind::Usage));
+        tally.failed(InputPosition::Line(4), failure(FailureKind::Unavailable));
         assert_eq!(tally.resume_from(false), Some(4));
         assert_eq!(tally.resume_from(true), Some(4));
     }
@@ -168,9 +168,9 @@ mod tests {
     #[test]
     fn resumes_at_the_first_row_that_an_interruption_abandoned() {
         let mut tally = taken(3);
-        (4..=6).for_each(|line| tally.take(Position::Line(line), false));
-        tally.done(Position::Line(4));
-        tally.done(Position::Line(6));
+        (4..=6).for_each(|line| tally.take(InputPosition::Line(line), false));
+        tally.done(InputPosition::Line(4));
+        tally.done(InputPosition::Line(6));
         assert_eq!(tally.resume_from(true), Some(5));
     }
 
@@ -178,7 +178,7 @@ mod tests {
     fn resuming_is_advised_only_where_it_helps() {
         let advice = |position, kind, stopped| {
             let mut tally = taken(9);
-            tally.failed(Position::Line(position), failure(kind));
+            tally.failed(InputPosition::Line(position), failure(kind));
             tally.advice(stopped, false)
         };
         let at_4 = "to resume, run again with --from 4";
@@ -191,20 +191,20 @@ mod tests {
 
     #[test]
     fn an_unknown_row_decides_the_exit_status() {
-        let mut tally = Tally::default();
-        tally.failed(Position::Line(1), failure(FailureKind::Usage));
+        let mut tally = ImportTally::default();
+        tally.failed(InputPosition::Line(1), failure(FailureKind::Usage));
         assert_eq!(tally.end().unwrap_err().kind, FailureKind::Usage);
-        tally.failed(Position::Line(2), failure(FailureKind::Unknown));
-        tally.failed(Position::Line(3), failure(FailureKind::Usage));
+        tally.failed(InputPosition::Line(2), failure(FailureKind::Unknown));
+        tally.failed(InputPosition::Line(3), failure(FailureKind::Usage));
         assert_eq!(tally.end().unwrap_err().kind, FailureKind::Unknown);
     }
 
     #[test]
     fn later_pieces_of_a_failed_collection_do_not_abort() {
-        let mut tally = Tally::default();
-        tally.failed(Position::Line(1), failure(FailureKind::Conflict));
+        let mut tally = ImportTally::default();
+        tally.failed(InputPosition::Line(1), failure(FailureKind::Conflict));
         for line in 2..=2 * CONSECUTIVE_FAILURES_MAX {
-            tally.failed_with_earlier_row(Position::Line(line), failure(FailureKind::Conflict));
+            tally.failed_with_earlier_row(InputPosition::Line(line), failure(FailureKind::Conflict));
         }
         assert!(!tally.should_abort());
         assert_eq!(tally.failed, 2 * CONSECUTIVE_FAILURES_MAX);
@@ -213,14 +213,14 @@ mod tests {
 
     #[test]
     fn report_is_bounded_and_only_consecutive_failures_abort() {
-        let mut tally = Tally::default();
+        let mut tally = ImportTally::default();
         for line in 0..CONSECUTIVE_FAILURES_MAX {
             assert!(!tally.should_abort());
-            tally.failed(Position::Line(line), failure(FailureKind::Unreachable));
+            tally.failed(InputPosition::Line(line), failure(FailureKind::Unreachable));
         }
         assert!(tally.should_abort());
         assert_eq!(tally.report().count(), LISTED_MAX + 1);
-        tally.done(Position::Line(1));
+        tally.done(InputPosition::Line(1));
         assert!(!tally.should_abort());
     }
 }

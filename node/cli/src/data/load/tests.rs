@@ -1,8 +1,8 @@
 //! Tests of format detection and parsing, on input as people and programs write it.
 
-use super::input::Input;
-use super::record::{Position, Record};
-use super::source::{Format, ParseOptions, read};
+use super::input::LoadInput;
+use super::record::{InputPosition, InputRecord};
+use super::source::{InputFormat, ParseOptions, read};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
 use flate2::{Compression, write::GzEncoder};
@@ -10,27 +10,27 @@ use indicatif::ProgressBar;
 use std::io::{Cursor, Write};
 
 /// Each row's number with `KEY=VALUE` or its error, and the result of reading.
-type Rows = (Vec<(u64, Result<String, String>)>, Result<(), Failure>);
+type ParsedRows = (Vec<(u64, Result<String, String>)>, Result<(), Failure>);
 
-fn rows_of(bytes: &[u8], options: &ParseOptions, encoding: Option<&'static Encoding>) -> Rows {
+fn rows_of(bytes: &[u8], options: &ParseOptions, encoding: Option<&'static Encoding>) -> ParsedRows {
     let mut all = Vec::new();
-    let mut sink = |Record { position, row }: Record| {
+    let mut sink = |InputRecord { position, row }: InputRecord| {
         let row = row.map(|row| format!("{}={}", row.key, String::from_utf8_lossy(row.content.values()[0])));
         all.push((position.number(), row));
         true
     };
-    let input = Input::Stream(Box::new(Cursor::new(bytes.to_vec())));
+    let input = LoadInput::Stream(Box::new(Cursor::new(bytes.to_vec())));
     let text = input.text(encoding, &ProgressBar::hidden());
     let result = text.and_then(|mut text| read(&mut *text, options, &mut Vec::new(), &mut sink));
     (all, result)
 }
 
-fn options(format: Option<Format>, key_field: Option<&str>) -> ParseOptions {
+fn options(format: Option<InputFormat>, key_field: Option<&str>) -> ParseOptions {
     ParseOptions { format, key_field: key_field.map(str::to_owned), ..ParseOptions::default() }
 }
 
 /// The rows of an input that can be read to its end.
-fn rows(text: &str, format: Format, key_field: Option<&str>) -> Vec<(u64, Result<String, String>)> {
+fn rows(text: &str, format: InputFormat, key_field: Option<&str>) -> Vec<(u64, Result<String, String>)> {
     let (rows, result) = rows_of(text.as_bytes(), &options(Some(format), key_field), None);
     result.unwrap();
     rows
@@ -62,7 +62,7 @@ fn refusal(text: &str, options: &ParseOptions) -> String {
 
 #[test]
 fn csv_dialects_give_the_same_rows() {
-    let csv = options(Some(Format::Csv), None);
+    let csv = options(Some(InputFormat::Csv), None);
     for text in [
         "id,name\na1,Ada\na2,Zoë; x\n",
         "id,name\r\na1,Ada\r\na2,Zoë; x",
@@ -79,7 +79,7 @@ fn csv_dialects_give_the_same_rows() {
         is_table(text.as_bytes(), &csv, None);
     }
     let tabs = "id\tname\na1\tAda\na2\tZoë; x\n";
-    is_table(tabs.as_bytes(), &options(Some(Format::Tsv), None), None);
+    is_table(tabs.as_bytes(), &options(Some(InputFormat::Tsv), None), None);
     is_table(tabs.as_bytes(), &options(None, None), None);
 }
 
@@ -127,7 +127,7 @@ fn binary_formats_are_refused_by_name() {
         (b"SQLite format 3\0", "SQLite"),
         (b"\x7fELF\x02\x01\x01\x00\x00\x00", "not a text file"),
     ] {
-        let (rows, result) = rows_of(bytes, &options(Some(Format::Csv), None), None);
+        let (rows, result) = rows_of(bytes, &options(Some(InputFormat::Csv), None), None);
         assert_eq!(rows, []);
         assert!(result.unwrap_err().line.contains(expected), "{expected}");
     }
@@ -135,7 +135,7 @@ fn binary_formats_are_refused_by_name() {
 
 #[test]
 fn ambiguous_tables_are_refused_with_the_line_number() {
-    let csv = options(Some(Format::Csv), None);
+    let csv = options(Some(InputFormat::Csv), None);
     for (text, expected) in [
         ("id,name,name\n1,2,3\n", "columns 2 and 3 are both named \"name\""),
         ("id,name\na1,Ada,x\n", "line 2: the row has 3 fields"),
@@ -158,7 +158,7 @@ fn ambiguous_tables_are_refused_with_the_line_number() {
         let refusal = refusal(text, &csv);
         assert!(refusal.contains(expected), "{text:?}: {refusal}");
     }
-    let named = |name| refusal("Id,name\n1,x\n", &options(Some(Format::Csv), Some(name)));
+    let named = |name| refusal("Id,name\n1,x\n", &options(Some(InputFormat::Csv), Some(name)));
     assert!(refusal("Id,ID\n1,2\n", &options(None, Some("id"))).contains("matches both"));
     assert!(named("x").contains("the columns are Id, name"));
     assert!(refusal("words\nand more\n", &options(None, None)).contains("--format"));
@@ -169,7 +169,7 @@ fn explicit_options_resolve_ambiguity() {
     let semicolons = ParseOptions { separator: Some(';'), ..options(None, None) };
     let (rows, result) = rows_of(b"id;price, EUR\na1;1,5\n", &semicolons, None);
     assert_eq!((rows, result), (vec![fine(2, r#"a1={"id":"a1","price, EUR":"1,5"}"#)], Ok(())));
-    let plain = ParseOptions { plain_quotes: true, ..options(Some(Format::Tsv), None) };
+    let plain = ParseOptions { plain_quotes: true, ..options(Some(InputFormat::Tsv), None) };
     let (rows, result) = rows_of(b"id\tname\na1\t\"the 12\na2\tx\n", &plain, None);
     assert_eq!((&rows[0], rows.len(), result), (&fine(2, r#"a1={"id":"a1","name":"\"the 12"}"#), 2, Ok(())));
 }
@@ -177,24 +177,24 @@ fn explicit_options_resolve_ambiguity() {
 #[test]
 fn rows_of_a_table_keep_their_line_and_text() {
     let text = "id,name\n1,Ada\n2\n\n3,\"two\r\nlines\"\nid,name\n4, x \n";
-    let all = rows(text, Format::Csv, Some("id"));
+    let all = rows(text, InputFormat::Csv, Some("id"));
     assert_eq!(all[0], fine(2, r#"1={"id":"1","name":"Ada"}"#));
     assert_eq!((all[1].0, all[1].1.is_err()), (3, true));
     assert_eq!(all[2], fine(5, r#"3={"id":"3","name":"two\r\nlines"}"#));
     assert_eq!(all[3..], [fine(8, r#"4={"id":"4","name":" x "}"#)], "a repeated header is skipped");
     assert_eq!(
-        rows(",name\n0,Ada\n", Format::Csv, None),
+        rows(",name\n0,Ada\n", InputFormat::Csv, None),
         [fine(2, r#"0={"":"0","name":"Ada"}"#)],
         "an index"
     );
-    assert_eq!(rows("sep=|\na|b\n1|2\n", Format::Csv, None), [fine(3, r#"1={"a":"1","b":"2"}"#)]);
+    assert_eq!(rows("sep=|\na|b\n1|2\n", InputFormat::Csv, None), [fine(3, r#"1={"a":"1","b":"2"}"#)]);
 }
 
 #[test]
 fn json_lines_with_blank_and_bad_lines_between() {
     let text = "{\"key\":\"a\",\"value\":\"1\"}\n\nnonsense\n{\"key\":\"b\",\"value\":2}";
     for text in [text.to_owned(), text.replace('\n', "\r"), format!("\u{feff}{text}")] {
-        let all = rows(&text, Format::Json, None);
+        let all = rows(&text, InputFormat::Json, None);
         assert_eq!(all[0], fine(1, "a=1"));
         assert_eq!((all[1].0, all[1].1.is_err()), (3, true));
         assert_eq!(all[2], fine(4, "b=2"));
@@ -220,16 +220,16 @@ fn document_is_an_array_or_contains_one() {
         "{\n  \"3166-1\": [\n    {\"a\":\"AW\"},\n    {\"a\":\"AF\", \"n\":1}\n  ]\n}\n",
         "\u{feff}[\r\n{\"a\":\"AW\"},\r\n{\"a\":\"AF\", \"n\":1}\r\n]\r\n",
     ] {
-        assert_eq!(rows(text, Format::Json, Some("a")), expected, "{text}");
+        assert_eq!(rows(text, InputFormat::Json, Some("a")), expected, "{text}");
     }
     let pretty = "{\n \"a\": \"x\"\n}\n{\n \"a\": \"y\"\n}\n";
     let objects = [fine(1, "x={\n \"a\": \"x\"\n}"), fine(2, "y={\n \"a\": \"y\"\n}")];
-    assert_eq!(rows(pretty, Format::Json, Some("a")), objects, "as jq prints them");
+    assert_eq!(rows(pretty, InputFormat::Json, Some("a")), objects, "as jq prints them");
 }
 
 #[test]
 fn truncated_document_is_reported_after_its_complete_rows() {
-    let json = options(Some(Format::Json), Some("a"));
+    let json = options(Some(InputFormat::Json), Some("a"));
     let (rows, result) = rows_of(b"[\n{\"a\":1},\n{\"a\":2},\n{\"a", &json, None);
     assert_eq!(rows, [fine(1, "1={\"a\":1}"), fine(2, "2={\"a\":2}")]);
     let line = result.unwrap_err().line;
@@ -240,9 +240,9 @@ fn truncated_document_is_reported_after_its_complete_rows() {
 
 #[test]
 fn empty_input_has_no_records() {
-    for format in [Some(Format::Json), Some(Format::Csv), None] {
+    for format in [Some(InputFormat::Json), Some(InputFormat::Csv), None] {
         for text in ["", "\n \n", "\u{feff}", "[]"] {
-            let is_table = format == Some(Format::Csv);
+            let is_table = format == Some(InputFormat::Csv);
             if !(is_table && text == "[]") {
                 assert_eq!(
                     rows_of(text.as_bytes(), &options(format, None), None),
@@ -252,15 +252,15 @@ fn empty_input_has_no_records() {
             }
         }
     }
-    assert_eq!(rows("id,name\n", Format::Csv, None), []);
-    assert_eq!(Position::Line(3).to_string(), "line 3");
+    assert_eq!(rows("id,name\n", InputFormat::Csv, None), []);
+    assert_eq!(InputPosition::Line(3).to_string(), "line 3");
 }
 
 /// The keys and the notes of an input without invalid rows.
 fn keys_and_notes(text: &str, key_field: Option<&str>) -> (String, String) {
     let mut keys = Vec::new();
     let mut notes = Vec::new();
-    let mut sink = |record: Record| {
+    let mut sink = |record: InputRecord| {
         keys.push(record.row.unwrap_or_else(|reason| panic!("{text:?}: {reason}")).key.to_string());
         true
     };

@@ -2,7 +2,7 @@
 //!
 //! Available keyspaces are left out: they have no transactions, and are never a snapshot.
 
-use crate::data::backup_file::{Definition, Summary};
+use crate::data::backup_file::{BackupSummary, SavedKeyspace};
 use anser_client::KeyspaceName;
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(super) struct Consistency(BTreeMap<KeyspaceName, bool>);
 
 impl Consistency {
     /// Records that a keyspace of one file was restored. Several files together are no snapshot.
-    pub fn add(&mut self, target: &KeyspaceName, saved: &Definition, summary: &Summary) {
+    pub fn add(&mut self, target: &KeyspaceName, saved: &SavedKeyspace, summary: &BackupSummary) {
         if saved.is_linearizable {
             let is_snapshot = summary.is_snapshot(&saved.name) && !self.0.contains_key(target);
             self.0.insert(target.clone(), is_snapshot);

@@ -1,8 +1,8 @@
 //! The keys of a backup as a source of the bulk writer, and the counts of their outcomes.
 
 use crate::data::backup::contents::now_ms;
-use crate::data::backup_file::Batches;
-use crate::data::bulk::{Job, JobError, Outcome, Source, Target};
+use crate::data::backup_file::BackupBatches;
+use crate::data::bulk::{BulkJob, BulkKeyspace, JobError, JobOutcome, JobSource};
 use crate::data::saved::SavedKey;
 use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
@@ -15,7 +15,7 @@ const LISTED_MAX: u64 = 10;
 
 /// The outcomes so far.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct RestoreCounts {
     pub restored: u64,
     /// Restored keys whose versions have all expired since the backup.
     pub expired: u64,
@@ -28,16 +28,16 @@ pub(super) struct Counts {
 
 /// The selected keys of one backup.
 pub(super) struct BackupKeys<'a> {
-    pub batches: Batches,
+    pub batches: BackupBatches,
     /// For each keyspace of the backup, where it is restored.
-    pub targets: Vec<Option<Arc<Target>>>,
+    pub targets: Vec<Option<Arc<BulkKeyspace>>>,
     pub bar: &'a ProgressBar,
-    pub counts: &'a mut Counts,
+    pub counts: &'a mut RestoreCounts,
 }
 
 /// A key in flight, or a piece of one.
 pub(super) struct StartedKey {
-    target: Arc<Target>,
+    target: Arc<BulkKeyspace>,
     /// Whether further pieces follow. The last one counts as the key.
     is_continued: bool,
     is_expired: bool,
@@ -45,10 +45,10 @@ pub(super) struct StartedKey {
     left_out: usize,
 }
 
-impl Source for BackupKeys<'_> {
+impl JobSource for BackupKeys<'_> {
     type Tag = StartedKey;
 
-    async fn next(&mut self) -> Result<Option<Job<StartedKey>>, Failure> {
+    async fn next(&mut self) -> Result<Option<BulkJob<StartedKey>>, Failure> {
         while let Some(entry) = self.batches.next().await? {
             if let Some(Some(target)) = self.targets.get(entry.keyspace).cloned() {
                 return Ok(Some(self.job(&target, entry.saved)));
@@ -58,7 +58,7 @@ impl Source for BackupKeys<'_> {
     }
 
     /// A key that exceeds a limit is reported; any other failure ends the restore.
-    fn record(&mut self, Outcome { tag, key, result, .. }: Outcome<StartedKey>) -> Result<(), Failure> {
+    fn record(&mut self, JobOutcome { tag, key, result, .. }: JobOutcome<StartedKey>) -> Result<(), Failure> {
         let StartedKey { target, is_continued, is_expired, left_out } = tag;
         let at = |failure: Failure| failure.at(format_args!("{}/{}", target.name, output::key(&key)));
         if is_continued {
@@ -89,7 +89,7 @@ impl Source for BackupKeys<'_> {
 }
 
 impl BackupKeys<'_> {
-    fn job(&mut self, target: &Arc<Target>, mut saved: SavedKey) -> Job<StartedKey> {
+    fn job(&mut self, target: &Arc<BulkKeyspace>, mut saved: SavedKey) -> BulkJob<StartedKey> {
         let mut left_out = 0;
         if saved.collections.is_empty() {
             match target.model.get() {
@@ -108,7 +108,7 @@ impl BackupKeys<'_> {
         };
         let is_continued = saved.piece.is_some_and(|piece| !piece.is_last);
         let tag = StartedKey { target: Arc::clone(target), is_continued, is_expired, left_out };
-        Job::store(tag, target, saved.into())
+        BulkJob::store(tag, target, saved.into())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Checks that the files of a restore belong together.
 
-use crate::data::backup_file::{Header, Part};
+use crate::data::backup_file::{BackupHeader, BackupPart};
 use crate::failure::Failure;
 use anser_client::KeyspaceName;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,11 +13,11 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 /// Refuses parts that hold a selected keyspace from different backups, unless `allow_mixed`. Returns the
 /// warnings, also for whole backups, which may be restored on top of each other.
 pub(super) fn check_origins(
-    files: &[(&Path, &Header)],
+    files: &[(&Path, &BackupHeader)],
     is_selected: impl Fn(&KeyspaceName) -> bool,
     allow_mixed: bool,
 ) -> Result<BTreeSet<String>, Failure> {
-    let mut holders: BTreeMap<&KeyspaceName, Vec<(&Path, &Header)>> = BTreeMap::new();
+    let mut holders: BTreeMap<&KeyspaceName, Vec<(&Path, &BackupHeader)>> = BTreeMap::new();
     for &(path, header) in files {
         for keyspace in header.keyspaces.iter().filter(|keyspace| is_selected(&keyspace.name)) {
             holders.entry(&keyspace.name).or_default().push((path, header));
@@ -26,7 +26,7 @@ pub(super) fn check_origins(
     let mut warnings = BTreeSet::new();
     for files in holders.values() {
         let Some(mismatch) = mismatch(files) else { continue };
-        if !allow_mixed && files.iter().any(|(_, header)| header.part != Part::ALL) {
+        if !allow_mixed && files.iter().any(|(_, header)| header.part != BackupPart::ALL) {
             return Err(Failure::usage(format!(
                 "{mismatch}, so they are not parts of one backup; nothing changed; choose matching parts, or \
                  pass --allow-mixed"
@@ -40,7 +40,7 @@ pub(super) fn check_origins(
 }
 
 /// Names two files that are not from one backup.
-fn mismatch(files: &[(&Path, &Header)]) -> Option<String> {
+fn mismatch(files: &[(&Path, &BackupHeader)]) -> Option<String> {
     let (oldest_path, oldest) = files.iter().min_by_key(|(_, header)| header.started_at_ms)?;
     let (newest_path, newest) = files.iter().max_by_key(|(_, header)| header.started_at_ms)?;
     if let Some((path, _)) = files.iter().find(|(_, header)| header.cluster_id != oldest.cluster_id) {
@@ -57,9 +57,9 @@ fn mismatch(files: &[(&Path, &Header)]) -> Option<String> {
 }
 
 /// Whether a key can be in several files. Distinct parts of one count have no key in common.
-pub(super) fn may_overlap<'a>(headers: impl Iterator<Item = &'a Header>) -> bool {
-    let mut seen: BTreeMap<&KeyspaceName, Vec<Part>> = BTreeMap::new();
-    for Header { keyspaces, part, .. } in headers {
+pub(super) fn may_overlap<'a>(headers: impl Iterator<Item = &'a BackupHeader>) -> bool {
+    let mut seen: BTreeMap<&KeyspaceName, Vec<BackupPart>> = BTreeMap::new();
+    for BackupHeader { keyspaces, part, .. } in headers {
         for keyspace in keyspaces {
             let others = seen.entry(&keyspace.name).or_default();
             if others.iter().any(|other| other.count != part.count || other.number == part.number) {
@@ -72,9 +72,9 @@ pub(super) fn may_overlap<'a>(headers: impl Iterator<Item = &'a Header>) -> bool
 }
 
 /// A warning for each backup of which only some parts are given. Parts may be restored separately.
-pub(super) fn missing<'a>(headers: impl Iterator<Item = &'a Header>) -> Vec<String> {
+pub(super) fn missing<'a>(headers: impl Iterator<Item = &'a BackupHeader>) -> Vec<String> {
     let mut given: BTreeMap<(&str, u16), BTreeSet<u16>> = BTreeMap::new();
-    for Header { cluster_id, part, .. } in headers {
+    for BackupHeader { cluster_id, part, .. } in headers {
         given.entry((cluster_id, part.count)).or_default().insert(part.number);
     }
     let warning = |((_, count), numbers): ((&str, u16), BTreeSet<u16>)| {
@@ -90,26 +90,26 @@ pub(super) fn missing<'a>(headers: impl Iterator<Item = &'a Header>) -> Vec<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::backup_file::Definition;
+    use crate::data::backup_file::SavedKeyspace;
     use anser_client::access::AccessList;
     use anser_client::keyspaces::Keyspace;
     use anser_client::linearizable::Mode;
 
-    fn header(part: &str, cluster_id: &str, started_at_ms: u64, keyspace: &str) -> Header {
+    fn header(part: &str, cluster_id: &str, started_at_ms: u64, keyspace: &str) -> BackupHeader {
         let keyspace = Keyspace { name: KeyspaceName::new(keyspace).unwrap(), ..Keyspace::first() };
-        Header {
+        BackupHeader {
             started_at_ms,
             cluster_name: "shop".to_owned(),
             cluster_id: cluster_id.to_owned(),
             part: part.parse().unwrap(),
-            keyspaces: vec![Definition::new(&keyspace, Mode::Available)],
+            keyspaces: vec![SavedKeyspace::new(&keyspace, Mode::Available)],
             access: AccessList::default(),
             base: None,
         }
     }
 
     /// The number of warnings, or the refusal.
-    fn check(one: &Header, other: &Header, allow_mixed: bool) -> Result<usize, String> {
+    fn check(one: &BackupHeader, other: &BackupHeader, allow_mixed: bool) -> Result<usize, String> {
         let files = [(Path::new("one"), one), (Path::new("other"), other)];
         let warnings = check_origins(&files, |_| true, allow_mixed);
         warnings.map(|warnings| warnings.len()).map_err(|failure| failure.line)

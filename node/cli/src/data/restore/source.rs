@@ -1,7 +1,7 @@
 //! One backup that is being restored, with its bases.
 
-use crate::data::backup::contents::{self, Contents, KeyCounts};
-use crate::data::backup_file::{BadBackup, Batches, Chain, Header};
+use crate::data::backup::contents::{self, BackupContents, KeyCounts};
+use crate::data::backup_file::{BackupBatches, BackupHeader, BadBackup, Chain};
 use crate::failure::Failure;
 use anser_client::KeyspaceName;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::io::{Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 /// A backup whose header has been read.
-pub(super) struct Source {
+pub(super) struct OpenedBackup {
     pub path: PathBuf,
     chain: Chain<File>,
     /// Another handle of the file, if it can be read twice. It shares the chain's position.
@@ -21,13 +21,13 @@ pub(super) struct Source {
     dropped_keyspaces: BTreeSet<KeyspaceName>,
 }
 
-impl Source {
+impl OpenedBackup {
     /// Opens a backup and reads its header; `-` is stdin. Its bases may be among the `named` files.
-    pub fn open(path: &Path, named: &[PathBuf]) -> Result<Source, Failure> {
+    pub fn open(path: &Path, named: &[PathBuf]) -> Result<OpenedBackup, Failure> {
         let file = contents::open(path)?;
         let is_regular = file.metadata().is_ok_and(|kind| kind.is_file());
         let again = is_regular.then(|| file.try_clone()).transpose().map_err(BadBackup::Unreadable)?;
-        Ok(Source {
+        Ok(OpenedBackup {
             path: path.to_owned(),
             chain: Chain::open(file, path, named)?,
             again,
@@ -36,7 +36,7 @@ impl Source {
         })
     }
 
-    pub fn header(&self) -> &Header {
+    pub fn header(&self) -> &BackupHeader {
         self.chain.header()
     }
 
@@ -61,7 +61,8 @@ impl Source {
         let verify = move || {
             let position = file.stream_position().map_err(BadBackup::Unreadable)?;
             file.rewind().map_err(BadBackup::Unreadable)?;
-            let contents = Contents::verify(file.try_clone().map_err(BadBackup::Unreadable)?, &path, &bases)?;
+            let contents =
+                BackupContents::verify(file.try_clone().map_err(BadBackup::Unreadable)?, &path, &bases)?;
             file.seek(SeekFrom::Start(position)).map_err(BadBackup::Unreadable)?;
             Ok::<_, Failure>(contents)
         };
@@ -72,13 +73,13 @@ impl Source {
     }
 
     /// Starts to read the keys.
-    pub fn read(self) -> Batches {
-        Batches::start(self.chain)
+    pub fn read(self) -> BackupBatches {
+        BackupBatches::start(self.chain)
     }
 }
 
 fn verify_bases(bases: &[PathBuf]) -> Result<(), Failure> {
     let Some(newest) = bases.first() else { return Ok(()) };
-    let verified = contents::open(newest).and_then(|file| Contents::verify(file, newest, bases));
+    let verified = contents::open(newest).and_then(|file| BackupContents::verify(file, newest, bases));
     verified.map(drop).map_err(|failure| failure.at(format_args!("base {}", newest.display())))
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing changes until every keyspace has passed its check.
 
-use crate::data::backup_file::Definition;
+use crate::data::backup_file::SavedKeyspace;
 use crate::data::siblings::KeyModel;
 use crate::data::{collections, preflight};
 use crate::definition;
@@ -19,7 +19,7 @@ const CREATE_ATTEMPTS_MAX: usize = 64;
 
 /// A keyspace that is ready to receive keys.
 #[derive(Clone, Debug)]
-pub(super) struct Target {
+pub(super) struct RestoreTarget {
     pub name: KeyspaceName,
     /// Whether this restore created it.
     pub is_created: bool,
@@ -67,7 +67,7 @@ impl SavedSiblings {
 /// Fails if one of the `typed` keyspaces, as it exists or would be created, cannot store collections.
 pub(super) async fn require_supersede(
     client: &Client,
-    definitions: &[Definition],
+    definitions: &[SavedKeyspace],
     typed: &BTreeSet<&KeyspaceName>,
 ) -> Result<(), Failure> {
     let existing = if typed.is_empty() { Vec::new() } else { preflight::definitions(client).await? };
@@ -89,7 +89,7 @@ pub(super) async fn require_supersede(
 /// Fails if one of the keyspaces that will receive `large` collections is available, or would be created so.
 pub(super) async fn require_linearizable(
     client: &Client,
-    definitions: &[Definition],
+    definitions: &[SavedKeyspace],
     large: &BTreeSet<&KeyspaceName>,
 ) -> Result<(), Failure> {
     if large.is_empty() {
@@ -108,15 +108,15 @@ pub(super) async fn require_linearizable(
 /// Prepares a keyspace for each definition, and reports the properties that differ from it.
 pub(super) async fn prepare(
     client: &Client,
-    definitions: &[Definition],
+    definitions: &[SavedKeyspace],
     siblings: &BTreeMap<KeyspaceName, SavedSiblings>,
     overwrite: bool,
     level: Level,
-) -> Result<BTreeMap<KeyspaceName, Target>, Failure> {
+) -> Result<BTreeMap<KeyspaceName, RestoreTarget>, Failure> {
     let before = preflight::definitions(client).await?;
     let find =
-        |all: &[Definition], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
-    for Definition { name, is_linearizable, .. } in definitions {
+        |all: &[SavedKeyspace], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
+    for SavedKeyspace { name, is_linearizable, .. } in definitions {
         let is_linearizable =
             find(&before, name).map_or(*is_linearizable, |existing| existing.is_linearizable);
         if is_linearizable && let Some(siblings) = siblings.get(name) {
@@ -152,7 +152,7 @@ pub(super) async fn prepare(
             ));
         }
         let model = KeyModel::of(&actual);
-        targets.insert(name.clone(), Target { name, is_created, may_hold_keys: overwrite, model });
+        targets.insert(name.clone(), RestoreTarget { name, is_created, may_hold_keys: overwrite, model });
     }
     Ok(targets)
 }
@@ -175,7 +175,7 @@ async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Resul
 
 /// Creates a keyspace with the closest properties that the cluster accepts. Returns false if a concurrent
 /// restore has created it, which only `overwrite` allows.
-async fn create(client: &Client, definition: &Definition, overwrite: bool) -> Result<bool, Failure> {
+async fn create(client: &Client, definition: &SavedKeyspace, overwrite: bool) -> Result<bool, Failure> {
     let mut properties = definition.properties.clone();
     let create = async |properties: &Properties| {
         definition::create(
@@ -203,13 +203,13 @@ async fn create(client: &Client, definition: &Definition, overwrite: bool) -> Re
 /// The properties of a linearizable keyspace were not chosen for an available one.
 async fn adopt(
     client: &Client,
-    existing: &Definition,
-    definition: &Definition,
+    existing: &SavedKeyspace,
+    definition: &SavedKeyspace,
     level: Level,
 ) -> Result<(), Failure> {
     let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
     let mut properties = alterable(definition.properties.clone());
-    if *existing != Definition::new(&Keyspace::first(), Mode::Available)
+    if *existing != SavedKeyspace::new(&Keyspace::first(), Mode::Available)
         || definition.is_linearizable
         || properties == alterable(existing.properties.clone())
         || holds_keys(client, &existing.name, level).await?
@@ -259,9 +259,9 @@ fn adapt(properties: &mut Properties, refusal: &ChangeError) -> bool {
 }
 
 /// The properties in which `actual` differs from `wanted`, if any.
-fn differences(actual: &Definition, wanted: &Definition) -> Option<String> {
+fn differences(actual: &SavedKeyspace, wanted: &SavedKeyspace) -> Option<String> {
     let [actual, wanted] = [actual, wanted].map(|one| {
-        definition::Definition { keyspace: one.keyspace(), mode: one.mode(), is_grouped: one.is_grouped }
+        definition::KeyspaceSpec { keyspace: one.keyspace(), mode: one.mode(), is_grouped: one.is_grouped }
             .document()
     });
     let text = |value: &serde_json::Value| value.to_string().replace('"', "").replace("null", "off");
@@ -311,9 +311,9 @@ mod tests {
     #[test]
     fn differences_name_both_values() {
         let wanted = Keyspace { replicas: Replicas::PerDc(5), ttl_ms: Some(60_000), ..Keyspace::first() };
-        let wanted = Definition::new(&wanted, Mode::Available);
-        assert_eq!(differences(&wanted, &Definition::new(&wanted.keyspace(), Mode::Available)), None);
-        let text = differences(&Definition::new(&Keyspace::first(), Mode::Available), &wanted).unwrap();
+        let wanted = SavedKeyspace::new(&wanted, Mode::Available);
+        assert_eq!(differences(&wanted, &SavedKeyspace::new(&wanted.keyspace(), Mode::Available)), None);
+        let text = differences(&SavedKeyspace::new(&Keyspace::first(), Mode::Available), &wanted).unwrap();
         assert_eq!(text, "replicas is 3 instead of 5, ttl is off instead of 1m");
     }
 }

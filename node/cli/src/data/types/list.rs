@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// The operations on a list.
 #[derive(Debug, clap::Subcommand)]
-pub enum ListCommand {
+pub enum ListSubcommand {
     /// Append items, and print the new length
     #[command(after_help = "\
 Examples:
@@ -103,10 +103,10 @@ Examples:
     },
 }
 
-impl ListCommand {
+impl ListSubcommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            ListCommand::Push { args, items, front } => {
+            ListSubcommand::Push { args, items, front } => {
                 args.run("list push", async |keyspace, key| {
                     let list = keyspace.list(key);
                     let push = if front { list.extend_front(items) } else { list.extend_back(items) };
@@ -114,7 +114,7 @@ impl ListCommand {
                 })
                 .await
             }
-            ListCommand::Pop { args, front } => {
+            ListSubcommand::Pop { args, front } => {
                 args.run("list pop", async |keyspace, key| {
                     let list = keyspace.list(key);
                     let pop = if front { list.pop_front() } else { list.pop_back() };
@@ -122,7 +122,7 @@ impl ListCommand {
                 })
                 .await
             }
-            ListCommand::Range { args, first, last } => {
+            ListSubcommand::Range { args, first, last } => {
                 args.run("list range", async |keyspace, key| {
                     let list = keyspace.list(key);
                     let items = list.range(first, last).await?;
@@ -130,31 +130,31 @@ impl ListCommand {
                 })
                 .await
             }
-            ListCommand::Get { args, index } => {
+            ListSubcommand::Get { args, index } => {
                 args.run("list get", async |keyspace, key| {
                     Ok(Answer::found("value", keyspace.list(key).get(index).await?, "there is no such item"))
                 })
                 .await
             }
-            ListCommand::Set { args, index, item } => {
+            ListSubcommand::Set { args, index, item } => {
                 args.run("list set", async |keyspace, key| {
                     keyspace.list(key).set(index, item).await.map(|()| Answer::done())
                 })
                 .await
             }
-            ListCommand::Remove { args, item } => {
+            ListSubcommand::Remove { args, item } => {
                 args.run("list remove", async |keyspace, key| {
                     Ok(Answer::one("removed", keyspace.list(key).remove(item).await?))
                 })
                 .await
             }
-            ListCommand::Trim { args, first, last } => {
+            ListSubcommand::Trim { args, first, last } => {
                 args.run("list trim", async |keyspace, key| {
                     keyspace.list(key).trim(first, last).await.map(|()| Answer::done())
                 })
                 .await
             }
-            ListCommand::Len { args } => {
+            ListSubcommand::Len { args } => {
                 args.run("list len", async |keyspace, key| {
                     Ok(Answer::one("length", keyspace.list(key).len().await?))
                 })

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// The operations on a map.
 #[derive(Debug, clap::Subcommand)]
-pub enum MapCommand {
+pub enum MapSubcommand {
     /// Write fields, and print the number of new ones
     #[command(after_help = "Example:\n  anser map set ada name 'Ada Lovelace' city London")]
     Set {
@@ -65,42 +65,42 @@ After exit status 4 the update may have been applied, and repeating it may apply
     },
 }
 
-impl MapCommand {
+impl MapSubcommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            MapCommand::Set { args, fields } => {
+            MapSubcommand::Set { args, fields } => {
                 let fields = pairs(&fields, "FIELD and VALUE").map_err(|failure| failure.at("map set"))?;
                 args.run("map set", async |keyspace, key| {
                     Ok(Answer::one("added", keyspace.map(key).insert_all(fields).await?))
                 })
                 .await
             }
-            MapCommand::Get { args, field } => {
+            MapSubcommand::Get { args, field } => {
                 args.run("map get", async |keyspace, key| {
                     Ok(Answer::found("value", keyspace.map(key).get(field).await?, "there is no such field"))
                 })
                 .await
             }
-            MapCommand::All { args } => {
+            MapSubcommand::All { args } => {
                 args.run("map all", async |keyspace, key| {
                     let fields = keyspace.map(key).entries().await?;
                     Ok(Answer::items(&fields).require(!fields.is_empty(), NO_KEY))
                 })
                 .await
             }
-            MapCommand::Increment { args, field, by } => {
+            MapSubcommand::Increment { args, field, by } => {
                 args.run("map increment", async |keyspace, key| {
                     Ok(Answer::one("value", keyspace.map(key).increment(field, by).await?))
                 })
                 .await
             }
-            MapCommand::Remove { args, fields } => {
+            MapSubcommand::Remove { args, fields } => {
                 args.run("map remove", async |keyspace, key| {
                     Ok(Answer::one("removed", keyspace.map(key).remove_all(fields).await?))
                 })
                 .await
             }
-            MapCommand::Len { args } => {
+            MapSubcommand::Len { args } => {
                 args.run("map len", async |keyspace, key| {
                     Ok(Answer::one("length", keyspace.map(key).len().await?))
                 })

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// The operations on a set.
 #[derive(Debug, clap::Subcommand)]
-pub enum SetCommand {
+pub enum SetSubcommand {
     /// Add members, and print the number of new ones
     #[command(after_help = "Example:\n  anser set add cart milk eggs")]
     Add {
@@ -55,42 +55,42 @@ pub enum SetCommand {
     },
 }
 
-impl SetCommand {
+impl SetSubcommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            SetCommand::Add { args, members } => {
+            SetSubcommand::Add { args, members } => {
                 args.run("set add", async |keyspace, key| {
                     Ok(Answer::one("added", keyspace.set(key).insert_all(members).await?))
                 })
                 .await
             }
-            SetCommand::Remove { args, members } => {
+            SetSubcommand::Remove { args, members } => {
                 args.run("set remove", async |keyspace, key| {
                     Ok(Answer::one("removed", keyspace.set(key).remove_all(members).await?))
                 })
                 .await
             }
-            SetCommand::Members { args } => {
+            SetSubcommand::Members { args } => {
                 args.run("set members", async |keyspace, key| {
                     let members = keyspace.set(key).members().await?;
                     Ok(Answer::items(&members).require(!members.is_empty(), NO_KEY))
                 })
                 .await
             }
-            SetCommand::Contains { args, member } => {
+            SetSubcommand::Contains { args, member } => {
                 args.run("set contains", async |keyspace, key| {
                     let found = keyspace.set(key).contains(member).await?;
                     Ok(Answer::one("found", found).require(found, "there is no such member"))
                 })
                 .await
             }
-            SetCommand::Pop { args } => {
+            SetSubcommand::Pop { args } => {
                 args.run("set pop", async |keyspace, key| {
                     Ok(Answer::found("value", keyspace.set(key).pop().await?, NO_KEY))
                 })
                 .await
             }
-            SetCommand::Len { args } => {
+            SetSubcommand::Len { args } => {
                 args.run("set len", async |keyspace, key| {
                     Ok(Answer::one("length", keyspace.set(key).len().await?))
                 })

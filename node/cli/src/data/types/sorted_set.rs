@@ -9,7 +9,7 @@ const NO_MEMBER: &str = "there is no such member";
 
 /// The operations on a sorted set.
 #[derive(Debug, clap::Subcommand)]
-pub enum SortedSetCommand {
+pub enum SortedSetSubcommand {
     /// Add members or set their scores, and print the number of new ones
     #[command(after_help = "\
 Examples:
@@ -97,41 +97,41 @@ Examples:
     },
 }
 
-impl SortedSetCommand {
+impl SortedSetSubcommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            SortedSetCommand::Add { args, members } => {
+            SortedSetSubcommand::Add { args, members } => {
                 let members = scored(&members).map_err(|failure| failure.at("sorted-set add"))?;
                 args.run("sorted-set add", async |keyspace, key| {
                     Ok(Answer::one("added", keyspace.sorted_set(key).insert_all(members).await?))
                 })
                 .await
             }
-            SortedSetCommand::Increment { args, member, by } => {
+            SortedSetSubcommand::Increment { args, member, by } => {
                 args.run("sorted-set increment", async |keyspace, key| {
                     Ok(Answer::one("score", keyspace.sorted_set(key).increment(member, by).await?))
                 })
                 .await
             }
-            SortedSetCommand::Remove { args, members } => {
+            SortedSetSubcommand::Remove { args, members } => {
                 args.run("sorted-set remove", async |keyspace, key| {
                     Ok(Answer::one("removed", keyspace.sorted_set(key).remove_all(members).await?))
                 })
                 .await
             }
-            SortedSetCommand::Score { args, member } => {
+            SortedSetSubcommand::Score { args, member } => {
                 args.run("sorted-set score", async |keyspace, key| {
                     Ok(Answer::found("score", keyspace.sorted_set(key).score(member).await?, NO_MEMBER))
                 })
                 .await
             }
-            SortedSetCommand::Rank { args, member } => {
+            SortedSetSubcommand::Rank { args, member } => {
                 args.run("sorted-set rank", async |keyspace, key| {
                     Ok(Answer::found("rank", keyspace.sorted_set(key).rank(member).await?, NO_MEMBER))
                 })
                 .await
             }
-            SortedSetCommand::Range { args, first, last } => {
+            SortedSetSubcommand::Range { args, first, last } => {
                 args.run("sorted-set range", async |keyspace, key| {
                     let set = keyspace.sorted_set(key);
                     let members = set.range(first, last).await?;
@@ -139,14 +139,14 @@ impl SortedSetCommand {
                 })
                 .await
             }
-            SortedSetCommand::Top { args, count } => {
+            SortedSetSubcommand::Top { args, count } => {
                 args.run("sorted-set top", async |keyspace, key| {
                     let members = keyspace.sorted_set(key).top(count).await?;
                     Ok(Answer::items(&members).require(!members.is_empty(), NO_KEY))
                 })
                 .await
             }
-            SortedSetCommand::Len { args } => {
+            SortedSetSubcommand::Len { args } => {
                 args.run("sorted-set len", async |keyspace, key| {
                     Ok(Answer::one("length", keyspace.sorted_set(key).len().await?))
                 })

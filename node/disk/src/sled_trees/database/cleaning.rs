@@ -1,7 +1,7 @@
 //! Makes sled reclaim half-empty segments when disk space is low. sled cleans only during writes, so this
 //! writes filler data.
 
-use super::{Database, write_despite_corruption};
+use super::{SledDatabase, write_despite_corruption};
 use anser_storage::store::StoreError;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ const FILLER_BYTES: usize = 16 << 10;
 /// A pass lasts this many times as long as skipping one segment of dropped leaves takes, so that the end of
 /// the file is emptied too and the file can shrink.
 const PASS_FACTOR: usize = 8;
-/// The time limit of one [`Database::clean`] call.
+/// The time limit of one [`SledDatabase::clean`] call.
 const CLEANING_STEP_MAX: Duration = Duration::from_millis(200);
 
 /// The progress of cleaning a database.
@@ -34,7 +34,7 @@ pub(crate) struct Cleaning {
     writes: u64,
 }
 
-impl Database {
+impl SledDatabase {
     /// Has sled clean half-empty segments for a short time. A pass ends by filling the current segment,
     /// because sled frees emptied segments only then. Returns whether the pass continues; if not, a further
     /// call starts another pass within the same budget.
@@ -79,7 +79,7 @@ impl Database {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Piece;
+    use super::super::TreePiece;
     use super::*;
     use anser_machine::TableId;
     use anser_storage::store::TreeName;
@@ -89,8 +89,8 @@ mod tests {
         /// Values of 4 KiB, of which every fourth is kept.
         const VALUES: u32 = 1024;
         let directory = tempfile::tempdir().unwrap();
-        let database = Database::open(directory.path(), 256 << 10, 1 << 20).unwrap();
-        let piece = |key: u32| Piece::of(TreeName::Table(TableId((key % 4).into())), &[]);
+        let database = SledDatabase::open(directory.path(), 256 << 10, 1 << 20).unwrap();
+        let piece = |key: u32| TreePiece::of(TreeName::Table(TableId((key % 4).into())), &[]);
         (0..VALUES).for_each(|key| database.put(piece(key), &key.to_be_bytes(), &[]).unwrap());
         (0..VALUES).for_each(|key| database.put(piece(key), &key.to_be_bytes(), &[7; 4 << 10]).unwrap());
         database.sync().unwrap();

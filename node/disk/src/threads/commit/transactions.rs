@@ -54,7 +54,7 @@ mod tests {
     use anser_model::merkle::Fingerprint;
     use anser_model::operation::{Age, Claim, Command, TransactionCommand, TransactionId};
     use anser_model::ring::KeyPosition;
-    use anser_model::state::register::{Proposer, Request};
+    use anser_model::state::register::{ProposingReplica, Request};
     use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId};
     use anser_storage::StoreKey;
     use bytes::Bytes;
@@ -62,7 +62,7 @@ mod tests {
     /// The log record of a register that has run one command.
     fn record_after(command: Command, replaces: Superseded) -> Bytes {
         let clock = Hlc::from_ms(1_000_000);
-        let proposer = Proposer {
+        let proposer = ProposingReplica {
             owner: 1,
             clock,
             floor: Hlc::default(),

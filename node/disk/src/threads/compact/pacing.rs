@@ -20,7 +20,7 @@ const MERGED_PER_LOGGED: u64 = 8;
 
 /// One step of a compaction.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step {
+pub(super) struct PacedStep {
     pub took: Duration,
     /// The appends and block reads that the shards requested meanwhile.
     pub requests: u64,
@@ -30,7 +30,7 @@ pub(super) struct Step {
     pub logged_bytes: u64,
 }
 
-impl Step {
+impl PacedStep {
     /// The pause after this step, given the duty cycle in percent that the compactor has chosen.
     pub fn pause(&self, duty: u8) -> Duration {
         let duty = u32::from(duty).clamp(1, DUTY_FULL);
@@ -56,7 +56,8 @@ mod tests {
             (50, u64::MAX, 0, 200),
             (100, 10, 0, 0),
         ] {
-            let step = Step { took: Duration::from_millis(4), requests, merged_bytes: 8_000, logged_bytes };
+            let step =
+                PacedStep { took: Duration::from_millis(4), requests, merged_bytes: 8_000, logged_bytes };
             assert_eq!(step.pause(duty), Duration::from_millis(pause_ms), "{step:?} at {duty} %");
         }
     }

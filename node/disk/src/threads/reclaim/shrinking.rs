@@ -1,6 +1,6 @@
 //! Shrinks the file of one database by repeated cleaning, for as long as that releases space.
 
-use crate::sled_trees::database::{Cleaning, Database};
+use crate::sled_trees::database::{Cleaning, SledDatabase};
 use anser_storage::store::StoreError;
 
 /// Cleaning ends after this many consecutive passes that released nothing. A pass fills one of sled's
@@ -11,7 +11,7 @@ const FRUITLESS_PASSES_MAX: u32 = 3;
 const WORKING_SEGMENTS: u64 = 4;
 
 /// The space that a database needs for cleaning, and below which its file does not shrink.
-pub(super) fn working_bytes(database: &Database) -> u64 {
+pub(super) fn working_bytes(database: &SledDatabase) -> u64 {
     WORKING_SEGMENTS * database.segment_bytes as u64
 }
 
@@ -23,7 +23,7 @@ pub(super) struct Shrinking {
 }
 
 impl Shrinking {
-    pub fn new(database: &Database) -> Shrinking {
+    pub fn new(database: &SledDatabase) -> Shrinking {
         Shrinking {
             cleaning: database.cleaning(),
             smallest_footprint: footprint(database),
@@ -32,7 +32,7 @@ impl Shrinking {
     }
 
     /// Returns whether to continue.
-    pub fn step(&mut self, database: &Database) -> Result<bool, StoreError> {
+    pub fn step(&mut self, database: &SledDatabase) -> Result<bool, StoreError> {
         if database.clean(&mut self.cleaning)? {
             return Ok(true);
         }
@@ -46,7 +46,7 @@ impl Shrinking {
 
 /// Segments of the file plus segments in use: falls both when the file is truncated and when a segment within
 /// it is freed.
-fn footprint(database: &Database) -> u64 {
+fn footprint(database: &SledDatabase) -> u64 {
     let [all, vacant] = [database.bytes_on_disk(), database.vacant_bytes()]
         .map(|bytes| bytes.div_ceil(database.segment_bytes as u64));
     all + all.saturating_sub(vacant)

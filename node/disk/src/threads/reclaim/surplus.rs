@@ -16,13 +16,13 @@ const IDLE_SHARE: u64 = 8;
 
 /// The disk use of the log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Usage {
+pub(super) struct DatabaseUsage {
     /// The size of the files, less the working space that they always keep.
     pub file_bytes: u64,
     pub live_bytes: u64,
 }
 
-impl Usage {
+impl DatabaseUsage {
     fn unused_bytes(self) -> u64 {
         self.file_bytes.saturating_sub(self.live_bytes)
     }
@@ -40,7 +40,7 @@ pub(super) struct Surplus {
 
 impl Surplus {
     /// Returns whether to shrink the files. `recent_bytes` were logged since the last check.
-    pub fn check(&mut self, usage: Usage, recent_bytes: u64) -> bool {
+    pub fn check(&mut self, usage: DatabaseUsage, recent_bytes: u64) -> bool {
         self.baseline_bytes = self.baseline_bytes.min(usage.unused_bytes());
         self.live_bytes = usage.live_bytes;
         let growth = usage.unused_bytes() - self.baseline_bytes;
@@ -52,7 +52,7 @@ impl Surplus {
     }
 
     /// Records the result of shrinking. Data removed meanwhile counts towards the next time.
-    pub fn settle(&mut self, usage: Usage) {
+    pub fn settle(&mut self, usage: DatabaseUsage) {
         self.baseline_bytes = usage.file_bytes.saturating_sub(usage.live_bytes.max(self.live_bytes));
     }
 }
@@ -61,8 +61,8 @@ impl Surplus {
 mod tests {
     use super::*;
 
-    fn usage(file_mib: u64, live_mib: u64) -> Usage {
-        Usage { file_bytes: file_mib << 20, live_bytes: live_mib << 20 }
+    fn usage(file_mib: u64, live_mib: u64) -> DatabaseUsage {
+        DatabaseUsage { file_bytes: file_mib << 20, live_bytes: live_mib << 20 }
     }
 
     #[test]

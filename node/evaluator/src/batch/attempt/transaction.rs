@@ -3,14 +3,14 @@
 //! Invariant (I-65): the commit is sent only once every key of the last evaluation is locked, with the
 //! content that this evaluation has seen.
 
-use super::{Attempt, CONFIRMATION_TIMEOUT_MIN, FOLLOW_UP_TIMEOUT_MIN, Waiting};
+use super::{BatchAttempt, CONFIRMATION_TIMEOUT_MIN, FOLLOW_UP_TIMEOUT_MIN, Waiting};
 use crate::batch::drafts::Drafts;
-use crate::batch::evaluation::Evaluation;
-use crate::batch::host::{Failure, Host};
+use crate::batch::evaluation::BatchEvaluation;
+use crate::batch::host::{BatchHost, CallFailure};
 use crate::batch::interruption::Interruption;
 use anser_model::Key;
 use anser_model::operation::{Command, PieceCommand, Reply};
-use anser_proto::transaction::{COMMAND_BYTES_MAX, Ending, Limit, Step};
+use anser_proto::transaction::{COMMAND_BYTES_MAX, RunEnding, Step, TransactionLimit};
 use std::time::Duration;
 
 /// The further time of a request for each MiB in the batch's keys. However small its commands are, a lock
@@ -19,13 +19,13 @@ const TIME_PER_MIB: Duration = Duration::from_millis(500);
 /// For the length of a lease, this many bytes of values count as one key.
 const BYTES_PER_KEY: usize = 2 << 10;
 
-impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
+impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
     /// One run of a transaction. `rehearsal` is the last evaluation, if it has the current guesses. Even a
     /// commit returns an [`Interruption`], which holds the outcome.
     pub(super) async fn transact(
         &mut self,
         primary: Key,
-        rehearsal: Option<Evaluation>,
+        rehearsal: Option<BatchEvaluation>,
     ) -> Result<(), Interruption<H::Error>> {
         // A restart suggests contention. It locks the queue's key first, so that the gateways wait for that
         // key instead of wounding each other.
@@ -38,7 +38,7 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
         while self.replace(&mut drafts, &evaluation).await? || self.drop_abandoned_calls() {
             // One more repetition may start after the deadline, so that a long wait for locks is not in vain.
             if is_late {
-                return Err(Failure::Expired.into());
+                return Err(CallFailure::Expired.into());
             }
             is_late = self.host.now() >= self.deadline();
             // An evaluation must not predate the writes that it reads, or its TTLs would cut theirs short.
@@ -55,8 +55,8 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
     async fn lock(
         &mut self,
         primary: &Key,
-        rehearsal: Option<Evaluation>,
-    ) -> Result<Evaluation, Interruption<H::Error>> {
+        rehearsal: Option<BatchEvaluation>,
+    ) -> Result<BatchEvaluation, Interruption<H::Error>> {
         // The primary's lease must last until all secondaries are locked. It is claimed before their number
         // is known, which is therefore estimated.
         let certain = self.members.iter().filter(|member| member.call.needs_locks);
@@ -65,7 +65,7 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
         // The lock returns the primary's content, which thus needs no guess.
         self.driver.stage(vec![(primary.clone(), Command::Piece(PieceCommand::Image))]);
         let Some(Reply::Image(image)) = self.drive(Duration::ZERO).await?.pop() else {
-            return Err(Interruption::Restart(Failure::Expired));
+            return Err(Interruption::Restart(CallFailure::Expired));
         };
         // The calls that have arrived during the wait share the lock. They may still join, since it is the
         // commit that confirms them.
@@ -92,10 +92,11 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
     async fn replace(
         &mut self,
         drafts: &mut Drafts,
-        evaluation: &Evaluation,
+        evaluation: &BatchEvaluation,
     ) -> Result<bool, Interruption<H::Error>> {
         let bytes: usize = evaluation.writes.values().flatten().map(Command::payload_bytes).sum();
-        let mut refusal = (bytes > COMMAND_BYTES_MAX).then_some(Failure::TooLarge(Limit::CommandBytes));
+        let mut refusal =
+            (bytes > COMMAND_BYTES_MAX).then_some(CallFailure::TooLarge(TransactionLimit::CommandBytes));
         let mut due = drafts.due(evaluation, &self.guesses, &self.driver);
         if refusal.is_some() {
             // The size may follow from a wrong guess, so the keys are locked before it is reported.
@@ -115,7 +116,7 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
                     self.adopt(&replacement.key, &image)?;
                     is_wrong = true;
                 }
-                Reply::Rejected(why) => refusal = Some(Failure::Rejected(why)),
+                Reply::Rejected(why) => refusal = Some(CallFailure::Rejected(why)),
                 _ => {}
             }
             self.guesses.hold(replacement.key.clone());
@@ -129,7 +130,7 @@ impl<H: Host, W: Waiting<H::Ticket>> Attempt<'_, H, W> {
     }
 
     /// Sends requests until the driver has replies, or the run ends.
-    pub(super) async fn drive(&mut self, timeout_min: Duration) -> Result<Vec<Reply>, Ending<H::Error>> {
+    pub(super) async fn drive(&mut self, timeout_min: Duration) -> Result<Vec<Reply>, RunEnding<H::Error>> {
         // Large values take long to replicate. Without a longer timeout the run would always fail, and
         // without a longer lease a waiting request would abort it.
         let value_bytes = self.guesses.image_bytes().max(self.precedent.image_bytes);

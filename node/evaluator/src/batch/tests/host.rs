@@ -1,15 +1,15 @@
 //! A host whose keys have one register each, and whose effects complete at once.
 
-use crate::batch::{Call, ErrorClass, Evaluated, Host, Outcome, Queues, Turn, run_alone};
-use crate::{Halt, Limits, Step, Workspace};
+use crate::batch::{BatchCall, BatchHost, CallOutcome, ErrorScope, Evaluated, Queues, Turn, run_alone};
+use crate::{Halt, KeyStep, Workspace, WorkspaceLimits};
 use anser_model::operation::{
     Command, Environment, PageCommand, PieceCommand, Reply, Revision, TransactionCommand,
 };
 use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
-use anser_model::state::register::{self, Paging, Proposer, Register, Request, Verdict};
+use anser_model::state::register::{self, Paging, ProposingReplica, Register, Request, Verdict};
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::Tick;
-use anser_proto::transaction::{self, Driver, Part, PartError};
+use anser_proto::transaction::{self, Part, PartError, TransactionDriver};
 use anser_resp::Frame;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -60,8 +60,8 @@ pub struct Gateway {
     frozen: RefCell<Option<BTreeMap<Key, Register>>>,
     pages: RefCell<Pages>,
     queues: Queues<(), Ticket>,
-    separated: RefCell<Vec<Call<Ticket>>>,
-    results: RefCell<Vec<(Frame, Option<Outcome<()>>)>>,
+    separated: RefCell<Vec<BatchCall<Ticket>>>,
+    results: RefCell<Vec<(Frame, Option<CallOutcome<()>>)>>,
     requests: RefCell<Vec<String>>,
     last_seq: Cell<u64>,
     tick: Cell<Tick>,
@@ -71,7 +71,7 @@ fn key(name: &str) -> Key {
     Key::new(name.to_owned()).unwrap()
 }
 
-fn steps(text: &str) -> impl Iterator<Item = Step> {
+fn steps(text: &str) -> impl Iterator<Item = KeyStep> {
     text.trim_start_matches("slow ").trim_start_matches("block ").split("; ").map(|line| {
         let arguments: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
         anser_resp::parse(&arguments, NOW_MS).unwrap().try_into().unwrap()
@@ -126,15 +126,21 @@ impl Gateway {
         let named =
             || steps(text).flat_map(|step| Vec::from_iter(step.keys().into_iter().cloned())).collect();
         let source = match steps(text).next() {
-            Some(Step::Compound(compound)) => compound.source_list().cloned(),
+            Some(KeyStep::Compound(compound)) => compound.source_list().cloned(),
             _ => None,
         };
         let ticket = Ticket(self.results.borrow().len(), text.to_owned());
         self.results.borrow_mut().push((Frame::Null, None));
         let keys = declared.map_or_else(named, |key| vec![key]);
         let needs_locks = text.starts_with("block ");
-        let call =
-            Call { ticket, keys, source, needs_locks, began: Hlc(1), deadline: self.now().plus_ms(4000) };
+        let call = BatchCall {
+            ticket,
+            keys,
+            source,
+            needs_locks,
+            began: Hlc(1),
+            deadline: self.now().plus_ms(4000),
+        };
         self.queues.add((), call).unwrap_or_else(|_| panic!("{text} has no key"))
     }
 
@@ -143,13 +149,13 @@ impl Gateway {
         self.requests.borrow().clone()
     }
 
-    pub fn outcomes(&self) -> Vec<Outcome<()>> {
+    pub fn outcomes(&self) -> Vec<CallOutcome<()>> {
         self.results.borrow().iter().map(|(_, outcome)| outcome.clone().unwrap()).collect()
     }
 
     /// The reply to the last step of each call, all of which must be confirmed.
     pub fn replies(&self) -> Vec<Frame> {
-        assert!(self.outcomes().iter().all(|outcome| *outcome == Outcome::Confirmed));
+        assert!(self.outcomes().iter().all(|outcome| *outcome == CallOutcome::Confirmed));
         self.results.borrow().iter().map(|(reply, _)| reply.clone()).collect()
     }
 
@@ -157,8 +163,8 @@ impl Gateway {
     pub fn plain(&self, line: &str) -> Frame {
         let execute = |key: &Key, command| self.propose(key, vec![command]).unwrap().remove(0);
         match steps(line).next().unwrap() {
-            Step::Key { key, command, render } => render.frame(execute(&key, command)),
-            Step::Keys { parts, combine } => {
+            KeyStep::Key { key, command, render } => render.frame(execute(&key, command)),
+            KeyStep::Keys { parts, combine } => {
                 combine.frame(parts.into_iter().map(|(key, command)| execute(&key, command)).collect())
             }
             other => panic!("{other:?}"),
@@ -208,7 +214,7 @@ impl Gateway {
     /// `None` if the key is locked.
     fn propose(&self, key: &Key, commands: Vec<Command>) -> Option<Vec<Reply>> {
         let clock = Hlc::from_ms(NOW_MS + self.replicas_ahead_ms.get());
-        let proposer = Proposer {
+        let proposer = ProposingReplica {
             owner: 1,
             clock,
             floor: Hlc::default(),
@@ -229,7 +235,7 @@ impl Gateway {
             register.propose_paged(&proposer, None, &[], paging);
         }
         let step = register.propose_paged(&proposer, Some(register.promised()), &requests, paging);
-        let register::Step::Proposed(mut verdicts) = step else { panic!("{step:?}") };
+        let register::ProposeStep::Proposed(mut verdicts) = step else { panic!("{step:?}") };
         if let Verdict::Replied(replies) = verdicts.remove(0) { Some(replies) } else { None }
     }
 
@@ -274,7 +280,7 @@ impl Gateway {
     }
 }
 
-impl Host for Gateway {
+impl BatchHost for Gateway {
     type Ticket = Ticket;
     type Error = ();
 
@@ -293,16 +299,16 @@ impl Host for Gateway {
         }
     }
 
-    fn limits(&self) -> Limits {
-        Limits::default()
+    fn limits(&self) -> WorkspaceLimits {
+        WorkspaceLimits::default()
     }
 
-    fn begin(&self, began: Hlc) -> Driver<()> {
-        Driver::new(self.request_id(), began, usize::MAX)
+    fn begin(&self, began: Hlc) -> TransactionDriver<()> {
+        TransactionDriver::new(self.request_id(), began, usize::MAX)
     }
 
-    fn classify(&self, (): &()) -> ErrorClass {
-        if self.unavailable.get().is_some() { ErrorClass::OfOneKey } else { ErrorClass::Timeout }
+    fn classify(&self, (): &()) -> ErrorScope {
+        if self.unavailable.get().is_some() { ErrorScope::OfOneKey } else { ErrorScope::Timeout }
     }
 
     async fn evaluate(
@@ -375,15 +381,15 @@ impl Host for Gateway {
         self.reserved_bytes.set(0);
     }
 
-    fn is_abandoned(&self, call: &Call<Ticket>) -> bool {
+    fn is_abandoned(&self, call: &BatchCall<Ticket>) -> bool {
         self.abandoned.get() == Some(call.ticket.0)
     }
 
-    fn finish(&self, Ticket(number, _): Ticket, outcome: Outcome<()>) {
+    fn finish(&self, Ticket(number, _): Ticket, outcome: CallOutcome<()>) {
         assert_eq!(self.results.borrow_mut()[number].1.replace(outcome), None, "a call ends once");
     }
 
-    fn separate(&self, call: Call<Ticket>, expected_bytes: usize) {
+    fn separate(&self, call: BatchCall<Ticket>, expected_bytes: usize) {
         self.separations.borrow_mut().push(expected_bytes);
         self.separated.borrow_mut().push(call);
     }

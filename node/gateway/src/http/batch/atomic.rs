@@ -5,21 +5,21 @@
 //! Invariant (I-60, I-61): no result leaves before the commit, and only a run without effect is repeated. A
 //! failed condition needs no commit: it depends on one key, which had that content when it was locked.
 
-use super::operation::Operation;
+use super::operation::BatchOperation;
 use super::pace::{Pace, READS_MAX};
-use super::results::{ResultJson, Results};
+use super::results::{BatchResults, ResultJson};
 use crate::http::problem::Problem;
 use crate::store::{Locks, Scope, StoreError};
 use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::operation::{Command, Reply};
-use anser_proto::transaction::Ending;
+use anser_proto::transaction::RunEnding;
 use tokio::time::{Instant, sleep};
 
 /// Why a run has not committed.
 enum Interruption {
     /// The driver has ended the run.
-    Ended(Ending<StoreError>),
+    Ended(RunEnding<StoreError>),
     /// The run must be cancelled.
     Failed(Problem),
 }
@@ -27,8 +27,8 @@ enum Interruption {
 struct Transaction<'a> {
     scope: &'a Scope,
     pace: &'a Pace<'a>,
-    operations: &'a [Operation],
-    results: &'a Results,
+    operations: &'a [BatchOperation],
+    results: &'a BatchResults,
 }
 
 /// Commits the operations, and gives each a result. Only status 504 means that an error may have had an
@@ -36,8 +36,8 @@ struct Transaction<'a> {
 pub(super) async fn run(
     scope: &Scope,
     pace: &Pace<'_>,
-    operations: &[Operation],
-    results: &Results,
+    operations: &[BatchOperation],
+    results: &BatchResults,
 ) -> Result<(), Problem> {
     let restart_by = Instant::now() + scope.timeout.unwrap_or(scope.store.config().wait_max);
     let locks = scope.store.begin(scope.caller.clone(), scope.keyspace.clone(), scope.start_by()).await?;
@@ -78,7 +78,7 @@ impl Transaction<'_> {
         locks.commit().await.map_err(Interruption::Ended)
     }
 
-    fn command(&self, operation: &Operation) -> (Key, Command) {
+    fn command(&self, operation: &BatchOperation) -> (Key, Command) {
         let command = match &operation.change {
             Some(change) => {
                 change.write(&operation.key, self.scope.store.now_ms()).command(operation.condition)
@@ -89,7 +89,7 @@ impl Transaction<'_> {
     }
 
     /// Records the provisional result of an operation, unless that fails the whole batch.
-    fn record(&self, operation: &Operation, reply: Reply) -> Result<(), Problem> {
+    fn record(&self, operation: &BatchOperation, reply: Reply) -> Result<(), Problem> {
         let data_bytes = reply.payload_bytes();
         let Reply::Value(entry) = reply else {
             self.results.set(operation.index, ResultJson::of_write(Some(&reply))?);
@@ -105,7 +105,7 @@ impl Transaction<'_> {
     }
 
     /// The error of the batch, given that of an operation.
-    fn explain(&self, failed: &Operation, problem: Problem) -> Problem {
+    fn explain(&self, failed: &BatchOperation, problem: Problem) -> Problem {
         let mut earlier = self.operations.iter().take(failed.index);
         let follows_write = earlier.any(|operation| operation.is_write() && operation.key == failed.key);
         // The revision of a discarded write must not be shown, since a later write may get the same one.
@@ -115,7 +115,7 @@ impl Transaction<'_> {
 }
 
 /// Divides the operations into those that are staged together: as many as have at most [`READS_MAX`] gets.
-fn steps(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
+fn steps(operations: &[BatchOperation]) -> impl Iterator<Item = &[BatchOperation]> {
     let mut reads = 0;
     operations.split_inclusive(move |operation| {
         reads += usize::from(!operation.is_write());

@@ -3,9 +3,9 @@
 //! Invariant: the operations on one key run one at a time, in their order. After one that its client may
 //! repeat, or that may still take effect, the later ones do not run, since they would overtake it.
 
-use super::operation::{Change, Operation};
+use super::operation::{BatchOperation, WriteEffect};
 use super::pace::{KEYS_MAX, Pace, READS_MAX};
-use super::results::{ResultJson, Results};
+use super::results::{BatchResults, ResultJson};
 use crate::http::documents::revision_of;
 use crate::http::json_writer::value_bytes;
 use crate::http::problem::Problem;
@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 use tokio::sync::Semaphore;
 
 /// The state that the keys of a batch share.
-struct Run<'a> {
+struct IndependentBatch<'a> {
     scope: &'a Scope,
     pace: &'a Pace<'a>,
     identity: Option<&'a str>,
-    results: &'a Results,
+    results: &'a BatchResults,
     reads: Semaphore,
 }
 
@@ -30,24 +30,24 @@ struct Run<'a> {
 pub(super) async fn run(
     scope: &Scope,
     pace: &Pace<'_>,
-    operations: &[Operation],
+    operations: &[BatchOperation],
     identity: Option<&str>,
-    results: &Results,
+    results: &BatchResults,
 ) {
-    let mut by_key: BTreeMap<&Key, Vec<&Operation>> = BTreeMap::new();
+    let mut by_key: BTreeMap<&Key, Vec<&BatchOperation>> = BTreeMap::new();
     for operation in operations {
         by_key.entry(&operation.key).or_default().push(operation);
     }
     // If the batch meets a limit, its first operations are those that have run.
-    let mut sequences: Vec<Vec<&Operation>> = by_key.into_values().collect();
+    let mut sequences: Vec<Vec<&BatchOperation>> = by_key.into_values().collect();
     sequences.sort_by_key(|sequence| sequence.first().map(|operation| operation.index));
-    let run = Run { scope, pace, identity, results, reads: Semaphore::new(READS_MAX) };
+    let run = IndependentBatch { scope, pace, identity, results, reads: Semaphore::new(READS_MAX) };
     stream::iter(sequences).for_each_concurrent(KEYS_MAX, |sequence| run.in_order(sequence)).await;
 }
 
-impl Run<'_> {
+impl IndependentBatch<'_> {
     /// Runs the operations on one key.
-    async fn in_order(&self, sequence: Vec<&Operation>) {
+    async fn in_order(&self, sequence: Vec<&BatchOperation>) {
         let mut unfinished = None;
         for operation in sequence {
             let outcome = match (unfinished, &operation.change) {
@@ -66,7 +66,7 @@ impl Run<'_> {
         }
     }
 
-    async fn read(&self, operation: &Operation) -> Result<(), Problem> {
+    async fn read(&self, operation: &BatchOperation) -> Result<(), Problem> {
         let _turn = self.reads.acquire().await.map_err(Problem::bug)?;
         self.pace.check()?;
         self.results.check_room()?;
@@ -78,7 +78,7 @@ impl Run<'_> {
         })
     }
 
-    async fn write(&self, operation: &Operation, change: &Change) -> Result<(), Problem> {
+    async fn write(&self, operation: &BatchOperation, change: &WriteEffect) -> Result<(), Problem> {
         self.pace.check()?;
         let mut write = change.write(&operation.key, self.scope.store.now_ms());
         // Equal operations of one batch are separate writes.

@@ -5,13 +5,13 @@
 
 use super::document::{OperationJson, TextOrNumber, Verb};
 use crate::cause::Cause;
-use crate::http::expiry::Expiry;
+use crate::http::expiry::RequestedExpiry;
 use crate::http::keys::parse_context;
 use crate::http::problem::Problem;
 use crate::store::{Scope, Write};
 use anser_model::operation::{Condition, Revision};
 use anser_model::pages::is_page_key;
-use anser_model::{Body, Key};
+use anser_model::{Key, VersionBody};
 use anser_proto::client::ContextArg;
 use anser_proto::objection::Objection;
 use base64::Engine;
@@ -19,26 +19,26 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 /// A get, put or delete.
-pub(super) struct Operation {
+pub(super) struct BatchOperation {
     /// Its position in the batch.
     pub index: usize,
     pub key: Key,
     /// Always `None` in an available keyspace.
     pub condition: Condition,
     /// `None` for a get.
-    pub change: Option<Change>,
+    pub change: Option<WriteEffect>,
 }
 
 /// The effect of a put or delete.
-pub(super) struct Change {
-    body: Body,
-    expiry: Expiry,
+pub(super) struct WriteEffect {
+    body: VersionBody,
+    expiry: RequestedExpiry,
     /// Always `Blind` in a linearizable keyspace.
     pub context: ContextArg,
 }
 
-impl Operation {
-    pub fn new(scope: &Scope, index: usize, json: OperationJson) -> Result<Operation, Problem> {
+impl BatchOperation {
+    pub fn new(scope: &Scope, index: usize, json: OperationJson) -> Result<BatchOperation, Problem> {
         let key = bytes("key", json.key, json.key_base64)?;
         let key = key.ok_or_else(|| Problem::invalid("expected key or key_base64"))?;
         let key = Key::new(key).map_err(Problem::invalid)?;
@@ -47,24 +47,24 @@ impl Operation {
         }
         let condition = condition(scope, json.if_revision, json.if_absent)?;
         let expires_at_ms = json.expires_at_ms.map(TextOrNumber::into_text);
-        let expiry = Expiry::of_fields(json.ttl.as_deref(), expires_at_ms.as_deref())?;
-        if json.op != Verb::Put && expiry != Expiry::KeyspaceDefault {
+        let expiry = RequestedExpiry::of_fields(json.ttl.as_deref(), expires_at_ms.as_deref())?;
+        if json.op != Verb::Put && expiry != RequestedExpiry::KeyspaceDefault {
             return Err(Problem::invalid("only a put takes ttl or expires_at_ms"));
         }
         let limit = scope.store.config().value_bytes_max;
         let body = match (json.op, bytes("value", json.value, json.value_base64)?) {
             (Verb::Put, Some(value)) if value.len() > limit => return Err(Problem::too_large(limit as u64)),
-            (Verb::Put, Some(value)) => Body::Value(value),
+            (Verb::Put, Some(value)) => VersionBody::Value(value),
             (Verb::Put, None) => return Err(Problem::invalid("a put needs value or value_base64")),
             (Verb::Get | Verb::Delete, Some(_)) => return Err(Problem::invalid("only a put takes a value")),
-            (Verb::Delete, None) => Body::Tombstone,
+            (Verb::Delete, None) => VersionBody::Tombstone,
             (Verb::Get, None) if json.context.is_some() => {
                 return Err(Problem::invalid("a get takes no context"));
             }
-            (Verb::Get, None) => return Ok(Operation { index, key, condition, change: None }),
+            (Verb::Get, None) => return Ok(BatchOperation { index, key, condition, change: None }),
         };
         let context = context(scope, &key, json.context.as_deref())?;
-        Ok(Operation { index, key, condition, change: Some(Change { body, expiry, context }) })
+        Ok(BatchOperation { index, key, condition, change: Some(WriteEffect { body, expiry, context }) })
     }
 
     pub fn is_write(&self) -> bool {
@@ -83,7 +83,7 @@ impl Operation {
     }
 }
 
-impl Change {
+impl WriteEffect {
     /// The write of a key, if it starts at `now_ms`.
     pub fn write(&self, key: &Key, now_ms: u64) -> Write {
         let expires_at_ms = self.expiry.at_ms(now_ms);

@@ -65,7 +65,7 @@ pub(super) struct ResultJson {
 }
 
 /// The results so far, as JSON text.
-pub(super) struct Results {
+pub(super) struct BatchResults {
     charge: RefCell<Charge>,
     /// The charge for the request, and for results without values.
     base_bytes: usize,
@@ -149,12 +149,12 @@ impl From<Problem> for ResultJson {
     }
 }
 
-impl Results {
+impl BatchResults {
     /// Adds the memory of the operations to the charge for the request's body.
-    pub fn new(mut charge: Charge, operations: usize) -> Result<Results, Problem> {
+    pub fn new(mut charge: Charge, operations: usize) -> Result<BatchResults, Problem> {
         let base_bytes = charge.bytes() + operations * OPERATION_BYTES;
         charge.raise(base_bytes)?;
-        Ok(Results {
+        Ok(BatchResults {
             charge: RefCell::new(charge),
             base_bytes,
             read_bytes: Cell::new(0),

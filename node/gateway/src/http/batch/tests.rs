@@ -2,13 +2,13 @@
 
 use super::document::{BatchJson, OPERATIONS_MAX};
 use super::pace::{KEYS_MAX, READS_MAX};
-use super::results::{READ_BYTES_MAX, ResultJson, Results};
+use super::results::{BatchResults, READ_BYTES_MAX, ResultJson};
 use super::run;
 use crate::config::Config;
 use crate::http::buffers::Buffers;
 use crate::http::problem::Problem;
 use crate::store::Scope;
-use crate::store::fake::{self, Fake, reply};
+use crate::store::fake::{self, FakeNode, reply};
 use anser_model::operation::{Command, Condition, Reply, Revision, TransactionCommand};
 use anser_model::pages::PAGE_KEY_PREFIX;
 use anser_model::{Dot, DotAuthor, InstanceId, KeyspaceId, Level, NodeId, RequestId, RingVersion};
@@ -39,7 +39,7 @@ enum Mode {
 struct Gateway<'a> {
     scope: Scope,
     buffers: Buffers,
-    fake: &'a Fake,
+    fake: &'a FakeNode,
 }
 
 /// Writes of the key `full` fail, and so do all conditions. The value of a key `large…` is half a response.
@@ -229,7 +229,7 @@ fn reads_fail_beyond_the_memory_limits_but_writes_keep_their_results() {
 #[test]
 fn result_that_does_not_fit_is_refused_before_it_is_built() {
     let buffers = Buffers::new(BUFFER_BYTES_MAX);
-    let results = Results::new(buffers.no_charge(), 1).unwrap();
+    let results = BatchResults::new(buffers.no_charge(), 1).unwrap();
     let _others = buffers.hold(vec![0; BUFFER_BYTES_MAX].into()).unwrap();
     let build = || -> ResultJson { panic!("the result was built") };
     assert!(results.set_read(0, 1 << 20, build).unwrap_err().is_temporary());

@@ -12,7 +12,7 @@ use crate::http::json_writer::{JsonWriter, value_bytes};
 use crate::http::problem::Problem;
 use crate::store::{Scope, WatchLoop};
 use anser_model::group::GroupRange;
-use anser_proto::watch::{Difference, RangeWatcher, ReadBy};
+use anser_proto::watch::{KeyDifference, RangeWatcher, ReadBy};
 use std::time::{Duration, Instant};
 
 /// Follows the first listing. Its data is a JSON object, since clients may parse the data of every event
@@ -22,7 +22,7 @@ const LISTED_EVENT: &[u8] = b"event: listed\ndata:{\"event\":\"listed\"}\n\n";
 /// Watches that are still listing leave one in this many bytes free, so that they end no established watch.
 const RESERVED_PARTS: usize = 8;
 
-pub(super) struct RangeWatch {
+pub(super) struct HttpRangeWatch {
     waits: WatchLoop<RangeWatcher>,
     /// The memory of the watcher.
     charge: Charge,
@@ -30,10 +30,10 @@ pub(super) struct RangeWatch {
     is_crowded_out: bool,
 }
 
-impl RangeWatch {
-    pub fn new(scope: &Scope, range: GroupRange, watched_keys: &Buffers) -> RangeWatch {
+impl HttpRangeWatch {
+    pub fn new(scope: &Scope, range: GroupRange, watched_keys: &Buffers) -> HttpRangeWatch {
         let watcher = RangeWatcher::new(scope.keyspace.name.clone(), range, scope.level);
-        RangeWatch {
+        HttpRangeWatch {
             waits: WatchLoop::new(watcher),
             charge: watched_keys.no_charge(),
             is_listed: false,
@@ -117,8 +117,12 @@ impl RangeWatch {
     }
 }
 
-async fn encode(buffers: &Buffers, scope: &Scope, differences: &[Difference]) -> Result<JsonBody, Problem> {
-    let data_bytes = |one: &Difference| one.key.as_bytes().len() + value_bytes(&one.versions);
+async fn encode(
+    buffers: &Buffers,
+    scope: &Scope,
+    differences: &[KeyDifference],
+) -> Result<JsonBody, Problem> {
+    let data_bytes = |one: &KeyDifference| one.key.as_bytes().len() + value_bytes(&one.versions);
     let mut writer = JsonWriter::new(buffers);
     writer.reserve(differences.iter().map(data_bytes).sum())?;
     for one in differences {

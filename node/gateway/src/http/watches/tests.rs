@@ -1,6 +1,6 @@
 //! Tests of the memory of watches, against a scripted coordinator.
 
-use super::range::RangeWatch;
+use super::range::HttpRangeWatch;
 use crate::http::buffers::Buffers;
 use crate::http::problem::Problem;
 use crate::store::Scope;
@@ -50,14 +50,14 @@ fn with_group(test: impl AsyncFnOnce(&Scope, &Cell<usize>)) {
 }
 
 /// The number of the next events.
-async fn read(watch: &mut RangeWatch, scope: &Scope, bodies: &Buffers) -> Result<usize, Problem> {
+async fn read(watch: &mut HttpRangeWatch, scope: &Scope, bodies: &Buffers) -> Result<usize, Problem> {
     let chunks: Vec<Bytes> =
         watch.next_events(bodies, scope, Duration::MAX).await?.into_chunks().collect().await;
     Ok(String::from_utf8(chunks.concat()).unwrap().matches("\n\n").count())
 }
 
-fn watch(scope: &Scope, watched_keys: &Buffers) -> RangeWatch {
-    RangeWatch::new(scope, GroupRange::whole(KeyGroup::named(b"g").unwrap()), watched_keys)
+fn watch(scope: &Scope, watched_keys: &Buffers) -> HttpRangeWatch {
+    HttpRangeWatch::new(scope, GroupRange::whole(KeyGroup::named(b"g").unwrap()), watched_keys)
 }
 
 #[test]

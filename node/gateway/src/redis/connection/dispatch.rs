@@ -5,7 +5,7 @@
 use super::pipeline::Pipeline;
 use crate::cause::Cause;
 use crate::redis::session::{Session, pubsub};
-use crate::redis::transaction::{self, Transaction};
+use crate::redis::transaction::{self, MultiBlock};
 use crate::redis::{outcome, pop};
 use crate::store::StoreError;
 use anser_resp::{
@@ -43,28 +43,28 @@ struct Received {
     arrival: Instant,
 }
 
-pub(super) struct Dispatcher {
+pub(super) struct CommandDispatcher {
     session: Rc<Session>,
     decoder: Decoder,
     /// A barrier that waits for the commands before it.
     held: Option<Received>,
     /// The commands since `MULTI`.
-    transaction: Option<Transaction>,
+    transaction: Option<MultiBlock>,
     /// Whether the newest command is a blocking pop.
     is_blocking: bool,
 }
 
-impl Dispatcher {
-    pub(super) fn new(session: Rc<Session>) -> Dispatcher {
+impl CommandDispatcher {
+    pub(super) fn new(session: Rc<Session>) -> CommandDispatcher {
         let decoder = Decoder::new(Limits::BEFORE_LOGIN);
-        Dispatcher { session, decoder, held: None, transaction: None, is_blocking: false }
+        CommandDispatcher { session, decoder, held: None, transaction: None, is_blocking: false }
     }
 
     /// The memory of the commands that have not reached the pipeline.
     pub(super) fn bytes(&self) -> usize {
         self.decoder.held_bytes()
             + self.held.as_ref().map_or(0, |held| held.bytes)
-            + self.transaction.as_ref().map_or(0, Transaction::bytes)
+            + self.transaction.as_ref().map_or(0, MultiBlock::bytes)
     }
 
     /// Whether at least part of a command has been taken from the input and has no place in the pipeline yet.
@@ -121,7 +121,7 @@ impl Dispatcher {
                 pipeline.reply(Frame::error_of(error.class, [EXEC_REJECTED.as_bytes(), why].concat()));
             }
             (Err(error), transaction) => {
-                transaction.iter_mut().for_each(Transaction::abort);
+                transaction.iter_mut().for_each(MultiBlock::abort);
                 pipeline.reply(error);
             }
         }
@@ -252,7 +252,7 @@ impl Dispatcher {
         let frame = match (action, self.transaction.is_some()) {
             (TransactionAction::Multi, true) => Frame::error("ERR MULTI calls can not be nested"),
             (TransactionAction::Multi, false) => {
-                self.transaction = Some(Transaction::begin(&session));
+                self.transaction = Some(MultiBlock::begin(&session));
                 Frame::OK
             }
             (TransactionAction::Exec, _) => match self.transaction.take() {

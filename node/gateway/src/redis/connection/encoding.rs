@@ -5,7 +5,7 @@
 
 use super::replies::Due;
 use crate::store::{ListedElements, Store};
-use anser_resp::{Encoder, Frame};
+use anser_resp::{Frame, FrameEncoder};
 use bytes::BytesMut;
 
 /// A reply with up to this much memory is encoded in one step.
@@ -16,7 +16,7 @@ pub(super) const TURN_COST_MAX: usize = 4 << 20;
 const ELEMENT_BYTES: usize = 8;
 
 pub(super) struct Encoding {
-    encoder: Encoder,
+    encoder: FrameEncoder,
     /// The expected size of the remaining output.
     unencoded_bytes: usize,
     /// The elements of the replies that wait only for this one.
@@ -27,7 +27,7 @@ pub(super) struct Encoding {
 impl Encoding {
     pub(super) fn new(store: &Store, reply: Due, queued_elements: usize) -> Encoding {
         Encoding {
-            encoder: Encoder::new(reply.frame, reply.protocol),
+            encoder: FrameEncoder::new(reply.frame, reply.protocol),
             unencoded_bytes: reply.bytes - surplus_bytes(reply.elements),
             queued_elements,
             _elements: store.hold_elements((reply.elements + queued_elements) * size_of::<Frame>()),

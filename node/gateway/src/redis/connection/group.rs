@@ -11,7 +11,7 @@ use anser_model::operation::{
 const POPPED_BYTES: usize = 256 << 10;
 
 /// The sizes of a request that is being formed.
-pub(super) struct Group {
+pub(super) struct RequestSizes {
     commands: usize,
     commands_max: usize,
     payload_bytes: usize,
@@ -23,9 +23,9 @@ pub(super) struct Group {
     may_repeat_a_read: bool,
 }
 
-impl Group {
-    pub(super) fn new(commands_max: usize, value_bytes_max: usize) -> Group {
-        Group {
+impl RequestSizes {
+    pub(super) fn new(commands_max: usize, value_bytes_max: usize) -> RequestSizes {
+        RequestSizes {
             commands: 0,
             commands_max: commands_max.min(COMMANDS_MAX),
             payload_bytes: 0,
@@ -106,13 +106,13 @@ pub(super) fn final_replies(replies: &[Reply], trailing_reads: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Command, Group, Rejection, Reply, StringCommand, final_replies};
+    use super::{Command, Rejection, Reply, RequestSizes, StringCommand, final_replies};
 
     const GET: Command = Command::String(StringCommand::Get);
     const INCR: Command = Command::String(StringCommand::Increment(1));
 
     fn admitted(window: usize, commands: &[Command]) -> usize {
-        let mut group = Group::new(window, 16 << 20);
+        let mut group = RequestSizes::new(window, 16 << 20);
         commands.iter().take_while(|command| group.admit(command)).count()
     }
 

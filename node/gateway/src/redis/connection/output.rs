@@ -2,7 +2,7 @@
 //!
 //! Invariant: bytes leave in the order in which they were added.
 
-use crate::redis::session::pubsub::broadcast::{Broadcast, REFERENCE_BYTES};
+use crate::redis::session::pubsub::broadcast::{REFERENCE_BYTES, SharedMessage};
 use bytes::{Buf, BytesMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -14,7 +14,7 @@ pub(super) const IDLE_BUFFER_BYTES_MAX: usize = 16 << 10;
 const IDLE_PARTS_MAX: usize = 16;
 
 #[derive(Default)]
-pub(super) struct Output {
+pub(super) struct OutputBuffer {
     /// The unwritten replies. New ones are encoded at its end.
     pub(super) replies: BytesMut,
     /// Their order among the messages. The replies that no part covers come last.
@@ -31,12 +31,12 @@ enum Part {
     /// The next bytes of `replies`.
     Replies(usize),
     Message {
-        message: Rc<Broadcast>,
+        message: Rc<SharedMessage>,
         written: usize,
     },
 }
 
-impl Output {
+impl OutputBuffer {
     pub(super) fn len(&self) -> usize {
         self.replies.len() + self.message_bytes
     }
@@ -54,7 +54,7 @@ impl Output {
         self.message_bytes
     }
 
-    pub(super) fn push(&mut self, message: Rc<Broadcast>) {
+    pub(super) fn push(&mut self, message: Rc<SharedMessage>) {
         if self.replies.len() > self.covered_bytes {
             self.parts.push_back(Part::Replies(self.replies.len() - self.covered_bytes));
             self.covered_bytes = self.replies.len();
@@ -123,7 +123,7 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
-    use super::{Broadcast, Output};
+    use super::{OutputBuffer, SharedMessage};
     use crate::redis::session::pubsub::broadcast::BroadcastBytes;
     use anser_resp::{Frame, Protocol};
 
@@ -131,11 +131,11 @@ mod tests {
     fn replies_and_messages_keep_their_order_however_the_writes_are_cut() {
         let total = BroadcastBytes::default();
         for write_bytes in 1..30 {
-            let mut output = Output::default();
+            let mut output = OutputBuffer::default();
             for number in 1..=6 {
                 match number {
                     2 | 3 | 5 => {
-                        output.push(Broadcast::new(&Frame::Integer(number), Protocol::Resp2, &total))
+                        output.push(SharedMessage::new(&Frame::Integer(number), Protocol::Resp2, &total))
                     }
                     _ => Frame::Integer(number).encode(Protocol::Resp2, &mut output.replies),
                 }

@@ -4,14 +4,14 @@
 //! that order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
 //! Consecutive `PUBLISH` commands form one barrier.
 
-use super::group::{self, Group};
+use super::group::{self, RequestSizes};
 use super::lanes::Lanes;
-use super::replies::{Replies, Ticket};
+use super::replies::{Replies, ReplyNumber};
 use super::tasks::Tasks;
-use super::window::{RUNNING_MAX, Window};
+use super::window::{PipelineWindow, RUNNING_MAX};
 use crate::redis::outcome;
 use crate::redis::session::{Session, pubsub, unexpected_reply};
-use crate::redis::transaction::{self, Call};
+use crate::redis::transaction::{self, ScriptCall};
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, Reply};
@@ -37,7 +37,7 @@ const SCRIPT_WEIGHT: usize = 16;
 enum Work {
     Command(Command, Origin),
     /// With the time at which it was read.
-    Script(Box<Call>, Ticket, Instant),
+    Script(Box<ScriptCall>, ReplyNumber, Instant),
 }
 
 impl Work {
@@ -57,7 +57,7 @@ impl Work {
 
 /// The destination and properties of a command's reply.
 struct Origin {
-    ticket: Ticket,
+    ticket: ReplyNumber,
     form: Form,
     /// When the command was read.
     arrival: Instant,
@@ -75,7 +75,7 @@ enum Form {
 
 /// Consecutive `PUBLISH` commands that have not started.
 struct Publications {
-    tickets: Vec<Ticket>,
+    tickets: Vec<ReplyNumber>,
     messages: Vec<Publication>,
     bytes: usize,
     /// When the first was read.
@@ -92,17 +92,17 @@ enum Finished {
     },
     Script {
         key: Key,
-        ticket: Ticket,
+        ticket: ReplyNumber,
         bytes: usize,
         frame: Frame,
     },
     Publications {
-        tickets: Vec<Ticket>,
+        tickets: Vec<ReplyNumber>,
         bytes: usize,
         frames: Vec<Frame>,
     },
     Barrier {
-        ticket: Ticket,
+        ticket: ReplyNumber,
         bytes: usize,
         frame: Frame,
     },
@@ -112,7 +112,7 @@ pub(super) struct Pipeline {
     session: Rc<Session>,
     pub(super) replies: Replies,
     lanes: Lanes<Work>,
-    window: Window,
+    window: PipelineWindow,
     tasks: Tasks<Finished>,
     is_at_barrier: bool,
     /// Whether a command waits outside the pipeline, such as a block. It may write any key.
@@ -132,7 +132,7 @@ impl Pipeline {
             session,
             replies: Replies::default(),
             lanes: Lanes::new(Work::position),
-            window: Window::new(),
+            window: PipelineWindow::new(),
             tasks: Tasks::new(),
             is_at_barrier: false,
             is_followed: false,
@@ -201,14 +201,14 @@ impl Pipeline {
         }
     }
 
-    fn enqueue(&mut self, key: Key, command: Command, ticket: Ticket, form: Form, arrival: Instant) {
+    fn enqueue(&mut self, key: Key, command: Command, ticket: ReplyNumber, form: Form, arrival: Instant) {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
         let origin = Origin { ticket, form, arrival, is_write: !command.is_read(), is_alone: false, bytes };
         self.push(key, Work::Command(command, origin));
     }
 
-    pub(super) fn add_script(&mut self, key: Key, call: Call, arrival: Instant) {
+    pub(super) fn add_script(&mut self, key: Key, call: ScriptCall, arrival: Instant) {
         self.command_bytes += WORK_OVERHEAD_BYTES + call.bytes();
         let ticket = self.replies.reserve();
         self.push(key, Work::Script(Box::new(call), ticket, arrival));
@@ -293,7 +293,7 @@ impl Pipeline {
             });
         }
         // The leading commands of the lane share one request, and so one round of replication.
-        let mut group = Group::new(self.window.available(), session.store().config().value_bytes_max);
+        let mut group = RequestSizes::new(self.window.available(), session.store().config().value_bytes_max);
         let capacity = queue.len().min(self.window.available()).min(COMMANDS_MAX);
         let mut commands = Vec::with_capacity(capacity);
         let mut origins = Vec::<Origin>::with_capacity(capacity);

@@ -3,7 +3,7 @@
 //! Invariant: replies leave in the order of their commands, each in the protocol version that was current
 //! when its command finished.
 
-use crate::redis::outcome::{self, Parts, REPLY_BYTES_MAX};
+use crate::redis::outcome::{self, JointResult, REPLY_BYTES_MAX};
 use crate::store::StoreError;
 use anser_model::operation::Reply;
 use anser_resp::{Combine, Frame, Protocol};
@@ -14,7 +14,7 @@ const IDLE_SLOTS_MAX: usize = 64;
 
 /// The position of a command on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ticket(pub(super) u64);
+pub(super) struct ReplyNumber(pub(super) u64);
 
 /// A reply that is next in order.
 pub(super) struct Due {
@@ -48,7 +48,7 @@ struct Gathering {
     combine: Combine,
     replies: Vec<Reply>,
     missing: usize,
-    parts: Parts,
+    parts: JointResult,
 }
 
 #[derive(Default)]
@@ -81,28 +81,28 @@ impl Replies {
     }
 
     /// Reserves the position of the next command's reply.
-    pub(super) fn reserve(&mut self) -> Ticket {
+    pub(super) fn reserve(&mut self) -> ReplyNumber {
         self.push(State::Running)
     }
 
     /// Like `reserve`, for a command with at least one part.
-    pub(super) fn reserve_parts(&mut self, parts: usize, combine: Combine) -> Ticket {
+    pub(super) fn reserve_parts(&mut self, parts: usize, combine: Combine) -> ReplyNumber {
         let replies = vec![Reply::Skipped; parts];
         self.push(State::Gathering(Box::new(Gathering {
             combine,
             replies,
             missing: parts,
-            parts: Parts::default(),
+            parts: JointResult::default(),
         })))
     }
 
-    fn push(&mut self, state: State) -> Ticket {
-        let ticket = Ticket(self.first + self.slots.len() as u64);
+    fn push(&mut self, state: State) -> ReplyNumber {
+        let ticket = ReplyNumber(self.first + self.slots.len() as u64);
         self.slots.push_back(Slot { state, bytes: 0, elements: 0, ends_batch: false });
         ticket
     }
 
-    fn slot(&mut self, ticket: Ticket) -> Option<&mut Slot> {
+    fn slot(&mut self, ticket: ReplyNumber) -> Option<&mut Slot> {
         self.slots.get_mut(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)
     }
 
@@ -111,7 +111,7 @@ impl Replies {
         self.slots.back_mut().into_iter().for_each(|slot| slot.ends_batch = true);
     }
 
-    pub(super) fn fill(&mut self, ticket: Ticket, frame: Frame, protocol: Protocol) {
+    pub(super) fn fill(&mut self, ticket: ReplyNumber, frame: Frame, protocol: Protocol) {
         let Some(slot) = self.slot(ticket) else { return };
         let bytes = outcome::frame_bytes(&frame);
         if bytes > REPLY_BYTES_MAX {
@@ -124,7 +124,7 @@ impl Replies {
     }
 
     /// Whether a part of the command has failed, so that the other parts need not run.
-    pub(super) fn has_failed(&mut self, ticket: Ticket) -> bool {
+    pub(super) fn has_failed(&mut self, ticket: ReplyNumber) -> bool {
         let state = self.slot(ticket).map(|slot| &slot.state);
         matches!(state, Some(State::Gathering(gathering)) if gathering.parts.has_failed())
     }
@@ -132,7 +132,7 @@ impl Replies {
     /// Records the result of one part. The last one completes the command.
     pub(super) fn fill_part(
         &mut self,
-        ticket: Ticket,
+        ticket: ReplyNumber,
         part: usize,
         is_write: bool,
         result: Result<Reply, StoreError>,

@@ -2,7 +2,7 @@
 //!
 //! Buffers grow with the traffic and are released when empty, so that idle connections use little memory.
 
-use super::output::{IDLE_BUFFER_BYTES_MAX, Output};
+use super::output::{IDLE_BUFFER_BYTES_MAX, OutputBuffer};
 use crate::metrics::Totals;
 use bytes::{BufMut, BytesMut};
 use std::pin::{Pin, pin};
@@ -21,11 +21,11 @@ const WRITE_SLICES_MAX: usize = 256;
 /// destroy the last replies.
 const LINGER: Duration = Duration::from_secs(1);
 
-pub(super) struct Socket<S> {
+pub(super) struct RedisSocket<S> {
     stream: S,
     totals: Rc<Totals>,
     pub(super) input: BytesMut,
-    pub(super) output: Output,
+    pub(super) output: OutputBuffer,
     /// When input was last read.
     pub(super) arrival: Instant,
     read_bytes: usize,
@@ -37,13 +37,13 @@ pub(super) struct Socket<S> {
     is_unflushed: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    pub(super) fn new(stream: S, totals: Rc<Totals>) -> Socket<S> {
-        Socket {
+impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
+    pub(super) fn new(stream: S, totals: Rc<Totals>) -> RedisSocket<S> {
+        RedisSocket {
             stream,
             totals,
             input: BytesMut::new(),
-            output: Output::default(),
+            output: OutputBuffer::default(),
             arrival: Instant::now(),
             read_bytes: READ_BYTES_MIN,
             input_peak_bytes: 0,
@@ -138,7 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     /// Ends the output. If it `lingers`, it waits briefly for the client to close its side.
     pub(super) async fn close(self, lingers: bool) {
-        let Socket { mut stream, input, output, .. } = self;
+        let RedisSocket { mut stream, input, output, .. } = self;
         drop((input, output));
         let closing = async {
             stream.shutdown().await?;

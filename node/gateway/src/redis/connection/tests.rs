@@ -3,8 +3,8 @@
 mod conversations;
 mod large_replies;
 
-use super::{CloseReason, Connection};
-use crate::redis::session::{Service, Session};
+use super::{CloseReason, RedisConnection};
+use crate::redis::session::{RedisService, Session};
 use crate::store::fake::{self, reply};
 use anser_model::RingVersion;
 use anser_model::operation::{self, Command, Environment, Revision, run_request};
@@ -96,11 +96,12 @@ fn coordinator(fault: Fault) -> impl FnMut(&ClientRequest) -> Option<Body> {
 fn serve(is_logged_in: bool, input: &str, fault: Fault) -> Served {
     let mut served = Served::default();
     fake::run(coordinator(fault), async |store, caller, fake| {
-        let service = Rc::new(Service::new(store.clone()));
+        let service = Rc::new(RedisService::new(store.clone()));
         let client = service.clients.add(store.config().reported_address());
         let session = Session::new(service, client, is_logged_in.then(|| caller.clone()));
         let stream = tokio::io::join(input.as_bytes(), Writes(&mut served.writes));
-        served.reason = Some(Connection::new(session, stream, store.sockets().watch_nothing()).run().await);
+        served.reason =
+            Some(RedisConnection::new(session, stream, store.sockets().watch_nothing()).run().await);
         for request in fake.batches.borrow().iter().flatten() {
             let ClientRequest::Execute(execute) = request else { continue };
             served.requests.push(format!("{}{}", execute.key, execute.request.commands.len()));
@@ -216,14 +217,14 @@ fn connection_without_a_valid_login_closes_at_its_deadline() {
             let [operator, name] = ["admin", caller.name()].map(|name| CertificateName::new(name).unwrap());
             let change =
                 Change::Access(Box::new(AccessChange { operator, name, action: AccessAction::Revoke }));
-            let service = Rc::new(Service::new(store.clone()));
+            let service = Rc::new(RedisService::new(store.clone()));
             let sessions = [None, Some(caller.clone())].map(|caller| {
                 Session::new(service.clone(), service.clients.add(store.config().reported_address()), caller)
             });
             fake.mailbox.set_record(fake::record().next(ChangeId(1), &change).unwrap().unwrap().into());
             for session in sessions {
                 let (_client_side, stream) = tokio::io::duplex(64);
-                let mut connection = Connection::new(session, stream, store.sockets().watch_nothing());
+                let mut connection = RedisConnection::new(session, stream, store.sockets().watch_nothing());
                 connection.login_deadline = Some(Instant::now() + Duration::from_millis(20));
                 assert_eq!(timeout(Duration::from_secs(5), connection.run()).await, Ok(CloseReason::Access));
             }

@@ -13,15 +13,15 @@ const FIRST_ESTIMATE_BYTES: usize = 512 << 10;
 const DECAY: usize = 8;
 
 /// Counts commands in flight.
-pub(super) struct Window {
+pub(super) struct PipelineWindow {
     in_flight: usize,
     /// A decaying maximum of the reply sizes.
     estimate_bytes: usize,
 }
 
-impl Window {
-    pub(super) fn new() -> Window {
-        Window { in_flight: 0, estimate_bytes: FIRST_ESTIMATE_BYTES }
+impl PipelineWindow {
+    pub(super) fn new() -> PipelineWindow {
+        PipelineWindow { in_flight: 0, estimate_bytes: FIRST_ESTIMATE_BYTES }
     }
 
     /// The number of commands that may start; at least one if none is in flight.
@@ -45,11 +45,11 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
-    use super::{RUNNING_MAX, Window};
+    use super::{PipelineWindow, RUNNING_MAX};
 
     #[test]
     fn small_replies_open_the_window_and_one_large_reply_narrows_it() {
-        let mut window = Window::new();
+        let mut window = PipelineWindow::new();
         assert_eq!(window.available(), 32);
         (0..32).for_each(|_| window.observe(10));
         assert_eq!(window.available(), RUNNING_MAX);

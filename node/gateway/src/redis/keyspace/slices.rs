@@ -26,7 +26,7 @@ const SHOWN_BYTES_MAX: usize = 100;
 
 /// The place at which a `SCAN` continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Cursor {
+pub(super) struct SliceCursor {
     /// The offset of a [`Walk`](crate::store::Walk).
     pub offset: u64,
     /// The first slice at that offset that has not been returned.
@@ -35,19 +35,19 @@ pub(super) struct Cursor {
 
 /// The matches at a cursor's offset that fit one reply.
 pub(super) struct Slices {
-    start: Cursor,
+    start: SliceCursor,
     /// The first slice that is left to the next call.
     end: u32,
     keys: Vec<Bytes>,
     bytes: usize,
 }
 
-impl Cursor {
+impl SliceCursor {
     /// A number that is too large for a cursor is an offset beyond the end.
-    pub fn decode(number: u64) -> Cursor {
+    pub fn decode(number: u64) -> SliceCursor {
         match u32::try_from(number >> OFFSET_BITS) {
-            Ok(slice) if slice < SLICES => Cursor { offset: number % (1 << OFFSET_BITS), slice },
-            _ => Cursor { offset: number, slice: 0 },
+            Ok(slice) if slice < SLICES => SliceCursor { offset: number % (1 << OFFSET_BITS), slice },
+            _ => SliceCursor { offset: number, slice: 0 },
         }
     }
 
@@ -57,7 +57,7 @@ impl Cursor {
 }
 
 impl Slices {
-    pub fn new(start: Cursor) -> Slices {
+    pub fn new(start: SliceCursor) -> Slices {
         Slices { start, end: SLICES, keys: Vec::new(), bytes: 0 }
     }
 
@@ -81,8 +81,8 @@ impl Slices {
     }
 
     /// The cursor of the slices that did not fit, if there are any.
-    pub fn rest(&self) -> Option<Cursor> {
-        (self.end < SLICES).then_some(Cursor { slice: self.end, ..self.start })
+    pub fn rest(&self) -> Option<SliceCursor> {
+        (self.end < SLICES).then_some(SliceCursor { slice: self.end, ..self.start })
     }
 
     /// The size of the keys.
@@ -116,18 +116,18 @@ mod tests {
 
     #[test]
     fn cursor_and_slice_are_golden() {
-        let last = Cursor { offset: (32_768 << 32) - 1, slice: SLICES - 1 };
+        let last = SliceCursor { offset: (32_768 << 32) - 1, slice: SLICES - 1 };
         assert_eq!(last.encode(), (1 << 53) - 1);
-        assert_eq!(Cursor::decode(last.encode()), last);
-        assert_eq!(Cursor::decode(7 << 32), Cursor { offset: 7 << 32, slice: 0 });
-        assert_eq!(Cursor::decode(1 << 53), Cursor { offset: 1 << 53, slice: 0 });
+        assert_eq!(SliceCursor::decode(last.encode()), last);
+        assert_eq!(SliceCursor::decode(7 << 32), SliceCursor { offset: 7 << 32, slice: 0 });
+        assert_eq!(SliceCursor::decode(1 << 53), SliceCursor { offset: 1 << 53, slice: 0 });
         assert_eq!(slice_of(b"123456789"), 56);
     }
 
     #[test]
     fn slice_that_exceeds_a_reply_is_an_error_that_names_its_group() {
         let key = [&b"{big\r\n}"[..], &[b'k'; 16_000]].concat();
-        let mut slices = Slices::new(Cursor { offset: 0, slice: slice_of(&key) });
+        let mut slices = Slices::new(SliceCursor { offset: 0, slice: slice_of(&key) });
         slices.end = slice_of(&key) + 2;
         let error = (0..2000).find_map(|_| slices.add(&key).err()).unwrap().to_string();
         assert!(error.starts_with(r"the group {big\r\n} has too many"), "{error}");

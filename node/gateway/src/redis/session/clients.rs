@@ -9,7 +9,7 @@
 //! A message counts once, however many subscribers have not read it. It adds to the size of each of them.
 
 use super::pubsub::PubSub;
-use super::pubsub::broadcast::{Broadcast, BroadcastBytes, REFERENCE_BYTES};
+use super::pubsub::broadcast::{BroadcastBytes, REFERENCE_BYTES, SharedMessage};
 use super::pubsub::subscriber::Subscriber;
 use crate::metrics::CloseReason;
 use anser_resp::Protocol;
@@ -32,13 +32,13 @@ const TRACKED_BYTES_MIN: usize = 16 << 10;
 const HOARDING_FACTOR: usize = 2;
 
 /// The part of a connection's state that other connections can see.
-pub(crate) struct Client {
+pub(crate) struct ClientInfo {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     pub(crate) opened: Instant,
-    pub(crate) details: RefCell<Details>,
+    pub(crate) details: RefCell<ClientDetails>,
     pub(crate) subscriber: RefCell<Subscriber>,
-    usage: Cell<Usage>,
+    usage: Cell<ClientMemory>,
     /// When its task last ran with a large usage.
     active_at: Cell<tokio::time::Instant>,
     /// When it last accepted output, if some remains.
@@ -49,13 +49,13 @@ pub(crate) struct Client {
 
 /// The memory that a connection keeps in use, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
+pub(crate) struct ClientMemory {
     pub(crate) own: usize,
     /// Its unread messages.
     pub(crate) shared: usize,
 }
 
-impl Usage {
+impl ClientMemory {
     pub(crate) fn total(self) -> usize {
         self.own + self.shared
     }
@@ -63,7 +63,7 @@ impl Usage {
 
 /// The fields of `CLIENT LIST` that commands change.
 #[derive(Default)]
-pub(crate) struct Details {
+pub(crate) struct ClientDetails {
     pub(crate) user: String,
     pub(crate) name: Bytes,
     pub(crate) library_name: Bytes,
@@ -72,9 +72,9 @@ pub(crate) struct Details {
     pub(crate) protocol: Protocol,
 }
 
-impl Client {
+impl ClientInfo {
     /// The memory that the connection last reported.
-    pub(crate) fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> ClientMemory {
         self.usage.get()
     }
 
@@ -124,7 +124,7 @@ impl Client {
 
 /// All open connections.
 pub(crate) struct Clients {
-    open: RefCell<BTreeMap<u64, Rc<Client>>>,
+    open: RefCell<BTreeMap<u64, Rc<ClientInfo>>>,
     last_id: Cell<u64>,
     /// The connections' own memory.
     own_bytes: Cell<usize>,
@@ -151,9 +151,9 @@ impl Clients {
         }
     }
 
-    pub(crate) fn add(&self, address: SocketAddr) -> Rc<Client> {
+    pub(crate) fn add(&self, address: SocketAddr) -> Rc<ClientInfo> {
         self.last_id.update(|id| id + 1);
-        let client = Rc::new(Client {
+        let client = Rc::new(ClientInfo {
             id: self.last_id.get(),
             address,
             opened: Instant::now(),
@@ -170,17 +170,17 @@ impl Clients {
     }
 
     /// Forgets a connection that has dropped its buffers.
-    pub(crate) fn remove(&self, client: &Client) {
+    pub(crate) fn remove(&self, client: &ClientInfo) {
         if client.is_evicted() {
             self.evicted_bytes.update(|bytes| bytes - client.usage().total());
         }
-        self.set_usage(client, Usage::default());
+        self.set_usage(client, ClientMemory::default());
         self.open.borrow_mut().remove(&client.id);
         // Other subscribers may keep its messages in memory.
         self.evict();
     }
 
-    pub(crate) fn find(&self, id: u64) -> Option<Rc<Client>> {
+    pub(crate) fn find(&self, id: u64) -> Option<Rc<ClientInfo>> {
         self.open.borrow().get(&id).cloned()
     }
 
@@ -203,12 +203,12 @@ impl Clients {
     }
 
     /// The open connections, oldest first.
-    pub(crate) fn list(&self) -> Vec<Rc<Client>> {
+    pub(crate) fn list(&self) -> Vec<Rc<ClientInfo>> {
         self.open.borrow().values().cloned().collect()
     }
 
     /// Records a connection's memory. This may evict any connection, including that one.
-    pub(crate) fn report(&self, client: &Client, usage: Usage) {
+    pub(crate) fn report(&self, client: &ClientInfo, usage: ClientMemory) {
         if !client.is_evicted() {
             self.set_usage(client, usage);
             self.evict();
@@ -217,7 +217,7 @@ impl Clients {
 
     /// Returns whether a connection may keep the reply of a read. It may if the reply fits, if stalled
     /// connections give way, or if its next report will evict a hoarding connection.
-    pub(crate) fn make_room(&self, client: &Client, reply_bytes: usize) -> bool {
+    pub(crate) fn make_room(&self, client: &ClientInfo, reply_bytes: usize) -> bool {
         let needed_bytes = client.usage().total() + reply_bytes;
         let missing_bytes = (self.bytes() + reply_bytes).saturating_sub(self.allowed_bytes());
         missing_bytes == 0
@@ -226,7 +226,7 @@ impl Clients {
     }
 
     /// Evicts the largest stalled connections, if they can free the missing bytes. Returns whether they can.
-    fn evict_stalled(&self, reader: &Client, mut missing_bytes: usize) -> bool {
+    fn evict_stalled(&self, reader: &ClientInfo, mut missing_bytes: usize) -> bool {
         let mut stalled = self.list();
         stalled
             .retain(|other| other.id != reader.id && !other.is_evicted() && other.has_stalled_for(STALLED));
@@ -250,10 +250,13 @@ impl Clients {
     }
 
     /// Queues a message for a subscriber. This may evict any connection too.
-    pub(crate) fn queue_message(&self, client: &Client, message: &Rc<Broadcast>) {
+    pub(crate) fn queue_message(&self, client: &ClientInfo, message: &Rc<SharedMessage>) {
         if client.subscriber.borrow_mut().push(message) {
-            let Usage { own, shared } = client.usage();
-            self.report(client, Usage { own: own + REFERENCE_BYTES, shared: shared + message.bytes().len() });
+            let ClientMemory { own, shared } = client.usage();
+            self.report(
+                client,
+                ClientMemory { own: own + REFERENCE_BYTES, shared: shared + message.bytes().len() },
+            );
         }
         if client.is_evicted() {
             client.subscriber.borrow_mut().end(CloseReason::Buffers);
@@ -269,13 +272,13 @@ impl Clients {
         }
     }
 
-    fn mark_evicted(&self, client: &Client) {
+    fn mark_evicted(&self, client: &ClientInfo) {
         self.evicted_bytes.update(|bytes| bytes + client.usage().total());
         client.is_evicted.set(true);
         client.wake();
     }
 
-    fn set_usage(&self, client: &Client, usage: Usage) {
+    fn set_usage(&self, client: &ClientInfo, usage: ClientMemory) {
         self.own_bytes.update(|total| total - client.usage.replace(usage).own + usage.own);
     }
 
@@ -291,7 +294,7 @@ impl Clients {
         self.wake_all();
     }
 
-    pub(crate) fn is_dismissed(&self, client: &Client) -> bool {
+    pub(crate) fn is_dismissed(&self, client: &ClientInfo) -> bool {
         client.id <= self.last_dismissed_id.get()
     }
 
@@ -307,11 +310,11 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
-    use super::{Broadcast, Clients, Usage};
+    use super::{ClientMemory, Clients, SharedMessage};
     use anser_resp::{Frame, Protocol};
 
-    fn own(bytes: usize) -> Usage {
-        Usage { own: bytes, shared: 0 }
+    fn own(bytes: usize) -> ClientMemory {
+        ClientMemory { own: bytes, shared: 0 }
     }
 
     #[test]
@@ -336,9 +339,9 @@ mod tests {
         let clients = Clients::new(10_000);
         let [first, second, publisher] = [(); 3].map(|()| clients.add(([127, 0, 0, 1], 1).into()));
         let frame = Frame::Bulk(vec![0; 8000].into());
-        let message = Broadcast::new(&frame, Protocol::Resp2, clients.broadcast_bytes());
+        let message = SharedMessage::new(&frame, Protocol::Resp2, clients.broadcast_bytes());
         for subscriber in [&first, &second] {
-            clients.report(subscriber, Usage { own: 0, shared: message.bytes().len() });
+            clients.report(subscriber, ClientMemory { own: 0, shared: message.bytes().len() });
         }
         let evicted = || [&first, &second, &publisher].map(|client| client.is_evicted());
         assert_eq!(evicted(), [false; 3]);

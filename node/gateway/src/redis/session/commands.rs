@@ -1,8 +1,8 @@
 //! The commands on the connection: `HELLO`, `AUTH`, `QUIT`, `RESET`, `SELECT`, `CLIENT` and `WAIT`.
 
-use super::{Session, Watch, info};
+use super::{Session, WatchState, info};
 use crate::cause::Cause;
-use crate::redis::session::clients::{Client, Details};
+use crate::redis::session::clients::{ClientDetails, ClientInfo};
 use crate::redis::session::{pubsub, sentinel};
 use crate::store::StoreError;
 use anser_resp::{ClientAction, ConnectionAction, Credentials, Frame, Protocol};
@@ -98,8 +98,8 @@ impl Session {
             return reply;
         }
         let previous = std::mem::replace(&mut self.client.details.borrow_mut().database, index);
-        if previous != index && matches!(*self.watch.borrow(), Watch::Keys(_)) {
-            self.watch.replace(Watch::Broken("SELECT changed the keyspace after WATCH"));
+        if previous != index && matches!(*self.watch.borrow(), WatchState::Keys(_)) {
+            self.watch.replace(WatchState::Broken("SELECT changed the keyspace after WATCH"));
         }
         reply
     }
@@ -133,7 +133,7 @@ impl Session {
     }
 
     /// The connections of the caller's own name. No grant covers the addresses of other clients.
-    fn list(&self, mut ids: Option<Vec<u64>>, is_subscribed: Option<bool>) -> Vec<Rc<Client>> {
+    fn list(&self, mut ids: Option<Vec<u64>>, is_subscribed: Option<bool>) -> Vec<Rc<ClientInfo>> {
         ids.iter_mut().for_each(|ids| ids.sort_unstable());
         let mut clients = self.service.clients.list();
         clients.retain(|client| {
@@ -145,10 +145,10 @@ impl Session {
     }
 
     /// The lines of `CLIENT LIST`. Fields without a meaning here are constant, since libraries expect them.
-    fn describe(&self, clients: &[Rc<Client>]) -> Frame {
+    fn describe(&self, clients: &[Rc<ClientInfo>]) -> Frame {
         let mut text = String::new();
         for client in clients {
-            let Details { user, name, library_name, library_version, database, protocol } =
+            let ClientDetails { user, name, library_name, library_version, database, protocol } =
                 &*client.details.borrow();
             let [name, library_name, library_version] =
                 [name, library_name, library_version].map(|bytes| String::from_utf8_lossy(bytes));

@@ -3,11 +3,11 @@
 //! Invariant: every statistic is true for this node. Deliberately absent: those that it does not measure as
 //! Redis does, such as the numbers of keys and hits.
 
-use super::{Service, Session};
+use super::{RedisService, Session};
 use crate::config::Config;
 use crate::metrics::CODES;
 use crate::platform;
-use crate::process::Usage;
+use crate::process::ProcessUsage;
 use crate::redis::session::pubsub::Audience;
 use crate::store::StoreError;
 use anser_model::ring::Permission;
@@ -23,7 +23,7 @@ const ALL_SECTIONS: [&str; 3] = ["all", "default", "everything"];
 
 /// The values in `INFO` at one moment, which a script takes to its thread.
 #[derive(Debug)]
-pub(crate) struct Info {
+pub(crate) struct InfoValues {
     port: u16,
     uptime_s: u64,
     is_serving: bool,
@@ -35,12 +35,12 @@ pub(crate) struct Info {
     buffer_bytes: usize,
 }
 
-impl Service {
-    pub(crate) fn info(&self) -> Info {
+impl RedisService {
+    pub(crate) fn info(&self) -> InfoValues {
         let config = self.store.config();
         let totals = self.store.metrics().totals();
         let topics = self.pubsub.topics.read();
-        Info {
+        InfoValues {
             port: config.reported_address().port(),
             uptime_s: self.started.elapsed().as_secs(),
             is_serving: self.store.is_serving(),
@@ -67,7 +67,7 @@ impl Service {
 /// The server as one run of a script sees it.
 #[derive(Debug)]
 pub(crate) struct ScriptServer {
-    info: Info,
+    info: InfoValues,
     audience: Result<Audience, StoreError>,
 }
 
@@ -103,7 +103,7 @@ impl ServerInfo for ScriptServer {
 }
 
 /// `INFO`, for section names in lower case.
-pub(super) fn reply(info: &Info, requested: &[Bytes]) -> Frame {
+pub(super) fn reply(info: &InfoValues, requested: &[Bytes]) -> Frame {
     let uptime_s = info.uptime_s;
     let server = format!(
         "redis_version:{REDIS_VERSION} anser_version:{} redis_mode:standalone arch_bits:{} process_id:{} \
@@ -114,9 +114,9 @@ pub(super) fn reply(info: &Info, requested: &[Bytes]) -> Frame {
         info.port,
         uptime_s / (24 * 60 * 60),
     );
-    let Info { connections, connections_max, blocked, buffer_bytes, .. } = info;
+    let InfoValues { connections, connections_max, blocked, buffer_bytes, .. } = info;
     let usage = platform::usage();
-    let memory = usage.as_ref().map(Usage::memory_fields).unwrap_or_default();
+    let memory = usage.as_ref().map(ProcessUsage::memory_fields).unwrap_or_default();
     let errors = CODES.iter().zip(info.errors).filter(|(_, count)| *count > 0);
     let errors: Vec<String> = errors.map(|(code, count)| format!("errorstat_{code}:count={count}")).collect();
     let sections = [
@@ -132,7 +132,7 @@ pub(super) fn reply(info: &Info, requested: &[Bytes]) -> Frame {
         ("Persistence", format!("loading:{} async_loading:0", u8::from(!info.is_serving))),
         ("Stats", info.statistics.map(|(name, value)| format!("{name}:{value}")).join(" ")),
         ("Replication", "role:master connected_slaves:0".to_owned()),
-        ("CPU", usage.as_ref().map(Usage::cpu_fields).unwrap_or_default()),
+        ("CPU", usage.as_ref().map(ProcessUsage::cpu_fields).unwrap_or_default()),
         ("Errorstats", errors.join(" ")),
         ("Cluster", "cluster_enabled:0".to_owned()),
         ("Keyspace", String::new()),

@@ -4,8 +4,8 @@ use anser_model::operation::COMMANDS_MAX;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    pub(crate) workspace: anser_evaluator::Limits,
+pub(crate) struct SessionLimits {
+    pub(crate) workspace: anser_evaluator::WorkspaceLimits,
     /// The number of commands between `MULTI` and `EXEC`.
     pub(crate) queued_max: usize,
     /// Their memory.
@@ -18,10 +18,10 @@ pub(crate) struct Limits {
     pub(crate) copied_bytes_max: usize,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
-            workspace: anser_evaluator::Limits::default(),
+impl Default for SessionLimits {
+    fn default() -> SessionLimits {
+        SessionLimits {
+            workspace: anser_evaluator::WorkspaceLimits::default(),
             queued_max: 100_000,
             queued_bytes_max: 64 << 20,
             request_commands_max: COMMANDS_MAX,

@@ -1,14 +1,14 @@
 //! Answers the requests of other members' gateways.
 
-use super::Service;
+use super::RedisService;
 use super::pubsub::census;
-use crate::store::Standing;
+use crate::store::NodeHealth;
 use anser_proto::gateway::{GatewayReply, GatewayRequest};
 use anser_proto::{Body, Refusal};
 use std::rc::Rc;
 
 /// Answers until the task is aborted.
-pub(crate) async fn serve(service: Rc<Service>) {
+pub(crate) async fn serve(service: Rc<RedisService>) {
     let mut requests = service.store.open_peer_requests();
     while let Some(envelope) = requests.recv().await {
         let Body::Gateway(request) = &envelope.body else { continue };
@@ -19,7 +19,7 @@ pub(crate) async fn serve(service: Rc<Service>) {
     }
 }
 
-async fn answer(service: &Service, request: &GatewayRequest) -> Option<GatewayReply> {
+async fn answer(service: &RedisService, request: &GatewayRequest) -> Option<GatewayReply> {
     let topics = &service.pubsub.topics;
     match request {
         GatewayRequest::Describe => describe(service),
@@ -37,8 +37,8 @@ async fn answer(service: &Service, request: &GatewayRequest) -> Option<GatewayRe
 }
 
 /// `None` if the clients of other gateways cannot use this one's address.
-fn describe(service: &Service) -> Option<GatewayReply> {
+fn describe(service: &RedisService) -> Option<GatewayReply> {
     let config = &service.store.config().sentinel;
-    let is_ready = service.store.standing() == Standing::Ready;
+    let is_ready = service.store.standing() == NodeHealth::Ready;
     config.is_shared.then(|| GatewayReply::Described { address: config.address.clone(), is_ready })
 }

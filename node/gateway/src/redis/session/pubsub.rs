@@ -12,16 +12,16 @@ mod publishing;
 pub(super) mod subscriber;
 mod topics;
 
-pub(crate) use publishing::{Audience, Held, Outgoing, publish_pipelined};
+pub(crate) use publishing::{Audience, HeldMessages, Outgoing, publish_pipelined};
 
 use crate::metrics::CloseReason;
-use crate::redis::session::Service;
+use crate::redis::session::RedisService;
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
 use anser_model::KeyspaceId;
-use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
+use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_resp::{Protocol, Publication, TopicKind};
-use broadcast::Broadcast;
+use broadcast::SharedMessage;
 use bytes::Bytes;
 use events::{EVENTS, SWITCH_MASTER};
 use std::cell::Cell;
@@ -55,7 +55,7 @@ impl PubSub {
     }
 
     /// Sends `+switch-master` to those clients.
-    pub(crate) fn announce_switch(&self, payload: Bytes, service: &Service) {
+    pub(crate) fn announce_switch(&self, payload: Bytes, service: &RedisService) {
         let publication = Publication { channel: SWITCH_MASTER.into(), payload };
         for topic in self.matching(EVENTS, &publication.channel) {
             self.deliver_to(&topic, &publication, service);
@@ -73,8 +73,8 @@ impl PubSub {
 
     /// Each matching pattern needs its own copy of a message. Between two copies, subscribers can
     /// write theirs, and evicted ones to close.
-    async fn deliver(&self, message: Message, service: &Service, slice: &mut TimeSlice) {
-        let Message { keyspace, channel, payload } = message;
+    async fn deliver(&self, message: ChannelMessage, service: &RedisService, slice: &mut TimeSlice) {
+        let ChannelMessage { keyspace, channel, payload } = message;
         let publication = Publication { channel, payload };
         for topic in self.matching(keyspace, &publication.channel) {
             self.deliver_to(&topic, &publication, service);
@@ -91,7 +91,7 @@ impl PubSub {
     }
 
     /// Queues a message for the current subscribers of one topic.
-    fn deliver_to(&self, topic: &Topic, publication: &Publication, service: &Service) {
+    fn deliver_to(&self, topic: &Topic, publication: &Publication, service: &RedisService) {
         let clients = &service.clients;
         let topics = self.topics.read();
         let Some(ids) = topics.subscribers_of(topic) else { return };
@@ -102,8 +102,8 @@ impl PubSub {
             // A connection takes its messages before its next command, which may change the protocol.
             let protocol = client.details.borrow().protocol;
             let encoded = if protocol == Protocol::Resp2 { &mut resp2 } else { &mut resp3 };
-            let message =
-                encoded.get_or_insert_with(|| Broadcast::new(&frame, protocol, clients.broadcast_bytes()));
+            let message = encoded
+                .get_or_insert_with(|| SharedMessage::new(&frame, protocol, clients.broadcast_bytes()));
             clients.queue_message(&client, message);
             client.wake();
         }
@@ -111,7 +111,7 @@ impl PubSub {
 }
 
 /// Waits until every message that is published from now on will reach this gateway.
-async fn open_inbox(service: &Rc<Service>) -> Result<(), StoreError> {
+async fn open_inbox(service: &Rc<RedisService>) -> Result<(), StoreError> {
     if !service.pubsub.is_collecting.replace(true) {
         tokio::task::spawn_local(collect(Rc::clone(service)));
     }
@@ -122,8 +122,8 @@ async fn open_inbox(service: &Rc<Service>) -> Result<(), StoreError> {
 }
 
 /// Delivers messages until the gateway stops.
-async fn collect(service: Rc<Service>) {
-    let Service { store, clients, pubsub, .. } = &*service;
+async fn collect(service: Rc<RedisService>) {
+    let RedisService { store, clients, pubsub, .. } = &*service;
     while !clients.is_stopping() {
         let from = *pubsub.delivered.borrow();
         match store.call_channels(ChannelRequest::Collect(from)).await {
@@ -146,7 +146,7 @@ async fn collect(service: Rc<Service>) {
     }
 }
 
-fn replace_inbox(service: &Service, first: Option<Position>) {
+fn replace_inbox(service: &RedisService, first: Option<Position>) {
     let mut subscribers = service.clients.list();
     subscribers.retain(|client| client.is_subscribed());
     for client in &subscribers {
@@ -179,14 +179,15 @@ mod tests {
         fake::run(
             |_| None,
             async |store, _, _| {
-                let service = Service::new(store.clone());
+                let service = RedisService::new(store.clone());
                 let client = service.clients.add(store.config().reported_address());
                 let keyspace = KeyspaceId(1);
                 let pattern =
                     |stars| Topic { keyspace, kind: TopicKind::Pattern, name: "*".repeat(stars).into() };
                 let topics: Vec<Topic> = (1..=PATTERNS).map(pattern).collect();
                 service.pubsub.topics.write().add(client.id, &BTreeSet::from_iter(&topics)).unwrap();
-                let message = Message { keyspace, channel: "news".into(), payload: vec![0; 1 << 20].into() };
+                let message =
+                    ChannelMessage { keyspace, channel: "news".into(), payload: vec![0; 1 << 20].into() };
                 let mut slice = TimeSlice::start();
                 let take = async {
                     let mut counts: Vec<usize> = Vec::new();

@@ -44,7 +44,7 @@ impl Sentinel {
 
 /// How a connection's client has found this gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum ClientOrigin {
     /// It has sent only commands that a connection to a Sentinel would send too.
     #[default]
     Unknown,
@@ -58,14 +58,14 @@ pub(super) enum Origin {
     Confirmed,
 }
 
-impl Origin {
+impl ClientOrigin {
     /// Whether a failing node closes the connection. A referral alone is not enough, since it may have been
     /// meant for another connection. One that waits for a message or an element would never see an error.
     fn must_move(self, is_waiting: bool) -> bool {
         match self {
-            Origin::Unknown | Origin::Direct => false,
-            Origin::Referred => is_waiting,
-            Origin::Stranded | Origin::Confirmed => true,
+            ClientOrigin::Unknown | ClientOrigin::Direct => false,
+            ClientOrigin::Referred => is_waiting,
+            ClientOrigin::Stranded | ClientOrigin::Confirmed => true,
         }
     }
 }
@@ -73,18 +73,19 @@ impl Origin {
 impl Session {
     /// Determines the connection's origin at its first command on data.
     pub(crate) fn note_command(&self, action: &Action) {
-        if self.origin.get() == Origin::Unknown && uses_data(action) {
+        if self.origin.get() == ClientOrigin::Unknown && uses_data(action) {
             let mut referrals = self.service.sentinel.referrals.borrow_mut();
             let is_referred = referrals.claim(&self.visitor(), self.client.opened);
-            self.origin.set(if is_referred { Origin::Referred } else { Origin::Direct });
+            self.origin.set(if is_referred { ClientOrigin::Referred } else { ClientOrigin::Direct });
         }
     }
 
     /// Notes an error that is being sent to the client.
     pub(crate) fn note_error(&self, error: &ErrorReply) {
         let is_outage = error.class == ErrorClass::Unavailable || error.code() == b"UNKNOWN";
-        if is_outage && self.service.sentinel.is_failing.get() && self.origin.get() == Origin::Referred {
-            self.origin.set(Origin::Stranded);
+        if is_outage && self.service.sentinel.is_failing.get() && self.origin.get() == ClientOrigin::Referred
+        {
+            self.origin.set(ClientOrigin::Stranded);
         }
     }
 
@@ -97,7 +98,7 @@ impl Session {
     /// `ROLE`, with which libraries check the master that a Sentinel has named.
     pub(super) fn role(&self) -> Frame {
         self.service.sentinel.is_used.set(true);
-        if self.origin.replace(Origin::Confirmed) == Origin::Unknown {
+        if self.origin.replace(ClientOrigin::Confirmed) == ClientOrigin::Unknown {
             // No other connection may take its referral.
             self.service.sentinel.referrals.borrow_mut().claim(&self.visitor(), self.client.opened);
         }
@@ -129,11 +130,11 @@ mod tests {
     #[test]
     fn failing_node_closes_only_the_connections_that_came_through_sentinel() {
         for (origin, when_idle, when_waiting) in [
-            (Origin::Unknown, false, false),
-            (Origin::Direct, false, false),
-            (Origin::Referred, false, true),
-            (Origin::Stranded, true, true),
-            (Origin::Confirmed, true, true),
+            (ClientOrigin::Unknown, false, false),
+            (ClientOrigin::Direct, false, false),
+            (ClientOrigin::Referred, false, true),
+            (ClientOrigin::Stranded, true, true),
+            (ClientOrigin::Confirmed, true, true),
         ] {
             assert_eq!(
                 [origin.must_move(false), origin.must_move(true)],

@@ -6,16 +6,16 @@
 use super::commit;
 use super::failure::Failure;
 use super::pace::Deadline;
-use super::plan::{Answer, Item, Plan, Verdict};
+use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use crate::cause::Cause;
 use crate::fallbacks::Fallback;
 use crate::redis::session::Session;
 use crate::store::{BULK_TIMEOUT, StoreError, is_scattered};
-use anser_evaluator::Step;
+use anser_evaluator::KeyStep;
 use anser_model::Key;
 use anser_model::operation::Command;
 use anser_model::ring::Permission;
-use anser_proto::transaction::{COMMAND_BYTES_MAX, Limit, check_keys};
+use anser_proto::transaction::{COMMAND_BYTES_MAX, TransactionLimit, check_keys};
 use anser_resp::Frame;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) struct Outline<'a> {
 }
 
 /// The end of a block that has not failed.
-pub(super) enum Attempt {
+pub(super) enum BlockEnding {
     /// It has run as a transaction.
     Ended(Verdict),
     /// It has had no effect, and must run per key.
@@ -48,10 +48,10 @@ pub(super) enum Attempt {
 }
 
 /// Commits the plan of a whole block in a linearizable keyspace.
-pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<Attempt, Failure> {
+pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<BlockEnding, Failure> {
     let session = plan.session;
     if let Some(fallback) = known_fallback(session, &outline)? {
-        return Ok(Attempt::FallsBack(fallback));
+        return Ok(BlockEnding::FallsBack(fallback));
     }
     let keyspace = session.keyspace()?;
     let mut scattered = plan.items.iter().filter_map(scattered_write);
@@ -73,7 +73,7 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<A
             if deadline.is_awaited() {
                 session.waits.restart();
             }
-            return Ok(Attempt::FallsBack(fallback));
+            return Ok(BlockEnding::FallsBack(fallback));
         }
     };
     if let Verdict::Committed { answers, .. } = &verdict {
@@ -89,7 +89,7 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<A
         let rounds = 2 + outline.keys.len().div_ceil(KEYS_PER_ROUND);
         session.waits.record_rounds(started, rounds as u32, outline.written_bytes);
     }
-    Ok(Attempt::Ended(verdict))
+    Ok(BlockEnding::Ended(verdict))
 }
 
 /// Commits a plan as a transaction, and tries again after contention while its client waits. Applications do
@@ -138,8 +138,10 @@ fn known_fallback(session: &Session, outline: &Outline<'_>) -> Result<Option<Fal
 /// such reason: the block would meet it again, after it had written its other keys.
 fn fallback_after(failure: &Failure, outline: &Outline<'_>) -> Option<Fallback> {
     match failure {
-        Failure::TooLarge(Limit::ReplyBytes) => Some(Fallback::ReadLimit),
-        Failure::TooLarge(Limit::Keys(_) | Limit::KeyBytes(_) | Limit::CommandBytes) => Some(Fallback::Size),
+        Failure::TooLarge(TransactionLimit::ReplyBytes) => Some(Fallback::ReadLimit),
+        Failure::TooLarge(
+            TransactionLimit::Keys(_) | TransactionLimit::KeyBytes(_) | TransactionLimit::CommandBytes,
+        ) => Some(Fallback::Size),
         // A transaction may write a key's whole value, where a plain request holds only its commands.
         Failure::Store(error) if error.cause() == Cause::ValueTooLarge && outline.fits_requests => {
             Some(Fallback::Size)
@@ -150,18 +152,18 @@ fn fallback_after(failure: &Failure, outline: &Outline<'_>) -> Option<Fallback> 
 
 fn scattered_write(item: &Item) -> Option<(&Key, &Command)> {
     match item {
-        Item::Step(Step::Key { key, command, .. }) if is_scattered(command) => Some((key, command)),
+        Item::Step(KeyStep::Key { key, command, .. }) if is_scattered(command) => Some((key, command)),
         _ => None,
     }
 }
 
 /// The data in the commands that have added elements to each collection, or removed some.
-fn growth<'a>(items: &'a [Item], answers: &[Answer]) -> BTreeMap<&'a Key, usize> {
+fn growth<'a>(items: &'a [Item], answers: &[ItemAnswer]) -> BTreeMap<&'a Key, usize> {
     let mut growth = BTreeMap::new();
     for (item, answer) in items.iter().zip(answers) {
         // `HMSET` replies with a status instead of a number.
         if let Some((key, command)) = scattered_write(item)
-            && matches!(answer, Answer::Frame(Frame::Integer(1..) | Frame::Simple(_)))
+            && matches!(answer, ItemAnswer::Frame(Frame::Integer(1..) | Frame::Simple(_)))
         {
             *growth.entry(key).or_default() += command.payload_bytes();
         }

@@ -3,22 +3,22 @@
 //! Invariant (I-64): a refusal aborts the whole block, unless another key of it has been written. The refused
 //! key's commands then get its error, and so does everything from the next command on the whole keyspace on.
 
-use super::auto::{self, Attempt, Outline};
+use super::auto::{self, BlockEnding, Outline};
 use super::call::{self, Prepared};
 use super::commit;
 use super::failure::Failure;
 use super::per_key::{Progress, Rehearsal, Shares};
-use super::plan::{Answer, Item, Plan, Verdict};
+use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::Obstacle;
 use crate::config::Multi;
 use crate::fallbacks::Fallback;
 use crate::redis::keyspace;
-use crate::redis::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, reply_too_large};
+use crate::redis::outcome::{JointResult, REPLY_BYTES_MAX, frame_bytes, reply_too_large};
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, Watched};
 use crate::store::StoreError;
-use anser_evaluator::{Refusal, Step};
+use anser_evaluator::{KeyStep, Refusal};
 use anser_model::Key;
 use anser_proto::transaction::KEYS_MAX;
 use anser_resp::{Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction};
@@ -28,7 +28,7 @@ use tokio::time::Instant;
 pub(super) const DISCARDED: &str = "EXECABORT Transaction discarded because of";
 
 /// The queued commands, and what is known about them.
-pub(super) struct Queued {
+pub(super) struct QueuedBlock {
     pub actions: Vec<Action>,
     pub watched: Watched,
     /// Whether they must be atomic across keys, whatever their scripts do.
@@ -56,7 +56,7 @@ struct Block<'a> {
     deferred: Vec<(usize, ConnectionAction)>,
     outgoing: Outgoing,
     /// Without its actions.
-    queued: Queued,
+    queued: QueuedBlock,
 }
 
 /// The reply of an `EXEC` that has had no effect.
@@ -77,7 +77,7 @@ fn failed(failure: Failure) -> Frame {
 }
 
 /// Returns the reply of `EXEC`. No other command of the connection may be running.
-pub(super) async fn run(session: &Session, queued: Queued) -> Frame {
+pub(super) async fn run(session: &Session, queued: QueuedBlock) -> Frame {
     let result = match Block::prepare(session, queued).await {
         Ok(block) => block.run().await,
         Err(failure) => Err(failed(failure)),
@@ -87,7 +87,7 @@ pub(super) async fn run(session: &Session, queued: Queued) -> Frame {
 }
 
 impl<'a> Block<'a> {
-    async fn prepare(session: &'a Session, mut queued: Queued) -> Result<Block<'a>, Failure> {
+    async fn prepare(session: &'a Session, mut queued: QueuedBlock) -> Result<Block<'a>, Failure> {
         let actions = std::mem::take(&mut queued.actions);
         let mut block = Block {
             session,
@@ -100,7 +100,7 @@ impl<'a> Block<'a> {
         for (position, action) in actions.into_iter().enumerate() {
             // A long block must not hold up the other connections of this thread.
             tokio::task::coop::consume_budget().await;
-            let item = match Step::try_from(action) {
+            let item = match KeyStep::try_from(action) {
                 Ok(step) => Item::Step(step),
                 Err(Action::Reply(frame)) => Item::Reply(frame),
                 // The message is only collected here. It leaves after the commit.
@@ -158,7 +158,7 @@ impl<'a> Block<'a> {
 
     /// Chooses between one transaction and a commit per key.
     async fn commit(&self) -> Result<Vec<Frame>, Frame> {
-        let Queued { is_across_keys, keys, written_bytes, fits_requests, .. } = &self.queued;
+        let QueuedBlock { is_across_keys, keys, written_bytes, fits_requests, .. } = &self.queued;
         // The client relies on atomicity, so this block fails rather than run per key.
         if *is_across_keys {
             return self.commit_across_keys().await;
@@ -177,9 +177,9 @@ impl<'a> Block<'a> {
             fits_requests: *fits_requests && !self.items.iter().any(Item::is_script),
         };
         match Box::pin(auto::commit(self.plan(), outline)).await.map_err(failed)? {
-            Attempt::Ended(verdict) => replies(Ok(verdict)),
+            BlockEnding::Ended(verdict) => replies(Ok(verdict)),
             // The attempt has had no effect, so every command can run again.
-            Attempt::FallsBack(fallback) => self.commit_divided(Some(fallback)).await,
+            BlockEnding::FallsBack(fallback) => self.commit_divided(Some(fallback)).await,
         }
     }
 
@@ -195,7 +195,7 @@ impl<'a> Block<'a> {
     /// Commits per key, unless a script or a set operation turns out to need a transaction. `fallback` is the
     /// reason why the block is no transaction by default.
     async fn commit_divided(&self, fallback: Option<Fallback>) -> Result<Vec<Frame>, Frame> {
-        let Queued { keys, watched, .. } = &self.queued;
+        let QueuedBlock { keys, watched, .. } = &self.queued;
         let shares = Shares::new(self.session, &self.items, watched).await;
         let may_lock = self.stages.is_empty() && keys.len() <= KEYS_MAX;
         // Per key, `SUNION a b` could be refused for the size of `a`, while a later `DEL b` succeeds.
@@ -268,7 +268,7 @@ impl<'a> Block<'a> {
         // All stages reserve their room first, so that every command can at least get its error.
         let reserved_bytes = later.iter().chain([first]).map(Shares::reserved_bytes).sum();
         let free_bytes = session.service.limits.workspace.reply_bytes_max.saturating_sub(reserved_bytes);
-        let mut progress = Progress { parts: Parts::default(), free_bytes, refusal: None };
+        let mut progress = Progress { parts: JointResult::default(), free_bytes, refusal: None };
         let mut frames = first.commit(&mut progress, self.start_by()).await?;
         for ((action, items), shares) in self.stages.iter().zip(later) {
             // Nothing runs after a stage with a refusal. A flush would delete values whose read was refused.
@@ -323,7 +323,7 @@ impl<'a> Block<'a> {
 
 fn replies(result: Result<Verdict, Failure>) -> Result<Vec<Frame>, Frame> {
     match result.map_err(failed)? {
-        Verdict::Committed { answers, .. } => Ok(answers.into_iter().map(Answer::into_frame).collect()),
+        Verdict::Committed { answers, .. } => Ok(answers.into_iter().map(ItemAnswer::into_frame).collect()),
         Verdict::WatchFailed => Err(Frame::NullArray),
     }
 }

@@ -2,32 +2,32 @@
 
 use super::failure::Failure;
 use crate::redis::session::Session;
-use crate::redis::session::pubsub::Held;
+use crate::redis::session::pubsub::HeldMessages;
 use crate::store::StoreError;
 use anser_evaluator::Workspace;
 use anser_model::Key;
 use anser_model::ring::Permission;
 use anser_resp::{Frame, ScriptAction, ScriptSource};
-use anser_script::{Invocation, LoadError, Script, Stop};
+use anser_script::{Invocation, Script, ScriptLoadError, Stop};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use std::sync::Arc;
 
 /// A script with its arguments.
 #[derive(Clone)]
-pub(crate) struct Call {
+pub(crate) struct ScriptCall {
     script: Script,
     /// The script's `KEYS`.
     names: Vec<Bytes>,
     arguments: Vec<Bytes>,
     is_read_only: bool,
     /// The messages of its latest run. Clones share them.
-    pub(super) publications: Held,
+    pub(super) publications: HeldMessages,
 }
 
 /// A command on scripts, after its use of the cache.
 pub(super) enum Prepared {
-    Call(Call),
+    Call(ScriptCall),
     Reply(Frame),
 }
 
@@ -36,7 +36,7 @@ pub(super) fn valid_keys(names: &[Bytes]) -> impl Iterator<Item = Key> {
     names.iter().filter_map(|name| Key::new(name.clone()).ok())
 }
 
-impl Call {
+impl ScriptCall {
     /// The keys that the call declares.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
         valid_keys(&self.names)
@@ -82,14 +82,18 @@ impl Call {
 }
 
 /// The call and its key, if the action runs a cached script on a key. Otherwise returns the action.
-pub(crate) fn cached_call(session: &Session, action: ScriptAction) -> Result<(Key, Call), ScriptAction> {
+pub(crate) fn cached_call(
+    session: &Session,
+    action: ScriptAction,
+) -> Result<(Key, ScriptCall), ScriptAction> {
     let ScriptAction::Eval { source, keys, .. } = &action else { return Err(action) };
     let found =
         valid_keys(keys).next().and_then(|key| Some((key, find(session, source).now_or_never()?.ok()?)));
     match (found, action) {
-        (Some((key, script)), ScriptAction::Eval { keys: names, arguments, is_read_only, .. }) => {
-            Ok((key, Call { script, names, arguments, is_read_only, publications: Held::default() }))
-        }
+        (Some((key, script)), ScriptAction::Eval { keys: names, arguments, is_read_only, .. }) => Ok((
+            key,
+            ScriptCall { script, names, arguments, is_read_only, publications: HeldMessages::default() },
+        )),
         (_, action) => Err(action),
     }
 }
@@ -99,8 +103,13 @@ pub(super) async fn prepare(session: &Session, action: ScriptAction) -> Result<P
     let scripts = &session.service.scripts;
     let prepared = match action {
         ScriptAction::Eval { source, keys: names, arguments, is_read_only } => {
-            let call =
-                |script| Call { script, names, arguments, is_read_only, publications: Held::default() };
+            let call = |script| ScriptCall {
+                script,
+                names,
+                arguments,
+                is_read_only,
+                publications: HeldMessages::default(),
+            };
             find(session, &source).await.map(call).map(Prepared::Call)
         }
         ScriptAction::Load(text) => {
@@ -116,15 +125,15 @@ pub(super) async fn prepare(session: &Session, action: ScriptAction) -> Result<P
         }
     };
     prepared.or_else(|error| match error {
-        LoadError::Invalid(reply) => Ok(Prepared::Reply(reply)),
-        LoadError::Stopped(stop) => Err(Failure::Stopped(stop)),
+        ScriptLoadError::Invalid(reply) => Ok(Prepared::Reply(reply)),
+        ScriptLoadError::Stopped(stop) => Err(Failure::Stopped(stop)),
     })
 }
 
-async fn find(session: &Session, source: &ScriptSource) -> Result<Script, LoadError> {
+async fn find(session: &Session, source: &ScriptSource) -> Result<Script, ScriptLoadError> {
     match source {
         ScriptSource::Text(text) => session.service.scripts.load(text.clone()).await,
-        ScriptSource::Sha(sha) => session.service.scripts.get(sha).map_err(LoadError::Invalid),
+        ScriptSource::Sha(sha) => session.service.scripts.get(sha).map_err(ScriptLoadError::Invalid),
     }
 }
 

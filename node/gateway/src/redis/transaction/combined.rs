@@ -6,15 +6,15 @@
 //! Invariant (I-65): a call that has been evaluated ends only with the outcome of its batch.
 
 use super::failure::Failure;
-use super::plan::{Answer, Incomplete, Item, Plan, Verdict};
-use crate::redis::batches::{LOCK_WAIT, Message, Submission};
+use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
+use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
-use anser_evaluator::batch::{self, Evaluated, Outcome};
-use anser_evaluator::{Step, Workspace};
+use anser_evaluator::batch::{self, CallOutcome, Evaluated};
+use anser_evaluator::{KeyStep, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
-use anser_proto::transaction::{Limit, check_keys};
+use anser_proto::transaction::{TransactionLimit, check_keys};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -62,7 +62,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let mut result = None;
     loop {
         match message {
-            Some(Message::Evaluate { fork, mut reply }) => {
+            Some(BatchMessage::Evaluate { fork, mut reply }) => {
                 let evaluated = tokio::select! {
                     biased;
                     // The batch has stopped waiting for a slow call, which will run alone.
@@ -76,7 +76,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
                     let _unawaited = reply.send(evaluated);
                 }
             }
-            Some(Message::Finish { outcome, durable }) => {
+            Some(BatchMessage::Finish { outcome, durable }) => {
                 return conclude(plan, outcome, durable, result, started);
             }
             // The batch was dropped. Without an evaluation, it cannot have sent any write of this call.
@@ -88,7 +88,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
 }
 
 /// Refuses too many keys before any is locked. A script may declare keys that it does not use.
-fn check_named_keys(plan: &Plan<'_>) -> Result<(), Limit> {
+fn check_named_keys(plan: &Plan<'_>) -> Result<(), TransactionLimit> {
     let commands = plan.items.iter().filter(|item| !item.is_script());
     let keys: BTreeSet<Key> = commands.flat_map(Item::keys).chain(plan.watched.keys().cloned()).collect();
     check_keys(keys.len(), keys.iter().map(|key| key.as_bytes().len()).sum())
@@ -97,14 +97,14 @@ fn check_named_keys(plan: &Plan<'_>) -> Result<(), Limit> {
 /// The list from which a plan moves an item, if that is all it does.
 fn source(plan: &Plan<'_>) -> Option<Key> {
     match plan.items {
-        [Item::Step(Step::Compound(compound))] => compound.source_list().cloned(),
+        [Item::Step(KeyStep::Compound(compound))] => compound.source_list().cloned(),
         _ => None,
     }
 }
 
 /// Whether the plan uses several keys, whatever their values are.
 fn needs_locks(plan: &Plan<'_>) -> bool {
-    let is_fixed = |item: &&Item| matches!(item, Item::Step(Step::Key { .. } | Step::Keys { .. }));
+    let is_fixed = |item: &&Item| matches!(item, Item::Step(KeyStep::Key { .. } | KeyStep::Keys { .. }));
     let mut keys = plan.items.iter().filter(is_fixed).flat_map(Item::keys);
     let first = keys.next();
     keys.any(|key| Some(key) != first)
@@ -132,7 +132,7 @@ async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> 
     Ok(Verdict::Committed { answers, has_written: fork.has_written() })
 }
 
-async fn run_items(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Vec<Answer>, Failure> {
+async fn run_items(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Vec<ItemAnswer>, Failure> {
     // The batch may have spent the plan's own time in a wait for locks.
     let evaluate_by = plan.evaluate_by().max(Instant::now() + LOCK_WAIT);
     let running = tokio::time::timeout_at(evaluate_by, plan.run(fork));
@@ -160,14 +160,14 @@ fn failure_of(incomplete: Incomplete) -> Failure {
 /// `result` is that of the call's last evaluation.
 fn conclude(
     plan: &Plan<'_>,
-    outcome: Outcome<StoreError>,
+    outcome: CallOutcome<StoreError>,
     durable: u8,
     result: Option<Result<Verdict, Failure>>,
     started: Instant,
 ) -> Result<Verdict, Failure> {
     let session = plan.session;
     match outcome {
-        Outcome::Confirmed => {
+        CallOutcome::Confirmed => {
             // An error of the evaluation leaves only now too, since a wrong guess could have caused it.
             let verdict = result.ok_or_else(unexpected_reply)??;
             if matches!(verdict, Verdict::Committed { has_written: true, .. }) {
@@ -176,8 +176,8 @@ fn conclude(
             session.waits.record_success(started, 0);
             Ok(verdict)
         }
-        Outcome::Failed(failure) => Err(failure_of_batch(failure)),
-        Outcome::Unknown(error) => {
+        CallOutcome::Failed(failure) => Err(failure_of_batch(failure)),
+        CallOutcome::Unknown(error) => {
             // It counts as a write that no replica has confirmed, which a later `WAIT` reports.
             session.record_transaction(0);
             Err(error.into())
@@ -185,17 +185,19 @@ fn conclude(
     }
 }
 
-fn failure_of_batch(failure: batch::Failure<StoreError>) -> Failure {
+fn failure_of_batch(failure: batch::CallFailure<StoreError>) -> Failure {
     let error = match failure {
-        batch::Failure::Rejected(why) => return why.into(),
-        batch::Failure::Locked => StoreError::Locked,
-        batch::Failure::Expired => StoreError::WaitedTooLong,
-        batch::Failure::NoMemory => StoreError::Overloaded,
-        batch::Failure::TooLarge(limit) => return Failure::TooLarge(limit),
-        batch::Failure::LostPage => StoreError::lost_page(),
+        batch::CallFailure::Rejected(why) => return why.into(),
+        batch::CallFailure::Locked => StoreError::Locked,
+        batch::CallFailure::Expired => StoreError::WaitedTooLong,
+        batch::CallFailure::NoMemory => StoreError::Overloaded,
+        batch::CallFailure::TooLarge(limit) => return Failure::TooLarge(limit),
+        batch::CallFailure::LostPage => StoreError::lost_page(),
         // The request may have left an intent, which is never committed.
-        batch::Failure::Request(StoreError::Unknown(_)) => StoreError::TimedOut { needed: 0, answered: 0 },
-        batch::Failure::Request(error) => error,
+        batch::CallFailure::Request(StoreError::Unknown(_)) => {
+            StoreError::TimedOut { needed: 0, answered: 0 }
+        }
+        batch::CallFailure::Request(error) => error,
     };
     error.into()
 }

@@ -6,7 +6,7 @@
 //! | any other, if its client may run transactions | [combined](super::combined) with other waiting plans |
 //! | any other, in an available keyspace or with a read grant | by [revision](super::revision) |
 
-use super::call::{self, Call, Prepared};
+use super::call::{self, Prepared, ScriptCall};
 use super::failure::Failure;
 use super::plan::{Item, Plan, Verdict};
 use super::revision::Obstacle;
@@ -14,7 +14,7 @@ use super::{combined, request, revision};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
-use anser_evaluator::Step;
+use anser_evaluator::KeyStep;
 use anser_model::Key;
 use anser_model::operation::Command;
 use anser_resp::{Compound, Frame, ScriptAction};
@@ -76,7 +76,7 @@ pub(crate) async fn run_script_action(session: &Session, action: ScriptAction, s
 }
 
 /// Runs a script outside a block, and publishes its messages unless its writes have failed.
-pub(crate) async fn run_script(session: &Session, call: Call, start_by: Instant) -> Frame {
+pub(crate) async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> Frame {
     let mut outgoing = Outgoing::default();
     outgoing.add_script(&call.publications);
     let key = call.key();
@@ -94,7 +94,7 @@ pub(crate) async fn run_compound(
     compound: Compound,
     start_by: Instant,
 ) -> Result<Frame, StoreError> {
-    let items = [Item::Step(Step::Compound(compound))];
+    let items = [Item::Step(KeyStep::Compound(compound))];
     only_reply(across_keys(&Plan::new(session, &items, start_by)).await)
 }
 

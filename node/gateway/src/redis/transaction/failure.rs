@@ -4,7 +4,7 @@ use crate::cause::Cause;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
 use anser_model::operation::Rejection;
-use anser_proto::transaction::Limit;
+use anser_proto::transaction::TransactionLimit;
 use anser_resp::{ErrorClass, ErrorReply};
 use anser_script::Stop;
 
@@ -16,7 +16,7 @@ pub(crate) enum Failure {
     /// A script has met a limit, or lacks a command or a library.
     Stopped(Stop),
     /// The commands exceed a limit of transactions.
-    TooLarge(Limit),
+    TooLarge(TransactionLimit),
     Store(StoreError),
 }
 

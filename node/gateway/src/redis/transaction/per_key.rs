@@ -6,13 +6,13 @@
 use super::commit;
 use super::failure::Failure;
 use super::pace::{self, Deadline, READ_WEIGHT, WEIGHT_MAX};
-use super::plan::{Answer, Item, Plan, Verdict};
+use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::{self, Obstacle};
-use crate::redis::outcome::{Parts, frame_bytes};
+use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_evaluator::{Refusal, Step};
+use anser_evaluator::{KeyStep, Refusal};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply};
 use anser_resp::{Combine, Frame, Pop};
@@ -62,7 +62,7 @@ pub(super) struct Rehearsal {
 
 /// The results of the plans of a block so far.
 pub(super) struct Progress {
-    pub parts: Parts,
+    pub parts: JointResult,
     /// The room that remains for replies.
     pub free_bytes: usize,
     /// The first refusal.
@@ -70,7 +70,7 @@ pub(super) struct Progress {
 }
 
 /// The answers of a share that are still to be rendered, or its refusal.
-type Answers = Result<IntoIter<Answer>, StoreError>;
+type Answers = Result<IntoIter<ItemAnswer>, StoreError>;
 
 /// A share that has no answers yet, and the place for them.
 type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
@@ -84,16 +84,16 @@ impl<'a> Shares<'a> {
             slice.yield_if_spent().await;
             match item {
                 Item::Reply(_) => {}
-                Item::Command(key, command) | Item::Step(Step::Key { key, command, .. }) => {
+                Item::Command(key, command) | Item::Step(KeyStep::Key { key, command, .. }) => {
                     all.add_command(key, command)
                 }
-                Item::Step(Step::Keys { parts, .. }) => {
+                Item::Step(KeyStep::Keys { parts, .. }) => {
                     parts.iter().for_each(|(key, command)| all.add_command(key, command))
                 }
-                Item::Step(Step::Pop(pop)) => {
+                Item::Step(KeyStep::Pop(pop)) => {
                     pop.keys.iter().for_each(|key| all.add_command(key, &pop.command))
                 }
-                Item::Step(Step::Compound(_)) => unreachable!("such a block is atomic across keys"),
+                Item::Step(KeyStep::Compound(_)) => unreachable!("such a block is atomic across keys"),
                 Item::Script(call) => all.items_of(call.key()).push(Item::Script(call.clone())),
             }
         }
@@ -124,7 +124,7 @@ impl<'a> Shares<'a> {
     /// members of that key.
     pub(super) fn writes_an_operand(&self) -> bool {
         let operands = self.items.iter().flat_map(|item| match item {
-            Item::Step(Step::Keys { parts, combine }) if combine.is_set_operation() => parts.as_slice(),
+            Item::Step(KeyStep::Keys { parts, combine }) if combine.is_set_operation() => parts.as_slice(),
             _ => &[],
         });
         // A set, so that a key that is named many times has its items examined once.
@@ -233,7 +233,7 @@ impl<'a> Shares<'a> {
                     }
                     // The room for its errors is no longer needed.
                     progress.free_bytes += share.reserved_bytes();
-                    let bytes = answers.iter().map(Answer::bytes).sum();
+                    let bytes = answers.iter().map(ItemAnswer::bytes).sum();
                     // A single write with a short reply is sent without its room, and so may exceed it.
                     is_full |= bytes > progress.free_bytes;
                     progress.spend(self.session, bytes);
@@ -278,7 +278,7 @@ impl<'a> Shares<'a> {
         match commit::on_key(&plan, share.key.as_ref()).await? {
             // A request that only reads is sent without its room, since it can be refused afterwards.
             Verdict::Committed { answers, has_written: false }
-                if answers.iter().map(Answer::bytes).sum::<usize>() > room_bytes =>
+                if answers.iter().map(ItemAnswer::bytes).sum::<usize>() > room_bytes =>
             {
                 Err(Failure::Refused(Refusal::Replies))
             }
@@ -289,14 +289,14 @@ impl<'a> Shares<'a> {
     fn render(&self, item: &Item, all: &mut [Answers]) -> Result<Frame, StoreError> {
         match item {
             Item::Reply(frame) => Ok(frame.clone()),
-            Item::Step(Step::Key { key, render, .. }) => Ok(render.frame(self.next_reply(key, all)?)),
-            Item::Step(Step::Keys { parts, combine }) => Ok(self.combine(parts, combine, all)),
-            Item::Step(Step::Pop(pop)) => {
+            Item::Step(KeyStep::Key { key, render, .. }) => Ok(render.frame(self.next_reply(key, all)?)),
+            Item::Step(KeyStep::Keys { parts, combine }) => Ok(self.combine(parts, combine, all)),
+            Item::Step(KeyStep::Pop(pop)) => {
                 let key = pop.keys.first().ok_or_else(unexpected_reply)?;
                 Ok(pop.frame(key, self.next_reply(key, all)?).unwrap_or(Pop::NOTHING))
             }
-            Item::Script(call) => self.next_answer(call.key(), all).map(Answer::into_frame),
-            Item::Command(..) | Item::Step(Step::Compound(_)) => Err(unexpected_reply()),
+            Item::Script(call) => self.next_answer(call.key(), all).map(ItemAnswer::into_frame),
+            Item::Command(..) | Item::Step(KeyStep::Compound(_)) => Err(unexpected_reply()),
         }
     }
 
@@ -311,7 +311,7 @@ impl<'a> Shares<'a> {
             return Frame::Array(results.map(|(_, result)| element(result)).collect());
         }
         // Every part is consumed even after an error, or later items would get the wrong answers.
-        let mut parts = Parts::default();
+        let mut parts = JointResult::default();
         let replies =
             results.filter_map(|(command, result)| parts.record(!command.is_read(), result)).collect();
         parts.error().unwrap_or_else(|| combine.frame(replies))
@@ -319,12 +319,12 @@ impl<'a> Shares<'a> {
 
     fn next_reply(&self, key: &Key, all: &mut [Answers]) -> Result<Reply, StoreError> {
         match self.next_answer(Some(key.clone()), all)? {
-            Answer::Reply(reply) => Ok(reply),
-            Answer::Frame(_) => Err(unexpected_reply()),
+            ItemAnswer::Reply(reply) => Ok(reply),
+            ItemAnswer::Frame(_) => Err(unexpected_reply()),
         }
     }
 
-    fn next_answer(&self, key: Option<Key>, all: &mut [Answers]) -> Result<Answer, StoreError> {
+    fn next_answer(&self, key: Option<Key>, all: &mut [Answers]) -> Result<ItemAnswer, StoreError> {
         match self.positions.get(&key).and_then(|position| all.get_mut(*position)) {
             Some(Ok(answers)) => answers.next().ok_or_else(unexpected_reply),
             Some(Err(refusal)) => Err(refusal.clone()),
@@ -386,7 +386,7 @@ impl Progress {
 fn fixed_bytes(item: &Item) -> usize {
     match item {
         Item::Reply(frame) => frame_bytes(frame),
-        Item::Step(Step::Pop(pop)) => pop.keys.iter().map(|key| key.as_bytes().len()).sum(),
+        Item::Step(KeyStep::Pop(pop)) => pop.keys.iter().map(|key| key.as_bytes().len()).sum(),
         Item::Command(..) | Item::Step(_) | Item::Script(_) => 0,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an evaluation has no effect, and can be repeated.
 
-use super::call::Call;
+use super::call::ScriptCall;
 use super::failure::Failure;
 use crate::cause::Cause;
 use crate::redis::batches::LOCK_WAIT;
@@ -10,7 +10,7 @@ use crate::redis::outcome::frame_bytes;
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_evaluator::{Halt, Step, Workspace};
+use anser_evaluator::{Halt, KeyStep, Workspace};
 use anser_model::operation::{Command, Reply, Revision};
 use anser_model::{Hlc, Key};
 use anser_resp::Frame;
@@ -30,10 +30,10 @@ const ONLY_AVAILABLE: &str = "needs a linearizable keyspace; pass its only key i
 pub(super) enum Item {
     /// A request whose reply depends on no key.
     Reply(Frame),
-    /// A part of a request, whose answer is an [`Answer::Reply`].
+    /// A part of a request, whose answer is an [`ItemAnswer::Reply`].
     Command(Key, Command),
-    Step(Step),
-    Script(Call),
+    Step(KeyStep),
+    Script(ScriptCall),
 }
 
 impl Item {
@@ -60,25 +60,25 @@ impl Item {
 }
 
 /// The result of an [`Item`].
-pub(super) enum Answer {
+pub(super) enum ItemAnswer {
     Reply(Reply),
     Frame(Frame),
 }
 
-impl Answer {
+impl ItemAnswer {
     /// The memory that its frame needs.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Answer::Reply(reply) => reply.memory_bytes(),
-            Answer::Frame(frame) => frame_bytes(frame),
+            ItemAnswer::Reply(reply) => reply.memory_bytes(),
+            ItemAnswer::Frame(frame) => frame_bytes(frame),
         }
     }
 
     /// The reply of an item that is a whole request.
     pub(super) fn into_frame(self) -> Frame {
         match self {
-            Answer::Frame(frame) => frame,
-            Answer::Reply(_) => unexpected_reply().frame(),
+            ItemAnswer::Frame(frame) => frame,
+            ItemAnswer::Reply(_) => unexpected_reply().frame(),
         }
     }
 }
@@ -88,7 +88,7 @@ pub(super) enum Verdict {
     /// It has taken effect.
     Committed {
         /// One per item.
-        answers: Vec<Answer>,
+        answers: Vec<ItemAnswer>,
         has_written: bool,
     },
     /// A watched key has changed, so it has had no effect.
@@ -181,7 +181,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Runs the items in a workspace. Returns one answer per item.
-    pub(super) async fn run(&self, workspace: &mut Workspace) -> Result<Vec<Answer>, Incomplete> {
+    pub(super) async fn run(&self, workspace: &mut Workspace) -> Result<Vec<ItemAnswer>, Incomplete> {
         workspace.limit_replies(self.reply_bytes_max);
         let mut answers = Vec::with_capacity(self.items.len());
         let mut slice = TimeSlice::start();
@@ -189,13 +189,13 @@ impl<'a> Plan<'a> {
             // A command may copy the whole value, and there may be thousands.
             slice.yield_if_spent().await;
             let answer = match item {
-                Item::Reply(frame) => Answer::Frame(frame.clone()),
-                Item::Command(key, command) => Answer::Reply(workspace.execute(key, command.clone())?),
-                Item::Step(step) => Answer::Frame(workspace.run(step)?),
+                Item::Reply(frame) => ItemAnswer::Frame(frame.clone()),
+                Item::Command(key, command) => ItemAnswer::Reply(workspace.execute(key, command.clone())?),
+                Item::Step(step) => ItemAnswer::Frame(workspace.run(step)?),
                 Item::Script(call) => {
                     let (reply, fork) = call.invoke(self.session, workspace.fork()).await?;
                     workspace.join(fork);
-                    Answer::Frame(reply)
+                    ItemAnswer::Frame(reply)
                 }
             };
             workspace.count_reply(answer.bytes())?;

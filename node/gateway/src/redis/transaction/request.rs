@@ -3,7 +3,7 @@
 //! Invariant (I-64): a refused request has had no effect.
 
 use super::failure::Failure;
-use super::plan::{Answer, Plan, Verdict};
+use super::plan::{ItemAnswer, Plan, Verdict};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply, Revision, StringCommand};
 
@@ -29,7 +29,7 @@ pub(super) async fn send(
         }
     }
     let guard_count = replies.len().saturating_sub(count);
-    let answers = replies.into_iter().skip(guard_count).map(Answer::Reply).collect();
+    let answers = replies.into_iter().skip(guard_count).map(ItemAnswer::Reply).collect();
     Ok(Verdict::Committed { answers, has_written })
 }
 

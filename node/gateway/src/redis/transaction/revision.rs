@@ -3,11 +3,11 @@
 //! Invariant: an evaluation is repeated only after a write that definitely had no effect.
 
 use super::failure::Failure;
-use super::plan::{Answer, Incomplete, Item, Plan, Verdict};
+use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
 use super::request;
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
-use anser_evaluator::{Changes, Snapshot, Workspace};
+use anser_evaluator::{LoadedKeys, Workspace, WorkspaceChanges};
 use anser_model::Key;
 use anser_model::backoff;
 use anser_model::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, PieceCommand, Reply, Revision};
@@ -37,7 +37,7 @@ impl<E: Into<Failure>> From<E> for Obstacle {
 /// A copy of a plan's key. The default has no key.
 #[derive(Default)]
 struct Loaded {
-    snapshot: Snapshot,
+    snapshot: LoadedKeys,
     /// `None` for an absent key.
     revision: Option<Revision>,
     expires_at_ms: Option<u64>,
@@ -46,8 +46,8 @@ struct Loaded {
 /// A complete evaluation.
 struct Evaluation {
     /// One per item.
-    answers: Vec<Answer>,
-    changes: Changes,
+    answers: Vec<ItemAnswer>,
+    changes: WorkspaceChanges,
 }
 
 /// Commits a plan whose items name only `key`.
@@ -120,7 +120,7 @@ async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
     };
     let revision = entry.as_ref().map(|entry| entry.revision);
     let expires_at_ms = entry.as_ref().and_then(|entry| entry.expires_at_ms);
-    let mut snapshot = Snapshot::default();
+    let mut snapshot = LoadedKeys::default();
     snapshot.add_copy(key.clone(), entry);
     Ok(Loaded { snapshot, revision, expires_at_ms })
 }
@@ -169,7 +169,7 @@ async fn write_if_unchanged(
     };
     for answer in answers {
         // The replica may uncover a concurrently created type. Only a limit undoes the other writes.
-        if let Answer::Reply(Reply::Rejected(why)) = answer {
+        if let ItemAnswer::Reply(Reply::Rejected(why)) = answer {
             return Err(StoreError::Unknown(format!("a replica rejected one of its writes: {why}")).into());
         }
     }

@@ -11,9 +11,9 @@ mod properties;
 mod replicas;
 
 use crate::config::{Conditional, Config, Multi};
-use crate::redis::connection::Connection;
-use crate::redis::session::{Limits, Service, Session};
-use crate::store::fake::{self, Fake};
+use crate::redis::connection::RedisConnection;
+use crate::redis::session::{RedisService, Session, SessionLimits};
+use crate::store::fake::{self, FakeNode};
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, ChangeId, Properties, Record};
 use anser_resp::{Frame, Protocol};
@@ -37,8 +37,8 @@ struct Setup {
     value_bytes_max: usize,
     /// A larger collection is paged.
     unpaged_bytes: usize,
-    limits: Limits,
-    scripts: anser_script::Limits,
+    limits: SessionLimits,
+    scripts: anser_script::ScriptLimits,
 }
 
 impl Setup {
@@ -50,8 +50,11 @@ impl Setup {
             replica_ms: fake::WALL_MS,
             value_bytes_max: Config::default().value_bytes_max,
             unpaged_bytes: anser_model::pages::PageSizes::default().unpaged_bytes,
-            limits: Limits { shared_run_max: PATIENCE, ..Limits::default() },
-            scripts: anser_script::Limits { time_max: PATIENCE, ..anser_script::Limits::default() },
+            limits: SessionLimits { shared_run_max: PATIENCE, ..SessionLimits::default() },
+            scripts: anser_script::ScriptLimits {
+                time_max: PATIENCE,
+                ..anser_script::ScriptLimits::default()
+            },
         }
     }
 
@@ -89,14 +92,14 @@ impl Setup {
                 // Virtual time would jump to the next timeout whenever a script runs on its thread.
                 tokio::time::resume();
                 fake.join(self.record());
-                let mut service = Service::new(store.clone());
+                let mut service = RedisService::new(store.clone());
                 service.limits = self.limits;
                 service.scripts = Scripts::new(self.scripts);
                 let client = service.clients.add(store.config().reported_address());
                 let session = Session::new(Rc::new(service), client, Some(caller.clone()));
                 let (near, far) = tokio::io::duplex(1 << 20);
                 tokio::task::spawn_local(
-                    Connection::new(session, far, store.sockets().watch_nothing()).run(),
+                    RedisConnection::new(session, far, store.sockets().watch_nothing()).run(),
                 );
                 test(&mut Client { stream: BufReader::new(near), fake }).await;
             },
@@ -120,7 +123,7 @@ fn eval(source: &str, keys: &str) -> Request {
 
 struct Client<'a> {
     stream: BufReader<DuplexStream>,
-    fake: &'a Fake,
+    fake: &'a FakeNode,
 }
 
 impl Client<'_> {

@@ -5,7 +5,7 @@
 
 use super::{Scope, Write};
 use anser_model::operation::Condition;
-use anser_model::{Body, RequestId};
+use anser_model::{RequestId, VersionBody};
 use anser_proto::client::ContextArg;
 use ring::digest::{Context, SHA256};
 
@@ -36,8 +36,8 @@ pub(super) fn request_id(scope: &Scope, write: &Write, precondition: Preconditio
         Precondition::Condition(Condition::Revision(revision)) => format!("revision {revision}"),
     };
     let (method, value): (&str, &[u8]) = match &write.body {
-        Body::Value(value) => ("put", value),
-        Body::Tombstone => ("delete", &[]),
+        VersionBody::Value(value) => ("put", value),
+        VersionBody::Tombstone => ("delete", &[]),
     };
     let fields = [
         scope.caller.name().as_bytes(),
@@ -73,7 +73,7 @@ mod tests {
     fn write(key: &'static str, value: Option<&'static str>, idempotency_key: &'static str) -> Write {
         Write {
             key: Key::new(key).unwrap(),
-            body: value.map_or(Body::Tombstone, |value| Body::Value(value.into())),
+            body: value.map_or(VersionBody::Tombstone, |value| VersionBody::Value(value.into())),
             expires_at_ms: None,
             idempotency_key: Some(idempotency_key.into()),
         }

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Token<'a> {
+pub(super) enum JsonToken<'a> {
     ObjectStart,
     ObjectEnd,
     ArrayStart,
@@ -24,24 +24,24 @@ pub(super) enum Token<'a> {
     Invalid(&'static str),
 }
 
-impl Token<'_> {
-    pub(super) const INVALID_NUMBER: Token<'static> = Token::Invalid("invalid number");
+impl JsonToken<'_> {
+    pub(super) const INVALID_NUMBER: JsonToken<'static> = JsonToken::Invalid("invalid number");
 
     /// The name in Redis' error messages.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Token::ObjectStart => "T_OBJ_BEGIN",
-            Token::ObjectEnd => "T_OBJ_END",
-            Token::ArrayStart => "T_ARR_BEGIN",
-            Token::ArrayEnd => "T_ARR_END",
-            Token::Colon => "T_COLON",
-            Token::Comma => "T_COMMA",
-            Token::String(_) => "T_STRING",
-            Token::Number(_) => "T_NUMBER",
-            Token::Boolean(_) => "T_BOOLEAN",
-            Token::Null => "T_NULL",
-            Token::End => "T_END",
-            Token::Invalid(reason) => reason,
+            JsonToken::ObjectStart => "T_OBJ_BEGIN",
+            JsonToken::ObjectEnd => "T_OBJ_END",
+            JsonToken::ArrayStart => "T_ARR_BEGIN",
+            JsonToken::ArrayEnd => "T_ARR_END",
+            JsonToken::Colon => "T_COLON",
+            JsonToken::Comma => "T_COMMA",
+            JsonToken::String(_) => "T_STRING",
+            JsonToken::Number(_) => "T_NUMBER",
+            JsonToken::Boolean(_) => "T_BOOLEAN",
+            JsonToken::Null => "T_NULL",
+            JsonToken::End => "T_END",
+            JsonToken::Invalid(reason) => reason,
         }
     }
 }
@@ -64,20 +64,20 @@ impl<'a> Tokens<'a> {
         self.text_bytes - self.last.len() + 1
     }
 
-    pub(super) fn read(&mut self) -> Token<'a> {
+    pub(super) fn read(&mut self) -> JsonToken<'a> {
         self.take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'));
         self.last = self.rest;
         let (token, rest) = match self.rest {
-            [] | [0, ..] => return Token::End,
-            [b'{', rest @ ..] => (Token::ObjectStart, rest),
-            [b'}', rest @ ..] => (Token::ObjectEnd, rest),
-            [b'[', rest @ ..] => (Token::ArrayStart, rest),
-            [b']', rest @ ..] => (Token::ArrayEnd, rest),
-            [b':', rest @ ..] => (Token::Colon, rest),
-            [b',', rest @ ..] => (Token::Comma, rest),
-            [b't', b'r', b'u', b'e', rest @ ..] => (Token::Boolean(true), rest),
-            [b'f', b'a', b'l', b's', b'e', rest @ ..] => (Token::Boolean(false), rest),
-            [b'n', b'u', b'l', b'l', rest @ ..] => (Token::Null, rest),
+            [] | [0, ..] => return JsonToken::End,
+            [b'{', rest @ ..] => (JsonToken::ObjectStart, rest),
+            [b'}', rest @ ..] => (JsonToken::ObjectEnd, rest),
+            [b'[', rest @ ..] => (JsonToken::ArrayStart, rest),
+            [b']', rest @ ..] => (JsonToken::ArrayEnd, rest),
+            [b':', rest @ ..] => (JsonToken::Colon, rest),
+            [b',', rest @ ..] => (JsonToken::Comma, rest),
+            [b't', b'r', b'u', b'e', rest @ ..] => (JsonToken::Boolean(true), rest),
+            [b'f', b'a', b'l', b's', b'e', rest @ ..] => (JsonToken::Boolean(false), rest),
+            [b'n', b'u', b'l', b'l', rest @ ..] => (JsonToken::Null, rest),
             [b'"', rest @ ..] => {
                 self.rest = rest;
                 return self.string();
@@ -96,14 +96,14 @@ impl<'a> Tokens<'a> {
     }
 
     /// Reads a string from after its opening quote.
-    fn string(&mut self) -> Token<'a> {
+    fn string(&mut self) -> JsonToken<'a> {
         let is_plain = |byte| !matches!(byte, b'"' | b'\\' | 0);
         let mut content = Cow::Borrowed(self.take_while(is_plain));
         loop {
             let escaped = match self.rest {
                 [b'"', rest @ ..] => {
                     self.rest = rest;
-                    return Token::String(content);
+                    return JsonToken::String(content);
                 }
                 [b'\\', b'u', ..] => unicode_escape(self.rest).ok_or("invalid unicode escape code"),
                 [b'\\', rest @ ..] => short_escape(rest).ok_or("invalid escape code"),
@@ -117,25 +117,25 @@ impl<'a> Tokens<'a> {
                 }
                 Err(reason) => {
                     self.last = self.rest;
-                    return Token::Invalid(reason);
+                    return JsonToken::Invalid(reason);
                 }
             }
         }
     }
 
-    fn number(&mut self) -> Token<'a> {
+    fn number(&mut self) -> JsonToken<'a> {
         let is_invalid = starts_invalid_number(self.rest);
         let is_refused = is_invalid && !self.allows_invalid_numbers;
         let starts_like_json = matches!(self.rest, [b'-' | b'0'..=b'9', ..]);
         if !starts_like_json && (is_refused || !is_invalid) {
-            return Token::Invalid("invalid token");
+            return JsonToken::Invalid("invalid token");
         }
         let (text, rest) = self.rest.split_at(number_length(self.rest));
         if is_refused || text.is_empty() {
-            return Token::INVALID_NUMBER;
+            return JsonToken::INVALID_NUMBER;
         }
         self.rest = rest;
-        Token::Number(text)
+        JsonToken::Number(text)
     }
 }
 

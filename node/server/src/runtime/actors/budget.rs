@@ -39,7 +39,7 @@ const PAGE_CACHE_BYTES_MAX: usize = 128 << 20;
 
 /// The limit of each component, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Budget {
+pub(crate) struct MemoryBudget {
     /// A shard's active memtable; two more may await a flush.
     pub(crate) memtable: usize,
     /// A shard's block cache.
@@ -105,14 +105,14 @@ pub(crate) fn value_size_warning(memory: u64, value_bytes_max: usize) -> Option<
     })
 }
 
-impl Budget {
+impl MemoryBudget {
     /// Divides `memory` bytes for a node with `shards` shards.
-    pub(crate) fn of(memory: u64, shards: u32) -> Budget {
+    pub(crate) fn of(memory: u64, shards: u32) -> MemoryBudget {
         let shards = u64::from(shards.max(1));
         let part = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let memtable = (memory / 20 / shards).clamp(4 << 20, 256 << 20);
         let kept = memtable * MEMTABLES * LOG_PER_MEMTABLE as u64 * shards;
-        Budget {
+        MemoryBudget {
             memtable: part(memtable),
             cache: part(memory / 8 / shards),
             requests: part((memory / 16).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
@@ -153,7 +153,7 @@ mod tests {
     fn budget_leaves_a_quarter_for_untracked_memory() {
         for memory in [256 << 20, 512 << 20, 4 << 30, 64_u64 << 30] {
             for shards in [1, 2, 8, 16].into_iter().filter(|shards| *shards <= shards_max(memory)) {
-                let budget = Budget::of(memory, shards);
+                let budget = MemoryBudget::of(memory, shards);
                 // While the disk keeps up with writers, at most one memtable briefly awaits a flush.
                 let kept = (2 + LOG_PER_MEMTABLE as u64) * budget.memtable as u64;
                 let shard = kept + budget.cache as u64 + 2 * budget.shard_requests as u64;

@@ -14,7 +14,7 @@ const NO_BASE: i64 = i64::MIN;
 
 /// A monotonic clock, and the wall clock corrected for skew and jumps. Clones share the correction.
 #[derive(Clone, Debug)]
-pub(crate) struct Clock {
+pub(crate) struct NodeClock {
     start: Duration,
     correction: Arc<SharedCorrection>,
 }
@@ -27,11 +27,11 @@ struct SharedCorrection {
     base_ms: AtomicI64,
 }
 
-impl Clock {
+impl NodeClock {
     /// Starts at tick 1, since tick 0 means "before everything".
-    pub(crate) fn new() -> Clock {
+    pub(crate) fn new() -> NodeClock {
         let correction = SharedCorrection { offset_ms: AtomicI64::new(0), base_ms: AtomicI64::new(NO_BASE) };
-        Clock { start: monotonic(), correction: Arc::new(correction) }
+        NodeClock { start: monotonic(), correction: Arc::new(correction) }
     }
 
     /// Sets the correction of the wall clock.
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn correction_applies_to_the_wall_clock_of_every_clone() {
-        let clock = Clock::new();
+        let clock = NodeClock::new();
         let clone = clock.clone();
         let before = clock.now();
         clock.correct(ClockCorrection::new(before, -HOUR_MS.cast_signed()));
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn jump_of_the_system_clock_does_not_move_the_wall_clock() {
-        let clock = Clock::new();
+        let clock = NodeClock::new();
         let jumped = clock.system_now();
         clock.correct(ClockCorrection::new(Now { wall_ms: jumped.wall_ms - HOUR_MS, ..jumped }, 0));
         assert_an_hour_back(jumped, clock.now());

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a batch for a sole coordinator is passed on untouched.
 
-use anser_coordinator::Group;
-use anser_host::Handle;
+use anser_coordinator::CoordinatorPool;
+use anser_host::ActorHandle;
 use anser_proto::{Envelope, Role};
 use metrics::Counter;
 use std::cell::OnceCell;
@@ -15,27 +15,28 @@ thread_local! {
 
 /// Handles to all coordinators. They share one limit on requests.
 pub(crate) struct Coordinators {
-    group: Group,
-    first: Handle,
-    others: Vec<Handle>,
+    group: CoordinatorPool,
+    first: ActorHandle,
+    others: Vec<ActorHandle>,
     coordinated: Vec<Counter>,
 }
 
 impl Coordinators {
     /// `others` must complete the group, in the order of their numbers.
-    pub(crate) fn new(group: Group, first: Handle, others: Vec<Handle>) -> Coordinators {
+    pub(crate) fn new(group: CoordinatorPool, first: ActorHandle, others: Vec<ActorHandle>) -> Coordinators {
         let threads = if others.is_empty() { 0 } else { group.size() };
         let coordinated = (0..threads).map(|thread| requests(thread, "coordinated")).collect();
         Coordinators { group, first, others, coordinated }
     }
 
     /// The coordinator that stands for all in routing, and in the count of requests.
-    pub(crate) fn first(&self) -> &Handle {
+    pub(crate) fn first(&self) -> &ActorHandle {
         &self.first
     }
 
-    /// All coordinators, by number. [`Group::receiver`] relies on facts being published in this order.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Handle> {
+    /// All coordinators, by number. [`CoordinatorPool::receiver`] relies on facts being published in this
+    /// order.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &ActorHandle> {
         std::iter::once(&self.first).chain(&self.others)
     }
 
@@ -45,7 +46,7 @@ impl Coordinators {
     }
 
     fn distribute(&self, batch: Vec<Envelope>) {
-        let mut shares: [Vec<Envelope>; Group::SIZE_MAX as usize] = Default::default();
+        let mut shares: [Vec<Envelope>; CoordinatorPool::SIZE_MAX as usize] = Default::default();
         for envelope in batch {
             if let Some(share) = shares.get_mut(self.group.receiver(&envelope) as usize) {
                 share.push(envelope);

@@ -1,22 +1,22 @@
 //! Maps a role and slot to one of this node's actors.
 
 use super::coordinators::Coordinators;
-use anser_host::Handle;
+use anser_host::ActorHandle;
 use anser_model::PartitionId;
 use anser_proto::Role;
 
 /// Handles to all actors of this node.
 pub(crate) struct ActorRegistry {
-    pub(crate) membership: Handle,
+    pub(crate) membership: ActorHandle,
     pub(crate) coordinators: Coordinators,
-    pub(crate) compactor: Handle,
-    pub(crate) syncer: Handle,
-    pub(crate) hints: Handle,
-    pub(crate) replicas: Vec<Handle>,
+    pub(crate) compactor: ActorHandle,
+    pub(crate) syncer: ActorHandle,
+    pub(crate) hints: ActorHandle,
+    pub(crate) replicas: Vec<ActorHandle>,
 }
 
 impl ActorRegistry {
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Handle> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &ActorHandle> {
         let background = [&self.compactor, &self.syncer, &self.hints];
         std::iter::once(&self.membership)
             .chain(self.coordinators.all())
@@ -26,7 +26,7 @@ impl ActorRegistry {
 
     /// The actor that receives messages for `role` and `slot`. For replicas, the slot is a partition. The
     /// first coordinator stands for all of them.
-    pub(crate) fn find(&self, role: Role, slot: u32) -> Option<&Handle> {
+    pub(crate) fn find(&self, role: Role, slot: u32) -> Option<&ActorHandle> {
         match role {
             Role::Membership => Some(&self.membership),
             Role::Coordinator => Some(self.coordinators.first()),

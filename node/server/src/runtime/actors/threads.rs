@@ -2,7 +2,7 @@
 //! runtime takes two to five times the CPU for QUIC.
 
 use super::coordinators;
-use anser_coordinator::Group;
+use anser_coordinator::CoordinatorPool;
 use anser_host::runtime::Arbiter;
 use anyhow::{Result, anyhow};
 use std::future::Future;
@@ -33,9 +33,9 @@ impl Arbiters {
     /// Starts the other threads. With at most two CPUs a single shard shares the network thread, because a
     /// thread switch costs a put more than the replica's step. With more CPUs the network thread is the
     /// bottleneck, so shards get their own.
-    pub(crate) fn start(network: Arbiter, shards: u32, request_threads: Group) -> Arbiters {
+    pub(crate) fn start(network: Arbiter, shards: u32, request_threads: CoordinatorPool) -> Arbiters {
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let requests = if request_threads == Group::ONE { 0 } else { request_threads.size() };
+        let requests = if request_threads == CoordinatorPool::ONE { 0 } else { request_threads.size() };
         let shard_threads = if shards > 1 || processors > 2 || requests > 0 { shards } else { 0 };
         let request_thread = |number| {
             let arbiter = named(format!("request-{number}"));

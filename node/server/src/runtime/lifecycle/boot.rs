@@ -8,7 +8,7 @@ use super::opening;
 use super::restart;
 use super::signals;
 use super::systemd;
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::disk;
 use crate::runtime::log::start_log;
 use crate::runtime::network::enrolment;
@@ -19,7 +19,7 @@ use std::path::Path;
 /// Runs a node until it receives a stop signal or, if `supervised`, until standard input is closed.
 /// `commit` identifies the build in the metrics.
 pub fn run(config_path: &Path, supervised: bool, commit: &'static str) -> Result<()> {
-    let config = Config::load(config_path)?;
+    let config = NodeConfig::load(config_path)?;
     start_log(&config.log_level, config.log_format)?;
     if let Err(error) = allocator::fit_to(config.memory_bytes, config_path) {
         tracing::warn!(
@@ -74,7 +74,7 @@ enum StopReason {
     DiskFailed,
 }
 
-async fn serve(config: Config, supervised: bool, commit: &'static str) -> Result<StopReason> {
+async fn serve(config: NodeConfig, supervised: bool, commit: &'static str) -> Result<StopReason> {
     // Install the handlers first, so that a signal during startup causes an orderly shutdown.
     let mut stop_requested = std::pin::pin!(signals::stop(supervised)?);
     tokio::task::spawn_local(signals::ignore_reload_signals()?);

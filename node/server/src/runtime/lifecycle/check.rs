@@ -2,7 +2,7 @@
 //!
 //! Invariant: it opens no port and writes no file, so it can run beside the node.
 
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::runtime::actors::budget;
 use crate::runtime::log;
 use crate::runtime::network::{certificates, enrolment};
@@ -12,7 +12,7 @@ use anser_quic::Credentials;
 use anyhow::{Result, ensure};
 
 /// Fails if a node could not start or serve with this configuration. Otherwise returns its warnings.
-pub fn check(config: &Config) -> Result<Vec<String>> {
+pub fn check(config: &NodeConfig) -> Result<Vec<String>> {
     log::parse_level(&config.log_level)?;
     let mut warnings = config.warnings.clone();
     warnings.extend(budget::value_size_warning(config.memory_bytes, config.max_value_bytes));

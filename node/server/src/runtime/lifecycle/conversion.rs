@@ -6,18 +6,18 @@
 use super::data_directory;
 use super::spawn::random_u64;
 use super::systemd;
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::disk::RetiredDirectory;
 use crate::http;
-use crate::runtime::actors::clock::Clock;
+use crate::runtime::actors::clock::NodeClock;
 use anser_membership::RollCall;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::Gossip;
 use anser_proto::hello::Hello;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_quic::{
-    ClusterCell, Credentials, HostPort, Identity, InboundSink, Limits, LogLimiter, NetworkConfig,
-    NetworkHandle, NodeNetwork, Source,
+    ClusterCell, Credentials, HostPort, Identity, InboundOrigin, InboundSink, Limits, LogLimiter,
+    NetworkConfig, NetworkHandle, NodeNetwork,
 };
 use anyhow::{Context, Result};
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ const UNREADABLE: &str = "cannot read the members from the data directory of an 
 
 /// Converts the data directory if it has a retired format, and returns whether it had. Waits for as long as a
 /// member may run a retired release.
-pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
+pub(super) async fn convert_if_retired(config: &NodeConfig) -> Result<bool> {
     let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
     let me = credentials.identity().node;
     let Some(directory) = RetiredDirectory::find(&config.data_dir, me)? else { return Ok(false) };
@@ -45,8 +45,8 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
     let [ring, peers] = directory.membership_slots().context(UNREADABLE)?;
     let roll_call = RollCall::new(me, ring.as_deref(), peers.as_deref()).context(UNREADABLE)?;
     let mut listener = http::bind(config.http).await?;
-    let clock = Clock::new();
-    let now: anser_quic::Clock = Arc::new(move || clock.tick());
+    let clock = NodeClock::new();
+    let now: anser_quic::TickSource = Arc::new(move || clock.tick());
     let wanted = NetworkConfig {
         credentials,
         quic: config.quic,
@@ -148,7 +148,7 @@ impl InboundSink for WaitingNode {
         self.roll_call().members().any(|member| member == *node)
     }
 
-    fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
+    fn deliver(&self, _from: InboundOrigin, batch: Vec<Envelope>) {
         for envelope in batch {
             self.roll_call().on_message(envelope.from.node, envelope.ring_version, &envelope.body);
             let mut refusal = envelope.refusal(Refusal::NotServing);

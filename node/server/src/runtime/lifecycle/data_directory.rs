@@ -1,9 +1,9 @@
 //! Opens the data directory with settings derived from the configuration, and computes the disk reserve.
 
 use super::open_files;
-use crate::config::{ByteSize, Config};
+use crate::config::{ByteSize, NodeConfig};
 use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenProgress, OpenedDirectory, Space};
-use crate::runtime::actors::budget::{self, Budget};
+use crate::runtime::actors::budget::{self, MemoryBudget};
 use crate::runtime::monitors::disk_space;
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
@@ -19,7 +19,7 @@ const SHARDS_MAX: u32 = 16;
 /// Opens the data directory. A new one gets a shard for each CPU except the network thread's, as far as
 /// memory allows.
 pub(super) fn open(
-    config: &Config,
+    config: &NodeConfig,
     node: NodeId,
     switchboard: &Arc<Switchboard>,
     progress: Arc<OpenProgress>,
@@ -28,7 +28,7 @@ pub(super) fn open(
     let shards =
         u32::try_from(processors - 1).unwrap_or(SHARDS_MAX).min(budget::shards_max(config.memory_bytes));
     let shards = shards.clamp(1, SHARDS_MAX);
-    let budget = Budget::of(config.memory_bytes, shards);
+    let budget = MemoryBudget::of(config.memory_bytes, shards);
     let wanted = DiskConfig {
         cache_bytes: budget.sled,
         volume_bytes_max: budget.volume,
@@ -58,7 +58,7 @@ pub(super) fn open(
 
 /// The disk reserve: as configured, but at least enough to flush all memtables and run a compaction after
 /// writes stop.
-pub(super) fn reserve(config: &Config, shards: u32) -> u64 {
-    let budget = Budget::of(config.memory_bytes, shards);
+pub(super) fn reserve(config: &NodeConfig, shards: u32) -> u64 {
+    let budget = MemoryBudget::of(config.memory_bytes, shards);
     config.disk_reserve_bytes.max(budget.flush_bytes(shards) + disk_space::COMPACTION_BYTES)
 }

@@ -7,19 +7,19 @@
 
 use super::open_files::share_descriptors;
 use super::spawn::random_u64;
-use crate::config::{ApiConfig, Config};
-use crate::http::{SharedApi, View};
+use crate::config::{ApiConfig, NodeConfig};
+use crate::http::{SharedApi, StatusSource};
 use crate::runtime::actors::threads::run_on;
 use crate::runtime::status::view::NodeView;
 use crate::runtime::switchboard::Switchboard;
 use anser_gateway::auth::Secrets;
 use anser_gateway::http::{self as api, Handover};
 use anser_gateway::stalls::{ListenQueue, StallDetector};
-use anser_gateway::store::{self, Mailbox, Standing, Store};
+use anser_gateway::store::{self, Mailbox, NodeHealth, Store};
 use anser_host::runtime::Arbiter;
 use anser_model::NodeId;
 use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
-use anser_quic::{InboundSink, LOCAL_SESSION, Source};
+use anser_quic::{InboundOrigin, InboundSink, LOCAL_SESSION};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use socket2::{Domain, Socket, Type};
@@ -37,7 +37,7 @@ const BACKLOG: i32 = 1024;
 const STOP_TIMEOUT: Duration = Duration::from_millis(2200);
 
 /// A gateway whose files are loaded and whose ports are open.
-pub(super) struct Bound {
+pub(super) struct BoundGateway {
     config: anser_gateway::config::Config,
     secrets: Secrets,
     redis: Option<TcpListener>,
@@ -59,7 +59,7 @@ pub(super) struct Loading {
     gateway: Gateway,
     view: Arc<OnceLock<Arc<NodeView>>>,
     api: Option<(ApiPort, ApiConfig)>,
-    start_api: oneshot::Sender<(api::Source, ApiConfig)>,
+    start_api: oneshot::Sender<(api::ConnectionSource, ApiConfig)>,
     /// For the console's listener, if the API shares its address.
     pub(super) shared_api: Option<SharedApi>,
 }
@@ -70,12 +70,12 @@ pub(super) struct Gateway {
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Bound {
+impl BoundGateway {
     /// Does everything that can fail. `None` if the gateway is off.
-    pub(super) fn open(config: &Config, cluster: &str) -> Result<Option<Bound>> {
+    pub(super) fn open(config: &NodeConfig, cluster: &str) -> Result<Option<BoundGateway>> {
         // The series exist on every node, so that dashboards show 0 instead of nothing.
         anser_gateway::metrics::Metrics::register();
-        api::Meter::register();
+        api::ApiMeter::register();
         let mut api = config.api.clone();
         let Some(mut config) = config.gateway.clone() else { return Ok(None) };
         let secrets = Secrets::load(&config, cluster)?;
@@ -101,7 +101,7 @@ impl Bound {
             Some(api) => Some((ApiPort::Reserved(bind("api", api.address)?, api.address), api)),
             None => None,
         };
-        Ok(Some(Bound { config, secrets, redis, api, handovers, mailbox: Arc::default() }))
+        Ok(Some(BoundGateway { config, secrets, redis, api, handovers, mailbox: Arc::default() }))
     }
 
     /// The destination of the gateway's replies and ring records.
@@ -111,7 +111,7 @@ impl Bound {
 
     /// Starts to accept Redis clients on the network thread.
     pub(super) async fn start(self, switchboard: Arc<Switchboard>, network: &Arbiter) -> Result<Loading> {
-        let Bound { config, secrets, redis, api, handovers, mailbox } = self;
+        let BoundGateway { config, secrets, redis, api, handovers, mailbox } = self;
         let tls = config.tls.is_some();
         let login = config.requires_login();
         if let Some(address) = config.redis_address {
@@ -121,7 +121,7 @@ impl Bound {
         let shared_api = handovers.map(|handovers| SharedApi { handovers, queue });
         let view = Arc::new(OnceLock::new());
         let session = Session { switchboard, view: view.clone(), mailbox: mailbox.clone() };
-        let (start_api, api_started) = oneshot::channel::<(api::Source, ApiConfig)>();
+        let (start_api, api_started) = oneshot::channel::<(api::ConnectionSource, ApiConfig)>();
         let start = async move {
             let writer = u128::from(random_u64()) << 64 | u128::from(random_u64());
             let store = Store::start(config, secrets, Box::new(session), mailbox, writer);
@@ -154,8 +154,10 @@ impl Loading {
         self.view.get_or_init(|| view);
         if let Some((port, config)) = self.api {
             let source = match port {
-                ApiPort::Reserved(socket, address) => api::Source::Listener(listen("api", address, socket)?),
-                ApiPort::Console(handovers) => api::Source::Console(handovers),
+                ApiPort::Reserved(socket, address) => {
+                    api::ConnectionSource::Listener(listen("api", address, socket)?)
+                }
+                ApiPort::Console(handovers) => api::ConnectionSource::Console(handovers),
             };
             self.start_api
                 .send((source, config))
@@ -184,7 +186,7 @@ struct Session {
     mailbox: Arc<Mailbox>,
 }
 
-impl store::Node for Session {
+impl store::GatewayHost for Session {
     fn address(&self) -> Address {
         Address { node: self.switchboard.me(), role: Role::Session, slot: LOCAL_SESSION }
     }
@@ -194,7 +196,7 @@ impl store::Node for Session {
             // The switchboard would block the network thread until they start.
             return self.mailbox.push(batch.iter().map(|request| request.refusal(Refusal::NotServing)));
         }
-        self.switchboard.deliver(Source::Session(LOCAL_SESSION), batch);
+        self.switchboard.deliver(InboundOrigin::Session(LOCAL_SESSION), batch);
     }
 
     fn cluster_version(&self) -> Version {
@@ -205,12 +207,12 @@ impl store::Node for Session {
         self.view.get().is_some_and(|view| view.serves().is_ok())
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> NodeHealth {
         match self.view.get() {
-            Some(view) if view.reaches_quorum(0).is_err() => Standing::Failing,
-            Some(view) if view.ready().is_ok() => Standing::Ready,
-            Some(view) if view.serves().is_ok() => Standing::Serving,
-            _ => Standing::Failing,
+            Some(view) if view.reaches_quorum(0).is_err() => NodeHealth::Failing,
+            Some(view) if view.ready().is_ok() => NodeHealth::Ready,
+            Some(view) if view.serves().is_ok() => NodeHealth::Serving,
+            _ => NodeHealth::Failing,
         }
     }
 

@@ -4,12 +4,12 @@
 //! it refuses new requests, answers those in flight, then syncs the disk.
 
 use super::gateway::Gateway;
-use super::opening::Opened;
+use super::opening::OpenedNode;
 use super::{data_directory, spawn};
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::disk::{self, Disk};
 use crate::runtime::actors::budget;
-use crate::runtime::actors::clock::Clock;
+use crate::runtime::actors::clock::NodeClock;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::monitors::{
     config_drift, disk_hang, disk_space, partial_cuts, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
@@ -19,7 +19,7 @@ use crate::runtime::status::console::ClusterOverview;
 use crate::runtime::status::view::NodeView;
 use crate::runtime::switchboard::Switchboard;
 use crate::{http, metrics};
-use anser_host::Watchdog;
+use anser_host::ActorWatchdog;
 use anser_model::Member;
 use anser_model::ring::NodeName;
 use anser_quic::{Credentials, Limits, NetworkConfig, NodeNetwork};
@@ -44,7 +44,7 @@ pub(crate) struct Node {
     arbiters: Arbiters,
     pub(crate) network: Arc<NodeNetwork>,
     gateway: Option<Gateway>,
-    watchdog: Watchdog,
+    watchdog: ActorWatchdog,
     /// The background tasks that monitor disk space, peers, DNS and certificates.
     monitors: JoinSet<()>,
     samples: JoinHandle<()>,
@@ -53,8 +53,8 @@ pub(crate) struct Node {
 
 impl Node {
     /// Starts a node whose store is open.
-    pub(super) async fn start(config: Config, opened: Opened) -> Result<Node> {
-        let Opened {
+    pub(super) async fn start(config: NodeConfig, opened: OpenedNode) -> Result<Node> {
+        let OpenedNode {
             certificates,
             credentials,
             own,
@@ -161,10 +161,10 @@ impl Node {
 
 /// Starts QUIC on the network thread, with its connections on the request threads.
 async fn start_network(
-    config: &Config,
+    config: &NodeConfig,
     credentials: &Credentials,
     member: Member,
-    clock: Clock,
+    clock: NodeClock,
     switchboard: &Arc<Switchboard>,
     arbiters: &Arbiters,
 ) -> Result<Arc<NodeNetwork>> {

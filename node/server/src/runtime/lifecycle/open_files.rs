@@ -2,7 +2,7 @@
 //!
 //! The store has a fixed reserve. The connections come next, and more open volumes get whatever they leave.
 
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::platform::OPEN_FILES_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -26,7 +26,7 @@ fn raise_limit(needed: u64) -> u64 {
 }
 
 /// Raises the limit on open files for the volumes, and returns the number that may stay open.
-pub(super) fn reserve_volumes(config: &Config) -> usize {
+pub(super) fn reserve_volumes(config: &NodeConfig) -> usize {
     let redis = config.gateway.as_ref().filter(|gateway| gateway.redis_address.is_some());
     let redis_connections = redis.map_or(0, |redis| redis.connections_max);
     let api_connections = config.api.as_ref().map_or(0, |api| api.connections_max);

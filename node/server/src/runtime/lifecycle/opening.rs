@@ -4,13 +4,13 @@
 //! clients get `LOADING`, and the API's own port and QUIC refuse connections.
 
 use super::data_directory;
-use super::gateway::{Bound, Loading};
+use super::gateway::{BoundGateway, Loading};
 use super::spawn::random_u64;
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::disk::{OpenProgress, OpenStage, OpenedDirectory};
 use crate::http::{self, NotStarted};
 use crate::metrics;
-use crate::runtime::actors::clock::Clock;
+use crate::runtime::actors::clock::NodeClock;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::network::certificates::check_name;
@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 const REFUSE_AFTER: Duration = Duration::from_secs(2);
 
 /// A node whose store is open, and whose actors have not started.
-pub(super) struct Opened {
+pub(super) struct OpenedNode {
     pub(super) certificates: CredentialFiles,
     pub(super) credentials: Credentials,
     pub(super) own: Arc<Advertised>,
@@ -40,24 +40,24 @@ pub(super) struct Opened {
     pub(super) switchboard: Arc<Switchboard>,
     pub(super) network_thread: Arbiter,
     pub(super) gateway: Option<Loading>,
-    pub(super) probes: Probes,
+    pub(super) probes: StartupProbes,
     pub(super) directory: OpenedDirectory,
 }
 
 /// Opens the ports, and then the store. If the future is dropped, the process must exit: the store goes on
 /// opening, and survives that like a crash.
-pub(super) async fn open(config: &Config, commit: &'static str) -> Result<Opened> {
+pub(super) async fn open(config: &NodeConfig, commit: &'static str) -> Result<OpenedNode> {
     let certificates = CredentialFiles::new(config.ca.clone(), config.cert.clone(), config.key.clone());
     let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
     let identity = credentials.identity();
     check_name(config, identity)?;
     let progress = Arc::new(OpenProgress::default());
-    let probes = Probes::start(http::bind(config.http).await?, progress.clone());
+    let probes = StartupProbes::start(http::bind(config.http).await?, progress.clone());
     let own = Arc::new(Advertised::find(config).await);
     let page = metrics::install(commit)?;
-    let gateway = Bound::open(config, &identity.cluster)?;
-    let mailbox = gateway.as_ref().map(Bound::mailbox);
-    let clock = Clock::new();
+    let gateway = BoundGateway::open(config, &identity.cluster)?;
+    let mailbox = gateway.as_ref().map(BoundGateway::mailbox);
+    let clock = NodeClock::new();
     let stalls = clock.watch_for_stalls().context("cannot start the heartbeat thread")?;
     let switchboard = Arc::new(Switchboard::new(identity.node, clock, stalls, mailbox));
     let network_thread = Arbiters::start_network();
@@ -66,7 +66,7 @@ pub(super) async fn open(config: &Config, commit: &'static str) -> Result<Opened
         None => None,
     };
     let directory = open_store(config, &credentials, switchboard.clone(), progress).await?;
-    Ok(Opened {
+    Ok(OpenedNode {
         certificates,
         credentials,
         own,
@@ -81,7 +81,7 @@ pub(super) async fn open(config: &Config, commit: &'static str) -> Result<Opened
 
 /// Opens the store on a thread of its own. Not `spawn_blocking`, since the runtime would wait for it at exit.
 async fn open_store(
-    config: &Config,
+    config: &NodeConfig,
     credentials: &Credentials,
     switchboard: Arc<Switchboard>,
     progress: Arc<OpenProgress>,
@@ -105,13 +105,13 @@ async fn open_store(
 }
 
 /// The task that answers at the HTTP port until the node has started.
-pub(super) struct Probes {
+pub(super) struct StartupProbes {
     stopping: CancellationToken,
     task: JoinHandle<TcpListener>,
 }
 
-impl Probes {
-    fn start(mut listener: TcpListener, progress: Arc<OpenProgress>) -> Probes {
+impl StartupProbes {
+    fn start(mut listener: TcpListener, progress: Arc<OpenProgress>) -> StartupProbes {
         let started = Instant::now();
         let state = move || describe(progress.stage(), started.elapsed());
         let stopping = CancellationToken::new();
@@ -120,7 +120,7 @@ impl Probes {
             stopped.run_until_cancelled(http::serve_probes(&mut listener, state)).await;
             listener
         });
-        Probes { stopping, task }
+        StartupProbes { stopping, task }
     }
 
     /// Returns the listener, with the connections that it has not accepted yet.

@@ -1,8 +1,8 @@
 //! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::duration::OrOff;
-use crate::runtime::actors::budget::{Budget, page_cache_bytes};
+use crate::runtime::actors::budget::{MemoryBudget, page_cache_bytes};
 use crate::runtime::actors::coordinators::Coordinators;
 use crate::runtime::actors::registry::ActorRegistry;
 use crate::runtime::actors::threads::Arbiters;
@@ -17,7 +17,7 @@ use anser_membership::{Membership, Probing, RemoveAfter};
 use anser_model::ring::NodeName;
 use anser_model::{InstanceId, Member};
 use anser_proto::{Role, Version};
-use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
+use anser_replica::{EngineLimits, Replica, ReplicaConfig, ShardLimits};
 use anser_syncer::{GcSchedule, Syncer, SyncerConfig};
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(crate) struct Names {
 
 /// Starts every actor.
 pub(crate) fn start(
-    config: &Config,
+    config: &NodeConfig,
     names: &Names,
     member: Member,
     cluster_version: Version,
@@ -50,7 +50,7 @@ pub(crate) fn start(
     switchboard: &Arc<Switchboard>,
 ) -> ActorRegistry {
     let shards = u32::try_from(arbiters.shards().count()).unwrap_or(u32::MAX);
-    let budget = Budget::of(config.memory_bytes, shards);
+    let budget = MemoryBudget::of(config.memory_bytes, shards);
     let sink: Arc<dyn EffectSink> = switchboard.clone();
     let host = |arbiter: &Arbiter, role, slot, requests_max, factory: Factory| {
         let usual = HostConfig::new(role, slot);
@@ -102,7 +102,7 @@ pub(crate) fn start(
 }
 
 fn membership(
-    config: &Config,
+    config: &NodeConfig,
     names: &Names,
     member: Member,
     own: &Arc<Advertised>,
@@ -113,7 +113,7 @@ fn membership(
     let names = names.clone();
     let own = own.clone();
     Arc::new(move |generation| {
-        Box::new(Membership::new(anser_membership::Config {
+        Box::new(Membership::new(anser_membership::MemberConfig {
             member,
             shards,
             name: names.node.clone(),
@@ -137,7 +137,7 @@ fn membership(
     })
 }
 
-fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
+fn coordinator(config: &NodeConfig, member: Member, number: u32) -> Factory {
     let dc = config.dc.clone();
     let value_bytes_max = config.max_value_bytes;
     let inflight_max = config.max_inflight;
@@ -159,15 +159,15 @@ fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
     })
 }
 
-fn replica(config: &Config, member: Member, shard: u32, shards: u32, budget: Budget) -> Factory {
+fn replica(config: &NodeConfig, member: Member, shard: u32, shards: u32, budget: MemoryBudget) -> Factory {
     let engine = EngineLimits {
         memtable_bytes: budget.memtable,
         cache_bytes: budget.cache,
         ..EngineLimits::default()
     };
     let per_shard = |rate: Option<u64>| NonZeroU64::new(rate? / u64::from(shards));
-    let defaults = Limits::default();
-    let limits = Limits {
+    let defaults = ShardLimits::default();
+    let limits = ShardLimits {
         pending_bytes_max: budget.shard_requests,
         value_bytes_max: config.max_value_bytes,
         retry_window_ms: millis(config.timers.retry_window),

@@ -3,7 +3,7 @@
 //! These settings are read when a node joins. From then on the ring is authoritative, since all nodes must
 //! agree on placement.
 
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::runtime::switchboard::Switchboard;
 use anser_model::ring::RosterEntry;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Logs the differences once, as soon as this node is a member.
-pub(crate) async fn watch(config: Config, switchboard: Arc<Switchboard>) {
+pub(crate) async fn watch(config: NodeConfig, switchboard: Arc<Switchboard>) {
     loop {
         let record = switchboard.peers().facts().record;
         if let Some(entry) = record.as_ref().and_then(|record| record.entry(&switchboard.me())) {
@@ -23,7 +23,7 @@ pub(crate) async fn watch(config: Config, switchboard: Arc<Switchboard>) {
     }
 }
 
-fn report(config: &Config, entry: &RosterEntry) {
+fn report(config: &NodeConfig, entry: &RosterEntry) {
     let rejoin = "remove the node and join it again with a new key";
     let reweigh = format!("run `anser cluster weight {} {}`", entry.name, config.weight.get());
     for (setting, configured, in_ring, remedy) in [

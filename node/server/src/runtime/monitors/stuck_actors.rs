@@ -1,7 +1,7 @@
 //! Aborts the process if an actor stays stuck, since nothing else can free its thread.
 
 use crate::runtime::switchboard::Switchboard;
-use anser_host::{Handle, Watchdog};
+use anser_host::{ActorHandle, ActorWatchdog};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use std::time::Duration;
 const STUCK_ABORT_AFTER: Duration = Duration::from_secs(30);
 
 /// Watches all actors until the returned watchdog is dropped.
-pub(crate) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
+pub(crate) fn watch(switchboard: &Switchboard) -> Result<ActorWatchdog> {
     let handles: Vec<_> = switchboard.actors().iter().flat_map(|actors| actors.all().cloned()).collect();
     for handle in &handles {
         metrics::gauge!("anser_actors", "actor" => handle.name().to_owned()).increment(1.0);
     }
-    let stuck = |handle: &Handle| {
+    let stuck = |handle: &ActorHandle| {
         let handle = handle.clone();
         let watch = move || {
             std::thread::sleep(STUCK_ABORT_AFTER);
@@ -31,5 +31,5 @@ pub(crate) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
             tracing::error!(%error, "cannot start a thread to watch the stuck actor");
         }
     };
-    Watchdog::start(handles, stuck).context("cannot start the actor watchdog")
+    ActorWatchdog::start(handles, stuck).context("cannot start the actor watchdog")
 }

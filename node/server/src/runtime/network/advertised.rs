@@ -3,7 +3,7 @@
 //!
 //! Invariant: gossip carries IP addresses, so known peers stay reachable without DNS.
 
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::runtime::switchboard::Switchboard;
 use anser_host::EffectSink as _;
 use anser_machine::Fact;
@@ -35,7 +35,7 @@ pub(crate) struct Advertised {
 impl Advertised {
     /// Resolves the address at startup. A failure is only a warning, since existing members know the node's
     /// last address.
-    pub(crate) async fn find(config: &Config) -> Advertised {
+    pub(crate) async fn find(config: &NodeConfig) -> Advertised {
         let place = config.advertise.clone();
         let quic = config.quic;
         let advertised = Advertised { place, quic, now: Mutex::new(quic) };

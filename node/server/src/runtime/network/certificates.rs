@@ -3,7 +3,7 @@
 //! Invariant: the key never changes, since it is the node's identity. While the files are unusable, the
 //! previous certificates stay in use, and a warning says that a restart would fail.
 
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::runtime::messages::expiry;
 use crate::runtime::switchboard::Switchboard;
 use anser_host::EffectSink as _;
@@ -23,7 +23,7 @@ const NOTICE_DIVISOR: i64 = 4;
 
 /// Polls the files until the task is aborted. `current` holds the certificates in use.
 pub(crate) async fn watch(
-    config: Config,
+    config: NodeConfig,
     mut files: CredentialFiles,
     mut current: Credentials,
     switchboard: Arc<Switchboard>,
@@ -72,7 +72,7 @@ pub(crate) async fn watch(
 }
 
 fn reload(
-    config: &Config,
+    config: &NodeConfig,
     network: &NetworkHandle,
     current: &Credentials,
     found: Credentials,
@@ -118,7 +118,7 @@ fn risks(credentials: &Credentials, is_reload_refused: bool) -> CertificateRisks
 }
 
 /// The warnings about a near expiry of the node's certificate, and of a trusted CA.
-pub(crate) fn expiry_warnings(config: &Config, credentials: &Credentials) -> Vec<String> {
+pub(crate) fn expiry_warnings(config: &NodeConfig, credentials: &Credentials) -> Vec<String> {
     let when = |expires_at_s: i64| expiry(u64::try_from(expires_at_s.saturating_sub(now_s())).unwrap_or(0));
     let remedy = if config.token_file.is_some() {
         "the log says why the issuer does not renew it".to_owned()
@@ -150,7 +150,7 @@ pub(super) fn now_s() -> i64 {
 }
 
 /// Checks that the certificate belongs to a node, and to the configured one if the configuration has a name.
-pub(crate) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
+pub(crate) fn check_name(config: &NodeConfig, identity: &Identity) -> Result<()> {
     let holder =
         format!("{} is the certificate of {} {}", config.cert.display(), identity.kind, identity.name);
     match &config.name {

@@ -4,7 +4,7 @@
 //! absent: applying a renewed certificate, which `certificates.rs` finds in its file like any other.
 
 use super::certificates::now_s;
-use crate::config::Config;
+use crate::config::NodeConfig;
 use crate::runtime::switchboard::Switchboard;
 use anser_issuer::{Enrolment, EnrolmentError, Refusal};
 use anser_machine::DirectoryTrust;
@@ -22,7 +22,7 @@ const ROUNDS_PER_VALIDITY: i64 = 40;
 const ROUND_MAX_S: i64 = 60;
 
 /// The files of a node with a join token.
-pub(crate) fn of(config: &Config) -> Option<Enrolment> {
+pub(crate) fn of(config: &NodeConfig) -> Option<Enrolment> {
     Some(Enrolment {
         token_file: config.token_file.clone()?,
         ca: config.ca.clone(),
@@ -33,7 +33,7 @@ pub(crate) fn of(config: &Config) -> Option<Enrolment> {
 
 /// Obtains a certificate if the node has a token and lacks one. It waits for an issuer that does not answer,
 /// and tells `report` why.
-pub(crate) async fn obtain_certificate(config: &Config, report: fn(&str)) -> Result<()> {
+pub(crate) async fn obtain_certificate(config: &NodeConfig, report: fn(&str)) -> Result<()> {
     let Some(enrolment) = of(config).filter(|enrolment| !enrolment.has_certificate()) else { return Ok(()) };
     let warnings = LogLimiter::default();
     let mut retries = 0;
@@ -61,7 +61,7 @@ pub(crate) async fn obtain_certificate(config: &Config, report: fn(&str)) -> Res
 }
 
 /// Renews the certificate from the middle of its validity, until the task is aborted or the node is removed.
-pub(crate) async fn keep_renewed(config: Config, switchboard: Arc<Switchboard>) {
+pub(crate) async fn keep_renewed(config: NodeConfig, switchboard: Arc<Switchboard>) {
     let Some(enrolment) = of(&config) else { return };
     let warnings = LogLimiter::default();
     while switchboard.peers().facts().directory != Some(DirectoryTrust::Removed) {

@@ -6,9 +6,9 @@
 mod health;
 mod survey;
 
-use super::cuts::Cuts;
+use super::cuts::PartialCuts;
 use super::risks::{MemberRisks, Risk, RiskContext};
-use crate::metrics::{Meter, PeerRepair, Progress};
+use crate::metrics::{NodeMeter, PeerRepair, RebalancingProgress};
 use crate::runtime::facts::Facts;
 use crate::runtime::messages::{MAJORITY_CLOCK, describe_clock_skew};
 use crate::runtime::switchboard::Switchboard;
@@ -24,13 +24,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use survey::{Survey, letters};
+use survey::{RingSurvey, letters};
 
 /// Builds the cluster's part of the console's document, and the metrics of the partitions' health.
 #[derive(Default)]
 pub(crate) struct ClusterOverview {
     /// Reused until the ring changes, or a member's liveness or condition does.
-    survey: Mutex<Option<Arc<Survey>>>,
+    survey: Mutex<Option<Arc<RingSurvey>>>,
 }
 
 impl ClusterOverview {
@@ -70,7 +70,7 @@ impl ClusterOverview {
         let blockers = blockers.chain(facts.held_removals.iter().map(ToString::to_string));
         let live_name =
             |node: &NodeId| (*node == me || facts.is_live_member(node)).then(|| facts.name_of(node));
-        let cuts = Cuts::new(facts.cuts.iter().map(|(node, report)| (node, &**report)), live_name);
+        let cuts = PartialCuts::new(facts.cuts.iter().map(|(node, report)| (node, &**report)), live_name);
         Some(json!({
             "name": record.cluster_name,
             "ring_version": record.ring_version.0,
@@ -104,17 +104,15 @@ impl ClusterOverview {
         }
     }
 
-    fn survey(&self, me: NodeId, record: &Arc<Record>, facts: &Facts) -> Arc<Survey> {
+    fn survey(&self, me: NodeId, record: &Arc<Record>, facts: &Facts) -> Arc<RingSurvey> {
         let nodes = record.roster.iter().map(|entry| entry.member.node);
         let down = nodes.filter(|node| liveness(facts, me, node) == PeerState::Dead).collect();
         let conditions = &facts.conditions;
         let mut latest = self.survey.lock().unwrap_or_else(PoisonError::into_inner);
         latest.take_if(|survey| !survey.is_of(record, &down, conditions));
-        Arc::clone(
-            latest.get_or_insert_with(|| {
-                Arc::new(Survey::new(Arc::clone(record), down, Arc::clone(conditions)))
-            }),
-        )
+        Arc::clone(latest.get_or_insert_with(|| {
+            Arc::new(RingSurvey::new(Arc::clone(record), down, Arc::clone(conditions)))
+        }))
     }
 }
 
@@ -138,7 +136,7 @@ struct Members<'a> {
     address: SocketAddr,
     facts: &'a Facts,
     record: &'a Record,
-    survey: &'a Survey,
+    survey: &'a RingSurvey,
     risks: &'a BTreeMap<NodeId, MemberRisks>,
     repairs: BTreeMap<NodeId, PeerRepair>,
     rtts: BTreeMap<NodeId, Duration>,
@@ -182,7 +180,7 @@ impl Members<'_> {
     }
 }
 
-fn keyspace(keyspace: &Keyspace, record: &Record, survey: &Survey, meter: &Meter) -> Value {
+fn keyspace(keyspace: &Keyspace, record: &Record, survey: &RingSurvey, meter: &NodeMeter) -> Value {
     let replicas = match keyspace.replicas.setting() {
         Replicas::PerDc(count) => format!("{count} per data centre"),
         Replicas::Table(counts) => {
@@ -210,7 +208,7 @@ fn keyspace(keyspace: &Keyspace, record: &Record, survey: &Survey, meter: &Meter
     })
 }
 
-fn moves(progress: Progress, record: &Record) -> Value {
+fn moves(progress: RebalancingProgress, record: &Record) -> Value {
     json!({
         "left": progress.left, "total": progress.total, "in_flight": record.moves.len(),
         "idle_seconds": progress.idle.as_secs(),

@@ -11,14 +11,14 @@ const CUTS_MAX: usize = 5;
 
 /// The pairs of live members of which one cannot connect to the other, by name and in order.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Cuts(BTreeSet<[String; 2]>);
+pub struct PartialCuts(BTreeSet<[String; 2]>);
 
-impl Cuts {
+impl PartialCuts {
     /// Combines the members' reports. `live_name` has no name for a member that is dead or was removed.
     pub fn new<'a>(
         reports: impl IntoIterator<Item = (&'a NodeId, &'a CutReport)>,
         live_name: impl Fn(&NodeId) -> Option<String>,
-    ) -> Cuts {
+    ) -> PartialCuts {
         let mut cuts = BTreeSet::new();
         for (reporter, report) in reports {
             for unreachable in &report.unreachable {
@@ -30,7 +30,7 @@ impl Cuts {
                 }
             }
         }
-        Cuts(cuts)
+        PartialCuts(cuts)
     }
 
     /// The line for operators; `None` if there is no cut.
@@ -53,12 +53,12 @@ mod tests {
     use super::*;
 
     /// The member `n9` is dead.
-    fn cuts(reports: &[(u8, &[u8])]) -> Cuts {
+    fn cuts(reports: &[(u8, &[u8])]) -> PartialCuts {
         let node = |id: &u8| NodeId([*id; 16]);
         let report = |ids: &[u8]| CutReport { unreachable: ids.iter().map(node).collect() };
         let reports: Vec<_> = reports.iter().map(|(id, ids)| (node(id), report(ids))).collect();
         let live_name = |node: &NodeId| (node.0[0] != 9).then(|| format!("n{}", node.0[0]));
-        Cuts::new(reports.iter().map(|(node, report)| (node, report)), live_name)
+        PartialCuts::new(reports.iter().map(|(node, report)| (node, report)), live_name)
     }
 
     #[test]

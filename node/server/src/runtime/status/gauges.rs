@@ -1,7 +1,7 @@
 //! The network, clock and partition gauges, which are computed at scrape time.
 
 use crate::runtime::facts::Facts;
-use crate::runtime::switchboard::peers::PeerTracker;
+use crate::runtime::switchboard::peers::NetworkFacts;
 use anser_machine::ClockOffsets;
 use anser_model::ring::{Record, Replicas};
 use anser_model::{NodeId, PartitionId};
@@ -9,7 +9,7 @@ use anser_quic::{Direction, NetworkHandle, Traffic};
 use std::collections::BTreeSet;
 
 /// Updates the gauges that have fixed labels.
-pub(super) fn refresh(me: NodeId, peers: &PeerTracker) {
+pub(super) fn refresh(me: NodeId, peers: &NetworkFacts) {
     let facts = peers.facts();
     metrics::gauge!("anser_stuttering_members").set(facts.stuttering.len() as f64);
     metrics::gauge!("anser_unreachable_members").set(facts.unreachable.len() as f64);
@@ -36,7 +36,7 @@ fn refresh_wire(network: &NetworkHandle) {
 }
 
 /// Records the gauges that have one series per member or data centre, inside a [`crate::metrics::snapshot`].
-pub(super) fn record_per_peer(peers: &PeerTracker) {
+pub(super) fn record_per_peer(peers: &NetworkFacts) {
     let (Some(network), Some(record)) = (peers.network(), peers.facts().record) else { return };
     for backlog in network.backlogs() {
         if let Some(entry) = record.entry(&backlog.node) {

@@ -7,7 +7,7 @@ mod tests;
 
 use crate::runtime::messages::{age, expiry};
 use anser_model::{KeyspaceId, NodeId};
-use anser_proto::risk::{Corruption, GcPauseCause, GcPauseReport, RiskReport};
+use anser_proto::risk::{CorruptionReport, GcPauseCause, GcPauseReport, RiskReport};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ const NAMES_MAX: usize = 5;
 pub struct MemberRisks {
     #[serde(skip)]
     member: String,
-    corruption: Corruption,
+    corruption: CorruptionReport,
     scrub: Option<Scrub>,
     lost_page: Option<LostPage>,
     gc_pause: Option<GcPause>,
@@ -124,8 +124,8 @@ impl MemberRisks {
     }
 
     /// `None` unless the member has found corruption.
-    pub(super) fn corruption(&self) -> Option<Corruption> {
-        Some(self.corruption).filter(|corruption| *corruption != Corruption::default())
+    pub(super) fn corruption(&self) -> Option<CorruptionReport> {
+        Some(self.corruption).filter(|corruption| *corruption != CorruptionReport::default())
     }
 
     pub(super) fn scrub_age_seconds(&self) -> Option<u64> {
@@ -170,7 +170,7 @@ fn lost_pages(members: &[&MemberRisks]) -> Option<Risk> {
 
 fn corruption(members: &[&MemberRisks]) -> Option<Risk> {
     let affected = || members.iter().filter(|one| one.corruption().is_some());
-    let Corruption { holes, found, repaired, .. } = affected().map(|one| one.corruption).sum();
+    let CorruptionReport { holes, found, repaired, .. } = affected().map(|one| one.corruption).sum();
     let message = format!(
         "corruption: {found} holes found, {repaired} repaired and {holes} open on {}; replace a disk on which \
          this recurs",

@@ -6,7 +6,7 @@ use super::quorum;
 use super::readiness::{check_replicas, unknown_cluster};
 use super::safe_to_stop;
 use super::warnings;
-use crate::http::View;
+use crate::http::StatusSource;
 use crate::runtime::messages;
 use crate::runtime::monitors::disk_hang;
 use crate::runtime::monitors::stalled_rebuild::StalledRebuild;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Implements [`View`] for a running node.
+/// Implements [`StatusSource`] for a running node.
 pub(crate) struct NodeView {
     pub(crate) me: NodeId,
     pub(crate) name: String,
@@ -36,7 +36,7 @@ pub(crate) struct NodeView {
     pub(crate) overview: ClusterOverview,
 }
 
-impl View for NodeView {
+impl StatusSource for NodeView {
     fn live(&self) -> Result<(), String> {
         disk_hang::check(self.switchboard.oldest_disk_call_age(), self.disk_timeout)?;
         let actors = self.switchboard.actors().ok_or("this node is starting")?;
@@ -206,7 +206,7 @@ impl View for NodeView {
     fn inject_panic(&self, actor: &str, slot: u32) -> bool {
         let mut actors = self.switchboard.actors().into_iter().flat_map(|actors| actors.all());
         let found = actors.find(|handle| handle.name() == actor && handle.slot() == slot);
-        found.map(anser_host::Handle::inject_panic).is_some()
+        found.map(anser_host::ActorHandle::inject_panic).is_some()
     }
 
     #[cfg(feature = "faults")]

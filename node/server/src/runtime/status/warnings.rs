@@ -82,7 +82,7 @@ fn names(facts: &Facts, nodes: &[NodeId]) -> String {
 mod tests {
     use super::*;
     use anser_machine::DiskSpace;
-    use anser_proto::sync::Condition;
+    use anser_proto::sync::MemberCondition;
     use std::sync::Arc;
 
     const ME: NodeId = NodeId([1; 16]);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn full_disks_of_other_members_are_listed_up_to_a_limit() {
-        let full = Arc::new(Condition { is_disk_full: true, ..Condition::default() });
+        let full = Arc::new(MemberCondition { is_disk_full: true, ..MemberCondition::default() });
         let warnings = |last: u8| {
             let conditions = (1..=last).map(|node| (NodeId([node; 16]), full.clone())).collect();
             list(ME, &Facts { conditions: Arc::new(conditions), ..Facts::default() }, false)

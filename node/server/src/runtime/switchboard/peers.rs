@@ -16,7 +16,7 @@ const NAMES_MAX: usize = 256;
 
 /// The latest facts, and the network handle that they configure.
 #[derive(Default)]
-pub(crate) struct PeerTracker {
+pub(crate) struct NetworkFacts {
     network: OnceLock<NetworkHandle>,
     cluster: Arc<ClusterCell>,
     facts: Mutex<Facts>,
@@ -26,7 +26,7 @@ pub(crate) struct PeerTracker {
     namesakes: LogLimiter<NodeId>,
 }
 
-impl PeerTracker {
+impl NetworkFacts {
     /// The cluster ID and protocol version, shared with the network.
     pub(crate) fn cluster(&self) -> Arc<ClusterCell> {
         self.cluster.clone()

@@ -3,7 +3,7 @@
 //! It shares only the event types with the real checker. Revisions in its histories must leave room for the
 //! unknown writes between them.
 
-use crate::linearizability::{Command, Condition, Event, Outcome, Reply};
+use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Condition, Event};
 use std::collections::HashSet;
 
 /// A sequential register.
@@ -17,7 +17,7 @@ pub struct Register {
 
 impl Register {
     /// Executes a command. A stored value gets the revision `next`.
-    pub fn execute(&mut self, command: Command, next: u64) -> Reply {
+    pub fn execute(&mut self, command: CheckedCommand, next: u64) -> CheckedReply {
         let current = self.value.map(|_| self.revision);
         let holds = match command.condition() {
             Condition::None => true,
@@ -26,31 +26,36 @@ impl Register {
             Condition::Revision(expected) => current == Some(expected),
         };
         match command {
-            _ if !holds => Reply::ConditionFailed { current },
-            Command::Get => {
-                self.value.map_or(Reply::Absent, |value| Reply::Value { value, revision: self.revision })
-            }
-            Command::Put { value, expires, .. } => {
+            _ if !holds => CheckedReply::ConditionFailed { current },
+            CheckedCommand::Get => self
+                .value
+                .map_or(CheckedReply::Absent, |value| CheckedReply::Value { value, revision: self.revision }),
+            CheckedCommand::Put { value, expires, .. } => {
                 *self = Register { value: Some(value), revision: next, expires };
-                Reply::Written { revision: next }
+                CheckedReply::Written { revision: next }
             }
-            Command::Delete { .. } => Reply::Deleted { existed: Some(self.value.take().is_some()) },
-            Command::Increment { by, expires } => {
+            CheckedCommand::Delete { .. } => {
+                CheckedReply::Deleted { existed: Some(self.value.take().is_some()) }
+            }
+            CheckedCommand::Increment { by, expires } => {
                 let value = self.value.unwrap_or(0) + by;
                 let expires = if current.is_some() { self.expires } else { expires };
                 *self = Register { value: Some(value), revision: next, expires };
-                Reply::Value { value, revision: next }
+                CheckedReply::Value { value, revision: next }
             }
         }
     }
 }
 
 /// A reply without the details that some interfaces omit.
-pub fn abridged(reply: Reply) -> Reply {
+pub fn abridged(reply: CheckedReply) -> CheckedReply {
     match reply {
-        Reply::Deleted { .. } => Reply::Deleted { existed: None },
-        Reply::ConditionFailed { .. } => Reply::Mismatch,
-        Reply::Absent | Reply::Value { .. } | Reply::Written { .. } | Reply::Mismatch => reply,
+        CheckedReply::Deleted { .. } => CheckedReply::Deleted { existed: None },
+        CheckedReply::ConditionFailed { .. } => CheckedReply::Mismatch,
+        CheckedReply::Absent
+        | CheckedReply::Value { .. }
+        | CheckedReply::Written { .. }
+        | CheckedReply::Mismatch => reply,
     }
 }
 
@@ -61,11 +66,11 @@ pub fn is_linearizable(history: &[Event]) -> bool {
         if let Condition::Revision(revision) = event.command.condition() {
             named.push(revision);
         }
-        if let Outcome::Replied {
+        if let CheckedOutcome::Replied {
             reply:
-                Reply::Value { revision, .. }
-                | Reply::Written { revision }
-                | Reply::ConditionFailed { current: Some(revision) },
+                CheckedReply::Value { revision, .. }
+                | CheckedReply::Written { revision }
+                | CheckedReply::ConditionFailed { current: Some(revision) },
             ..
         } = event.outcome
         {
@@ -80,8 +85,8 @@ pub fn is_linearizable(history: &[Event]) -> bool {
         }
         let remaining = || history.iter().enumerate().filter(|(index, _)| done & (1 << index) == 0);
         let ends = remaining().filter_map(|(_, event)| match event.outcome {
-            Outcome::Replied { at, .. } => Some(at),
-            Outcome::Failed | Outcome::Unknown => None,
+            CheckedOutcome::Replied { at, .. } => Some(at),
+            CheckedOutcome::Failed | CheckedOutcome::Unknown => None,
         });
         let Some(first_end) = ends.min() else { return true };
         if register.expires {
@@ -93,9 +98,9 @@ pub fn is_linearizable(history: &[Event]) -> bool {
                 let mut after = register;
                 let actual = after.execute(event.command, next);
                 let fits = match event.outcome {
-                    Outcome::Replied { reply, .. } => reply == actual || reply == abridged(actual),
-                    Outcome::Failed => false,
-                    Outcome::Unknown => true,
+                    CheckedOutcome::Replied { reply, .. } => reply == actual || reply == abridged(actual),
+                    CheckedOutcome::Failed => false,
+                    CheckedOutcome::Unknown => true,
                 };
                 if fits {
                     stack.push((done | 1 << index, after));

@@ -1,54 +1,56 @@
 //! Small histories with known verdicts. Each violation stands next to a similar history that is allowed.
 
 use crate::linearizability::Condition::{Absent, Present, Revision};
-use crate::linearizability::{Command, Condition, Event, Outcome, Reply, Verdict, check};
+use crate::linearizability::{
+    CheckedCommand, CheckedOutcome, CheckedReply, Condition, Event, Verdict, check,
+};
 
 const ALWAYS: Condition = Condition::None;
-const ADD: Command = Command::Increment { by: 1, expires: false };
-const DELETE: Command = Command::Delete { condition: ALWAYS };
-const DELETED: Reply = Reply::Deleted { existed: None };
+const ADD: CheckedCommand = CheckedCommand::Increment { by: 1, expires: false };
+const DELETE: CheckedCommand = CheckedCommand::Delete { condition: ALWAYS };
+const DELETED: CheckedReply = CheckedReply::Deleted { existed: None };
 
 /// A command and its outcome. In a sequence, the reply's time is set later.
-type Step = (Command, Outcome);
+type Step = (CheckedCommand, CheckedOutcome);
 
-fn put(value: i64, condition: Condition) -> Command {
-    Command::Put { value, condition, expires: false }
+fn put(value: i64, condition: Condition) -> CheckedCommand {
+    CheckedCommand::Put { value, condition, expires: false }
 }
 
-fn lease(value: i64, condition: Condition) -> Command {
-    Command::Put { value, condition, expires: true }
+fn lease(value: i64, condition: Condition) -> CheckedCommand {
+    CheckedCommand::Put { value, condition, expires: true }
 }
 
-fn replied(command: Command, reply: Reply) -> Step {
-    (command, Outcome::Replied { at: 0, reply })
+fn replied(command: CheckedCommand, reply: CheckedReply) -> Step {
+    (command, CheckedOutcome::Replied { at: 0, reply })
 }
 
-fn wrote(command: Command, revision: u64) -> Step {
-    replied(command, Reply::Written { revision })
+fn wrote(command: CheckedCommand, revision: u64) -> Step {
+    replied(command, CheckedReply::Written { revision })
 }
 
-fn refused(command: Command, current: Option<u64>) -> Step {
-    replied(command, Reply::ConditionFailed { current })
+fn refused(command: CheckedCommand, current: Option<u64>) -> Step {
+    replied(command, CheckedReply::ConditionFailed { current })
 }
 
 fn read(value: i64, revision: u64) -> Step {
-    replied(Command::Get, Reply::Value { value, revision })
+    replied(CheckedCommand::Get, CheckedReply::Value { value, revision })
 }
 
 fn missed() -> Step {
-    replied(Command::Get, Reply::Absent)
+    replied(CheckedCommand::Get, CheckedReply::Absent)
 }
 
 fn counted(value: i64, revision: u64) -> Step {
-    replied(ADD, Reply::Value { value, revision })
+    replied(ADD, CheckedReply::Value { value, revision })
 }
 
-fn unknown(command: Command) -> Step {
-    (command, Outcome::Unknown)
+fn unknown(command: CheckedCommand) -> Step {
+    (command, CheckedOutcome::Unknown)
 }
 
 fn during((command, mut outcome): Step, invoked: u64, returned: u64) -> Event {
-    if let Outcome::Replied { at, .. } = &mut outcome {
+    if let CheckedOutcome::Replied { at, .. } = &mut outcome {
         *at = returned;
     }
     Event { key: 1, command, invoked, outcome }
@@ -96,12 +98,12 @@ fn conditions_decide_writes_and_failed_ones_are_reads() {
     let first = wrote(put(1, Absent), 10);
     accepts(&[refused(put(3, Present), None), first, refused(put(2, Absent), Some(10))]);
     accepts(&[first, wrote(put(2, Revision(10)), 20), refused(put(3, Revision(10)), Some(20))]);
-    accepts(&[first, replied(put(2, Absent), Reply::Mismatch)]);
+    accepts(&[first, replied(put(2, Absent), CheckedReply::Mismatch)]);
     rejects(&[first, wrote(put(2, Absent), 20)]);
     rejects(&[first, wrote(put(2, Revision(10)), 20), wrote(put(3, Revision(10)), 30)]);
     rejects(&[first, refused(put(2, Revision(10)), Some(10))]);
     rejects(&[first, refused(put(2, Revision(5)), None)]);
-    rejects(&[first, replied(put(2, Revision(10)), Reply::Mismatch)]);
+    rejects(&[first, replied(put(2, Revision(10)), CheckedReply::Mismatch)]);
     // The failed condition saw the unknown write, so no later read may miss it.
     rejects(&[unknown(put(1, ALWAYS)), refused(put(2, Absent), Some(10)), missed()]);
 }
@@ -114,15 +116,15 @@ fn revisions_increase_across_deletes() {
     rejects(&[first, delete, wrote(put(2, Absent), 9)]);
     rejects(&[first, delete, wrote(put(2, Absent), 10)]);
     rejects(&[first, delete, read(1, 10)]);
-    rejects(&[first, replied(DELETE, Reply::Deleted { existed: Some(false) })]);
-    rejects(&[first, replied(Command::Delete { condition: Revision(9) }, DELETED)]);
+    rejects(&[first, replied(DELETE, CheckedReply::Deleted { existed: Some(false) })]);
+    rejects(&[first, replied(CheckedCommand::Delete { condition: Revision(9) }, DELETED)]);
 }
 
 #[test]
 fn failed_writes_never_apply_and_unknown_ones_apply_at_most_once() {
     let maybe = unknown(put(1, ALWAYS));
     let other = wrote(put(2, ALWAYS), 20);
-    rejects(&[(put(1, ALWAYS), Outcome::Failed), read(1, 10)]);
+    rejects(&[(put(1, ALWAYS), CheckedOutcome::Failed), read(1, 10)]);
     accepts(&[maybe, missed()]);
     accepts(&[maybe, missed(), other, read(1, 30)]);
     rejects(&[read(1, 10), maybe]);

@@ -1,7 +1,7 @@
 //! Random histories of one key that are linearizable by construction, and random corruptions of them.
 
 use super::brute_force::{Register, abridged};
-use crate::linearizability::{Command, Condition, Event, Outcome, Reply};
+use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Condition, Event};
 use crate::rng::SimRng;
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ pub enum Mix {
 
 /// The shape of a history.
 #[derive(Clone, Copy, Debug)]
-pub struct Workload {
+pub struct HistoryShape {
     pub mix: Mix,
     pub operations: u64,
     pub clients: u64,
@@ -38,7 +38,7 @@ fn delay(rng: &mut SimRng) -> u64 {
     rng.below(bound)
 }
 
-fn command(rng: &mut SimRng, workload: Workload, number: u64, revision: u64) -> Command {
+fn command(rng: &mut SimRng, workload: HistoryShape, number: u64, revision: u64) -> CheckedCommand {
     let condition = match rng.below(8) {
         0..3 => Condition::None,
         3 => Condition::Absent,
@@ -49,16 +49,16 @@ fn command(rng: &mut SimRng, workload: Workload, number: u64, revision: u64) -> 
     };
     let expires = matches!(workload.mix, Mix::Lease | Mix::Everything) && rng.chance(500_000);
     match (workload.mix, rng.below(10)) {
-        (_, 0..3) => Command::Get,
-        (Mix::Counter, _) => Command::Increment { by: 1, expires },
-        (Mix::Everything, 3..5) => Command::Increment { by: rng.between(1, 2) as i64, expires },
-        (_, 8..) => Command::Delete { condition },
-        _ => Command::Put { value: (number % workload.distinct_values) as i64, condition, expires },
+        (_, 0..3) => CheckedCommand::Get,
+        (Mix::Counter, _) => CheckedCommand::Increment { by: 1, expires },
+        (Mix::Everything, 3..5) => CheckedCommand::Increment { by: rng.between(1, 2) as i64, expires },
+        (_, 8..) => CheckedCommand::Delete { condition },
+        _ => CheckedCommand::Put { value: (number % workload.distinct_values) as i64, condition, expires },
     }
 }
 
 /// Runs clients against a sequential register. Half of the unknown operations take effect, some of them late.
-pub fn generate(rng: &mut SimRng, workload: Workload) -> Vec<Event> {
+pub fn generate(rng: &mut SimRng, workload: HistoryShape) -> Vec<Event> {
     let mut idle_from = vec![0; workload.clients as usize];
     let mut effects = BTreeSet::new();
     let mut history = Vec::new();
@@ -69,13 +69,13 @@ pub fn generate(rng: &mut SimRng, workload: Workload) -> Vec<Event> {
         *client = effect + delay(rng);
         let outcome = if rng.chance(workload.unknown_per_million) {
             effect += rng.below(2) * rng.below(100);
-            Outcome::Unknown
+            CheckedOutcome::Unknown
         } else if rng.chance(20_000) {
-            Outcome::Failed
+            CheckedOutcome::Failed
         } else {
-            Outcome::Replied { at: *client, reply: Reply::Absent }
+            CheckedOutcome::Replied { at: *client, reply: CheckedReply::Absent }
         };
-        history.push(Event { key: 0, command: Command::Get, invoked, outcome });
+        history.push(Event { key: 0, command: CheckedCommand::Get, invoked, outcome });
         effects.insert((effect, number));
     }
     let mut register = Register::default();
@@ -85,11 +85,13 @@ pub fn generate(rng: &mut SimRng, workload: Workload) -> Vec<Event> {
         }
         let event = &mut history[number];
         event.command = command(rng, workload, number as u64, register.revision);
-        if event.outcome == Outcome::Failed || (event.outcome == Outcome::Unknown && rng.chance(500_000)) {
+        if event.outcome == CheckedOutcome::Failed
+            || (event.outcome == CheckedOutcome::Unknown && rng.chance(500_000))
+        {
             continue;
         }
         let actual = register.execute(event.command, register.revision + REVISION_STEP);
-        if let Outcome::Replied { reply, .. } = &mut event.outcome {
+        if let CheckedOutcome::Replied { reply, .. } = &mut event.outcome {
             *reply = if rng.chance(100_000) { abridged(actual) } else { actual };
         }
     }
@@ -102,24 +104,28 @@ pub fn corrupt(rng: &mut SimRng, history: &mut [Event]) {
     let event = &mut history[rng.index(history.len())];
     let revision = rng.between(1, 4) * REVISION_STEP;
     let value = rng.below(4) as i64;
-    let Outcome::Replied { at, reply } = &mut event.outcome else {
+    let CheckedOutcome::Replied { at, reply } = &mut event.outcome else {
         match rng.below(3) {
-            0 => event.outcome = Outcome::Failed,
+            0 => event.outcome = CheckedOutcome::Failed,
             1 => event.invoked += rng.below(100),
             _ => event.command = other.command,
         }
         return;
     };
     match (rng.below(8), event.command) {
-        (0, _) => event.outcome = Outcome::Failed,
+        (0, _) => event.outcome = CheckedOutcome::Failed,
         (1, _) => event.command = other.command,
         (2 | 3, _) => (event.invoked, *at) = (other.invoked, other.invoked + rng.below(10)),
-        (4 | 5, Command::Get) => *reply = Reply::Absent,
-        (4, Command::Put { .. } | Command::Delete { .. }) => {
-            *reply = Reply::ConditionFailed { current: rng.chance(500_000).then_some(revision) };
+        (4 | 5, CheckedCommand::Get) => *reply = CheckedReply::Absent,
+        (4, CheckedCommand::Put { .. } | CheckedCommand::Delete { .. }) => {
+            *reply = CheckedReply::ConditionFailed { current: rng.chance(500_000).then_some(revision) };
         }
-        (_, Command::Get | Command::Increment { .. }) => *reply = Reply::Value { value, revision },
-        (_, Command::Put { .. }) => *reply = Reply::Written { revision },
-        (_, Command::Delete { .. }) => *reply = Reply::Deleted { existed: Some(rng.chance(500_000)) },
+        (_, CheckedCommand::Get | CheckedCommand::Increment { .. }) => {
+            *reply = CheckedReply::Value { value, revision }
+        }
+        (_, CheckedCommand::Put { .. }) => *reply = CheckedReply::Written { revision },
+        (_, CheckedCommand::Delete { .. }) => {
+            *reply = CheckedReply::Deleted { existed: Some(rng.chance(500_000)) }
+        }
     }
 }

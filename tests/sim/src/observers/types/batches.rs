@@ -11,12 +11,12 @@ use crate::invariants::{
 };
 use crate::kernel::true_wall_ms;
 use crate::observers::View;
-use crate::oracle::{Bounds, Change, Execution, Fate, Mark, Replay, Step, is_refused};
+use crate::oracle::{Change, ChangeFate, Execution, Mark, Replay, Step, WatermarkBounds, is_refused};
 use crate::recorder::{Invariant, Situation};
 use anser_machine::Now;
 use anser_model::operation::{Command, Reply};
 use anser_model::state::Write;
-use anser_model::{Body as Value, Hlc, KeyState, RingVersion};
+use anser_model::{Hlc, KeyState, RingVersion, VersionBody};
 use anser_proto::client::ClientRequest;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::update::{ApplyCommands, Batch, ForwardUpdate};
@@ -184,7 +184,7 @@ impl TypedKeys {
     /// Remembers a write to be minted. A coordinator may have made it from a client's `Set`.
     fn observe_blind_write(&mut self, view: &mut View<'_>, slot: usize, write: &Write) {
         let known = self.mints.insert(write.rid, write.clone());
-        let Value::Value(value) = &write.body else { return };
+        let VersionBody::Value(value) = &write.body else { return };
         let is_new = known.is_none_or(|known| known.issued != write.issued);
         if is_new && let Some(request) = view.oracle.types.lone_set(value) {
             let number = view.oracle.begin(write.rid, slot, write.issued, false, Vec::new());
@@ -238,10 +238,10 @@ impl TypedKeys {
             time_ms: stamp.issued.ms(),
             watermark: Some(stamp),
             write: view.oracle.write_of(&stamp.rid),
-            fate: Fate::Durable,
+            fate: ChangeFate::Durable,
             replacement: Some(Rc::clone(after)),
         };
-        let string = if let Value::Value(value) = write.body { Some(value) } else { None };
+        let string = if let VersionBody::Value(value) = write.body { Some(value) } else { None };
         let request = string.as_ref().and_then(|value| view.oracle.types.lone_set(value));
         let step = Step::Replace { string, expires_at_ms: write.expires };
         view.recorder.log(|| format!("node {node} changes key {slot} at {:?}: blind {step:?}", stamp.issued));
@@ -280,7 +280,7 @@ impl TypedKeys {
             time_ms,
             watermark: after.watermark().copied(),
             write: Some(write),
-            fate: if mark == Mark::Plain { Fate::Durable } else { Fate::Unsynced(lsn) },
+            fate: if mark == Mark::Plain { ChangeFate::Durable } else { ChangeFate::Unsynced(lsn) },
             replacement: replaces.then(|| Rc::clone(after)),
         };
         let number = view.oracle.types.key_mut(slot).record(change, &before, &steps);
@@ -334,7 +334,7 @@ fn verify_stamps(
     ];
     let horizon = history.horizon_of(before, time_ms);
     let allowed = match replaced_from {
-        Some(first) => Bounds { low: first, high: last },
+        Some(first) => WatermarkBounds { low: first, high: last },
         None => history.expect(&horizon, &horizon).swept,
     };
     let swept = swept_of(after);
@@ -369,7 +369,7 @@ fn cover_batch(
     editors: usize,
 ) {
     let history = view.oracle.types.key(append.slot);
-    let earlier = history.changes.iter().rev().skip(1).find(|change| change.fate != Fate::Lost);
+    let earlier = history.changes.iter().rev().skip(1).find(|change| change.fate != ChangeFate::Lost);
     let is_collected = earlier.is_some_and(|change| change.last <= history.erased);
     let is_missed = earlier.is_some_and(|change| !change.mark.is_covered_by(before, change.last));
     view.recorder.sometimes_if(Situation::UpdatesBatched, editors > 1);

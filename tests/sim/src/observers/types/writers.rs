@@ -4,7 +4,7 @@ use crate::actor::SHARDS;
 use crate::disk::shard_of;
 use crate::invariants::{metadata_is_bounded, updates_survive};
 use crate::observers::View;
-use crate::oracle::{Fate, Mark, Oracle, WriterHistory};
+use crate::oracle::{ChangeFate, Mark, Oracle, WriterHistory};
 use crate::recorder::{Invariant, Situation};
 use anser_machine::{DirectoryTrust, Fact, Feedback, Lsn};
 use anser_model::PartitionId;
@@ -93,11 +93,11 @@ pub(crate) fn observe_typed_feedback(view: &mut View<'_>, n: usize, actor: usize
     match feedback {
         Feedback::Durable { through } | Feedback::Flushed { through, .. } => {
             settle(view, n, |partition, lsn| {
-                (is_of(actor, partition) && lsn <= *through).then_some(Fate::Durable)
+                (is_of(actor, partition) && lsn <= *through).then_some(ChangeFate::Durable)
             });
         }
         Feedback::RecoveredLog { next: Some(next), .. } => {
-            let fate = |lsn| if lsn < *next { Fate::Durable } else { Fate::Lost };
+            let fate = |lsn| if lsn < *next { ChangeFate::Durable } else { ChangeFate::Lost };
             settle(view, n, |partition, lsn| is_of(actor, partition).then(|| fate(lsn)));
             writers_in(view.oracle, n, |partition| is_of(actor, partition))
                 .for_each(|it| it.is_dropping = false);
@@ -108,7 +108,7 @@ pub(crate) fn observe_typed_feedback(view: &mut View<'_>, n: usize, actor: usize
 
 /// Records the loss of a node's data directory.
 pub(crate) fn lose_writers(view: &mut View<'_>, n: usize) {
-    settle(view, n, |_, _| Some(Fate::Lost));
+    settle(view, n, |_, _| Some(ChangeFate::Lost));
     for writer in writers_in(view.oracle, n, |_| true) {
         writer.may_be_discarded = true;
         writer.has_lost_data = true;
@@ -116,11 +116,12 @@ pub(crate) fn lose_writers(view: &mut View<'_>, n: usize) {
 }
 
 /// Decides the fate of node `n`'s unsynced changes, given their partitions and log positions.
-fn settle(view: &mut View<'_>, n: usize, fate_of: impl Fn(PartitionId, Lsn) -> Option<Fate>) {
+fn settle(view: &mut View<'_>, n: usize, fate_of: impl Fn(PartitionId, Lsn) -> Option<ChangeFate>) {
     for (slot, number) in std::mem::take(&mut view.oracle.types.unsynced) {
         let partition = view.oracle.slots[slot].partition();
         let change = &mut view.oracle.types.key_mut(slot).changes[number];
-        let (Fate::Unsynced(lsn), Mark::Cells(id), Some(write)) = (change.fate, change.mark, change.write)
+        let (ChangeFate::Unsynced(lsn), Mark::Cells(id), Some(write)) =
+            (change.fate, change.mark, change.write)
         else {
             continue;
         };
@@ -130,7 +131,7 @@ fn settle(view: &mut View<'_>, n: usize, fate_of: impl Fn(PartitionId, Lsn) -> O
             continue;
         };
         change.fate = fate;
-        if fate == Fate::Lost {
+        if fate == ChangeFate::Lost {
             // The writer's later timestamps cover it, but no replica has to hold it.
             view.oracle.writes[write].collected = true;
             view.recorder.sometimes(Situation::BatchLost);

@@ -40,7 +40,7 @@ pub(crate) struct Phase {
 
 /// A round that has no quorum yet.
 #[derive(Debug)]
-pub(crate) struct Round {
+pub(crate) struct OpenRound {
     pub phase: Phase,
     pub proposer: usize,
     /// The boot and the instance ID of the proposer's replica. Its own vote counts only while they last.

@@ -1,6 +1,6 @@
 //! The fate of each run of a transaction, as its client and the decided proposals show it.
 
-use crate::linearizability::{Command, Event};
+use crate::linearizability::{CheckedCommand, Event};
 use std::collections::BTreeSet;
 
 /// The history of one run.
@@ -10,7 +10,7 @@ pub(crate) struct RunHistory {
     pub events: Vec<Event>,
     /// The key, the command and the time of the write that its commit carries. It joins the events once a
     /// proposal shows its reply.
-    pub last_write: Option<(u64, Command, u64)>,
+    pub last_write: Option<(u64, CheckedCommand, u64)>,
     /// Whether a decided proposal has committed it.
     pub is_committed: bool,
     /// Whether its client takes it as committed; `None` if it does not know.

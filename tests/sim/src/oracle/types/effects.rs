@@ -3,7 +3,7 @@
 //! A *change* is a batch that edited the key, a purge, or the mint of a blind write. An *effect* is one
 //! entry, increment or deadline. A change removes exactly the effects that its replica had received.
 
-use super::{Bounds, Likelihood, Step};
+use super::{Likelihood, Step, WatermarkBounds};
 use anser_machine::Lsn;
 use anser_model::operation::Kind;
 use anser_model::state::Stamp;
@@ -25,7 +25,7 @@ pub(crate) enum Mark {
 
 /// Whether a change has reached its replica's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum ChangeFate {
     Unsynced(Lsn),
     Durable,
     /// A crash has undone it.
@@ -47,14 +47,14 @@ pub(crate) struct Change {
     /// The write by which the oracle tracks it, if there is one.
     pub write: Option<usize>,
     /// Followed only for changes of cells.
-    pub fate: Fate,
+    pub fate: ChangeFate,
     /// The resulting state, if the change replaced the whole value.
     pub replacement: Option<Rc<KeyState>>,
 }
 
 /// The content of an effect.
 #[derive(Clone, Debug)]
-pub(super) enum Content {
+pub(super) enum EffectContent {
     Entry(Bytes),
     /// `is_swept` is set once tombstone GC has erased a sweep that passed the increment.
     Increment {
@@ -72,7 +72,7 @@ pub(super) enum Content {
 #[derive(Clone, Debug)]
 pub(super) struct Effect {
     pub change: usize,
-    pub content: Content,
+    pub content: EffectContent,
     pub removed_by: Vec<usize>,
 }
 
@@ -132,7 +132,8 @@ impl Horizon {
 impl TypedHistory {
     /// The changes that a state includes.
     pub fn horizon_of(&self, state: &KeyState, now_ms: u64) -> Horizon {
-        let includes = |change: &Change| change.fate != Fate::Lost && change.mark.is_in(state, change.last);
+        let includes =
+            |change: &Change| change.fate != ChangeFate::Lost && change.mark.is_in(state, change.last);
         let includes = self.changes.iter().map(includes).collect();
         Horizon { includes, watermark: state.watermark().copied(), now_ms }
     }
@@ -147,12 +148,12 @@ impl TypedHistory {
     /// The change that ends with this timestamp of a writer, unless a crash has undone it.
     pub fn change_at(&self, writer: u64, last: Hlc) -> Option<&Change> {
         let mut changes = self.changes.iter().rev();
-        changes.find(|it| it.last == last && it.mark == Mark::Cells(writer) && it.fate != Fate::Lost)
+        changes.find(|it| it.last == last && it.mark == Mark::Cells(writer) && it.fate != ChangeFate::Lost)
     }
 
     /// Whether a change has set this watermark.
     pub fn has_watermark(&self, watermark: &Stamp) -> bool {
-        self.changes.iter().rev().any(|it| it.watermark == Some(*watermark) && it.fate != Fate::Lost)
+        self.changes.iter().rev().any(|it| it.watermark == Some(*watermark) && it.fate != ChangeFate::Lost)
     }
 
     /// Whether a state between these horizons may lack a string's bytes although it has not expired: it is
@@ -194,13 +195,13 @@ impl TypedHistory {
     /// A change that sweeps resets the shares that the sweep passes, and a writer drops its own.
     fn reset_swept_shares(&mut self, horizon: &Horizon, is_reset: impl Fn(Mark) -> bool) {
         let number = self.changes.len() - 1;
-        let swept = Bounds { low: horizon.swept(), high: horizon.swept() };
+        let swept = WatermarkBounds { low: horizon.swept(), high: horizon.swept() };
         let mut elements = std::mem::take(&mut self.elements);
         for effects in elements.values_mut() {
             let likelihoods = self.likelihoods(effects, horizon, horizon, swept);
             for (effect, likelihood) in effects.iter_mut().zip(likelihoods) {
                 let is_spent = likelihood == Likelihood::Absent && effect.is_open_in(horizon);
-                let is_increment = matches!(effect.content, Content::Increment { .. });
+                let is_increment = matches!(effect.content, EffectContent::Increment { .. });
                 if is_spent && is_increment && is_reset(self.changes[effect.change].mark) {
                     effect.removed_by.push(number);
                 }
@@ -232,32 +233,32 @@ impl TypedHistory {
                 }
                 let effects = self.elements.entry((*kind, name)).or_default();
                 remove(effects);
-                effects.push(effect(Content::Entry(content.clone())));
+                effects.push(effect(EffectContent::Entry(content.clone())));
             }
             Step::Remove { kind, name } => {
                 remove(self.elements.entry((*kind, self.name_of(*kind, name))).or_default());
             }
             Step::Add { kind, name, amount } => {
-                let increment = effect(Content::Increment { amount: *amount, is_swept: false });
+                let increment = effect(EffectContent::Increment { amount: *amount, is_swept: false });
                 self.elements.entry((*kind, name.clone())).or_default().push(increment);
             }
             Step::DropDeadlines => remove(&mut self.deadlines),
             Step::Expire(at_ms) => {
                 let since_ms = self.inherited_since_ms(horizon, self.changes[change].time_ms);
                 remove(&mut self.deadlines);
-                self.deadlines.push(effect(Content::Deadline { at_ms: *at_ms, since_ms }));
+                self.deadlines.push(effect(EffectContent::Deadline { at_ms: *at_ms, since_ms }));
             }
         }
     }
 
     /// Bounds on the earliest time from which one of the current deadlines has been in force.
     fn inherited_since_ms(&self, horizon: &Horizon, now_ms: u64) -> (u64, u64) {
-        let swept = Bounds { low: horizon.swept(), high: horizon.swept() };
+        let swept = WatermarkBounds { low: horizon.swept(), high: horizon.swept() };
         let likelihoods = self.likelihoods(&self.deadlines, horizon, horizon, swept);
         let mut low = now_ms;
         let mut high = now_ms;
         for (effect, likelihood) in self.deadlines.iter().zip(likelihoods) {
-            let Content::Deadline { since_ms, .. } = effect.content else { continue };
+            let EffectContent::Deadline { since_ms, .. } = effect.content else { continue };
             match likelihood {
                 Likelihood::Absent => {}
                 Likelihood::Possible => low = low.min(since_ms.0),
@@ -275,8 +276,10 @@ impl TypedHistory {
             let is_open = effect.is_open_in(&horizon);
             match &mut effect.content {
                 // Its writer may be adding to the share concurrently.
-                Content::Increment { is_swept, .. } if is_open => *is_swept = true,
-                Content::Entry(_) | Content::Increment { .. } | Content::Deadline { .. } => {
+                EffectContent::Increment { is_swept, .. } if is_open => *is_swept = true,
+                EffectContent::Entry(_)
+                | EffectContent::Increment { .. }
+                | EffectContent::Deadline { .. } => {
                     return !horizon.includes[effect.change];
                 }
             }

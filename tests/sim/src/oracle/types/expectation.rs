@@ -4,9 +4,9 @@
 //! timestamp is too close to a sweep, or if it is an increment that a sweep has passed while its writer kept
 //! adding to the share.
 
-use super::effects::{Change, Content, Effect, Horizon, TypedHistory};
+use super::effects::{Change, Effect, EffectContent, Horizon, TypedHistory};
 use super::replay::number_in;
-use super::{Bounds, Likelihood};
+use super::{Likelihood, WatermarkBounds};
 use anser_model::Hlc;
 use anser_model::operation::{Kind, Value};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ pub(crate) struct Expected {
     /// The elements that are not absent. A string is an element with an empty name.
     pub elements: BTreeMap<(Kind, Bytes), ExpectedElement>,
     /// Bounds on the watermark, with expiry applied.
-    pub swept: Bounds,
+    pub swept: WatermarkBounds,
     /// The greatest number of entries and deadlines that the state may store.
     pub cells_max: usize,
     /// Whether the key has an expiry time that may be reached.
@@ -63,13 +63,13 @@ fn likelihood(is_absent: bool, is_certain: bool) -> Likelihood {
 }
 
 /// Whether the effects of a change outlive a watermark within these bounds.
-fn outlives(change: &Change, Bounds { low, high }: Bounds) -> Likelihood {
+fn outlives(change: &Change, WatermarkBounds { low, high }: WatermarkBounds) -> Likelihood {
     likelihood(change.last < low, change.first >= high)
 }
 
 /// Bounds on the watermark once the settings that are due have fired. A setting fires unless a newer one has
 /// been in force since before its deadline.
-fn sweep(settings: &[Setting], lower: &Horizon, upper: &Horizon) -> Bounds {
+fn sweep(settings: &[Setting], lower: &Horizon, upper: &Horizon) -> WatermarkBounds {
     let mut low = lower.swept();
     let mut high = upper.swept();
     for (index, setting) in settings.iter().enumerate() {
@@ -86,14 +86,14 @@ fn sweep(settings: &[Setting], lower: &Horizon, upper: &Horizon) -> Bounds {
             low = low.max(setting.first.tick(at_ms));
         }
     }
-    Bounds { low, high }
+    WatermarkBounds { low, high }
 }
 
 impl TypedHistory {
     /// The values of a state that includes at least the changes of `lower`, and at most those of `upper`, at
     /// a time between theirs.
     pub fn expect(&self, lower: &Horizon, upper: &Horizon) -> Expected {
-        let stored = Bounds { low: lower.swept(), high: upper.swept() };
+        let stored = WatermarkBounds { low: lower.swept(), high: upper.swept() };
         let strings = self
             .strings
             .iter()
@@ -104,7 +104,7 @@ impl TypedHistory {
             self.deadlines.iter().zip(self.likelihoods(&self.deadlines, lower, upper, stored))
         {
             let Change { first, last, .. } = self.changes[effect.change];
-            if let (Content::Deadline { at_ms, since_ms }, true) =
+            if let (EffectContent::Deadline { at_ms, since_ms }, true) =
                 (&effect.content, likelihood > Likelihood::Absent)
             {
                 settings.push(Setting { likelihood, first, last, since_ms: *since_ms, at_ms: *at_ms });
@@ -143,7 +143,7 @@ impl TypedHistory {
         effects: &[Effect],
         lower: &Horizon,
         upper: &Horizon,
-        swept: Bounds,
+        swept: WatermarkBounds,
     ) -> Vec<Likelihood> {
         let mut likelihoods = vec![Likelihood::Absent; effects.len()];
         // The writers that have a later increment in a share which may be unspent.
@@ -155,7 +155,7 @@ impl TypedHistory {
                 continue;
             }
             let mut outlives = outlives(change, swept);
-            if let Content::Increment { is_swept, .. } = effect.content {
+            if let EffectContent::Increment { is_swept, .. } = effect.content {
                 match (is_swept || outlives == Likelihood::Absent, adding.contains(&change.mark)) {
                     (true, true) => outlives = Likelihood::Possible,
                     (true, false) => outlives = Likelihood::Absent,
@@ -173,26 +173,30 @@ impl TypedHistory {
     fn element(&self, effects: &[Effect], likelihoods: &[Likelihood], cells: &mut usize) -> ExpectedElement {
         let effects = || effects.iter().zip(likelihoods.iter().copied());
         let certain_entries = effects().filter(|(effect, likelihood)| {
-            *likelihood == Likelihood::Certain && matches!(effect.content, Content::Entry(_))
+            *likelihood == Likelihood::Certain && matches!(effect.content, EffectContent::Entry(_))
         });
         let newest = certain_entries.map(|(effect, _)| self.changes[effect.change].first).max();
         let mut element = ExpectedElement { has_entry: newest.is_some(), ..ExpectedElement::default() };
         for (effect, likelihood) in effects() {
             element.likelihood = element.likelihood.max(likelihood);
             match (&effect.content, likelihood) {
-                (Content::Entry(content), Likelihood::Absent) => {
+                (EffectContent::Entry(content), Likelihood::Absent) => {
                     element.removed_entries.push(content.clone())
                 }
-                (Content::Entry(content), Likelihood::Possible | Likelihood::Certain) => {
+                (EffectContent::Entry(content), Likelihood::Possible | Likelihood::Certain) => {
                     *cells += 1;
                     if Some(self.changes[effect.change].last) >= newest {
                         element.entries.push(content.clone());
                     }
                 }
-                (Content::Increment { amount, .. }, Likelihood::Absent) => element.removed.push(*amount),
-                (Content::Increment { amount, .. }, Likelihood::Possible) => element.possible.push(*amount),
-                (Content::Increment { amount, .. }, Likelihood::Certain) => element.certain += amount,
-                (Content::Deadline { .. }, _) => {}
+                (EffectContent::Increment { amount, .. }, Likelihood::Absent) => {
+                    element.removed.push(*amount)
+                }
+                (EffectContent::Increment { amount, .. }, Likelihood::Possible) => {
+                    element.possible.push(*amount)
+                }
+                (EffectContent::Increment { amount, .. }, Likelihood::Certain) => element.certain += amount,
+                (EffectContent::Deadline { .. }, _) => {}
             }
         }
         element

@@ -4,7 +4,7 @@ use anser_model::operation::{
     Collection, Command, Edit, Entry, Environment, KeyCommand, Kind, Reply, Revision, Score, Value,
     apply_mergeable, run_request,
 };
-use anser_model::state::Executor;
+use anser_model::state::ExecutingReplica;
 use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
 use bytes::Bytes;
 
@@ -189,7 +189,7 @@ impl<'a> Replay<'a> {
     fn uncovered(&self) -> Option<Entry> {
         let (state, commands) = self.clash.as_ref()?;
         let Environment { now_ms, default_ttl_ms, value_bytes_max, .. } = self.environment;
-        let executor = Executor {
+        let executor = ExecutingReplica {
             writer: 0,
             author: DotAuthor { node: NodeId::default(), life: InstanceId(1) },
             counter: 0,

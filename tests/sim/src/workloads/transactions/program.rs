@@ -1,8 +1,8 @@
 //! The application's side of a transaction: random reads and writes, and their events for the checker.
 
-use crate::clients::{Program, Transaction, is_counter, put, unique_value};
+use crate::clients::{Transaction, TransactionProgram, is_counter, put, unique_value};
 use crate::kernel::MS;
-use crate::linearizability::{Command as CheckedCommand, Event, Outcome, Reply as Checked};
+use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Event};
 use crate::oracle::translation::{command_of, reply_of};
 use crate::workloads::env::Env;
 use anser_model::operation::{Command, Condition, Expiry, Reply};
@@ -16,7 +16,7 @@ const TIMEOUT_MS: (u64, u64) = (200, 1500);
 const FOCUS_US: u64 = 2500 * MS;
 
 /// Draws a transaction. It locks its keys in any order, so that transactions can wait for each other.
-pub(super) fn random(env: &mut Env<'_>) -> Program {
+pub(super) fn random(env: &mut Env<'_>) -> TransactionProgram {
     let all = env.oracle.register_slots();
     let focus = if (env.recorder.now() / FOCUS_US).is_multiple_of(2) { all.start } else { all.end - 1 };
     let keyspace = env.oracle.slots[focus].keyspace;
@@ -26,7 +26,7 @@ pub(super) fn random(env: &mut Env<'_>) -> Program {
     slots.truncate(1 + rng.index(KEYS_MAX).max(rng.index(KEYS_MAX)));
     let writes: Vec<usize> = slots.iter().copied().filter(|_| rng.below(3) > 0).collect();
     slots.retain(|slot| !writes.contains(slot) || is_counter(*slot) || rng.below(3) > 0);
-    Program {
+    TransactionProgram {
         reads: slots.chunks(1 + rng.index(KEYS_MAX)).map(<[_]>::to_vec).collect(),
         writes,
         timeout_us: rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1) * MS,
@@ -36,7 +36,7 @@ pub(super) fn random(env: &mut Env<'_>) -> Program {
 
 /// Makes the program's next call to the driver.
 pub(super) fn call(env: &mut Env<'_>, transaction: &mut Transaction) {
-    let Program { reads, writes, .. } = &transaction.program;
+    let TransactionProgram { reads, writes, .. } = &transaction.program;
     let last_slot = last_slot(env, transaction);
     let commands: Vec<(usize, Command)> = match reads.get(transaction.calls) {
         Some(slots) => slots.iter().map(|slot| (*slot, Command::Get)).collect(),
@@ -54,7 +54,7 @@ pub(super) fn call(env: &mut Env<'_>, transaction: &mut Transaction) {
 
 /// The slot whose write the commit carries: the primary, if the program reads and writes it.
 fn last_slot(env: &Env<'_>, transaction: &Transaction) -> Option<usize> {
-    let Program { reads, writes, .. } = &transaction.program;
+    let TransactionProgram { reads, writes, .. } = &transaction.program;
     let primary = reads.first()?.iter().min_by_key(|slot| &env.oracle.slots[**slot].key)?;
     (!transaction.stages_all_writes && writes.contains(primary)).then_some(*primary)
 }
@@ -74,7 +74,7 @@ fn commit(env: &mut Env<'_>, transaction: &mut Transaction, last_slot: Option<us
 fn write(env: &mut Env<'_>, transaction: &Transaction, slot: usize) -> Command {
     if is_counter(slot) {
         let read = transaction.read_of(slot).map(slice::from_ref).and_then(reply_of);
-        let count = if let Some(Checked::Value { value, .. }) = read { value } else { 0 };
+        let count = if let Some(CheckedReply::Value { value, .. }) = read { value } else { 0 };
         return put(count + 1, Expiry::KeyspaceDefault, Condition::None);
     }
     // Negative, unlike the values of single-key puts.
@@ -94,7 +94,7 @@ fn events(transaction: &Transaction, at: u64) -> Vec<Event> {
             key: *slot as u64,
             command: checked(transaction, *slot, command),
             invoked: at,
-            outcome: Outcome::Replied { at, reply },
+            outcome: CheckedOutcome::Replied { at, reply },
         }
     };
     transaction.commands.iter().zip(&transaction.replies).map(event).collect()

@@ -8,7 +8,7 @@ use super::claim::{Claim, Terms};
 use super::{Lease, WRITES_MAX};
 use crate::codec::{Codec, IntoBytes};
 use crate::error::{Error, ErrorKind, Result};
-use crate::handle::{KeyspaceHandle, Target};
+use crate::handle::{HandleCore, KeyspaceHandle};
 use anser_model::{Key, backoff};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ const POLL_MAX_MS: u64 = 250;
 #[derive(Clone)]
 #[must_use = "a lease is not acquired until `acquire` or `try_acquire` is awaited"]
 pub struct LeaseRequest {
-    target: Arc<Target>,
+    target: Arc<HandleCore>,
     key: Result<Key>,
     ttl: Duration,
     margin: Duration,

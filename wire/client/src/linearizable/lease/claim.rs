@@ -11,7 +11,7 @@
 
 use crate::codec::{Codec, CodecError, IntoBytes, Json};
 use crate::error::{Error, ErrorKind, Result, path, unexpected};
-use crate::handle::{KeyspaceHandle, Target};
+use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::linearizable::execute::execute_one;
 use crate::linearizable::{Command, Reply, Revision};
 use crate::options::millis;
@@ -84,7 +84,7 @@ impl<C: Codec> KeyspaceHandle<C> {
 /// The key and the durations of a lease.
 #[derive(Clone)]
 pub(super) struct Terms {
-    pub target: Arc<Target>,
+    pub target: Arc<HandleCore>,
     pub key: Key,
     pub ttl: Duration,
     pub margin: Duration,
@@ -136,7 +136,7 @@ impl Terms {
     }
 }
 
-async fn read(target: &Target, key: &Key) -> Result<Option<(Claim, Revision)>> {
+async fn read(target: &HandleCore, key: &Key) -> Result<Option<(Claim, Revision)>> {
     let version = match execute_one(target, key, Command::get(), target.options.timeout).await?.0 {
         Reply::Found(Some(version)) => version,
         Reply::Found(None) => return Ok(None),

@@ -4,27 +4,27 @@
 //! confirmed without them.
 
 use crate::error::{Error, Result, unexpected};
-use crate::handle::Target;
+use crate::handle::HandleCore;
 use anser_model::Key;
 use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_proto::retry::OpError;
-use anser_proto::transaction::{Driver, Ending};
+use anser_proto::transaction::{RunEnding, TransactionDriver};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) struct Run {
-    driver: Driver<OpError>,
+pub(super) struct TransactionState {
+    driver: TransactionDriver<OpError>,
     /// The keys that were read or written; `None` for an absent one.
     values: BTreeMap<Key, Option<Value>>,
     /// The last write of each key.
     writes: BTreeMap<Key, Command>,
 }
 
-impl Run {
-    pub fn new(driver: Driver<OpError>) -> Run {
-        Run { driver, values: BTreeMap::new(), writes: BTreeMap::new() }
+impl TransactionState {
+    pub fn new(driver: TransactionDriver<OpError>) -> TransactionState {
+        TransactionState { driver, values: BTreeMap::new(), writes: BTreeMap::new() }
     }
 
-    pub fn into_driver(self) -> Driver<OpError> {
+    pub fn into_driver(self) -> TransactionDriver<OpError> {
         self.driver
     }
 
@@ -44,7 +44,7 @@ impl Run {
     }
 
     /// Locks and reads those of the keys whose values are not known yet.
-    pub async fn fetch(&mut self, target: &Target, keys: &[Key]) -> Result<()> {
+    pub async fn fetch(&mut self, target: &HandleCore, keys: &[Key]) -> Result<()> {
         let name = target.name()?;
         let missing: BTreeSet<&Key> = keys.iter().filter(|key| !self.values.contains_key(key)).collect();
         self.driver.stage(missing.iter().map(|&key| (key.clone(), Command::Get)).collect());
@@ -62,7 +62,7 @@ impl Run {
     }
 
     /// Commits the reads, and the writes too if `keeps_writes`.
-    pub async fn commit(&mut self, target: &Target, keeps_writes: bool) -> Result<Ending<OpError>> {
+    pub async fn commit(&mut self, target: &HandleCore, keeps_writes: bool) -> Result<RunEnding<OpError>> {
         let name = target.name()?;
         let shared = &target.client.shared;
         if !keeps_writes {

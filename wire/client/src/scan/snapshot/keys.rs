@@ -1,6 +1,6 @@
 //! Reads the keys of one keyspace from a snapshot.
 //!
-//! Invariant: every key that the [`Reader`] has passed was returned, does not exist, or is still in the
+//! Invariant: every key that the [`ScanReader`] has passed was returned, does not exist, or is still in the
 //! resolver or the queue. A [`Remainder`] can therefore return exactly the keys that are left.
 
 use super::pieces::SnapshotPieces;
@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::handle::KeyspaceHandle;
 use crate::scan::content::{ScanEntry, StoredKey};
 use crate::scan::cursor::Cursor;
-use crate::scan::reader::Reader;
+use crate::scan::reader::ScanReader;
 use anser_model::Key;
 use anser_model::operation::COMMAND_BYTES_MAX;
 use anser_proto::snapshot::{ContentReader, ResolvedKey, Resolver, WholeContent};
@@ -31,7 +31,7 @@ const OVERHEAD_BYTES: usize = 512;
 pub struct SnapshotScan {
     keyspace: KeyspaceHandle,
     pins: Arc<Pins>,
-    reader: Reader<Pins>,
+    reader: ScanReader<Pins>,
     resolver: Resolver,
     /// The last key that the reader has passed.
     last: Option<Key>,
@@ -61,7 +61,7 @@ impl SnapshotScan {
         let pins = Arc::new(pins);
         Ok(SnapshotScan {
             keyspace,
-            reader: Reader::new(Arc::clone(&pins), 0, 1, Cursor::START)?,
+            reader: ScanReader::new(Arc::clone(&pins), 0, 1, Cursor::START)?,
             resolver: Resolver::new(pins.cut.time_ms),
             pins,
             last: None,

@@ -1,7 +1,7 @@
 //! The requests that read one keyspace from the pins of a snapshot.
 
 use crate::error::{Error, ErrorKind, Result, unexpected};
-use crate::scan::source::{Fetched, PageSource, Source, check_end};
+use crate::scan::source::{Fetched, PageSource, ScannedKeyspace, check_end};
 use crate::scan::window::Fetch;
 use anser_model::{Key, PartitionId};
 use anser_proto::client::{ClientRequest, Outcome};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// The pins of one keyspace.
 pub(super) struct Pins {
-    pub scope: Source,
+    pub scope: ScannedKeyspace,
     pub cut: Arc<Cut>,
 }
 
@@ -68,7 +68,7 @@ impl Pins {
 impl PageSource for Pins {
     type Entry = PinnedKey;
 
-    fn scope(&self) -> &Source {
+    fn scope(&self) -> &ScannedKeyspace {
         &self.scope
     }
 

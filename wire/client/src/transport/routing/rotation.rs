@@ -44,7 +44,7 @@ impl Drop for InFlightGuard<'_> {
 
 /// The number of a run, which selects the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Run(pub usize);
+pub(crate) struct RotationRun(pub usize);
 
 impl Rotation {
     /// Starts at a position derived from the client's random ID, so that clients with a single request are
@@ -60,14 +60,14 @@ impl Rotation {
     }
 
     /// Assigns an operation to the current run.
-    pub fn next_run(&self) -> Run {
+    pub fn next_run(&self) -> RotationRun {
         let operations = match self.in_flight.load(Ordering::Relaxed) {
             1 => LONE_RUN_OPERATIONS,
             BUSY_OPERATIONS.. => 2 * RUN_OPERATIONS,
             _ => RUN_OPERATIONS,
         };
         let run = self.steps.fetch_add(RUN_STEPS / operations, Ordering::Relaxed) / RUN_STEPS;
-        Run(Run(run / CYCLE_RUNS).mixed().0.wrapping_add(run))
+        RotationRun(RotationRun(run / CYCLE_RUNS).mixed().0.wrapping_add(run))
     }
 
     /// Advances the rotation for `bytes` of values that were sent or received.
@@ -80,10 +80,10 @@ impl Rotation {
     }
 }
 
-impl Run {
+impl RotationRun {
     /// A run number that is uncorrelated with this one.
-    pub fn mixed(self) -> Run {
-        Run(fastrand::Rng::with_seed(self.0 as u64).usize(..))
+    pub fn mixed(self) -> RotationRun {
+        RotationRun(fastrand::Rng::with_seed(self.0 as u64).usize(..))
     }
 
     /// This run's index among `among` nodes; 0 if there are none.
@@ -112,7 +112,11 @@ mod tests {
     fn runs_are_twice_as_long_with_many_operations_in_flight() {
         let rotation = Rotation::new(0);
         let lengths = || {
-            [(); 128].map(|()| rotation.next_run()).chunk_by(Run::eq).map(<[Run]>::len).collect::<Vec<_>>()
+            [(); 128]
+                .map(|()| rotation.next_run())
+                .chunk_by(RotationRun::eq)
+                .map(<[RotationRun]>::len)
+                .collect::<Vec<_>>()
         };
         let mut in_flight: Vec<_> = (0..192).map(|_| rotation.track()).collect();
         assert_eq!(lengths(), [64; 2]);
@@ -125,7 +129,7 @@ mod tests {
         let rotation = Rotation::new(0);
         let _in_flight = rotation.track();
         let runs = [(); 2048].map(|()| rotation.next_run());
-        assert!(runs.chunk_by(Run::eq).map(<[Run]>::len).eq([1024; 2]));
+        assert!(runs.chunk_by(RotationRun::eq).map(<[RotationRun]>::len).eq([1024; 2]));
     }
 
     #[test]

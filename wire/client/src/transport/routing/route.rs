@@ -10,7 +10,7 @@
 //! that knows the write. A put therefore picks a request ID that maps to the current replica in the rotation.
 
 use crate::transport::peer::{OpKind, Peer};
-use crate::transport::routing::rotation::Run;
+use crate::transport::routing::rotation::RotationRun;
 use crate::transport::routing::view::View;
 use anser_model::ring::DcName;
 use anser_model::{Key, KeyspaceName, NodeId, PartitionId, RequestId, minter_rank, proposer_rank};
@@ -49,7 +49,7 @@ pub(crate) fn put_order(
     view: &View,
     keyspace: &KeyspaceName,
     key: &Key,
-    run: Run,
+    run: RotationRun,
     first: RequestId,
 ) -> (RequestId, Vec<Arc<Peer>>) {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
@@ -65,13 +65,18 @@ pub(crate) fn id_minted_by(
     key: &Key,
     first: RequestId,
 ) -> Option<RequestId> {
-    let candidates = candidates(view, replicas(view, keyspace, key), Run(0));
+    let candidates = candidates(view, replicas(view, keyspace, key), RotationRun(0));
     find_id(&candidates, candidates.iter().find(|candidate| candidate.node == node)?, first)
 }
 
 /// The candidates of a request in a linearizable keyspace, best first. Within a rank they are in the order in
 /// which nodes prefer them as the key's proposer, so that the request need not be forwarded.
-pub(crate) fn proposer_order(view: &View, keyspace: &KeyspaceName, key: &Key, run: Run) -> Vec<Arc<Peer>> {
+pub(crate) fn proposer_order(
+    view: &View,
+    keyspace: &KeyspaceName,
+    key: &Key,
+    run: RotationRun,
+) -> Vec<Arc<Peer>> {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
     let proposer_rank = proposer_rank(key);
     let dc_of = |node: NodeId| view.record.entry(&node).map(|entry| &entry.dc);
@@ -92,7 +97,7 @@ pub(crate) fn get_order(
     view: &View,
     keyspace: &KeyspaceName,
     key: &Key,
-    run: Run,
+    run: RotationRun,
     random: &mut Rng,
 ) -> (OpKind, Vec<Arc<Peer>>) {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
@@ -112,14 +117,14 @@ pub(crate) fn scan_order(
     let replica_set =
         record.keyspace(keyspace).map(|keyspace| record.placement.replicas(&keyspace.replicas, partition));
     let mut candidates =
-        candidates(view, replica_set.into_iter().flatten().map(|member| member.node), Run(turn));
-    order_gets(&mut candidates, Run(turn));
+        candidates(view, replica_set.into_iter().flatten().map(|member| member.node), RotationRun(turn));
+    order_gets(&mut candidates, RotationRun(turn));
     peers(view, &candidates)
 }
 
 /// The candidates for a request that any node can answer.
 pub(crate) fn any_order(view: &View, random: &mut Rng) -> Vec<Arc<Peer>> {
-    let run = Run(random.usize(..));
+    let run = RotationRun(random.usize(..));
     let mut candidates = candidates(view, view.peers.iter().map(|peer| peer.node), run);
     order_gets(&mut candidates, run);
     peers(view, &candidates)
@@ -137,7 +142,7 @@ fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> impl Iterator<It
 
 /// The replicas, followed by other nodes that can coordinate if no replica is reachable. Includes a healthy
 /// node of the home data centre if there is one, since the view may omit replicas while they move.
-fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> Vec<Candidate> {
+fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: RotationRun) -> Vec<Candidate> {
     let candidate = |peer: &Arc<Peer>, replica| Candidate {
         node: peer.node,
         home: view.is_home(&peer.node),
@@ -176,7 +181,7 @@ impl Candidate {
 
 /// Sorts by `rank`, and rotates each group of equals by `run`. Groups are first sorted by node ID, because
 /// every key lists its replicas in a different order.
-fn sort_and_rotate<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Candidate) -> R) {
+fn sort_and_rotate<R: Ord>(candidates: &mut [Candidate], run: RotationRun, rank: impl Fn(&Candidate) -> R) {
     candidates.sort_unstable_by_key(|candidate| (rank(candidate), candidate.node));
     for equals in candidates.chunk_by_mut(|a, b| rank(a) == rank(b)) {
         equals.rotate_left(run.choose(equals.len()));
@@ -185,7 +190,7 @@ fn sort_and_rotate<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn
 
 /// Picks a request ID that the current replica in the rotation would mint, or else `first`. Sorts the
 /// candidates by rank, and then by that ID's minting order.
-fn order_puts(candidates: &mut [Candidate], run: Run, first: RequestId) -> RequestId {
+fn order_puts(candidates: &mut [Candidate], run: RotationRun, first: RequestId) -> RequestId {
     sort_and_rotate(candidates, run, Candidate::rank);
     let Some(wanted) = candidates.first().filter(|best| best.replica) else { return first };
     let rid = find_id(candidates, wanted, first).unwrap_or(first);
@@ -212,7 +217,7 @@ fn slow_from_us(candidates: &[Candidate]) -> u64 {
 }
 
 /// Sorts by rank, with slow candidates last within their rank.
-fn order_gets(candidates: &mut [Candidate], run: Run) {
+fn order_gets(candidates: &mut [Candidate], run: RotationRun) {
     let bound_us = slow_from_us(candidates);
     let slow = |candidate: &Candidate| if candidate.latency_us > bound_us { candidate.latency_us } else { 0 };
     sort_and_rotate(candidates, run, |candidate| (candidate.rank(), slow(candidate)));
@@ -267,13 +272,13 @@ mod tests {
 
     fn put(all: &[Candidate], run: usize, writer: u128) -> (RequestId, Vec<u8>) {
         let mut all = all.to_vec();
-        let rid = order_puts(&mut all, Run(run), RequestId { writer, seq: 0 });
+        let rid = order_puts(&mut all, RotationRun(run), RequestId { writer, seq: 0 });
         (rid, ids(&all))
     }
 
     fn get(all: &[Candidate], run: usize) -> Vec<u8> {
         let mut all = all.to_vec();
-        order_gets(&mut all, Run(run));
+        order_gets(&mut all, RotationRun(run));
         ids(&all)
     }
 
@@ -358,7 +363,7 @@ mod tests {
     fn home_node_coordinates_even_if_the_view_lists_only_remote_replicas() {
         let view = view_with_one_home_node();
         for run in 0..100 {
-            let all = candidates(&view, (1..=3).map(|id| NodeId([id; 16])), Run(run));
+            let all = candidates(&view, (1..=3).map(|id| NodeId([id; 16])), RotationRun(run));
             assert_eq!(firsts(&all, run), (20, 20));
         }
     }
@@ -370,7 +375,7 @@ mod tests {
         let minority = NodeId([20; 16]);
         let keyspace = KeyspaceName::default();
         for key in (0..50).map(|n| Key::new(format!("key{n}")).unwrap()) {
-            let order = proposer_order(&view, &keyspace, &key, Run(0));
+            let order = proposer_order(&view, &keyspace, &key, RotationRun(0));
             assert_eq!(order.iter().position(|peer| peer.node == minority), Some(3), "{key:?}");
         }
     }

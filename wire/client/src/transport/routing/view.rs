@@ -3,7 +3,7 @@
 //! A view is immutable. A newer view replaces it, and takes over the unchanged peers with their connections.
 
 use crate::transport::peer::Peer;
-use anser_model::ring::{BadRecord, DcName, Record};
+use anser_model::ring::{BadRingRecord, DcName, Record};
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::client::RingReply;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(crate) struct View {
 
 impl View {
     /// Builds a view from `reply`. Returns `None` if the reply is unchanged, or older than `before`.
-    pub fn update(before: Option<&View>, reply: RingReply) -> Result<Option<View>, BadRecord> {
+    pub fn update(before: Option<&View>, reply: RingReply) -> Result<Option<View>, BadRingRecord> {
         if before.is_some_and(|before| before.reply == reply) {
             return Ok(None);
         }

@@ -1,11 +1,11 @@
 //! Commands on a key of any type, and the edits that replace, delete or expire a whole key.
 
-use super::source::Source;
+use super::source::EvaluatedKey;
 use super::{Environment, Outcome, integer, unchanged};
 use crate::operation::{Edit, Edits, KeyCommand, Kind, MERGED_BYTES_MAX, Rejection, Reply, Value, position};
 use smallvec::smallvec;
 
-pub(super) fn apply(command: &KeyCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+pub(super) fn apply(command: &KeyCommand, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
     let current = source.entry;
     let revision = current.map(|entry| entry.revision);
     let expires_at_ms = current.map(|entry| entry.expires_at_ms);

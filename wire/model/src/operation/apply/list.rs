@@ -1,6 +1,6 @@
 //! Commands on lists.
 
-use super::source::{Elements, Source};
+use super::source::{Elements, EvaluatedKey};
 use super::{Environment, Outcome, elements, integer, key, signed, size, unchanged};
 use crate::operation::{End, Kind, ListCommand, Rejection, Reply, position};
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use core::ops::Range;
 use elements::Writes;
 
-pub(super) fn apply(command: &ListCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+pub(super) fn apply(command: &ListCommand, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
     let list = source.elements(Kind::List)?;
     let at = |index: i64| {
         list.at(usize::try_from(if index < 0 { index + signed(list.len()) } else { index }).ok()?)

@@ -1,12 +1,12 @@
 //! Commands on maps.
 
-use super::source::Source;
+use super::source::EvaluatedKey;
 use super::{Environment, Outcome, elements, integer, unchanged};
 use crate::operation::{Kind, MapCommand, Rejection, Reply, decimal};
 use alloc::string::ToString;
 use bytes::Bytes;
 
-pub(super) fn apply(command: &MapCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+pub(super) fn apply(command: &MapCommand, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
     // Redis reports an invalid addend before a wrong type.
     if matches!(command, MapCommand::IncrementDecimal { by, .. } if decimal::float(by).is_none()) {
         return Err(Rejection::NotADecimal);

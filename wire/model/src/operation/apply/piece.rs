@@ -1,23 +1,23 @@
 //! Reads of a collection in pieces.
 //!
-//! Invariant: cursors and bookmarks name rows and not indices. An element that exists throughout a read is
+//! Invariant: cursors and bookmarks name tuples and not indices. An element that exists throughout a read is
 //! therefore returned exactly once, whatever else changes.
 
-use super::source::Source;
-use super::view::View;
+use super::source::EvaluatedKey;
+use super::view::PagedView;
 use super::{Environment, Outcome, evaluate, size, unchanged};
 use crate::group::successor;
-use crate::operation::paged::{element_row, hash_prefix, name_hash};
+use crate::operation::paged::{element_tuple, hash_prefix, name_hash};
 use crate::operation::{
     Bookmark, Entry, Image, Kind, Paged, Piece, PieceCommand, Rejection, Reply, Summary, Value,
 };
-use crate::pages::{Base, Pages};
+use crate::pages::{BaseLayers, Pages};
 use alloc::boxed::Box;
 
 /// A piece ends with the element that takes it beyond about this size.
 const PIECE_BYTES: usize = 512 << 10;
 
-pub(super) fn apply(command: &PieceCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+pub(super) fn apply(command: &PieceCommand, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
     match (command, source.entry, source.view) {
         (PieceCommand::ReadUpTo(bytes_max), Some(entry), Some(view))
             if view.paged.payload_bytes > size(*bytes_max) =>
@@ -29,10 +29,10 @@ pub(super) fn apply(command: &PieceCommand, source: Source<'_>, environment: &En
             unchanged(scan(view, *cursor, size(*count)))
         }
         (PieceCommand::Image, entry, Some(view)) => {
-            unchanged(Reply::Image(Box::new(Image::of(entry, view.rows.base()))))
+            unchanged(Reply::Image(Box::new(Image::of(entry, view.tuples.base()))))
         }
         (PieceCommand::Image, entry, None) => {
-            let image = Image::of(entry, &Base::new(None, None, &Pages::default()));
+            let image = Image::of(entry, &BaseLayers::new(None, None, &Pages::default()));
             unchanged(Reply::Image(Box::new(image)))
         }
         // A coordinator answers these itself, and only as the sole command of a request.
@@ -42,30 +42,30 @@ pub(super) fn apply(command: &PieceCommand, source: Source<'_>, environment: &En
         (PieceCommand::Read(bookmark), Some(entry), None) => {
             let Value::Collection(collection) = &entry.value else { return Err(Rejection::WrongType) };
             let pages = Pages::default();
-            let base = Base::new(None, None, &pages);
-            read(entry, &View::new(&Paged::of(collection), &base), bookmark.as_ref())
+            let base = BaseLayers::new(None, None, &pages);
+            read(entry, &PagedView::new(&Paged::of(collection), &base), bookmark.as_ref())
         }
         _ => evaluate(&command.unpaged(), source, environment),
     }
 }
 
-fn scan(view: &View<'_>, cursor: u64, count: usize) -> Reply {
+fn scan(view: &PagedView<'_>, cursor: u64, count: usize) -> Reply {
     let length = view.paged.length;
-    let start = view.rows.rank(&hash_prefix(cursor));
+    let start = view.tuples.rank(&hash_prefix(cursor));
     let mut elements = view.leading(start..start.saturating_add(count.max(1)).min(length), PIECE_BYTES);
     let mut cursor = 0;
     if let Some(next) = elements.last().map(|(name, _)| name_hash(name) + 1) {
         // A cursor cannot separate the elements with one hash.
-        let end = view.rows.rank(&hash_prefix(next));
+        let end = view.tuples.rank(&hash_prefix(next));
         elements.extend(view.range(start + elements.len()..end));
         cursor = if end < length { next } else { 0 };
     }
     Reply::Scanned { elements: view.collect(elements), cursor }
 }
 
-fn read(entry: &Entry, view: &View<'_>, bookmark: Option<&Bookmark>) -> Outcome {
+fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Outcome {
     let Paged { kind, length, .. } = *view.paged;
-    let rank_after = |name| view.rows.rank(&successor(&element_row(kind, name)));
+    let rank_after = |name| view.tuples.rank(&successor(&element_tuple(kind, name)));
     let unread = match bookmark {
         None => 0..length,
         Some(bookmark) if bookmark.kind == kind => rank_after(&bookmark.after)..rank_after(&bookmark.through),

@@ -1,9 +1,9 @@
 //! Finds the members of a paged sorted set by rank, score or name, in logarithmic time.
 
 use super::elements::indices;
-use super::view::View;
+use super::view::PagedView;
 use crate::group::successor;
-use crate::operation::paged::{score_order, score_row};
+use crate::operation::paged::{score_order, score_tuple};
 use crate::operation::{Bound, End, MemberRange, Score};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use core::ops::Range;
 /// A paged sorted set, whose ranks count from one end.
 #[derive(Clone, Copy)]
 pub(super) struct Ranking<'a> {
-    pub view: &'a View<'a>,
+    pub view: &'a PagedView<'a>,
     pub from: End,
 }
 
@@ -77,7 +77,7 @@ impl Ranking<'_> {
     }
 
     fn count_below(self, order: u64, member: &[u8]) -> usize {
-        self.view.rows.rank(&score_row(order, member)).saturating_sub(self.view.paged.length)
+        self.view.tuples.rank(&score_tuple(order, member)).saturating_sub(self.view.paged.length)
     }
 
     /// Converts ascending ranks to those from this end, and back.

@@ -1,11 +1,11 @@
 //! Commands on sets.
 
-use super::source::Source;
+use super::source::EvaluatedKey;
 use super::{Environment, Outcome, elements, integer, unchanged};
 use crate::operation::{Kind, Reply, SetCommand};
 use bytes::Bytes;
 
-pub(super) fn apply(command: &SetCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+pub(super) fn apply(command: &SetCommand, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
     let set = source.elements(Kind::Set)?;
     let items =
         |chosen: &[(Bytes, Bytes)]| Reply::Items(chosen.iter().map(|(member, _)| member.clone()).collect());

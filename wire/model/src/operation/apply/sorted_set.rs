@@ -4,7 +4,7 @@
 //! only those. A paged set has a [`Ranking`].
 
 use super::ranking::{Ranking, with_scores};
-use super::source::{Elements, Source};
+use super::source::{Elements, EvaluatedKey};
 use super::{Environment, Outcome, elements, integer, key, size, unchanged};
 use crate::operation::{
     Bound, Collection, Comparison, End, Kind, MemberRange, Presence, Rejection, Reply, Score,
@@ -19,7 +19,11 @@ use elements::Writes;
 /// A score and its member, which compare in the order of the set.
 type Member<'a> = (Score, &'a Bytes);
 
-pub(super) fn apply(command: &SortedSetCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+pub(super) fn apply(
+    command: &SortedSetCommand,
+    source: EvaluatedKey<'_>,
+    environment: &Environment,
+) -> Outcome {
     if let (SortedSetCommand::Operand, Ok(set)) = (command, source.elements(Kind::Set)) {
         return unchanged(Reply::Scored(
             set.whole().names().map(|member| (member.clone(), Score::ONE)).collect(),

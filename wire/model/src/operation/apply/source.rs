@@ -1,7 +1,7 @@
 //! Gives commands one interface to paged and unpaged collections.
 
 use super::REPLY_BYTES_MAX;
-use super::view::View;
+use super::view::PagedView;
 use crate::operation::{
     COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, Entry, Kind, PAGED_BYTES_MAX, READ_BYTES_MAX,
     Rejection, Value,
@@ -13,10 +13,10 @@ use core::ops::Range;
 
 /// The key that a command is evaluated on.
 #[derive(Clone, Copy)]
-pub(super) struct Source<'a> {
+pub(super) struct EvaluatedKey<'a> {
     pub entry: Option<&'a Entry>,
     /// Set if the value is paged.
-    pub view: Option<&'a View<'a>>,
+    pub view: Option<&'a PagedView<'a>>,
     /// See [`Environment::can_page`](super::Environment::can_page).
     pub can_page: bool,
 }
@@ -25,10 +25,10 @@ pub(super) struct Source<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum Elements<'a> {
     Unpaged { collection: &'a Collection, can_page: bool },
-    Paged(&'a View<'a>),
+    Paged(&'a PagedView<'a>),
 }
 
-impl<'a> Source<'a> {
+impl<'a> EvaluatedKey<'a> {
     /// The key's collection, which is empty if the key is absent.
     pub fn elements(self, kind: Kind) -> Result<Elements<'a>, Rejection> {
         static EMPTY: [Collection; 4] = [

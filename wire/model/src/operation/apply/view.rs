@@ -3,26 +3,30 @@
 //! Invariant (I-70): a command that exceeds its budget gets incomplete results, and is then rejected.
 
 use crate::operation::collection::element_bytes;
-use crate::operation::paged::{element_of, element_row};
+use crate::operation::paged::{element_of, element_tuple};
 use crate::operation::{COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Paged, READ_BYTES_MAX};
-use crate::pages::{Base, Rows};
+use crate::pages::{BaseLayers, VisibleTuples};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cell::Cell;
 use core::ops::Range;
 
-/// The elements have the indices from 0, in the order of their rows. In a sorted set they then repeat, in the
-/// order of their scores.
-pub(super) struct View<'a> {
+/// The elements have the indices from 0, in the order of their tuples. In a sorted set they then repeat, in
+/// the order of their scores.
+pub(super) struct PagedView<'a> {
     pub paged: &'a Paged,
-    pub rows: Rows<'a>,
+    pub tuples: VisibleTuples<'a>,
     /// `None` once the budget is exceeded.
     bytes_left: Cell<Option<usize>>,
 }
 
-impl<'a> View<'a> {
-    pub fn new(paged: &'a Paged, base: &'a Base<'a>) -> View<'a> {
-        View { paged, rows: Rows::new(&paged.edits, base), bytes_left: Cell::new(Some(READ_BYTES_MAX)) }
+impl<'a> PagedView<'a> {
+    pub fn new(paged: &'a Paged, base: &'a BaseLayers<'a>) -> PagedView<'a> {
+        PagedView {
+            paged,
+            tuples: VisibleTuples::new(&paged.edits, base),
+            bytes_left: Cell::new(Some(READ_BYTES_MAX)),
+        }
     }
 
     pub fn is_over_budget(&self) -> bool {
@@ -30,14 +34,14 @@ impl<'a> View<'a> {
     }
 
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
-        self.rows.get(&element_row(self.paged.kind, name))
+        self.tuples.get(&element_tuple(self.paged.kind, name))
     }
 
     /// The first of these elements, until they exceed about `bytes_max`. They do not count towards the
     /// budget.
     pub fn leading(&self, indices: Range<usize>, bytes_max: usize) -> Vec<(Bytes, Bytes)> {
-        let rows = self.rows.read(indices, bytes_max);
-        rows.into_iter().map(|row| element_of(self.paged.kind, row)).collect()
+        let tuples = self.tuples.read(indices, bytes_max);
+        tuples.into_iter().map(|tuple| element_of(self.paged.kind, tuple)).collect()
     }
 
     pub fn at(&self, index: usize) -> Option<(Bytes, Bytes)> {
@@ -47,7 +51,7 @@ impl<'a> View<'a> {
     /// The elements with these indices.
     pub fn range(&self, indices: Range<usize>) -> Vec<(Bytes, Bytes)> {
         let Some(bytes_left) = self.afford(indices.len()) else { return Vec::new() };
-        // No row is larger than its element, so a read that stops early has exceeded the budget.
+        // No tuple is larger than its element, so a read that stops early has exceeded the budget.
         let elements = self.leading(indices, bytes_left);
         let bytes = elements.iter().map(|(name, content)| element_bytes(name, content)).sum();
         self.bytes_left.set(bytes_left.checked_sub(bytes));

@@ -38,7 +38,7 @@ fn samples() -> [Store; 2] {
 fn images() -> Vec<Image> {
     let string = Entry { value: Value::Bytes("text".into()), revision: Revision(1), expires_at_ms: Some(2) };
     let unpaged =
-        [None, Some(&string)].map(|entry| Image::of(entry, &Base::new(None, None, &Pages::default())));
+        [None, Some(&string)].map(|entry| Image::of(entry, &BaseLayers::new(None, None, &Pages::default())));
     unpaged.into_iter().chain(samples().map(|store| store.register.guess())).collect()
 }
 

@@ -64,7 +64,7 @@ fn removal_leaves_no_more_edits_than_a_register_can_hold() {
         }));
         store.settle();
     }
-    // Each member has two rows, so 105 of them make over 20 MiB of edits.
+    // Each member has two tuples, so 105 of them make over 20 MiB of edits.
     let remove = |count| Command::SortedSet(SortedSetCommand::RemoveRange(MemberRange::Ranks(1, count)));
     assert_eq!(store.run(remove(105)), TOO_MANY);
     let steps = store.propose(vec![remove(100), remove(5), remove(4)]);
@@ -87,7 +87,8 @@ fn collection_grows_exactly_to_its_limit() {
         can_page: true,
     };
     let pages = Pages::default();
-    let run = |command| apply_over(&command, Some(&entry), &Base::new(None, None, &pages), &environment).0;
+    let run =
+        |command| apply_over(&command, Some(&entry), &BaseLayers::new(None, None, &pages), &environment).0;
     assert_eq!(run(push(0..1, 78)), Reply::Integer(2));
     assert_eq!(run(push(0..1, 79)), Reply::Rejected(Rejection::PagedTooLarge));
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ring::samples::{entry, genesis};
 use crate::ring::{
-    BadRecord, Change, ChangeError, ChangeId, MemberChange, MemberChanges, Properties, Record,
+    BadRingRecord, Change, ChangeError, ChangeId, MemberChange, MemberChanges, Properties, Record,
 };
 use proptest::prelude::*;
 
@@ -121,7 +121,7 @@ fn no_member_has_a_revoked_name() {
     let join = Change::Members(MemberChanges { changes, since: None, fewer_replicas: false });
     assert!(matches!(refusal(&record, &join), ChangeError::Other(text) if text.contains("n2 is revoked")));
     record.access.0.insert(named("n1"), Rights::Revoked);
-    assert!(matches!(Record::decode(&record.encode()), Err(BadRecord::Rule(_))));
+    assert!(matches!(Record::decode(&record.encode()), Err(BadRingRecord::Rule(_))));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn names_and_grants_are_bounded() {
     record.access.0 = (0..NAMES_MAX).map(|n| (named(&format!("c{n}")), Rights::Revoked)).collect();
     assert_eq!(refusal(&record, &revoke("web")), AccessError::Full.into());
     record.access.0.insert(named("web"), Rights::Revoked);
-    assert!(matches!(Record::decode(&record.encode()), Err(BadRecord::Rule(_))));
+    assert!(matches!(Record::decode(&record.encode()), Err(BadRingRecord::Rule(_))));
     let grants = (0..GRANTS_MAX).map(|n| (KeyspaceName::new(format!("k{n}")).unwrap(), Permission::Read));
     record.access.0 = [(named("web"), Rights::Granted(grants.collect()))].into();
     assert_eq!(refusal(&record, &grant("web", Permission::Read)), AccessError::Full.into());
@@ -156,9 +156,9 @@ fn format_3_is_format_2_followed_by_a_non_empty_access_list() {
     const GOLDEN: &[u8] = b"\x03\x03app\x01\x01\x04logs\x02\x03old\x00\x03web\x01\x01\x04logs\x01";
     let record = after(&[grant("web", Permission::Read), revoke("old"), grant("app", Permission::Write)]);
     assert_eq!(record.encode(), format_3(&record, GOLDEN));
-    assert_eq!(Record::decode(&format_3(&record, &[0])), Err(BadRecord::Malformed));
+    assert_eq!(Record::decode(&format_3(&record, &[0])), Err(BadRingRecord::Malformed));
     for end in 0..GOLDEN.len() {
-        assert_eq!(Record::decode(&format_3(&record, &GOLDEN[..end])), Err(BadRecord::Malformed));
+        assert_eq!(Record::decode(&format_3(&record, &GOLDEN[..end])), Err(BadRingRecord::Malformed));
     }
 }
 

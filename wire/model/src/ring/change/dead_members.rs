@@ -221,11 +221,11 @@ impl Record {
         let Some(target) = &self.target else { return 0 };
         let mut idle: BTreeSet<NodeId> = self.replaced_members().filter(|node| !has_stalled(node)).collect();
         let replaced = idle.len();
-        for row in self.pending_rows(target) {
-            let (partition, profile) = &row;
+        for set in self.pending_sets(target) {
+            let (partition, profile) = &set;
             let holders = || self.placement.replicas(profile, *partition).map(|member| member.node);
             if holders().any(|node| idle.contains(&node))
-                && self.next_move(&row, target, |member| is_up(&member.node), &is_up).is_some()
+                && self.next_move(&set, target, |member| is_up(&member.node), &is_up).is_some()
             {
                 holders().for_each(|node| _ = idle.remove(&node));
             }

@@ -135,7 +135,7 @@ impl Record {
 }
 
 impl Placement {
-    /// Gives all tables of one setting the same rows: those of the shared table if there is one.
+    /// Gives all tables of one setting the same replica sets: those of the shared table if there is one.
     pub(in crate::ring) fn align_transitional_tables(&mut self, ring_version: RingVersion) {
         let source = self.clone();
         for (profile, model) in source.transitional_tables() {
@@ -143,14 +143,14 @@ impl Placement {
         }
     }
 
-    /// Whether all tables of one setting have the same rows.
+    /// Whether all tables of one setting have the same replica sets.
     pub(in crate::ring) fn has_aligned_tables(&self, partitions: u16) -> bool {
         self.transitional_tables().all(|(profile, model)| {
             (0..partitions).map(PartitionId).all(|at| self.replicas(profile, at).eq(self.replicas(model, at)))
         })
     }
 
-    /// Each transitional profile, with the profile whose rows it follows in a target placement.
+    /// Each transitional profile, with the profile whose replica sets it follows in a target placement.
     fn transitional_tables(&self) -> impl Iterator<Item = (&Replicas, &Replicas)> {
         self.profiles().filter(|profile| profile.is_transitional()).map(|profile| {
             let setting = profile.setting();

@@ -70,9 +70,9 @@ fn creating_and_dropping_a_keyspace_keeps_other_placements() {
     let first = Keyspace::first().replicas;
     for partition in (0..8).map(PartitionId) {
         assert!(before.replica_sets(&first, partition).eq(after.replica_sets(&first, partition)));
-        let row = after.replica_sets(&replicas, partition).next().unwrap();
-        assert_eq!(row.iter().filter(|site| site.dc.as_str() == "b").count(), 1);
-        assert_eq!((row.len(), after.epoch(KeyspaceId(1), partition)), (3, Some(RingVersion(1))));
+        let set = after.replica_sets(&replicas, partition).next().unwrap();
+        assert_eq!(set.iter().filter(|site| site.dc.as_str() == "b").count(), 1);
+        assert_eq!((set.len(), after.epoch(KeyspaceId(1), partition)), (3, Some(RingVersion(1))));
         assert_eq!(after.epoch(KeyspaceId(2), partition), Some(RingVersion(2)));
         assert_eq!(
             (before.partition_epoch(partition), after.partition_epoch(partition)),

@@ -4,7 +4,7 @@ use super::*;
 use crate::id::DirectoryId;
 use crate::key::KeyspaceName;
 use crate::ring::samples::{changed, entry, genesis, node, settled, some};
-use crate::ring::{BadRecord, Change, ChangeId, HeldRemoval, MemberChange};
+use crate::ring::{BadRingRecord, Change, ChangeId, HeldRemoval, MemberChange};
 
 /// A cluster whose records are completed as the driver does.
 struct Cluster {
@@ -246,14 +246,14 @@ fn format_8_is_format_7_followed_by_the_confirmations() {
     assert_eq!(record.encode(), format_8(&record, &golden));
     assert_eq!(record.redacted().encode()[0], 2, "clients receive no confirmations");
     for end in 0..golden.len() {
-        assert_eq!(Record::decode(&format_8(&record, &golden[..end])), Err(BadRecord::Malformed));
+        assert_eq!(Record::decode(&format_8(&record, &golden[..end])), Err(BadRingRecord::Malformed));
     }
 }
 
 #[test]
 fn format_8_needs_confirmations_of_earlier_versions() {
     let record = with_one_exclusion();
-    assert_eq!(Record::decode(&format_8(&record, &[2, 0])), Err(BadRecord::Malformed));
+    assert_eq!(Record::decode(&format_8(&record, &[2, 0])), Err(BadRingRecord::Malformed));
     for (asked_at, confirmed, excluded_at) in [(9, 1, 2), (2, 3, 2), (2, 1, 3)] {
         let bytes = [&[asked_at, 1][..], &[4; 32], b"\x03dc1", &[confirmed, 1, excluded_at, 2, 2]].concat();
         let error = Record::decode(&format_8(&record, &bytes)).unwrap_err().to_string();

@@ -4,7 +4,7 @@ use super::*;
 use crate::id::PartitionId;
 use crate::key::{Key, KeyspaceName};
 use crate::ring::samples::{entry, genesis, some};
-use crate::ring::{BadRecord, Change, ChangeId, KeyPosition, Properties, position_of};
+use crate::ring::{BadRingRecord, Change, ChangeId, KeyPosition, Properties, position_of};
 
 /// The ID of the first keyspace that a test creates.
 const EVENTS: KeyspaceId = KeyspaceId(2);
@@ -85,14 +85,14 @@ fn format_5_is_format_4_followed_by_the_grouped_ids() {
     let both = after(&[create("events", false), create("locks", true)]);
     assert_eq!(both.encode(), format_5(&both, GOLDEN));
     for end in 0..GOLDEN.len() {
-        assert_eq!(Record::decode(&format_5(&both, &GOLDEN[..end])), Err(BadRecord::Malformed));
+        assert_eq!(Record::decode(&format_5(&both, &GOLDEN[..end])), Err(BadRingRecord::Malformed));
     }
 }
 
 #[test]
 fn format_5_needs_ids_of_existing_keyspaces() {
     let record = after(&[create("events", false)]);
-    assert_eq!(Record::decode(&format_5(&record, &[0, 0, 0])), Err(BadRecord::Malformed));
+    assert_eq!(Record::decode(&format_5(&record, &[0, 0, 0])), Err(BadRingRecord::Malformed));
     let error = Record::decode(&format_5(&record, &[0, 0, 1, 3])).unwrap_err().to_string();
     assert!(error.contains("unknown keyspace as grouped"), "{error}");
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::key::KeyspaceName;
 use crate::ring::samples::{self, genesis, some};
 use crate::ring::{
-    AccessAction, AccessChange, BadRecord, CertificateName, Change, ChangeError, ChangeId, Compression,
+    AccessAction, AccessChange, BadRingRecord, CertificateName, Change, ChangeError, ChangeId, Compression,
     MemberChange, MemberChanges, Properties, Replicas, ReplicationChange, RosterEntry, Warning,
 };
 use proptest::prelude::*;
@@ -144,14 +144,14 @@ fn format_4_is_format_2_followed_by_the_access_list_and_keyspace_ids() {
     let record = after(&[create(Properties::default()), revoke, second]);
     assert_eq!(record.encode(), format_4(&record, GOLDEN));
     for end in 0..GOLDEN.len() {
-        assert_eq!(Record::decode(&format_4(&record, &GOLDEN[..end])), Err(BadRecord::Malformed));
+        assert_eq!(Record::decode(&format_4(&record, &GOLDEN[..end])), Err(BadRingRecord::Malformed));
     }
 }
 
 #[test]
 fn format_4_needs_ids_of_suitable_keyspaces() {
     let record = after(&[create(Properties::default())]);
-    assert_eq!(Record::decode(&format_4(&record, &[0, 0])), Err(BadRecord::Malformed));
+    assert_eq!(Record::decode(&format_4(&record, &[0, 0])), Err(BadRingRecord::Malformed));
     for (id, rule) in [(1, "contradict its mode"), (3, "unknown keyspace")] {
         let error = Record::decode(&format_4(&record, &[0, 1, id])).unwrap_err().to_string();
         assert!(error.contains(rule), "{error}");

@@ -1,8 +1,8 @@
 //! Assigns the replicas of one data centre to its members according to their quotas, with few moves.
 //!
-//! A *row* is one partition's replica set within the data centre.
+//! Here a *set* is the part of one partition's replica set that lies in the data centre.
 //!
-//! 1. Start from the previous rows, without the replicas that are no longer allowed.
+//! 1. Start from the previous sets, without the replicas that are no longer allowed.
 //! 2. Give each vacancy to the eligible member that is furthest below its quota.
 //! 3. Move replicas from members above their quota to members below it: directly, then through chains of
 //!    reassignments, and finally through swaps that move an additional replica.
@@ -13,7 +13,7 @@
 //! The search is bounded. After [`TRIES_MAX`] it gives up some balance, but never the distinctness of
 //! replicas.
 
-use super::quota::{Candidate, quotas, zone_limit};
+use super::quota::{QuotaCandidate, quotas, zone_limit};
 use super::seed;
 use crate::id::mix64;
 use crate::name::{DcName, ZoneName};
@@ -21,7 +21,7 @@ use crate::ring::roster::RosterEntry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-/// Maximum number of rows examined per replication setting and data centre: once for chains, once for swaps.
+/// Maximum number of sets examined per replication setting and data centre: once for chains, once for swaps.
 const TRIES_MAX: u32 = 4_000_000;
 /// Maximum number of passes over steps 2 and 3. [`TRIES_MAX`] applies to all passes together.
 const PASSES_MAX: usize = 4;
@@ -31,7 +31,7 @@ const PASSES_MAX: usize = 4;
 const MOVES_BEFORE: u8 = 1;
 const MOVES_MAX: u8 = 3;
 
-/// A member of the data centre. Working rows refer to it by its index in the data centre's node list.
+/// A member of the data centre. Working sets refer to it by its index in the data centre's node list.
 #[derive(Clone, Copy, Debug, Default)]
 struct Node {
     /// The index in the placement's member list.
@@ -44,7 +44,7 @@ struct Node {
 }
 
 /// The members and replication constraints of one data centre.
-pub(super) struct DataCentre {
+pub(super) struct DcConstraints {
     partitions: u16,
     replicas: u32,
     zone_limit: u32,
@@ -52,17 +52,17 @@ pub(super) struct DataCentre {
     nodes: Vec<Node>,
 }
 
-/// One data centre's part of every row.
+/// One data centre's part of every replica set.
 pub(super) struct Block {
-    /// The number of replicas per row.
+    /// The number of replicas per set.
     pub width: u16,
     /// Each partition's replicas, as indices into the placement's member list.
-    pub rows: Vec<Vec<u16>>,
+    pub sets: Vec<Vec<u16>>,
 }
 
-impl DataCentre {
+impl DcConstraints {
     /// Describes `dc`, with `replicas` capped at its number of members. `None` if it gets no replicas.
-    pub fn of(dc: &DcName, serving: &[&RosterEntry], replicas: u8, partitions: u16) -> Option<DataCentre> {
+    pub fn of(dc: &DcName, serving: &[&RosterEntry], replicas: u8, partitions: u16) -> Option<DcConstraints> {
         let here = || (0_u16..).zip(serving).filter(|(_, entry)| entry.dc == *dc);
         let mut zones: Vec<&ZoneName> = here().map(|(_, entry)| &entry.zone).collect();
         zones.sort_unstable();
@@ -84,31 +84,31 @@ impl DataCentre {
         }
         let replicas = u32::from(replicas).min(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
         let zone_limit = zone_limit(replicas, &zone_sizes);
-        (replicas > 0).then_some(DataCentre { partitions, replicas, zone_limit, zone_sizes, nodes })
+        (replicas > 0).then_some(DcConstraints { partitions, replicas, zone_limit, zone_sizes, nodes })
     }
 }
 
-/// Assigns a data centre's replicas. `held` has the previous rows, as indices into the placement's member
+/// Assigns a data centre's replicas. `held` has the previous sets, as indices into the placement's member
 /// list.
-pub(super) fn assign(dc: DataCentre, held: &[Vec<u16>]) -> Block {
+pub(super) fn assign(dc: DcConstraints, held: &[Vec<u16>]) -> Block {
     let width = u16::try_from(dc.replicas).unwrap_or(u16::MAX);
     let mut state = Assignment::new(dc, held);
     for _ in 0..PASSES_MAX {
         state.set_quotas();
-        let was = state.rows.clone();
+        let was = state.sets.clone();
         state.fill();
         state.relieve();
         state.relieve_by_chains(&was);
         state.relieve_by_swaps();
-        if state.underloaded.is_empty() || state.rows == was {
+        if state.underloaded.is_empty() || state.sets == was {
             break;
         }
     }
     let members: Vec<u16> = state.dc.nodes.iter().map(|node| node.member).collect();
-    let outside = |row: Vec<u16>| -> Vec<u16> {
-        row.iter().filter_map(|at| members.get(usize::from(*at)).copied()).collect()
+    let outside = |set: Vec<u16>| -> Vec<u16> {
+        set.iter().filter_map(|at| members.get(usize::from(*at)).copied()).collect()
     };
-    Block { width, rows: state.rows.into_iter().map(outside).collect() }
+    Block { width, sets: state.sets.into_iter().map(outside).collect() }
 }
 
 /// The replacement of one member by another in a row.
@@ -121,8 +121,8 @@ struct Replacement {
 
 /// The working state of an assignment.
 struct Assignment {
-    dc: DataCentre,
-    rows: Vec<Vec<u16>>,
+    dc: DcConstraints,
+    sets: Vec<Vec<u16>>,
     /// The members below their quota, least loaded first, as (load, tie-breaker, member).
     underloaded: BTreeSet<(u64, u64, u16)>,
     swap_tries_left: u32,
@@ -130,34 +130,35 @@ struct Assignment {
 }
 
 impl Assignment {
-    /// Starts from the previous rows, without the replicas that are no longer allowed.
-    fn new(dc: DataCentre, held: &[Vec<u16>]) -> Assignment {
-        let rows = Vec::with_capacity(held.len());
+    /// Starts from the previous sets, without the replicas that are no longer allowed.
+    fn new(dc: DcConstraints, held: &[Vec<u16>]) -> Assignment {
+        let sets = Vec::with_capacity(held.len());
         let mut state = Assignment {
             dc,
-            rows,
+            sets,
             underloaded: BTreeSet::new(),
             swap_tries_left: TRIES_MAX,
             chain_tries_left: TRIES_MAX,
         };
         for was in held {
-            let mut row: Vec<u16> = Vec::with_capacity(usize::try_from(state.dc.replicas).unwrap_or(0));
+            let mut set: Vec<u16> = Vec::with_capacity(usize::try_from(state.dc.replicas).unwrap_or(0));
             for member in was {
                 let at = state.dc.nodes.binary_search_by_key(member, |node| node.member);
                 let Some(at) = at.ok().and_then(|at| u16::try_from(at).ok()) else { continue };
-                if !state.is_full(&row) && state.fits(at, &row, None) {
-                    row.push(at);
+                if !state.is_full(&set) && state.fits(at, &set, None) {
+                    set.push(at);
                     state.count(at, 1);
                 }
             }
-            state.rows.push(row);
+            state.sets.push(set);
         }
         state
     }
 
     fn set_quotas(&mut self) {
-        let candidate = |node: &Node| Candidate { weight: node.weight, zone: node.zone, held: node.count };
-        let candidates: Vec<Candidate> = self.dc.nodes.iter().map(candidate).collect();
+        let candidate =
+            |node: &Node| QuotaCandidate { weight: node.weight, zone: node.zone, held: node.count };
+        let candidates: Vec<QuotaCandidate> = self.dc.nodes.iter().map(candidate).collect();
         let partitions = u32::from(self.dc.partitions);
         let quotas = quotas(partitions, self.dc.replicas, &candidates, &self.dc.zone_sizes);
         for (node, quota) in self.dc.nodes.iter_mut().zip(quotas) {
@@ -166,11 +167,11 @@ impl Assignment {
         self.underloaded = self.all().filter_map(|at| self.underloaded_entry(at)).collect();
     }
 
-    /// Fills the vacancies in all rows.
+    /// Fills the vacancies in all sets.
     fn fill(&mut self) {
-        for partition in 0..self.rows.len() {
-            while !self.is_full(self.row(partition)) {
-                let least_loaded = self.least_loaded(|at| self.fits(at, self.row(partition), None));
+        for partition in 0..self.sets.len() {
+            while !self.is_full(self.set_of(partition)) {
+                let least_loaded = self.least_loaded(|at| self.fits(at, self.set_of(partition), None));
                 if let Some(at) = least_loaded {
                     self.add(partition, at);
                 } else if !self.fill_by_swap(partition) && !self.fill_beyond_quota(partition) {
@@ -180,7 +181,7 @@ impl Assignment {
         }
     }
 
-    /// Fills a vacancy for which no underloaded member is eligible: moves a member from another row into it,
+    /// Fills a vacancy for which no underloaded member is eligible: moves a member from another set into it,
     /// and gives that member's former replica to an underloaded one.
     fn fill_by_swap(&mut self, partition: usize) -> bool {
         let underloaded: Vec<u16> = self.underloaded.iter().map(|(_, _, at)| *at).collect();
@@ -197,9 +198,9 @@ impl Assignment {
 
     /// Gives a vacancy to the least loaded member, respecting the zone limit if possible.
     fn fill_beyond_quota(&mut self, partition: usize) -> bool {
-        let row = self.row(partition);
-        let open = |at: &u16| !row.contains(at);
-        let load = |at: &u16| (!self.fits(*at, row, None), self.load(*at));
+        let set = self.set_of(partition);
+        let open = |at: &u16| !set.contains(at);
+        let load = |at: &u16| (!self.fits(*at, set, None), self.load(*at));
         let Some(at) = self.all().filter(open).min_by_key(load) else { return false };
         self.add(partition, at);
         true
@@ -207,12 +208,12 @@ impl Assignment {
 
     /// Moves replicas directly from overloaded to underloaded members.
     fn relieve(&mut self) {
-        for (at, partitions) in self.rows_of_overloaded() {
+        for (at, partitions) in self.sets_of_overloaded() {
             for partition in partitions {
                 if self.underloaded.is_empty() || self.excess(at) == 0 {
                     break;
                 }
-                let taker = self.least_loaded(|taker| self.fits(taker, self.row(partition), Some(at)));
+                let taker = self.least_loaded(|taker| self.fits(taker, self.set_of(partition), Some(at)));
                 if let Some(taker) = taker {
                     self.replace(partition, at, taker);
                 }
@@ -220,7 +221,7 @@ impl Assignment {
         }
     }
 
-    /// Relieves members whose rows admit no underloaded member, at no extra moves. In a chain of
+    /// Relieves members whose sets admit no underloaded member, at no extra moves. In a chain of
     /// reassignments, a member that gave up a replica keeps it and gives up another, or a member that gained
     /// one passes it on. The shortest chain is used.
     fn relieve_by_chains(&mut self, was: &[Vec<u16>]) {
@@ -251,10 +252,10 @@ impl Assignment {
             if moves == MOVES_BEFORE + 1 && self.deficit(leaves) > 0 {
                 return Some(chain);
             }
-            let looks = u32::try_from(self.rows.len()).unwrap_or(u32::MAX);
+            let looks = u32::try_from(self.sets.len()).unwrap_or(u32::MAX);
             self.chain_tries_left = self.chain_tries_left.checked_sub(looks)?;
-            for (partition, (row, was)) in self.rows.iter().zip(was).enumerate() {
-                if !row.contains(&leaves) || chain.iter().any(|link| link.partition == partition) {
+            for (partition, (set, was)) in self.sets.iter().zip(was).enumerate() {
+                if !set.contains(&leaves) || chain.iter().any(|link| link.partition == partition) {
                     continue;
                 }
                 let undone = u8::from(!was.contains(&leaves));
@@ -263,7 +264,7 @@ impl Assignment {
                     let Some(then) = done.checked_sub(undone).filter(|then| *then <= MOVES_MAX) else {
                         continue;
                     };
-                    if !reached.contains_key(&(joins, then)) && self.fits(joins, row, Some(leaves)) {
+                    if !reached.contains_key(&(joins, then)) && self.fits(joins, set, Some(leaves)) {
                         reached.insert((joins, then), (Replacement { partition, leaves, joins }, moves));
                         next.push_back((joins, then));
                     }
@@ -276,7 +277,7 @@ impl Assignment {
     /// Relieves members through a third member, which costs an extra move. Used only if the imbalance exceeds
     /// one.
     fn relieve_by_swaps(&mut self) {
-        for (at, partitions) in self.rows_of_overloaded() {
+        for (at, partitions) in self.sets_of_overloaded() {
             for partition in partitions {
                 if self.swap_tries_left == 0 {
                     return;
@@ -293,15 +294,15 @@ impl Assignment {
         }
     }
 
-    /// Finds a row in which `taker` can replace a member that can then replace `leaving` in `partition`.
+    /// Finds a set in which `taker` can replace a member that can then replace `leaving` in `partition`.
     fn find_swap(&mut self, partition: usize, taker: u16, leaving: Option<u16>) -> Option<(usize, u16)> {
-        for step in 1..self.rows.len() {
-            let other = (partition + step) % self.rows.len();
-            let row = self.rows.get(other)?;
+        for step in 1..self.sets.len() {
+            let other = (partition + step) % self.sets.len();
+            let set = self.sets.get(other)?;
             self.swap_tries_left = self.swap_tries_left.checked_sub(1)?;
-            for moving in row {
-                let goes = Some(*moving) != leaving && self.fits(taker, row, Some(*moving));
-                if goes && self.fits(*moving, self.row(partition), leaving) {
+            for moving in set {
+                let goes = Some(*moving) != leaving && self.fits(taker, set, Some(*moving));
+                if goes && self.fits(*moving, self.set_of(partition), leaving) {
                     return Some((other, *moving));
                 }
             }
@@ -310,10 +311,10 @@ impl Assignment {
     }
 
     /// The overloaded members, each with its partitions in a member-specific pseudo-random order.
-    fn rows_of_overloaded(&self) -> Vec<(u16, Vec<usize>)> {
+    fn sets_of_overloaded(&self) -> Vec<(u16, Vec<usize>)> {
         let mut all: Vec<(u16, Vec<usize>)> = self.all().map(|at| (at, Vec::new())).collect();
-        for (partition, row) in self.rows.iter().enumerate() {
-            for at in row.iter().filter(|at| self.excess(**at) > 0) {
+        for (partition, set) in self.sets.iter().enumerate() {
+            for at in set.iter().filter(|at| self.excess(**at) > 0) {
                 if let Some((_, partitions)) = all.get_mut(usize::from(*at)) {
                     partitions.push(partition);
                 }
@@ -334,10 +335,10 @@ impl Assignment {
 
     /// Whether a member can join a row, replacing `leaving`, without a duplicate or a breach of the zone
     /// limit.
-    fn fits(&self, at: u16, row: &[u16], leaving: Option<u16>) -> bool {
+    fn fits(&self, at: u16, set: &[u16], leaving: Option<u16>) -> bool {
         let zone = self.node(at).zone;
         let mut in_zone = 0;
-        for other in row.iter().filter(|other| Some(**other) != leaving) {
+        for other in set.iter().filter(|other| Some(**other) != leaving) {
             if *other == at {
                 return false;
             }
@@ -347,15 +348,15 @@ impl Assignment {
     }
 
     fn add(&mut self, partition: usize, at: u16) {
-        if let Some(row) = self.rows.get_mut(partition) {
-            row.push(at);
+        if let Some(set) = self.sets.get_mut(partition) {
+            set.push(at);
         }
         self.count(at, 1);
     }
 
     fn replace(&mut self, partition: usize, leaving: u16, taker: u16) {
-        let row = self.rows.get_mut(partition);
-        if let Some(at) = row.and_then(|row| row.iter_mut().find(|at| **at == leaving)) {
+        let set = self.sets.get_mut(partition);
+        if let Some(at) = set.and_then(|set| set.iter_mut().find(|at| **at == leaving)) {
             *at = taker;
         }
         self.count(leaving, -1);
@@ -396,12 +397,12 @@ impl Assignment {
         node.quota.saturating_sub(node.count)
     }
 
-    fn is_full(&self, row: &[u16]) -> bool {
-        number(row.len()) >= u64::from(self.dc.replicas)
+    fn is_full(&self, set: &[u16]) -> bool {
+        number(set.len()) >= u64::from(self.dc.replicas)
     }
 
-    fn row(&self, partition: usize) -> &[u16] {
-        self.rows.get(partition).map_or(&[], Vec::as_slice)
+    fn set_of(&self, partition: usize) -> &[u16] {
+        self.sets.get(partition).map_or(&[], Vec::as_slice)
     }
 
     fn node(&self, at: u16) -> Node {

@@ -1,4 +1,5 @@
-//! Incremental edits to a placement: adding members and tables, and replacing single rows during rebalancing.
+//! Incremental edits to a placement: adding members and tables, and replacing single replica sets during
+//! rebalancing.
 
 use super::{PADDING, Placement, PlacementError, Table};
 use crate::id::{Member, NodeId, PartitionId, RingVersion};
@@ -48,8 +49,8 @@ impl Placement {
         other.tables.iter().for_each(|table| self.insert_table(other, table.clone()));
     }
 
-    /// Sets the table of `profile` to the rows that `other` has for `source`, with epoch `version`. The
-    /// members of these rows must all be in this placement.
+    /// Sets the table of `profile` to the replica sets that `other` has for `source`, with epoch `version`.
+    /// The members of these replica sets must all be in this placement.
     pub(in crate::ring) fn copy_table(
         &mut self,
         other: &Placement,
@@ -63,11 +64,11 @@ impl Placement {
         }
     }
 
-    /// Adds or replaces a table whose rows refer to the members of `other`.
+    /// Adds or replaces a table whose replica sets refer to the members of `other`.
     fn insert_table(&mut self, other: &Placement, mut table: Table) {
         let indices: Vec<u16> =
             other.members.iter().map(|member| self.index(&member.node).unwrap_or(PADDING)).collect();
-        for index in &mut table.rows {
+        for index in &mut table.sets {
             *index = indices.get(usize::from(*index)).copied().unwrap_or(PADDING);
         }
         self.retain_tables(|profile| *profile != table.profile);
@@ -106,26 +107,27 @@ impl Placement {
     }
 
     /// Replaces a partition's replica set, and sets its epoch to `version`.
-    pub(in crate::ring) fn set_row(
+    pub(in crate::ring) fn replace_set(
         &mut self,
         profile: &Replicas,
         partition: PartitionId,
-        row: &[Member],
+        set: &[Member],
         version: RingVersion,
     ) {
-        let mut indices: Vec<u16> = row.iter().filter_map(|member| self.index(&member.node)).collect();
+        let mut indices: Vec<u16> = set.iter().filter_map(|member| self.index(&member.node)).collect();
         let at = usize::from(partition.0);
         let Some(table) = self.tables.iter_mut().find(|table| table.profile == *profile) else { return };
         table.widen(indices.len());
         let width = usize::from(table.width);
         indices.resize(width, PADDING);
-        if let Some(row) = table.rows.get_mut(at * width..(at + 1) * width) {
-            row.copy_from_slice(&indices);
+        if let Some(set) = table.sets.get_mut(at * width..(at + 1) * width) {
+            set.copy_from_slice(&indices);
         }
         self.set_epoch(profile, partition, version);
     }
 
-    /// Sets a row's epoch to `version`. Needed when a move starts or ends, since that changes the quorums.
+    /// Sets a replica set's epoch to `version`. Needed when a move starts or ends, since that changes the
+    /// quorums.
     pub(in crate::ring) fn set_epoch(
         &mut self,
         profile: &Replicas,
@@ -170,17 +172,17 @@ impl Placement {
 }
 
 impl Table {
-    /// Pads all rows to at least `width` entries.
+    /// Pads all replica sets to at least `width` entries.
     fn widen(&mut self, width: usize) {
         let before = usize::from(self.width).max(1);
         if width <= before {
             return;
         }
-        let wider = self.rows.chunks(before).flat_map(|row| {
-            let padding = core::iter::repeat_n(PADDING, width - row.len());
-            row.iter().copied().chain(padding)
+        let wider = self.sets.chunks(before).flat_map(|set| {
+            let padding = core::iter::repeat_n(PADDING, width - set.len());
+            set.iter().copied().chain(padding)
         });
-        self.rows = wider.collect();
+        self.sets = wider.collect();
         self.width = u16::try_from(width).unwrap_or(u16::MAX);
     }
 }

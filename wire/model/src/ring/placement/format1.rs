@@ -1,7 +1,8 @@
 //! The placement as encoded in format 1 of the ring record.
 //!
-//! That format needs rows of equal width. While replica sets grow or shrink, every row is truncated to the
-//! shortest one. It keeps replicas of as many data centres as possible, so that clients find a local one.
+//! That format needs replica sets of equal width. While replica sets grow or shrink, every replica set is
+//! truncated to the shortest one. It keeps replicas of as many data centres as possible, so that clients find
+//! a local one.
 
 use super::{Placement, Table, without_padding};
 use crate::id::{Member, RingVersion};
@@ -25,18 +26,18 @@ pub(crate) struct PlacementOfFormat1 {
 struct TableOfFormat1 {
     profile: Replicas,
     width: u16,
-    rows: Vec<u16>,
+    sets: Vec<u16>,
 }
 
 impl From<&Placement> for PlacementOfFormat1 {
     fn from(placement: &Placement) -> PlacementOfFormat1 {
-        let table = |Table { profile, width, rows, .. }: &Table| {
-            let rows = || rows.chunks(usize::from(*width).max(1));
-            let narrowest = rows().map(|row| without_padding(row).len()).min().unwrap_or(0);
+        let table = |Table { profile, width, sets, .. }: &Table| {
+            let sets = || sets.chunks(usize::from(*width).max(1));
+            let narrowest = sets().map(|set| without_padding(set).len()).min().unwrap_or(0);
             TableOfFormat1 {
                 profile: profile.clone(),
                 width: u16::try_from(narrowest).unwrap_or(0),
-                rows: rows().flat_map(|row| truncated(placement, row, narrowest)).collect(),
+                sets: sets().flat_map(|set| truncated(placement, set, narrowest)).collect(),
             }
         };
         PlacementOfFormat1 {
@@ -49,12 +50,12 @@ impl From<&Placement> for PlacementOfFormat1 {
     }
 }
 
-/// Selects `width` replicas of a row, from each data centre in turn, and keeps their order.
-fn truncated(placement: &Placement, row: &[u16], width: usize) -> Vec<u16> {
-    let row = without_padding(row);
-    let mut kept: Vec<(usize, u16)> = row.iter().copied().enumerate().collect();
+/// Selects `width` replicas of a replica set, from each data centre in turn, and keeps their order.
+fn truncated(placement: &Placement, set: &[u16], width: usize) -> Vec<u16> {
+    let set = without_padding(set);
+    let mut kept: Vec<(usize, u16)> = set.iter().copied().enumerate().collect();
     kept.sort_by_key(|(at, index)| {
-        row.iter().take(*at).filter(|earlier| placement.dc(**earlier) == placement.dc(*index)).count()
+        set.iter().take(*at).filter(|earlier| placement.dc(**earlier) == placement.dc(*index)).count()
     });
     kept.truncate(width);
     kept.sort_unstable();
@@ -63,9 +64,9 @@ fn truncated(placement: &Placement, row: &[u16], width: usize) -> Vec<u16> {
 
 impl From<PlacementOfFormat1> for Placement {
     fn from(first: PlacementOfFormat1) -> Placement {
-        let table = |TableOfFormat1 { profile, width, rows }| {
-            let epochs = alloc::vec![RingVersion(1); rows.len() / usize::from(width).max(1)];
-            Table { profile, width, rows, epochs }
+        let table = |TableOfFormat1 { profile, width, sets }| {
+            let epochs = alloc::vec![RingVersion(1); sets.len() / usize::from(width).max(1)];
+            Table { profile, width, sets, epochs }
         };
         let tables = first.tables.into_iter().map(table).collect();
         Placement { members: first.members, dcs: first.dcs, dc_of: first.dc_of, tables }
@@ -78,12 +79,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_rows_keep_a_replica_in_each_data_centre() {
-        let rows = [[0, 1, 2, 3, 4, 5], [5, 4, 3, 0, PADDING, PADDING], [4, 3, 0, PADDING, PADDING, PADDING]];
-        let table = Table { profile: Replicas::PerDc(3), width: 6, rows: rows.concat(), epochs: Vec::new() };
+    fn truncated_sets_keep_a_replica_in_each_data_centre() {
+        let sets = [[0, 1, 2, 3, 4, 5], [5, 4, 3, 0, PADDING, PADDING], [4, 3, 0, PADDING, PADDING, PADDING]];
+        let table = Table { profile: Replicas::PerDc(3), width: 6, sets: sets.concat(), epochs: Vec::new() };
         let (members, dcs) = Default::default();
         let placement = Placement { members, dcs, dc_of: [0, 0, 0, 1, 1, 1].into(), tables: [table].into() };
         let encoded = PlacementOfFormat1::from(&placement);
-        assert_eq!(encoded.tables[0].rows, [[0, 1, 3], [5, 4, 0], [4, 3, 0]].concat());
+        assert_eq!(encoded.tables[0].sets, [[0, 1, 3], [5, 4, 0], [4, 3, 0]].concat());
     }
 }

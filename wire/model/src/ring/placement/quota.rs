@@ -16,7 +16,7 @@ const RATE_MAX: u64 = 1 << (15 + 2 * SHARE_BITS);
 
 /// A member that receives a quota.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Candidate {
+pub(super) struct QuotaCandidate {
     pub weight: u16,
     pub zone: usize,
     /// The number of partitions that it currently holds.
@@ -33,7 +33,7 @@ pub(super) fn zone_limit(replicas: u32, zone_sizes: &[u32]) -> u32 {
 pub(super) fn quotas(
     partitions: u32,
     replicas: u32,
-    candidates: &[Candidate],
+    candidates: &[QuotaCandidate],
     zone_sizes: &[u32],
 ) -> Vec<u32> {
     let limit = zone_limit(replicas, zone_sizes);
@@ -94,7 +94,7 @@ fn claim(held: u32, share: u64) -> (u8, u64) {
 }
 
 /// Each candidate's fixed-point share, proportional to its weight as far as the limits allow.
-fn fair_shares(partitions: u64, replicas: u64, candidates: &[Candidate], zone_caps: &[u64]) -> Vec<u64> {
+fn fair_shares(partitions: u64, replicas: u64, candidates: &[QuotaCandidate], zone_caps: &[u64]) -> Vec<u64> {
     let share = |weight: u16, rate: u64| {
         (rate.saturating_mul(u64::from(weight)) >> SHARE_BITS).min(partitions << SHARE_BITS)
     };
@@ -134,8 +134,10 @@ mod tests {
         let zones = nodes.iter().map(|(_, zone)| zone + 1).max().unwrap_or(0);
         let mut sizes = vec![0; zones];
         nodes.iter().for_each(|(_, zone)| sizes[*zone] += 1);
-        let candidates: Vec<Candidate> =
-            nodes.iter().map(|(weight, zone)| Candidate { weight: *weight, zone: *zone, held: 0 }).collect();
+        let candidates: Vec<QuotaCandidate> = nodes
+            .iter()
+            .map(|(weight, zone)| QuotaCandidate { weight: *weight, zone: *zone, held: 0 })
+            .collect();
         quotas(partitions, replicas, &candidates, &sizes)
     }
 
@@ -155,7 +157,7 @@ mod tests {
 
     #[test]
     fn remainder_goes_to_the_member_that_already_holds_more() {
-        let candidate = |held| Candidate { weight: 100, zone: 0, held };
+        let candidate = |held| QuotaCandidate { weight: 100, zone: 0, held };
         for most in 0..3 {
             let candidates = [0, 1, 2].map(|at| candidate(if at == most { 3 } else { 2 }));
             let shares = quotas(7, 1, &candidates, &[3]);
@@ -165,9 +167,9 @@ mod tests {
 
     #[test]
     fn join_raises_the_quota_of_no_other_member() {
-        let mut candidates: Vec<Candidate> = Vec::new();
+        let mut candidates: Vec<QuotaCandidate> = Vec::new();
         for (size, weight) in (1..=120).zip([50, 100, 200, 100].into_iter().cycle()) {
-            candidates.push(Candidate { weight, zone: 0, held: 0 });
+            candidates.push(QuotaCandidate { weight, zone: 0, held: 0 });
             for (candidate, quota) in quotas(1024, 1, &candidates, &[size]).into_iter().enumerate() {
                 let held = core::mem::replace(&mut candidates[candidate].held, quota);
                 assert!(held == 0 || quota <= held, "{held} became {quota} at {size} members");

@@ -13,7 +13,7 @@
 //! The content alone decides the format, so all nodes compute the same hash, and nodes of an older release
 //! can read every record until a newer feature is used.
 
-use super::{BadRecord, Record};
+use super::{BadRingRecord, Record};
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
@@ -123,30 +123,30 @@ impl Record {
     }
 
     /// Decodes and validates a record. Never panics, and uses memory bounded by the input's length.
-    pub fn decode(bytes: &[u8]) -> Result<Record, BadRecord> {
+    pub fn decode(bytes: &[u8]) -> Result<Record, BadRingRecord> {
         let record = match bytes.split_first() {
             Some((&FORMAT_GENESIS, content)) => match decode::<RecordOfFormat1>(content)? {
                 first if first.placement.epoch == 1 => Record::from(first),
-                _ => return Err(BadRecord::Malformed),
+                _ => return Err(BadRingRecord::Malformed),
             },
             Some((&FORMAT_PLAIN, content)) => decode(content)?,
             Some((&FORMAT_WITH_ACCESS, content)) => match decode::<(Record, AccessList)>(content)? {
                 (record, access) if access.is_empty() || record.ring_version == RingVersion(1) => {
-                    return Err(BadRecord::Malformed);
+                    return Err(BadRingRecord::Malformed);
                 }
                 (record, access) => Record { access, ..record },
             },
             Some((&FORMAT_WITH_MODES, content)) => {
                 let (record, access, linearizable): (Record, _, BTreeSet<_>) = decode(content)?;
                 if linearizable.is_empty() || record.ring_version == RingVersion(1) {
-                    return Err(BadRecord::Malformed);
+                    return Err(BadRingRecord::Malformed);
                 }
                 Record { access, linearizable, ..record }
             }
             Some((&FORMAT_WITH_GROUPS, content)) => {
                 let (record, access, linearizable, grouped): (Record, _, _, BTreeSet<_>) = decode(content)?;
                 if grouped.is_empty() || record.ring_version == RingVersion(1) {
-                    return Err(BadRecord::Malformed);
+                    return Err(BadRingRecord::Malformed);
                 }
                 Record { access, linearizable, grouped, ..record }
             }
@@ -159,7 +159,7 @@ impl Record {
                     BTreeMap<_, _>,
                 ) = decode(content)?;
                 if replaced_at_ms.is_empty() || record.ring_version == RingVersion(1) {
-                    return Err(BadRecord::Malformed);
+                    return Err(BadRingRecord::Malformed);
                 }
                 Record { access, linearizable, grouped, replaced_at_ms, ..record }
             }
@@ -167,7 +167,7 @@ impl Record {
                 let (format_6, join_policies): ((Record, _, _, _, _), BTreeMap<_, _>) = decode(content)?;
                 let (record, access, linearizable, grouped, replaced_at_ms) = format_6;
                 if join_policies.is_empty() || record.ring_version == RingVersion(1) {
-                    return Err(BadRecord::Malformed);
+                    return Err(BadRingRecord::Malformed);
                 }
                 Record { access, linearizable, grouped, replaced_at_ms, join_policies, ..record }
             }
@@ -176,7 +176,7 @@ impl Record {
                     decode(content)?;
                 let (record, access, linearizable, grouped, replaced_at_ms) = format_6;
                 if confirmations.is_empty() || record.ring_version == RingVersion(1) {
-                    return Err(BadRecord::Malformed);
+                    return Err(BadRingRecord::Malformed);
                 }
                 Record {
                     access,
@@ -188,8 +188,8 @@ impl Record {
                     ..record
                 }
             }
-            Some((format, _)) => return Err(BadRecord::UnknownFormat(*format)),
-            None => return Err(BadRecord::Malformed),
+            Some((format, _)) => return Err(BadRingRecord::UnknownFormat(*format)),
+            None => return Err(BadRingRecord::Malformed),
         };
         record.check()?;
         Ok(record)
@@ -203,10 +203,10 @@ fn encode(format: u8, content: &impl Serialize) -> Bytes {
     }
 }
 
-fn decode<T: DeserializeOwned>(content: &[u8]) -> Result<T, BadRecord> {
+fn decode<T: DeserializeOwned>(content: &[u8]) -> Result<T, BadRingRecord> {
     match postcard::take_from_bytes(content) {
         Ok((record, [])) => Ok(record),
-        Ok(_) | Err(_) => Err(BadRecord::Malformed),
+        Ok(_) | Err(_) => Err(BadRingRecord::Malformed),
     }
 }
 

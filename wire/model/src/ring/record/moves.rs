@@ -50,13 +50,13 @@ pub enum MoveProgress {
 type ReplicaSetId = (PartitionId, Replicas);
 
 impl Move {
-    fn row(&self) -> ReplicaSetId {
+    fn set_id(&self) -> ReplicaSetId {
         (self.partition, self.profile.clone())
     }
 
     /// The replica set after this move.
-    fn after(&self, row: &[Member]) -> Vec<Member> {
-        let mut after = row.to_vec();
+    fn after(&self, set: &[Member]) -> Vec<Member> {
+        let mut after = set.to_vec();
         let at = self.leaves.and_then(|leaves| after.iter().position(|member| member.node == leaves.node));
         match (at, self.joins) {
             (Some(at), Some(joins)) => after.splice(at..=at, [joins]).for_each(drop),
@@ -76,11 +76,11 @@ impl Record {
         partition: PartitionId,
     ) -> impl Iterator<Item = Vec<ReplicaSite>> {
         let next = self.move_in_flight(profile, partition).map(|one| {
-            let row: Vec<Member> = self.placement.replicas(profile, partition).collect();
+            let set: Vec<Member> = self.placement.replicas(profile, partition).collect();
             let site = |member: &Member| {
                 Some(ReplicaSite { node: member.node, dc: self.placement.dc_of(member)?.clone() })
             };
-            one.after(&row).iter().filter_map(site).collect()
+            one.after(&set).iter().filter_map(site).collect()
         });
         core::iter::once(self.placement.sites(profile, partition)).chain(next)
     }
@@ -151,13 +151,13 @@ impl Record {
                     next.moves.push(one.clone())
                 }
                 MoveProgress::Complete if is_wanted => {
-                    let row: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
-                    next.placement.set_row(&one.profile, one.partition, &one.after(&row), ring_version);
-                    ended.insert(one.row());
+                    let set: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
+                    next.placement.replace_set(&one.profile, one.partition, &one.after(&set), ring_version);
+                    ended.insert(one.set_id());
                 }
                 MoveProgress::InFlight | MoveProgress::Complete | MoveProgress::Failed => {
                     next.placement.set_epoch(&one.profile, one.partition, ring_version);
-                    ended.insert(one.row());
+                    ended.insert(one.set_id());
                 }
             }
         }
@@ -181,18 +181,18 @@ impl Record {
                 *incoming.entry(one.profile.clone()).or_default().entry(joins).or_default() += 1;
             }
         }
-        let in_flight: BTreeSet<ReplicaSetId> = self.moves.iter().map(Move::row).collect();
+        let in_flight: BTreeSet<ReplicaSetId> = self.moves.iter().map(Move::set_id).collect();
         let before = self.moves.len();
-        for row in self.pending_rows(target) {
+        for set in self.pending_sets(target) {
             if self.moves.len() >= MOVES_MAX {
                 break;
             }
-            if in_flight.contains(&row) || ended.contains(&row) {
+            if in_flight.contains(&set) || ended.contains(&set) {
                 continue;
             }
-            let taking = incoming.entry(row.1.clone()).or_default();
+            let taking = incoming.entry(set.1.clone()).or_default();
             let has_slot = |member: &Member| taking.get(member).copied().unwrap_or(0) < JOINS_MAX;
-            let Some(one) = self.next_move(&row, target, |member| has_slot(member) && takes(member), &is_up)
+            let Some(one) = self.next_move(&set, target, |member| has_slot(member) && takes(member), &is_up)
             else {
                 continue;
             };
@@ -202,7 +202,7 @@ impl Record {
             self.placement.set_epoch(&one.profile, one.partition, self.ring_version);
             self.moves.push(one);
         }
-        self.moves.sort_by_key(Move::row);
+        self.moves.sort_by_key(Move::set_id);
         self.moves.len() > before
     }
 
@@ -238,8 +238,8 @@ impl Record {
     }
 
     /// The replica sets that differ from the target placement.
-    pub(in crate::ring) fn pending_rows(&self, target: &Placement) -> Vec<ReplicaSetId> {
-        let mut pending_rows = Vec::new();
+    pub(in crate::ring) fn pending_sets(&self, target: &Placement) -> Vec<ReplicaSetId> {
+        let mut pending_sets = Vec::new();
         let mut current = Vec::new();
         for profile in self.placement.profiles() {
             for partition in (0..self.partitions).map(PartitionId) {
@@ -250,17 +250,17 @@ impl Record {
                     .replicas(profile, partition)
                     .try_fold(0, |kept, member| has_node(&current, &member).then_some(kept + 1));
                 if kept != Some(current.len()) {
-                    pending_rows.push((partition, profile.clone()));
+                    pending_sets.push((partition, profile.clone()));
                 }
             }
         }
-        pending_rows
+        pending_sets
     }
 
     /// Adopts the target placement once all replica sets match it.
     pub(in crate::ring) fn adopt_target_if_reached(&mut self) {
         let Some(target) = self.target.take() else { return };
-        if self.moves.is_empty() && self.pending_rows(&target).is_empty() {
+        if self.moves.is_empty() && self.pending_sets(&target).is_empty() {
             self.placement = target.with_epochs_of(&self.placement);
             self.end_transitions();
         } else {
@@ -282,20 +282,20 @@ impl Record {
         if self.moves.len() > MOVES_MAX {
             return Err("has too many concurrent moves");
         }
-        if !self.moves.iter().map(Move::row).is_sorted_by(|a, b| a < b) {
+        if !self.moves.iter().map(Move::set_id).is_sorted_by(|a, b| a < b) {
             return Err("has unsorted moves, or two moves for one replica set");
         }
         for one in &self.moves {
-            let row: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
+            let set: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
             let dcs = [one.leaves, one.joins].map(|end| end.map(|member| self.placement.dc_of(&member)));
             let fits = match dcs {
                 [Some(leaves), Some(joins)] => leaves == joins && joins.is_some(),
                 [Some(dc), None] | [None, Some(dc)] => dc.is_some(),
                 [None, None] => false,
             };
-            let is_left = one.leaves.is_none_or(|leaves| has_node(&row, &leaves));
-            let is_joined = one.joins.is_none_or(|joins| !has_node(&row, &joins));
-            if row.is_empty() || !fits || !is_left || !is_joined || one.after(&row).is_empty() {
+            let is_left = one.leaves.is_none_or(|leaves| has_node(&set, &leaves));
+            let is_joined = one.joins.is_none_or(|joins| !has_node(&set, &joins));
+            if set.is_empty() || !fits || !is_left || !is_joined || one.after(&set).is_empty() {
                 return Err("has a move that does not fit its replica set");
             }
         }

@@ -42,8 +42,8 @@ fn genesis_places_the_default_keyspace_on_all_members() {
     assert_eq!(keyspace, record.keyspace_by_id(KeyspaceId(1)).unwrap());
     assert_eq!((keyspace.read, keyspace.write), (Level::Quorum, Level::Quorum));
     let partition = record.partition_of(keyspace.id, &Key::new("k").unwrap());
-    let rows: Vec<_> = record.replica_sets(&keyspace.replicas, partition).collect();
-    let [sites] = rows.as_slice() else { panic!("expected one replica set") };
+    let sets: Vec<_> = record.replica_sets(&keyspace.replicas, partition).collect();
+    let [sites] = sets.as_slice() else { panic!("expected one replica set") };
     let mut nodes: Vec<NodeId> = sites.iter().map(|site| site.node).collect();
     nodes.sort_unstable();
     assert_eq!(nodes, [1, 2, 3].map(|node| NodeId([node; 16])));
@@ -90,9 +90,9 @@ fn no_byte_of_a_genesis_record_is_ignored() {
 #[test]
 fn corrupt_bytes_are_rejected() {
     let bytes = genesis().encode();
-    assert_eq!(Record::decode(&[]), Err(BadRecord::Malformed));
-    assert_eq!(Record::decode(&[9, 1, 1]), Err(BadRecord::UnknownFormat(9)));
-    assert_eq!(Record::decode(&[bytes.as_ref(), &[0]].concat()), Err(BadRecord::Malformed));
+    assert_eq!(Record::decode(&[]), Err(BadRingRecord::Malformed));
+    assert_eq!(Record::decode(&[9, 1, 1]), Err(BadRingRecord::UnknownFormat(9)));
+    assert_eq!(Record::decode(&[bytes.as_ref(), &[0]].concat()), Err(BadRingRecord::Malformed));
     for end in 1..bytes.len() {
         assert!(Record::decode(&bytes[..end]).is_err(), "truncated at {end}");
     }
@@ -225,7 +225,7 @@ fn each_rule_is_enforced() {
     for (rule, invalidate) in violations() {
         let mut record = genesis();
         invalidate(&mut record);
-        let Err(BadRecord::Rule(broken)) = Record::decode(&record.encode()) else {
+        let Err(BadRingRecord::Rule(broken)) = Record::decode(&record.encode()) else {
             panic!("accepted a record that breaks the rule: {rule}");
         };
         assert!(broken.contains(rule), "{broken:?} instead of {rule:?}");
@@ -235,9 +235,9 @@ fn each_rule_is_enforced() {
 #[test]
 fn invalid_cluster_parameters_are_rejected() {
     let nobody = ClusterSpec { roster: Vec::new(), ..spec() };
-    assert_eq!(Record::genesis(nobody), Err(BadRecord::Placement(PlacementError::NoMembers)));
+    assert_eq!(Record::genesis(nobody), Err(BadRingRecord::Placement(PlacementError::NoMembers)));
     let odd = ClusterSpec { partitions: 100, ..spec() };
-    assert_eq!(Record::genesis(odd), Err(BadRecord::Placement(PlacementError::Partitions(100))));
+    assert_eq!(Record::genesis(odd), Err(BadRingRecord::Placement(PlacementError::Partitions(100))));
     let twins = ClusterSpec { roster: vec![entry(1), entry(1)], ..spec() };
-    assert!(matches!(Record::genesis(twins), Err(BadRecord::Rule(_))));
+    assert!(matches!(Record::genesis(twins), Err(BadRingRecord::Rule(_))));
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant I-17: a removed node is never in the member list.
 
-use super::{BadRecord, Record};
+use super::{BadRingRecord, Record};
 use crate::id::{Member, RingVersion};
 use crate::ring::catalogue::{Durability, QuorumKind, Replicas};
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ pub(in crate::ring) const KEYSPACES_MAX: usize = 1000;
 
 impl Record {
     /// Validates the record. The error names the first rule that it breaks.
-    pub fn check(&self) -> Result<(), BadRecord> {
+    pub fn check(&self) -> Result<(), BadRingRecord> {
         self.check_header()
             .and_then(|()| self.check_roster())
             .and_then(|()| self.check_placements())
@@ -28,7 +28,7 @@ impl Record {
             .and_then(|()| self.check_replacement_times())
             .and_then(|()| self.confirmations.check(self.ring_version))
             .and_then(|()| self.access.check(&self.roster))
-            .map_err(BadRecord::Rule)
+            .map_err(BadRingRecord::Rule)
     }
 
     fn check_header(&self) -> Result<(), &'static str> {

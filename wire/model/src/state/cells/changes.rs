@@ -5,7 +5,7 @@
 //! not grow again (I-44).
 
 use super::codec::CellWriter;
-use super::view::Element;
+use super::view::ElementSum;
 use super::{Cell, CellDot, Cells, Content, Deadline, Share, Total};
 use crate::hlc::Hlc;
 use crate::operation::Kind;
@@ -16,7 +16,7 @@ use core::iter;
 
 /// Edits that are not yet in the cells.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct CellChanges {
     elements: BTreeMap<(Kind, Bytes), Change>,
     /// Whether the existing deadlines go.
     drops_deadlines: bool,
@@ -35,7 +35,7 @@ struct Change {
 
 /// The surroundings in which changes are written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Target<'a> {
+pub(super) struct CellEnvironment<'a> {
     /// The writer, and its latest timestamp.
     pub dot: CellDot,
     pub swept: Hlc,
@@ -43,7 +43,7 @@ pub(super) struct Target<'a> {
     pub string: Option<&'a [u8]>,
 }
 
-impl Changes {
+impl CellChanges {
     /// Whether a key without cells needs none for these changes.
     pub fn adds_no_cell(&self) -> bool {
         self.elements.is_empty() && self.deadline.is_none()
@@ -78,7 +78,7 @@ impl Changes {
     }
 
     /// The cells after these changes.
-    pub fn write(&self, cells: &Cells, target: Target<'_>) -> Cells {
+    pub fn write(&self, cells: &Cells, target: CellEnvironment<'_>) -> Cells {
         let mut seen = cells.seen.clone();
         seen.insert(target.dot);
         // Ages grow with the writer's timestamp, and with them their encodings.
@@ -97,7 +97,7 @@ impl Changes {
     }
 }
 
-impl Target<'_> {
+impl CellEnvironment<'_> {
     /// Drops the writer's own spent shares, and resets those of other writers that a sweep has passed.
     fn tidy<'a>(&self, cell: Cell<'a>) -> Option<Cell<'a>> {
         if cell.is_live(self.swept) { Some(cell) } else { self.remove(cell) }
@@ -110,7 +110,13 @@ impl Target<'_> {
 
 impl Change {
     /// Applies the change to the cells of one element. New cells are later than all others.
-    fn apply<'a>(&'a self, cells: &mut Vec<Cell<'a>>, kind: Kind, name: &'a [u8], target: Target<'_>) {
+    fn apply<'a>(
+        &'a self,
+        cells: &mut Vec<Cell<'a>>,
+        kind: Kind,
+        name: &'a [u8],
+        target: CellEnvironment<'_>,
+    ) {
         let writer = target.dot.writer;
         let cell = |stamp, content| Cell { kind, name, dot: CellDot { stamp, writer }, content };
         if self.removes {
@@ -118,7 +124,7 @@ impl Change {
         }
         cells.extend(self.entry.as_ref().map(|(stamp, content)| cell(*stamp, Content::Entry(content))));
         let Some(Total { stamp, units: sum }) = self.sum else { return };
-        let mut element = Element::new(if kind == Kind::String { target.string } else { None });
+        let mut element = ElementSum::new(if kind == Kind::String { target.string } else { None });
         cells.iter().filter(|cell| cell.is_live(target.swept)).for_each(|cell| element.add(cell));
         let units = sum.wrapping_sub(element.number(kind).unwrap_or_default());
         let own_share = cells.iter_mut().find_map(|cell| match &mut cell.content {

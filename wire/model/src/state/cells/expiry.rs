@@ -5,7 +5,7 @@
 //! keep all later ones. A read applies the sweep only to its result; a write stores it.
 
 use crate::hlc::Hlc;
-use crate::state::{Body, KeyState};
+use crate::state::{KeyState, VersionBody};
 
 /// The greatest Unix time in milliseconds that a timestamp can hold.
 const TIME_MS_MAX: u64 = u64::MAX >> 16;
@@ -20,7 +20,7 @@ struct Setting {
 
 impl KeyState {
     fn settings(&self) -> impl Iterator<Item = Setting> {
-        let values = self.live.iter().filter(|(_, version)| version.body != Body::Tombstone);
+        let values = self.live.iter().filter(|(_, version)| version.body != VersionBody::Tombstone);
         let values = values.map(|(_, version)| (version.issued, version.issued, version.expires));
         let deadlines = self.cells.iter().flat_map(|cells| &cells.deadlines);
         let deadlines = deadlines.map(|deadline| (deadline.dot.stamp, deadline.since, deadline.at_ms));

@@ -5,9 +5,9 @@
 //! replica that has not erased the key yet, and the expired elements there would return. A *purge* therefore
 //! stores the expiry and drops the deadlines on all replicas first.
 
-use super::update::Update;
-use super::{Cells, Executor, Updated};
-use crate::state::{Body, KeyState};
+use super::update::CellUpdate;
+use super::{Cells, ExecutingReplica, Updated};
+use crate::state::{KeyState, VersionBody};
 use alloc::vec::Vec;
 
 impl KeyState {
@@ -21,9 +21,9 @@ impl KeyState {
 
     /// If the key [needs a purge](KeyState::needs_purge) and is absent, stores its expiry and drops its
     /// deadlines. Otherwise changes nothing. There are no replies.
-    pub fn purge(&mut self, executor: &Executor) -> Updated {
+    pub fn purge(&mut self, executor: &ExecutingReplica) -> Updated {
         let is_needed = self.needs_purge();
-        let mut update = Update::new(self, executor);
+        let mut update = CellUpdate::new(self, executor);
         if is_needed {
             update.purge();
         }
@@ -37,7 +37,7 @@ impl KeyState {
 
     /// [`KeyState::dead_from_ms`] of a state with these cells.
     pub(in crate::state) fn cells_dead_from_ms(&self, cells: &Cells) -> Option<u64> {
-        let strings = self.live.iter().filter(|(_, version)| version.body != Body::Tombstone);
+        let strings = self.live.iter().filter(|(_, version)| version.body != VersionBody::Tombstone);
         let strings = strings.map(|(_, version)| version.issued);
         let written = cells.summary.0.into_iter().flatten().chain(strings).max();
         let absent_from_ms = match written.filter(|written| *written >= self.swept()) {

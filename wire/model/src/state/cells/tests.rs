@@ -14,7 +14,7 @@ use crate::operation::{
     Command, Comparison, End, Expiry, KeyCommand, ListCommand, MapCommand, Presence, Reply, Score,
     SetCommand, SortedSetCommand, StringCommand,
 };
-use crate::state::{Body, Executor, Supersedes, Updated, Write};
+use crate::state::{ExecutingReplica, Supersedes, Updated, VersionBody, Write};
 use crate::token::BadToken;
 use crate::{DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, RequestId, Token};
 use bytes::Bytes;
@@ -24,14 +24,14 @@ const MAC_KEY: [u8; 32] = [7; 32];
 #[derive(Clone, Debug)]
 struct Replica {
     state: KeyState,
-    executor: Executor,
+    executor: ExecutingReplica,
 }
 
 /// Replicas with the writer IDs 1 to `N`.
 fn replicas<const N: usize>() -> [Replica; N] {
     core::array::from_fn(|index| Replica {
         state: KeyState::default(),
-        executor: Executor {
+        executor: ExecutingReplica {
             writer: index as u64 + 1,
             author: DotAuthor { node: NodeId([index as u8 + 1; 16]), life: InstanceId(100) },
             counter: 0,
@@ -58,8 +58,9 @@ fn replicas_after<const N: usize>(now_ms: u64, script: &str) -> [Replica; N] {
 impl Replica {
     fn update(&mut self, now_ms: u64, requests: &[Vec<Command>]) -> Updated {
         let before = self.state.clone();
-        let updated =
-            self.state.update(&Executor { now_ms, ..self.executor }, requests.iter().map(Vec::as_slice));
+        let updated = self
+            .state
+            .update(&ExecutingReplica { now_ms, ..self.executor }, requests.iter().map(Vec::as_slice));
         self.executor.counter = updated.counter;
         assert_eq!(updated.is_changed(), self.state != before);
         assert!(updated.batch.is_none_or(|batch| self.state.covers(batch) && !before.covers(batch)));
@@ -76,12 +77,12 @@ impl Replica {
     /// Mints a put, or a delete, of the released API.
     fn put(&mut self, issued: Hlc, value: Option<&str>, expires: Option<u64>, seen: Supersedes) {
         self.executor.counter += 1;
-        let Executor { author, counter, .. } = self.executor;
+        let ExecutingReplica { author, counter, .. } = self.executor;
         let rid = RequestId {
             writer: u128::from_le_bytes(author.node.0) ^ u128::from(author.life.0),
             seq: counter,
         };
-        let body = value.map_or(Body::Tombstone, |value| Body::Value(bytes(value)));
+        let body = value.map_or(VersionBody::Tombstone, |value| VersionBody::Value(bytes(value)));
         self.state.mint(author, counter, &Write { rid, issued, expires, body, seen, retry: false }).unwrap();
         self.store();
     }
@@ -93,7 +94,7 @@ impl Replica {
     }
 
     fn purge(&mut self, now_ms: u64) -> bool {
-        let updated = self.state.purge(&Executor { now_ms, ..self.executor });
+        let updated = self.state.purge(&ExecutingReplica { now_ms, ..self.executor });
         self.store();
         updated.is_changed()
     }

@@ -3,7 +3,7 @@
 //! Invariant I-41: after each command, the state's view is the plain value that the command's edits give. The
 //! view is therefore derived once and then edited as a plain value, and the cells are rewritten once.
 
-use super::changes::{Changes, Target};
+use super::changes::{CellChanges, CellEnvironment};
 use super::{CellDot, Cells, Deadline, Total, number};
 use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, InstanceId, RequestId};
@@ -11,7 +11,7 @@ use crate::operation::{
     Command, Edit, Entry, Environment, Expiry, Kind, Reply, Revision, Value, apply_mergeable,
     is_all_or_nothing, is_refused, run_request,
 };
-use crate::state::{Body, KeyState, Stamp, Version};
+use crate::state::{KeyState, Stamp, Version, VersionBody};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 /// The replica that executes a batch, and its clock and settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Executor {
+pub struct ExecutingReplica {
     /// Identifies the replica in cells. A state [without cells](KeyState::has_cells) does not depend on it.
     ///
     /// The state must contain every earlier write of the key under this ID that any other node can have. So
@@ -46,7 +46,7 @@ pub struct Executor {
 
 /// Identifies the changes of one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Batch {
+pub struct BatchStamp {
     /// The executor's writer ID.
     pub writer: u64,
     /// The timestamp of the last change.
@@ -59,12 +59,12 @@ pub struct Updated {
     /// The replies to each request.
     pub replies: Vec<Vec<Reply>>,
     /// `None` if the state is unchanged.
-    pub batch: Option<Batch>,
+    pub batch: Option<BatchStamp>,
     /// The size of the resulting collection; 0 for any other value.
     pub collection_bytes: usize,
     /// The greatest timestamp in the state.
     pub newest: Hlc,
-    /// The last counter that [`Executor::author`] has now used.
+    /// The last counter that [`ExecutingReplica::author`] has now used.
     pub counter: u64,
 }
 
@@ -84,7 +84,7 @@ impl KeyState {
     /// If the context has a dot of the executor's `author` above its `counter`, as for [`KeyState::mint`].
     pub fn update<'a>(
         &mut self,
-        executor: &Executor,
+        executor: &ExecutingReplica,
         requests: impl IntoIterator<Item = &'a [Command], IntoIter: Clone>,
     ) -> Updated {
         let requests = requests.into_iter();
@@ -93,7 +93,7 @@ impl KeyState {
         let original = requests.clone().any(is_all_or_nothing).then(|| self.clone());
         let mut undone: BTreeMap<usize, Vec<Reply>> = BTreeMap::new();
         'batch: loop {
-            let mut update = Update::new(self, executor);
+            let mut update = CellUpdate::new(self, executor);
             let mut all_replies = Vec::new();
             for (position, commands) in requests.clone().enumerate() {
                 let last_edit = update.edited;
@@ -128,7 +128,7 @@ impl KeyState {
     fn last_blind_put(&self) -> Option<Stamp> {
         let watermark = self.watermark?;
         let (rid, version) = self.live.iter().find(|(rid, _)| *rid == watermark.rid)?;
-        // The inverse of the request ID that `Update::replace` derives from its dot.
+        // The inverse of the request ID that `CellUpdate::replace` derives from its dot.
         let is_from_command = |dot: &Dot| {
             dot.counter == rid.seq && u128::from(dot.actor.life.0) == rid.writer & u128::from(u64::MAX)
         };
@@ -136,7 +136,7 @@ impl KeyState {
     }
 
     /// Whether the state includes a batch, or a sweep that has removed all its effects.
-    pub fn covers(&self, Batch { writer, stamp }: Batch) -> bool {
+    pub fn covers(&self, BatchStamp { writer, stamp }: BatchStamp) -> bool {
         let is_own = |rid: RequestId| rid.writer >> 64 == u128::from(writer);
         self.watermark.is_some_and(|last| last.issued > stamp || (last.issued == stamp && is_own(last.rid)))
             || self.cells.as_ref().is_some_and(|cells| cells.seen.covers(CellDot { stamp, writer }))
@@ -144,16 +144,16 @@ impl KeyState {
 }
 
 /// A batch in progress.
-pub(super) struct Update<'a> {
+pub(super) struct CellUpdate<'a> {
     state: &'a mut KeyState,
-    executor: &'a Executor,
+    executor: &'a ExecutingReplica,
     counter: u64,
     /// The current command's timestamp.
     stamp: Hlc,
     /// The timestamp of the last edit.
     edited: Option<Hlc>,
     /// `Some` if there are edits that the state's cells do not reflect yet.
-    changes: Option<Changes>,
+    changes: Option<CellChanges>,
     /// The key's content, with all edits.
     entry: Option<Entry>,
     /// The Unix time in milliseconds at which `entry` was derived; `None` if it must be derived again.
@@ -164,9 +164,9 @@ pub(super) struct Update<'a> {
     has_revision: bool,
 }
 
-impl<'a> Update<'a> {
-    pub fn new(state: &'a mut KeyState, executor: &'a Executor) -> Update<'a> {
-        Update {
+impl<'a> CellUpdate<'a> {
+    pub fn new(state: &'a mut KeyState, executor: &'a ExecutingReplica) -> CellUpdate<'a> {
+        CellUpdate {
             counter: executor.counter,
             stamp: state.newest().max(executor.clock).max(executor.floor),
             edited: None,
@@ -186,7 +186,7 @@ impl<'a> Update<'a> {
             _ => 0,
         };
         self.flush();
-        let batch = self.edited.map(|stamp| Batch { writer: self.executor.writer, stamp });
+        let batch = self.edited.map(|stamp| BatchStamp { writer: self.executor.writer, stamp });
         Updated { replies, batch, collection_bytes, newest: self.state.newest(), counter: self.counter }
     }
 
@@ -258,7 +258,7 @@ impl<'a> Update<'a> {
     }
 
     /// Starts an edit: stores the expiry that the view has applied, and returns the pending changes.
-    fn edit(&mut self) -> &mut Changes {
+    fn edit(&mut self) -> &mut CellChanges {
         self.state.raise_watermark_to(self.swept);
         self.edited = Some(self.stamp);
         self.has_revision = false;
@@ -322,14 +322,14 @@ impl<'a> Update<'a> {
 
     /// Mints a blind put or delete, which sweeps everything else.
     fn replace(&mut self, string: Option<Bytes>, expires: Option<u64>) {
-        *self.edit() = Changes::default();
+        *self.edit() = CellChanges::default();
         let dot = self.next_dot();
         let issued = self.stamp;
         // The dot makes the request ID unique, and the writer lets `covers` recognize it.
         let writer = u128::from(self.executor.writer) << 64 | u128::from(dot.actor.life.0);
         let rid = RequestId { writer, seq: dot.counter };
         self.state.raise_watermark(Stamp { issued, rid });
-        let body = string.map_or(Body::Tombstone, Body::Value);
+        let body = string.map_or(VersionBody::Tombstone, VersionBody::Value);
         self.state.add_version(
             rid,
             dot,
@@ -340,7 +340,7 @@ impl<'a> Update<'a> {
     /// The dot of a new version. On a key with cells its author is the writer, so that restarts do not add to
     /// the context (I-46).
     fn next_dot(&mut self) -> Dot {
-        let Executor { author, writer, .. } = *self.executor;
+        let ExecutingReplica { author, writer, .. } = *self.executor;
         if self.state.has_cells() {
             let actor = DotAuthor { node: author.node, life: InstanceId(writer) };
             return Dot {
@@ -360,7 +360,7 @@ impl<'a> Update<'a> {
         }
         let dot = CellDot { stamp, writer: self.executor.writer };
         let swept = self.state.swept();
-        let target = Target { dot, swept, string: self.state.string(swept).map(Bytes::as_ref) };
+        let target = CellEnvironment { dot, swept, string: self.state.string(swept).map(Bytes::as_ref) };
         let cells = changes.write(self.state.cells.as_deref().unwrap_or(&Cells::default()), target);
         self.state.cells = Some(Box::new(cells));
     }

@@ -16,7 +16,7 @@ use core::iter;
 
 /// One of the values that a plain get returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct ShownValue {
     /// A string, a counter as decimal text, or a collection as JSON.
     pub value: Bytes,
     /// The dot of a version. A counter or collection has none, and gets one that is derived from the latest
@@ -30,17 +30,17 @@ pub struct Shown {
 
 /// The sum of the live cells of one element.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Element<'a> {
+pub(super) struct ElementSum<'a> {
     /// The content of the newest entry.
     entry: Option<&'a [u8]>,
     /// The sum of the unspent shares, if there are any.
     shares: Option<i128>,
 }
 
-impl<'a> Element<'a> {
+impl<'a> ElementSum<'a> {
     /// An element without cells. A string starts with the content of its newest version.
-    pub fn new(entry: Option<&'a [u8]>) -> Element<'a> {
-        Element { entry, shares: None }
+    pub fn new(entry: Option<&'a [u8]>) -> ElementSum<'a> {
+        ElementSum { entry, shares: None }
     }
 
     /// Adds a live cell. Cells must be added in order.
@@ -68,11 +68,11 @@ impl<'a> Element<'a> {
 
 impl Cells {
     /// The names and sums of the elements of one type.
-    fn elements(&self, kind: Kind, swept: Hlc) -> impl Iterator<Item = (&[u8], Element<'_>)> {
+    fn elements(&self, kind: Kind, swept: Hlc) -> impl Iterator<Item = (&[u8], ElementSum<'_>)> {
         let mut cells = self.iter().filter(move |cell| cell.kind == kind && cell.is_live(swept)).peekable();
         iter::from_fn(move || {
             let first = cells.next()?;
-            let mut element = Element::default();
+            let mut element = ElementSum::default();
             element.add(&first);
             while let Some(cell) = cells.next_if(|cell| cell.name == first.name) {
                 element.add(&cell);
@@ -140,7 +140,7 @@ impl KeyState {
 
     /// The values that a plain get returns: the [visible](KeyState::visible) versions of a key without cells.
     /// Otherwise one value for each type, followed by any older strings, all with the key's expiry time.
-    pub fn shown(&self, now_ms: u64) -> Vec<Shown> {
+    pub fn shown(&self, now_ms: u64) -> Vec<ShownValue> {
         let Some(cells) = &self.cells else {
             return self.visible(now_ms).filter_map(|(_, version)| shown(version, version.expires)).collect();
         };
@@ -149,7 +149,7 @@ impl KeyState {
         let Some(CellDot { stamp, writer }) = cells.seen.dots().max() else { return Vec::new() };
         let dot =
             Dot { actor: DotAuthor { node: NodeId::default(), life: InstanceId(writer) }, counter: stamp.0 };
-        let rendered = |value| Shown { value, dot, written_at_ms: stamp.ms(), expires_at_ms };
+        let rendered = |value| ShownValue { value, dot, written_at_ms: stamp.ms(), expires_at_ms };
         let collections = cells.summary.kinds(swept).filter(|kind| *kind != Kind::String);
         let collections = collections.map(|kind| Value::Collection(cells.collection(kind, swept)).render());
         let counter = self.counter(swept);
@@ -198,13 +198,13 @@ impl KeyState {
         let cells =
             self.cells.as_ref().filter(|cells| cells.summary.kinds(swept).last() == Some(Kind::String))?;
         let (_, element) = cells.elements(Kind::String, swept).next()?;
-        Element { entry: self.string(swept).map(Bytes::as_ref), ..element }.counted(Kind::String)
+        ElementSum { entry: self.string(swept).map(Bytes::as_ref), ..element }.counted(Kind::String)
     }
 }
 
-fn shown(version: &Version, expires_at_ms: Option<u64>) -> Option<Shown> {
+fn shown(version: &Version, expires_at_ms: Option<u64>) -> Option<ShownValue> {
     let value = version.value()?;
     let dot = *version.dots.last()?;
     let written_at_ms = version.issued.ms();
-    Some(Shown { value: value.clone(), dot, written_at_ms, expires_at_ms })
+    Some(ShownValue { value: value.clone(), dot, written_at_ms, expires_at_ms })
 }

@@ -8,7 +8,7 @@
 //! ```
 
 use crate::encoding::{ByteReader, put_length, put_varint};
-use crate::pages::{Base, FlushId, Frozen, Layer, PageRef, Pages, Sweep};
+use crate::pages::{BaseLayers, FlushId, FrozenEdits, Layer, PageRef, Pages, Sweep};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -23,10 +23,10 @@ const HEADER_BYTES_MAX: usize = 1 + PageRef::ENCODED_BYTES + 24 + 4 * 10;
 /// The pages of a key, and the work that remains on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backing {
-    /// The root of the current tree; `None` if it has no rows.
+    /// The root of the current tree; `None` if it has no tuples.
     pub tree: Option<PageRef>,
     /// The edits of the pending flush.
-    pub frozen: Option<Frozen>,
+    pub frozen: Option<FrozenEdits>,
     /// The earlier trees that may still have pages, oldest first.
     pub retired: Vec<Retired>,
 }
@@ -55,9 +55,9 @@ impl Backing {
         retired.chain(self.frozen.as_ref().map(|frozen| frozen.time_ms)).min()
     }
 
-    pub(super) fn base<'a>(backing: Option<&'a Backing>, pages: &'a Pages) -> Base<'a> {
+    pub(super) fn base<'a>(backing: Option<&'a Backing>, pages: &'a Pages) -> BaseLayers<'a> {
         let frozen = backing.and_then(|backing| backing.frozen.as_ref());
-        Base::new(backing.and_then(|backing| backing.tree), frozen.map(|frozen| &frozen.edits), pages)
+        BaseLayers::new(backing.and_then(|backing| backing.tree), frozen.map(|frozen| &frozen.edits), pages)
     }
 
     /// Retires the current tree in favour of another.
@@ -106,7 +106,7 @@ impl Backing {
             backing.tree = Some(PageRef::read(reader)?);
         }
         if flags & FLAG_FROZEN != 0 {
-            backing.frozen = Some(Frozen {
+            backing.frozen = Some(FrozenEdits {
                 flush: FlushId::read(reader)?,
                 time_ms: reader.canonical_varint()?,
                 page_bytes: reader.canonical_varint()?.try_into().ok()?,

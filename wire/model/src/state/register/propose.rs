@@ -51,7 +51,7 @@ impl Request {
 
 /// The proposing replica at the time of the step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Proposer {
+pub struct ProposingReplica {
     /// See [`Ballot::owner`]. It must change whenever the replica may have lost a proposal that it made.
     pub owner: u64,
     /// The replica's clock.
@@ -77,7 +77,7 @@ pub struct Paging<'a> {
 
 /// The execution of the requests of one proposal.
 struct Batch<'a> {
-    proposer: &'a Proposer,
+    proposer: &'a ProposingReplica,
     paging: Paging<'a>,
     faults: BTreeSet<PageRef>,
     /// See [`Environment::writer`]. It differs for each command of the batch.
@@ -86,7 +86,7 @@ struct Batch<'a> {
 
 /// The result of [`Register::propose`]. The register has changed, and must be stored unless it has faulted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ProposeStep {
     /// The replica promised this new ballot, and applied nothing. A quorum must promise it too.
     Preparing(Ballot),
     /// The replica accepted a new proposal, with one verdict per request. A quorum must accept it too.
@@ -120,25 +120,30 @@ impl Register {
     ///
     /// `prepared` is a ballot that a quorum has promised. The newest proposal of that quorum must have been
     /// merged before.
-    pub fn propose(&mut self, proposer: &Proposer, prepared: Option<Ballot>, requests: &[Request]) -> Step {
+    pub fn propose(
+        &mut self,
+        proposer: &ProposingReplica,
+        prepared: Option<Ballot>,
+        requests: &[Request],
+    ) -> ProposeStep {
         self.propose_paged(proposer, prepared, requests, Paging { sizes: None, pages: &Pages::default() })
     }
 
     /// Like [`Register::propose`], but reads pages, and freezes the edits of a large collection.
     pub fn propose_paged(
         &mut self,
-        proposer: &Proposer,
+        proposer: &ProposingReplica,
         prepared: Option<Ballot>,
         requests: &[Request],
         paging: Paging<'_>,
-    ) -> Step {
+    ) -> ProposeStep {
         // A quorum's promise is void once this replica has promised a higher ballot, or has lost the
         // register. The ballot must also be its own, or two proposers could give different proposals one ID.
         let is_prepared =
             !self.is_empty() && prepared == Some(self.promised) && self.promised.owner == proposer.owner;
         if !is_prepared && !self.is_owned_by(proposer.owner) {
             self.promised = Ballot { time: proposer.after(self.promised.time), owner: proposer.owner };
-            return Step::Preparing(self.promised);
+            return ProposeStep::Preparing(self.promised);
         }
         // A proposal is the key's whole state, and extends the newest one that is known. Deciding it thus
         // also completes that proposal's round, if its proposer has left it unfinished.
@@ -158,15 +163,15 @@ impl Register {
         // A command that lacked a page has an invalid result, on which later requests may have built. The
         // whole batch still ran, so that the caller can load its missing pages together.
         if !batch.faults.is_empty() {
-            return Step::Faulted(batch.faults.into_iter().collect());
+            return ProposeStep::Faulted(batch.faults.into_iter().collect());
         }
         // Eviction raises the horizons. During the batch, that could refuse its later requests as too old.
         proposal.recent.evict_excess();
-        Step::Proposed(verdicts)
+        ProposeStep::Proposed(verdicts)
     }
 }
 
-impl Proposer {
+impl ProposingReplica {
     /// The next ballot time or revision. It exceeds those of a collected tombstone even if the clock is slow.
     fn after(&self, last: Hlc) -> Hlc {
         self.clock.max(Hlc(last.max(self.floor).0.saturating_add(1)))
@@ -187,7 +192,7 @@ impl Batch<'_> {
         backing: Option<&Backing>,
         now_ms: u64,
     ) -> Vec<Reply> {
-        let Proposer { default_ttl_ms, value_bytes_max, .. } = *self.proposer;
+        let ProposingReplica { default_ttl_ms, value_bytes_max, .. } = *self.proposer;
 
         let can_page = self.paging.sizes.is_some();
         let base = Backing::base(backing, self.paging.pages);

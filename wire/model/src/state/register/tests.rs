@@ -11,10 +11,10 @@ use bytes::Bytes;
 const NOW_MS: u64 = 1_000_000;
 const INCREMENT: Command = Command::Increment { by: 1 };
 
-fn proposer(owner: u64, now_ms: u64) -> Proposer {
+fn proposer(owner: u64, now_ms: u64) -> ProposingReplica {
     let clock = Hlc::from_ms(now_ms);
     let issued_max = Hlc::from_ms(now_ms + 60_000);
-    Proposer {
+    ProposingReplica {
         owner,
         clock,
         floor: Hlc::default(),
@@ -39,13 +39,13 @@ fn put(expiry: Expiry, condition: Condition) -> Command {
 }
 
 /// Proposes as the only replica would.
-fn run(register: &mut Register, proposer: &Proposer, request: Request) -> Verdict {
+fn run(register: &mut Register, proposer: &ProposingReplica, request: Request) -> Verdict {
     let requests = [request];
     let step = match register.propose(proposer, None, &requests) {
-        Step::Preparing(ballot) => register.propose(proposer, Some(ballot), &requests),
+        ProposeStep::Preparing(ballot) => register.propose(proposer, Some(ballot), &requests),
         step => step,
     };
-    let Step::Proposed(mut verdicts) = step else { panic!("{step:?}") };
+    let ProposeStep::Proposed(mut verdicts) = step else { panic!("{step:?}") };
     verdicts.remove(0)
 }
 
@@ -118,7 +118,7 @@ fn collections_with_long_elements_round_trip() {
 fn only_the_owner_of_a_clean_register_skips_prepare() {
     let [promise, value, _, unclean, _] = samples();
     let skips = |register: &Register, owner, prepared| {
-        matches!(register.clone().propose(&proposer(owner, NOW_MS), prepared, &[]), Step::Proposed(_))
+        matches!(register.clone().propose(&proposer(owner, NOW_MS), prepared, &[]), ProposeStep::Proposed(_))
     };
     assert!(skips(&value, 1, None));
     assert!(!skips(&value, 2, None));
@@ -135,8 +135,8 @@ fn ballots_and_revisions_exceed_their_predecessors_and_the_floor_under_a_slow_cl
     let [.., mut tombstone] = samples();
     let ballot = tombstone.promised();
     let revision = tombstone.accepted().unwrap().revision();
-    let slow = Proposer { clock: Hlc(1), ..proposer(0, NOW_MS) };
-    let after_gc = Proposer { floor: tombstone.newest(), ..slow };
+    let slow = ProposingReplica { clock: Hlc(1), ..proposer(0, NOW_MS) };
+    let after_gc = ProposingReplica { floor: tombstone.newest(), ..slow };
     for (register, proposer) in [(&mut tombstone, slow), (&mut Register::default(), after_gc)] {
         run(register, &proposer, request(9, INCREMENT));
         assert!(register.promised() > ballot && register.entry().unwrap().revision > revision);
@@ -167,7 +167,7 @@ fn first_attempt_that_its_retry_overtook_is_never_applied() {
     let failed = run(&mut register, &proposer, retry(2, create.clone()));
     run(&mut register, &proposer, request(3, Command::Delete { condition: Condition::None }));
     assert_eq!(run(&mut register, &proposer, request(2, create.clone())), failed);
-    let later = Proposer { clock: Hlc::from_ms(NOW_MS + RECENT_MS + 1), ..proposer };
+    let later = ProposingReplica { clock: Hlc::from_ms(NOW_MS + RECENT_MS + 1), ..proposer };
     let delayed = request(2, create);
     assert_eq!(run(&mut register, &later, delayed.clone()), Verdict::TooOld { after: delayed.issued });
     assert_eq!(register.entry(), None);
@@ -178,7 +178,7 @@ fn writes_outside_the_clock_limits_are_refused_and_reads_are_not() {
     let floor = request(5, INCREMENT).issued;
     let issued_max = request(7, INCREMENT).issued;
     let mut register = Register::default();
-    let proposer = Proposer { floor, issued_max, ..proposer(1, NOW_MS) };
+    let proposer = ProposingReplica { floor, issued_max, ..proposer(1, NOW_MS) };
     assert_eq!(run(&mut register, &proposer, request(5, INCREMENT)), Verdict::TooOld { after: floor });
     assert_eq!(run(&mut register, &proposer, request(8, INCREMENT)), Verdict::TooNew);
     assert_eq!(

@@ -2,7 +2,7 @@
 
 use crate::hlc::Hlc;
 use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
-use crate::state::{BadState, Body, KeyState, Minted, SIBLINGS_MAX, Supersedes, TokenClocks, Write};
+use crate::state::{BadState, KeyState, Minted, SIBLINGS_MAX, Supersedes, TokenClocks, VersionBody, Write};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use std::format;
@@ -15,7 +15,7 @@ fn actor(node: u8) -> DotAuthor {
 /// A write whose timestamp equals its sequence number.
 fn write(seq: u64, seen: Supersedes) -> Write {
     let rid = RequestId { writer: 7, seq };
-    let body = Body::Value(Bytes::from(format!("{seq}")));
+    let body = VersionBody::Value(Bytes::from(format!("{seq}")));
     Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false }
 }
 

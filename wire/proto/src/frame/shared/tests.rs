@@ -21,7 +21,7 @@ fn put(value_bytes: usize, token_bytes: usize) -> Envelope {
         _ => None,
     });
     let mut put = put.unwrap();
-    put.body = anser_model::Body::Value(vec![7; value_bytes].into());
+    put.body = anser_model::VersionBody::Value(vec![7; value_bytes].into());
     put.context = ContextArg::Token("t".repeat(token_bytes));
     envelope(Body::ForwardPut(put))
 }

@@ -1,14 +1,14 @@
 //! Tests of the driver's steps for each kind of request.
 
 use super::Attempt::{NotReady, NotSent, Overloaded};
-use super::Kind::{Linearizable, Page, Prefetch, Put, Read, Update};
+use super::RetryKind::{Linearizable, Page, Prefetch, Put, Read, Update};
 use super::*;
 use crate::mismatch::Mismatch;
 use proptest::prelude::*;
 
 const START: Duration = Duration::ZERO;
 const TIMEOUT: Duration = ms(2000);
-const ROUTE: Route = Route { candidates: 3, latency: ms(1) };
+const ROUTE: RetryRoute = RetryRoute { candidates: 3, latency: ms(1) };
 
 const DONE: Attempt = Attempt::Done(Outcome::Modes(Vec::new()));
 const LOST: Attempt = Attempt::LOST;
@@ -21,30 +21,30 @@ const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-fn start(kind: Kind) -> Driver {
-    Driver::new(kind, 0, TIMEOUT, ROUTE)
+fn start(kind: RetryKind) -> RetryDriver {
+    RetryDriver::new(kind, 0, TIMEOUT, ROUTE)
 }
 
 /// Answers the attempts of a request at once, and describes its steps.
-fn steps(kind: Kind, answers: Vec<Attempt>) -> String {
+fn steps(kind: RetryKind, answers: Vec<Attempt>) -> String {
     let mut driver = start(kind);
     let mut answers = answers.into_iter();
     let mut text = String::new();
     loop {
         match driver.next(START, 0.5) {
-            Step::Try { candidate, retry, .. } => {
+            RetryStep::Try { candidate, retry, .. } => {
                 text += &format!("{} {candidate}, ", if retry { "retry" } else { "try" });
                 if driver.record(answers.next().expect(&text)).is_some() {
                     return text + "done";
                 }
             }
-            Step::Wait(_) | Step::AwaitOverdue(_) => text += "wait, ",
-            Step::Reissue { .. } => text += "reissue, ",
-            Step::Reroute(_) => {
+            RetryStep::Wait(_) | RetryStep::AwaitOverdue(_) => text += "wait, ",
+            RetryStep::Reissue { .. } => text += "reissue, ",
+            RetryStep::Reroute(_) => {
                 text += "reroute, ";
                 driver.reroute(ROUTE, START);
             }
-            Step::GiveUp(error) => return text + if error.maybe_applied { "unknown" } else { "failed" },
+            RetryStep::GiveUp(error) => return text + if error.maybe_applied { "unknown" } else { "failed" },
         }
     }
 }
@@ -93,11 +93,12 @@ fn slice_follows_from_the_kind_the_latency_and_earlier_timeouts() {
         (Linearizable, 300, 0, 800),
         (Linearizable, 1500, 0, 3000),
     ] {
-        let mut driver = Driver::new(kind, 0, Duration::MAX, Route { latency: ms(latency_ms), ..ROUTE });
+        let mut driver =
+            RetryDriver::new(kind, 0, Duration::MAX, RetryRoute { latency: ms(latency_ms), ..ROUTE });
         for _ in 0..timeouts {
             driver.record(Attempt::TIMED_OUT);
         }
-        let expected = Step::Try { candidate: timeouts, slice: ms(slice_ms), retry: timeouts > 0 };
+        let expected = RetryStep::Try { candidate: timeouts, slice: ms(slice_ms), retry: timeouts > 0 };
         assert_eq!(driver.next(START, 0.5), expected, "{kind:?}");
     }
 }
@@ -106,14 +107,14 @@ fn slice_follows_from_the_kind_the_latency_and_earlier_timeouts() {
 fn reissued_write_waits_for_its_timestamp_within_the_timeout() {
     let cause = Cause::Denied(Failure::BadClock { node_ms: 7 });
     for (kind, delay_ms, expected) in [
-        (Put, 300, Step::Reroute(ms(300))),
-        (Put, 600, Step::GiveUp(OpError { maybe_applied: false, acked: 0, needed: 0, cause })),
-        (Linearizable, 300, Step::Wait(ms(300))),
-        (Linearizable, 600, Step::Wait(ms(500))),
+        (Put, 300, RetryStep::Reroute(ms(300))),
+        (Put, 600, RetryStep::GiveUp(OpError { maybe_applied: false, acked: 0, needed: 0, cause })),
+        (Linearizable, 300, RetryStep::Wait(ms(300))),
+        (Linearizable, 600, RetryStep::Wait(ms(500))),
     ] {
         let mut driver = start(kind);
         driver.record(BAD_CLOCK);
-        assert_eq!(driver.next(ms(1500), 0.5), Step::Reissue { node_ms: Some(7) });
+        assert_eq!(driver.next(ms(1500), 0.5), RetryStep::Reissue { node_ms: Some(7) });
         driver.delay_reissue(ms(delay_ms));
         assert_eq!(driver.next(ms(1500), 0.5), expected);
     }
@@ -125,7 +126,7 @@ fn last_pass_of_a_page_gets_its_reserve_however_late_it_starts() {
         let mut driver = start(Page);
         driver.reroute(ROUTE, ms(elapsed_ms));
         assert_eq!(driver.left(ms(elapsed_ms)), ms(left_ms));
-        assert_eq!(matches!(driver.next(ms(elapsed_ms + left_ms), 0.5), Step::GiveUp(_)), is_last);
+        assert_eq!(matches!(driver.next(ms(elapsed_ms + left_ms), 0.5), RetryStep::GiveUp(_)), is_last);
     }
 }
 
@@ -134,8 +135,8 @@ fn overdue_attempts_are_awaited_once_before_the_request_ends() {
     let mut driver = start(Linearizable);
     driver.record_overdue();
     driver.record(TOO_OLD);
-    assert_eq!(driver.next(START, 0.5), Step::AwaitOverdue(ms(502)));
-    assert!(matches!(driver.next(ms(502), 0.5), Step::GiveUp(OpError { maybe_applied: true, .. })));
+    assert_eq!(driver.next(START, 0.5), RetryStep::AwaitOverdue(ms(502)));
+    assert!(matches!(driver.next(ms(502), 0.5), RetryStep::GiveUp(OpError { maybe_applied: true, .. })));
 }
 
 #[test]
@@ -164,7 +165,7 @@ proptest! {
         let mut refused = 0;
         let error = loop {
             match driver.next(if answers.is_empty() { TIMEOUT } else { START }, 0.5) {
-                Step::Try { retry, .. } => {
+                RetryStep::Try { retry, .. } => {
                     prop_assert_eq!(retry, maybe_applied);
                     prop_assert!(!retry || kind != Update);
                     let answer = answers.pop().unwrap();
@@ -172,10 +173,10 @@ proptest! {
                     refused += u64::from(matches!(answer, Overloaded | NotReady));
                     driver.record(answer);
                 }
-                Step::Wait(_) | Step::AwaitOverdue(_) => {}
-                Step::Reissue { .. } => prop_assert!(!maybe_applied),
-                Step::Reroute(_) => driver.reroute(ROUTE, START),
-                Step::GiveUp(error) => break error,
+                RetryStep::Wait(_) | RetryStep::AwaitOverdue(_) => {}
+                RetryStep::Reissue { .. } => prop_assert!(!maybe_applied),
+                RetryStep::Reroute(_) => driver.reroute(ROUTE, START),
+                RetryStep::GiveUp(error) => break error,
             }
         };
         prop_assert_eq!(error.maybe_applied, maybe_applied);
@@ -194,10 +195,10 @@ fn only_a_linearizable_write_that_can_still_learn_its_outcome_is_prolonged() {
     ] {
         let mut driver = start(kind);
         answers.iter().for_each(|answer| _ = driver.record(answer.clone()));
-        assert!(matches!(driver.next(TIMEOUT, 0.5), Step::GiveUp(_)));
+        assert!(matches!(driver.next(TIMEOUT, 0.5), RetryStep::GiveUp(_)));
         assert!(!driver.prolong(ms(1), TIMEOUT));
         assert_eq!(driver.prolong(ms(500), TIMEOUT), is_prolonged, "{kind:?} {answers:?}");
-        let is_retry = |step| matches!(step, Step::Try { retry: true, .. });
+        let is_retry = |step| matches!(step, RetryStep::Try { retry: true, .. });
         assert_eq!((0..2).any(|_| is_retry(driver.next(TIMEOUT, 0.5))), is_prolonged);
     }
 }

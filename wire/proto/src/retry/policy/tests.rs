@@ -8,16 +8,16 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(BACKOFF_FIRST_MS);
 const BACKOFF_MAX: Duration = Duration::from_millis(BACKOFF_MAX_MS);
 const SECOND: Duration = Duration::from_secs(1);
 
-fn candidate(decision: Step) -> (usize, bool) {
+fn candidate(decision: RetryStep) -> (usize, bool) {
     match decision {
-        Step::Try { candidate, retry, .. } => (candidate, retry),
+        RetryStep::Try { candidate, retry, .. } => (candidate, retry),
         _ => panic!("{decision:?}"),
     }
 }
 
-fn gives_up(decision: Step) -> OpError {
+fn gives_up(decision: RetryStep) -> OpError {
     match decision {
-        Step::GiveUp(error) => error,
+        RetryStep::GiveUp(error) => error,
         _ => panic!("{decision:?}"),
     }
 }
@@ -27,7 +27,7 @@ fn unresponsive_node_leaves_time_for_the_other_candidates() {
     let mut policy = RetryPolicy::new(3, 0);
     let mut left = Duration::from_secs(2);
     let mut tried = 0;
-    while let Step::Try { slice, .. } = policy.next(left, 0.5) {
+    while let RetryStep::Try { slice, .. } = policy.next(left, 0.5) {
         tried += 1;
         left -= slice;
         if policy.record(Attempt::Unknown { acked: 0, needed: 0, why: "silent" }).is_some() || tried == 3 {
@@ -41,7 +41,7 @@ fn unresponsive_node_leaves_time_for_the_other_candidates() {
 #[test]
 fn attempt_timeout_grows_with_the_payload() {
     let slice = |bytes| match RetryPolicy::new(3, bytes).next(SECOND * 2, 0.0) {
-        Step::Try { slice, .. } => slice,
+        RetryStep::Try { slice, .. } => slice,
         decision => panic!("{decision:?}"),
     };
     assert_eq!(slice(100), Duration::from_millis(800));
@@ -55,8 +55,8 @@ fn first_attempts_are_short_even_with_a_long_timeout() {
     let mut slices = Vec::new();
     for _ in 0..5 {
         match policy.next(SECOND * 300, 0.0) {
-            Step::Try { slice, .. } => slices.push(slice.as_millis()),
-            Step::Wait(_) => {}
+            RetryStep::Try { slice, .. } => slices.push(slice.as_millis()),
+            RetryStep::Wait(_) => {}
             decision => panic!("{decision:?}"),
         }
         policy.record(Attempt::Unknown { acked: 0, needed: 0, why: "silent" });
@@ -69,7 +69,7 @@ fn known_latency_shortens_the_first_attempt() {
     for (latency_ms, slice_ms) in [(0, 800), (1, 150), (10, 200), (300, 800)] {
         let mut policy = RetryPolicy::new(3, 0).with_latency(Duration::from_millis(latency_ms));
         let slice = match policy.next(SECOND * 10, 0.0) {
-            Step::Try { slice, .. } => slice,
+            RetryStep::Try { slice, .. } => slice,
             decision => panic!("{decision:?}"),
         };
         assert_eq!(slice, Duration::from_millis(slice_ms), "{latency_ms}");
@@ -84,10 +84,10 @@ fn attempts_outlast_the_latency_of_a_slow_cluster_and_leave_time_for_another_nod
     {
         let mut policy = RetryPolicy::new(3, 0).with_latency(ms(latency_ms));
         let first = policy.next(ms(timeout_ms), 0.0);
-        assert_eq!(first, Step::Try { candidate: 0, slice: ms(first_ms), retry: false });
+        assert_eq!(first, RetryStep::Try { candidate: 0, slice: ms(first_ms), retry: false });
         policy.record(Attempt::TIMED_OUT);
         let second = policy.next(ms(timeout_ms - first_ms), 0.0);
-        assert_eq!(second, Step::Try { candidate: 1, slice: ms(second_ms), retry: true });
+        assert_eq!(second, RetryStep::Try { candidate: 1, slice: ms(second_ms), retry: true });
     }
 }
 
@@ -98,7 +98,7 @@ fn write_to_unreachable_nodes_is_not_applied() {
     policy.record(Attempt::NotSent);
     assert_eq!(candidate(policy.next(SECOND, 0.0)), (1, false));
     policy.record(Attempt::NotSent);
-    assert_eq!(policy.next(SECOND, 0.0), Step::Wait(BACKOFF_FIRST / 2));
+    assert_eq!(policy.next(SECOND, 0.0), RetryStep::Wait(BACKOFF_FIRST / 2));
     assert_eq!(candidate(policy.next(SECOND, 0.0)), (0, false));
     policy.record(Attempt::NotSent);
     let error = gives_up(policy.next(Duration::ZERO, 0.0));
@@ -123,7 +123,7 @@ fn backoff_after_overload_grows_up_to_its_limit() {
     for _ in 0..20 {
         policy.record(Attempt::Overloaded);
         match policy.next(SECOND * 60, 1.0) {
-            Step::Wait(wait) => {
+            RetryStep::Wait(wait) => {
                 assert!(wait >= last && wait <= BACKOFF_MAX);
                 last = wait;
             }
@@ -138,12 +138,12 @@ fn backoff_after_overload_grows_up_to_its_limit() {
 fn overloaded_nodes_get_long_attempts_and_none_that_would_time_out() {
     let mut policy = RetryPolicy::new(3, 0).with_latency(Duration::from_millis(1));
     let ms = Duration::from_millis;
-    assert_eq!(policy.next(SECOND * 2, 0.0), Step::Try { candidate: 0, slice: ms(150), retry: false });
+    assert_eq!(policy.next(SECOND * 2, 0.0), RetryStep::Try { candidate: 0, slice: ms(150), retry: false });
     policy.record(Attempt::Overloaded);
-    assert_eq!(policy.next(SECOND, 0.0), Step::Wait(BACKOFF_FIRST / 2));
-    assert_eq!(policy.next(ms(900), 0.0), Step::Try { candidate: 1, slice: ms(600), retry: false });
+    assert_eq!(policy.next(SECOND, 0.0), RetryStep::Wait(BACKOFF_FIRST / 2));
+    assert_eq!(policy.next(ms(900), 0.0), RetryStep::Try { candidate: 1, slice: ms(600), retry: false });
     policy.record(Attempt::Overloaded);
-    assert_eq!(policy.next(ms(600), 0.0), Step::Wait(ms(600)));
+    assert_eq!(policy.next(ms(600), 0.0), RetryStep::Wait(ms(600)));
     let error = gives_up(policy.next(Duration::ZERO, 0.0));
     assert_eq!((error.maybe_applied, error.cause), (false, Cause::Overloaded));
 }
@@ -154,7 +154,7 @@ fn unknown_outcome_is_retried_to_the_end_despite_overload() {
     policy.next(SECOND * 2, 0.0);
     policy.record(Attempt::TIMED_OUT);
     policy.record(Attempt::Overloaded);
-    assert_eq!(policy.next(SECOND / 2, 0.0), Step::Wait(BACKOFF_FIRST / 2));
+    assert_eq!(policy.next(SECOND / 2, 0.0), RetryStep::Wait(BACKOFF_FIRST / 2));
     assert_eq!(candidate(policy.next(SECOND / 2, 0.0)), (2, true));
 }
 
@@ -192,7 +192,7 @@ fn attempts_grow_until_a_large_reply_has_time_to_arrive() {
     let mut policy = RetryPolicy::new(3, 0);
     let mut seconds = Vec::new();
     while seconds.len() < 9 {
-        if let Step::Try { slice, .. } = policy.next(SECOND * 300, 0.0) {
+        if let RetryStep::Try { slice, .. } = policy.next(SECOND * 300, 0.0) {
             seconds.push(slice.as_secs());
             policy.record(Attempt::Unknown { acked: 0, needed: 0, why: "silent" });
         }
@@ -203,5 +203,5 @@ fn attempts_grow_until_a_large_reply_has_time_to_arrive() {
 #[test]
 fn a_large_write_with_a_long_timeout_has_time_to_replicate_its_siblings() {
     let first = RetryPolicy::new(3, 12 << 20).next(SECOND * 60, 0.0);
-    assert_eq!(first, Step::Try { candidate: 0, slice: SECOND * 6, retry: false });
+    assert_eq!(first, RetryStep::Try { candidate: 0, slice: SECOND * 6, retry: false });
 }

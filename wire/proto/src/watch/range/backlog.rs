@@ -4,7 +4,7 @@
 //! the key was added.
 
 use crate::watch::marker::key_memory_bytes;
-use crate::watch::{JOURNAL_KEYS_MAX, Marker};
+use crate::watch::{JOURNAL_KEYS_MAX, WatchMarker};
 use alloc::collections::BTreeSet;
 use anser_model::Key;
 use anser_model::group::{GroupRange, successor};
@@ -20,7 +20,7 @@ const LATE_KEYS_MAX: usize = 16;
 const FOREGROUND_PAGES_MAX: u32 = 8;
 
 /// The keys of one request.
-pub(super) struct Span {
+pub(super) struct UnreadSpan {
     pub keys: GroupRange,
     pub limit: u64,
     pub is_foreground: bool,
@@ -28,7 +28,7 @@ pub(super) struct Span {
 
 /// The unread keys. Named ones are read first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct UnreadKeys {
     named: BTreeSet<Key>,
     rescan: Option<Rescan>,
     /// The rescan after the current one, which is never restarted, since it might then never end.
@@ -43,7 +43,7 @@ struct Rescan {
     pages: u32,
 }
 
-impl Backlog {
+impl UnreadKeys {
     /// Whether this round has nothing left to read.
     pub fn is_empty(&self) -> bool {
         self.named.is_empty() && self.rescan.is_none()
@@ -107,12 +107,12 @@ impl Backlog {
     }
 
     /// The keys to read next.
-    pub fn next(&self, range: &GroupRange, marker: &Marker) -> Option<Span> {
+    pub fn next(&self, range: &GroupRange, marker: &WatchMarker) -> Option<UnreadSpan> {
         let mut named = self.named.iter();
         let Some(first) = named.next() else {
             let Rescan { rest, pages } = self.rescan.as_ref()?;
             let is_foreground = *pages < FOREGROUND_PAGES_MAX;
-            return Some(Span { keys: rest.clone(), limit: u64::MAX, is_foreground });
+            return Some(UnreadSpan { keys: rest.clone(), limit: u64::MAX, is_foreground });
         };
         let mut last = first;
         let mut count = 1;
@@ -125,10 +125,11 @@ impl Backlog {
             count += gap + 1;
         }
         // The limit allows for some tombstones. If there are more, the next request skips them.
-        Some(Span { keys: between(range, first, last), limit: 2 * count as u64, is_foreground: true })
+        Some(UnreadSpan { keys: between(range, first, last), limit: 2 * count as u64, is_foreground: true })
     }
 
-    /// Removes the keys that the page for [`Backlog::next`] has covered. `rest` is the remainder of its span.
+    /// Removes the keys that the page for [`UnreadKeys::next`] has covered. `rest` is the remainder of its
+    /// span.
     pub fn advance(&mut self, covered: &GroupRange, rest: Option<GroupRange>) {
         if self.has_named_keys() {
             while self.named.first().is_some_and(|key| covered.contains(key.as_bytes())) {

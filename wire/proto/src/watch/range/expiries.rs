@@ -5,7 +5,7 @@
 //!
 //! Not an index of all keys, since that would double the memory of a watch.
 
-use crate::watch::Marker;
+use crate::watch::WatchMarker;
 use alloc::collections::BTreeSet;
 use anser_model::Key;
 
@@ -23,7 +23,7 @@ pub(super) struct Expiries {
 }
 
 impl Expiries {
-    pub fn of(marker: &Marker) -> Expiries {
+    pub fn of(marker: &WatchMarker) -> Expiries {
         let mut expiries = Expiries::default();
         for (key, at_ms) in marker.expiries() {
             expiries.insert(key, at_ms);
@@ -46,7 +46,7 @@ impl Expiries {
     }
 
     /// Follows a change of a key's expiry time, which the marker already has.
-    pub fn replace(&mut self, key: &Key, previous_ms: Option<u64>, at_ms: Option<u64>, marker: &Marker) {
+    pub fn replace(&mut self, key: &Key, previous_ms: Option<u64>, at_ms: Option<u64>, marker: &WatchMarker) {
         if let Some(previous_ms) = previous_ms {
             self.earliest.remove(&(previous_ms, key.clone()));
         }

@@ -14,7 +14,7 @@ const SILENT_RESCAN_PAUSE: Duration = Duration::from_secs(4);
 
 /// The replicas of the last reply.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Replicas {
+pub(super) struct WatchedReplicas {
     /// Each with its last known position.
     positions: Vec<(NodeId, Option<JournalPosition>)>,
     /// Whether one of them did not answer.
@@ -25,7 +25,7 @@ pub(super) struct Replicas {
     is_patient: bool,
 }
 
-impl Replicas {
+impl WatchedReplicas {
     /// The progress to send with the next wait.
     pub fn following(&self) -> Following {
         let known = self.positions.iter().filter_map(|(node, position)| Some((*node, (*position)?)));

@@ -277,7 +277,7 @@ fn expired_keys_are_read_in_order_also_after_a_resumption() {
     let mut rig = Rig::unread(0);
     (0..KEYS).for_each(|number| rig.put(number, Some(START_MS + (KEYS - number) * 1_000)));
     rig.round(None);
-    rig.watcher = rig.watcher.after(Marker::decode(&rig.watcher.marker().encode()).unwrap());
+    rig.watcher = rig.watcher.after(WatchMarker::decode(&rig.watcher.marker().encode()).unwrap());
     rig.round(None);
     rig.put(KEYS - 1, None);
     rig.round(Some(&[KEYS - 1]));

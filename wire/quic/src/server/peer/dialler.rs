@@ -4,13 +4,13 @@
 //! absent: aborting a dial because the peer's dial finished first. Both complete, and `Link::install` keeps
 //! one.
 
-use crate::connection::dial::{Dialled, Target, dial};
-use crate::connection::settings::{self, NODE_IDLE_MS, Side};
-use crate::rejection::{ConnectError, Rejection};
+use crate::connection::dial::{DialTarget, Dialled, dial};
+use crate::connection::settings::{self, ConnectionSide, NODE_IDLE_MS};
+use crate::rejection::{DialError, Rejection};
 use crate::server::peer::duplicates;
 use crate::server::peer::install;
 use crate::server::peer::retired;
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use crate::server::shared::link::{BACKOFF_MIN_MS, Link};
 use crate::server::shared::peer::Peer;
 use anser_model::NodeId;
@@ -27,13 +27,13 @@ use tokio::time::Instant;
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(NODE_IDLE_MS as u64);
 
 /// Spawns the dial task of a link. The caller has set `link.dialling`.
-pub(crate) fn connect(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+pub(crate) fn connect(shared: &Arc<NetworkState>, peer: &Arc<Peer>, link: &Arc<Link>) {
     spawn_dial(shared, link, keep_dialling(Arc::clone(shared), Arc::clone(peer), Arc::clone(link)));
 }
 
 /// Runs a dial on the runtime that is to serve its connection: a worker, if the link carries requests.
 fn spawn_dial(
-    shared: &Shared,
+    shared: &NetworkState,
     link: &Arc<Link>,
     dial: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
@@ -52,7 +52,7 @@ fn spawn_dial(
     })
 }
 
-async fn keep_dialling(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
+async fn keep_dialling(shared: Arc<NetworkState>, peer: Arc<Peer>, link: Arc<Link>) {
     loop {
         while needs_dial(&shared, &link) {
             let changed = link.changed.notified();
@@ -72,12 +72,12 @@ async fn keep_dialling(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
     }
 }
 
-fn needs_dial(shared: &Shared, link: &Link) -> bool {
+fn needs_dial(shared: &NetworkState, link: &Link) -> bool {
     let needed = link.wanted.load(Ordering::Acquire) || !link.queue.is_empty();
     needed && !link.is_connected() && !shared.is_closing()
 }
 
-async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+async fn dial_link(shared: &Arc<NetworkState>, peer: &Arc<Peer>, link: &Arc<Link>) {
     link.wanted.store(false, Ordering::Release);
     if link.purpose != Purpose::Control && !peer.control.is_connected() {
         // The control connection determines whether the peer is up, and its hello carries the bulk port.
@@ -102,7 +102,7 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
 }
 
 /// Replaces a link's connection with a new one. The old connection stays if the dial fails.
-pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+pub(crate) async fn replace(shared: &Arc<NetworkState>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let Some(address) = peer.address(link.purpose) else { return };
     let network = Arc::clone(shared);
     let node = peer.node;
@@ -126,52 +126,52 @@ async fn address_changed(peer: &Peer, link: &Link, address: SocketAddr) {
 }
 
 /// Dials a node whose ID is unknown.
-pub(crate) async fn dial_seed(shared: Arc<Shared>, address: SocketAddr) {
+pub(crate) async fn dial_seed(shared: Arc<NetworkState>, address: SocketAddr) {
     let dialled = dial_node(&shared, Purpose::Control, address, None).await;
     finish(&shared, Purpose::Control, address, dialled);
 }
 
 async fn dial_node(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkState>,
     purpose: Purpose,
     address: SocketAddr,
     expected: Option<NodeId>,
-) -> Result<Dialled, ConnectError> {
+) -> Result<Dialled, DialError> {
     if shared.fence.reported_by().is_some() {
-        return Err(ConnectError::Socket { address, why: "this process is a duplicate".to_owned() });
+        return Err(DialError::Socket { address, why: "this process is a duplicate".to_owned() });
     }
     let timeout = shared.handshake_timeouts.dial();
-    let target = Target { address, expected, timeout, answer_timeout: ANSWER_TIMEOUT };
+    let target = DialTarget { address, expected, timeout, answer_timeout: ANSWER_TIMEOUT };
     let endpoint = &shared.endpoint_for(purpose).endpoint;
     let mut config = shared.tls().dialler.clone();
     let is_bulk = matches!(purpose, Purpose::Bulk | Purpose::Backlog);
-    let side = if is_bulk { Side::NodeDialsBulk } else { Side::NodeDials };
+    let side = if is_bulk { ConnectionSide::NodeDialsBulk } else { ConnectionSide::NodeDials };
     config.transport_config(settings::transport_among(side, shared.peer_count()));
     let started = Instant::now();
     let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.validator()).await;
-    if matches!(dialled, Ok(_) | Err(ConnectError::TimedOut { .. })) {
+    if matches!(dialled, Ok(_) | Err(DialError::TimedOut { .. })) {
         shared.handshake_timeouts.record(started.elapsed());
     }
-    if let Err(ConnectError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
+    if let Err(DialError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
         duplicates::on_refused(shared, address);
     }
     let dialled = dialled?;
     let admitted = duplicates::admit(shared, &dialled.connection, &dialled.identity, &dialled.hello).await;
-    admitted.map(|()| dialled).map_err(|why| ConnectError::RefusedByUs { address, why })
+    admitted.map(|()| dialled).map_err(|why| DialError::RefusedByUs { address, why })
 }
 
 /// Installs the new connection, or reports the failure.
 fn finish(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkState>,
     purpose: Purpose,
     address: SocketAddr,
-    dialled: Result<Dialled, ConnectError>,
+    dialled: Result<Dialled, DialError>,
 ) {
     let error = match dialled {
         Ok(dialled) => return install::dialled(shared, purpose, dialled),
         Err(error) => error,
     };
-    if let ConnectError::RetiredRelease { version, .. } = error
+    if let DialError::RetiredRelease { version, .. } = error
         && purpose == Purpose::Control
     {
         retired::report(shared, address, version);

@@ -5,7 +5,7 @@
 
 use crate::connection::handshake;
 use crate::rejection::{CLOSE_SHUTDOWN, Rejection};
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use crate::tls::identity::Identity;
 use anser_proto::hello::Hello;
 use quinn::Connection;
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Admits a new connection with a node, or closes it. Waits only if another process of that node is connected
 /// from another address.
 pub(crate) async fn admit(
-    shared: &Shared,
+    shared: &NetworkState,
     connection: &Connection,
     identity: &Identity,
     hello: &Hello,
@@ -52,7 +52,7 @@ pub(crate) async fn admit(
 /// The address of another live process of the same node. A live process acknowledges an empty datagram,
 /// which it otherwise ignores. Its keep-alives may be too rare to wait for.
 async fn running_original(
-    shared: &Shared,
+    shared: &NetworkState,
     address: SocketAddr,
     identity: &Identity,
     hello: &Hello,
@@ -82,7 +82,7 @@ async fn running_original(
 }
 
 /// Handles a dial that `peer` refused because another process with this node's key is running.
-pub(crate) fn on_refused(shared: &Shared, peer: SocketAddr) {
+pub(crate) fn on_refused(shared: &NetworkState, peer: SocketAddr) {
     if !shared.fence.note_refused(peer) {
         return;
     }

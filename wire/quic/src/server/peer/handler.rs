@@ -3,12 +3,12 @@
 //! Invariant: every message is authorized before it is delivered to the node.
 
 use crate::server::authorization::Remote;
-use crate::server::inbound_sink::Source;
+use crate::server::inbound_sink::InboundOrigin;
 use crate::server::route::refusal;
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use crate::server::shared::peer::Peer;
 use crate::server::stats::{Direction, Traffic};
-use crate::stream::content::Content;
+use crate::stream::content::FrameBytes;
 use crate::stream::writer::Handler;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::relay::BACKLOG_MS_MAX;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(crate) async fn read_datagrams(connection: Connection, handler: Arc<PeerHandler>) {
     while let Ok(datagram) = connection.read_datagram().await {
         handler.shared.stats.count(Traffic::Datagram, Direction::Received, 1, datagram.len());
-        match handler.decode(Content::Part(&datagram), handler.now()) {
+        match handler.decode(FrameBytes::Part(&datagram), handler.now()) {
             Ok(envelope) => handler.deliver_authorized(vec![envelope]),
             Err(_) => handler.shared.stats.count_dropped(1),
         }
@@ -29,7 +29,7 @@ pub(crate) async fn read_datagrams(connection: Connection, handler: Arc<PeerHand
 
 /// The handler of one connection with a peer.
 pub(crate) struct PeerHandler {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<NetworkState>,
     pub peer: Arc<Peer>,
     pub remote: Remote,
     pub traffic: Traffic,
@@ -54,7 +54,7 @@ impl PeerHandler {
             self.shared.cancel_pages(self.peer.node, &mut batch);
         }
         if !batch.is_empty() {
-            self.shared.inbound.deliver(Source::Node(self.peer.node), batch);
+            self.shared.inbound.deliver(InboundOrigin::Node(self.peer.node), batch);
         }
     }
 }
@@ -64,7 +64,7 @@ impl Handler for PeerHandler {
         self.shared.now()
     }
 
-    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError> {
+    fn decode(&self, content: FrameBytes<'_>, now: Tick) -> Result<Envelope, FrameError> {
         content.decode(self.peer.node, self.shared.me, now)
     }
 

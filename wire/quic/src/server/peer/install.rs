@@ -11,12 +11,12 @@ use crate::connection::dial::{Dialled, Streams};
 use crate::rejection::CLOSE_REPLACED;
 use crate::server::authorization::Remote;
 use crate::server::peer::handler::{PeerHandler, read_datagrams};
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use crate::server::shared::link::{ActiveConnection, Installed, Link};
 use crate::server::shared::peer::Peer;
 use crate::server::stats::Traffic;
 use crate::stream::reader;
-use crate::stream::writer::{Handler, Writer, WriterState};
+use crate::stream::writer::{Handler, QueueWriter, WriterState};
 use crate::tls::identity::Identity;
 use crate::tls::verify::version_of;
 use anser_model::NodeId;
@@ -33,7 +33,7 @@ const EXTRA_DATA_LANES: usize = 1;
 const LINGER_MS: u64 = 2000;
 
 /// Installs a connection that this node dialled.
-pub(crate) fn dialled(shared: &Arc<Shared>, purpose: Purpose, dialled: Dialled) {
+pub(crate) fn dialled(shared: &Arc<NetworkState>, purpose: Purpose, dialled: Dialled) {
     let Dialled { connection, streams, identity, hello } = dialled;
     debug_assert_eq!(hello.purpose, purpose);
     node(shared, connection, streams, &identity, &hello, shared.me);
@@ -41,7 +41,7 @@ pub(crate) fn dialled(shared: &Arc<Shared>, purpose: Purpose, dialled: Dialled) 
 
 /// Installs a connection with a node, whichever side dialled it.
 pub(crate) fn node(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkState>,
     connection: Connection,
     streams: Streams,
     identity: &Identity,
@@ -84,7 +84,7 @@ pub(crate) fn node(
             if let Some(before) = before {
                 retire(&link, before, restarted);
             }
-            let writer = Writer {
+            let writer = QueueWriter {
                 handler: Arc::clone(&handler) as _,
                 queue: Arc::clone(&link.queue),
                 state: writer_state,
@@ -100,7 +100,7 @@ pub(crate) fn node(
 }
 
 fn handler(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkState>,
     peer: &Arc<Peer>,
     connection: &Connection,
     identity: &Identity,
@@ -126,7 +126,7 @@ fn traffic(purpose: Purpose) -> Traffic {
 
 /// Prepares the other links of a peer that has come up: its data connection will be needed, and its bulk port
 /// is now known.
-fn warm_up(shared: &Arc<Shared>, peer: &Arc<Peer>) {
+fn warm_up(shared: &Arc<NetworkState>, peer: &Arc<Peer>) {
     // Only one side dials in advance. The other dials if it has a message to send first.
     if shared.me < peer.node {
         peer.data.wanted.store(true, Ordering::Release);
@@ -157,11 +157,11 @@ async fn close_later(connection: Connection) {
 
 /// Runs `writer` on each of a connection's lanes, or for its large messages or backlog.
 fn spawn_writers(
-    shared: &Shared,
+    shared: &NetworkState,
     link: &Link,
     connection: &Connection,
     hello_stream: SendStream,
-    writer: Writer,
+    writer: QueueWriter,
 ) {
     if link.purpose == Purpose::Bulk {
         shared.writers.spawn(writer.run_streams(connection.clone()));
@@ -186,7 +186,7 @@ fn spawn_writers(
 
 /// Reads a connection until it closes, then uninstalls it.
 async fn read(
-    shared: Arc<Shared>,
+    shared: Arc<NetworkState>,
     peer: Arc<Peer>,
     link: Arc<Link>,
     connection: Connection,
@@ -214,7 +214,7 @@ async fn read(
 }
 
 /// Uninstalls a closed connection, and redials if messages are queued.
-fn on_closed(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &Connection) {
+fn on_closed(shared: &Arc<NetworkState>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &Connection) {
     if !link.uninstall(connection) {
         return;
     }

@@ -6,10 +6,10 @@
 //!
 //! Invariant: the warning and the advice are rate-limited per address.
 
-use crate::connection::dial::{Target, dial};
+use crate::connection::dial::{DialTarget, dial};
 use crate::connection::handshake::HelloValidator;
 use crate::rejection::{CLOSE_REFUSED, upgrade_advice};
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use anser_proto::Version;
 use anser_proto::hello::Purpose;
 use std::net::SocketAddr;
@@ -20,17 +20,17 @@ use std::time::Duration;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reports the node whose main endpoint is at `address`.
-pub(crate) fn report(shared: &Arc<Shared>, address: SocketAddr, version: Version) {
+pub(crate) fn report(shared: &Arc<NetworkState>, address: SocketAddr, version: Version) {
     if let Some(suppressed) = shared.retired_log.admit(address) {
         tracing::warn!(%address, suppressed, "refused an older node: {}", upgrade_advice(version));
         tokio::spawn(advise(Arc::clone(shared), address, version));
     }
 }
 
-async fn advise(shared: Arc<Shared>, address: SocketAddr, version: Version) {
+async fn advise(shared: Arc<NetworkState>, address: SocketAddr, version: Version) {
     // Not a control connection, since the old node would count its version towards the cluster's.
     let hello = shared.hello(Purpose::Data);
-    let target = Target { address, expected: None, timeout: DIAL_TIMEOUT, answer_timeout: DIAL_TIMEOUT };
+    let target = DialTarget { address, expected: None, timeout: DIAL_TIMEOUT, answer_timeout: DIAL_TIMEOUT };
     let validator = HelloValidator { min_version: version, ..shared.validator() };
     match dial(&shared.main.endpoint, shared.tls().dialler.clone(), target, &hello, validator).await {
         Ok(dialled) => dialled.connection.close(CLOSE_REFUSED, upgrade_advice(version).as_bytes()),

@@ -9,7 +9,7 @@
 
 use crate::connection::settings::{BULK_IDLE_MS, NODE_IDLE_MS};
 use crate::rejection::CLOSE_REPLACED;
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use anser_model::NodeId;
 use anser_proto::hello::Purpose;
 use anser_proto::keep_alive::{KEEP_ALIVE_MS_MIN, keep_alive_ms};
@@ -46,7 +46,7 @@ impl Progress {
 }
 
 /// Checks all connections between nodes until the network closes.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<NetworkState>) {
     let mut known: HashMap<(NodeId, usize, Instant), Progress> = HashMap::new();
     while !shared.is_closing() {
         tokio::time::sleep(Duration::from_millis(CHECK_MS)).await;

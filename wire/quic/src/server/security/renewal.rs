@@ -8,7 +8,7 @@
 
 use crate::server::config::BindError;
 use crate::server::peer::dialler;
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use crate::server::shared::link::Link;
 use crate::server::shared::peer::Peer;
 use crate::server::shared::tls_context::TlsContext;
@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const SESSIONS_PAUSE: Duration = Duration::from_millis(10);
 
 /// Switches to `credentials`. Nothing changes if they are unusable, or belong to another node or cluster.
-pub(crate) fn renew(shared: &Arc<Shared>, credentials: Credentials) -> Result<(), BindError> {
+pub(crate) fn renew(shared: &Arc<NetworkState>, credentials: Credentials) -> Result<(), BindError> {
     if credentials.identity().cluster != shared.cluster_name {
         return Err(BindError::NotThisNode("it belongs to another cluster"));
     }
@@ -44,7 +44,7 @@ pub(crate) fn renew(shared: &Arc<Shared>, credentials: Credentials) -> Result<()
     Ok(())
 }
 
-async fn end_sessions(shared: Arc<Shared>) {
+async fn end_sessions(shared: Arc<NetworkState>) {
     for session in shared.sessions.all() {
         session.retire();
         sleep(SESSIONS_PAUSE).await;
@@ -52,7 +52,7 @@ async fn end_sessions(shared: Arc<Shared>) {
 }
 
 /// Replaces the connections with peers that predate the renewal, until none is left.
-async fn replace_links(shared: Arc<Shared>, tls: Arc<TlsContext>) {
+async fn replace_links(shared: Arc<NetworkState>, tls: Arc<TlsContext>) {
     let renewed = Instant::now();
     let is_old = |link: &Link| link.active().is_some_and(|active| active.since < renewed);
     loop {

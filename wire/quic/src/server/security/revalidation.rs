@@ -9,7 +9,7 @@
 use crate::connection::handshake;
 use crate::rejection::Rejection;
 use crate::server::peer::dialler;
-use crate::server::shared::Shared;
+use crate::server::shared::NetworkState;
 use crate::server::shared::link::Link;
 use crate::server::shared::peer::Peer;
 use crate::server::shared::tls_context::TlsContext;
@@ -49,7 +49,7 @@ impl Watched {
         Some(Watched { connection, info, verified_by: None, is_closing: false })
     }
 
-    fn check(&mut self, shared: &Shared) -> Result<(), Rejection> {
+    fn check(&mut self, shared: &NetworkState) -> Result<(), Rejection> {
         let CertificateInfo { identity, .. } = &self.info;
         if identity.kind != Kind::Node && self.info.is_expired() {
             return Err(Rejection::Expired);
@@ -65,7 +65,7 @@ impl Watched {
 }
 
 /// Checks all connections periodically until the network closes.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<NetworkState>) {
     let mut watched: HashMap<usize, Watched> = HashMap::new();
     // The token cancels the wait, because this task must not keep the sockets of a closed network bound.
     while tokio::time::timeout(INTERVAL, shared.stop_bulk.cancelled()).await.is_err() {
@@ -89,7 +89,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// All sessions and links. A connection that was replaced is not listed, and closes by itself.
-fn connections(shared: &Shared) -> Vec<(Connection, Option<PeerLink>)> {
+fn connections(shared: &NetworkState) -> Vec<(Connection, Option<PeerLink>)> {
     let mut all: Vec<_> =
         shared.sessions.all().iter().map(|session| (session.connection.clone(), None)).collect();
     for peer in shared.all_peers() {
@@ -103,7 +103,7 @@ fn connections(shared: &Shared) -> Vec<(Connection, Option<PeerLink>)> {
 }
 
 async fn close(
-    shared: Arc<Shared>,
+    shared: Arc<NetworkState>,
     connection: Connection,
     identity: Identity,
     link: Option<PeerLink>,

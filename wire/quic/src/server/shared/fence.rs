@@ -14,12 +14,12 @@ const ESTABLISHED_AFTER: Duration = Duration::from_secs(5);
 
 /// Set once, by the first refusal that reaches a process before it is established.
 #[derive(Default)]
-pub(crate) struct Fence {
+pub(crate) struct DuplicateFence {
     first_connected: OnceLock<Instant>,
     reported_by: OnceLock<SocketAddr>,
 }
 
-impl Fence {
+impl DuplicateFence {
     /// Notes a connection to a peer.
     pub fn note_connected(&self) {
         self.first_connected.get_or_init(Instant::now);
@@ -43,7 +43,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_established_process_is_never_fenced() {
-        let [original, isolated, recent] = [(); 3].map(|()| Fence::default());
+        let [original, isolated, recent] = [(); 3].map(|()| DuplicateFence::default());
         original.note_connected();
         tokio::time::advance(ESTABLISHED_AFTER).await;
         recent.note_connected();

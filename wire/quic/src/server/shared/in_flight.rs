@@ -12,12 +12,12 @@ const GRACE_MS: u64 = 5000;
 
 /// The size and deadline of each in-flight request, and their total size.
 #[derive(Debug, Default)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightRequests {
     requests: HashMap<OpId, (usize, Tick)>,
     bytes: usize,
 }
 
-impl InFlight {
+impl InFlightRequests {
     /// Registers a request if the limits allow it. Returns whether they did.
     pub fn admit(&mut self, op: OpId, bytes: usize, deadline: Tick, now: Tick, limits: &Limits) -> bool {
         if !self.has_capacity(bytes, limits) {
@@ -60,7 +60,7 @@ mod tests {
     fn in_flight_requests_are_bounded_and_expired_ones_are_evicted() {
         let limits = Limits { session_requests_max: 2, session_bytes_max: 100, ..Limits::default() };
         let op = |seq| OpId { generation: 0, seq };
-        let mut in_flight = InFlight::default();
+        let mut in_flight = InFlightRequests::default();
         assert!(in_flight.admit(op(1), 60, Tick(10), Tick(0), &limits));
         assert!(!in_flight.admit(op(2), 60, Tick(10), Tick(0), &limits), "bytes");
         assert!(in_flight.admit(op(2), 40, Tick(10), Tick(0), &limits));

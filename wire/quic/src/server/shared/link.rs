@@ -3,7 +3,7 @@
 //! Invariant: when two nodes dial each other simultaneously, both keep the connection that the node with the
 //! lower ID dialled.
 
-use crate::stream::queue::Queue;
+use crate::stream::queue::SendQueue;
 use crate::stream::writer::WriterState;
 use anser_model::{NodeId, backoff};
 use anser_proto::hello::Purpose;
@@ -24,7 +24,7 @@ const ESTABLISHED_AFTER_MS: u64 = 2000;
 /// The send queue, active connection and dial state for one peer and purpose.
 pub(crate) struct Link {
     pub purpose: Purpose,
-    pub queue: Arc<Queue>,
+    pub queue: Arc<SendQueue>,
     state: Mutex<LinkState>,
     connected: AtomicBool,
     /// Whether a dial task is running.
@@ -98,7 +98,7 @@ impl Link {
     pub fn new(purpose: Purpose, messages_max: usize, bytes_max: usize) -> Link {
         Link {
             purpose,
-            queue: Arc::new(Queue::new(messages_max, bytes_max)),
+            queue: Arc::new(SendQueue::new(messages_max, bytes_max)),
             state: Mutex::default(),
             connected: AtomicBool::new(false),
             dialling: AtomicBool::new(false),

@@ -4,10 +4,10 @@
 
 use crate::server::config::Limits;
 use crate::server::old_clients;
-use crate::server::shared::in_flight::InFlight;
-use crate::server::stats::Stats;
-use crate::stream::outbox::Outbox;
-use crate::stream::queue::Queue;
+use crate::server::shared::in_flight::InFlightRequests;
+use crate::server::stats::NetworkStats;
+use crate::stream::outbox::SessionOutbox;
+use crate::stream::queue::SendQueue;
 use crate::tls::verify::version_of;
 use anser_proto::overload::CLIENT_ACK_DELAY_MS_MAX;
 use anser_proto::{Envelope, Tick, Version};
@@ -30,17 +30,17 @@ pub const LOCAL_SESSION: u32 = anser_proto::gateway::GATEWAY_SESSION;
 /// A node's open sessions, by number.
 #[derive(Default)]
 pub(crate) struct Sessions {
-    table: RwLock<HashMap<u32, Arc<Session>>>,
+    table: RwLock<HashMap<u32, Arc<ClientSession>>>,
     next: AtomicU32,
 }
 
 /// The state of one client's or operator's connection.
-pub(crate) struct Session {
+pub(crate) struct ClientSession {
     pub number: u32,
     pub connection: Connection,
     pub version: Version,
-    pub outbox: Outbox,
-    in_flight: Mutex<InFlight>,
+    pub outbox: SessionOutbox,
+    in_flight: Mutex<InFlightRequests>,
     /// Notified when the session should close as soon as it is idle.
     retires: Notify,
 }
@@ -50,15 +50,15 @@ impl Sessions {
         self.table.read().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    pub fn all(&self) -> Vec<Arc<Session>> {
+    pub fn all(&self) -> Vec<Arc<ClientSession>> {
         self.table.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    fn get(&self, number: u32) -> Option<Arc<Session>> {
+    fn get(&self, number: u32) -> Option<Arc<ClientSession>> {
         self.table.read().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
     }
 
-    pub fn open(&self, connection: Connection, limits: &Limits) -> Option<Arc<Session>> {
+    pub fn open(&self, connection: Connection, limits: &Limits) -> Option<Arc<ClientSession>> {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if table.len() >= limits.sessions_max {
             return None;
@@ -67,12 +67,12 @@ impl Sessions {
         let free = (0..=table.len() + 1).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
         let number =
             free.into_iter().find(|number| *number != LOCAL_SESSION && !table.contains_key(number))?;
-        let queue = || Queue::new(limits.lane_messages_max, limits.session_bytes_max);
-        let session = Arc::new(Session {
+        let queue = || SendQueue::new(limits.lane_messages_max, limits.session_bytes_max);
+        let session = Arc::new(ClientSession {
             number,
             version: version_of(&connection),
             connection,
-            outbox: Outbox::new(queue(), queue()),
+            outbox: SessionOutbox::new(queue(), queue()),
             in_flight: Mutex::default(),
             retires: Notify::new(),
         });
@@ -85,7 +85,7 @@ impl Sessions {
     }
 
     /// Queues a reply for its session, or drops it if the session has closed.
-    pub fn send_reply(&self, envelope: Envelope, now: Tick, stats: &Stats) {
+    pub fn send_reply(&self, envelope: Envelope, now: Tick, stats: &NetworkStats) {
         match self.get(envelope.to.slot) {
             Some(session) => session.send_reply(envelope, now, stats),
             None => stats.count_dropped(1),
@@ -93,12 +93,12 @@ impl Sessions {
     }
 }
 
-impl Session {
-    pub fn lock(&self) -> MutexGuard<'_, InFlight> {
+impl ClientSession {
+    pub fn lock(&self) -> MutexGuard<'_, InFlightRequests> {
         self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn send_reply(&self, mut envelope: Envelope, now: Tick, stats: &Stats) {
+    fn send_reply(&self, mut envelope: Envelope, now: Tick, stats: &NetworkStats) {
         old_clients::translate_reply(self.version, &mut envelope.body);
         self.lock().finish(envelope.op);
         let queue = self.outbox.queue_for(&envelope.body);

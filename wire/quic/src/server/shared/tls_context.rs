@@ -1,6 +1,6 @@
 //! A node's credentials, and the dial and accept configurations built from them.
 
-use crate::connection::settings::{self, Side};
+use crate::connection::settings::{self, ConnectionSide};
 use crate::server::config::BindError;
 use crate::tls::credentials::Credentials;
 use crate::tls::identity::Kind;
@@ -22,7 +22,7 @@ impl TlsContext {
         if identity.node != me {
             return Err(BindError::NotThisNode("its key belongs to another node"));
         }
-        let dialler = settings::client_config(&credentials, Side::NodeDials).map_err(unusable)?;
+        let dialler = settings::client_config(&credentials, ConnectionSide::NodeDials).map_err(unusable)?;
         Ok(TlsContext { credentials, dialler })
     }
 

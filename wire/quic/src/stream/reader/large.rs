@@ -4,7 +4,7 @@
 //! releases its memory.
 
 use super::{PERMIT_BYTES, close_malformed, decode, length};
-use crate::stream::content::Content;
+use crate::stream::content::FrameBytes;
 use crate::stream::writer::Handler;
 use anser_proto::frame::{self, FRAME_BYTES_MAX, FrameError, LENGTH_BYTES};
 use bytes::Bytes;
@@ -90,7 +90,7 @@ async fn read_frame(
     }
     let content = Bytes::from(content);
     let mut messages = Vec::new();
-    decode(handler, Content::Whole(&content), FRAME_BYTES_MAX, handler.now(), &mut messages)
+    decode(handler, FrameBytes::Whole(&content), FRAME_BYTES_MAX, handler.now(), &mut messages)
         .map_err(ReadError::Malformed)?;
     drop(content);
     handler.deliver(messages, length + LENGTH_BYTES);

@@ -4,7 +4,7 @@
 //! it is measured, bounded and can expire. Not a lane, since QUIC would buffer a whole flow-control window of
 //! it, and reports acknowledgements only for finished streams.
 
-use super::{DRAIN_MS, Writer, is_late, oldest_first};
+use super::{DRAIN_MS, QueueWriter, is_late, oldest_first};
 use anser_proto::{Envelope, Refusal, batch, frame};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream};
@@ -37,7 +37,7 @@ impl InFlight {
 }
 
 /// Runs until the connection ends, or the writer is stopped or drained.
-pub(super) async fn run(writer: &Writer, connection: &Connection) {
+pub(super) async fn run(writer: &QueueWriter, connection: &Connection) {
     let mut in_flight = InFlight::default();
     let mut messages = Vec::new();
     while has_messages(writer).await {
@@ -62,7 +62,7 @@ pub(super) async fn run(writer: &Writer, connection: &Connection) {
 }
 
 /// Waits for the next batch. Returns false if the writer must end instead.
-async fn has_messages(writer: &Writer) -> bool {
+async fn has_messages(writer: &QueueWriter) -> bool {
     loop {
         let ready = writer.queue.ready();
         match (writer.state.is_running(), writer.queue.bytes()) {
@@ -78,7 +78,7 @@ async fn has_messages(writer: &Writer) -> bool {
 }
 
 /// Encodes the messages that are still within their deadline as one frame.
-fn encode(writer: &Writer, messages: &mut Vec<Envelope>, weight: usize) -> Option<Bytes> {
+fn encode(writer: &QueueWriter, messages: &mut Vec<Envelope>, weight: usize) -> Option<Bytes> {
     let now = writer.handler.now();
     let bytes_max = writer.handler.outbound_bytes_max();
     let mut frames = BytesMut::with_capacity(weight);

@@ -3,8 +3,8 @@
 //! Invariant: streams finish in order. Streams that share a slow link evenly all finish late, so that none
 //! meets its deadline. Deliberately absent: resuming a message on another connection.
 
-use super::{Writer, is_late, oldest_first};
-use crate::stream::queue::Header;
+use super::{QueueWriter, is_late, oldest_first};
+use crate::stream::queue::MessageHeader;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};
@@ -24,7 +24,7 @@ const CANCELLED: VarInt = VarInt::from_u32(0);
 
 /// A message that the peer has not fully acknowledged.
 struct Outgoing {
-    header: Header,
+    header: MessageHeader,
     stream: SendStream,
     /// The parts of the frame that flow control has not admitted yet.
     unwritten: [Bytes; 3],
@@ -43,7 +43,7 @@ enum Event {
 
 /// The only writer of a connection's large messages.
 pub(super) struct StreamWriter<'a> {
-    writer: &'a Writer,
+    writer: &'a QueueWriter,
     connection: &'a Connection,
     /// Oldest first; bounded by the peer's stream limit. Only the newest can have unwritten bytes.
     open: VecDeque<Outgoing>,
@@ -55,13 +55,13 @@ pub(super) struct StreamWriter<'a> {
     next_notice: Tick,
     /// The pages that were unsent when notices were last due. Only a page that stays for a whole interval
     /// gets a notice.
-    slow_pages: Vec<Header>,
+    slow_pages: Vec<MessageHeader>,
     /// An oversized message is logged once per connection.
     logged_oversized: bool,
 }
 
 impl<'a> StreamWriter<'a> {
-    pub fn new(writer: &'a Writer, connection: &'a Connection) -> StreamWriter<'a> {
+    pub fn new(writer: &'a QueueWriter, connection: &'a Connection) -> StreamWriter<'a> {
         StreamWriter {
             writer,
             connection,
@@ -93,7 +93,7 @@ impl<'a> StreamWriter<'a> {
     }
 
     async fn next_event(&mut self) -> Option<Event> {
-        let Writer { queue, state, .. } = self.writer;
+        let QueueWriter { queue, state, .. } = self.writer;
         let changed = queue.ready();
         let is_stopped = state.is_stopped();
         let has_next = !is_stopped && !queue.is_empty();
@@ -118,7 +118,7 @@ impl<'a> StreamWriter<'a> {
     /// Starts the next queued message that is still wanted. Without one the stream ends empty, which readers
     /// ignore.
     fn start_next(&mut self, stream: SendStream) {
-        let Writer { queue, state, handler } = self.writer;
+        let QueueWriter { queue, state, handler } = self.writer;
         let mut batch = Vec::new();
         while !state.is_stopped() {
             queue.take(0, &mut batch);
@@ -136,7 +136,7 @@ impl<'a> StreamWriter<'a> {
             if self.open.is_empty() {
                 self.oldest_since = now;
             }
-            let header = Header::of(&envelope);
+            let header = MessageHeader::of(&envelope);
             let expires = self.expiry(&envelope);
             return self.open.push_back(Outgoing { header, stream, unwritten, expires });
         }
@@ -162,7 +162,7 @@ impl<'a> StreamWriter<'a> {
                 if envelope.body.is_request() {
                     return Err(Refusal::TooManySiblings);
                 }
-                let refusal = Header::of(envelope).with(Body::Refused(Refusal::TooManySiblings));
+                let refusal = MessageHeader::of(envelope).with(Body::Refused(Refusal::TooManySiblings));
                 frame::encode_shared(&refusal, now, bytes_max).map_err(|_| Refusal::NotSent)?
             }
             Err(_) => return Err(Refusal::NotSent),

@@ -3,7 +3,7 @@
 use super::network::{Delivery, Faults};
 use super::{advance, credentials, ms, simulate};
 use crate::tests::harness::Settings;
-use crate::{Direction, Kind, Limits, Source, Traffic};
+use crate::{Direction, InboundOrigin, Kind, Limits, Traffic};
 use anser_proto::{Body, Envelope};
 
 const GOSSIP: usize = 300;
@@ -32,8 +32,8 @@ fn arrived(seed: u64, faults: Faults) -> usize {
         advance(ms(1000)).await;
         assert_eq!(b.taken(), (0..REQUESTS).collect::<Vec<_>>(), "each once");
         a.sink.inspect(|events| {
-            let fine = |(source, answer): &(Source, Envelope)| {
-                *source == Source::Node(b.id) && matches!(answer.body, Body::Replicated(_))
+            let fine = |(source, answer): &(InboundOrigin, Envelope)| {
+                *source == InboundOrigin::Node(b.id) && matches!(answer.body, Body::Replicated(_))
             };
             assert!(events.answers.iter().all(fine) && events.answers.len() == REQUESTS as usize);
             assert!(events.down.is_empty(), "no peer was reported down");

@@ -3,7 +3,7 @@
 use super::network::Faults;
 use super::{advance, ms, simulate};
 use crate::tests::harness::{Node, now, put};
-use crate::{CallError, Source};
+use crate::{CallError, InboundOrigin};
 use anser_proto::{Body, Envelope, Refusal, Role};
 use std::collections::BTreeSet;
 
@@ -24,11 +24,11 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn record(&mut self, answers: Vec<(Source, Envelope)>) {
+    fn record(&mut self, answers: Vec<(InboundOrigin, Envelope)>) {
         for (source, answer) in answers {
             let fresh = match (source, &answer.body) {
-                (Source::Own, Body::Refused(Refusal::NotSent)) => self.not_sent.insert(answer.op.seq),
-                (Source::Node(_), Body::Replicated(_)) => self.answered.insert(answer.op.seq),
+                (InboundOrigin::Own, Body::Refused(Refusal::NotSent)) => self.not_sent.insert(answer.op.seq),
+                (InboundOrigin::Node(_), Body::Replicated(_)) => self.answered.insert(answer.op.seq),
                 other => panic!("{other:?}"),
             };
             assert!(fresh, "{} ended twice", answer.op.seq);

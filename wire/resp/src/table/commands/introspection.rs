@@ -6,7 +6,7 @@ use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::parse::{Parsed, Request, is};
 use crate::pattern::Pattern;
-use crate::table::spec::{Access, Class, Group, Keys, Spec};
+use crate::table::spec::{CommandClass, CommandFamily, KeyAccess, KeyPositions, Spec};
 use crate::table::{find, specs};
 use std::sync::LazyLock;
 
@@ -16,7 +16,7 @@ const NAMES_MAX: usize = 1024;
 /// A command, a subcommand, or a name that only has subcommands.
 struct Described {
     name: &'static str,
-    group: &'static Group,
+    group: &'static CommandFamily,
     spec: Option<&'static Spec>,
 }
 
@@ -84,14 +84,14 @@ pub(super) fn list(request: &Request) -> Parsed {
 pub(super) fn keys(request: &Request) -> Parsed {
     let arguments = request.rest(2);
     let spec = find(arguments).map_err(|_| error("Invalid command specified"))?;
-    if spec.keys == Keys::None {
+    if spec.keys == KeyPositions::None {
         return Err(error("The command has no key arguments"));
     }
     if !spec.accepts(arguments.len()) {
         return Err(error("Invalid number of arguments specified for command"));
     }
     // Only the keys of scripts are optional.
-    let keys = spec.keys.of(arguments).filter(|keys| !keys.is_empty() || spec.access == Access::None);
+    let keys = spec.keys.of(arguments).filter(|keys| !keys.is_empty() || spec.access == KeyAccess::None);
     let keys = keys.ok_or_else(|| error("Invalid arguments specified for command"))?;
     Ok(Action::Reply(Frame::Array(keys.into_iter().map(Frame::Bulk).collect())))
 }
@@ -122,7 +122,7 @@ impl Described {
     fn categories(&self) -> impl Iterator<Item = &'static str> {
         let has = |test: fn(&Spec) -> bool| self.spec.is_some_and(test);
         let categories = [
-            ("@read", has(|spec| spec.access == Access::Read)),
+            ("@read", has(|spec| spec.access == KeyAccess::Read)),
             ("@write", has(Spec::is_write)),
             (self.group.category, true),
             ("@blocking", has(|spec| spec.is_blocking)),
@@ -131,20 +131,20 @@ impl Described {
     }
 
     fn info(&self) -> Frame {
-        let keys = self.spec.map_or(Keys::None, |spec| spec.keys);
+        let keys = self.spec.map_or(KeyPositions::None, |spec| spec.keys);
         let has = |test: fn(&Spec) -> bool| self.spec.is_some_and(test);
         let flags = [
             ("write", has(Spec::is_write)),
-            ("readonly", has(|spec| spec.access == Access::Read)),
+            ("readonly", has(|spec| spec.access == KeyAccess::Read)),
             ("noscript", has(|spec| !spec.is_allowed_in_script())),
             ("blocking", has(|spec| spec.is_blocking)),
             ("no_auth", has(Spec::is_allowed_before_login)),
-            ("movablekeys", matches!(keys, Keys::Counted(_) | Keys::OneThenCounted)),
+            ("movablekeys", matches!(keys, KeyPositions::Counted(_) | KeyPositions::OneThenCounted)),
         ];
         let (first, last, step) = match keys {
-            Keys::Range { last, step } => (1, last, step),
-            Keys::OneThenCounted => (1, 1, 1),
-            Keys::None | Keys::Counted(_) => (0, 0, 0),
+            KeyPositions::Range { last, step } => (1, last, step),
+            KeyPositions::OneThenCounted => (1, 1, 1),
+            KeyPositions::None | KeyPositions::Counted(_) => (0, 0, 0),
         };
         let tips = Frame::Set(Vec::new());
         Frame::Array(vec![
@@ -164,11 +164,11 @@ impl Described {
 
     fn docs(&self) -> (Frame, Frame) {
         const NEEDS: &str = "a linearizable keyspace, or `[redis] conditional = \"best_effort\"`";
-        let summary = match self.spec.map_or(Class::Merged, |spec| spec.class) {
-            Class::Merged => "Works in every keyspace.".to_owned(),
-            Class::Transactional => "Needs a linearizable keyspace.".to_owned(),
-            Class::Conditional => format!("Needs {NEEDS}."),
-            Class::ConditionalIf(case) => format!("Conditional {case}: it then needs {NEEDS}."),
+        let summary = match self.spec.map_or(CommandClass::Merged, |spec| spec.class) {
+            CommandClass::Merged => "Works in every keyspace.".to_owned(),
+            CommandClass::Transactional => "Needs a linearizable keyspace.".to_owned(),
+            CommandClass::Conditional => format!("Needs {NEEDS}."),
+            CommandClass::ConditionalIf(case) => format!("Conditional {case}: it then needs {NEEDS}."),
         };
         let subcommands: Vec<_> = self.subcommands().map(Described::docs).collect();
         let subcommands = (!subcommands.is_empty()).then_some(("subcommands", Frame::Map(subcommands)));
@@ -178,30 +178,30 @@ impl Described {
 }
 
 /// The positions of the keys in the notation of Redis 7.
-fn key_specifications(keys: Keys, access: Access) -> Vec<Frame> {
+fn key_specifications(keys: KeyPositions, access: KeyAccess) -> Vec<Frame> {
     let step = |kind: &'static str, numbers: &[(&'static str, i64)]| {
         let numbers = map(numbers.iter().map(|(name, number)| (*name, Frame::Integer(*number))));
         map([("type", Frame::bulk(kind)), ("spec", numbers)])
     };
     let (index, find_keys) = match keys {
-        Keys::None => return Vec::new(),
-        Keys::OneThenCounted => {
+        KeyPositions::None => return Vec::new(),
+        KeyPositions::OneThenCounted => {
             return [
-                key_specifications(Keys::ONE, access),
-                key_specifications(Keys::Counted(2), Access::Read),
+                key_specifications(KeyPositions::ONE, access),
+                key_specifications(KeyPositions::Counted(2), KeyAccess::Read),
             ]
             .concat();
         }
-        Keys::Range { last, step: stride } => {
+        KeyPositions::Range { last, step: stride } => {
             // Counted from the first key, unless it is negative.
             let last = if last > 0 { last - 1 } else { last };
             (1, step("range", &[("lastkey", last.into()), ("keystep", stride.into()), ("limit", 0)]))
         }
-        Keys::Counted(position) => {
+        KeyPositions::Counted(position) => {
             (position, step("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
         }
     };
-    let access = Frame::status(if access == Access::Read { "RO" } else { "RW" });
+    let access = Frame::status(if access == KeyAccess::Read { "RO" } else { "RW" });
     vec![map([
         ("flags", Frame::Set(vec![access])),
         ("begin_search", step("index", &[("index", index.into())])),

@@ -5,8 +5,8 @@
 use crate::dispatcher::KeyId;
 use crate::operation::Cx;
 use crate::register::answer::Answer;
-use crate::register::pages::wave::{PageRequest, Wave, count};
-use crate::register::runner::{Budget, Task, WaveEnd};
+use crate::register::pages::wave::{Wave, WaveRequest, count};
+use crate::register::runner::{Task, TaskBudget, WaveEnd};
 use crate::register::target::Target;
 use crate::timers::OpNumber;
 use crate::view::Attempt;
@@ -28,7 +28,7 @@ pub(in crate::register) enum Goal {
 }
 
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum UpkeepWork {
     Flush { id: FlushId, flush: Flush, pending_at: Hlc },
     Sweep { root: PageId, sweep: Sweep },
 }
@@ -38,18 +38,18 @@ pub(in crate::register) struct PageTask {
     /// The size of the register whose buffer the task shares.
     held_bytes: usize,
     target: Target,
-    work: Work,
+    work: UpkeepWork,
     /// The pages of the last load.
     loaded: PageMap,
     /// The requests of the current step that must be sent again.
-    unsent: Vec<PageRequest>,
+    unsent: Vec<WaveRequest>,
     wave: Option<Wave>,
     is_last_step: bool,
 }
 
 impl Task for PageTask {
     type Id = (KeyId, Goal);
-    const BUDGET: Budget = Budget {
+    const BUDGET: TaskBudget = TaskBudget {
         tasks_max: 16 * 1024,
         held_bytes_max: 128 << 20,
         sending_max: 16,
@@ -61,8 +61,8 @@ impl Task for PageTask {
 
     fn id(&self) -> (KeyId, Goal) {
         let goal = match self.work {
-            Work::Flush { id, .. } => Goal::Install(id),
-            Work::Sweep { root, .. } => Goal::Forget(root),
+            UpkeepWork::Flush { id, .. } => Goal::Install(id),
+            UpkeepWork::Sweep { root, .. } => Goal::Forget(root),
         };
         (self.target.id(), goal)
     }
@@ -75,7 +75,7 @@ impl Task for PageTask {
         self.target.refresh(cx.view).ok()?;
         let requests =
             if self.unsent.is_empty() { self.next_step(cx) } else { core::mem::take(&mut self.unsent) };
-        self.is_last_step = matches!(requests.as_slice(), [PageRequest::Root(_)]);
+        self.is_last_step = matches!(requests.as_slice(), [WaveRequest::Root(_)]);
         Some(self.wave.insert(Wave::send(requests, &self.target, deadline, cx)).op)
     }
 
@@ -94,8 +94,10 @@ impl Task for PageTask {
         for page in results.missing {
             match &mut self.work {
                 // Usually another node has finished the flush, and the command has no effect.
-                Work::Flush { id, .. } => self.unsent = vec![PageRequest::Root(PageCommand::Abandon(*id))],
-                Work::Sweep { sweep, .. } => sweep.on_missing(page),
+                UpkeepWork::Flush { id, .. } => {
+                    self.unsent = vec![WaveRequest::Root(PageCommand::Abandon(*id))]
+                }
+                UpkeepWork::Sweep { sweep, .. } => sweep.on_missing(page),
             }
         }
         if !self.unsent.is_empty() {
@@ -109,7 +111,7 @@ impl Task for PageTask {
 }
 
 impl PageTask {
-    pub(super) fn new(target: &Target, work: Work, held_bytes: usize) -> PageTask {
+    pub(super) fn new(target: &Target, work: UpkeepWork, held_bytes: usize) -> PageTask {
         PageTask {
             held_bytes,
             target: target.clone(),
@@ -121,25 +123,25 @@ impl PageTask {
         }
     }
 
-    fn next_step(&mut self, cx: &mut Cx<'_>) -> Vec<PageRequest> {
+    fn next_step(&mut self, cx: &mut Cx<'_>) -> Vec<WaveRequest> {
         let cached = cx.view.page_cache.pages(self.target.keyspace, &self.target.key);
         let pages = Pages { cached, pinned: core::mem::take(&mut self.loaded) };
         match &mut self.work {
-            Work::Flush { id, flush, pending_at } => match flush.advance(&pages) {
-                FlushStep::Load(wanted) => wanted.into_iter().map(PageRequest::Load).collect(),
+            UpkeepWork::Flush { id, flush, pending_at } => match flush.advance(&pages) {
+                FlushStep::Load(wanted) => wanted.into_iter().map(WaveRequest::Load).collect(),
                 FlushStep::Write(built) => built
                     .into_iter()
-                    .map(|page| PageRequest::Write { page, pending_at: *pending_at })
+                    .map(|page| WaveRequest::Write { page, pending_at: *pending_at })
                     .collect(),
                 FlushStep::Done(tree) => {
                     count(PageCount::Flushed, cx);
-                    vec![PageRequest::Root(PageCommand::Install { flush: *id, tree })]
+                    vec![WaveRequest::Root(PageCommand::Install { flush: *id, tree })]
                 }
             },
-            Work::Sweep { root, sweep } => match sweep.advance(&pages) {
-                SweepStep::Load(wanted) => wanted.into_iter().map(PageRequest::Load).collect(),
-                SweepStep::Delete(unused) => unused.into_iter().map(PageRequest::Delete).collect(),
-                SweepStep::Done => vec![PageRequest::Root(PageCommand::Forget(*root))],
+            UpkeepWork::Sweep { root, sweep } => match sweep.advance(&pages) {
+                SweepStep::Load(wanted) => wanted.into_iter().map(WaveRequest::Load).collect(),
+                SweepStep::Delete(unused) => unused.into_iter().map(WaveRequest::Delete).collect(),
+                SweepStep::Done => vec![WaveRequest::Root(PageCommand::Forget(*root))],
             },
         }
     }

@@ -121,8 +121,8 @@ fn late_resume_finds_the_hold_broken_even_before_the_timer_fires() {
 
 #[test]
 fn full_queue_breaks_the_hold_and_refuses_nothing() {
-    let by_count = Limits { pending_max: 8, ..Limits::default() };
-    let by_size = Limits { pending_bytes_max: 9 * encode(&version(1)).len(), ..Limits::default() };
+    let by_count = ShardLimits { pending_max: 8, ..ShardLimits::default() };
+    let by_size = ShardLimits { pending_bytes_max: 9 * encode(&version(1)).len(), ..ShardLimits::default() };
     for limits in [by_count, by_size] {
         let mut bench = started(ReplicaConfig { limits, ..config(1) });
         let token = bench.hold();

@@ -1,7 +1,7 @@
 //! Chains of incremental backups in real files: their contents, their size, and their damage.
 
 use super::*;
-use crate::data::backup_file::{BadBackup, BaseId, Definition, Header, Part, Summary};
+use crate::data::backup_file::{BackupHeader, BackupPart, BackupSummary, BadBackup, BaseId, SavedKeyspace};
 use crate::data::saved::Piece;
 use anser_client::access::AccessList;
 use anser_client::keyspaces::Keyspace;
@@ -14,7 +14,7 @@ use std::fs;
 use tempfile::TempDir;
 
 /// The keys that a scan returned, by keyspace.
-type Scan = Vec<(Definition, Vec<SavedKey>)>;
+type Scan = Vec<(SavedKeyspace, Vec<SavedKey>)>;
 
 /// A directory in which each file is the base of the next.
 struct Files(TempDir);
@@ -36,12 +36,12 @@ impl Files {
     async fn write(&self, number: u64, scan: &Scan) -> usize {
         let base = number.checked_sub(1);
         let id = |base| BaseId::of(&File::open(self.path(base)).unwrap(), &self.path(base), base).unwrap();
-        let mut difference = base.map(|base| Difference::start(&self.path(base), self.open(base).unwrap()));
-        let (mut encoder, mut file) = Encoder::start(Header {
+        let mut difference = base.map(|base| BaseDiff::start(&self.path(base), self.open(base).unwrap()));
+        let (mut encoder, mut file) = BackupEncoder::start(BackupHeader {
             started_at_ms: number,
             cluster_name: "shop".to_owned(),
             cluster_id: "0a".to_owned(),
-            part: Part::ALL,
+            part: BackupPart::ALL,
             keyspaces: scan.iter().map(|(definition, _)| definition.clone()).collect(),
             access: AccessList::default(),
             base: base.map(id),
@@ -56,7 +56,7 @@ impl Files {
                 });
             }
         }
-        let summary = Summary { keys: encoder.keys(), ..Summary::default() };
+        let summary = BackupSummary { keys: encoder.keys(), ..BackupSummary::default() };
         file.extend(encoder.finish(summary));
         fs::write(self.path(number), &file).unwrap();
         file.len()
@@ -73,8 +73,8 @@ impl Files {
     }
 }
 
-fn keyspace(name: &str, mode: Mode) -> Definition {
-    Definition::new(&Keyspace { name: KeyspaceName::new(name).unwrap(), ..Keyspace::first() }, mode)
+fn keyspace(name: &str, mode: Mode) -> SavedKeyspace {
+    SavedKeyspace::new(&Keyspace { name: KeyspaceName::new(name).unwrap(), ..Keyspace::first() }, mode)
 }
 
 fn plain(number: usize, value: u128) -> SavedKey {

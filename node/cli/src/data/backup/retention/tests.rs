@@ -1,7 +1,9 @@
 //! Which files `--keep` deletes, night after night.
 
 use super::*;
-use crate::data::backup_file::{BaseId, Definition, Encoder, Header, Part, Summary};
+use crate::data::backup_file::{
+    BackupEncoder, BackupHeader, BackupPart, BackupSummary, BaseId, SavedKeyspace,
+};
 use crate::data::saved::SavedKey;
 use anser_client::access::AccessList;
 use anser_client::keyspaces::Keyspace;
@@ -14,13 +16,13 @@ use tempfile::TempDir;
 #[derive(Clone, Copy)]
 struct Origin {
     cluster_id: &'static str,
-    part: Part,
+    part: BackupPart,
     keys: u64,
     /// The day of its base.
     base: Option<u8>,
 }
 
-const SHOP: Origin = Origin { cluster_id: "0a", part: Part::ALL, keys: 40, base: None };
+const SHOP: Origin = Origin { cluster_id: "0a", part: BackupPart::ALL, keys: 40, base: None };
 
 /// A directory of backups, which are named by their day.
 struct Store(TempDir);
@@ -39,18 +41,18 @@ impl Store {
         self.0.path().join(format!("shop-202601{day:02}T000000Z.anser"))
     }
 
-    fn write(&self, day: u8, Origin { cluster_id, part, keys, base }: Origin) -> Contents {
+    fn write(&self, day: u8, Origin { cluster_id, part, keys, base }: Origin) -> BackupContents {
         let id = |day: u8| BaseId::of(&File::open(self.path(day)).unwrap(), &self.path(day), day.into());
-        let header = Header {
+        let header = BackupHeader {
             started_at_ms: day.into(),
             cluster_name: "shop".to_owned(),
             cluster_id: cluster_id.to_owned(),
             part,
-            keyspaces: vec![Definition::new(&Keyspace::first(), Mode::Available)],
+            keyspaces: vec![SavedKeyspace::new(&Keyspace::first(), Mode::Available)],
             access: AccessList::default(),
             base: base.map(|day| id(day).unwrap()),
         };
-        let (mut encoder, mut file) = Encoder::start(header);
+        let (mut encoder, mut file) = BackupEncoder::start(header);
         encoder.keyspace(0);
         for number in 0..keys {
             let key = Key::new(number.to_string()).unwrap();
@@ -63,13 +65,13 @@ impl Store {
                 piece: None,
             }));
         }
-        file.extend(encoder.finish(Summary { keys, ..Summary::default() }));
+        file.extend(encoder.finish(BackupSummary { keys, ..BackupSummary::default() }));
         fs::write(self.path(day), file).unwrap();
         self.verify(day)
     }
 
-    fn verify(&self, day: u8) -> Contents {
-        Contents::verify(File::open(self.path(day)).unwrap(), &self.path(day), &[]).unwrap()
+    fn verify(&self, day: u8) -> BackupContents {
+        BackupContents::verify(File::open(self.path(day)).unwrap(), &self.path(day), &[]).unwrap()
     }
 
     /// Runs a job with `--keep 3` that starts and ends on these days. Returns the reasons in its warnings.
@@ -101,7 +103,7 @@ fn newest_backups_are_kept_while_the_cluster_grows_or_shrinks_moderately() {
 fn good_backups_survive_those_of_another_cluster_or_part_or_an_emptied_cluster() {
     for (origin, expected) in [
         (Origin { cluster_id: "0b", ..SHOP }, "another cluster"),
-        (Origin { part: Part { number: 1, count: 2 }, ..SHOP }, "part 1/1 instead of 1/2"),
+        (Origin { part: BackupPart { number: 1, count: 2 }, ..SHOP }, "part 1/1 instead of 1/2"),
         (Origin { keys: 0, ..SHOP }, "40 keys"),
         (Origin { keys: 9, ..SHOP }, "40 keys"),
     ] {

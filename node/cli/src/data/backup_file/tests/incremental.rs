@@ -4,11 +4,11 @@ use super::super::fuzzing::{decode_with_base, id_of};
 use super::*;
 
 /// A file with these edits of `base`, which together must yield `keys` keys.
-fn edited(base: &Content, edits: Vec<Record>, keys: u64) -> Result<Content, BadBackup> {
+fn edited(base: &DecodedBackup, edits: Vec<Record>, keys: u64) -> Result<DecodedBackup, BadBackup> {
     let file = encode(base);
     let mut records = vec![Record::Base(id_of(&file)?), base.0.clone().into_record()];
     records.extend(edits);
-    records.push(Record::End(Summary { keys, ..Summary::default() }));
+    records.push(Record::End(BackupSummary { keys, ..BackupSummary::default() }));
     let block: Vec<u8> = records.iter().flat_map(|record| postcard::to_allocvec(record).unwrap()).collect();
     decode_with_base(&BlockEncoder::default().encode(&block), &file)
 }
@@ -50,6 +50,10 @@ fn base_cannot_name_another_directory_or_the_file_itself() {
     for name in ["", "..", "../base", "/base", "base/", "\x1b[2J"] {
         assert!(refusal(&[Record::Base(named(name)), header().into_record()]).contains("no valid header"));
     }
-    let file = encode(&(Header { base: Some(named("self")), ..header() }, Vec::new(), Summary::default()));
+    let file = encode(&(
+        BackupHeader { base: Some(named("self")), ..header() },
+        Vec::new(),
+        BackupSummary::default(),
+    ));
     assert!(decode_with_base(&file, &file).unwrap_err().to_string().contains("too many files"));
 }

@@ -6,15 +6,15 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{BufRead, Error, ErrorKind, Read, Result};
 
 /// A reader of the decompressed content of all frames.
-pub(super) struct Frames<R> {
+pub(super) struct ZstdFrames<R> {
     source: R,
     decoder: FrameDecoder,
     in_frame: bool,
 }
 
-impl<R: BufRead> Frames<R> {
-    pub fn of(source: R) -> Frames<R> {
-        Frames { source, decoder: FrameDecoder::new(), in_frame: false }
+impl<R: BufRead> ZstdFrames<R> {
+    pub fn of(source: R) -> ZstdFrames<R> {
+        ZstdFrames { source, decoder: FrameDecoder::new(), in_frame: false }
     }
 
     /// Advances to the next data frame. Returns false at the end of the input.
@@ -41,7 +41,7 @@ impl<R: BufRead> Frames<R> {
     }
 }
 
-impl<R: BufRead> Read for Frames<R> {
+impl<R: BufRead> Read for ZstdFrames<R> {
     fn read(&mut self, out: &mut [u8]) -> Result<usize> {
         while self.in_frame || self.next_frame()? {
             while self.decoder.can_collect() == 0 && !self.decoder.is_finished() {

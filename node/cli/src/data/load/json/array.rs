@@ -2,7 +2,7 @@
 
 use super::syntax_error;
 use crate::data::load::lines::LINE_BYTES_MAX;
-use crate::data::load::record::{Position, Record, Sink};
+use crate::data::load::record::{InputPosition, InputRecord, Sink};
 use crate::data::load::row;
 use crate::failure::Failure;
 use serde::Deserializer;
@@ -43,7 +43,7 @@ impl<'de> Visitor<'de> for Elements<'_> {
         while let Some(element) = elements.next_element::<Box<RawValue>>()? {
             number += 1;
             let row = row::of_json(element.get(), self.key_field);
-            if !(self.sink)(Record { position: Position::Element(number), row }) {
+            if !(self.sink)(InputRecord { position: InputPosition::Element(number), row }) {
                 self.stopped.set(true);
                 break;
             }

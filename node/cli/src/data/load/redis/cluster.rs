@@ -3,8 +3,8 @@
 //! Not the cluster client of the `redis` crate, which follows redirections. A key that moves between two
 //! primaries can be missed by the scans of both, so a move must end the copy.
 
-use super::connection::{ReadError, Server, printable, slots_moved};
-use super::link::Link;
+use super::connection::{ReadError, RedisServer, printable, slots_moved};
+use super::link::RedisLink;
 use crate::failure::{Failure, FailureKind};
 use redis::{FromRedisValue, Value, cmd};
 use std::collections::BTreeMap;
@@ -16,28 +16,28 @@ const FIELDS_BEFORE_SLOTS: usize = 8;
 
 /// What a node says about itself in `CLUSTER NODES`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Assignment {
+pub(super) struct SlotAssignment {
     id: String,
     pub slots: Vec<RangeInclusive<u16>>,
     /// Whether it is importing or migrating a slot.
     pub is_moving: bool,
 }
 
-impl Assignment {
-    pub fn read(link: &mut Link) -> Result<Assignment, Failure> {
+impl SlotAssignment {
+    pub fn read(link: &mut RedisLink) -> Result<SlotAssignment, Failure> {
         let nodes: String = ask(link, "NODES")?;
-        Assignment::parse(&nodes).ok_or_else(|| unexpected("NODES"))
+        SlotAssignment::parse(&nodes).ok_or_else(|| unexpected("NODES"))
     }
 
     pub fn has(&self, slot: u16) -> bool {
         self.slots.iter().any(|range| range.contains(&slot))
     }
 
-    fn parse(nodes: &str) -> Option<Assignment> {
+    fn parse(nodes: &str) -> Option<SlotAssignment> {
         let is_own = |line: &&str| line.split(' ').nth(2).is_some_and(|flags| flags.contains("myself"));
         let line = nodes.lines().find(is_own)?;
         let id = line.split(' ').next()?.to_owned();
-        let mut assignment = Assignment { id, slots: Vec::new(), is_moving: false };
+        let mut assignment = SlotAssignment { id, slots: Vec::new(), is_moving: false };
         for field in line.split_whitespace().skip(FIELDS_BEFORE_SLOTS) {
             if field.starts_with('[') {
                 assignment.is_moving = true;
@@ -51,8 +51,8 @@ impl Assignment {
 }
 
 /// The primaries that serve slots, according to one node. That node keeps the address that the user gave.
-pub(super) fn primaries(seed: &mut Link) -> Result<Vec<Server>, Failure> {
-    let own_id = Assignment::read(seed)?.id;
+pub(super) fn primaries(seed: &mut RedisLink) -> Result<Vec<RedisServer>, Failure> {
+    let own_id = SlotAssignment::read(seed)?.id;
     let mut primaries = BTreeMap::new();
     for range in ask::<Vec<Vec<Value>>>(seed, "SLOTS")? {
         let Endpoint { id, host, port } = Endpoint::of(range).ok_or_else(|| unexpected("SLOTS"))?;
@@ -67,7 +67,7 @@ pub(super) fn primaries(seed: &mut Link) -> Result<Vec<Server>, Failure> {
 }
 
 /// For each slot, the index of its primary. Fails unless each has exactly one, and none is moving.
-pub(super) fn owners<'a>(primaries: impl Iterator<Item = &'a Assignment>) -> Result<Vec<usize>, Failure> {
+pub(super) fn owners<'a>(primaries: impl Iterator<Item = &'a SlotAssignment>) -> Result<Vec<usize>, Failure> {
     let mut owners = vec![None; SLOTS];
     for (index, assignment) in primaries.enumerate() {
         if assignment.is_moving {
@@ -109,7 +109,7 @@ impl Endpoint {
     }
 }
 
-fn ask<T: FromRedisValue>(link: &mut Link, subcommand: &str) -> Result<T, Failure> {
+fn ask<T: FromRedisValue>(link: &mut RedisLink, subcommand: &str) -> Result<T, Failure> {
     link.call(cmd("CLUSTER").arg(subcommand).take()).map_err(|error| match error {
         ReadError::Refused(reason) => Failure::new(FailureKind::NotAllowed, reason)
             .at("the source has only a share of a Redis Cluster's keys, and does not name the other primaries")
@@ -126,10 +126,12 @@ fn unexpected(subcommand: &str) -> Failure {
 mod tests {
     use super::*;
 
-    fn assignment(slots: &str) -> Assignment {
+    fn assignment(slots: &str) -> SlotAssignment {
         let other = "b2 10.0.0.2:6379@16379 master - 0 1 2 connected 7";
-        Assignment::parse(&format!("{other}\na1 :6379@16379,cache myself,master - 0 0 1 connected {slots}\n"))
-            .unwrap()
+        SlotAssignment::parse(&format!(
+            "{other}\na1 :6379@16379,cache myself,master - 0 0 1 connected {slots}\n"
+        ))
+        .unwrap()
     }
 
     #[test]

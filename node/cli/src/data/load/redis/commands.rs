@@ -1,7 +1,7 @@
 //! The commands that read each Redis type, and the conversion of their replies. None of them writes.
 
 use super::connection::{ReadError, printable};
-use super::spool::Element;
+use super::spool::SpooledElement;
 use anser_client::Key;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Collection, Kind, Score};
@@ -83,7 +83,7 @@ pub(super) fn field_ttls(key: &Key, fields: &[&[u8]]) -> Cmd {
 }
 
 /// The name and content of each element, with scores as Anser stores them. A list's items have empty names.
-pub(super) fn elements(kind: Kind, reply: Strings) -> Result<Vec<Element>, ReadError> {
+pub(super) fn elements(kind: Kind, reply: Strings) -> Result<Vec<SpooledElement>, ReadError> {
     let mut strings = reply.into_iter().map(Bytes::from);
     let elements = std::iter::from_fn(move || match kind {
         Kind::Map | Kind::SortedSet => strings.next().zip(strings.next()),
@@ -100,7 +100,7 @@ pub(super) fn elements(kind: Kind, reply: Strings) -> Result<Vec<Element>, ReadE
 }
 
 /// The collection of some [`elements`].
-pub(super) fn collection(kind: Kind, elements: Vec<Element>) -> Collection {
+pub(super) fn collection(kind: Kind, elements: Vec<SpooledElement>) -> Collection {
     let elements = elements.into_iter();
     match kind {
         Kind::Map => Collection::map(elements),

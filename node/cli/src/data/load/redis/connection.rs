@@ -28,7 +28,7 @@ const LOGIN_ADVICE: &str = "give the password in REDISCLI_AUTH, and a user as in
 
 /// Everything that is needed to connect.
 #[derive(Clone)]
-pub(super) struct Server {
+pub(super) struct RedisServer {
     pub url: RedisUrl,
     pub tls: Option<Arc<ClientConfig>>,
     pub timeout: Duration,
@@ -61,16 +61,16 @@ trait Stream: Read + Write + Send {}
 impl<T: Read + Write + Send> Stream for T {}
 
 /// A connection that has logged in and selected its database.
-pub(super) struct Connection {
+pub(super) struct SourceConnection {
     stream: Box<dyn Stream>,
     parser: Parser,
 }
 
-impl Connection {
-    pub fn open(server: &Server) -> Result<Connection, Failure> {
+impl SourceConnection {
+    pub fn open(server: &RedisServer) -> Result<SourceConnection, Failure> {
         let stream =
             server.connect().map_err(|error| unreachable(format_args!("cannot connect: {error}")))?;
-        let mut connection = Connection { stream, parser: Parser::new() };
+        let mut connection = SourceConnection { stream, parser: Parser::new() };
         let advice = match server.tls {
             Some(_) => "check --source-ca and --source-cert, or use redis:// if the server has no TLS",
             None => "check the port, or use rediss:// if the server requires TLS",
@@ -151,7 +151,7 @@ impl Connection {
     }
 }
 
-impl Server {
+impl RedisServer {
     fn connect(&self) -> io::Result<Box<dyn Stream>> {
         let host = self.url.host.trim_matches(['[', ']']);
         let mut socket = Err(io::Error::other("the host has no address"));

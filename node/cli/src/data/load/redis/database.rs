@@ -2,12 +2,12 @@
 //!
 //! Invariant: a copy counts as complete only if every server had the same share of the keys before and after.
 
-use super::cluster::{self, Assignment};
+use super::cluster::{self, SlotAssignment};
 use super::commands::{self, Strings, on_key};
-use super::connection::{ReadError, Server, slots_moved};
-use super::info::Replication;
-use super::link::Link;
-use super::survey::Survey;
+use super::connection::{ReadError, RedisServer, slots_moved};
+use super::info::ReplicationStatus;
+use super::link::RedisLink;
+use super::survey::ServerSurvey;
 use crate::failure::{Failure, FailureKind};
 use anser_client::Key;
 use redis::cmd;
@@ -17,38 +17,41 @@ use redis_protocol::redis_keyslot;
 const PROBES: usize = 16;
 
 /// A database whose servers have all been reached.
-pub(super) struct Database {
-    pub shards: Vec<Shard>,
+pub(super) struct RedisDatabase {
+    pub shards: Vec<RedisShard>,
     /// For each slot of a cluster, the index of its shard. Otherwise empty.
     owners: Vec<usize>,
 }
 
 /// One server.
-pub(super) struct Shard {
-    pub link: Link,
-    pub survey: Survey,
+pub(super) struct RedisShard {
+    pub link: RedisLink,
+    pub survey: ServerSurvey,
     /// Set in a cluster.
-    assignment: Option<Assignment>,
+    assignment: Option<SlotAssignment>,
 }
 
-impl Database {
-    pub fn open(server: Server) -> Result<Database, Failure> {
-        let mut seed = Link::open(server)?;
+impl RedisDatabase {
+    pub fn open(server: RedisServer) -> Result<RedisDatabase, Failure> {
+        let mut seed = RedisLink::open(server)?;
         if !seed.info.is_cluster() {
-            return Ok(Database { shards: vec![Shard::new(seed, None)?], owners: Vec::new() });
+            return Ok(RedisDatabase { shards: vec![RedisShard::new(seed, None)?], owners: Vec::new() });
         }
-        let open = |server: Server| {
+        let open = |server: RedisServer| {
             let name = format!("primary {}", server.url);
-            Shard::of_primary(server).map_err(|failure| failure.at(name))
+            RedisShard::of_primary(server).map_err(|failure| failure.at(name))
         };
-        let shards: Vec<Shard> =
+        let shards: Vec<RedisShard> =
             cluster::primaries(&mut seed)?.into_iter().map(open).collect::<Result<_, _>>()?;
         let owners = cluster::owners(shards.iter().filter_map(|shard| shard.assignment.as_ref()))?;
-        Ok(Database { shards, owners })
+        Ok(RedisDatabase { shards, owners })
     }
 
     /// Runs `action` on each server in turn.
-    pub fn each(&mut self, mut action: impl FnMut(&mut Shard) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub fn each(
+        &mut self,
+        mut action: impl FnMut(&mut RedisShard) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         self.shards.iter_mut().try_for_each(|shard| {
             action(shard).map_err(|failure| match shard.assignment {
                 Some(_) => failure.at(format_args!("primary {}", shard.link.server.url)),
@@ -59,8 +62,8 @@ impl Database {
 
     /// Fails if slots have moved since the database was opened, or a replica has begun to sync anew.
     pub fn require_unchanged(&mut self) -> Result<(), Failure> {
-        self.each(|Shard { link, assignment, .. }| match assignment {
-            Some(before) if Assignment::read(link)? != *before => Err(slots_moved()),
+        self.each(|RedisShard { link, assignment, .. }| match assignment {
+            Some(before) if SlotAssignment::read(link)? != *before => Err(slots_moved()),
             Some(_) => Ok(()),
             None => link.refresh_info()?.require_synced(),
         })
@@ -69,7 +72,7 @@ impl Database {
     /// Like [`Self::require_unchanged`], but also fails for a replica that may be stale.
     pub fn require_current(&mut self) -> Result<(), Failure> {
         self.require_unchanged()?;
-        if self.shards.iter().all(|shard| shard.link.info.replication() == Replication::Current) {
+        if self.shards.iter().all(|shard| shard.link.info.replication() == ReplicationStatus::Current) {
             return Ok(());
         }
         let line = "the source is a replica that is not known to follow its primary; load from the primary";
@@ -79,7 +82,7 @@ impl Database {
     /// Fails if the login is restricted to some keys. Its rules are tried, since only administrators may
     /// read them.
     pub fn require_all_keys_visible(&mut self) -> Result<(), Failure> {
-        self.each(|Shard { link, assignment, .. }| {
+        self.each(|RedisShard { link, assignment, .. }| {
             let is_served =
                 |name: &[u8; 16]| assignment.as_ref().is_none_or(|it| it.has(redis_keyslot(name)));
             let names = std::iter::repeat_with(|| fastrand::u128(..).to_le_bytes());
@@ -137,18 +140,18 @@ fn hidden_keys(refusal: ReadError) -> Failure {
     )
 }
 
-impl Shard {
-    fn of_primary(server: Server) -> Result<Shard, Failure> {
-        let mut link = Link::open(server)?;
-        let assignment = Assignment::read(&mut link)?;
+impl RedisShard {
+    fn of_primary(server: RedisServer) -> Result<RedisShard, Failure> {
+        let mut link = RedisLink::open(server)?;
+        let assignment = SlotAssignment::read(&mut link)?;
         if !(0..cluster::SLOTS as u16).any(|slot| assignment.has(slot)) {
             return Err(slots_moved());
         }
-        Shard::new(link, Some(assignment))
+        RedisShard::new(link, Some(assignment))
     }
 
-    fn new(mut link: Link, assignment: Option<Assignment>) -> Result<Shard, Failure> {
+    fn new(mut link: RedisLink, assignment: Option<SlotAssignment>) -> Result<RedisShard, Failure> {
         link.info.require_synced()?;
-        Ok(Shard { survey: Survey::take(&mut link)?, link, assignment })
+        Ok(RedisShard { survey: ServerSurvey::take(&mut link)?, link, assignment })
     }
 }

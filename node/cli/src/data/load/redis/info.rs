@@ -1,18 +1,18 @@
 //! What a server says about itself. Hosted servers and restricted users often lack `INFO`; `HELLO`, which
 //! every user may send, then tells at least whether the server is a replica or a node of a cluster.
 
-use super::connection::{Connection, ReadError};
+use super::connection::{ReadError, SourceConnection};
 use crate::failure::{Failure, FailureKind};
 use redis::{Value, cmd};
 use std::collections::BTreeMap;
 
 /// The fields of `INFO`.
 #[derive(Default)]
-pub(super) struct Info(BTreeMap<String, String>);
+pub(super) struct SourceInfo(BTreeMap<String, String>);
 
 /// How a server's data relates to that of its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Replication {
+pub(super) enum ReplicationStatus {
     /// It is a primary, or a replica that follows one.
     Current,
     /// It has not received its primary's data since it started, or is receiving it anew.
@@ -23,21 +23,21 @@ pub(super) enum Replication {
     Unknown,
 }
 
-impl Info {
-    pub fn read(connection: &mut Connection) -> Result<Info, ReadError> {
+impl SourceInfo {
+    pub fn read(connection: &mut SourceConnection) -> Result<SourceInfo, ReadError> {
         if let Some(text) = connection.try_call::<String>(cmd("INFO"))? {
-            return Ok(Info::parse(&text));
+            return Ok(SourceInfo::parse(&text));
         }
         let hello: BTreeMap<String, Value> =
             connection.try_call(cmd("HELLO").arg(2).take())?.unwrap_or_default();
         let says = |name, text: &str| hello.get(name) == Some(&Value::BulkString(text.into()));
         let role = if says("role", "replica") { "slave" } else { "master" };
-        Ok(Info::parse(&format!("role:{role}\ncluster_enabled:{}", u8::from(says("mode", "cluster")))))
+        Ok(SourceInfo::parse(&format!("role:{role}\ncluster_enabled:{}", u8::from(says("mode", "cluster")))))
     }
 
-    pub fn parse(text: &str) -> Info {
+    pub fn parse(text: &str) -> SourceInfo {
         let fields = text.lines().filter_map(|line| line.split_once(':'));
-        Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        SourceInfo(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
     pub fn field(&self, name: &str) -> Option<&str> {
@@ -57,27 +57,27 @@ impl Info {
         self.field("cluster_enabled") == Some("1")
     }
 
-    pub fn replication(&self) -> Replication {
+    pub fn replication(&self) -> ReplicationStatus {
         if self.field("role") != Some("slave") {
-            return Replication::Current;
+            return ReplicationStatus::Current;
         }
         // A link that was never up has been down for -1 seconds or, before Redis 6.2, since 1970.
         let uptime_s = self.number("uptime_in_seconds").unwrap_or(i64::MAX);
         let was_up =
             self.number("master_link_down_since_seconds").is_some_and(|s| (0..=uptime_s).contains(&s));
         match self.field("master_link_status") {
-            None => Replication::Unknown,
-            Some("up") => Replication::Current,
+            None => ReplicationStatus::Unknown,
+            Some("up") => ReplicationStatus::Current,
             Some(_) if was_up && self.field("master_sync_in_progress") != Some("1") => {
-                Replication::Disconnected
+                ReplicationStatus::Disconnected
             }
-            Some(_) => Replication::Unsynced,
+            Some(_) => ReplicationStatus::Unsynced,
         }
     }
 
     /// Fails for a replica whose data says nothing about that of its primary.
     pub fn require_synced(&self) -> Result<(), Failure> {
-        if self.replication() != Replication::Unsynced {
+        if self.replication() != ReplicationStatus::Unsynced {
             return Ok(());
         }
         let line = "the source is a replica that has not synced with its primary; wait until `INFO replication` \
@@ -94,17 +94,17 @@ mod tests {
     fn replica_counts_as_synced_only_if_its_link_has_been_up() {
         let down = "role:slave uptime_in_seconds:60 master_link_status:down master_link_down_since_seconds";
         for (fields, expected) in [
-            ("role:master".to_owned(), Replication::Current),
-            ("role:slave master_link_status:up".to_owned(), Replication::Current),
-            ("role:slave".to_owned(), Replication::Unknown),
-            (format!("{down}:0"), Replication::Disconnected),
-            (format!("{down}:5 master_sync_in_progress:1"), Replication::Unsynced),
-            (format!("{down}:-1"), Replication::Unsynced),
-            (format!("{down}:1800000000"), Replication::Unsynced),
+            ("role:master".to_owned(), ReplicationStatus::Current),
+            ("role:slave master_link_status:up".to_owned(), ReplicationStatus::Current),
+            ("role:slave".to_owned(), ReplicationStatus::Unknown),
+            (format!("{down}:0"), ReplicationStatus::Disconnected),
+            (format!("{down}:5 master_sync_in_progress:1"), ReplicationStatus::Unsynced),
+            (format!("{down}:-1"), ReplicationStatus::Unsynced),
+            (format!("{down}:1800000000"), ReplicationStatus::Unsynced),
         ] {
-            let info = Info::parse(&fields.replace(' ', "\r\n"));
+            let info = SourceInfo::parse(&fields.replace(' ', "\r\n"));
             assert_eq!(info.replication(), expected, "{fields}");
-            assert_eq!(info.require_synced().is_err(), expected == Replication::Unsynced);
+            assert_eq!(info.require_synced().is_err(), expected == ReplicationStatus::Unsynced);
         }
     }
 }

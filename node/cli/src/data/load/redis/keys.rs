@@ -1,9 +1,9 @@
 //! The keys of a Redis database as a source of the bulk writer. Each one that fails is listed.
 
-use super::database::Database;
+use super::database::RedisDatabase;
 use super::reader::Event;
 use super::unusable::Unusable;
-use crate::data::bulk::{Job, Outcome, Row, Source, Target, queue};
+use crate::data::bulk::{BulkJob, BulkKeyspace, ImportRow, JobOutcome, JobSource, queue};
 use crate::data::saved::Piece;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
@@ -20,7 +20,7 @@ const SHOWN_KEY_BYTES_MAX: usize = 1024;
 
 /// The outcomes so far.
 #[derive(Default)]
-pub(super) struct Counts {
+pub(super) struct CopyCounts {
     /// The number of keys that the source had at the start.
     pub expected: Option<u64>,
     pub done: u64,
@@ -32,23 +32,23 @@ pub(super) struct Counts {
 /// The keys that the reader sends.
 pub(super) struct RedisKeys {
     /// Set once all keys have been read.
-    pub database: Option<Database>,
-    events: queue::Receiver<Event>,
-    target: Arc<Target>,
+    pub database: Option<RedisDatabase>,
+    events: queue::QueueReceiver<Event>,
+    target: Arc<BulkKeyspace>,
     verifies: bool,
     expiry_tolerance_ms: u64,
     bar: ProgressBar,
     progress_shown: Instant,
-    counts: Counts,
+    counts: CopyCounts,
     unusable: Unusable,
     /// The keys of scans that were cut short. A later scan counts them again.
     repeated: u64,
 }
 
-impl Source for RedisKeys {
+impl JobSource for RedisKeys {
     type Tag = Option<Piece>;
 
-    async fn next(&mut self) -> Result<Option<Job<Self::Tag>>, Failure> {
+    async fn next(&mut self) -> Result<Option<BulkJob<Self::Tag>>, Failure> {
         loop {
             match self.events.next().await.ok_or_else(|| Failure::bug("the reader thread panicked"))? {
                 Event::Connected { keys, has_exact_expiry } => {
@@ -73,7 +73,7 @@ impl Source for RedisKeys {
     }
 
     /// A collection in pieces counts with its last one, which fails if any has.
-    fn record(&mut self, Outcome { tag, key, result, .. }: Outcome<Self::Tag>) -> Result<(), Failure> {
+    fn record(&mut self, JobOutcome { tag, key, result, .. }: JobOutcome<Self::Tag>) -> Result<(), Failure> {
         let mut result = result.map_err(|error| error.failure);
         if let Some(Piece { offset, is_last }) = tag {
             if !is_last {
@@ -91,7 +91,7 @@ impl Source for RedisKeys {
 }
 
 impl RedisKeys {
-    pub fn new(events: queue::Receiver<Event>, target: Arc<Target>, verifies: bool) -> RedisKeys {
+    pub fn new(events: queue::QueueReceiver<Event>, target: Arc<BulkKeyspace>, verifies: bool) -> RedisKeys {
         RedisKeys {
             database: None,
             events,
@@ -100,14 +100,14 @@ impl RedisKeys {
             expiry_tolerance_ms: 0,
             bar: ProgressBar::hidden(),
             progress_shown: Instant::now(),
-            counts: Counts::default(),
+            counts: CopyCounts::default(),
             unusable: Unusable::default(),
             repeated: 0,
         }
     }
 
     /// Prints the warnings, and returns the counts. Those of a complete run have each key once.
-    pub fn finish(mut self, is_complete: bool) -> Counts {
+    pub fn finish(mut self, is_complete: bool) -> CopyCounts {
         self.bar.finish_and_clear();
         self.unusable.warnings(quoted).for_each(|warning| output::note(&warning));
         if is_complete {
@@ -120,12 +120,12 @@ impl RedisKeys {
         if self.verifies { "verifying" } else { "loading" }
     }
 
-    fn job(&mut self, row: Row) -> Job<Option<Piece>> {
+    fn job(&mut self, row: ImportRow) -> BulkJob<Option<Piece>> {
         self.unusable.inspect(&row);
         let piece = row.content.piece();
         match self.verifies {
-            true => Job::verify(piece, &self.target, row, self.expiry_tolerance_ms),
-            false => Job::store(piece, &self.target, row),
+            true => BulkJob::verify(piece, &self.target, row, self.expiry_tolerance_ms),
+            false => BulkJob::store(piece, &self.target, row),
         }
     }
 

@@ -1,11 +1,11 @@
 //! A connection to one server that is opened again when it is lost.
 //!
 //! The cursor of a scan is valid only in the process that issued it. After a restart or a failover it would
-//! silently skip keys. Invariant: the [generation](Link::generation) changes unless the new connection is
-//! known to reach the same process.
+//! silently skip keys. Invariant: the [generation](RedisLink::generation) changes unless the new connection
+//! is known to reach the same process.
 
-use super::connection::{Connection, ReadError, Server};
-use super::info::Info;
+use super::connection::{ReadError, RedisServer, SourceConnection};
+use super::info::SourceInfo;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_model::backoff;
@@ -18,10 +18,10 @@ const PAUSE_MS_FIRST: u64 = 100;
 const PAUSE_MS_MAX: u64 = 5_000;
 
 /// The way to one server.
-pub(super) struct Link {
-    pub server: Server,
+pub(super) struct RedisLink {
+    pub server: RedisServer,
     /// What the server last said about itself.
-    pub info: Info,
+    pub info: SourceInfo,
     /// The number of keys that the server had at the start.
     pub keys: Option<u64>,
     /// Counts the connections that may have reached another process.
@@ -30,25 +30,25 @@ pub(super) struct Link {
 }
 
 enum State {
-    Open(Box<Connection>),
+    Open(Box<SourceConnection>),
     /// The connection was closed to skip a reply.
     Closed,
     Lost,
 }
 
-impl Link {
+impl RedisLink {
     /// Connects once, so that a wrong address fails at once.
-    pub fn open(server: Server) -> Result<Link, Failure> {
-        let mut connection = Connection::open(&server)?;
-        let info = Info::read(&mut connection)?;
+    pub fn open(server: RedisServer) -> Result<RedisLink, Failure> {
+        let mut connection = SourceConnection::open(&server)?;
+        let info = SourceInfo::read(&mut connection)?;
         let keys = connection.try_call(cmd("DBSIZE"))?;
-        Ok(Link { server, info, keys, generation: 0, state: State::Open(Box::new(connection)) })
+        Ok(RedisLink { server, info, keys, generation: 0, state: State::Open(Box::new(connection)) })
     }
 
     /// Runs a step, and repeats it on a new connection if that is lost. Never returns [`ReadError::Lost`].
     pub fn run<T>(
         &mut self,
-        mut step: impl FnMut(&mut Connection) -> Result<T, ReadError>,
+        mut step: impl FnMut(&mut SourceConnection) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
         let mut reconnects = 0;
         loop {
@@ -68,8 +68,8 @@ impl Link {
     }
 
     /// Asks the server about itself again.
-    pub fn refresh_info(&mut self) -> Result<&Info, ReadError> {
-        self.info = self.run(Info::read)?;
+    pub fn refresh_info(&mut self) -> Result<&SourceInfo, ReadError> {
+        self.info = self.run(SourceInfo::read)?;
         Ok(&self.info)
     }
 
@@ -94,7 +94,7 @@ impl Link {
 
     fn attempt<T>(
         &mut self,
-        step: impl FnOnce(&mut Connection) -> Result<T, ReadError>,
+        step: impl FnOnce(&mut SourceConnection) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
         let mut connection = match std::mem::replace(&mut self.state, State::Lost) {
             State::Open(connection) => connection,
@@ -110,12 +110,12 @@ impl Link {
         result
     }
 
-    fn reconnect(&mut self, was_lost: bool) -> Result<Box<Connection>, ReadError> {
-        let mut connection = Connection::open(&self.server).map_err(|failure| match failure.kind {
+    fn reconnect(&mut self, was_lost: bool) -> Result<Box<SourceConnection>, ReadError> {
+        let mut connection = SourceConnection::open(&self.server).map_err(|failure| match failure.kind {
             FailureKind::Unreachable | FailureKind::Unavailable => ReadError::Lost(failure),
             _ => ReadError::Fatal(failure),
         })?;
-        let info = Info::read(&mut connection)?;
+        let info = SourceInfo::read(&mut connection)?;
         info.require_synced().map_err(ReadError::Lost)?;
         let is_same_process = match self.info.field("run_id") {
             Some(id) => info.field("run_id") == Some(id),

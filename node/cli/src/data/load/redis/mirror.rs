@@ -6,9 +6,9 @@
 //! Invariant: a key is deleted only if its primary has just denied having it, the primaries still have the
 //! slots with which the copy began, and the key was not written since then.
 
-use super::database::Database;
+use super::database::RedisDatabase;
 use super::keys::{printable_failure, quoted};
-use crate::data::bulk::{Job, Outcome, Source, Target, queue};
+use crate::data::bulk::{BulkJob, BulkKeyspace, JobOutcome, JobSource, queue};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use anser_client::scan::Scan;
@@ -47,9 +47,9 @@ type Next<T> = Result<Option<T>, Failure>;
 
 /// The keys that the source lacks, as a source of the bulk writer.
 pub(super) struct ExtraKeys {
-    keys: queue::Receiver<Next<Key>>,
+    keys: queue::QueueReceiver<Next<Key>>,
     scanner: JoinHandle<()>,
-    target: Arc<Target>,
+    target: Arc<BulkKeyspace>,
     treatment: Treatment,
     bar: ProgressBar,
     extra: Extra,
@@ -57,7 +57,7 @@ pub(super) struct ExtraKeys {
 
 impl ExtraKeys {
     /// Starts a task that scans the keyspace, and a thread that asks the source.
-    pub fn start(database: Database, target: Arc<Target>, treatment: Treatment) -> ExtraKeys {
+    pub fn start(database: RedisDatabase, target: Arc<BulkKeyspace>, treatment: Treatment) -> ExtraKeys {
         let bar = progress::bar("looking for extra keys", None, false);
         let (batch_sender, batches) = mpsc::channel(1);
         let scan = target.keyspace.scan().keys_only();
@@ -81,17 +81,17 @@ impl ExtraKeys {
     }
 }
 
-impl Source for ExtraKeys {
+impl JobSource for ExtraKeys {
     type Tag = ();
 
-    async fn next(&mut self) -> Result<Option<Job<()>>, Failure> {
+    async fn next(&mut self) -> Result<Option<BulkJob<()>>, Failure> {
         while let Some(key) = self.keys.next().await.ok_or_else(|| Failure::bug("a thread panicked"))?? {
             self.extra.found += 1;
             match self.treatment {
                 Treatment::Count => {}
                 Treatment::List => self.list("not verified", &key, "the source does not have this key"),
                 Treatment::Delete { started_at_ms } => {
-                    return Ok(Some(Job::delete_if_older((), &self.target, key, started_at_ms)));
+                    return Ok(Some(BulkJob::delete_if_older((), &self.target, key, started_at_ms)));
                 }
                 Treatment::Refuse => return Err(empty_source()),
             }
@@ -99,7 +99,7 @@ impl Source for ExtraKeys {
         Ok(None)
     }
 
-    fn record(&mut self, Outcome { key, result, .. }: Outcome<()>) -> Result<(), Failure> {
+    fn record(&mut self, JobOutcome { key, result, .. }: JobOutcome<()>) -> Result<(), Failure> {
         match result.map_err(|error| printable_failure(&error.failure)) {
             Ok(()) => self.extra.deleted += 1,
             Err(Failure { kind: FailureKind::Conflict, line }) => {
@@ -144,10 +144,10 @@ async fn next_batch(scan: &mut Scan) -> Next<Vec<Key>> {
 }
 
 fn send_lacking(
-    mut database: Database,
+    mut database: RedisDatabase,
     mut batches: mpsc::Receiver<Next<Vec<Key>>>,
     treatment: Treatment,
-    sender: &queue::Sender<Next<Key>>,
+    sender: &queue::QueueSender<Next<Key>>,
 ) -> Result<(), Failure> {
     let stopped = || Failure::bug("the scan of the keyspace has stopped");
     let needs_certainty = treatment != Treatment::Count;

@@ -2,7 +2,7 @@
 
 use super::commands::{self, Strings, too_large};
 use super::connection::ReadError;
-use super::link::Link;
+use super::link::RedisLink;
 use super::pieces::Size;
 use super::spool::Spool;
 use crate::failure::Failure;
@@ -33,7 +33,7 @@ struct Page {
 
 impl PagedRead<'_> {
     /// Reads all elements. The pages start small, and grow while their replies are small.
-    pub fn run(mut self, link: &mut Link) -> Result<Spool, ReadError> {
+    pub fn run(mut self, link: &mut RedisLink) -> Result<Spool, ReadError> {
         let PagedRead { key, kind, .. } = self;
         let length: usize = link.call(commands::length(key, kind))?;
         let mut spool = Spool::new(kind);
@@ -79,7 +79,7 @@ impl PagedRead<'_> {
         Ok(spool)
     }
 
-    fn read_page(&self, link: &mut Link, cursor: u64, count: u64) -> Result<Page, ReadError> {
+    fn read_page(&self, link: &mut RedisLink, cursor: u64, count: u64) -> Result<Page, ReadError> {
         let request = commands::page(self.key, self.kind, cursor, count);
         if self.kind == Kind::List {
             let strings: Strings = link.call(request)?;

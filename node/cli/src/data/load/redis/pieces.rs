@@ -2,7 +2,7 @@
 
 use super::commands;
 use super::connection::ReadError;
-use super::spool::Element;
+use super::spool::SpooledElement;
 use crate::data::saved::{Piece, SavedKey};
 use anser_client::Key;
 use anser_client::types::StoredCollection;
@@ -25,7 +25,7 @@ impl Size {
         Size { is_linearizable, bytes: 0 }
     }
 
-    pub fn add(&mut self, element: &Element) -> Result<(), ReadError> {
+    pub fn add(&mut self, element: &SpooledElement) -> Result<(), ReadError> {
         let bytes = element_bytes(element);
         self.bytes += bytes;
         if bytes > MERGED_BYTES_MAX {
@@ -43,24 +43,24 @@ impl Size {
 }
 
 /// A collection that is being passed on.
-pub(super) struct Pieces {
+pub(super) struct PieceCutter {
     key: Key,
     kind: Kind,
     expires_at_ms: Option<u64>,
     /// Only a linearizable keyspace takes a collection in several pieces.
     is_linearizable: bool,
-    elements: Vec<Element>,
+    elements: Vec<SpooledElement>,
     bytes: usize,
     offset: u64,
 }
 
-impl Pieces {
-    pub fn new(key: Key, kind: Kind, expires_at_ms: Option<u64>, is_linearizable: bool) -> Pieces {
-        Pieces { key, kind, expires_at_ms, is_linearizable, elements: Vec::new(), bytes: 0, offset: 0 }
+impl PieceCutter {
+    pub fn new(key: Key, kind: Kind, expires_at_ms: Option<u64>, is_linearizable: bool) -> PieceCutter {
+        PieceCutter { key, kind, expires_at_ms, is_linearizable, elements: Vec::new(), bytes: 0, offset: 0 }
     }
 
     /// Adds an element, and returns the piece before it if that is full.
-    pub fn push(&mut self, element: Element) -> Result<Option<SavedKey>, ReadError> {
+    pub fn push(&mut self, element: SpooledElement) -> Result<Option<SavedKey>, ReadError> {
         let bytes = element_bytes(&element);
         let is_full = self.bytes + bytes > PIECE_BYTES_MAX;
         let full = if is_full && self.is_linearizable { self.take(false)? } else { None };
@@ -91,7 +91,7 @@ impl Pieces {
     }
 }
 
-fn element_bytes((name, content): &Element) -> usize {
+fn element_bytes((name, content): &SpooledElement) -> usize {
     name.len() + content.len() + ELEMENT_OVERHEAD_BYTES
 }
 

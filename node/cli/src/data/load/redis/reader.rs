@@ -5,12 +5,12 @@
 //! unless it has been deleted. A step that loses its connection has passed on nothing that it repeats.
 
 use super::commands::{self, Described, Strings, on_key, too_large};
-use super::connection::{Connection, ReadError, Server};
-use super::database::{Database, Shard};
-use super::link::Link;
+use super::connection::{ReadError, RedisServer, SourceConnection};
+use super::database::{RedisDatabase, RedisShard};
+use super::link::RedisLink;
 use super::paged::{PAGE_ELEMENTS_MAX, PagedRead, cannot_spool};
-use super::pieces::{Pieces, Size};
-use super::survey::Survey;
+use super::pieces::{PieceCutter, Size};
+use super::survey::ServerSurvey;
 use crate::data::backup::contents::now_ms;
 use crate::data::bulk::queue;
 use crate::data::saved::SavedKey;
@@ -51,11 +51,11 @@ pub(super) enum Event {
         keys: u64,
     },
     /// The last event. It hands over the connections.
-    Ended(Result<Database, Failure>),
+    Ended(Result<RedisDatabase, Failure>),
 }
 
 /// Starts the thread. It ends when the receiver is dropped.
-pub(super) fn start(server: Server, is_linearizable: bool) -> queue::Receiver<Event> {
+pub(super) fn start(server: RedisServer, is_linearizable: bool) -> queue::QueueReceiver<Event> {
     let (sender, events) = queue::new();
     std::thread::spawn(move || {
         let result = read_database(server, is_linearizable, &sender);
@@ -65,11 +65,11 @@ pub(super) fn start(server: Server, is_linearizable: bool) -> queue::Receiver<Ev
 }
 
 fn read_database(
-    server: Server,
+    server: RedisServer,
     is_linearizable: bool,
-    sender: &queue::Sender<Event>,
-) -> Result<Database, Failure> {
-    let mut database = Database::open(server)?;
+    sender: &queue::QueueSender<Event>,
+) -> Result<RedisDatabase, Failure> {
+    let mut database = RedisDatabase::open(server)?;
     let shards = || database.shards.iter();
     for warning in shards().flat_map(|shard| &shard.survey.warnings).collect::<BTreeSet<_>>() {
         output::note(&format!("warning: {warning}"));
@@ -77,14 +77,14 @@ fn read_database(
     let keys = shards().try_fold(0, |sum: u64, shard| sum.checked_add(shard.link.keys?));
     let has_exact_expiry = shards().all(|shard| shard.survey.has_exact_expiry);
     send(sender, Event::Connected { keys, has_exact_expiry })?;
-    database.each(|Shard { link, survey, .. }| {
+    database.each(|RedisShard { link, survey, .. }| {
         Reader { survey, is_linearizable, sender, keys_read: 0 }.read_server(link)
     })?;
     database.require_unchanged()?;
     Ok(database)
 }
 
-fn send(sender: &queue::Sender<Event>, event: Event) -> Result<(), ReadError> {
+fn send(sender: &queue::QueueSender<Event>, event: Event) -> Result<(), ReadError> {
     let bytes = match &event {
         Event::Read(saved) => saved.bytes(),
         Event::Refused { key, .. } => key.len(),
@@ -96,15 +96,15 @@ fn send(sender: &queue::Sender<Event>, event: Event) -> Result<(), ReadError> {
 
 /// Reads one server.
 struct Reader<'a> {
-    survey: &'a Survey,
+    survey: &'a ServerSurvey,
     is_linearizable: bool,
-    sender: &'a queue::Sender<Event>,
+    sender: &'a queue::QueueSender<Event>,
     /// The keys that the current scan has passed on.
     keys_read: u64,
 }
 
 impl Reader<'_> {
-    fn read_server(mut self, link: &mut Link) -> Result<(), Failure> {
+    fn read_server(mut self, link: &mut RedisLink) -> Result<(), Failure> {
         for _ in 0..SCANS_MAX {
             if self.scan(link)? {
                 return Ok(());
@@ -119,7 +119,7 @@ impl Reader<'_> {
     }
 
     /// Reads all keys. Returns false if the cursor has become void.
-    fn scan(&mut self, link: &mut Link) -> Result<bool, ReadError> {
+    fn scan(&mut self, link: &mut RedisLink) -> Result<bool, ReadError> {
         let generation = link.generation;
         let mut cursor = 0;
         loop {
@@ -133,7 +133,7 @@ impl Reader<'_> {
         }
     }
 
-    fn describe(&self, link: &mut Link, names: Strings) -> Result<Vec<Described>, ReadError> {
+    fn describe(&self, link: &mut RedisLink, names: Strings) -> Result<Vec<Described>, ReadError> {
         let mut keys = Vec::new();
         for name in names.into_iter().map(Bytes::from) {
             let key = Key::new(name.clone()).map_err(|error| ReadError::Refused(error.to_string()));
@@ -159,7 +159,7 @@ impl Reader<'_> {
         Ok(described)
     }
 
-    fn read_values(&mut self, link: &mut Link, keys: Vec<Described>) -> Result<(), ReadError> {
+    fn read_values(&mut self, link: &mut RedisLink, keys: Vec<Described>) -> Result<(), ReadError> {
         let (mut paged, mut unread): (VecDeque<_>, VecDeque<_>) =
             keys.into_iter().partition(|one| match one.kind {
                 Kind::String => false,
@@ -182,7 +182,7 @@ impl Reader<'_> {
     /// Reads the values and expiry times of the first keys in one pipeline, and removes each that is done.
     fn read_first_values(
         &mut self,
-        connection: &mut Connection,
+        connection: &mut SourceConnection,
         unread: &mut VecDeque<Described>,
     ) -> Result<(), ReadError> {
         let mut requests = Vec::new();
@@ -208,7 +208,7 @@ impl Reader<'_> {
 
     fn receive_value(
         &mut self,
-        connection: &mut Connection,
+        connection: &mut SourceConnection,
         Described { key, kind, .. }: &Described,
         sent_at_ms: u64,
     ) -> Result<(), ReadError> {
@@ -237,14 +237,14 @@ impl Reader<'_> {
         let elements = commands::elements(*kind, strings?)?;
         let mut size = Size::new(self.is_linearizable);
         elements.iter().try_for_each(|element| size.add(element))?;
-        let mut pieces = Pieces::new(key.clone(), *kind, expires_at_ms, self.is_linearizable);
+        let mut pieces = PieceCutter::new(key.clone(), *kind, expires_at_ms, self.is_linearizable);
         for element in elements {
             self.pass_on(pieces.push(element)?)?;
         }
         self.pass_on(pieces.finish()?)
     }
 
-    fn read_pages(&mut self, link: &mut Link, key: &Key, kind: Kind) -> Result<(), ReadError> {
+    fn read_pages(&mut self, link: &mut RedisLink, key: &Key, kind: Kind) -> Result<(), ReadError> {
         if kind == Kind::String {
             return Err(too_large());
         }
@@ -253,7 +253,7 @@ impl Reader<'_> {
             return Ok(());
         }
         let mut pieces =
-            Pieces::new(key.clone(), kind, self.expiry_time(expiry, now_ms()), self.is_linearizable);
+            PieceCutter::new(key.clone(), kind, self.expiry_time(expiry, now_ms()), self.is_linearizable);
         let size = Size::new(self.is_linearizable);
         let generation = link.generation;
         let read = PagedRead { key, kind, may_expire_fields: self.survey.may_expire_fields, size }.run(link);

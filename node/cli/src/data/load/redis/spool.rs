@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 16 * 1024;
 const MEMORY_FILE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The name and content of an element.
-pub(super) type Element = (Bytes, Bytes);
+pub(super) type SpooledElement = (Bytes, Bytes);
 
 /// The elements of one collection.
 pub(super) struct Spool {
@@ -54,7 +54,7 @@ impl Spool {
     }
 
     /// Adds an element. Must not follow [`Self::next_run`].
-    pub fn push(&mut self, (name, content): &Element) -> io::Result<()> {
+    pub fn push(&mut self, (name, content): &SpooledElement) -> io::Result<()> {
         let [first_byte, ..] = xxh3_64(name).to_be_bytes();
         let bucket = self.buckets.entry(if self.kind == Kind::List { 0 } else { first_byte }).or_default();
         put_length_prefixed(&mut bucket.tail, name);
@@ -70,7 +70,7 @@ impl Spool {
 
     /// Removes and returns the next elements in order; `None` at the end. A name that the source's scan
     /// repeated is returned once.
-    pub fn next_run(&mut self) -> io::Result<Option<Vec<Element>>> {
+    pub fn next_run(&mut self) -> io::Result<Option<Vec<SpooledElement>>> {
         let Some(mut first) = self.buckets.first_entry() else { return Ok(None) };
         let mut encoded = Vec::new();
         if self.kind == Kind::List
@@ -101,7 +101,7 @@ impl Chunk {
     }
 }
 
-fn decode(encoded: &Bytes) -> Vec<Element> {
+fn decode(encoded: &Bytes) -> Vec<SpooledElement> {
     let mut reader = ByteReader::new(encoded);
     let mut next = || reader.length_prefixed().map(|part| encoded.slice_ref(part));
     std::iter::from_fn(|| next().zip(next())).collect()
@@ -115,11 +115,11 @@ mod tests {
     };
 
     /// Enough for several chunks per bucket, and a file on disk.
-    fn elements() -> impl Iterator<Item = Element> {
+    fn elements() -> impl Iterator<Item = SpooledElement> {
         (0..10_000).map(|number| (Bytes::from(format!("{number}")), Bytes::from(format!("{number:01000}"))))
     }
 
-    fn spooled(kind: Kind, elements: impl Iterator<Item = Element>) -> Vec<Element> {
+    fn spooled(kind: Kind, elements: impl Iterator<Item = SpooledElement>) -> Vec<SpooledElement> {
         let mut spool = Spool::new(kind);
         elements.for_each(|element| spool.push(&element).unwrap());
         assert!(spool.file.is_rolled());

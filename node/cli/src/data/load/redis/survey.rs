@@ -3,8 +3,8 @@
 //! Hosted servers and restricted users lack some commands, so every question here is optional.
 
 use super::connection::ReadError;
-use super::info::Replication;
-use super::link::Link;
+use super::info::ReplicationStatus;
+use super::link::RedisLink;
 use crate::failure::{Failure, FailureKind};
 use redis::{Value, cmd};
 
@@ -12,7 +12,7 @@ use redis::{Value, cmd};
 const PROBED_KEY: &str = "anser-load-probe";
 
 /// What is known of a server before its keys are read.
-pub(super) struct Survey {
+pub(super) struct ServerSurvey {
     /// Whether the server reports absolute expiry times, as Redis does from 7.0.
     pub has_exact_expiry: bool,
     /// Whether single fields of hashes may have expiry times, which Anser cannot store.
@@ -20,8 +20,8 @@ pub(super) struct Survey {
     pub warnings: Vec<String>,
 }
 
-impl Survey {
-    pub fn take(link: &mut Link) -> Result<Survey, Failure> {
+impl ServerSurvey {
+    pub fn take(link: &mut RedisLink) -> Result<ServerSurvey, Failure> {
         let database = link.server.url.database;
         let mut warnings = Vec::from_iter(replica_warning(link)?.map(str::to_owned));
         for other in link.info.databases().filter(|other| *other != database) {
@@ -34,7 +34,7 @@ impl Survey {
         let counts = link.info.field(&format!("db{database}")).unwrap_or_default();
         let has_no_field_ttl =
             counts.split(',').any(|count| ["subexpiry=0", "keys_with_volatile_items=0"].contains(&count));
-        Ok(Survey {
+        Ok(ServerSurvey {
             has_exact_expiry: has_command(link, "PEXPIRETIME", &[])?,
             may_expire_fields: !has_no_field_ttl && has_command(link, "HPTTL", &["FIELDS", "1", "field"])?,
             warnings,
@@ -43,11 +43,11 @@ impl Survey {
 }
 
 /// Sends a read of a made-up key.
-fn has_command(link: &mut Link, name: &str, arguments: &[&str]) -> Result<bool, ReadError> {
+fn has_command(link: &mut RedisLink, name: &str, arguments: &[&str]) -> Result<bool, ReadError> {
     link.run(|connection| connection.knows(cmd(name).arg(PROBED_KEY).arg(arguments).take()))
 }
 
-fn has_functions(link: &mut Link) -> Result<bool, ReadError> {
+fn has_functions(link: &mut RedisLink) -> Result<bool, ReadError> {
     if let Some(libraries) = link.info.number("number_of_libraries") {
         return Ok(libraries > 0);
     }
@@ -56,17 +56,17 @@ fn has_functions(link: &mut Link) -> Result<bool, ReadError> {
     Ok(libraries.is_some_and(|libraries| !libraries.is_empty()))
 }
 
-fn replica_warning(link: &Link) -> Result<Option<&'static str>, Failure> {
+fn replica_warning(link: &RedisLink) -> Result<Option<&'static str>, Failure> {
     match link.info.replication() {
-        Replication::Disconnected => Ok(Some("this replica has lost its primary, so it may be stale")),
-        Replication::Unknown if link.keys.is_none_or(|keys| keys == 0) => Err(Failure::new(
+        ReplicationStatus::Disconnected => Ok(Some("this replica has lost its primary, so it may be stale")),
+        ReplicationStatus::Unknown if link.keys.is_none_or(|keys| keys == 0) => Err(Failure::new(
             FailureKind::Unavailable,
             "the source is an empty replica that may not have synced; give the user +info, or load from the \
              primary",
         )),
-        Replication::Unknown => {
+        ReplicationStatus::Unknown => {
             Ok(Some("this replica may be stale; give the user +info to have that checked"))
         }
-        Replication::Current | Replication::Unsynced => Ok(None),
+        ReplicationStatus::Current | ReplicationStatus::Unsynced => Ok(None),
     }
 }

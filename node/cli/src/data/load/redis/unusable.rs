@@ -2,7 +2,7 @@
 //!
 //! Redis has no types for HyperLogLogs and geospatial indexes, so they are recognized by their content.
 
-use crate::data::bulk::{Content, Row};
+use crate::data::bulk::{Content, ImportRow};
 use anser_client::Key;
 use anser_model::operation::{Collection, Kind, MERGED_BYTES_MAX, Score};
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ struct Found {
 
 impl Unusable {
     /// Inspects a key, or the next piece of one.
-    pub fn inspect(&mut self, row: &Row) {
+    pub fn inspect(&mut self, row: &ImportRow) {
         match &row.content {
             Content::Versions(versions, _) if versions.iter().any(|it| is_hyperloglog(&it.value)) => {
                 self.add(Reason::HyperLogLog, &row.key);
@@ -149,7 +149,7 @@ mod tests {
             ("medium", list(1, 0, false)),
             ("medium", list(1, 1, true)),
         ] {
-            unusable.inspect(&Row { key: Key::new(key).unwrap(), content });
+            unusable.inspect(&ImportRow { key: Key::new(key).unwrap(), content });
         }
         let warnings: Vec<_> = unusable.warnings(|key| key.escape_ascii().to_string()).collect();
         let expected = ["visitors, are HyperLogLogs", "places, may be geospatial", "large, are collections"];

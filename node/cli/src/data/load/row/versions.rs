@@ -117,18 +117,18 @@ fn expiry(raw: &RawValue) -> Result<u64, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::bulk::Row;
+    use crate::data::bulk::ImportRow;
     use crate::data::export;
-    use crate::data::load::record::Record;
+    use crate::data::load::record::InputRecord;
     use crate::data::load::row;
     use crate::data::load::source::{self, ParseOptions};
     use crate::data::saved::SavedKey;
     use anser_client::Key;
     use bytes::Bytes;
 
-    fn rows(mut text: &[u8]) -> Vec<Result<Row, String>> {
+    fn rows(mut text: &[u8]) -> Vec<Result<ImportRow, String>> {
         let mut rows = Vec::new();
-        let mut sink = |record: Record| {
+        let mut sink = |record: InputRecord| {
             rows.push(record.row);
             true
         };
@@ -136,7 +136,11 @@ mod tests {
         rows
     }
 
-    fn exported(key: &Key, versions: &[StoredValue], revision: Option<Revision>) -> Vec<Result<Row, String>> {
+    fn exported(
+        key: &Key,
+        versions: &[StoredValue],
+        revision: Option<Revision>,
+    ) -> Vec<Result<ImportRow, String>> {
         let saved = SavedKey {
             key: key.clone(),
             versions: versions.to_vec(),
@@ -149,8 +153,8 @@ mod tests {
         rows(&line)
     }
 
-    fn plain(key: &'static str, value: &'static str) -> Result<Row, String> {
-        Ok(Row { key: Key::new(key).unwrap(), content: Content::Value(Bytes::from(value)) })
+    fn plain(key: &'static str, value: &'static str) -> Result<ImportRow, String> {
+        Ok(ImportRow { key: Key::new(key).unwrap(), content: Content::Value(Bytes::from(value)) })
     }
 
     #[test]
@@ -179,7 +183,7 @@ mod tests {
         for sample in samples.map(Bytes::copy_from_slice) {
             let key = Key::new(sample.clone()).unwrap_or(Key::new("k").unwrap());
             let read_back = |versions: &[StoredValue]| exported(&key, versions, None);
-            let row = |content| [Ok(Row { key: key.clone(), content })];
+            let row = |content| [Ok(ImportRow { key: key.clone(), content })];
             let versions = [None, Some(u64::MAX - 1)].map(|at| StoredValue::new(sample.clone(), at));
             assert_eq!(read_back(&versions[..1]), row(Content::Value(sample.clone())));
             assert_eq!(read_back(&versions[1..]), row(Content::Versions(versions[1..].to_vec(), None)));
@@ -220,7 +224,7 @@ mod tests {
             let collection = saved.collections[0].clone();
             let hidden = saved.hidden();
             let content = Content::Collection { collection, hidden, revision, piece: None };
-            assert_eq!(rows(&line), [Ok(Row { key: saved.key, content })]);
+            assert_eq!(rows(&line), [Ok(ImportRow { key: saved.key, content })]);
         }
         let text = r#"{"type":"set","items":["a"]}"#;
         assert_eq!(rows(format!(r#"{{"key":"k","value":{text}}}"#).as_bytes()), [plain("k", text)]);
@@ -232,7 +236,7 @@ mod tests {
         for value in ["[]", r#"[{"key":"a","value":1}]"#] {
             let versions = vec![StoredValue::new(value, None)];
             let content = Content::Versions(versions.clone(), None);
-            assert_eq!(exported(&key, &versions, None), [Ok(Row { key: key.clone(), content })]);
+            assert_eq!(exported(&key, &versions, None), [Ok(ImportRow { key: key.clone(), content })]);
         }
     }
 

@@ -17,13 +17,13 @@ pub(super) struct SplitRow {
 }
 
 /// A reader of the remaining rows.
-pub(super) struct Rows<'a> {
+pub(super) struct CsvRows<'a> {
     pub lines: Lines<'a>,
     pub separator: char,
     pub plain_quotes: bool,
 }
 
-impl Rows<'_> {
+impl CsvRows<'_> {
     /// The next row that is not blank.
     pub fn next(&mut self) -> Result<Option<SplitRow>, Failure> {
         while let Some(first) = self.lines.next_non_blank()? {

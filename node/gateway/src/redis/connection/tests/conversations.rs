@@ -1,10 +1,10 @@
 //! Tests with a client that reads replies before it sends more: the state that errors leave, the codes that
 //! libraries retry on, and the time limits. Time is virtual.
 
-use super::{Connection, Fault, coordinator};
+use super::{Fault, RedisConnection, coordinator};
 use crate::config::{Conditional, Config};
-use crate::redis::session::{Service, Session};
-use crate::store::fake::{self, Fake};
+use crate::redis::session::{RedisService, Session};
+use crate::store::fake::{self, FakeNode};
 use anser_model::ring::{Change, ChangeId, Properties, Record};
 use anser_model::{Key, KeyspaceId, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure};
@@ -54,18 +54,22 @@ impl Client {
 }
 
 /// Runs a test, which can open connections, against a node that has no ring record yet.
-fn start(fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
+fn start(fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &FakeNode)) {
     start_with(fake::config(), fault, test);
 }
 
 /// Like [`start`], with other settings.
-pub(super) fn start_with(config: Config, fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
+pub(super) fn start_with(
+    config: Config,
+    fault: Fault,
+    test: impl AsyncFnOnce(&dyn Fn() -> Client, &FakeNode),
+) {
     fake::run_with(config, coordinator(fault), async |store, caller, fake| {
-        let service = Rc::new(Service::new(store.clone()));
+        let service = Rc::new(RedisService::new(store.clone()));
         let connect = || {
             let (near, far) = tokio::io::duplex(1 << 20);
             let client = service.clients.add(store.config().reported_address());
-            let connection = Connection::new(
+            let connection = RedisConnection::new(
                 Session::new(service.clone(), client, Some(caller.clone())),
                 far,
                 store.sockets().watch_nothing(),
@@ -79,7 +83,7 @@ pub(super) fn start_with(config: Config, fault: Fault, test: impl AsyncFnOnce(&d
 }
 
 /// Runs a test with one connection to a node that serves.
-fn converse(fault: Fault, test: impl AsyncFnOnce(&mut Client, &Fake)) {
+fn converse(fault: Fault, test: impl AsyncFnOnce(&mut Client, &FakeNode)) {
     start(fault, async |connect, fake| {
         fake.join(fake::record());
         test(&mut connect(), fake).await;
@@ -93,7 +97,7 @@ fn record_with(keyspace: &str) -> Record {
 }
 
 /// The keyspace and key of each request.
-fn targets(fake: &Fake) -> Vec<String> {
+fn targets(fake: &FakeNode) -> Vec<String> {
     let target = |request: &ClientRequest| match request {
         ClientRequest::Execute(execute) => format!("{}/{}", execute.keyspace, execute.key),
         other => panic!("{other:?}"),

@@ -1,10 +1,10 @@
 //! Tests of the charge and the encoding of large replies. Time is virtual.
 
 use super::conversations::{Client, start_with};
-use super::{CloseReason, Connection, Writes, coordinator};
+use super::{CloseReason, RedisConnection, Writes, coordinator};
 use crate::config::Config;
-use crate::redis::session::clients::Usage;
-use crate::redis::session::{Service, Session};
+use crate::redis::session::clients::ClientMemory;
+use crate::redis::session::{RedisService, Session};
 use crate::store::fake;
 use std::rc::Rc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ async fn fill_budget(connect: &dyn Fn() -> Client) -> [Client; 2] {
     let holders = [start_reading(connect()).await, start_reading(connect()).await];
     let clients = &holders[0].session.service.clients;
     let other = clients.add(([127, 0, 0, 1], 1).into());
-    clients.report(&other, Usage { own: 20 * MIB - clients.bytes() - MIB, shared: 0 });
+    clients.report(&other, ClientMemory { own: 20 * MIB - clients.bytes() - MIB, shared: 0 });
     holders
 }
 
@@ -132,11 +132,11 @@ fn writes_of(input: &str, buffer_bytes_max: usize) -> (Vec<String>, CloseReason)
         coordinator(|_, _| None),
         async |store, caller, fake| {
             fake.join(fake::record());
-            let service = Rc::new(Service::new(store.clone()));
+            let service = Rc::new(RedisService::new(store.clone()));
             let client = service.clients.add(store.config().reported_address());
             let session = Session::new(service, client, Some(caller.clone()));
             let stream = tokio::io::join(input.as_bytes(), Writes(&mut writes));
-            reason = Some(Connection::new(session, stream, store.sockets().watch_nothing()).run().await);
+            reason = Some(RedisConnection::new(session, stream, store.sockets().watch_nothing()).run().await);
         },
     );
     (writes, reason.unwrap())

@@ -22,17 +22,17 @@ impl BroadcastBytes {
     }
 }
 
-pub(crate) struct Broadcast {
+pub(crate) struct SharedMessage {
     encoded: Box<[u8]>,
     total: BroadcastBytes,
 }
 
-impl Broadcast {
-    pub(crate) fn new(frame: &Frame, protocol: Protocol, total: &BroadcastBytes) -> Rc<Broadcast> {
+impl SharedMessage {
+    pub(crate) fn new(frame: &Frame, protocol: Protocol, total: &BroadcastBytes) -> Rc<SharedMessage> {
         let mut encoded = BytesMut::new();
         frame.encode(protocol, &mut encoded);
         total.0.update(|total| total + OVERHEAD_BYTES + encoded.len());
-        Rc::new(Broadcast { encoded: Vec::from(encoded).into(), total: total.clone() })
+        Rc::new(SharedMessage { encoded: Vec::from(encoded).into(), total: total.clone() })
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -40,7 +40,7 @@ impl Broadcast {
     }
 }
 
-impl Drop for Broadcast {
+impl Drop for SharedMessage {
     fn drop(&mut self) {
         self.total.0.update(|total| total - OVERHEAD_BYTES - self.encoded.len());
     }

@@ -3,7 +3,7 @@
 //! Invariant: a subscription is in effect before its confirmation, and its connection gets messages only
 //! while it has a read grant.
 
-use super::broadcast::Broadcast;
+use super::broadcast::SharedMessage;
 use super::events::{EVENTS, adds_only_events, is_event};
 use super::topics::Topic;
 use super::{census, open_inbox};
@@ -97,7 +97,7 @@ fn unsubscribe(session: &Session, topics: Vec<Topic>) -> Vec<Frame> {
 }
 
 /// Removes a connection's queued messages, unless it must close.
-pub(crate) fn take_messages(session: &Session) -> Result<Vec<Rc<Broadcast>>, CloseReason> {
+pub(crate) fn take_messages(session: &Session) -> Result<Vec<Rc<SharedMessage>>, CloseReason> {
     let mut subscriber = session.client.subscriber.borrow_mut();
     let caller = session.caller().map_err(|_| CloseReason::Access)?;
     if !subscriber

@@ -7,7 +7,7 @@ use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
 use anser_model::KeyspaceId;
 use anser_model::ring::Permission;
-use anser_proto::channel::{ChannelReply, ChannelRequest, Message};
+use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest};
 use anser_resp::{Frame, Publication};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -39,11 +39,11 @@ impl Audience {
 }
 
 /// The messages of one command. Each run of a script replaces those of the run before it.
-pub(crate) type Held = Rc<RefCell<Vec<Publication>>>;
+pub(crate) type HeldMessages = Rc<RefCell<Vec<Publication>>>;
 
 /// The messages of a transaction or a script, in order, until its writes have succeeded.
 #[derive(Default)]
-pub(crate) struct Outgoing(Vec<Held>);
+pub(crate) struct Outgoing(Vec<HeldMessages>);
 
 impl Outgoing {
     /// Adds a message, and returns the reply of its command.
@@ -57,7 +57,7 @@ impl Outgoing {
     }
 
     /// Adds the messages that a script will have after its last run.
-    pub fn add_script(&mut self, held: &Held) {
+    pub fn add_script(&mut self, held: &HeldMessages) {
         self.0.push(Rc::clone(held));
     }
 
@@ -95,7 +95,7 @@ pub(crate) async fn publish_pipelined(
 /// Queues the messages for the other members, and waits until this node's subscribers have them.
 async fn publish(session: &Session, publications: Vec<Publication>) -> Result<(), StoreError> {
     let keyspace = Audience::of(session)?.keyspace;
-    let messages = publications.into_iter().map(|Publication { channel, payload }| Message {
+    let messages = publications.into_iter().map(|Publication { channel, payload }| ChannelMessage {
         keyspace,
         channel,
         payload,
@@ -118,7 +118,7 @@ async fn publish(session: &Session, publications: Vec<Publication>) -> Result<()
     Ok(())
 }
 
-fn next_request(messages: &mut impl Iterator<Item = Message>) -> ChannelRequest {
+fn next_request(messages: &mut impl Iterator<Item = ChannelMessage>) -> ChannelRequest {
     let mut batch = Vec::new();
     let mut bytes = 0;
     while bytes < REQUEST_BYTES

@@ -1,6 +1,6 @@
 //! One connection's subscriptions, and the messages that its task has not taken yet.
 
-use super::broadcast::{Broadcast, REFERENCE_BYTES};
+use super::broadcast::{REFERENCE_BYTES, SharedMessage};
 use super::topics::Topic;
 use crate::metrics::CloseReason;
 use crate::redis::outcome::UNREAD_BYTES_MAX;
@@ -18,7 +18,7 @@ pub(crate) struct Subscriber {
     topics: BTreeMap<KeyspaceId, BTreeSet<Topic>>,
     patterns: usize,
     topic_bytes: usize,
-    messages: Vec<Rc<Broadcast>>,
+    messages: Vec<Rc<SharedMessage>>,
     message_bytes: usize,
     /// Set once it has missed a message, so that its connection must close.
     ended: Option<CloseReason>,
@@ -76,7 +76,7 @@ impl Subscriber {
     }
 
     /// Queues a message, unless the connection must close. Returns whether it did.
-    pub fn push(&mut self, message: &Rc<Broadcast>) -> bool {
+    pub fn push(&mut self, message: &Rc<SharedMessage>) -> bool {
         if self.message_bytes > UNREAD_BYTES_MAX {
             self.end(CloseReason::Buffers);
         }
@@ -96,7 +96,7 @@ impl Subscriber {
     }
 
     /// Removes the queued messages, unless the connection must close.
-    pub fn take_messages(&mut self) -> Result<Vec<Rc<Broadcast>>, CloseReason> {
+    pub fn take_messages(&mut self) -> Result<Vec<Rc<SharedMessage>>, CloseReason> {
         self.message_bytes = 0;
         self.ended.map_or_else(|| Ok(std::mem::take(&mut self.messages)), Err)
     }

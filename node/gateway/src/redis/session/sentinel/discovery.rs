@@ -1,8 +1,8 @@
 //! The subcommands of `SENTINEL` with which a library finds its master, and further Sentinels.
 
-use super::peers::{self, Description};
+use super::peers::{self, GatewayStatus};
 use crate::redis::session::Session;
-use crate::store::Standing;
+use crate::store::NodeHealth;
 use anser_proto::gateway::{GatewayRequest, RedisAddress};
 use anser_resp::{Frame, SentinelQuery};
 use futures_util::StreamExt;
@@ -33,13 +33,13 @@ pub(crate) async fn answer(session: &Session, query: SentinelQuery) -> Frame {
 /// otherwise the first ready one of its data centre to answer.
 async fn refer(session: &Session) -> Option<RedisAddress> {
     let store = session.store();
-    if store.standing() == Standing::Ready {
+    if store.standing() == NodeHealth::Ready {
         session.service.sentinel.expect(session.visitor());
         return Some(store.config().sentinel.address.clone());
     }
     let mut answers = peers::describe(store, peers::local(store));
     while let Some((peer, description)) = answers.next().await {
-        if let Some(Description { address, is_ready: true }) = description {
+        if let Some(GatewayStatus { address, is_ready: true }) = description {
             // The peer serves the client even if this request is lost.
             store.ask_peer(peer, GatewayRequest::Expect(session.visitor()), peers::TIMEOUT_MS).await;
             return Some(address);

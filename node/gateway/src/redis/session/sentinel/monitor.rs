@@ -2,10 +2,10 @@
 //!
 //! Invariant: a gateway without such clients checks nothing, and asks no peer.
 
-use super::peers::{self, Description};
-use super::switches::{Gateway, Survey, Switch, Switches};
-use crate::redis::session::Service;
-use crate::store::{Standing, Store};
+use super::peers::{self, GatewayStatus};
+use super::switches::{GatewaySurvey, MonitoredGateway, Switch, Switches};
+use crate::redis::session::RedisService;
+use crate::store::{NodeHealth, Store};
 use futures_util::StreamExt;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const FAILED_CHECKS_MIN: u32 = 2;
 
 /// Runs until the task is aborted.
-pub(crate) async fn run(service: Rc<Service>) {
-    let Service { store, clients, pubsub, sentinel, .. } = &*service;
+pub(crate) async fn run(service: Rc<RedisService>) {
+    let RedisService { store, clients, pubsub, sentinel, .. } = &*service;
     let mut failed_checks: u32 = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let has_failed = sentinel.is_used.get() && store.standing() == Standing::Failing;
+        let has_failed = sentinel.is_used.get() && store.standing() == NodeHealth::Failing;
         failed_checks = if has_failed { failed_checks.saturating_add(1) } else { 0 };
         let is_failing = failed_checks >= FAILED_CHECKS_MIN;
         let was_failing = sentinel.is_failing.replace(is_failing);
@@ -43,7 +43,7 @@ pub(crate) async fn run(service: Rc<Service>) {
 
 /// Finds the ready gateways before the first subscription to `+switch-master` is confirmed, so that no later
 /// loss goes unannounced.
-pub(crate) async fn prepare_switches(service: &Service) {
+pub(crate) async fn prepare_switches(service: &RedisService) {
     if !service.pubsub.awaits_switches() {
         service.sentinel.switches.replace(Switches::default());
         let survey = survey(&service.store).await;
@@ -51,12 +51,16 @@ pub(crate) async fn prepare_switches(service: &Service) {
     }
 }
 
-async fn survey(store: &Store) -> Survey {
+async fn survey(store: &Store) -> GatewaySurvey {
     // The clients of a data centre with one node have their other Sentinels elsewhere.
     let watched = if store.local_members().is_empty() { store.peers() } else { peers::local(store) };
-    let answers = peers::describe(store, watched).map(|(peer, answer)| (Gateway::Peer(peer), answer));
-    let mut survey: Survey = answers.collect().await;
+    let answers =
+        peers::describe(store, watched).map(|(peer, answer)| (MonitoredGateway::Peer(peer), answer));
+    let mut survey: GatewaySurvey = answers.collect().await;
     let address = store.config().sentinel.address.clone();
-    survey.insert(Gateway::Own, Some(Description { address, is_ready: store.standing() == Standing::Ready }));
+    survey.insert(
+        MonitoredGateway::Own,
+        Some(GatewayStatus { address, is_ready: store.standing() == NodeHealth::Ready }),
+    );
     survey
 }

@@ -12,7 +12,7 @@ const PEERS_MAX: usize = 64;
 
 /// A gateway's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Description {
+pub(super) struct GatewayStatus {
     pub address: RedisAddress,
     pub is_ready: bool,
 }
@@ -29,11 +29,11 @@ pub(super) fn local(store: &Store) -> Vec<NodeId> {
 pub(super) fn describe(
     store: &Store,
     peers: Vec<NodeId>,
-) -> FuturesUnordered<impl Future<Output = (NodeId, Option<Description>)>> {
+) -> FuturesUnordered<impl Future<Output = (NodeId, Option<GatewayStatus>)>> {
     let ask = |peer| async move {
         match store.ask_peer(peer, GatewayRequest::Describe, TIMEOUT_MS).await {
             Some(GatewayReply::Described { address, is_ready }) => {
-                (peer, Some(Description { address, is_ready }))
+                (peer, Some(GatewayStatus { address, is_ready }))
             }
             _ => (peer, None),
         }

@@ -3,21 +3,21 @@
 //! The loss of another gateway is announced too. A dead or isolated node cannot name its successor, and Jedis
 //! moves only when some Sentinel does.
 
-use super::peers::Description;
+use super::peers::GatewayStatus;
 use anser_model::NodeId;
 use anser_proto::gateway::RedisAddress;
 use std::collections::BTreeMap;
 
 /// A gateway that is monitored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Gateway {
+pub(super) enum MonitoredGateway {
     /// Sorts first, since it is the preferred master.
     Own,
     Peer(NodeId),
 }
 
 /// The reachable gateways, each with its answer if there was one.
-pub(super) type Survey = BTreeMap<Gateway, Option<Description>>;
+pub(super) type GatewaySurvey = BTreeMap<MonitoredGateway, Option<GatewayStatus>>;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Switch {
@@ -27,11 +27,11 @@ pub(super) struct Switch {
 
 /// The gateways that were ready, and whose loss has not been announced.
 #[derive(Debug, Default)]
-pub(super) struct Switches(BTreeMap<Gateway, RedisAddress>);
+pub(super) struct Switches(BTreeMap<MonitoredGateway, RedisAddress>);
 
 impl Switches {
     /// Returns the switches to announce. They wait while no gateway is ready. A late answer is no loss.
-    pub fn update(&mut self, survey: &Survey) -> Vec<Switch> {
+    pub fn update(&mut self, survey: &GatewaySurvey) -> Vec<Switch> {
         let ready = || {
             survey.iter().filter_map(|(gateway, answer)| {
                 let answer = answer.as_ref().filter(|answer| answer.is_ready)?;
@@ -40,7 +40,7 @@ impl Switches {
         };
         self.0.extend(ready());
         let Some((_, master)) = ready().next() else { return Vec::new() };
-        let is_lost = |gateway: &Gateway| match survey.get(gateway) {
+        let is_lost = |gateway: &MonitoredGateway| match survey.get(gateway) {
             Some(Some(answer)) => !answer.is_ready,
             Some(None) => false,
             None => true,
@@ -56,11 +56,12 @@ mod tests {
 
     /// Letter N describes the gateway with port N, of which 0 is the own one: `r` is ready, `n` is not
     /// ready, `s` is silent, and `-` is unreachable.
-    fn survey(letters: &str) -> Survey {
+    fn survey(letters: &str) -> GatewaySurvey {
         let entry = |(port, letter): (u8, char)| {
-            let gateway = if port == 0 { Gateway::Own } else { Gateway::Peer(NodeId([port; 16])) };
+            let gateway =
+                if port == 0 { MonitoredGateway::Own } else { MonitoredGateway::Peer(NodeId([port; 16])) };
             let address = RedisAddress { host: "host".to_owned(), port: port.into() };
-            (gateway, (letter != 's').then_some(Description { address, is_ready: letter == 'r' }))
+            (gateway, (letter != 's').then_some(GatewayStatus { address, is_ready: letter == 'r' }))
         };
         (0..).zip(letters.chars()).filter(|(_, letter)| *letter != '-').map(entry).collect()
     }

@@ -20,7 +20,7 @@ pub(super) type Refused = BTreeSet<Option<Name>>;
 
 /// The run of one program.
 #[derive(Debug, Default)]
-pub(super) struct Run {
+pub(super) struct ProgramRun {
     pub values: Values,
     pub messages: Vec<Bytes>,
     /// One per element, or `None` if it uses a refused key. An error has only its code.
@@ -31,9 +31,9 @@ pub(super) struct Run {
     pub has_added_key: bool,
 }
 
-impl Run {
-    pub(super) fn new(values: &Values, program: &Program, refused: &Refused) -> Run {
-        let mut run = Run { values: values.clone(), ..Run::default() };
+impl ProgramRun {
+    pub(super) fn new(values: &Values, program: &Program, refused: &Refused) -> ProgramRun {
+        let mut run = ProgramRun { values: values.clone(), ..ProgramRun::default() };
         let is_refused = |key: &Name| refused.contains(&Some(*key));
         for element in &program.elements {
             let reply = match *element {

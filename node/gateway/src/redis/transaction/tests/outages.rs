@@ -3,8 +3,8 @@
 use super::replicas::Replicas;
 use super::{Client, Setup, is_error, request};
 use crate::config::Config;
-use crate::redis::connection::Connection;
-use crate::redis::session::{Service, Session};
+use crate::redis::connection::RedisConnection;
+use crate::redis::session::{RedisService, Session};
 use crate::store::fake::{self, reply};
 use anser_model::KeyspaceId;
 use anser_model::operation::TransactionCommand;
@@ -111,12 +111,14 @@ fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
         let mut record = fake::record();
         record.linearizable.insert(KeyspaceId(1));
         fake.join(record);
-        let service = Rc::new(Service::new(store.clone()));
+        let service = Rc::new(RedisService::new(store.clone()));
         let connect = || {
             let client = service.clients.add(store.config().reported_address());
             let session = Session::new(service.clone(), client, Some(caller.clone()));
             let (near, far) = tokio::io::duplex(1 << 20);
-            tokio::task::spawn_local(Connection::new(session, far, store.sockets().watch_nothing()).run());
+            tokio::task::spawn_local(
+                RedisConnection::new(session, far, store.sockets().watch_nothing()).run(),
+            );
             Client { stream: BufReader::new(near), fake }
         };
         let mut worker = connect();

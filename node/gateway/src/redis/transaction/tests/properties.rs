@@ -1,12 +1,12 @@
 //! Random blocks and scripts either give their result without limits, or are refused without effect.
 
-use super::oracle::{Refused, Run, Value, Values};
+use super::oracle::{ProgramRun, Refused, Value, Values};
 use super::programs::{
     Element, HOARD_BYTES, KEYS, Name, Operation, Program, SPIN_INSTRUCTIONS, Text, VALUE_UNITS_MAX,
 };
 use super::{Client, Setup, is_error};
 use crate::config::Multi;
-use crate::redis::session::Limits;
+use crate::redis::session::SessionLimits;
 use anser_resp::Frame;
 use bytes::Bytes;
 use fastrand::Rng;
@@ -83,12 +83,12 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
     let real = Setup::real(is_linearizable);
     let value_bytes = VALUE_UNITS_MAX * scale;
     let is_large = scale == LARGE_SCALE;
-    let workspace = anser_evaluator::Limits {
+    let workspace = anser_evaluator::WorkspaceLimits {
         reply_bytes_max: random.usize(400..3000) + 24 * value_bytes * usize::from(is_large),
         written_bytes_max: random.usize(200..2000) + 8 * value_bytes * usize::from(is_large),
         key_writes_max: random.usize(1..5),
     };
-    let limits = Limits {
+    let limits = SessionLimits {
         workspace,
         queued_max: random.usize(7..16),
         queued_bytes_max: random.usize(4000..12_000) + 8 * value_bytes,
@@ -96,7 +96,7 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
         copied_bytes_max: random.usize(1..4) * value_bytes,
         ..real.limits
     };
-    let scripts = anser_script::Limits {
+    let scripts = anser_script::ScriptLimits {
         memory_bytes_max: if is_large { 4 * HOARD_BYTES } else { HOARD_BYTES / 2 },
         instructions_max: SPIN_INSTRUCTIONS / 2,
         published_bytes_max: 64 + value_bytes,
@@ -162,7 +162,7 @@ async fn read_values(client: &mut Client<'_>) -> Values {
 
 /// `None` if the observation is not allowed.
 fn judge(setup: Setup, before: &Values, program: &Program, seen: &Observation) -> Option<Ending> {
-    let whole = Run::new(before, program, &Refused::new());
+    let whole = ProgramRun::new(before, program, &Refused::new());
     let needs_transaction = whole.has_added_key || is_across_keys(program);
     let is_unsupported = whole.is_unsupported || (needs_transaction && !setup.is_linearizable);
     if is_error(&seen.reply, if program.is_block { "EXECABORT " } else { "ERR " }) {
@@ -182,7 +182,7 @@ fn judge(setup: Setup, before: &Values, program: &Program, seen: &Observation) -
     let subset = |mask: usize| -> Refused {
         candidates.iter().enumerate().filter(|(bit, _)| mask >> bit & 1 == 1).map(|(_, key)| *key).collect()
     };
-    let mut runs = (1..1 << candidates.len()).map(|mask| Run::new(before, program, &subset(mask)));
+    let mut runs = (1..1 << candidates.len()).map(|mask| ProgramRun::new(before, program, &subset(mask)));
     runs.any(|run| agrees(&run, program, seen)).then_some(Ending::PartlyRefused)
 }
 
@@ -200,7 +200,7 @@ fn is_across_keys(program: &Program) -> bool {
     program.watched.is_some() && keys.len() > 1
 }
 
-fn agrees(run: &Run, program: &Program, seen: &Observation) -> bool {
+fn agrees(run: &ProgramRun, program: &Program, seen: &Observation) -> bool {
     let replies = match &seen.reply {
         Frame::Array(replies) if program.is_block => replies.as_slice(),
         reply => std::slice::from_ref(reply),

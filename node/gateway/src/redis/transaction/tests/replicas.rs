@@ -1,6 +1,6 @@
 //! One replica of every key, with the states that real replicas keep.
 //!
-//! Deliberately absent: flushes. A paged collection keeps its rows in its register.
+//! Deliberately absent: flushes. A paged collection keeps its tuples in its register.
 
 use super::Setup;
 use crate::store::fake::reply;
@@ -8,8 +8,8 @@ use anser_model::operation::{
     COMMANDS_MAX, Command, PieceCommand, Reply, TransactionCommand, count_commands,
 };
 use anser_model::pages::{PageSizes, Pages};
-use anser_model::state::Executor;
-use anser_model::state::register::{Paging, Proposer, Register, Request, Step, Verdict};
+use anser_model::state::ExecutingReplica;
+use anser_model::state::register::{Paging, ProposeStep, ProposingReplica, Register, Request, Verdict};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RingVersion};
 use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -20,7 +20,7 @@ pub(super) struct Replicas {
     setup: Setup,
     registers: HashMap<Key, Register>,
     states: HashMap<Key, KeyState>,
-    /// See [`Executor::counter`].
+    /// See [`ExecutingReplica::counter`].
     counter: u64,
     /// Whether peeks report a lock on every key.
     pub(super) looks_locked: bool,
@@ -68,7 +68,7 @@ impl Replicas {
         if request.is_read() {
             return state.read(&request.commands, self.setup.replica_ms, 0);
         }
-        let executor = Executor {
+        let executor = ExecutingReplica {
             writer: 1,
             author: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) },
             counter: self.counter,
@@ -98,7 +98,7 @@ impl Replicas {
     }
 
     fn propose(&mut self, key: &Key, request: Request) -> Vec<Reply> {
-        let proposer = Proposer {
+        let proposer = ProposingReplica {
             owner: 1,
             clock: Hlc::from_ms(self.setup.replica_ms),
             floor: Hlc::default(),
@@ -115,10 +115,12 @@ impl Replicas {
         let register = self.registers.entry(key.clone()).or_default();
         let requests = [request];
         let step = match register.propose_paged(&proposer, None, &requests, paging) {
-            Step::Preparing(ballot) => register.propose_paged(&proposer, Some(ballot), &requests, paging),
+            ProposeStep::Preparing(ballot) => {
+                register.propose_paged(&proposer, Some(ballot), &requests, paging)
+            }
             step => step,
         };
-        let Step::Proposed(mut verdicts) = step else { panic!("{step:?}") };
+        let ProposeStep::Proposed(mut verdicts) = step else { panic!("{step:?}") };
         match verdicts.remove(0) {
             Verdict::Replied(replies) => replies,
             // In particular, no transaction may leave a key locked.

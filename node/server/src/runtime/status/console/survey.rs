@@ -5,7 +5,7 @@
 use super::health::{Health, ReplicaCounts};
 use anser_model::ring::{Blocker, DcName, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId};
-use anser_proto::sync::Condition;
+use anser_proto::sync::MemberCondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ const ARCS_MAX: usize = 256;
 type Arcs = Vec<Health>;
 
 /// The members' problems, as they report them.
-pub(super) type Conditions = Arc<BTreeMap<NodeId, Arc<Condition>>>;
+pub(super) type ReportedConditions = Arc<BTreeMap<NodeId, Arc<MemberCondition>>>;
 
 /// One member's replicas.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Share {
+pub(super) struct MemberShare {
     pub(super) held: usize,
     pub(super) incoming: usize,
     pub(super) outgoing: usize,
@@ -28,7 +28,7 @@ pub(super) struct Share {
     arcs: [u8; ARCS_MAX / 8],
 }
 
-impl Share {
+impl MemberShare {
     /// The bits of the arcs, in hexadecimal.
     pub(super) fn arcs(&self) -> String {
         self.arcs.map(|byte| format!("{byte:02x}")).concat()
@@ -37,10 +37,10 @@ impl Share {
 
 /// The state of the ring while the members in `down` are down. A replica that is being rebuilt counts as
 /// down too.
-pub(super) struct Survey {
+pub(super) struct RingSurvey {
     record: Arc<Record>,
     down: BTreeSet<NodeId>,
-    conditions: Conditions,
+    conditions: ReportedConditions,
     /// The worst health of each partition over all keyspaces, counted by letter.
     pub(super) partitions: BTreeMap<char, usize>,
     /// The same for each replication setting.
@@ -48,16 +48,20 @@ pub(super) struct Survey {
     pub(super) arcs: Arcs,
     /// The arcs if only the replicas within one data centre count.
     pub(super) arcs_by_dc: BTreeMap<DcName, Arcs>,
-    pub(super) shares: BTreeMap<NodeId, Share>,
+    pub(super) shares: BTreeMap<NodeId, MemberShare>,
     pub(super) blockers: Vec<Blocker>,
     /// For each keyspace, at index `n`, the number of partitions with `n` live replicas.
     pub(super) live_replicas: BTreeMap<KeyspaceName, Vec<usize>>,
 }
 
-impl Survey {
-    pub(super) fn new(record: Arc<Record>, down: BTreeSet<NodeId>, conditions: Conditions) -> Survey {
+impl RingSurvey {
+    pub(super) fn new(
+        record: Arc<Record>,
+        down: BTreeSet<NodeId>,
+        conditions: ReportedConditions,
+    ) -> RingSurvey {
         let arcs = vec![Health::Absent; usize::from(record.partitions).min(ARCS_MAX)];
-        let mut survey = Survey {
+        let mut survey = RingSurvey {
             partitions: BTreeMap::new(),
             profiles: BTreeMap::new(),
             arcs_by_dc: record.roster.iter().map(|entry| (entry.dc.clone(), arcs.clone())).collect(),
@@ -90,19 +94,20 @@ impl Survey {
         survey
     }
 
-    /// Whether [`Survey::new`] would return the same survey.
+    /// Whether [`RingSurvey::new`] would return the same survey.
     pub(super) fn is_of(
         &self,
         record: &Arc<Record>,
         down: &BTreeSet<NodeId>,
-        conditions: &Conditions,
+        conditions: &ReportedConditions,
     ) -> bool {
         Arc::ptr_eq(&self.record, record) && self.down == *down && self.conditions == *conditions
     }
 
     fn is_up(&self, node: &NodeId, partition: PartitionId) -> bool {
-        let rebuilds =
-            |condition: &Arc<Condition>| condition.rebuilding_partitions.binary_search(&partition).is_ok();
+        let rebuilds = |condition: &Arc<MemberCondition>| {
+            condition.rebuilding_partitions.binary_search(&partition).is_ok()
+        };
         !self.down.contains(node)
             && self.record.entry(node).is_some()
             && !self.conditions.get(node).is_some_and(rebuilds)
@@ -189,11 +194,13 @@ mod tests {
     #[test]
     fn replica_that_is_being_rebuilt_is_not_up() {
         let rebuilding_partitions = vec![PartitionId(1), PartitionId(2)];
-        let condition = Arc::new(Condition { rebuilding: 2, rebuilding_partitions, ..Condition::default() });
+        let condition =
+            Arc::new(MemberCondition { rebuilding: 2, rebuilding_partitions, ..MemberCondition::default() });
         let record = record(3, 4);
         let conditions = Arc::new(BTreeMap::from([(node(0), condition)]));
-        let survey =
-            |down: &[NodeId]| Survey::new(record.clone(), down.iter().copied().collect(), conditions.clone());
+        let survey = |down: &[NodeId]| {
+            RingSurvey::new(record.clone(), down.iter().copied().collect(), conditions.clone())
+        };
         assert_eq!(letters(&survey(&[]).arcs), "ruur");
         assert_eq!(letters(&survey(&[node(1)]).arcs), "uqqu");
         assert_eq!(survey(&[node(1)]).live_replicas[&KeyspaceName::default()], [0, 2, 2, 0]);
@@ -202,7 +209,7 @@ mod tests {
 
     #[test]
     fn large_ring_is_counted_exactly_and_drawn_with_few_arcs() {
-        let survey = Survey::new(record(1000, 8192), [node(0)].into(), Arc::default());
+        let survey = RingSurvey::new(record(1000, 8192), [node(0)].into(), Arc::default());
         let held = survey.shares[&node(0)].held;
         assert_eq!(survey.partitions, [('r', 8192 - held), ('u', held)].into());
         assert_eq!((survey.arcs.len(), survey.shares.len()), (ARCS_MAX, 1000));

@@ -74,7 +74,7 @@ fn pauses_with_one_cause_share_a_line_of_bounded_length() {
 #[test]
 fn holes_that_wait_for_sources_come_first() {
     let holes = |holes, stuck_partitions| RiskReport {
-        corruption: Corruption { holes, stuck_partitions, found: 3, repaired: 3 - u64::from(holes) },
+        corruption: CorruptionReport { holes, stuck_partitions, found: 3, repaired: 3 - u64::from(holes) },
         ..paused(1)
     };
     let kinds = |reports: &[RiskReport]| {

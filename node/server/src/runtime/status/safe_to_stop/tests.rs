@@ -7,8 +7,8 @@ use anser_model::ring::{
     ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceName, Member};
-use anser_proto::risk::{Corruption, RiskReport};
-use anser_proto::sync::Condition;
+use anser_proto::risk::{CorruptionReport, RiskReport};
+use anser_proto::sync::MemberCondition;
 use std::sync::Arc;
 
 fn node(id: u8) -> NodeId {
@@ -71,12 +71,14 @@ fn node_may_not_stop_while_a_partner_is_impaired() {
     let healthy = || facts(&cluster(3), &[]);
     let with =
         |condition| Facts { conditions: Arc::new([(node(1), Arc::new(condition))].into()), ..healthy() };
-    let holes =
-        RiskReport { corruption: Corruption { holes: 1, ..Corruption::default() }, ..RiskReport::default() };
+    let holes = RiskReport {
+        corruption: CorruptionReport { holes: 1, ..CorruptionReport::default() },
+        ..RiskReport::default()
+    };
     let table = [
-        (with(Condition { is_not_serving: true, ..Condition::default() }), "is not serving"),
-        (with(Condition { rebuilding: 1, ..Condition::default() }), "is rebuilding its replicas"),
-        (with(Condition { is_disk_full: true, ..Condition::default() }), "its disk is full"),
+        (with(MemberCondition { is_not_serving: true, ..MemberCondition::default() }), "is not serving"),
+        (with(MemberCondition { rebuilding: 1, ..MemberCondition::default() }), "is rebuilding its replicas"),
+        (with(MemberCondition { is_disk_full: true, ..MemberCondition::default() }), "its disk is full"),
         (Facts { risks: Arc::new([(node(1), Arc::new(holes))].into()), ..healthy() }, "corrupt keys"),
         (Facts { unreachable: Arc::new([node(1)].into()), ..healthy() }, "is not responding"),
     ];

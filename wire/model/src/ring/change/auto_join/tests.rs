@@ -3,7 +3,7 @@
 use super::*;
 use crate::name::{CertificateName, NodeName};
 use crate::ring::samples::{changed, entry, genesis, node};
-use crate::ring::{AccessAction, AccessChange, BadRecord, Change, ChangeId, MemberChange, NamePattern};
+use crate::ring::{AccessAction, AccessChange, BadRingRecord, Change, ChangeId, MemberChange, NamePattern};
 use core::num::NonZeroU16;
 
 fn dc(name: &str) -> DcName {
@@ -131,6 +131,6 @@ fn format_7_is_format_6_followed_by_the_policies() {
     let truncated = (0..golden.len()).map(|end| &golden[..end]);
     let invalid: [&[u8]; 3] = [b"\x00", b"\x01\x03dc1\x02n?\x05", b"\x01\x03dc1\x02n*\x00"];
     for policies in truncated.chain(invalid) {
-        assert_eq!(Record::decode(&format_7(&record, policies)), Err(BadRecord::Malformed));
+        assert_eq!(Record::decode(&format_7(&record, policies)), Err(BadRingRecord::Malformed));
     }
 }

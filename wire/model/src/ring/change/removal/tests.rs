@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ring::samples::{changed, entry, genesis, node, settled};
-use crate::ring::{BadRecord, MemberChange};
+use crate::ring::{BadRingRecord, MemberChange};
 
 const REPLACED_AT_MS: u64 = 1_700_000_000_000;
 
@@ -70,14 +70,14 @@ fn format_6_is_format_5_followed_by_the_times() {
     assert_eq!(record.encode(), format_6(&record, &golden));
     assert_eq!(Record::decode(&record.encode()).as_ref(), Ok(&record));
     for end in 0..golden.len() {
-        assert_eq!(Record::decode(&format_6(&record, &golden[..end])), Err(BadRecord::Malformed));
+        assert_eq!(Record::decode(&format_6(&record, &golden[..end])), Err(BadRingRecord::Malformed));
     }
 }
 
 #[test]
 fn format_6_needs_times_of_replaced_members() {
     let record = replacing();
-    assert_eq!(Record::decode(&format_6(&record, &[0])), Err(BadRecord::Malformed));
+    assert_eq!(Record::decode(&format_6(&record, &[0])), Err(BadRingRecord::Malformed));
     let of_serving_member = [&[1][..], &[3; 16], &[9]].concat();
     let error = Record::decode(&format_6(&record, &of_serving_member)).unwrap_err().to_string();
     assert!(error.contains("a member that is not replaced"), "{error}");

@@ -2,7 +2,7 @@
 
 use super::{Replica, bytes, command, heal, items, replicas, replicas_after};
 use crate::operation::{Command, KeyCommand, Kind, Rejection, Reply};
-use crate::state::{Batch, Stamp, Supersedes};
+use crate::state::{BatchStamp, Stamp, Supersedes};
 use crate::{Hlc, KeyState, RequestId};
 
 /// Runs `before` at time 10 on both replicas, `left` at 20 on one and `right` at 30 on the other, and heals.
@@ -146,7 +146,7 @@ fn commands_follow_the_clock_the_floor_and_the_state() {
         a.executor.floor = Hlc::from_ms(floor);
         let updated = a.update(10, &[vec![command("SADD y"), command("SMEMBERS")]]);
         let stamp = Hlc::from_ms(90).tick(0);
-        assert_eq!((updated.batch, updated.newest), (Some(Batch { writer: 1, stamp }), stamp));
+        assert_eq!((updated.batch, updated.newest), (Some(BatchStamp { writer: 1, stamp }), stamp));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{MAC_KEY, bytes, heal, items, key, replicas, replicas_after};
 use crate::operation::{Command, KeyCommand, Reply, StringCommand};
-use crate::state::{Body, SIBLING_BYTES_MAX, Supersedes, Write};
+use crate::state::{SIBLING_BYTES_MAX, Supersedes, VersionBody, Write};
 use crate::token::BadToken;
 use crate::{Hlc, KeyspaceId, RequestId, Token};
 
@@ -109,7 +109,7 @@ fn token_carries_the_expiry_that_its_read_saw_but_covers_no_cell() {
 #[test]
 fn cells_count_towards_the_size_limit_of_siblings() {
     let [mut a] = replicas_after(10, "SADD x");
-    let body = Body::Value(vec![0; SIBLING_BYTES_MAX].into());
+    let body = VersionBody::Value(vec![0; SIBLING_BYTES_MAX].into());
     for (seen, is_accepted) in [(Supersedes::Nothing, false), (Supersedes::Older, true)] {
         let rid = RequestId { writer: 9, seq: 1 };
         let issued = Hlc::from_ms(20);

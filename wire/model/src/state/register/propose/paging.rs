@@ -1,13 +1,13 @@
 //! The life of a paged collection in its register: freezing edits, installing trees and retiring them. Also
 //! the life of a page in its own register.
 //!
-//! Invariant (I-70): the rows below a paged value or draft change only when that value's own edits are
+//! Invariant (I-70): the tuples below a paged value or draft change only when that value's own edits are
 //! frozen. Invariant (I-72): a pending flush outlives its value, since only its result names all its pages.
 
 use super::{Batch, Request};
 use crate::hlc::Hlc;
 use crate::operation::{Command, Entry, PageCommand, Paged, Reply, Revision, Value};
-use crate::pages::{FlushId, Frozen};
+use crate::pages::{FlushId, FrozenEdits};
 use crate::state::register::{Proposal, RETIRED_MAX};
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -102,7 +102,7 @@ impl Proposal {
         self.backing.take_if(|backing| backing.is_empty());
     }
 
-    /// Starts a flush if one is due. Not under an intent, whose draft is a layer over the same rows.
+    /// Starts a flush if one is due. Not under an intent, whose draft is a layer over the same tuples.
     pub(super) fn freeze_if_due(&mut self, batch: &Batch<'_>) {
         let time_ms = batch.proposer.clock.ms();
         self.retire_unused(time_ms);
@@ -126,7 +126,7 @@ impl Proposal {
         // A proposal freezes at most once, since a flush begins only after the decision.
         let flush = FlushId([self.id.ballot.time.0, self.id.ballot.owner, self.id.seq]);
         self.backing.get_or_insert_default().frozen =
-            Some(Frozen { flush, time_ms, page_bytes: sizes.page_bytes, edits });
+            Some(FrozenEdits { flush, time_ms, page_bytes: sizes.page_bytes, edits });
     }
 
     /// Random choices in a paged value do not depend on the time, so each proposal needs its own seed.

@@ -1,4 +1,4 @@
-//! Reads the rows of a collection: its edits, over its frozen edits, over its tree.
+//! Reads the tuples of a collection: its edits, over its frozen edits, over its tree.
 //!
 //! A read that lacks a page records a *fault*, and continues with an arbitrary result, so that one pass finds
 //! the missing pages of a whole batch. Invariant (I-70): the caller discards all results after a fault.
@@ -7,7 +7,7 @@ use super::layer::Layer;
 use super::loaded::Pages;
 use super::name::PageRef;
 use super::page::{Child, Page};
-use super::run::{ROW_OVERHEAD_BYTES, Run};
+use super::run::{TUPLE_OVERHEAD_BYTES, TupleRun};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -17,21 +17,21 @@ use core::ops::Range;
 /// Most faults that one pass reports.
 const FAULTS_MAX: usize = 4096;
 
-static NO_ROWS: Run = Run::new();
+static NO_TUPLES: TupleRun = TupleRun::new();
 static NO_EDITS: Layer = Layer::new();
 
 /// The layers below a paged value, and the faults of the reads from them.
 #[derive(Debug)]
-pub struct Base<'a> {
+pub struct BaseLayers<'a> {
     tree: Option<PageRef>,
     frozen: &'a Layer,
     pages: &'a Pages,
     faults: RefCell<BTreeSet<PageRef>>,
 }
 
-impl<'a> Base<'a> {
-    pub(crate) fn new(tree: Option<PageRef>, frozen: Option<&'a Layer>, pages: &'a Pages) -> Base<'a> {
-        Base { tree, frozen: frozen.unwrap_or(&NO_EDITS), pages, faults: RefCell::default() }
+impl<'a> BaseLayers<'a> {
+    pub(crate) fn new(tree: Option<PageRef>, frozen: Option<&'a Layer>, pages: &'a Pages) -> BaseLayers<'a> {
+        BaseLayers { tree, frozen: frozen.unwrap_or(&NO_EDITS), pages, faults: RefCell::default() }
     }
 
     /// The pages that were missing. Unless there is none, every result is invalid.
@@ -56,43 +56,43 @@ impl<'a> Base<'a> {
         page
     }
 
-    /// The leaf whose range includes a name, and the number of the tree's rows before it.
-    fn leaf_for(&self, name: &[u8]) -> Option<(&'a Run, usize)> {
+    /// The leaf whose range includes a name, and the number of the tree's tuples before it.
+    fn leaf_for(&self, name: &[u8]) -> Option<(&'a TupleRun, usize)> {
         let mut page = self.page(self.tree?)?;
-        let mut rows_before = 0;
+        let mut tuples_before = 0;
         while let Some(child) = page.child_for(name) {
-            rows_before += child.rows_before;
+            tuples_before += child.tuples_before;
             page = self.page(child.page)?;
         }
-        Some((page.rows(), rows_before))
+        Some((page.tuples(), tuples_before))
     }
 }
 
-/// The visible rows, in the order of their names.
-pub(crate) struct Rows<'a> {
-    base: &'a Base<'a>,
+/// The visible tuples, in the order of their names.
+pub(crate) struct VisibleTuples<'a> {
+    base: &'a BaseLayers<'a>,
     /// The upper layer first.
     layers: [&'a Layer; 2],
     growth: OnceCell<[Vec<isize>; 2]>,
 }
 
-/// The part of the rows that belongs to one page.
+/// The part of the tuples that belongs to one page.
 #[derive(Clone, Copy)]
 struct Span<'a> {
     /// The least name.
     from: &'a [u8],
     /// The least name of the next page.
     to: Option<&'a [u8]>,
-    /// The number of the tree's rows in earlier pages.
-    rows_before: usize,
+    /// The number of the tree's tuples in earlier pages.
+    tuples_before: usize,
 }
 
-/// A read of consecutive rows in progress.
+/// A read of consecutive tuples in progress.
 struct Reading {
     wanted: Range<usize>,
     /// `None` once the limit is exceeded.
     bytes_left: Option<usize>,
-    rows: Vec<(Bytes, Bytes)>,
+    tuples: Vec<(Bytes, Bytes)>,
 }
 
 impl Reading {
@@ -101,41 +101,43 @@ impl Reading {
     }
 }
 
-impl<'a> Rows<'a> {
-    pub fn new(edits: &'a Layer, base: &'a Base<'a>) -> Rows<'a> {
-        Rows { base, layers: [edits, base.frozen], growth: OnceCell::new() }
+impl<'a> VisibleTuples<'a> {
+    pub fn new(edits: &'a Layer, base: &'a BaseLayers<'a>) -> VisibleTuples<'a> {
+        VisibleTuples { base, layers: [edits, base.frozen], growth: OnceCell::new() }
     }
 
-    pub fn base(&self) -> &'a Base<'a> {
+    pub fn base(&self) -> &'a BaseLayers<'a> {
         self.base
     }
 
-    /// The content of a row.
+    /// The content of a tuple.
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
         for layer in self.layers {
-            if let Some(index) = layer.rows.find(name) {
+            if let Some(index) = layer.tuples.find(name) {
                 return layer.written(index).map(|(_, content)| content);
             }
         }
         let (leaf, _) = self.base.leaf_for(name)?;
-        Some(leaf.shared_row(leaf.find(name)?).1)
+        Some(leaf.shared_tuple(leaf.find(name)?).1)
     }
 
-    /// The number of rows before a name.
+    /// The number of tuples before a name.
     pub fn rank(&self, name: &[u8]) -> usize {
-        let in_tree = self.base.leaf_for(name).map_or(0, |(leaf, rows_before)| rows_before + leaf.rank(name));
+        let in_tree =
+            self.base.leaf_for(name).map_or(0, |(leaf, tuples_before)| tuples_before + leaf.rank(name));
         self.edited_rank(name, in_tree)
     }
 
-    /// The rows with these indices. It stops after the row with which their encoded size exceeds `bytes_max`.
+    /// The tuples with these indices. It stops after the tuple with which their encoded size exceeds
+    /// `bytes_max`.
     pub fn read(&self, wanted: Range<usize>, bytes_max: usize) -> Vec<(Bytes, Bytes)> {
-        let mut reading = Reading { wanted, bytes_left: Some(bytes_max), rows: Vec::new() };
-        let whole = Span { from: &[], to: None, rows_before: 0 };
+        let mut reading = Reading { wanted, bytes_left: Some(bytes_max), tuples: Vec::new() };
+        let whole = Span { from: &[], to: None, tuples_before: 0 };
         match self.base.tree {
             Some(root) => self.read_page(root, whole, &mut reading),
-            None => self.read_leaf(&NO_ROWS, whole, &mut reading),
+            None => self.read_leaf(&NO_TUPLES, whole, &mut reading),
         }
-        reading.rows
+        reading.tuples
     }
 
     /// The rank of a name, given its rank in the tree.
@@ -145,34 +147,34 @@ impl<'a> Rows<'a> {
             .layers
             .iter()
             .zip(growth)
-            .filter_map(|(layer, growth)| growth.get(layer.rows.rank(name).checked_sub(1)?));
+            .filter_map(|(layer, growth)| growth.get(layer.tuples.rank(name).checked_sub(1)?));
         in_tree.saturating_add_signed(before.sum())
     }
 
-    /// The wanted indices within a span that has `rows` rows in the tree.
-    fn overlap(&self, span: Span<'_>, rows: usize, wanted: &Range<usize>) -> Range<usize> {
-        let start = self.edited_rank(span.from, span.rows_before);
-        let end = span.to.map_or(usize::MAX, |to| self.edited_rank(to, span.rows_before + rows));
+    /// The wanted indices within a span that has `tuples` tuples in the tree.
+    fn overlap(&self, span: Span<'_>, tuples: usize, wanted: &Range<usize>) -> Range<usize> {
+        let start = self.edited_rank(span.from, span.tuples_before);
+        let end = span.to.map_or(usize::MAX, |to| self.edited_rank(to, span.tuples_before + tuples));
         start.max(wanted.start)..end.min(wanted.end)
     }
 
     fn read_page(&self, reference: PageRef, span: Span<'a>, reading: &mut Reading) {
-        if self.overlap(span, reference.rows as usize, &reading.wanted).is_empty() {
+        if self.overlap(span, reference.tuples as usize, &reading.wanted).is_empty() {
             return;
         }
         let Some(page) = self.base.page(reference) else {
-            // The size of the rows below a branch is unknown, so later pages may not be needed.
+            // The size of the tuples below a branch is unknown, so later pages may not be needed.
             return reading.spend(if reference.height == 0 { reference.bytes as usize } else { usize::MAX });
         };
         if reference.height == 0 {
-            return self.read_leaf(page.rows(), span, reading);
+            return self.read_leaf(page.tuples(), span, reading);
         }
         let span_of = |child: &Child| Span {
-            from: if child.index == 0 { span.from } else { page.rows().row(child.index).0 },
-            to: page.rows().name(child.index + 1).or(span.to),
-            rows_before: span.rows_before + child.rows_before,
+            from: if child.index == 0 { span.from } else { page.tuples().tuple(child.index).0 },
+            to: page.tuples().name(child.index + 1).or(span.to),
+            tuples_before: span.tuples_before + child.tuples_before,
         };
-        let start_of = |span: Span<'_>| self.edited_rank(span.from, span.rows_before);
+        let start_of = |span: Span<'_>| self.edited_rank(span.from, span.tuples_before);
         let begun = page.children().partition_point(|child| start_of(span_of(child)) <= reading.wanted.start);
         for child in page.children().iter().skip(begun.saturating_sub(1)) {
             if reading.bytes_left.is_none() || start_of(span_of(child)) >= reading.wanted.end {
@@ -182,37 +184,37 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn read_leaf(&self, leaf: &Run, span: Span<'_>, reading: &mut Reading) {
+    fn read_leaf(&self, leaf: &TupleRun, span: Span<'_>, reading: &mut Reading) {
         let indices = self.overlap(span, leaf.len(), &reading.wanted);
         let [edits, frozen] = self.layers;
-        let runs = [&edits.rows, &frozen.rows, leaf];
-        // Removed names share the rank of the next row, which is therefore the greatest name with its rank.
+        let runs = [&edits.tuples, &frozen.tuples, leaf];
+        // Removed names share the rank of the next tuple, which is therefore the greatest name with its rank.
         let is_reached = |name: &[u8]| {
-            let rank = || self.edited_rank(name, span.rows_before + leaf.rank(name));
+            let rank = || self.edited_rank(name, span.tuples_before + leaf.rank(name));
             name < span.from || (span.to.is_none_or(|to| name < to) && rank() <= indices.start)
         };
         let reached = runs.iter().filter_map(|run| run.name(run.partition_point(is_reached).checked_sub(1)?));
         let Some(first) = reached.max() else { return };
         let mut cursors = runs.map(|run| Cursor { run, index: run.rank(first) });
-        let end = reading.rows.len() + indices.len();
-        while reading.rows.len() < end && reading.bytes_left.is_some() {
+        let end = reading.tuples.len() + indices.len();
+        while reading.tuples.len() < end && reading.bytes_left.is_some() {
             let Some(name) = cursors.iter().filter_map(Cursor::name).min() else { return };
-            let row = match cursors.each_mut().map(|cursor| cursor.pass(name)) {
+            let tuple = match cursors.each_mut().map(|cursor| cursor.pass(name)) {
                 [Some(index), _, _] => edits.written(index),
                 [None, Some(index), _] => frozen.written(index),
-                [None, None, index] => index.map(|index| leaf.shared_row(index)),
+                [None, None, index] => index.map(|index| leaf.shared_tuple(index)),
             };
-            if let Some((name, content)) = row {
-                reading.spend(ROW_OVERHEAD_BYTES + name.len() + content.len());
-                reading.rows.push((name, content));
+            if let Some((name, content)) = tuple {
+                reading.spend(TUPLE_OVERHEAD_BYTES + name.len() + content.len());
+                reading.tuples.push((name, content));
             }
         }
     }
 }
 
-/// The next row of one layer in a merge.
+/// The next tuple of one layer in a merge.
 struct Cursor<'a> {
-    run: &'a Run,
+    run: &'a TupleRun,
     index: usize,
 }
 
@@ -221,7 +223,7 @@ impl<'a> Cursor<'a> {
         self.run.name(self.index)
     }
 
-    /// Advances if the next row has this name, and returns its index.
+    /// Advances if the next tuple has this name, and returns its index.
     fn pass(&mut self, name: &[u8]) -> Option<usize> {
         let passed = (self.name()? == name).then_some(self.index)?;
         self.index += 1;
