@@ -61,7 +61,10 @@ fn directory_that_stays_marked_as_empty_gets_no_ring_slot() {
     node.handle.submit(DiskClient::Control, 1, vec![save]);
     node.answers.wait(DiskClient::Control, |feedback| matches!(feedback, Feedback::DiskFailed).then_some(()));
     node.close();
-    let node = open(&dir);
+    // A failed store keeps its databases locked until the process ends.
+    let (_copy_guard, copied) = directory();
+    copy(&dir, &copied);
+    let node = open(&copied);
     assert_eq!(node.load(SlotName::Ring), None);
     node.close();
 }

@@ -7,9 +7,12 @@ use anser_proto::client::ClientRequest;
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
 
+/// The length of a list after [`fill`].
+const FILLED_LENGTH: i64 = 17;
+
 /// Fills a list with more than one command may read.
 async fn fill(client: &mut Client<'_>, key: &str) {
-    for _ in 0..5 {
+    for _ in 0..FILLED_LENGTH {
         let push = request(&format!("RPUSH {key}")).into_iter().chain([vec![b'x'; 1_000_000].into()]);
         assert!(!client.call(push.collect()).await.is_error());
     }
@@ -27,7 +30,7 @@ fn refused_read_keeps_the_list_that_its_block_would_delete() {
         let reply = client.exec(["LRANGE events 0 -1", "DEL events"].map(request)).await;
         assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
         assert_eq!(requests(client).len(), 1, "a plain block must not need a read");
-        assert_eq!(client.run("LLEN events").await, Frame::Integer(5));
+        assert_eq!(client.run("LLEN events").await, Frame::Integer(FILLED_LENGTH));
     });
 }
 
