@@ -5,8 +5,8 @@
 //!         \------------- the local replica owns the key --------/
 //! ```
 //!
-//! `Propose` and `Confirm` go to the local replica, and each round runs during its sync. After any setback
-//! the proposer backs off, and starts again with `Propose`.
+//! `Propose` and `Confirm` go to the local replica, and each round runs during its sync. After a setback, the
+//! proposer starts again with `Propose`, usually after a backoff, or returns its calls (`setbacks.rs`).
 //!
 //! Invariant (I-35): a round counts only once the local replica's part is durable, and a later epoch or GC
 //! generation discards it. Results leave only after `Confirm`: a replica that lost its proposal may have been
@@ -57,7 +57,7 @@ enum Stage {
     Parked,
     /// `Propose` is unanswered, so the batch may have been applied.
     Proposing(Basis),
-    /// `Propose` has faulted, and applied nothing.
+    /// `Propose` lacks pages of a large collection, and has applied nothing.
     Loading(Basis),
     Preparing(Round),
     Accepting(Round, Vec<Verdict>),
@@ -94,7 +94,7 @@ pub(super) struct Proposer {
     is_durable: bool,
     /// The state to merge with the next `Propose`, and the GC generation in which it was learned.
     learned: Option<(Register, GcGeneration)>,
-    /// A rejected round continues until this time, since the remaining replicas may form a quorum.
+    /// The end of a backoff. A rejected round continues until then, since it may still get a quorum.
     restart_at: Tick,
     /// The number of backoffs since the last decided batch.
     setbacks: u8,

@@ -71,7 +71,7 @@ pub(super) struct BatchAttempt<'a, H: BatchHost, W> {
     guesses: Guesses,
     environment: Environment,
     driver: TransactionDriver<H::Error>,
-    /// The primary after a restart; `None` before the first run of a transaction.
+    /// The primary after a restart; `None` before the first run, and after a wait for memory.
     next_primary: Option<Key>,
     /// Whether a run has lost a key to another transaction.
     has_conflict: bool,
@@ -120,6 +120,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     async fn await_memory(&mut self) -> bool {
         let bytes = self.guesses.bytes() * RESERVATION_GROWTH;
         self.guesses.forget();
+        // The wait for memory takes the place of the restart's pause.
         if self.driver.restart(1.0).is_none() || !self.host.await_memory(bytes, self.time_left()).await {
             return false;
         }
@@ -135,7 +136,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         let mut result = self.first_run().await;
         loop {
             // A run that has stopped midway still holds its keys, which others would get only after their
-            // lease. This sends nothing if the run has ended or has locked no key.
+            // lease. This sends nothing if the run has sent its commit, has ended or has locked no key.
             self.driver.cancel();
             let _ended = self.drive(FOLLOW_UP_TIMEOUT_MIN).await;
             let failure = match result {

@@ -4,7 +4,7 @@ use super::guesses::LoadError;
 use super::host::{CallFailure, CallOutcome};
 use anser_proto::transaction::RunEnding;
 
-/// Why a run has not committed.
+/// Why a run has stopped.
 pub(super) enum Interruption<E> {
     /// It has had no effect, and may start again. Otherwise the batch fails like this.
     Restart(CallFailure<E>),
