@@ -30,6 +30,8 @@ pub struct RollCall {
     /// The connected members whose last answer gives no reason to wait.
     counted: BTreeSet<NodeId>,
     is_confirmed: bool,
+    /// Whether a member has answered that this node was removed.
+    is_removed: bool,
 }
 
 impl RollCall {
@@ -74,15 +76,23 @@ impl RollCall {
             return;
         }
         let is_ahead = ring_version > self.ring_version;
+        // A removal proves that the saved record is outdated, also on the peers that share it.
+        let is_current = !is_ahead && !self.is_removed;
         let counts = match body {
             Body::Gossip(Gossip::QueryClockReply { cluster, .. }) => {
                 self.is_confirmed |= *cluster >= Version::OLDEST;
-                !is_ahead
+                is_current
             }
             // The peer is in a roll call too. Any other refusal repeats the poll's ring version, which is 0.
-            Body::Refused(_) if ring_version > RingVersion(0) => !is_ahead,
+            Body::Refused(_) if ring_version > RingVersion(0) => is_current,
             // The peer has removed this node, so it neither reports to it nor accepts its reports.
-            Body::Gossip(Gossip::Removed) => true,
+            Body::Gossip(Gossip::Removed) => {
+                if !self.is_removed {
+                    self.counted.clear();
+                }
+                self.is_removed = true;
+                true
+            }
             _ => return,
         };
         if counts && self.connected.contains(&node) {

@@ -68,6 +68,20 @@ fn member_stops_counting_when_it_learns_a_newer_record() {
 }
 
 #[test]
+fn removed_node_waits_for_the_peers_that_would_still_believe_it() {
+    let removed = Body::Gossip(Gossip::Removed);
+    let mut call = roll_call(3, false);
+    connect_and_report(&mut call, 1);
+    call.on_connected(member(2).node);
+    call.on_message(member(2).node, NEWER, &removed);
+    assert_eq!(call.missing(), ["n1"]);
+    connect_and_report(&mut call, 1);
+    assert_eq!(call.missing(), ["n1"]);
+    call.on_message(member(1).node, NEWER, &removed);
+    assert!(call.missing().is_empty());
+}
+
+#[test]
 fn only_a_member_at_cluster_protocol_5_vouches_for_those_that_are_down() {
     let mut call = roll_call(3, false);
     call.on_message(member(1).node, SAVED, &report(Version::THREE));
