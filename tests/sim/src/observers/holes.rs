@@ -40,6 +40,9 @@ enum Asked {
 pub(crate) struct Holes {
     /// By node and shard, for the shards that serve.
     reports: BTreeMap<(usize, u32), Report>,
+    /// The SSTables that a shard has found damaged while it did not serve. A compaction may replace them
+    /// before its next report, which then has only their holes.
+    unreported: BTreeMap<(usize, u32), Vec<DamagedTable>>,
     /// The shards that have finished a repair in their current step.
     repaired: BTreeSet<(usize, u32)>,
     /// By the replica's node, the requester and its operation ID.
@@ -52,8 +55,10 @@ impl Holes {
         if !is_serving {
             self.reports.remove(&(n, shard));
         } else if let Some(report) = report_of(view, n, shard) {
+            let mut causes = self.unreported.remove(&(n, shard)).unwrap_or_default();
+            causes.extend_from_slice(&report.damaged);
             if report != Report::default() || view.oracle.holes[n].shards.contains_key(&shard) {
-                follow(view, n, shard, &report);
+                follow(view, n, shard, &report, &causes);
             }
             self.reports.insert((n, shard), report);
         }
@@ -61,15 +66,27 @@ impl Holes {
 
     /// Observes a shard after a step, before the effects of that step.
     pub fn observe_step(&mut self, view: &mut View<'_>, n: usize, shard: u32) {
-        let Some(before) = self.reports.get_mut(&(n, shard)) else { return };
+        let Some(before) = self.reports.get_mut(&(n, shard)) else {
+            return self.remember_damage(view, n, shard);
+        };
         let Some(report) = report_of(view, n, shard).filter(|report| report != before) else { return };
         if report.damaged.len() < before.damaged.len() {
             self.repaired.insert((n, shard));
         }
         let opened = report.holes.iter().filter(|hole| !before.holes.contains(hole));
         writers::observe_holes(view.oracle, n, &opened.map(|(partition, _)| *partition).collect());
-        follow(view, n, shard, &report);
+        follow(view, n, shard, &report, &report.damaged);
         *before = report;
+    }
+
+    fn remember_damage(&mut self, view: &View<'_>, n: usize, shard: u32) {
+        let Some(report) = report_of(view, n, shard) else { return };
+        let known = self.unreported.entry((n, shard)).or_default();
+        for table in report.damaged {
+            if !known.contains(&table) {
+                known.push(table);
+            }
+        }
     }
 
     /// Checks a shard after the effects of a step, if that has ended the repair of an SSTable.
@@ -167,8 +184,8 @@ fn report_of(view: &View<'_>, n: usize, shard: u32) -> Option<Report> {
     Some(Report { holes: machine.holes().collect(), damaged: machine.damaged_tables().to_vec() })
 }
 
-/// Updates the oracle from a shard's new report.
-fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report) {
+/// Updates the oracle from a shard's new report. The damage in `causes` must explain its new holes.
+fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[DamagedTable]) {
     view.recorder.log(|| format!("node {n} shard {shard} reports {report:?}"));
     let disk = &view.nodes[n].disk;
     let bad = disk.blocks_of(&report.damaged);
@@ -192,7 +209,7 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report) {
         }
         let is_in_hole = report.holes.iter().any(|(_, keys)| keys.contains(&key));
         if is_in_hole && view.oracle.holes[n].slots.insert(slot) {
-            let result = losses_have_a_cause::check_key(disk, &report.damaged, &key);
+            let result = losses_have_a_cause::check_key(disk, causes, &key);
             view.recorder.verify(Invariant::LossesHaveACause, result);
         } else if !is_in_hole && view.oracle.holes[n].slots.contains(&slot) {
             view.recorder.sometimes(Situation::HoleFilled);
