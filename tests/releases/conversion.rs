@@ -104,3 +104,13 @@ fn node_that_runs_out_of_space_during_the_roll_call_does_not_convert() {
     tables.set_len(0).unwrap();
     assert!(fs::read_to_string(data.join("identity")).unwrap().contains("\nformat 10\n"));
 }
+
+#[test]
+fn node_with_an_incomplete_directory_exits_with_the_remedy() {
+    let cluster = restore_saved(&crate::directory().join("0.4.0/data.tar.gz"), Setup::default());
+    let data = cluster.nodes[0].directory.join("data");
+    fs::remove_dir_all(data.join("store/tables")).unwrap();
+    let before = checksums(&data);
+    run(node_command(&cluster.nodes[0]), b"").exits(2).reports(&["the store is missing", "move it away"]);
+    assert_eq!(checksums(&data), before);
+}

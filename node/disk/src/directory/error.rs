@@ -52,7 +52,8 @@ pub enum OpenError {
     #[error(
         "data directory {} needs {needed_mib} MiB of free disk space to migrate its tables to volumes, \
          including the disk reserve, but only {free_mib} MiB are free; nothing was changed; free or add \
-         disk space, lower [limits] disk_reserve, or run the previous release until the node is replaced",
+         disk space, lower [limits] disk_reserve, or replace the node; the previous release works only \
+         until the other members have finished their upgrade",
         dir.display()
     )]
     NoSpaceToMigrate {

@@ -7,7 +7,7 @@ use super::data_directory;
 use super::spawn::random_u64;
 use super::systemd;
 use crate::config::NodeConfig;
-use crate::disk::RetiredDirectory;
+use crate::disk::{OpenError, RetiredDirectory};
 use crate::http;
 use crate::runtime::actors::clock::NodeClock;
 use anser_membership::RollCall;
@@ -31,14 +31,19 @@ const POLL_INTERVAL_MS: u64 = 500;
 const SEED_INTERVAL: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const UNREADABLE: &str = "cannot read the members from the data directory of an older release; \
-    nothing changed; see deploy/docs/upgrade.md";
+    nothing changed; if it is corrupt, move it away, and the node rebuilds; see deploy/docs/upgrade.md";
 
 /// Converts the data directory if it has a retired format, and returns whether it had. Waits for as long as a
 /// member may run a retired release.
 pub(super) async fn convert_if_retired(config: &NodeConfig) -> Result<bool> {
     let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
     let me = credentials.identity().node;
-    let Some(directory) = RetiredDirectory::find(&config.data_dir, me)? else { return Ok(false) };
+    let directory = match RetiredDirectory::find(&config.data_dir, me) {
+        Ok(Some(directory)) => directory,
+        Ok(None) => return Ok(false),
+        Err(error @ OpenError::Corrupt { .. }) => return Err(error).context(UNREADABLE),
+        Err(error) => return Err(error.into()),
+    };
     let reserve_bytes = data_directory::reserve(config, directory.shards());
     // The members count this node as upgraded once it connects, so it must be able to convert by then.
     directory.check_space(reserve_bytes)?;
