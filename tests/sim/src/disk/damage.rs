@@ -166,9 +166,10 @@ impl Disk {
     pub(crate) fn blocks_of(&self, damaged: &[DamagedTable]) -> BTreeSet<Block> {
         let mut blocks = BTreeSet::new();
         for entry in &self.manifest.tables {
-            let Some(table) = damaged.iter().find(|table| table.id.0 == entry.id) else { continue };
-            blocks.extend(table.is_index_lost.then(|| index_block(entry)));
-            blocks.extend(table.blocks.iter().map(|&(table, number)| Block { table, number }));
+            for table in damaged.iter().filter(|table| table.id.0 == entry.id) {
+                blocks.extend(table.is_index_lost.then(|| index_block(entry)));
+                blocks.extend(table.blocks.iter().map(|&(table, number)| Block { table, number }));
+            }
         }
         blocks
     }
