@@ -1,16 +1,18 @@
 //! One replica of every key, with the states that real replicas keep.
 //!
-//! Deliberately absent: flushes. A paged collection keeps its tuples in its register.
+//! Deliberately absent: sweeps, and reads of pages by the gateway. A paged collection therefore keeps its
+//! tuples in its register for as long as they fit.
 
 use super::Setup;
 use crate::store::fake::reply;
 use anser_model::operation::{
-    COMMANDS_MAX, Command, PieceCommand, Reply, TransactionCommand, count_commands,
+    COMMAND_BYTES_MAX, COMMANDS_MAX, Command, PageCommand, PieceCommand, Reply, TransactionCommand,
+    count_commands,
 };
-use anser_model::pages::{PageSizes, Pages};
+use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
 use anser_model::state::ExecutingReplica;
 use anser_model::state::register::{Paging, ProposeStep, ProposingReplica, Register, Request, Verdict};
-use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RingVersion};
+use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RequestId, RingVersion};
 use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteReply;
@@ -20,6 +22,7 @@ pub(super) struct Replicas {
     setup: Setup,
     registers: HashMap<Key, Register>,
     states: HashMap<Key, KeyState>,
+    pages: Pages,
     /// See [`ExecutingReplica::counter`].
     counter: u64,
     /// Whether peeks report a lock on every key.
@@ -28,7 +31,14 @@ pub(super) struct Replicas {
 
 impl Replicas {
     pub(super) fn new(setup: Setup) -> Replicas {
-        Replicas { setup, registers: HashMap::new(), states: HashMap::new(), counter: 0, looks_locked: false }
+        Replicas {
+            setup,
+            registers: HashMap::new(),
+            states: HashMap::new(),
+            pages: Pages::default(),
+            counter: 0,
+            looks_locked: false,
+        }
     }
 
     /// The coordinator's reply. It fails all scans.
@@ -94,7 +104,29 @@ impl Replicas {
             }
             self.propose(key, step(TransactionCommand::Forget { id: *id }));
         }
+        self.flush_if_large(key, request);
         replies
+    }
+
+    /// Runs the pending flush of a register that would soon refuse further additions.
+    fn flush_if_large(&mut self, key: &Key, cause: &Request) {
+        let register = &self.registers[key];
+        if KeyState::from(register.clone()).encode().len() <= COMMAND_BYTES_MAX {
+            return;
+        }
+        let backing = register.backing().cloned().unwrap_or_default();
+        let Some(frozen) = backing.frozen else { return };
+        let mut flush = Flush::new(backing.tree, &frozen);
+        let tree = loop {
+            match flush.advance(&self.pages) {
+                FlushStep::Load(wanted) => panic!("pages are missing: {wanted:?}"),
+                FlushStep::Write(built) => built.into_iter().for_each(|page| self.pages.pinned.insert(page)),
+                FlushStep::Done(tree) => break tree,
+            }
+        };
+        let rid = RequestId { writer: !cause.rid.writer, ..cause.rid };
+        let commands = vec![PageCommand::Install { flush: frozen.flush, tree }.into()];
+        self.propose(key, Request { rid, commands, ..*cause });
     }
 
     fn propose(&mut self, key: &Key, request: Request) -> Vec<Reply> {
@@ -111,7 +143,7 @@ impl Replicas {
             backlog_bytes: usize::MAX,
             ..PageSizes::default()
         };
-        let paging = Paging { sizes: Some(sizes), pages: &Pages::default() };
+        let paging = Paging { sizes: Some(sizes), pages: &self.pages };
         let register = self.registers.entry(key.clone()).or_default();
         let requests = [request];
         let step = match register.propose_paged(&proposer, None, &requests, paging) {
