@@ -298,8 +298,9 @@ fn a_rebuild_does_not_wait_for_a_hole_in_a_keyspace_that_it_does_not_hold() {
         Body::Replicate(ReplicaRequest::ReadRange { range, .. }) => range.keyspace != KEYSPACE,
         _ => is_full_read(asked),
     };
+    // Every source has the hole. After one full read, the others would be compared by tree anyway.
     for _ in 0..ROUNDS_MAX {
-        for asked in node.fetch_except(|asked| asked.to.node == member(2).node && is_in_hole(asked)) {
+        for asked in node.fetch_except(is_in_hole) {
             node.bench.answer(&asked, partial(Vec::new(), None));
         }
     }
