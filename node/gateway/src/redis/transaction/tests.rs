@@ -37,6 +37,8 @@ struct Setup {
     value_bytes_max: usize,
     /// A larger collection is paged.
     unpaged_bytes: usize,
+    /// Whether the replicas flush large registers. The check is slow, and only plain commands read the pages.
+    has_flushes: bool,
     limits: SessionLimits,
     scripts: anser_script::ScriptLimits,
 }
@@ -50,6 +52,7 @@ impl Setup {
             replica_ms: fake::WALL_MS,
             value_bytes_max: Config::default().value_bytes_max,
             unpaged_bytes: anser_model::pages::PageSizes::default().unpaged_bytes,
+            has_flushes: false,
             limits: SessionLimits { shared_run_max: PATIENCE, ..SessionLimits::default() },
             scripts: anser_script::ScriptLimits {
                 time_max: PATIENCE,

@@ -24,7 +24,7 @@ fn requests(client: &Client<'_>) -> Vec<ClientRequest> {
 
 #[test]
 fn refused_read_keeps_the_list_that_its_block_would_delete() {
-    Setup::real(true).run(async |client| {
+    Setup { has_flushes: true, ..Setup::real(true) }.run(async |client| {
         fill(client, "events").await;
         requests(client);
         let reply = client.exec(["LRANGE events 0 -1", "DEL events"].map(request)).await;
@@ -45,7 +45,7 @@ fn limit_undoes_the_earlier_writes_of_its_key() {
 
 #[test]
 fn refused_key_keeps_the_replies_of_other_keys_and_stops_a_later_flush() {
-    Setup::real(true).run(async |client| {
+    Setup { has_flushes: true, ..Setup::real(true) }.run(async |client| {
         fill(client, "events").await;
         client.run("SET job 7").await;
         let lines = ["LRANGE events 0 -1", "GETDEL job", "DEL events", "FLUSHDB", "SET later 1"];

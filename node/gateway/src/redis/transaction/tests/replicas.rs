@@ -104,7 +104,9 @@ impl Replicas {
             }
             self.propose(key, step(TransactionCommand::Forget { id: *id }));
         }
-        self.flush_if_large(key, request);
+        if self.setup.has_flushes {
+            self.flush_if_large(key, request);
+        }
         replies
     }
 
