@@ -1,7 +1,7 @@
 //! One replica of every key, with the states that real replicas keep.
 //!
 //! Deliberately absent: sweeps, and reads of pages by the gateway. A paged collection therefore keeps its
-//! tuples in its register for as long as they fit.
+//! tuples in its register, unless the test sets `has_flushes`.
 
 use super::Setup;
 use crate::store::fake::reply;
