@@ -10,6 +10,7 @@ use super::migration_space;
 use super::probes::DiskProbes;
 use super::sled_trees::errors::guarded;
 use super::sled_trees::{LOG, SledConfig, SledTrees};
+use super::witness::Witness;
 use anser_machine::SlotName;
 use anser_model::{Member, NodeId};
 use anser_proto::Version;
@@ -77,6 +78,8 @@ impl RetiredDirectory {
             let config = SledConfig::log(&copy);
             config.read_ahead()?;
             let trees = SledTrees::open(config, DiskProbes::default())?;
+            // Otherwise a member that has lost its ring slot would pass for an empty node.
+            Witness::peek(dir)?.check_slots(&trees)?;
             let ring = DurableCell::of(SlotName::Ring, 0).read(&trees)?;
             let peers = DurableCell::of(SlotName::Peers, 0).read(&trees)?;
             Ok([ring, peers])

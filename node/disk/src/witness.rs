@@ -10,8 +10,8 @@
 //! (8 bytes each); CRC-32C.
 
 use anser_machine::SlotName;
-use anser_storage::store::StoreError;
 use anser_storage::store::cell::DurableCell;
+use anser_storage::store::{StoreError, TreeStore};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -46,6 +46,16 @@ impl SyncedPositions {
     /// Each slot with its write count.
     pub fn slots(&self) -> impl Iterator<Item = (DurableCell, u64)> {
         slots_covered().zip(self.saves)
+    }
+
+    /// Fails if a slot in `trees` has fewer writes than were synced.
+    pub fn check_slots(&self, trees: &impl TreeStore) -> Result<(), StoreError> {
+        for (slot, saves) in self.slots() {
+            if slot.generation(trees)? < saves {
+                return Err(StoreError::Corrupt(format!("slot {} was rolled back", slot.name)));
+            }
+        }
+        Ok(())
     }
 
     /// Records a slot's new write count.

@@ -77,11 +77,7 @@ impl Store {
         if !opened.has_reached(positions.changes, positions.segment, positions.pieces) {
             return Err(writes_missing());
         }
-        for (slot, saves) in positions.slots() {
-            if slot.generation(&trees)? < saves {
-                return Err(StoreError::Corrupt(format!("slot {} was rolled back", slot.name)));
-            }
-        }
+        positions.check_slots(&trees)?;
         for segment in &opened.torn {
             tracing::info!(
                 target: LOG_TARGET,

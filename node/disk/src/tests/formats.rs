@@ -107,6 +107,22 @@ fn formats_before_11_are_retired_until_they_are_converted() {
 }
 
 #[test]
+fn retired_directory_that_has_lost_its_ring_slot_is_not_taken_for_empty() {
+    let (guard, dir) = directory();
+    let rolled_back = guard.path().join("rolled back");
+    let node = open(&dir);
+    node.copy(&dir, &rolled_back);
+    node.save(SlotName::Ring, Bytes::from_static(b"ring"));
+    node.close();
+    std::fs::copy(dir.join("witness"), rolled_back.join("witness")).unwrap();
+    let current = Identity::parse(&dir, &std::fs::read_to_string(dir.join("identity")).unwrap()).unwrap();
+    Identity { required_version: Version::FOUR, ..current }.replace_in(&rolled_back).unwrap();
+    let retired = RetiredDirectory::find(&rolled_back, current.node).unwrap().expect("the format is retired");
+    let error = retired.membership_slots().unwrap_err().to_string();
+    assert!(error.contains("slot 1 was rolled back"), "{error}");
+}
+
+#[test]
 fn log_moves_to_files_and_is_replayed_from_both_backends() {
     let (guard, dir) = directory();
     let node = open_with(&dir, &config_for(CommitLog::Sled)).unwrap();
