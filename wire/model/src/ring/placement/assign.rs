@@ -111,7 +111,7 @@ pub(super) fn assign(dc: DcConstraints, held: &[Vec<u16>]) -> Block {
     Block { width, sets: state.sets.into_iter().map(outside).collect() }
 }
 
-/// The replacement of one member by another in a row.
+/// The replacement of one member by another in a set.
 #[derive(Clone, Copy, Debug)]
 struct Replacement {
     partition: usize,
@@ -333,7 +333,7 @@ impl Assignment {
         self.underloaded.iter().map(|(_, _, at)| *at).find(|at| holds(*at))
     }
 
-    /// Whether a member can join a row, replacing `leaving`, without a duplicate or a breach of the zone
+    /// Whether a member can join a set, replacing `leaving`, without a duplicate or a breach of the zone
     /// limit.
     fn fits(&self, at: u16, set: &[u16], leaving: Option<u16>) -> bool {
         let zone = self.node(at).zone;

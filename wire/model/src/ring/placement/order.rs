@@ -43,7 +43,7 @@ pub(super) fn in_preference(blocks: &[Block], partitions: u16) -> (u16, Vec<u16>
     (width, sets)
 }
 
-/// A block's replica set with its leader first, and the rest in a partition-specific pseudo-random order.
+/// A block's part of a replica set: its leader, then the rest in a partition-specific pseudo-random order.
 fn leader_first(set: &[u16], partition: u16, first: bool, leads: &mut [Leads]) -> Vec<u16> {
     let tie = |index: &u16| mix64(u64::from(*index) << 16 | u64::from(partition));
     let mut set = set.to_vec();
