@@ -26,6 +26,9 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexS
 
 /// A time limit that a busy machine does not reach.
 const PATIENCE: Duration = Duration::from_secs(600);
+/// The deadline of one [`Setup::run`]. A panic of the replicas ends only the exchange's task. That task also
+/// times out the requests, so the client would wait forever.
+const RUN_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The mode and the limits of a test.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +107,8 @@ impl Setup {
                 tokio::task::spawn_local(
                     RedisConnection::new(session, far, store.sockets().watch_nothing()).run(),
                 );
-                test(&mut Client { stream: BufReader::new(near), fake }).await;
+                let mut client = Client { stream: BufReader::new(near), fake };
+                tokio::time::timeout(RUN_TIME_MAX, test(&mut client)).await.expect("a reply is missing");
             },
         );
     }
