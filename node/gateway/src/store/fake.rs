@@ -10,7 +10,7 @@ use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
 use anser_proto::channel::{ChannelReply, ChannelRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::register::ExecuteReply;
-use anser_proto::{Address, Body, Envelope, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, Role, Tick};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -102,10 +102,6 @@ impl GatewayHost for Rc<FakeNode> {
             }
         }
         self.batches.borrow_mut().push(requests);
-    }
-
-    fn cluster_version(&self) -> Version {
-        Version::NEWEST
     }
 
     fn is_serving(&self) -> bool {

@@ -18,7 +18,7 @@ use anser_gateway::stalls::{ListenQueue, StallDetector};
 use anser_gateway::store::{self, Mailbox, NodeHealth, Store};
 use anser_host::runtime::Arbiter;
 use anser_model::NodeId;
-use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Envelope, Refusal, Role, Tick};
 use anser_quic::{InboundOrigin, InboundSink, LOCAL_SESSION};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
@@ -197,10 +197,6 @@ impl store::GatewayHost for Session {
             return self.mailbox.push(batch.iter().map(|request| request.refusal(Refusal::NotServing)));
         }
         self.switchboard.deliver(InboundOrigin::Session(LOCAL_SESSION), batch);
-    }
-
-    fn cluster_version(&self) -> Version {
-        self.switchboard.peers().cluster().protocol_version()
     }
 
     fn is_serving(&self) -> bool {
