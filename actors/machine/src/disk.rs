@@ -7,12 +7,13 @@ use crate::lsn::Lsn;
 use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
 use crate::table::{PartitionGroup, PinnedTables, StoredTable, TableId};
 use crate::ticket::FetchId;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_proto::Version;
 use bytes::Bytes;
+use core::ops::RangeInclusive;
 
 /// A fetch ends with the block that takes its total to this many bytes.
 pub const FETCH_BYTES_MAX: usize = 256 << 10;
@@ -73,6 +74,16 @@ pub enum DiskRequest {
         count: u32,
         /// The expected number of chunks in those blocks, so that one read suffices. It may be wrong.
         chunks: u32,
+    },
+    /// Read the hashes of the keys in some blocks of an SSTable, from the copy in another volume. Reply:
+    /// `KeyHashes`.
+    FetchKeyHashes {
+        /// Returned in the reply.
+        ticket: FetchId,
+        /// The SSTable.
+        table: TableId,
+        /// The block numbers.
+        blocks: RangeInclusive<u32>,
     },
     /// Write a frozen memtable as one SSTable per partition group, and install these atomically. The log up
     /// to `through` is then obsolete. Reply: `Flushed`.
@@ -180,6 +191,14 @@ pub enum Feedback {
         ticket: FetchId,
         /// A non-empty prefix of the requested blocks.
         blocks: Vec<Bytes>,
+    },
+    /// The hashes of the keys in some blocks of an SSTable.
+    KeyHashes {
+        /// The ticket of the request.
+        ticket: FetchId,
+        /// The hashes of each block, by its number. `None` if the SSTable no longer exists, or has no
+        /// readable copy.
+        hashes: Option<BTreeMap<u32, Vec<u64>>>,
     },
     /// The first block of a fetch is corrupt.
     FetchFailed {

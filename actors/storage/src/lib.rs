@@ -35,5 +35,5 @@ pub use engine::{
 };
 pub use memtable::Memtable;
 pub use merkle_deltas::{MerkleDeltas, fingerprint_of};
-pub use store_key::{StoreKey, bounds_of, group_of, partitions_of};
+pub use store_key::{StoreKey, bounds_of, group_of, hash_of_key, partitions_of};
 pub use table::{ExpiredData, Stored};

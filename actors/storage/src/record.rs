@@ -1,8 +1,12 @@
 //! The format of a commit log record: a key's complete state after a write. Only a key's last record matters.
 //!
-//! Encoding: kind (1 byte: 2 if the key had no fingerprint before, 3 if it had; other values are reserved);
+//! Encoding: kind (1 byte: 2 if the key had no fingerprint before, 3 if it had; 4 and 5 are loss records);
 //! length of the store key (LEB128); store key; for kind 3, the previous state's fingerprint (16 bytes) and
 //! length (LEB128); encoded state; CRC-32C of all preceding bytes (4 bytes).
+
+mod loss;
+
+pub use loss::{HashedKey, LossRecord};
 
 use crate::checksum::{checked, put_checksum};
 use crate::merkle_deltas::tree_of;

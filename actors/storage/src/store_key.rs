@@ -9,7 +9,7 @@ use bytes::Bytes;
 use core::ops::Range;
 
 /// Bytes before the user's key: partition, keyspace and hash position.
-const PREFIX_BYTES: usize = 2 + 4 + 4;
+pub(crate) const PREFIX_BYTES: usize = 2 + 4 + 4;
 /// Adjacent partitions per group. Part of the disk format, since the manifest lists SSTables by group.
 const GROUP_PARTITIONS: u16 = 16;
 
@@ -44,6 +44,11 @@ pub(crate) fn group_of_key(key: &[u8]) -> Option<PartitionGroup> {
 /// The start of an encoded key that all keys at its hash position share.
 pub(crate) fn position_prefix(key: &[u8]) -> &[u8] {
     key.get(..PREFIX_BYTES).unwrap_or(key)
+}
+
+/// The hash that identifies an encoded key after its entry is lost. Part of the disk and wire formats.
+pub fn hash_of_key(key: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key)
 }
 
 /// A key as stored: partition (u16), keyspace (u32) and hash position within the partition (u32), all big

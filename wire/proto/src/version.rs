@@ -52,6 +52,9 @@ pub enum Capability {
     /// Ring records with [confirmations](anser_model::ring::Confirmations),
     /// [`Gossip::HandedOff`](crate::gossip::Gossip::HandedOff), and the request for the coming removals.
     Confirmations,
+    /// Recovery from damage by key: second copies of metadata and indexes, log pieces that identify
+    /// themselves, and holes that name their keys.
+    DamageRecovery,
 }
 
 impl Capability {
@@ -60,7 +63,7 @@ impl Capability {
         match self {
             Capability::RevisionMismatch | Capability::Pages => Version::FOUR,
             Capability::Objections => Version::FIVE,
-            Capability::Confirmations => Version::SIX,
+            Capability::Confirmations | Capability::DamageRecovery => Version::SIX,
         }
     }
 }
