@@ -110,6 +110,18 @@ pub(crate) fn tree_in(bytes: &[u8]) -> Option<TreeId> {
     tree_of(reader.length_prefixed()?).map(|(tree, _)| tree)
 }
 
+/// The key of a record or a loss record, without verifying the rest.
+pub(crate) fn hashed_key_in(bytes: &[u8]) -> Option<HashedKey> {
+    let mut reader = ByteReader::new(bytes);
+    if matches!(reader.byte()?, KIND_FIRST | KIND_NEXT) {
+        return HashedKey::of(reader.length_prefixed()?);
+    }
+    match LossRecord::decode(bytes)? {
+        LossRecord::Key(key) => Some(key),
+        LossRecord::UnknownKeys => None,
+    }
+}
+
 /// A record's encoded state, without verifying the checksum. It suits only records that were never stored.
 pub fn state_in(bytes: &[u8]) -> Option<&[u8]> {
     let (content, _checksum) = bytes.split_last_chunk::<4>()?;

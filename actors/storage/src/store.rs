@@ -4,18 +4,22 @@
 //! The log and the slots are built on ordered trees ([`TreeStore`]), and the tables on numbered chunks
 //! ([`ChunkStore`]), so the real and the simulated disk share it.
 //!
-//! Invariant: synced data is either read back or reported as corrupt, never silently missing, and a group of
-//! log records is atomic. Deliberately absent: threads, batching and files.
+//! Invariant: synced data is either read back or reported as corrupt, never silently missing, and a crash
+//! keeps a prefix of each shard's later records. Deliberately absent: threads, batching and files.
 
 pub mod cell;
 pub mod check;
 mod chunks;
 mod damage;
+pub mod frame;
 pub mod install;
 pub mod log;
+pub mod log_files;
+pub mod log_recovery;
 mod manifest;
 pub(crate) mod merge_iterator;
 mod pins;
+pub mod protection;
 pub mod recovery;
 pub mod scrub;
 mod segments;

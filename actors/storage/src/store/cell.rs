@@ -6,7 +6,14 @@
 //! Head, keyed by the cell's name (1 byte): version (1 byte), generation (8 bytes), number of pieces (4
 //! bytes), checksum of the entire value (4 bytes), the value if it has no pieces, CRC-32C of the head. A
 //! piece is keyed by name, generation and index (big endian), and contains only data.
+//!
+//! In version 2, the stored value consists of frames, one per piece, so that a scan of the file finds it.
 
+mod framed;
+
+pub use framed::FramedSlot;
+
+use super::frame::Salt;
 use super::tree_store::{StoreError, TreeName, TreeStore};
 use crate::checksum::{checked, put_checksum};
 use alloc::format;
@@ -21,6 +28,9 @@ pub(super) const PIECE_BYTES: usize = 16 * 1024;
 /// Maximum size of a cell's value.
 pub const CELL_BYTES_MAX: usize = 64 << 20;
 const VERSION: u8 = 1;
+const VERSION_FRAMED: u8 = 2;
+/// The name of the cell with the seals of the log's segments.
+pub(super) const SEALS: u8 = 5;
 
 /// The address of a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +52,7 @@ pub struct StalePieces {
 
 #[derive(Clone, Debug, Default)]
 struct Head {
+    is_framed: bool,
     generation: u64,
     pieces: u32,
     content_checksum: u32,
@@ -63,14 +74,36 @@ impl DurableCell {
                 FIRST_REPLICA_SLOT.saturating_add(u8::try_from(shard).unwrap_or(u8::MAX))
             }
         };
+        DurableCell::named(name)
+    }
+
+    /// The cell with this name among the slots.
+    pub fn named(name: u8) -> DurableCell {
         DurableCell { tree: TreeName::Slots, name }
+    }
+
+    /// The inverse of [`DurableCell::of`]. Returns `None` for a cell that belongs to no actor.
+    pub fn slot(self) -> Option<(SlotName, u32)> {
+        if let Some(shard) = self.name.checked_sub(FIRST_REPLICA_SLOT) {
+            return Some((SlotName::ReplicaStatus, u32::from(shard)));
+        }
+        let of_node = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers, SlotName::Scrub];
+        of_node.into_iter().find(|slot| DurableCell::of(*slot, 0) == self).map(|slot| (slot, 0))
     }
 
     /// Reads and verifies the value. Returns `None` if the cell was never written.
     pub fn read(self, trees: &impl TreeStore) -> Result<Option<Bytes>, StoreError> {
         let Some(head) = self.head(trees)? else { return Ok(None) };
+        let content = self.content(trees, &head)?;
+        if head.is_framed {
+            return framed::value_of(&content).map(Some).ok_or_else(|| self.corrupt("malformed"));
+        }
+        Ok(Some(content))
+    }
+
+    fn content(self, trees: &impl TreeStore, head: &Head) -> Result<Bytes, StoreError> {
         if head.pieces == 0 {
-            return Ok(Some(head.inline));
+            return Ok(head.inline.clone());
         }
         let mut content = Vec::new();
         for index in 0..head.pieces {
@@ -78,7 +111,7 @@ impl DurableCell {
             content.extend_from_slice(&piece.ok_or_else(|| self.corrupt("a piece is missing"))?);
         }
         if crc32c::crc32c(&content) == head.content_checksum {
-            Ok(Some(content.into()))
+            Ok(content.into())
         } else {
             Err(self.corrupt("checksum mismatch"))
         }
@@ -87,33 +120,67 @@ impl DurableCell {
     /// Replaces the value. The write is durable after the next sync, and the caller must then sweep the old
     /// pieces.
     pub fn write(self, trees: &impl TreeStore, content: &[u8]) -> Result<StalePieces, StoreError> {
+        let stale = self.begin_write(trees, content)?;
+        let parts: Vec<&[u8]> = content.chunks(PIECE_BYTES).collect();
+        self.put(trees, VERSION, stale.generation + 1, &parts)?;
+        Ok(stale)
+    }
+
+    /// Like [`DurableCell::write`], in frames. Also returns those, for the second copy.
+    pub(super) fn write_framed(
+        self,
+        trees: &impl TreeStore,
+        content: &[u8],
+        salt: Salt,
+    ) -> Result<(StalePieces, FramedSlot), StoreError> {
+        let stale = self.begin_write(trees, content)?;
+        let framed = FramedSlot::new(salt, self.name, stale.generation + 1, content);
+        self.overwrite(trees, &framed)?;
+        Ok((stale, framed))
+    }
+
+    /// Writes a value without reading the old one, which may be corrupt.
+    pub(super) fn overwrite(self, trees: &impl TreeStore, framed: &FramedSlot) -> Result<(), StoreError> {
+        let parts: Vec<&[u8]> = framed.frames.iter().map(Vec::as_slice).collect();
+        self.put(trees, VERSION_FRAMED, framed.generation, &parts)
+    }
+
+    /// Checks the size of a new value, and returns the pieces that it will replace.
+    fn begin_write(self, trees: &impl TreeStore, content: &[u8]) -> Result<StalePieces, StoreError> {
         if content.len() > CELL_BYTES_MAX {
             return Err(StoreError::Failed(format!("{} of {} bytes is too large", self.tree, content.len())));
         }
         let before = self.head(trees)?.unwrap_or_default();
-        let mut head = Head {
-            generation: before.generation + 1,
-            pieces: 0,
-            content_checksum: crc32c::crc32c(content),
-            inline: Bytes::new(),
-        };
-        let mut out = Vec::new();
-        let mut inline = content;
-        if content.len() > PIECE_BYTES {
-            inline = &[];
-            for piece in content.chunks(PIECE_BYTES) {
-                trees.put(self.tree, &self.piece_key(head.generation, head.pieces), piece)?;
-                head.pieces += 1;
+        Ok(StalePieces { cell: self, generation: before.generation, pieces: before.pieces })
+    }
+
+    /// Stores a single part in the head, and several as pieces.
+    fn put(
+        self,
+        trees: &impl TreeStore,
+        version: u8,
+        generation: u64,
+        parts: &[&[u8]],
+    ) -> Result<(), StoreError> {
+        let mut inline: &[u8] = &[];
+        let mut pieces: u32 = 0;
+        let mut content_checksum: u32 = 0;
+        for &part in parts {
+            content_checksum = crc32c::crc32c_append(content_checksum, part);
+            if parts.len() == 1 {
+                inline = part;
+            } else {
+                trees.put(self.tree, &self.piece_key(generation, pieces), part)?;
+                pieces += 1;
             }
         }
-        out.push(VERSION);
-        out.extend_from_slice(&head.generation.to_le_bytes());
-        out.extend_from_slice(&head.pieces.to_le_bytes());
-        out.extend_from_slice(&head.content_checksum.to_le_bytes());
+        let mut out = alloc::vec![version];
+        out.extend_from_slice(&generation.to_le_bytes());
+        out.extend_from_slice(&pieces.to_le_bytes());
+        out.extend_from_slice(&content_checksum.to_le_bytes());
         out.extend_from_slice(inline);
         put_checksum(&mut out);
-        trees.put(self.tree, &[self.name], &out)?;
-        Ok(StalePieces { cell: self, generation: before.generation, pieces: before.pieces })
+        trees.put(self.tree, &[self.name], &out)
     }
 
     /// The number of times that the cell has been written.
@@ -125,15 +192,17 @@ impl DurableCell {
         let Some(stored) = trees.get(self.tree, &[self.name])? else { return Ok(None) };
         let body = checked(&stored).ok_or_else(|| self.corrupt("checksum mismatch"))?;
         let mut reader = ByteReader::new(body);
-        match reader.byte() {
-            Some(VERSION) => {}
+        let is_framed = match reader.byte() {
+            Some(VERSION) => false,
+            Some(VERSION_FRAMED) => true,
             Some(_) | None => return Err(self.corrupt("unknown format version")),
-        }
+        };
         let mut read = || {
             let generation = reader.u64()?;
             let pieces = reader.u32()?;
             let content_checksum = reader.u32()?;
-            Some(Head { generation, pieces, content_checksum, inline: stored.slice_ref(reader.rest()) })
+            let inline = stored.slice_ref(reader.rest());
+            Some(Head { is_framed, generation, pieces, content_checksum, inline })
         };
         read().map(Some).ok_or_else(|| self.corrupt("malformed"))
     }
@@ -166,8 +235,8 @@ impl StalePieces {
     }
 }
 
-/// Verifies that every cell of a tree can be read.
-pub fn check_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreError> {
+/// The names of the cells in a tree.
+pub fn names_in(trees: &impl TreeStore, tree: TreeName) -> Result<Vec<u8>, StoreError> {
     let mut names = Vec::new();
     trees.walk(tree, &mut |key, _| {
         if let [name] = key {
@@ -175,7 +244,12 @@ pub fn check_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreErr
         }
         ControlFlow::Continue(())
     })?;
-    names.into_iter().try_for_each(|name| DurableCell { tree, name }.read(trees).map(drop))
+    Ok(names)
+}
+
+/// Verifies that every cell of a tree can be read.
+pub fn check_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreError> {
+    names_in(trees, tree)?.into_iter().try_for_each(|name| DurableCell { tree, name }.read(trees).map(drop))
 }
 
 /// Removes the unreferenced pieces that a crash between a write and its sweep leaves behind.

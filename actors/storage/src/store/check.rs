@@ -19,8 +19,8 @@ use super::log;
 use super::manifest::{Manifest, TableEntry};
 use super::tree_store::{StoreError, TreeName, TreeStore};
 use crate::StoreKey;
-use crate::record;
-use alloc::collections::BTreeMap;
+use crate::record::{self, LossRecord};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -276,7 +276,7 @@ fn slots(trees: &impl TreeStore, report: &mut Reporter<'_>) {
     }
 }
 
-/// The effect of each unflushed record, by shard and LSN; `None` if the record was dropped.
+/// The effect of each unflushed record, by shard and LSN; `None` if the record was dropped or lost.
 type Positions = BTreeMap<u32, BTreeMap<Lsn, Option<FingerprintChange>>>;
 
 /// Verifies all segments, and that no shard's LSNs have gaps. Returns the fingerprints that the unflushed
@@ -284,8 +284,9 @@ type Positions = BTreeMap<u32, BTreeMap<Lsn, Option<FingerprintChange>>>;
 fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut Reporter<'_>) -> Replaced {
     let mut positions = Positions::new();
     let mut intact = true;
+    let mut with_losses = BTreeSet::new();
     for segment in manifest.segments.iter().copied() {
-        match segment_of(trees, manifest, segment, shards, &mut positions) {
+        match segment_of(trees, manifest, segment, shards, &mut positions, &mut with_losses) {
             Ok(seen) => report(Finding::Segment(seen)),
             Err(description) => {
                 intact = false;
@@ -305,6 +306,8 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut R
             report(Finding::Corruption { place: Location::Log { shard: *shard }, description });
         }
     }
+    // A lost record breaks the chain of fingerprints, so its shard recomputes the leaves.
+    positions.retain(|shard, _| !with_losses.contains(shard));
     let mut replaced = Replaced::default();
     for (shard, changes) in positions {
         changes.into_values().flatten().for_each(|change| replaced.follow(shard, change, report));
@@ -318,6 +321,7 @@ fn segment_of(
     segment: u64,
     shards: u32,
     positions: &mut Positions,
+    with_losses: &mut BTreeSet<u32>,
 ) -> Result<SegmentStats, String> {
     if !trees.names().map_err(message_of)?.contains(&TreeName::Log(segment)) {
         return Err("it is missing".into());
@@ -329,6 +333,13 @@ fn segment_of(
         let flushed = entry.lsn <= manifest.flushed(entry.shard);
         if !flushed {
             seen.unflushed += 1;
+        }
+        if LossRecord::decode(entry.bytes).is_some() {
+            if !flushed {
+                with_losses.insert(entry.shard);
+                positions.entry(entry.shard).or_default().insert(entry.lsn, None);
+            }
+            return;
         }
         let dropped = manifest.is_dropped(entry.shard, entry.lsn, entry.bytes);
         match change_of(&entry, shards) {

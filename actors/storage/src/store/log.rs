@@ -7,12 +7,14 @@
 //! preallocated key. Piece: version (1 byte), flags (1 byte: 1 = last of its group), sequence number of the
 //! group's first piece (8 bytes), content, CRC-32C of the segment number, the sequence number and all
 //! preceding bytes. A group's content is a list of entries: shard, LSN and length (LEB128 each), then the
-//! record.
+//! record. That is version 1. A protected log has pieces of version 2, which `log/framed.rs` defines.
 
+mod framed;
 #[cfg(test)]
 mod tests;
 
 use super::tree_store::{StoreError, TreeName, TreeStore};
+use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
@@ -33,6 +35,8 @@ pub const SEGMENT_BYTES_MIN: u64 = 4 << 20;
 pub const SEGMENT_BYTES_MAX: u64 = 32 << 20;
 /// Keys preallocated at a time.
 const PREALLOCATED_KEYS: u64 = 128;
+/// More keys are preallocated while this many are left, since the last leaf has yet to split.
+const LEAF_KEYS_MAX: u64 = 17;
 const VERSION: u8 = 1;
 const LAST: u8 = 1;
 /// The shard number of a sync marker, which replay skips.
@@ -58,7 +62,7 @@ pub struct Content {
     /// The entries without their records.
     headers: Vec<u8>,
     /// Each record, with the location of its header.
-    records: Vec<(Range<usize>, Bytes)>,
+    records: Vec<(Range<usize>, LogEntry)>,
     record_bytes: usize,
 }
 
@@ -70,7 +74,7 @@ impl Content {
         put_varint(&mut self.headers, lsn.0);
         put_length(&mut self.headers, record.len());
         self.record_bytes += record.len();
-        self.records.push((start..self.headers.len(), record));
+        self.records.push((start..self.headers.len(), LogEntry { shard, lsn, bytes: record }));
     }
 
     /// Appends a sync marker, so that a commit without log records, such as a slot write, still leaves a
@@ -89,11 +93,17 @@ impl Content {
         self.records.is_empty()
     }
 
+    /// The records, without sync markers.
+    pub(super) fn entries(&self) -> impl Iterator<Item = LogEntry<&[u8]>> {
+        let records = self.records.iter().filter(|(_, entry)| entry.shard != SYNC_MARKER);
+        records.map(|(_, entry)| LogEntry { shard: entry.shard, lsn: entry.lsn, bytes: &*entry.bytes })
+    }
+
     /// The encoding, in consecutive parts.
     fn parts(&self) -> impl Iterator<Item = &[u8]> {
         self.records.iter().flat_map(|(header, record)| {
             let header = self.headers.get(header.clone()).unwrap_or_default();
-            [header, record.as_ref()]
+            [header, record.bytes.as_ref()]
         })
     }
 }
@@ -180,21 +190,22 @@ impl SegmentWriter {
 
     /// Writes a group, and returns its stored size. The group is durable after the next sync.
     pub fn append(&mut self, trees: &impl TreeStore, content: &Content) -> Result<u64, StoreError> {
-        let mut bytes = 0;
-        let pieces = pieces(self.segment, self.next, content);
-        let after = self.next + u64::try_from(pieces.len()).unwrap_or(u64::MAX);
-        if after > self.allocated {
-            let allocated = after.max(self.allocated + PREALLOCATED_KEYS);
-            preallocate(trees, self.segment, self.allocated..allocated)?;
-            self.allocated = allocated;
+        let bytes_before = self.bytes;
+        for piece in pieces(self.segment, self.next, content) {
+            self.put_piece(trees, &piece)?;
         }
-        for piece in pieces {
-            trees.put(TreeName::Log(self.segment), &self.next.to_be_bytes(), &piece)?;
-            bytes += u64::try_from(piece.len()).unwrap_or(u64::MAX);
-            self.next += 1;
+        Ok(self.bytes - bytes_before)
+    }
+
+    fn put_piece(&mut self, trees: &impl TreeStore, piece: &[u8]) -> Result<(), StoreError> {
+        if self.next + LEAF_KEYS_MAX >= self.allocated {
+            preallocate(trees, self.segment, self.allocated..self.allocated + PREALLOCATED_KEYS)?;
+            self.allocated += PREALLOCATED_KEYS;
         }
-        self.bytes += bytes;
-        Ok(bytes)
+        trees.put(TreeName::Log(self.segment), &self.next.to_be_bytes(), piece)?;
+        self.next += 1;
+        self.bytes += piece.len() as u64;
+        Ok(())
     }
 }
 
@@ -245,6 +256,33 @@ fn read(
     Ok(Replayed { torn: !reader.group.is_empty(), ..reader.replayed })
 }
 
+/// A verified piece of either version.
+struct DecodedPiece<'a> {
+    /// The sequence number of its group's first piece.
+    first: u64,
+    is_last: bool,
+    content: Cow<'a, [u8]>,
+}
+
+/// Verifies the piece at a position, or names its problem.
+fn decode(segment: u64, sequence: u64, piece: &[u8]) -> Result<DecodedPiece<'_>, &'static str> {
+    if let Some((&framed::VERSION, frames)) = piece.split_first() {
+        return framed::decode(segment, sequence, frames).ok_or("checksum mismatch");
+    }
+    let (body, expected) = piece.split_last_chunk().ok_or("a piece is too short")?;
+    if checksum(segment, sequence, body) != u32::from_le_bytes(*expected) {
+        return Err("checksum mismatch");
+    }
+    let mut input = ByteReader::new(body);
+    if input.byte() != Some(VERSION) {
+        return Err("unknown format version");
+    }
+    let (Some(flags), Some(first)) = (input.byte(), input.u64()) else {
+        return Err("a piece is too short");
+    };
+    Ok(DecodedPiece { first, is_last: flags & LAST != 0, content: Cow::Borrowed(input.rest()) })
+}
+
 /// Reassembles groups from pieces, and detects gaps.
 #[derive(Default)]
 struct SegmentReader {
@@ -274,18 +312,8 @@ impl SegmentReader {
         if self.ended {
             return Err(self.corrupt("a group is missing"));
         }
-        let (body, expected) =
-            value.split_last_chunk().ok_or_else(|| self.corrupt("a piece is too short"))?;
-        if checksum(self.segment, sequence, body) != u32::from_le_bytes(*expected) {
-            return Err(self.corrupt("checksum mismatch"));
-        }
-        let mut input = ByteReader::new(body);
-        if input.byte() != Some(VERSION) {
-            return Err(self.corrupt("unknown format version"));
-        }
-        let (Some(flags), Some(first)) = (input.byte(), input.u64()) else {
-            return Err(self.corrupt("a piece is too short"));
-        };
+        let DecodedPiece { first, is_last, content } =
+            decode(self.segment, sequence, value).map_err(|problem| self.corrupt(problem))?;
         if self.group.is_empty() {
             self.first = sequence;
         }
@@ -295,15 +323,14 @@ impl SegmentReader {
         self.replayed.pieces += 1;
         self.replayed.bytes += u64::try_from(value.len()).unwrap_or(u64::MAX);
         // Most groups have one piece, which needs no copy.
-        let last = flags & LAST != 0;
-        if !last || !self.group.is_empty() {
-            self.group.extend_from_slice(input.rest());
+        if !is_last || !self.group.is_empty() {
+            self.group.extend_from_slice(&content);
         }
-        if !last {
+        if !is_last {
             return Ok(());
         }
         let group = core::mem::take(&mut self.group);
-        let content = if group.is_empty() { input.rest() } else { &group };
+        let content = if group.is_empty() { &*content } else { group.as_slice() };
         self.entries(content, visit).ok_or_else(|| self.corrupt("a group is malformed"))
     }
 

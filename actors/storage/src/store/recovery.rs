@@ -43,6 +43,15 @@ pub struct Unflushed {
 }
 
 impl Unflushed {
+    pub(super) fn of(by_shard: BTreeMap<u32, Vec<LogRecord>>) -> Unflushed {
+        let mut unflushed = Unflushed::default();
+        for (shard, records) in by_shard {
+            let by_lsn = records.into_iter().map(|record| (record.lsn, record.bytes));
+            unflushed.records.insert(shard, by_lsn.collect());
+        }
+        unflushed
+    }
+
     fn add(&mut self, entry: &log::LogEntry<&[u8]>, manifest: &Manifest) {
         if entry.lsn > manifest.flushed(entry.shard) {
             let of_shard = self.records.entry(entry.shard).or_default();
@@ -97,7 +106,7 @@ impl RecoveredStore {
 
 /// Opens a store with the manifest of its catalogue: verifies the slots and the entire log, and drops
 /// unlisted segments. SSTables are verified when they are read, and a corrupt one does not keep the store
-/// from opening.
+/// from opening. A protected log is opened by [`log_recovery`](super::log_recovery) instead.
 pub fn open(trees: &impl TreeStore, manifest: Manifest) -> Result<RecoveredStore, StoreError> {
     open_with_progress(trees, manifest, &mut |_, _| ())
 }

@@ -1,5 +1,6 @@
 //! Tracks the contents of each commit log segment, to decide when it can be dropped.
 
+use super::frame::LogEnds;
 use super::manifest::Manifest;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,6 +17,15 @@ pub struct Segment {
     pub bytes: u64,
     /// Whether it accepts no further groups.
     pub sealed: bool,
+}
+
+impl Segment {
+    /// Notes records of a shard, with their last LSN and their size.
+    pub fn add(&mut self, shard: u32, lsn: Lsn, record_bytes: u64) {
+        *self.record_bytes.entry(shard).or_default() += record_bytes;
+        let last = self.last.entry(shard).or_default();
+        *last = lsn.max(*last);
+    }
 }
 
 /// The live segments, by number.
@@ -56,6 +66,16 @@ impl Segments {
             unflushed.filter_map(|(shard, _)| segment.record_bytes.get(shard)).sum()
         };
         self.live.values().map(of_segment).sum()
+    }
+
+    /// Each shard's last LSN in any segment.
+    pub(crate) fn ends(&self) -> LogEnds {
+        let mut ends = LogEnds::new();
+        for (shard, last) in self.live.values().flat_map(|segment| &segment.last) {
+            let end = ends.entry(*shard).or_default();
+            *end = last.0.max(*end);
+        }
+        ends
     }
 
     /// The sealed segments, oldest first.
