@@ -12,6 +12,8 @@ mod conformance;
 mod corruption;
 mod damage;
 mod faults;
+mod log_faults;
+mod protected_log;
 mod report;
 mod tables;
 mod trees;
@@ -23,12 +25,14 @@ use crate::rng::SimRng;
 use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
 use anser_proto::Version;
 use anser_storage::store::cell::DurableCell;
+use anser_storage::store::log_files::MemoryLogFiles;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TableEntry, TablePins, log, recovery};
 use anser_storage::volume::VolumeChange;
 use catalogues::{CataloguesImage, SimCatalogues};
 use commit::Batch;
 pub(crate) use damage::{Block, Damage, Found, KeyStart, RotSite, Span, position_of, span_of, span_of_range};
+use protected_log::SimLog;
 use report::Reporter;
 use std::collections::{BTreeMap, VecDeque};
 use tables::TableJob;
@@ -48,6 +52,8 @@ pub enum DiskTask {
     Tables,
     /// The first queued block read.
     Fetch,
+    /// The write of the log's tail.
+    Tail,
 }
 
 /// The effects of submitting a request or completing a task.
@@ -102,6 +108,7 @@ fn cell_of(origin: DiskRequester, slot: SlotName) -> DurableCell {
 #[derive(Debug)]
 pub(crate) struct DirectoryBackup {
     trees: Image,
+    log_files: MemoryLogFiles,
     catalogues: CataloguesImage,
     volumes: VolumesImage,
     min_version: Version,
@@ -119,6 +126,7 @@ pub struct Disk {
     rng: SimRng,
     /// The commit log and the slots.
     trees: SimTrees,
+    log: SimLog,
     catalogues: SimCatalogues,
     volumes: SimVolumes,
     reporter: Reporter,
@@ -128,7 +136,7 @@ pub struct Disk {
     /// Log records found at startup, kept until their shard recovers.
     unflushed: Unflushed,
     /// The log segment that receives appends.
-    tail: Option<log::SegmentWriter>,
+    writer: Option<log::SegmentWriter>,
     waiting: VecDeque<(DiskRequester, DiskRequest)>,
     batch: Option<Batch>,
     table_jobs: VecDeque<TableJob>,
@@ -158,6 +166,7 @@ impl Disk {
             sync_delay_us: 0,
             rng,
             trees: SimTrees::default(),
+            log: SimLog::default(),
             catalogues: SimCatalogues::create(reporter.clone()),
             volumes: SimVolumes::new(reporter.clone()),
             reporter,
@@ -165,7 +174,7 @@ impl Disk {
             pins: TablePins::default(),
             segments: Segments::default(),
             unflushed: Unflushed::default(),
-            tail: None,
+            writer: None,
             waiting: VecDeque::new(),
             batch: None,
             table_jobs: VecDeque::new(),
@@ -188,13 +197,13 @@ impl Disk {
             return Err(StoreError::Failed("no space left".to_owned()));
         }
         let manifest = self.catalogues.open(&mut self.rng)?;
-        let opened = recovery::open(&self.trees, manifest)?;
+        let opened = self.open_log(manifest)?;
         self.volumes.open(self.catalogues.contents().index());
         self.manifest = opened.manifest;
         self.pins = TablePins::default();
         self.pins.on_listed(self.manifest.tables.iter().flat_map(TableEntry::ids));
         self.segments = opened.segments;
-        self.tail = None;
+        self.writer = None;
         self.unflushed = opened.unflushed;
         self.next_table = self.manifest.next_table.max(self.volumes.index.next_table_min());
         self.compaction = None;
@@ -206,7 +215,8 @@ impl Disk {
         self.requesters.clear();
         self.read_only = false;
         self.failed = false;
-        self.drop_obsolete(VolumeChange::default(), |_| ())
+        self.drop_obsolete(VolumeChange::default(), |_| ())?;
+        self.protect_log_if_due()
     }
 
     /// The number of unsynced changes to the log and the slots.
@@ -223,6 +233,7 @@ impl Disk {
     pub(crate) fn back_up(&self) -> DirectoryBackup {
         DirectoryBackup {
             trees: self.trees.image(),
+            log_files: self.log.files.clone(),
             catalogues: self.catalogues.image(),
             volumes: self.volumes.image(),
             min_version: self.min_version,
@@ -232,6 +243,7 @@ impl Disk {
     /// Restores a snapshot.
     pub(crate) fn restore(&mut self, backup: DirectoryBackup) {
         self.trees.restore(backup.trees);
+        self.log.files = backup.log_files;
         self.catalogues.restore(backup.catalogues);
         self.volumes.restore(backup.volumes);
         self.min_version = backup.min_version;
@@ -379,6 +391,10 @@ impl Disk {
         }
         let done = match task {
             DiskTask::Commit => self.end_batch(&mut outcome),
+            DiskTask::Tail => {
+                self.write_tail();
+                Ok(())
+            }
             DiskTask::Tables => self.next_step(&mut outcome),
             DiskTask::Fetch => {
                 self.end_fetch(&mut outcome);

@@ -3,7 +3,7 @@
 use super::{Disk, DiskEffects, DiskRequester, DiskTask, cell_of, shard_of, tables::TableJob};
 use anser_machine::{DiskRequest, Feedback, Lsn};
 use anser_proto::Version;
-use anser_storage::store::cell::StalePieces;
+use anser_storage::store::cell::{FramedSlot, StalePieces};
 use anser_storage::store::{Manifest, StoreError, TreeName, TreeStore, log};
 use anser_storage::volume::VolumeChange;
 use std::collections::BTreeMap;
@@ -19,6 +19,8 @@ pub(super) struct Batch {
     durable: BTreeMap<DiskRequester, Lsn>,
     answers: Vec<(DiskRequester, Feedback)>,
     saves: bool,
+    /// The slot write of a protected log, which ends the batch and awaits its second copy.
+    saved: Option<FramedSlot>,
     stale: Vec<StalePieces>,
     /// SSTable jobs that start once the batch is durable.
     for_tables: Vec<TableJob>,
@@ -36,6 +38,9 @@ impl Disk {
         for _ in 0..self.waiting.len().min(BATCH_MAX) {
             let Some((origin, request)) = self.waiting.pop_front() else { break };
             self.add(&mut batch, origin, request)?;
+            if batch.saved.is_some() {
+                break;
+            }
         }
         if batch.saves && batch.content.is_empty() {
             batch.content.push_marker();
@@ -63,7 +68,14 @@ impl Disk {
                 batch.durable.insert(origin, record.lsn);
             }
             DiskRequest::Save { slot, bytes } => {
-                batch.stale.push(cell_of(origin, slot).write(&self.trees, &bytes)?);
+                let cell = cell_of(origin, slot);
+                if let Some(protection) = &self.log.protection {
+                    let (stale, saved) = protection.save(&self.trees, cell, &bytes)?;
+                    batch.stale.push(stale);
+                    batch.saved = Some(saved);
+                } else {
+                    batch.stale.push(cell.write(&self.trees, &bytes)?);
+                }
                 batch.saves = true;
                 batch.answers.push((origin, Feedback::Saved { slot }));
             }
@@ -94,14 +106,17 @@ impl Disk {
     }
 
     fn write(&mut self, batch: &Batch) -> Result<(), StoreError> {
-        let mut tail = match self.tail.take() {
-            Some(tail) if !tail.is_full() => tail,
+        let mut writer = match self.writer.take() {
+            Some(writer) if !writer.is_full() => writer,
             before => log::SegmentWriter::new(self.next_segment(before)?, log::SEGMENT_BYTES_MIN),
         };
         batch.last.keys().for_each(|shard| self.unflushed.forget(*shard));
-        let bytes = tail.append(&self.trees, &batch.content)?;
-        let known = self.segments.entry(tail.segment());
-        self.tail = Some(tail);
+        let bytes = match &self.log.protection {
+            Some(protection) => protection.append(&self.trees, &mut writer, &batch.content)?,
+            None => writer.append(&self.trees, &batch.content)?,
+        };
+        let known = self.segments.entry(writer.segment());
+        self.writer = Some(writer);
         known.bytes += bytes;
         for (shard, lsn) in &batch.last {
             let last = known.last.entry(*shard).or_default();
@@ -162,11 +177,15 @@ impl Disk {
     pub(super) fn end_batch(&mut self, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
         self.trees.sync()?;
+        if !batch.content.is_empty() {
+            self.complete_group(&batch.content, batch.saved.as_ref(), outcome)?;
+        }
         outcome.answers.extend(batch.answers);
         for (origin, version) in batch.version_raises {
             // The version is a separate small file, which keeps its old value if the disk is full.
             if self.trees.has_space() {
                 self.min_version = self.min_version.max(version);
+                self.protect_log_if_due()?;
             }
             outcome.answers.push((origin, Feedback::FormatUpgraded(self.min_version)));
         }

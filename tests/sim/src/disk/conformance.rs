@@ -2,9 +2,12 @@
 
 use super::{CrashKeeps, Disk, DiskEffects, DiskRequester, DiskTask, FIRST_SHARD, Health};
 use crate::rng::SimRng;
-use anser_machine::{DiskClient, DiskRequest, Feedback};
+use anser_machine::{DiskClient, DiskRequest, Feedback, LogRecord, Lsn, SlotName, Superseded};
+use anser_proto::Version;
 use anser_storage::conformance::disk::DiskUnderTest;
+use anser_storage::conformance::shard::{key, noise};
 use anser_storage::conformance::{disk, model};
+use anser_storage::record::{self, HashedKey, LossRecord};
 use std::collections::VecDeque;
 
 const HEALTH: Health = Health { sync_us: 500, bad_blocks: 0, fails: false };
@@ -92,6 +95,50 @@ fn simulated_disk_passes_the_conformance_suite() {
         seed += 1;
         Simulated::new(seed)
     });
+}
+
+type LogFault = fn(&mut Disk, &mut SimRng) -> Option<String>;
+
+/// The number of records that a fault costs. Each must be reported with its key.
+fn losses_after(fault: LogFault, seed: u64) -> usize {
+    const RECORDS: u32 = 20;
+    let shard = DiskClient::Shard(0);
+    let written = |number: u32| record::encode(&key(number), &noise(seed, 200), Superseded::NOTHING).bytes;
+    let mut simulated = Simulated::new(seed);
+    disk::upgrade_format(&mut simulated, Version::NEWEST);
+    simulated.ask(shard, DiskRequest::Save { slot: SlotName::ReplicaStatus, bytes: noise(seed, 50) });
+    for number in 1..=RECORDS {
+        simulated
+            .ask(shard, DiskRequest::Append(LogRecord { lsn: Lsn(number.into()), bytes: written(number) }));
+    }
+    while simulated.complete_next() {}
+    fault(&mut simulated.disk, &mut SimRng::new(seed, "fault")).unwrap();
+
+    let mut simulated = simulated.killed();
+    simulated.ask(shard, DiskRequest::Recover);
+    let Feedback::RecoveredLog { records, .. } = simulated.answer(shard) else { panic!("expected the log") };
+    assert_eq!(records.len(), RECORDS as usize);
+    let mut losses = 0;
+    for (number, found) in
+        (1..=RECORDS).zip(records).filter(|(number, found)| found.bytes != written(*number))
+    {
+        assert_eq!(
+            LossRecord::decode(&found.bytes),
+            HashedKey::of(key(number).as_bytes()).map(LossRecord::Key)
+        );
+        losses += 1;
+    }
+    losses
+}
+
+#[test]
+fn only_destroyed_log_records_are_lost() {
+    let total = |fault: LogFault| (0..20).map(|seed| losses_after(fault, seed)).sum::<usize>();
+    assert_eq!(total(Disk::flip_log_bit), 0);
+    assert_eq!(total(Disk::damage_tail), 0);
+    assert_eq!(total(Disk::damage_slot_copy), 0);
+    assert!(total(Disk::damage_log_records) > 0);
+    assert!(total(Disk::cut_log_end) > 0);
 }
 
 #[test]

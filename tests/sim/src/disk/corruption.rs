@@ -19,7 +19,7 @@ impl SimTrees {
         rng: &mut SimRng,
         is_selected: impl Fn(TreeName) -> bool,
     ) -> Option<(TreeName, Vec<u8>)> {
-        let mut content = self.content.borrow_mut();
+        let content = self.content.borrow();
         let mut values: Vec<(TreeName, Vec<u8>)> = Vec::new();
         for (name, tree) in content.iter().filter(|(name, _)| is_selected(**name)) {
             let _ = tree.walk(&mut |key, value| {
@@ -33,8 +33,8 @@ impl SimTrees {
             return None;
         }
         let (name, key) = values.swap_remove(rng.index(values.len()));
-        let tree = content.get_mut(&name)?;
-        let written = tree.get(&key)?.clone();
+        let written = content.get(&name)?.get(&key)?.clone();
+        drop(content);
         let mut value = written.to_vec();
         let from = rng.index(value.len());
         let bit = rng.below(8);
@@ -45,9 +45,15 @@ impl SimTrees {
         if value == written {
             value[from] ^= 1 << bit;
         }
-        tree.set(&key, Some(value.into()));
-        self.originals.borrow_mut().entry((name, key.clone())).or_insert(written);
+        self.damage(name, &key, value.into());
         Some((name, key))
+    }
+
+    /// Replaces an existing value with a damaged one.
+    pub fn damage(&self, name: TreeName, key: &[u8], value: Bytes) {
+        let written = self.content.borrow_mut().get_mut(&name).and_then(|tree| tree.set(key, Some(value)));
+        let written = written.expect("the value exists");
+        self.originals.borrow_mut().entry((name, key.to_vec())).or_insert(written);
     }
 
     /// A view of the trees without their corruption.

@@ -36,11 +36,16 @@ impl Disk {
         self.reporter.sometimes_if(Situation::CrashAtCommit, is_interrupted);
     }
 
-    /// Corrupts the log, a slot, a chunk or the manifest beyond repair, and describes the location.
+    /// Corrupts the log, a slot, a chunk or the manifest, and describes the location. Only a protected log
+    /// and its slots survive that.
     pub fn corrupt(&mut self) -> Option<String> {
         let rng = &mut self.rng;
         let describe = |(tree, key): (TreeName, Vec<u8>)| format!("{tree} at {key:?}");
         let location = match rng.below(4) {
+            0 if self.log.protection.is_some() => {
+                let mut rng = SimRng::new(rng.u64(), "log");
+                self.flip_log_bit(&mut rng)?
+            }
             0 => describe(self.trees.corrupt(rng, |tree| matches!(tree, TreeName::Log(_)))?),
             1 => describe(self.trees.corrupt(rng, |tree| tree == TreeName::Slots)?),
             2 => {

@@ -179,6 +179,22 @@ impl SimTrees {
         self.lies.set(true);
     }
 
+    pub fn is_lying(&self) -> bool {
+        self.lies.get()
+    }
+
+    /// All values in a row, as the file of a database holds them.
+    pub fn raw_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for tree in self.content.borrow().values() {
+            let _ = tree.walk(&mut |_, value| {
+                bytes.extend_from_slice(value);
+                ControlFlow::Continue(())
+            });
+        }
+        bytes
+    }
+
     pub fn set_free_space(&self, space: FreeSpace) {
         self.space.set(space);
     }
