@@ -12,7 +12,6 @@ use anser_testkit::ledger::{Load, Plan, keyspace, name};
 use anser_testkit::{
     READY_WITHIN, SOON, Setup, TestCluster, TestNode, block_on, http_get, node_command, run, wait_for,
 };
-use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -171,29 +170,37 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
     let directory = cluster.nodes[0].directory.clone();
     let store = directory.join("data/store");
     let before = contents(&store);
-    let in_log = before.iter().filter(|(path, _)| {
-        path.starts_with(directory.join("data").join(commit_log.path)) && !path.ends_with("spare")
-    });
-    let (segment, _) = in_log.max_by_key(|(_, content)| content.len()).unwrap();
-    // Fail a read at the start of each file, and one inside it. One catalogue would be enough, so both fail.
-    let name_of = |file: &Path| file.strip_prefix(&directory).unwrap().display().to_string();
-    let mut files =
-        BTreeMap::from([&store.join("log/db"), segment].map(|file| (name_of(file), before[file].len())));
-    files.insert(name_of(&store.join("catalogue-")), before[&store.join("catalogue-a/db")].len());
-    for (file, length) in files {
-        for at in [0, length as u64 / 4] {
-            disk.begin("pread", &file, at..at + 1, EIO);
-            let output = run(node_command(directory.join("node.toml")).envs(disk.settings()), b"").exits(2);
-            let last = output.err.trim_end().lines().last().unwrap();
-            assert!(last.contains("cannot read"), "{file} at {at}: {last}");
-            assert!(contents(&store) == before, "the store was modified");
-        }
+    // Fail a read at the start of the file, and one inside it. One catalogue would be enough, so both fail.
+    for at in [0, before[&store.join("catalogue-a/db")].len() as u64 / 4] {
+        disk.begin("pread", "data/store/catalogue-", at..at + 1, EIO);
+        let output = run(node_command(directory.join("node.toml")).envs(disk.settings()), b"").exits(2);
+        let last = output.err.trim_end().lines().last().unwrap();
+        assert!(last.contains("cannot read"), "at {at}: {last}");
+        assert!(contents(&store) == before, "the store was modified");
     }
     // Reads succeed again, but locks behave as on a network file system.
     disk.begin("flock", "/data/", ALL, EBADF);
     cluster.run_dev();
     block_on(async { has_all(&cluster.client().await).await });
     assert!(!directory.join("data.aside-1").exists());
+}
+
+#[test]
+fn node_starts_with_an_unreadable_page_in_its_log() {
+    for commit_log in [SLED, FILES] {
+        let disk = Faulty::new(commit_log);
+        let mut cluster = TestCluster::start_as(disk.setup(&[]));
+        let data = cluster.nodes[0].directory.join("data");
+        wait_for("the log is protected", READY_WITHIN, || data.join("store/tail/start").exists());
+        write_all(&cluster);
+        cluster.stop();
+        disk.begin("pread", &format!("{}/data/{}", cluster.nodes[0].name, commit_log.path), 0..1, EIO);
+        cluster.run_dev();
+        disk.end();
+        block_on(async { has_all(&cluster.client().await).await });
+        assert!(cluster.nodes[0].log().contains("has unreadable parts"));
+        assert!(!cluster.nodes[0].directory.join("data.aside-1").exists());
+    }
 }
 
 /// Disrupts one node's commit log syncs under load. The node must exit, and no acknowledged write may be

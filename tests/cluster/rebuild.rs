@@ -164,6 +164,8 @@ fn corrupt_directory_is_quarantined_and_rebuilt() {
     let mut cluster = filled_cluster();
     cluster.stop();
     let directory = data(&cluster.nodes[2]);
+    // The slots are gone in both copies.
+    fs::remove_dir_all(directory.join("store/slots")).unwrap();
     let (bytes, file) = largest(&directory.join("store/log"));
     let mut file = OpenOptions::new().write(true).open(file).unwrap();
     file.seek(SeekFrom::Start(0)).unwrap();

@@ -17,6 +17,7 @@ pub use quarantine::{quarantine, quarantined_directories};
 
 use super::config::DiskConfig;
 use super::durable::sync_dir;
+use super::log_files::has_log;
 use super::sled_trees::LOG;
 use super::table_store::TableStore;
 use super::witness;
@@ -101,9 +102,9 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
     Ok(Directory { dir: dir.to_path_buf(), lock, identity, store, created })
 }
 
-/// Whether the log database and the tables exist.
+/// Whether the log and the tables exist.
 fn has_store(store: &Path) -> io::Result<bool> {
-    Ok(store.join(LOG).join("db").try_exists()? && TableStore::exists(store)?)
+    Ok(has_log(store)? && TableStore::exists(store)?)
 }
 
 /// Starts creating a data directory, removing the remains of any interrupted attempt.

@@ -2,7 +2,8 @@
 //!
 //! Invariant: the directory is never modified. sled can only open a database for writing, and repairs,
 //! truncates and rewrites it on open, so it is given a temporary copy of the databases, and of one volume at
-//! a time. A hang or panic in sled is reported as corruption.
+//! a time. A hang or panic in sled is reported as corruption. A protected commit log is recovered in the
+//! copy, so its segments are reported as the next start will leave them.
 //!
 //! Deliberately absent: repair. A corrupt replica is rebuilt from the other replicas, never merged from.
 

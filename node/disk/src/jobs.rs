@@ -42,6 +42,15 @@ pub(super) enum CommitJob {
     Seal,
 }
 
+/// A job for the tail thread.
+#[derive(Debug)]
+pub(super) enum TailJob {
+    /// A group of this segment is durable, and these frames describe it.
+    Append { segment: u64, frames: Vec<u8> },
+    /// This segment was dropped.
+    Drop { segment: u64 },
+}
+
 /// A job for the SSTable thread.
 #[derive(Debug)]
 pub(super) enum TableJob {
@@ -85,6 +94,10 @@ pub(super) enum TableJob {
     Reclaim,
     /// The open segment was sealed, unless it is small.
     Sealed,
+    /// Have the live records of these sealed segments appended again.
+    Relocate {
+        segments: Vec<u64>,
+    },
     /// The live records of a segment were appended again and synced.
     Relocated {
         segment: u64,

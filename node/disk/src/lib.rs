@@ -3,6 +3,7 @@
 //!
 //! - `anser-commit` writes everything queued during its previous sync as one log group, syncs once and
 //!   replies.
+//! - `anser-tail` records the keys of those groups in the tail files.
 //! - `anser-tables` flushes memtables, installs compactions, recovers shards, prepares and drops log
 //!   segments, migrates, scrubs and rewrites volumes, and returns unused space to the file system.
 //! - `anser-compact-N`, one per two shards, write the output of compactions.
@@ -14,6 +15,8 @@
 //! - `handle` accepts requests, `threads` execute them, and `inspect` checks a closed directory.
 //!   `retired` reads and converts a directory of formats 6 to 10.
 //! - `store` is the state shared by the threads.
+//! - `log_recovery` opens a protected commit log, and `log_salvage` only reads a log. Both scan its
+//!   `log_files`, and leave older segments to `log_replay`.
 //! - `port` holds the job queues and the reply sink; `directory` and `witness` manage the files next to the
 //!   store; `background` yields the CPU.
 //! - `store_trees` keeps the log in `sled_trees` or the opt-in `segment_files`.
@@ -44,6 +47,10 @@ mod durable;
 mod handle;
 pub mod inspect;
 mod jobs;
+mod log_files;
+mod log_recovery;
+mod log_replay;
+mod log_salvage;
 mod migration_space;
 mod pins;
 mod platform;

@@ -3,7 +3,7 @@
 
 use super::affinity_queue::AffinityQueue;
 use super::commit_times::CommitTimes;
-use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, TableJob};
+use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, TableJob, TailJob};
 use super::pins::SharedPins;
 use super::probes::DiskProbes;
 use super::queue::JobQueue;
@@ -29,6 +29,7 @@ pub trait FeedbackSink: Send + Sync {
 pub(super) struct JobPort {
     pub commit: JobQueue<CommitJob>,
     pub tables: JobQueue<TableJob>,
+    pub tail: JobQueue<TailJob>,
     /// Compactions that have begun, for the compaction threads.
     pub compactions: JobQueue<Box<ActiveCompaction>>,
     pub fetch: AffinityQueue<FetchJob>,
@@ -56,6 +57,7 @@ impl JobPort {
         JobPort {
             commit: JobQueue::new(),
             tables: JobQueue::new(),
+            tail: JobQueue::new(),
             compactions: JobQueue::new(),
             fetch: AffinityQueue::new(),
             retry: JobQueue::new(),

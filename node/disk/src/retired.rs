@@ -9,7 +9,7 @@ use super::directory::{self, Directory, IDENTITY, Identity, OpenError};
 use super::migration_space;
 use super::probes::DiskProbes;
 use super::sled_trees::errors::guarded;
-use super::sled_trees::{LOG, SledConfig, SledTrees};
+use super::sled_trees::{LOG, SledConfig, SledTrees, derived_files};
 use super::witness::Witness;
 use anser_machine::SlotName;
 use anser_model::{Member, NodeId};
@@ -76,6 +76,7 @@ impl RetiredDirectory {
         let copy = dir.join(COPY);
         let read = || {
             let config = SledConfig::log(&copy);
+            derived_files::remove_damaged(&config.dir)?;
             config.read_ahead()?;
             let trees = SledTrees::open(config, DiskProbes::default())?;
             // Otherwise a member that has lost its ring slot would pass for an empty node.

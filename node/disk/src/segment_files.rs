@@ -52,6 +52,21 @@ impl SegmentFiles {
     /// Opens and scans the segment files in `dir`, if it exists. Corruption is reported only when a segment
     /// is walked, since the segment may be obsolete.
     pub fn open(dir: PathBuf) -> Result<SegmentFiles, StoreError> {
+        SegmentFiles::open_each(dir, SegmentFile::open)
+    }
+
+    /// Like [`SegmentFiles::open`], but a file with a persistent read error counts as corrupt.
+    pub fn open_despite_read_errors(dir: PathBuf) -> Result<SegmentFiles, StoreError> {
+        SegmentFiles::open_each(dir, |segment, path| match SegmentFile::open(segment, path.clone()) {
+            Err(StoreError::Unreadable(_)) => Ok(SegmentFile::unreadable(segment, path)),
+            opened => opened,
+        })
+    }
+
+    fn open_each(
+        dir: PathBuf,
+        open: impl Fn(u64, PathBuf) -> Result<SegmentFile, StoreError>,
+    ) -> Result<SegmentFiles, StoreError> {
         let mut files = BTreeMap::new();
         let mut has_spare = false;
         let entries = match fs::read_dir(&dir) {
@@ -62,7 +77,7 @@ impl SegmentFiles {
             let name = entry.file_name();
             has_spare |= name == SPARE;
             if let Some(segment) = name.to_str().and_then(|name| name.parse().ok()) {
-                files.insert(segment, Arc::new(SegmentFile::open(segment, entry.path())?));
+                files.insert(segment, Arc::new(open(segment, entry.path())?));
             }
         }
         let last = files.iter().rev().find(|(_, file)| file.is_written()).map(|(segment, _)| *segment);

@@ -5,6 +5,7 @@
 //! sled would keep relocating long-lived data to reclaim the log. [`SledDatabase`] opens and syncs each one.
 
 pub(super) mod database;
+pub(super) mod derived_files;
 pub(super) mod errors;
 pub(super) mod garbage;
 pub(super) mod pieces;

@@ -1,6 +1,7 @@
 //! The state shared by the disk threads: the trees, the manifest and the bookkeeping of log segments.
 
 mod opening;
+mod protection;
 mod replacement;
 mod segments;
 mod space;
@@ -18,6 +19,7 @@ use super::store_trees::StoreTrees;
 use super::witness::{SyncedPositions, Witness};
 use anser_machine::TableId;
 use anser_proto::Version;
+use anser_storage::store::protection::LogProtection;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TreeStore as _};
 use anser_storage::volume::VolumeChange;
@@ -38,9 +40,10 @@ pub(super) struct Store {
     /// The bytes appended to the log since the store was opened.
     pub logged_bytes: AtomicU64,
     dir: PathBuf,
+    store_dir: PathBuf,
 
-    /// Locked during each commit, and while the log database is replaced.
-    committing: Mutex<()>,
+    /// Locked during each commit, and while the log database is replaced. `None` until the log is protected.
+    committing: Mutex<Option<LogProtection>>,
     /// The log records found at startup, kept until each shard has recovered.
     unflushed: Mutex<Unflushed>,
     /// The next log segment, already created and listed in the manifest.
@@ -68,7 +71,7 @@ impl Store {
     }
 
     /// Keeps the log database in place while the commit thread holds the guard.
-    pub fn begin_commit(&self) -> MutexGuard<'_, ()> {
+    pub fn begin_commit(&self) -> MutexGuard<'_, Option<LogProtection>> {
         lock(&self.committing)
     }
 

@@ -19,12 +19,12 @@ use std::sync::Arc;
 /// The subdirectory for segment files, created with the first one.
 pub(super) const SEGMENTS: &str = "segments";
 
-/// The [`TreeStore`] of a data directory, and its tables.
+/// The [`TreeStore`] of a data directory, and its tables. A copy of only the log has `()` for those.
 #[derive(Debug)]
-pub(super) struct StoreTrees {
+pub(super) struct StoreTrees<T = TableStore> {
     pub log: Arc<SledTrees>,
     pub segments: SegmentFiles,
-    pub tables: TableStore,
+    pub tables: T,
     probes: DiskProbes,
 }
 
@@ -36,8 +36,8 @@ impl StoreTrees {
         let log = SledConfig::log(dir);
         log.read_ahead()?;
         let tables = TableStore::open(dir, config)?;
-        let log = Arc::new(SledTrees::open(log, probes.clone())?);
-        Ok(StoreTrees { log, segments, tables, probes })
+        let log = SledTrees::open(log, probes.clone())?;
+        Ok(StoreTrees::new(log, segments, tables, probes))
     }
 
     /// The size of the log's files.
@@ -56,6 +56,12 @@ impl StoreTrees {
         self.tables.disable_writes();
         self.segments.disable_writes();
     }
+}
+
+impl<T> StoreTrees<T> {
+    pub fn new(log: SledTrees, segments: SegmentFiles, tables: T, probes: DiskProbes) -> StoreTrees<T> {
+        StoreTrees { log: Arc::new(log), segments, tables, probes }
+    }
 
     /// The segment number, if `tree` is a log segment stored in a file.
     fn segment(&self, tree: TreeName) -> Option<u64> {
@@ -71,7 +77,7 @@ impl StoreTrees {
     }
 }
 
-impl TreeStore for StoreTrees {
+impl<T> TreeStore for StoreTrees<T> {
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         if self.segment(tree).is_none() {
             return self.log.get(tree, key);

@@ -7,6 +7,7 @@ mod corruption;
 mod directories;
 mod formats;
 mod killed;
+mod log_damage;
 mod migration;
 mod old_layout;
 mod pins;
@@ -104,14 +105,17 @@ fn config() -> DiskConfig {
 
 /// Opens the trees in a `store` directory, without the threads.
 pub(crate) fn open_trees(store: &Path) -> StoreTrees {
-    let config = TableStoreConfig {
+    StoreTrees::open(store, table_config(store)).unwrap()
+}
+
+fn table_config(store: &Path) -> TableStoreConfig {
+    TableStoreConfig {
         volumes: store.join(VOLUMES),
         cache_bytes: 4 << 20,
         open_volumes_max: 8,
         changes_min: 0,
         probes: Default::default(),
-    };
-    StoreTrees::open(store, config).unwrap()
+    }
 }
 
 pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
@@ -304,6 +308,8 @@ impl Node {
     fn copy(&self, from: &Path, to: &Path) {
         let _unchanged = self.store().manifest();
         copy_witness(from, to);
+        let log = self.trees().log.database();
+        let _frozen_log = log.freeze();
         let _frozen = self.trees().segments.freeze();
         copy(from, to);
     }
@@ -320,7 +326,9 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).into_iter().flatten().flatten() {
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
-            copy(&entry.path(), &target);
+            if !target.ends_with("store/tail") {
+                copy(&entry.path(), &target);
+            }
         } else if !target.exists()
             && let Err(error) = std::fs::copy(entry.path(), target)
         {
@@ -329,11 +337,14 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Copies the witness only once, since a later version could be ahead of the store.
+/// Copies the witness and the tail only once, since a later version could be ahead of the store.
 fn copy_witness(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     if !to.join("witness").exists() {
         let _ = std::fs::copy(from.join("witness"), to.join("witness"));
+    }
+    if from.join("store/tail").exists() && !to.join("store/tail").exists() {
+        copy(&from.join("store/tail"), &to.join("store/tail"));
     }
 }
 

@@ -11,6 +11,7 @@ mod recovery;
 mod rewrites;
 mod scrubs;
 mod tables;
+mod tail;
 
 use super::port::JobPort;
 use super::store::Store;
@@ -23,6 +24,7 @@ use std::thread::JoinHandle;
 pub(super) struct Threads {
     commit: Option<JoinHandle<()>>,
     tables: Option<JoinHandle<()>>,
+    tail: Option<JoinHandle<()>>,
     compact: Vec<JoinHandle<()>>,
     fetch: Vec<JoinHandle<()>>,
     retry: Option<JoinHandle<()>>,
@@ -33,6 +35,7 @@ impl Threads {
     pub fn start(&mut self, store: &Arc<Store>) -> std::io::Result<()> {
         self.commit = Some(spawn("anser-commit", store, commit::run)?);
         self.tables = Some(spawn("anser-tables", store, tables::run)?);
+        self.tail = Some(spawn("anser-tail", store, tail::run)?);
         for number in 0..store.compactions_max() {
             self.compact.push(spawn(&format!("anser-compact-{number}"), store, compact::run)?);
         }
@@ -46,11 +49,13 @@ impl Threads {
 
     /// Lets the threads finish their queued jobs, and joins them.
     pub fn end(&mut self, port: &JobPort) {
-        // The order matters: commits queue jobs for the SSTable thread.
+        // The order matters: commits queue jobs for the SSTable thread, and both for the tail thread.
         port.commit.close();
         join(self.commit.take());
         port.tables.close();
         join(self.tables.take());
+        port.tail.close();
+        join(self.tail.take());
         port.compactions.close();
         self.compact.drain(..).for_each(|thread| join(Some(thread)));
         port.fetch.close();

@@ -7,12 +7,16 @@
 //! rolled-back slot looks intact, so the witness also counts the writes of each slot.
 //!
 //! Format: version (1 byte); manifest changes, log segment, pieces in that segment, and writes of each slot
-//! (8 bytes each); CRC-32C.
+//! (8 bytes each); in version 4, the last durable LSN of each shard (8 bytes each); CRC-32C.
 
+use super::retry::retry_transient;
 use anser_machine::SlotName;
 use anser_storage::store::cell::DurableCell;
+use anser_storage::store::frame::LogEnds;
+use anser_storage::store::log_recovery::DurablePosition;
 use anser_storage::store::{StoreError, TreeStore};
-use std::fs::File;
+use rustix::io::Errno;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -22,12 +26,13 @@ const LOG_TARGET: &str = "anser_node::disk::witness";
 /// The file name within the data directory.
 pub(super) const NAME: &str = "witness";
 const VERSION: u8 = 3;
+/// The version beside a protected log.
+const VERSION_WITH_LSNS: u8 = 4;
 /// The covered slots: these node-wide ones, and `ReplicaStatus` for each of the at most `SHARDS` shards.
 const NODE_SLOTS: [SlotName; 3] = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers];
 const SHARDS: u32 = 16;
 pub(super) const SLOTS: usize = NODE_SLOTS.len() + SHARDS as usize;
-const WORDS: usize = 3 + SLOTS;
-const BYTES: usize = 1 + WORDS * 8 + 4;
+const BYTES_MAX: usize = 1 + (3 + SLOTS + SHARDS as usize) * 8 + 4;
 
 /// The positions that a store has synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +45,8 @@ pub(super) struct SyncedPositions {
     pub pieces: u64,
     /// The number of writes of each slot.
     pub saves: [u64; SLOTS],
+    /// The last durable LSN of each shard, once the log is protected.
+    pub lsns: Option<[u64; SHARDS as usize]>,
 }
 
 impl SyncedPositions {
@@ -56,6 +63,23 @@ impl SyncedPositions {
             }
         }
         Ok(())
+    }
+
+    /// The positions that the recovery of a protected log uses.
+    pub fn durable(&self) -> DurablePosition {
+        let lsns = (0..SHARDS).zip(self.lsns.unwrap_or_default()).filter(|(_, lsn)| *lsn > 0);
+        let slots = self.slots().map(|(cell, saves)| (cell.name, saves));
+        DurablePosition { lsns: lsns.collect(), slots: slots.collect() }
+    }
+
+    /// Records the durable end of a protected log.
+    pub fn logged(&mut self, ends: &LogEnds) {
+        let lsns = self.lsns.get_or_insert_default();
+        for (shard, end) in ends {
+            if let Some(lsn) = lsns.get_mut(*shard as usize) {
+                *lsn = *end;
+            }
+        }
     }
 
     /// Records a slot's new write count.
@@ -83,37 +107,45 @@ fn failed(error: io::Error) -> StoreError {
     StoreError::Failed(format!("witness file: {error}"))
 }
 
-/// Reads the positions. Returns `None` if the file is torn.
-fn read(file: &File) -> Result<Option<SyncedPositions>, StoreError> {
-    let mut stored = [0; BYTES];
-    match file.read_exact_at(&mut stored, 0) {
-        Ok(()) => Ok(decode(&stored)),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+/// Reads the positions. Returns `None` if the file is missing or corrupt, or stays unreadable.
+fn read(dir: &Path) -> Result<Option<SyncedPositions>, StoreError> {
+    let positions = retry_transient(|| match fs::read(dir.join(NAME)) {
+        Ok(stored) => Ok(decode(&stored)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
+            Err(StoreError::Unreadable(format!("cannot read the witness file: {error}")))
+        }
         Err(error) => Err(failed(error)),
+    });
+    match positions {
+        Err(StoreError::Unreadable(_)) => Ok(None),
+        positions => positions,
     }
 }
 
 impl Witness {
     /// The positions that [`Witness::open`] will find. Writes nothing.
     pub fn peek(dir: &Path) -> Result<SyncedPositions, StoreError> {
-        match File::open(dir.join(NAME)) {
-            Ok(file) => Ok(read(&file)?.unwrap_or_default()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SyncedPositions::default()),
-            Err(error) => Err(failed(error)),
-        }
+        Ok(read(dir)?.unwrap_or_default())
     }
 
     /// Opens the witness. A missing or torn one is reset to zero positions, as in a new directory.
     pub fn open(dir: &Path, created: bool) -> Result<Witness, StoreError> {
-        let options = File::options().create(true).truncate(false).read(true).write(true).clone();
-        let file = options.open(dir.join(NAME)).map_err(failed)?;
-        let positions = read(&file)?;
+        let path = dir.join(NAME);
+        let positions = read(dir)?;
         if positions.is_none() && !created {
             tracing::warn!(
                 target: LOG_TARGET,
-                "the witness file is missing or corrupt, so a loss of the newest writes would go undetected"
+                "the witness file is missing or corrupt; it is recreated at no cost, but could not show \
+                 whether other files were rolled back"
             );
+            metrics::counter!("anser_damaged_files_total", "kind" => "witness").increment(1);
         }
+        // A new file has neither the old one's size nor its bad sectors.
+        if positions.is_none() && path.exists() {
+            fs::remove_file(&path).map_err(failed)?;
+        }
+        let file = File::options().create(true).truncate(false).write(true).open(path).map_err(failed)?;
         let mut witness = Witness { file, positions: positions.unwrap_or_default() };
         if positions.is_none() {
             // Sync once, so that a power failure leaves an old witness rather than an empty file. OS
@@ -140,29 +172,50 @@ impl Witness {
     }
 }
 
-fn encode(positions: &SyncedPositions) -> [u8; BYTES] {
-    let SyncedPositions { changes, segment, pieces, saves } = positions;
-    let mut out = [VERSION; BYTES];
-    let (_, rest) = out.split_at_mut(1);
-    let (words, checksum) = rest.split_at_mut(WORDS * 8);
-    for (word, value) in words.chunks_exact_mut(8).zip([changes, segment, pieces].into_iter().chain(saves)) {
-        word.copy_from_slice(&value.to_le_bytes());
+fn encode(positions: &SyncedPositions) -> Vec<u8> {
+    let SyncedPositions { changes, segment, pieces, saves, lsns } = positions;
+    let mut out = Vec::with_capacity(BYTES_MAX);
+    out.push(if lsns.is_some() { VERSION_WITH_LSNS } else { VERSION });
+    for word in [changes, segment, pieces].into_iter().chain(saves).chain(lsns.iter().flatten()) {
+        out.extend_from_slice(&word.to_le_bytes());
     }
-    let sum = crc32c::crc32c(words);
-    checksum.copy_from_slice(&sum.to_le_bytes());
+    let checksum = crc32c::crc32c(out.get(1..).unwrap_or_default());
+    out.extend_from_slice(&checksum.to_le_bytes());
     out
 }
 
 /// Decodes the content of a witness file. Returns `None` if it is torn or has the wrong size.
 pub(super) fn decode(stored: &[u8]) -> Option<SyncedPositions> {
-    let (version, rest) = <&[u8; BYTES]>::try_from(stored).ok()?.split_first()?;
+    let (version, rest) = stored.split_first()?;
     let (words, checksum) = rest.split_last_chunk()?;
-    if *version != VERSION || crc32c::crc32c(words) != u32::from_le_bytes(*checksum) {
+    if crc32c::crc32c(words) != u32::from_le_bytes(*checksum) {
         return None;
     }
-    let (words, _) = words.as_chunks();
-    let [changes, segment, pieces, saves @ ..] = words else { return None };
-    let [changes, segment, pieces] = [changes, segment, pieces].map(|word| u64::from_le_bytes(*word));
-    let saves: &[[u8; 8]; SLOTS] = saves.try_into().ok()?;
-    Some(SyncedPositions { changes, segment, pieces, saves: saves.map(u64::from_le_bytes) })
+    let (words, []) = words.as_chunks::<8>() else { return None };
+    let words: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();
+    let (&[changes, segment, pieces], rest) = words.split_first_chunk::<3>()?;
+    let (&saves, rest) = rest.split_first_chunk::<SLOTS>()?;
+    let lsns = match *version {
+        VERSION if rest.is_empty() => None,
+        VERSION_WITH_LSNS => Some(<[u64; SHARDS as usize]>::try_from(rest).ok()?),
+        _ => return None,
+    };
+    Some(SyncedPositions { changes, segment, pieces, saves, lsns })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_versions_match_their_golden_checksums() {
+        let old = SyncedPositions { changes: 1, segment: 2, pieces: 3, saves: [4; SLOTS], lsns: None };
+        let new = SyncedPositions { lsns: Some([5; 16]), ..old };
+        for (positions, version, checksum) in [(old, 3_u8, 0xfdce_7fc9_u32), (new, 4, 0x40c3_ac95)] {
+            let stored = encode(&positions);
+            assert!(stored[0] == version && stored.ends_with(&checksum.to_le_bytes()));
+            assert_eq!(decode(&stored), Some(positions));
+            assert!((0..stored.len()).all(|length| decode(&stored[..length]).is_none()));
+        }
+    }
 }

@@ -1,9 +1,8 @@
 //! A temporary copy of a store's databases and log, for inspection. Volumes are copied one at a time.
 
 use super::report::InspectError;
-use crate::sled_trees::LOG;
+use crate::log_files::LOG_DIRECTORIES;
 use crate::space::Space;
-use crate::store_trees::SEGMENTS;
 use crate::table_store::{TABLE_DATABASES, VOLUMES};
 use std::fs;
 use std::io;
@@ -40,7 +39,7 @@ impl StoreFiles {
     /// Lists the files of the databases and of the log, and measures the volumes.
     pub fn list(dir: &Path) -> io::Result<StoreFiles> {
         let mut store = StoreFiles { dir: dir.to_path_buf(), ..StoreFiles::default() };
-        for part in TABLE_DATABASES.into_iter().chain([LOG, SEGMENTS]) {
+        for part in TABLE_DATABASES.into_iter().chain(LOG_DIRECTORIES) {
             entries(&dir.join(part))?.iter().try_for_each(|entry| store.take(entry))?;
         }
         for volume in entries(&store.volumes())? {
@@ -94,7 +93,7 @@ impl Scratch {
         }
         let name = format!(".anser-check-{}-{:x}", std::process::id(), fastrand::u64(..));
         let scratch = Scratch { path: parent.join(name) };
-        let directories = TABLE_DATABASES.into_iter().chain([LOG, SEGMENTS]);
+        let directories = TABLE_DATABASES.into_iter().chain(LOG_DIRECTORIES);
         let directories = directories.map(|part| fs::create_dir_all(scratch.path.join(part)));
         directories.collect::<io::Result<()>>().map_err(|error| copy_failed(&error))?;
         for file in &store.files {

@@ -3,6 +3,7 @@
 use super::copy::StoreFiles;
 use super::report::{self, CorruptPart, DirectoryInfo, InspectError, InspectEvent};
 use crate::directory::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
+use crate::log_files;
 use crate::sled_trees::LOG;
 use crate::table_database::TABLES;
 use crate::table_store::TableStore;
@@ -84,7 +85,7 @@ pub(super) fn witness(
         Err(error) if error.kind() == ErrorKind::NotFound => "the file is missing",
         Err(error) => return Err(failed(&path, &error)),
     };
-    let meaning = "a loss of the newest writes would go undetected";
+    let meaning = "the next start recreates it, but may not notice that other files were rolled back";
     report(InspectEvent::Corruption(CorruptPart {
         place: "the witness",
         description: description.into(),
@@ -99,7 +100,7 @@ pub(super) fn store(
     report: &mut dyn FnMut(InspectEvent),
 ) -> Result<Option<StoreFiles>, InspectError> {
     let path = dir.join(STORE);
-    let has_log = path.join(LOG).join("db").exists();
+    let has_log = log_files::has_log(&path).map_err(|error| failed(&path, &error))?;
     let has_tables = TableStore::exists(&path).map_err(|error| failed(&path, &error))?;
     let missing = if has_log { (!has_tables).then_some(TABLES) } else { Some(LOG) };
     let Some(database) = missing else {

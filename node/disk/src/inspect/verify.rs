@@ -2,13 +2,16 @@
 
 use super::report::{CorruptPart, InspectEvent, STORE, UNREADABLE};
 use super::volumes;
+use crate::log_recovery::ProtectedLog;
 use crate::probes::DiskProbes;
 use crate::sled_trees::errors::guarded;
+use crate::sled_trees::{LOG, derived_files};
 use crate::store_trees::StoreTrees;
 use crate::table_database::TableDatabase;
-use crate::table_store::TableStoreConfig;
+use crate::table_store::{TableStore, TableStoreConfig};
 use crate::witness::SyncedPositions;
 use anser_storage::store::check::{Finding, Location, check};
+use anser_storage::store::log_recovery::{LogDamage, RestoredLog};
 use anser_storage::store::recovery::RecoveredStore;
 use anser_storage::store::{StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
@@ -54,8 +57,35 @@ fn is_only_manifest_unreadable(store: &Path) -> bool {
     database.is_ok_and(|database| guarded(move || database.manifest()).is_err())
 }
 
+fn log_damage(description: String, is_loss: bool) -> InspectEvent {
+    let meaning = if is_loss {
+        "at its next start the node fetches the affected keys from other replicas"
+    } else {
+        "the next start repairs the file"
+    };
+    InspectEvent::Corruption(CorruptPart { place: "the commit log", description, meaning })
+}
+
+/// Opens the copy as a start would, and reports the damage that this repairs.
+fn open_trees(
+    copy: &Path,
+    config: TableStoreConfig,
+    positions: &SyncedPositions,
+    report: &mut dyn FnMut(InspectEvent),
+) -> Result<(StoreTrees, Option<RestoredLog>), StoreError> {
+    for name in derived_files::remove_damaged(&copy.join(LOG))? {
+        report(log_damage(format!("store/log/{name} is corrupt"), false));
+    }
+    let Some(log) = ProtectedLog::find(copy)? else { return Ok((StoreTrees::open(copy, config)?, None)) };
+    let tables = TableStore::open(copy, config)?;
+    let (trees, restored) = log.open(tables, positions, DiskProbes::default(), &mut |found| {
+        report(log_damage(found.to_string(), matches!(found, LogDamage::LostRecords { .. })));
+    })?;
+    Ok((trees, Some(restored)))
+}
+
 fn read(subject: StoreToVerify, report: &mut dyn FnMut(InspectEvent)) {
-    let StoreToVerify { copy, volumes, shards, positions } = subject;
+    let StoreToVerify { copy, volumes, shards, mut positions } = subject;
     let has_volumes = volumes.exists();
     let config = TableStoreConfig {
         volumes,
@@ -65,8 +95,15 @@ fn read(subject: StoreToVerify, report: &mut dyn FnMut(InspectEvent)) {
         probes: DiskProbes::default(),
     };
     let open = || -> Result<_, StoreError> {
-        let trees = StoreTrees::open(&copy, config)?;
-        let manifest = trees.tables.manifest()?;
+        let (trees, restored) = open_trees(&copy, config, &positions, report)?;
+        let manifest = match restored {
+            Some(restored) => {
+                // Recovery has compared the log with the witness, by LSN.
+                positions.pieces = 0;
+                restored.store.manifest
+            }
+            None => trees.tables.manifest()?,
+        };
         Ok((Guarded { trees, has_volumes }, manifest))
     };
     let (store, manifest) = match guarded(open) {
@@ -103,7 +140,7 @@ fn read(subject: StoreToVerify, report: &mut dyn FnMut(InspectEvent)) {
             report(InspectEvent::Corruption(CorruptPart { place: STORE, description, meaning }));
         }
     }
-    let SyncedPositions { changes, segment, pieces, saves: _ } = positions;
+    let SyncedPositions { changes, segment, pieces, .. } = positions;
     if !opened.has_reached(changes, segment, pieces) {
         let description = format!(
             "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"

@@ -177,6 +177,12 @@ impl SegmentFile {
         Ok(SegmentFile { path, label, tail: Mutex::new(tail) })
     }
 
+    /// A segment that [`SegmentFile::open`] could not read.
+    pub fn unreadable(segment: u64, path: PathBuf) -> SegmentFile {
+        let tail = Tail { damage: Some("the file is unreadable"), ..Tail::default() };
+        SegmentFile { path, label: Label { segment, random: [0; 8] }, tail: Mutex::new(tail) }
+    }
+
     fn tail(&self) -> MutexGuard<'_, Tail> {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -321,7 +321,7 @@ impl SledDatabase {
     }
 
     /// Blocks writes and syncs while the guard is held.
-    #[cfg(all(test, target_os = "linux"))]
+    #[cfg(test)]
     pub fn freeze(&self) -> impl Sized {
         self.writing.write().unwrap_or_else(PoisonError::into_inner)
     }

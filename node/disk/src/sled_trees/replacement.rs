@@ -12,15 +12,17 @@
 use super::database::SledDatabase;
 use super::errors::{failed, guarded, read_error};
 use super::pieces::TreePiece;
+use super::snapshots::SNAPSHOT;
 use super::{SledConfig, SledTrees, access_again, garbage};
 use crate::durable::sync_dir;
+use crate::probes::DiskProbes;
 use anser_storage::store::{StoreError, TreeName};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "anser_node::disk::sled_trees::replacement";
@@ -48,6 +50,39 @@ pub(crate) fn remove_leftover(dir: &Path) -> io::Result<()> {
         fs::remove_dir_all(spare)?;
     }
     Ok(())
+}
+
+impl SledTrees {
+    /// Creates an empty database, to replace one that is not open, and may be corrupt or missing.
+    pub fn create_beside(config: SledConfig, probes: DiskProbes) -> Result<SledTrees, StoreError> {
+        remove_leftover(&config.dir).map_err(failed)?;
+        let spare = spare_directory(&config.dir);
+        let database = SledDatabase::open(&spare, config.segment_bytes, config.cache_bytes)?;
+        Ok(SledTrees { config, database: RwLock::new(Arc::new(database)), probes })
+    }
+
+    /// Durably puts such a database in place, once it is synced. It has no snapshot yet, so renaming `db` is
+    /// enough. Unlike an exchange of directories, that works on every file system.
+    pub fn move_into_place(&self) -> io::Result<()> {
+        let dir = &self.config.dir;
+        let spare = spare_directory(dir);
+        fs::create_dir_all(dir)?;
+        // The old snapshots do not describe the new file, and the old file is complete without them.
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(SNAPSHOT) {
+                fs::remove_file(entry.path())?;
+                sync_dir(dir)?;
+            }
+        }
+        for name in ["conf", "db"] {
+            fs::rename(spare.join(name), dir.join(name))?;
+        }
+        File::open(dir.join("db"))?.sync_all()?;
+        sync_dir(dir)?;
+        // This also syncs the parent, in which `dir` may be new.
+        remove_leftover(dir)
+    }
 }
 
 /// A copy of a database. Dropping it removes whichever of the two is not in use.

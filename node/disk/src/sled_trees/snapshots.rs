@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 /// A snapshot's name is this prefix and, in hexadecimal, the log position that it covers.
-const SNAPSHOT: &str = "snap.";
+pub(super) const SNAPSHOT: &str = "snap.";
 /// The extension of an incomplete snapshot.
 pub(crate) const UNFINISHED: &str = "generating";
 

@@ -3,7 +3,7 @@
 
 use super::{Store, lock};
 use crate::config::CommitLog;
-use crate::jobs::CommitJob;
+use crate::jobs::{CommitJob, TailJob};
 use anser_machine::{LogRecord, Lsn};
 use anser_storage::store::{Manifest, Segments, StoreError, TreeName, TreeStore as _, log, recovery};
 use anser_storage::volume::VolumeChange;
@@ -48,6 +48,7 @@ impl Store {
         for segment in obsolete {
             self.trees.drop_tree(TreeName::Log(segment))?;
             self.segments().remove(segment);
+            self.port.tail.push([TailJob::Drop { segment }]);
         }
         match self.config.commit_log {
             // After a switch from files, no segment would reuse the spare file.

@@ -142,6 +142,9 @@ impl Shard {
                 self.engine.recovered_tables(tables).unwrap();
             }
             Feedback::RecoveredLog { records, next } => {
+                let is_complete =
+                    records.iter().all(|found| record::LossRecord::decode(&found.bytes).is_none());
+                assert!(is_complete, "a kill was taken for damage");
                 self.engine.recovered_log(&records, |_, _| ()).unwrap();
                 if let Some(next) = next {
                     self.next = next.0.max(1);
@@ -151,6 +154,7 @@ impl Shard {
             Feedback::Flushed { tables, through } => self.engine.flushed(tables, through).unwrap(),
             Feedback::TablesReplaced { removed, added } => self.engine.replaced(&removed, added).unwrap(),
             Feedback::Compacted { .. } => self.merging = false,
+            Feedback::FormatUpgraded(_) => {}
             Feedback::Fetched { ticket, blocks } => return Some((ticket, blocks.into_iter().next())),
             Feedback::TableGone { ticket } => return Some((ticket, None)),
             other => panic!("{other:?}"),
@@ -263,6 +267,10 @@ impl Shard {
 fn write_until_killed(dir: &Path) -> ! {
     let commit_log = std::env::var_os(FILE_LOG).map_or(CommitLog::Sled, |_| CommitLog::Files);
     let mut shard = Shard::open(&dir.join("data"), commit_log);
+    // The first round of a directory runs in format 11.
+    if shard.next > 1 {
+        shard.ask(DiskClient::Control, DiskRequest::UpgradeFormat(Version::NEWEST));
+    }
     let acked = File::options().write(true).open(dir.join(ACKED)).unwrap();
     loop {
         shard.write();

@@ -9,8 +9,10 @@ use crate::sled_trees::database::SledDatabase;
 use crate::sled_trees::pieces::TreePiece;
 use crate::store_trees::SEGMENTS;
 use anser_machine::{DiskClient, DiskRequest, Feedback, TableId};
-use anser_storage::conformance::disk::DiskUnderTest;
+use anser_proto::Version;
+use anser_storage::conformance::disk::{DiskUnderTest, upgrade_format};
 use anser_storage::conformance::model;
+use anser_storage::record::LossRecord;
 use anser_storage::store::TreeName;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -35,6 +37,8 @@ const CUT_EVERY: u32 = 6;
 /// Steps in a whole-directory scenario.
 const STEPS: u32 = 300;
 const CUT_EVERY_STEPS: u32 = 15;
+/// The average number of power failures before the format is raised.
+const RAISE_EVERY_CUTS: u32 = 4;
 
 /// The fill byte of each value, by table and key.
 type Values = BTreeMap<(u64, u32), u8>;
@@ -206,7 +210,10 @@ fn copy_after_a_cut(dir: &Path, left: &Path, random: &mut fastrand::Rng) {
     copy(dir, left);
     for copied in files_in(&left.join("store")) {
         let relative = copied.strip_prefix(left).unwrap();
+        // The recorder does not follow the rename of `start`, which comes after its sync.
+        let is_appended = relative.starts_with("store/tail") && !relative.ends_with("start");
         if relative.ends_with("db")
+            || is_appended
             || ["store/segments", "store/volumes"].iter().any(|part| relative.starts_with(part))
         {
             std::fs::write(&copied, after_a_cut(&dir.join(relative), random)).unwrap();
@@ -228,7 +235,12 @@ impl DiskUnderTest for PowerCutDisk {
     }
 
     fn answer(&mut self, client: DiskClient) -> Feedback {
-        self.disk.answer(client)
+        let feedback = self.disk.answer(client);
+        if let Feedback::RecoveredLog { records, .. } = &feedback {
+            let is_complete = records.iter().all(|record| LossRecord::decode(&record.bytes).is_none());
+            assert!(is_complete, "a power failure was taken for damage");
+        }
+        feedback
     }
 
     /// Sometimes starts a migration, which the next power failure may interrupt.
@@ -245,7 +257,12 @@ impl DiskUnderTest for PowerCutDisk {
         let left = self.disk.next_dir();
         cut_power(&self.disk.node, &self.disk.dir, &left, &mut self.random);
         self.disk.node.close();
-        PowerCutDisk { disk: OnDisk::open(left, self.disk.logs), random: self.random }
+        let mut disk = OnDisk::open(left, self.disk.logs);
+        // The first few power failures hit format 11, and the others a protected log.
+        if self.random.u32(..RAISE_EVERY_CUTS) == 0 {
+            upgrade_format(&mut disk, Version::NEWEST);
+        }
+        PowerCutDisk { disk, random: self.random }
     }
 }
 

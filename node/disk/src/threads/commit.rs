@@ -4,11 +4,12 @@
 mod pacing;
 mod transactions;
 
-use crate::jobs::{CommitJob, Origin, TableJob, TreeDrop, shard_of};
+use crate::jobs::{CommitJob, Origin, TableJob, TailJob, TreeDrop, shard_of};
 use crate::sled_trees::garbage;
 use crate::store::Store;
 use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
-use anser_storage::store::cell::{DurableCell, StalePieces};
+use anser_storage::store::cell::{DurableCell, FramedSlot, StalePieces};
+use anser_storage::store::protection::LogProtection;
 use anser_storage::store::{StoreError, TreeStore as _, log};
 use bytes::Bytes;
 use pacing::{BATCH_JOBS, GROUP_BYTES, LastCommit, backlog_pause};
@@ -34,7 +35,7 @@ fn cell_of(client: DiskClient, slot: SlotName) -> DurableCell {
 
 /// The log segment being written.
 struct OpenSegment {
-    tail: log::SegmentWriter,
+    writer: log::SegmentWriter,
     /// Whether preparation of the next segment was requested.
     next_requested: bool,
 }
@@ -52,6 +53,9 @@ struct Group {
     answers: BTreeMap<Origin, Vec<Feedback>>,
     saves: bool,
     seals: bool,
+    raises_format: bool,
+    /// The slot write of a protected log, which ends the group and awaits its second copy.
+    saved: Option<FramedSlot>,
     stale: Vec<StalePieces>,
     /// Jobs for the SSTable thread, queued in this order after the sync.
     for_tables: Vec<TableJob>,
@@ -100,23 +104,32 @@ fn commit(
     jobs: &mut std::vec::IntoIter<CommitJob>,
 ) -> Result<usize, StoreError> {
     let _call = store.port.probes.begin();
-    let _committing = store.begin_commit();
+    let mut protection = store.begin_commit();
     let began = Instant::now();
     let mut group = Group::default();
     while group.content.len() < GROUP_BYTES
+        && group.saved.is_none()
         && let Some(job) = jobs.next()
     {
-        group.add(store, job)?;
+        group.add(store, protection.as_ref(), job)?;
     }
     if group.saves && group.content.is_empty() {
         group.content.push_marker();
     }
     if !group.content.is_empty() {
         store.port.commit_times.begin(began);
-        let written = write(store, open, &group)?;
+        let (segment, pieces) = write(store, protection.as_ref(), open, &group)?;
         store.trees.sync()?;
+        if let Some(protection) = protection.as_mut() {
+            let frames = protection.complete(&mut store.log_files(), &group.content, group.saved.as_ref())?;
+            store.port.tail.push([TailJob::Append { segment, frames }]);
+        }
         store.update_witness(|positions| {
-            (positions.segment, positions.pieces) = written;
+            positions.segment = segment;
+            positions.pieces = pieces;
+            if let Some(protection) = protection.as_ref() {
+                positions.logged(protection.durable());
+            }
             for stale in &group.stale {
                 let (cell, generation) = stale.replaced_in();
                 positions.saved(cell, generation);
@@ -126,6 +139,13 @@ fn commit(
         store.port.commit_times.end(ended);
         metrics::histogram!("anser_commit_seconds").record((ended - began).as_secs_f64());
         metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
+    }
+    if group.raises_format && protection.is_none() && store.may_protect_log() {
+        // A segment has pieces of only one version.
+        if let Some(open) = open.take() {
+            store.seal_segment(open.writer.segment())?;
+        }
+        *protection = Some(store.protect_log()?);
     }
     if group.seals {
         seal_early(store, open)?;
@@ -139,9 +159,14 @@ fn commit(
 }
 
 impl Group {
-    fn add(&mut self, store: &Store, job: CommitJob) -> Result<(), StoreError> {
+    fn add(
+        &mut self,
+        store: &Store,
+        protection: Option<&LogProtection>,
+        job: CommitJob,
+    ) -> Result<(), StoreError> {
         match job {
-            CommitJob::Request(origin, request) => self.add_request(store, origin, request),
+            CommitJob::Request(origin, request) => self.add_request(store, protection, origin, request),
             CommitJob::Relocate { segment, rest } => {
                 for entry in rest {
                     self.put(entry.shard, entry.lsn, entry.bytes);
@@ -162,7 +187,13 @@ impl Group {
         }
     }
 
-    fn add_request(&mut self, store: &Store, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
+    fn add_request(
+        &mut self,
+        store: &Store,
+        protection: Option<&LogProtection>,
+        origin: Origin,
+        request: DiskRequest,
+    ) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
                 self.record_bytes += record.bytes.len() as u64;
@@ -176,7 +207,14 @@ impl Group {
                 if slot == SlotName::Ring {
                     store.clear_empty_mark()?;
                 }
-                self.stale.push(cell_of(origin.client, slot).write(&store.trees, &bytes)?);
+                let cell = cell_of(origin.client, slot);
+                if let Some(protection) = protection {
+                    let (stale, saved) = protection.save(&store.trees, cell, &bytes)?;
+                    self.stale.push(stale);
+                    self.saved = Some(saved);
+                } else {
+                    self.stale.push(cell.write(&store.trees, &bytes)?);
+                }
                 self.saves = true;
                 self.answers.entry(origin).or_default().push(Feedback::Saved { slot });
             }
@@ -186,6 +224,7 @@ impl Group {
             }
             DiskRequest::UpgradeFormat(version) => {
                 let required_version = store.raise_format(version);
+                self.raises_format = true;
                 self.answers.entry(origin).or_default().push(Feedback::FormatUpgraded(required_version));
             }
             DiskRequest::Recover => self.for_tables.push(TableJob::Recover { origin }),
@@ -230,40 +269,46 @@ impl Group {
 
 /// Seals the open segment so that it can be dropped: with few writes or none, it would not fill up.
 fn seal_early(store: &Store, open: &mut Option<OpenSegment>) -> Result<(), StoreError> {
-    let bytes = |open: &OpenSegment| store.segments().entry(open.tail.segment()).bytes;
+    let bytes = |open: &OpenSegment| store.segments().entry(open.writer.segment()).bytes;
     let sealed =
         open.take_if(|open| bytes(open) >= RECLAIMED_SEGMENT_BYTES_MIN && store.has_space_to_reclaim());
-    sealed.map_or(Ok(()), |sealed| store.seal_segment(sealed.tail.segment()))
+    sealed.map_or(Ok(()), |sealed| store.seal_segment(sealed.writer.segment()))
 }
 
 /// Appends a group to the open segment, or to the next if that is full. Returns the segment and its piece
 /// count.
-fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result<(u64, u64), StoreError> {
-    let before = open.take_if(|open| open.tail.is_full());
-    let OpenSegment { tail, next_requested } = match open {
+fn write(
+    store: &Store,
+    protection: Option<&LogProtection>,
+    open: &mut Option<OpenSegment>,
+    group: &Group,
+) -> Result<(u64, u64), StoreError> {
+    let before = open.take_if(|open| open.writer.is_full());
+    let OpenSegment { writer, next_requested } = match open {
         Some(open) => open,
         None => {
-            let segment = store.next_segment(before.map(|full| full.tail.segment()))?;
-            let tail = log::SegmentWriter::new(segment, store.config.log_segment_bytes);
-            open.insert(OpenSegment { tail, next_requested: false })
+            let segment = store.next_segment(before.map(|full| full.writer.segment()))?;
+            let writer = log::SegmentWriter::new(segment, store.config.log_segment_bytes);
+            open.insert(OpenSegment { writer, next_requested: false })
         }
     };
     store.logs_grew(group.shards.keys());
-    let bytes = tail.append(&store.trees, &group.content)?;
+    let bytes = match protection {
+        Some(protection) => protection.append(&store.trees, writer, &group.content)?,
+        None => writer.append(&store.trees, &group.content)?,
+    };
     store.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
     metrics::counter!("anser_user_bytes_total").increment(group.record_bytes);
     metrics::counter!("anser_log_bytes_total").increment(bytes);
     let mut segments = store.segments();
-    let known = segments.entry(tail.segment());
+    let known = segments.entry(writer.segment());
     known.bytes += bytes;
     for (shard, (lsn, record_bytes)) in &group.shards {
-        *known.record_bytes.entry(*shard).or_default() += record_bytes;
-        let last = known.last.entry(*shard).or_default();
-        *last = (*last).max(*lsn);
+        known.add(*shard, *lsn, *record_bytes);
     }
     drop(segments);
-    if !*next_requested && tail.is_half_full() {
+    if !*next_requested && writer.is_half_full() {
         *next_requested = store.port.tables.push([TableJob::Prepare]);
     }
-    Ok((tail.segment(), tail.pieces()))
+    Ok((writer.segment(), writer.pieces()))
 }

@@ -104,6 +104,13 @@ impl Reclaim {
         self.pending.extend(tasks.into_iter().rev());
     }
 
+    /// Schedules the relocation of sealed segments, after all other tasks.
+    pub fn relocate(&mut self, segments: Vec<u64>) {
+        for segment in segments {
+            self.pending.insert(0, Task::Relocate(segment));
+        }
+    }
+
     /// Continues after the open log segment was sealed.
     pub fn on_sealed(&mut self, store: &Store) -> Result<(), StoreError> {
         self.pending.pop_if(|task| matches!(task, Task::AwaitSeal));

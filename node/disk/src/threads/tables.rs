@@ -176,6 +176,7 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
             background.reclaim.on_low_space(store)?;
         }
         TableJob::Sealed => background.reclaim.on_sealed(store)?,
+        TableJob::Relocate { segments } => background.reclaim.relocate(segments),
         TableJob::Relocated { segment } => {
             store.segments().relocated(segment);
             store.update_and_drop_segments(|_| ())?;
