@@ -8,7 +8,7 @@ use anser_model::ring::{
 };
 use anser_model::{ClusterId, DirectoryId, Key, KeyspaceId, Member, NodeId, PartitionId};
 use anser_storage::store::scrub::ScrubPosition;
-use anser_storage::store::{Drops, Manifest, TableEntry};
+use anser_storage::store::{Drops, IndexCopy, Manifest, TableEntry};
 use anser_storage::{StoreKey, record};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -33,6 +33,7 @@ fn manifests() -> impl Strategy<Value = Manifest> {
                 meta_at,
                 chunks,
                 bytes,
+                copy: (id & 24 == 0).then_some(IndexCopy { number: id >> 1, meta_at, bytes }),
                 // Sets that overlap, and are often empty.
                 value_tables: (0..3)
                     .filter(|bit| id >> bit & 1 != 0)

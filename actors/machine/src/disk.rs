@@ -105,7 +105,8 @@ pub enum DiskRequest {
         /// Duty cycle: the percentage of time that the disk may spend on the compaction.
         duty: u8,
     },
-    /// Read and verify all of an SSTable or value table, and change nothing. Reply: `Scrubbed`.
+    /// Read and verify all of an SSTable or value table. Reply: `Scrubbed`. An SSTable without an intact
+    /// index copy gets one afterwards.
     Scrub {
         /// The table.
         table: TableId,
@@ -231,7 +232,8 @@ pub enum Feedback {
         /// The outputs.
         added: Vec<StoredTable>,
     },
-    /// Notifies a shard that a compaction found a corrupt SSTable.
+    /// Notifies a shard that a compaction or a survey found a corrupt SSTable. Damage that a recovery finds
+    /// follows the last `RecoveredLog`. The same damage may be reported again.
     GroupCorrupt {
         /// The SSTable's partition group.
         group: PartitionGroup,

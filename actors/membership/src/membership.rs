@@ -242,6 +242,7 @@ impl Components {
             | Feedback::RecoveredTables { .. }
             | Feedback::RecoveredLog { .. }
             | Feedback::Fetched { .. }
+            | Feedback::KeyHashes { .. }
             | Feedback::FetchFailed { .. }
             | Feedback::BlockUnreadable { .. }
             | Feedback::TableGone { .. }

@@ -3,7 +3,7 @@
 //!
 //! [`trees`] checks the ordered trees beneath a store, [`disk`] the replies to disk requests, and [`model`] a
 //! complete shard against a map. [`table_store`] stands in for a disk in the tests of other crates, and
-//! [`records`] checks the decoders of the catalogue.
+//! [`records`] checks the decoders of the catalogue. [`damage`] checks index copies and lost volumes.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -11,6 +11,7 @@
     reason = "test code, exported for use by other crates"
 )]
 
+pub mod damage;
 pub mod disk;
 pub mod model;
 pub mod records;

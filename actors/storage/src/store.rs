@@ -10,8 +10,10 @@
 pub mod cell;
 pub mod check;
 mod chunks;
+mod copy_rebuild;
 mod damage;
 pub mod frame;
+pub mod index_copy;
 pub mod install;
 pub mod log;
 pub mod log_files;
@@ -23,6 +25,7 @@ pub mod protection;
 pub mod recovery;
 pub mod scrub;
 mod segments;
+mod survey;
 mod tree_store;
 pub(crate) mod value_table;
 
@@ -32,10 +35,13 @@ pub(crate) mod memory;
 mod tests;
 
 pub use chunks::{BUNDLE_CHUNKS, ChunkReader, ChunkSource, ChunkStore};
+pub(crate) use copy_rebuild::CopyRebuild;
 pub use damage::CompactionError;
 pub use manifest::drop_markers::{DropMarker, Drops, TreeSet};
+pub use manifest::index_copies::{IndexCopy, RebuiltCopies};
 pub use manifest::value_tables::{total_bytes, value_tables_of};
 pub use manifest::{BadManifest, Manifest, TableEntry};
 pub use pins::TablePins;
 pub use segments::{Segment, Segments};
+pub use survey::{SurveyReport, Surveys};
 pub use tree_store::{StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};

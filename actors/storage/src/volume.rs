@@ -1,4 +1,4 @@
-//! Volumes: the immutable files that hold the chunks of SSTables and value tables.
+//! Volumes: the immutable files that hold the chunks of SSTables, value tables and index copies.
 //!
 //! The **data** of a volume is the concatenation of its chunks. It is cut into **rows** of equal size,
 //! without regard to the ends of chunks. A final **parity row** is the XOR of the others, and restores any

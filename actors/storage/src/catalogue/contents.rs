@@ -1,7 +1,7 @@
 //! The state that a catalogue records, and the check that a commit loses no table.
 
 use super::records::{CatalogueListing, CatalogueRoot, ListedVolume, hash_of};
-use crate::store::{Manifest, StoreError, value_tables_of};
+use crate::store::{IndexCopy, Manifest, StoreError, value_tables_of};
 use crate::volume::{RowMap, VolumeChange, VolumeIndex};
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -46,7 +46,14 @@ pub struct CatalogueContents {
 fn sizes_of(manifest: &Manifest) -> TableSizes {
     let mut sizes = value_tables_of(&manifest.tables);
     sizes.extend(manifest.tables.iter().map(|table| (TableId(table.id), table.bytes)));
+    sizes.extend(manifest.tables.iter().filter_map(|table| table.copy).map(|copy| (copy.id(), copy.bytes)));
     sizes
+}
+
+/// Whether a volume holds both index copies and other tables (I-200).
+fn is_mixed(map: &RowMap) -> bool {
+    let copies = map.extents.iter().filter(|extent| IndexCopy::is_copy(extent.table())).count();
+    copies > 0 && copies < map.extents.len()
 }
 
 impl CatalogueContents {
@@ -98,6 +105,9 @@ impl CatalogueContents {
         let refused = |reason| StoreError::Failed(format!("refusing to change the catalogue: {reason}"));
         if manifest.changes != self.root.changes + 1 {
             return Err(refused(format!("change {} is out of sequence", manifest.changes)));
+        }
+        if let Some(map) = change.added.iter().find(|map| is_mixed(map)) {
+            return Err(refused(format!("volume {} mixes index copies with other tables", map.id)));
         }
         let mut volumes = self.volumes.clone();
         volumes.retain(|id, _| !change.replaced.contains(id));

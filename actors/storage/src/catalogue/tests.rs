@@ -92,6 +92,16 @@ pub(crate) fn after_each_crash(
 }
 
 #[test]
+fn volume_with_an_sstable_and_its_copy_is_refused() {
+    let (mut pair, mut store) = after_commits(0);
+    let copy = crate::store::IndexCopy { number: 1, meta_at: 1, bytes: 7 };
+    let tables = vec![TableEntry { id: 1, bytes: 300, copy: Some(copy), ..TableEntry::default() }];
+    let added = vec![Arc::new(small_map(1, [TableId(1), copy.id()]))];
+    let manifest = Manifest { changes: 1, tables, ..Manifest::default() };
+    assert!(pair.commit(&mut store, &manifest, &VolumeChange { added, replaced: Vec::new() }).is_err());
+}
+
+#[test]
 fn commit_is_durable_in_both_catalogues() {
     let (_, mut store) = after_commits(3);
     assert_eq!(store.changes(), [3, 3]);

@@ -15,6 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
 /// The tree that holds all records.
 const TREE: TreeName = TreeName::Manifest;
@@ -95,6 +96,11 @@ pub fn read(trees: &impl TreeStore) -> Result<CatalogueContents, StoreError> {
         volumes.insert(listed.id, VolumeEntry::new(Arc::new(map), &stored));
     }
     CatalogueContents::new(&manifest, volumes).map_err(StoreError::Corrupt)
+}
+
+/// Reads every piece, including obsolete ones, to find damage that only a write would meet.
+pub fn read_all_pieces(trees: &impl TreeStore) -> Result<(), StoreError> {
+    trees.walk(TREE, &mut |_, _| ControlFlow::Continue(()))
 }
 
 fn write_record(trees: &impl TreeStore, record: Record, encoded: &[u8]) -> Result<(), StoreError> {

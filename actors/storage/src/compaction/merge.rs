@@ -94,9 +94,9 @@ pub struct Compacted {
 }
 
 impl Compacted {
-    /// The total size of the new SSTables and value tables.
+    /// The total size of the new SSTables, index copies and value tables.
     pub fn bytes(&self) -> u64 {
-        self.added.iter().map(|(entry, _)| entry.bytes).sum::<u64>() + self.relocated_bytes
+        self.added.iter().map(|(entry, _)| entry.bytes_with_copy()).sum::<u64>() + self.relocated_bytes
     }
 }
 

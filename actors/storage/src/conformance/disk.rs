@@ -40,7 +40,10 @@ pub fn upgrade_format(disk: &mut impl DiskUnderTest, version: Version) -> Versio
 }
 
 /// Recovers a shard: its SSTables, its unflushed records and its next LSN.
-fn recover(disk: &mut impl DiskUnderTest, client: DiskClient) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
+pub(super) fn recover(
+    disk: &mut impl DiskUnderTest,
+    client: DiskClient,
+) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
     disk.ask(client, DiskRequest::Recover);
     let mut found = Vec::new();
     let mut log = Vec::new();

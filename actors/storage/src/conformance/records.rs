@@ -1,7 +1,8 @@
-//! A sample row map, and the entry points of the fuzzers for the catalogue's records. Each entry point takes
-//! a record without its checksum.
+//! A sample row map, and the entry points of the fuzzers for the catalogue's records and for index copies.
+//! Each entry point takes a record without its checksum.
 
 use crate::catalogue::records::{CatalogueListing, CatalogueRoot};
+use crate::store::index_copy::{decode_hashes, encode_hashes};
 use crate::volume::{ChunkExtent, Row, RowMap};
 use alloc::vec::Vec;
 use anser_machine::TableId;
@@ -41,5 +42,12 @@ pub fn decode_catalogue_record(input: &[u8]) {
     }
     if let Some(listing) = CatalogueListing::decode(&stored) {
         assert_eq!(CatalogueListing::decode(&listing.encode()), Some(listing));
+    }
+}
+
+/// Decodes a hash chunk of an index copy. Panics unless a valid one survives encoding.
+pub fn decode_hash_chunk(input: &[u8]) {
+    if let Some(keys) = decode_hashes(input) {
+        assert_eq!(decode_hashes(&encode_hashes(&keys)), Some(keys));
     }
 }

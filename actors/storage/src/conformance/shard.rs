@@ -384,6 +384,8 @@ impl<P: DiskUnderTest> TestShard<P> {
                 self.dropping -= 1;
                 self.freeze();
             }
+            // The reads that reach the damage fail.
+            Feedback::GroupCorrupt { .. } => {}
             other => panic!("unexpected reply: {other:?}"),
         }
     }

@@ -11,11 +11,14 @@ use anser_machine::{
     CompactionInputs, Feedback, FetchId, FrozenMemtable, Lsn, StoredTable, TableId, UncompressedKeyspaces,
 };
 use bytes::Bytes;
-use core::cell::RefCell;
+use core::cell::{Cell, RefCell};
 
 /// Tables whose chunks are kept compressed, so that gigabytes of repetitive data fit in memory.
 #[derive(Debug, Default)]
-pub struct MemoryChunks(RefCell<BTreeMap<TableId, Vec<Bytes>>>);
+pub struct MemoryChunks {
+    tables: RefCell<BTreeMap<TableId, Vec<Bytes>>>,
+    keeps_index_copies: Cell<bool>,
+}
 
 fn decompress(stored: &[u8]) -> Vec<u8> {
     lz4_flex::block::decompress_size_prepended(stored).unwrap()
@@ -27,24 +30,29 @@ fn compress(chunk: &[u8]) -> Bytes {
 }
 
 impl MemoryChunks {
+    /// Gives all later SSTables an index copy, as in data format 12.
+    pub fn keep_index_copies(&self) {
+        self.keeps_index_copies.set(true);
+    }
+
     /// The stored tables, in order.
     pub fn tables(&self) -> Vec<TableId> {
-        self.0.borrow().keys().copied().collect()
+        self.tables.borrow().keys().copied().collect()
     }
 
     /// All chunks of a table.
     pub fn all_of(&self, table: TableId) -> Vec<Vec<u8>> {
-        self.0.borrow().get(&table).into_iter().flatten().map(|stored| decompress(stored)).collect()
+        self.tables.borrow().get(&table).into_iter().flatten().map(|stored| decompress(stored)).collect()
     }
 
     /// Replaces all chunks of a table.
     pub fn replace(&self, table: TableId, chunks: &[Vec<u8>]) {
-        self.0.borrow_mut().insert(table, chunks.iter().map(|chunk| compress(chunk)).collect());
+        self.tables.borrow_mut().insert(table, chunks.iter().map(|chunk| compress(chunk)).collect());
     }
 
     /// Changes one chunk, and returns whether it exists.
     pub fn edit(&self, table: TableId, number: u32, edit: impl FnOnce(&mut Vec<u8>)) -> bool {
-        let mut tables = self.0.borrow_mut();
+        let mut tables = self.tables.borrow_mut();
         let Some(stored) = tables.get_mut(&table).and_then(|chunks| chunks.get_mut(number as usize)) else {
             return false;
         };
@@ -56,21 +64,25 @@ impl MemoryChunks {
 
     /// Removes a table.
     pub fn drop_table(&self, table: TableId) {
-        self.0.borrow_mut().remove(&table);
+        self.tables.borrow_mut().remove(&table);
     }
 }
 
 impl ChunkSource for MemoryChunks {
     fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
-        let tables = self.0.borrow();
+        let tables = self.tables.borrow();
         let stored = tables.get(&table).and_then(|chunks| chunks.get(first as usize));
         Ok(Vec::from_iter(stored.map(|stored| Bytes::from(decompress(stored)))))
     }
 }
 
 impl ChunkStore for MemoryChunks {
+    fn keeps_index_copies(&self) -> bool {
+        self.keeps_index_copies.get()
+    }
+
     fn append(&self, table: TableId, first: u32, bundle: &[Bytes]) -> Result<(), StoreError> {
-        let mut tables = self.0.borrow_mut();
+        let mut tables = self.tables.borrow_mut();
         let chunks = tables.entry(table).or_default();
         if first == 0 {
             // A failed compaction may have used the ID.

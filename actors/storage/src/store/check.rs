@@ -1,5 +1,5 @@
 //! Offline, read-only verification of a store: the slots, every log record, every SSTable
-//! block and every referenced block of a value table.
+//! block, every index copy and every referenced block of a value table.
 //!
 //! The check continues after corruption, and skips only the data that it makes unreachable.
 //!
@@ -55,6 +55,13 @@ pub enum Location {
         /// The shard that owns it.
         shard: u32,
     },
+    /// Either the index of an SSTable or its index copy, but not both.
+    RedundantIndex {
+        /// The SSTable's ID.
+        table: u64,
+        /// The shard that owns it.
+        shard: u32,
+    },
     /// The Merkle trees of a partition group.
     MerkleDeltas {
         /// The shard that owns them.
@@ -98,6 +105,10 @@ impl Location {
                 "none of its keys can be read; the node fetches the keys of its partition group from other \
                  replicas"
             }
+            Location::RedundantIndex { .. } => {
+                "no key is lost, since the index exists twice; the node writes it again once a start or \
+                 scrubbing finds it unreadable"
+            }
             Location::MerkleDeltas { .. } => "anti-entropy may miss differences or report false ones",
             Location::Block { .. } | Location::Value { .. } => {
                 "its keys cannot be read from this replica; when a read or compaction reaches the block, \
@@ -116,6 +127,9 @@ impl fmt::Display for Location {
             Location::Segment(segment) => write!(f, "commit log segment {segment}"),
             Location::Log { shard } => write!(f, "the commit log of shard {shard}"),
             Location::Table { table, shard } => write!(f, "SSTable {table} of shard {shard}"),
+            Location::RedundantIndex { table, shard } => {
+                write!(f, "one index of SSTable {table} of shard {shard}")
+            }
             Location::MerkleDeltas { shard, group } => {
                 write!(f, "the Merkle trees of partition group {group} of shard {shard}")
             }
@@ -187,7 +201,7 @@ pub enum Finding {
     },
     /// An intact log segment.
     Segment(SegmentStats),
-    /// An intact block of an SSTable or value table, or an SSTable's intact metadata.
+    /// An intact block of an SSTable or value table, or an SSTable's intact metadata or index copy.
     Block {
         /// Its size on disk.
         bytes: u64,

@@ -25,6 +25,11 @@ pub trait ChunkStore: ChunkSource {
     /// Appends the bundle that starts at chunk `first` of a table. The output need not be readable before it
     /// is committed. After an error, it must be abandoned.
     fn append(&self, table: TableId, first: u32, bundle: &[Bytes]) -> Result<(), StoreError>;
+
+    /// Whether new SSTables get an [index copy](super::index_copy), which requires data format 12.
+    fn keeps_index_copies(&self) -> bool {
+        false
+    }
 }
 
 /// Collects the chunks of a new table into bundles, and stores them.

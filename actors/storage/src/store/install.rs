@@ -1,7 +1,8 @@
 //! Writes SSTables into a [`ChunkStore`], for flushes and compactions. An SSTable is live once it has been
-//! synced, together with its value tables, and then listed in the manifest (I-100).
+//! synced, together with its value tables and its index copy, and then listed in the manifest (I-100).
 
 use super::chunks::{BUNDLE_CHUNKS, ChunkStore, ChunkWriter};
+use super::index_copy::IndexCopyWriter;
 use super::manifest::TableEntry;
 use super::tree_store::StoreError;
 use super::value_table::ValueTableWriter;
@@ -26,6 +27,7 @@ pub struct TableInstaller {
     output: ChunkWriter,
     entry: TableEntry,
     references: ReferenceCounter,
+    copy: Option<IndexCopyWriter>,
 }
 
 impl TableInstaller {
@@ -46,6 +48,7 @@ impl TableInstaller {
             output: ChunkWriter::new(id),
             entry,
             references: ReferenceCounter::default(),
+            copy: None,
         }
     }
 
@@ -60,6 +63,13 @@ impl TableInstaller {
                 self.writer.push_head(key, head);
                 self.references.add(key, head.location);
             }
+        }
+        // The first key decides, so that a copy has all keys.
+        if self.is_empty() && store.keeps_index_copies() {
+            self.copy = Some(IndexCopyWriter::new(self.entry.id));
+        }
+        if let Some(copy) = &mut self.copy {
+            copy.push(store, self.writer.current_block(), key)?;
         }
         self.entry.data_bytes += entry_bytes(key, stored.state_bytes());
         if self.writer.ready() < BUNDLE_CHUNKS as usize {
@@ -92,13 +102,14 @@ impl TableInstaller {
         deltas: &MerkleDeltas,
         sizes: &ValueTableSizes,
     ) -> Result<(TableEntry, Bytes), StoreError> {
-        let TableInstaller { writer, mut output, entry, references } = self;
+        let TableInstaller { writer, mut output, entry, references, copy } = self;
         let references = references.totals(sizes).ok_or_else(|| {
             StoreError::Corrupt(format!("the heads for SSTable {} do not match their value tables", entry.id))
         })?;
         let FinishedTable { chunks, meta_at, meta } = writer.finish_with(deltas, &references);
         output.extend(store, chunks)?;
         output.end_bundle(store)?;
+        let copy = copy.map(|copy| copy.finish(store, &meta)).transpose()?;
         let value_tables = references.tables.iter().map(|used| (used.table, used.table_bytes)).collect();
         Ok((
             TableEntry {
@@ -107,6 +118,7 @@ impl TableInstaller {
                 chunks: output.chunks,
                 bytes: output.bytes,
                 value_tables,
+                copy,
                 ..entry
             },
             meta,

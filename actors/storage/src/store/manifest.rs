@@ -2,10 +2,12 @@
 //! flushed. Any table or segment that it does not list is obsolete.
 //!
 //! Encoding: version (1 byte), fields (postcard), CRC-32C. In version 4 the drop markers follow the fields,
-//! and in version 5 the drop markers and the value tables. A manifest has the lowest version that can hold
-//! it. The catalogue refers to it by the hash of that encoding.
+//! and in version 5 the drop markers and the value tables. Version 6 has the drop markers, the value tables
+//! as an option, and the index copies. A manifest has the lowest version that can hold it.
+//! The catalogue refers to it by the hash of that encoding.
 
 pub(super) mod drop_markers;
+pub(super) mod index_copies;
 pub(super) mod value_tables;
 
 use super::tree_store::{StoreError, TreeName};
@@ -16,6 +18,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Lsn, PartitionGroup, TableId};
 use drop_markers::Drops;
+use index_copies::{IndexCopy, IndexCopyList};
 use serde::{Deserialize, Serialize};
 use value_tables::{ValueTableList, total_bytes};
 
@@ -24,6 +27,8 @@ const VERSION: u8 = 3;
 const VERSION_WITH_DROPS: u8 = 4;
 /// The version in which value tables follow the drop markers, from data format 10.
 const VERSION_WITH_VALUE_TABLES: u8 = 5;
+/// The version in which index copies follow the value tables, from data format 12.
+const VERSION_WITH_INDEX_COPIES: u8 = 6;
 
 /// The manifest's description of one SSTable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +58,9 @@ pub struct TableEntry {
     /// The ID and size of each value table that its heads reference, in order.
     #[serde(skip)]
     pub value_tables: Arc<[(TableId, u64)]>,
+    /// Its index copy. An SSTable from before data format 12 has none until it is scrubbed.
+    #[serde(skip)]
+    pub copy: Option<IndexCopy>,
 }
 
 /// The live SSTables and log segments of a store.
@@ -97,7 +105,9 @@ impl Manifest {
     /// Encodes the manifest with its version and checksum.
     pub fn encode(&self) -> Vec<u8> {
         let value_tables = ValueTableList::of(&self.tables);
+        let copies = IndexCopyList::of(&self.tables);
         let version = match value_tables {
+            _ if copies.is_some() => VERSION_WITH_INDEX_COPIES,
             Some(_) => VERSION_WITH_VALUE_TABLES,
             None if self.drops.is_empty() => VERSION,
             None => VERSION_WITH_DROPS,
@@ -107,7 +117,9 @@ impl Manifest {
         if version >= VERSION_WITH_DROPS {
             put_fields(&mut out, &self.drops);
         }
-        if let Some(value_tables) = value_tables {
+        if let Some(copies) = copies {
+            put_fields(&mut out, &(value_tables, copies));
+        } else if let Some(value_tables) = value_tables {
             put_fields(&mut out, &value_tables);
         }
         put_checksum(&mut out);
@@ -132,6 +144,16 @@ impl Manifest {
                 }
                 Ok(_) | Err(_) => Err(BadManifest),
             },
+            VERSION_WITH_INDEX_COPIES => {
+                let decoded =
+                    postcard::take_from_bytes::<(Drops, Option<ValueTableList>, IndexCopyList)>(rest);
+                let Ok(((drops, value_tables, copies), [])) = decoded else { return Err(BadManifest) };
+                if let Some(value_tables) = value_tables {
+                    value_tables.assign_to(&mut manifest.tables).ok_or(BadManifest)?;
+                }
+                copies.assign_to(&mut manifest.tables).ok_or(BadManifest)?;
+                Ok(Manifest { drops, ..manifest })
+            }
             _ => Err(BadManifest),
         }
     }
@@ -146,12 +168,17 @@ impl Manifest {
         self.tables.iter().filter(move |table| table.shard == shard)
     }
 
-    /// The partition group of an SSTable.
-    pub fn group_of(&self, table: TableId) -> Option<PartitionGroup> {
-        self.tables.iter().find(|entry| entry.id == table.0).map(|entry| entry.group)
+    /// The entry of an SSTable.
+    pub fn entry_of(&self, table: TableId) -> Option<&TableEntry> {
+        self.tables.iter().find(|entry| entry.id == table.0)
     }
 
-    /// The total size of the SSTables and value tables.
+    /// The partition group of an SSTable.
+    pub fn group_of(&self, table: TableId) -> Option<PartitionGroup> {
+        self.entry_of(table).map(|entry| entry.group)
+    }
+
+    /// The total size of the SSTables, index copies and value tables.
     pub fn table_bytes(&self) -> u64 {
         total_bytes(&self.tables)
     }
@@ -165,7 +192,7 @@ impl Manifest {
     }
 
     /// Records a compaction whose outputs omit the data of all drop markers up to `clear_through`. Returns
-    /// the SSTables and value tables that are no longer listed.
+    /// the tables that are no longer listed.
     pub fn replace(
         &mut self,
         removed: &[TableId],
@@ -182,8 +209,8 @@ impl Manifest {
         self.unlisted_with(&removed)
     }
 
-    /// Removes all SSTables of one of a shard's partition groups. Returns the SSTables and value tables that
-    /// are no longer listed.
+    /// Removes all SSTables of one of a shard's partition groups. Returns the tables that are no longer
+    /// listed.
     pub fn wipe(&mut self, shard: u32, group: PartitionGroup) -> Vec<TableId> {
         let of_group = |table: &mut TableEntry| table.shard == shard && table.group == group;
         let wiped: Vec<TableEntry> = self.tables.extract_if(.., of_group).collect();
@@ -193,7 +220,8 @@ impl Manifest {
 
     fn add(&mut self, tables: impl IntoIterator<Item = TableEntry>) {
         for table in tables {
-            self.next_table = table.ids().map(|id| id.0 + 1).fold(self.next_table, u64::max);
+            self.next_table =
+                table.ids().map(|id| IndexCopy::number_of(id) + 1).fold(self.next_table, u64::max);
             self.tables.push(table);
         }
     }
@@ -209,8 +237,10 @@ impl Manifest {
         names.iter().copied().filter(|name| !is_listed(name)).collect()
     }
 
-    /// Whether an SSTable or a value table is live.
+    /// Whether an SSTable, an index copy or a value table is live.
     pub fn lists(&self, id: TableId) -> bool {
-        self.tables.iter().any(|table| table.id == id.0 || table.references(id))
+        self.tables
+            .iter()
+            .any(|table| table.id == id.0 || table.copy_id() == Some(id) || table.references(id))
     }
 }

@@ -313,8 +313,22 @@ fn read_block_by(table: TableId, block: u32, get: &mut GetChunk<'_>) -> Result<(
     Ok((content, block.saturating_add(chunks)))
 }
 
-/// Reads an SSTable's encoded metadata.
+/// Reads an SSTable's encoded metadata, from its index copy if its own is damaged (I-202).
 pub(crate) fn meta_of(store: &impl ChunkSource, entry: &TableEntry) -> Result<Bytes, StoreError> {
+    let own = own_meta_of(store, entry);
+    let is_damaged = matches!(own, Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)));
+    match entry.copy {
+        Some(copy) if is_damaged => match super::index_copy::read_meta(store, copy) {
+            // The index counts as corrupt only if both are, since a retry may read the other one.
+            Err(StoreError::Corrupt(_)) => own,
+            copied => copied,
+        },
+        Some(_) | None => own,
+    }
+}
+
+/// Reads the encoded metadata at the end of an SSTable.
+pub(super) fn own_meta_of(store: &impl ChunkSource, entry: &TableEntry) -> Result<Bytes, StoreError> {
     let mut reader = ChunkReader::of(TableId(entry.id));
     let read = read_chunks(reader.table(), entry.meta_at, &mut |number| reader.chunk(store, number));
     read.map(|(meta, _)| meta)

@@ -57,7 +57,12 @@ impl TableScrub {
     pub fn begin(manifest: &Manifest, table: TableId) -> Option<TableScrub> {
         let entry = manifest.tables.iter().find(|entry| entry.id == table.0 || entry.references(table))?;
         let bytes_left = value_tables_of([entry]).get(&table).copied().unwrap_or(entry.bytes);
-        Some(TableScrub { reader: ChunkReader::of(table), next_chunk: 0, bytes_left })
+        Some(TableScrub::of(table, bytes_left))
+    }
+
+    /// Starts the scrub of a table whose chunks total `bytes`.
+    pub(super) fn of(table: TableId, bytes: u64) -> TableScrub {
+        TableScrub { reader: ChunkReader::of(table), next_chunk: 0, bytes_left: bytes }
     }
 
     /// The bytes that are left to verify. The scrub is complete at 0.

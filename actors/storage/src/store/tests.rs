@@ -155,6 +155,7 @@ fn wipe_removes_only_its_group() {
         chunks: 1,
         bytes: 1,
         value_tables: [].into(),
+        copy: None,
     };
     let tables = vec![entry(1, 0, 0), entry(2, 0, 1), entry(3, 1, 1), entry(4, 0, 1)];
     let mut manifest = Manifest { tables, ..Manifest::default() };
@@ -183,6 +184,7 @@ fn manifest_matches_golden_bytes() {
             chunks: 5,
             bytes: 6,
             value_tables: [].into(),
+            copy: None,
         }],
         segments: vec![299],
         drops: Drops::default(),

@@ -56,6 +56,11 @@ impl TableEncoder {
         self.taken.saturating_add(u32::try_from(self.chunks.len()).unwrap_or(u32::MAX))
     }
 
+    /// The number of the block that has the last entry.
+    pub(crate) fn current_block(&self) -> u32 {
+        self.next_number()
+    }
+
     /// Whether a key sorts after all keys so far, and so may be the next.
     pub fn admits(&self, key: &[u8]) -> bool {
         self.meta.last_key() < key

@@ -3,9 +3,12 @@
 //!
 //! Invariant: at most one volume is open, and it exceeds the size limit by less than a bundle. That bounds
 //! the memory which sled holds for it.
+//!
+//! Invariant (I-200): a volume holds either only index copies, or none. The copies wait in memory, and
+//! usually take one volume at the end of the job.
 
 use super::map::{ChunkExtent, Row, RowMap, xor_into};
-use crate::store::StoreError;
+use crate::store::{IndexCopy, StoreError};
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -76,6 +79,14 @@ impl OpenVolume {
     }
 }
 
+/// A bundle of an index copy that is in no volume yet.
+#[derive(Debug)]
+struct CopyBundle {
+    table: TableId,
+    first: u32,
+    chunks: Vec<Bytes>,
+}
+
 /// The volumes of one job. After an error, they must be abandoned.
 #[derive(Debug)]
 pub struct VolumeBuilder {
@@ -83,13 +94,22 @@ pub struct VolumeBuilder {
     volume_bytes_max: u64,
     open: Option<OpenVolume>,
     sealed: Vec<Arc<RowMap>>,
+    copies: Vec<CopyBundle>,
+    copy_bytes: u64,
 }
 
 impl VolumeBuilder {
     /// A builder of volumes with rows of `row_bytes`. A node must use [`ROW_BYTES`](super::ROW_BYTES).
     pub fn new(row_bytes: usize, volume_bytes_max: u64) -> VolumeBuilder {
         assert!(row_bytes > 0, "rows cannot be empty");
-        VolumeBuilder { row_bytes, volume_bytes_max, open: None, sealed: Vec::new() }
+        VolumeBuilder {
+            row_bytes,
+            volume_bytes_max,
+            open: None,
+            sealed: Vec::new(),
+            copies: Vec::new(),
+            copy_bytes: 0,
+        }
     }
 
     /// Appends the bundle that starts at chunk `first` of a table.
@@ -100,13 +120,27 @@ impl VolumeBuilder {
         first: u32,
         bundle: &[Bytes],
     ) -> Result<(), StoreError> {
-        let bytes_max = match first {
-            0 => SHARED_BYTES_MAX.min(self.volume_bytes_max / 2),
-            _ => self.volume_bytes_max,
-        };
-        if self.open.as_ref().is_some_and(|open| open.data_bytes >= bytes_max) {
-            self.seal(sink)?;
+        let shared_bytes_max = SHARED_BYTES_MAX.min(self.volume_bytes_max / 2);
+        if IndexCopy::is_copy(table) {
+            self.copy_bytes += bundle.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
+            self.copies.push(CopyBundle { table, first, chunks: bundle.to_vec() });
+            return if self.copy_bytes >= shared_bytes_max { self.seal(sink) } else { Ok(()) };
         }
+        let bytes_max = if first == 0 { shared_bytes_max } else { self.volume_bytes_max };
+        if self.open.as_ref().is_some_and(|open| open.data_bytes >= bytes_max) {
+            self.seal_open(sink)?;
+        }
+        self.write(sink, table, first, bundle)
+    }
+
+    /// Adds a bundle to the open volume, or to a new one.
+    fn write(
+        &mut self,
+        sink: &mut impl RowSink,
+        table: TableId,
+        first: u32,
+        bundle: &[Bytes],
+    ) -> Result<(), StoreError> {
         let open = match &mut self.open {
             Some(open) => open,
             None => self.open.insert(OpenVolume::new(sink.create()?, self.row_bytes)),
@@ -123,8 +157,22 @@ impl VolumeBuilder {
         Ok(())
     }
 
-    /// Seals the open volume, if there is one. All volumes are then durable.
+    /// Seals the open volume, and writes the waiting index copies to another. All chunks are then durable.
     pub fn seal(&mut self, sink: &mut impl RowSink) -> Result<(), StoreError> {
+        self.seal_open(sink)?;
+        for CopyBundle { table, first, chunks } in core::mem::take(&mut self.copies) {
+            self.write(sink, table, first, &chunks)?;
+        }
+        self.copy_bytes = 0;
+        self.seal_open(sink)
+    }
+
+    /// Whether all chunks so far are durable.
+    pub fn is_sealed(&self) -> bool {
+        self.open.is_none() && self.copies.is_empty()
+    }
+
+    fn seal_open(&mut self, sink: &mut impl RowSink) -> Result<(), StoreError> {
         if let Some(open) = self.open.take() {
             self.sealed.push(Arc::new(open.seal(sink)?));
         }

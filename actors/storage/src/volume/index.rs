@@ -3,6 +3,7 @@
 //! Invariant: a volume is in the index exactly as long as it holds an extent of a table in the index.
 
 use super::map::{ChunkExtent, RowMap};
+use crate::store::IndexCopy;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -33,12 +34,24 @@ pub struct ChunkSpan {
 #[derive(Debug)]
 pub(super) struct Volume {
     pub map: Arc<RowMap>,
-    /// Whether a read has needed the parity row, or a scrub has found a bad row.
+    /// Whether it has damage that a rewrite may repair.
     is_damaged: AtomicBool,
+    /// Whether it has damage that may have cost data.
+    is_suspect: AtomicBool,
     data_bytes: u64,
 }
 
 impl Volume {
+    /// Whether no damage was found in it.
+    pub fn is_sound(&self) -> bool {
+        !self.is_damaged.load(Ordering::Relaxed) && !self.is_suspect.load(Ordering::Relaxed)
+    }
+
+    /// Notes that its tables need a survey. Returns whether this is the first such finding.
+    pub fn mark_suspect(&self) -> bool {
+        !self.is_suspect.swap(true, Ordering::Relaxed)
+    }
+
     /// Has the volume rewritten. Returns whether this is the first finding.
     pub fn mark_damaged(&self) -> bool {
         !self.is_damaged.swap(true, Ordering::Relaxed)
@@ -56,7 +69,7 @@ pub struct VolumeUsage {
     pub live_bytes: u64,
     /// The size of the chunks of dropped tables.
     pub dead_bytes: u64,
-    /// Whether a read has needed the parity row, or a scrub has found a bad row.
+    /// Whether it has damage that a rewrite may repair.
     pub is_damaged: bool,
 }
 
@@ -88,7 +101,12 @@ impl VolumeIndex {
     /// Adds a volume, with the extents of the tables that `is_live` selects.
     pub(crate) fn add(&mut self, map: Arc<RowMap>, is_live: impl Fn(TableId) -> bool) {
         let data_bytes = map.data_bytes();
-        let volume = Arc::new(Volume { map, is_damaged: AtomicBool::new(false), data_bytes });
+        let volume = Arc::new(Volume {
+            map,
+            is_damaged: AtomicBool::new(false),
+            is_suspect: AtomicBool::new(false),
+            data_bytes,
+        });
         let mut live_bytes = 0;
         for (index, extent) in volume.map.extents.iter().enumerate() {
             if !is_live(extent.table()) {
@@ -157,7 +175,7 @@ impl VolumeIndex {
     /// a new table with the same ID.
     pub fn next_table_min(&self) -> u64 {
         let extents = self.volumes.values().flat_map(|indexed| &indexed.volume.map.extents);
-        extents.map(|extent| extent.table().0.saturating_add(1)).max().unwrap_or(0)
+        extents.map(|extent| IndexCopy::number_of(extent.table()) + 1).max().unwrap_or(0)
     }
 
     /// The extents of a volume whose tables are live.
@@ -181,6 +199,10 @@ impl VolumeIndex {
         let mut ids: Vec<u64> = maps.filter(is_led).map(|map| map.id).collect();
         ids.dedup();
         ids
+    }
+
+    pub(super) fn volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.values().map(|indexed| &*indexed.volume)
     }
 
     pub(super) fn volume(&self, id: u64) -> Option<&Volume> {

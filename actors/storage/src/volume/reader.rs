@@ -3,11 +3,12 @@
 //! A chunk is restored from the same columns of all other rows. Not from whole rows, since damage in two rows
 //! would then be beyond repair even if it is in different columns.
 //!
-//! Invariant: a restored chunk matches its checksum, and its volume is marked for a rewrite.
+//! Invariant: a restored chunk matches its checksum, and its volume is marked for a rewrite. A corrupt
+//! chunk that parity cannot restore makes all tables of its volume suspects.
 
 use super::index::{Volume, VolumeIndex};
 use super::map::{Row, RowMap, RowPart, total_length, xor_into};
-use crate::store::{BUNDLE_CHUNKS, ChunkSource, StoreError};
+use crate::store::{BUNDLE_CHUNKS, ChunkSource, StoreError, SurveyReport};
 use crate::table::chunk;
 use alloc::format;
 use alloc::vec::Vec;
@@ -21,8 +22,12 @@ pub trait VolumeFiles {
     fn read_at(&self, volume: u64, offset: u64, target: &mut [u8]) -> Result<(), StoreError>;
     /// Called for each chunk that was restored from parity.
     fn on_restored(&self) {}
-    /// Called for the first damage that is found in a volume.
+    /// Called for the first damage of any kind that is found in a volume.
+    fn on_first_finding(&self) {}
+    /// Called once for a volume that needs a rewrite.
     fn on_damaged(&self, _volume: u64, _finding: &str) {}
+    /// Called once for a volume whose tables need a [survey](crate::store::Surveys).
+    fn on_suspect(&self, _map: &RowMap, _finding: &str) {}
 }
 
 /// Reads the volumes of an index.
@@ -57,11 +62,42 @@ impl<F: VolumeFiles> VolumeReader<'_, F> {
             damaged => damaged,
         };
         let Some(restored) = self.restore(&volume.map, range, is_intact)? else {
+            // The volume is not marked for a rewrite, which would copy the damage again and again.
+            if !matches!(stored, Err(StoreError::Unreadable(_))) {
+                self.note_suspect(
+                    volume,
+                    &format!("parity cannot restore chunk {number} of table {}", table.0),
+                );
+            }
             return Ok(Some(stored?.into()));
         };
         self.files.on_restored();
         self.note_damage(volume, &format!("restored chunk {number} of table {} from parity", table.0));
         Ok(Some(restored.into()))
+    }
+
+    /// Compares the files with the catalogue, at a start (I-203). `file_bytes` returns the size of a volume's
+    /// file, which is 0 if it is missing, and `None` if it is unknown.
+    pub fn check_sizes(&self, file_bytes: impl Fn(u64) -> Option<u64>) {
+        for volume in self.index.volumes() {
+            let expected = volume.map.file_bytes;
+            if let Some(found) = file_bytes(volume.map.id)
+                && found < expected
+            {
+                let finding = format!("{} of its {expected} bytes are missing", expected - found);
+                self.note_suspect(volume, &finding);
+                self.note_damage(volume, &finding);
+            }
+        }
+    }
+
+    /// Has the volumes with an SSTable's damaged index rewritten, if a survey has found its copy readable.
+    pub fn restore_index(&self, report: &SurveyReport) {
+        let Some(chunks) = report.restorable_index.clone() else { return };
+        let finding = format!("only its copy has the index of SSTable {}", report.sstable.0);
+        for (volume, _) in chunks.filter_map(|number| self.index.find(report.sstable, number)) {
+            self.note_damage(volume, &finding);
+        }
     }
 
     /// Verifies one row of a volume, and has the volume rewritten if the row is damaged. Returns whether the
@@ -97,7 +133,19 @@ impl<F: VolumeFiles> VolumeReader<'_, F> {
         Ok(crc32c::crc32c(&content) == row.checksum)
     }
 
+    fn note_suspect(&self, volume: &Volume, finding: &str) {
+        if volume.is_sound() {
+            self.files.on_first_finding();
+        }
+        if volume.mark_suspect() {
+            self.files.on_suspect(&volume.map, finding);
+        }
+    }
+
     fn note_damage(&self, volume: &Volume, finding: &str) {
+        if volume.is_sound() {
+            self.files.on_first_finding();
+        }
         if volume.mark_damaged() {
             self.files.on_damaged(volume.map.id, finding);
         }

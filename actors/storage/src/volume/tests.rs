@@ -1,5 +1,7 @@
 //! Tests of row maps, parity and rewrites, on volumes in memory.
 
+mod redundancy;
+
 use super::*;
 use crate::conformance::records::{decode_row_map, small_map};
 use crate::conformance::shard::noise;
@@ -19,6 +21,8 @@ const SMALL_ROW_BYTES: usize = 250;
 pub(crate) struct MemoryFiles {
     files: Vec<Vec<u8>>,
     open_rows: Vec<Row>,
+    /// The volumes that were reported for a survey.
+    suspects: RefCell<Vec<u64>>,
 }
 
 impl MemoryFiles {
@@ -61,6 +65,10 @@ impl RowSink for MemoryFiles {
 }
 
 impl VolumeFiles for MemoryFiles {
+    fn on_suspect(&self, map: &RowMap, _finding: &str) {
+        self.suspects.borrow_mut().push(map.id);
+    }
+
     fn read_at(&self, volume: u64, offset: u64, target: &mut [u8]) -> Result<(), StoreError> {
         let stored = self.files[volume as usize].get(offset as usize..offset as usize + target.len());
         target.copy_from_slice(stored.ok_or_else(|| StoreError::Corrupt("the file is short".into()))?);

@@ -1,18 +1,23 @@
 //! Verifies one SSTable: its chunks, its metadata, that its blocks agree with the metadata and the manifest,
-//! and that each head resolves to its state (I-101).
+//! that each head resolves to its state (I-101), and that its index copy matches it.
 
 use super::{Finding, Location, Reporter, TableStats, count, message_of, partition_in_table};
 use crate::dropped_trees::DroppedTrees;
 use crate::store::chunks::{ChunkReader, ChunkSource};
+use crate::store::index_copy;
+use crate::store::manifest::index_copies::IndexCopy;
 use crate::store::manifest::value_tables::value_tables_of;
 use crate::store::manifest::{Manifest, TableEntry};
-use crate::store::recovery::ChunkReadError;
+use crate::store::recovery::{ChunkReadError, meta_of};
+use crate::store::tree_store::StoreError;
 use crate::store::value_table::ValueReader;
-use crate::store_key::group_of_key;
+use crate::store_key::{group_of_key, hash_of_key};
 use crate::table::references::ReferenceCounter;
 use crate::table::{Head, Stored, TableMeta, ValueLocation, block, chunk};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
 use anser_machine::TableId;
 use anser_model::KeyState;
 use bytes::Bytes;
@@ -24,27 +29,71 @@ pub(super) fn check(
     entry: &TableEntry,
     report: &mut Reporter<'_>,
 ) {
-    let place = Location::Table { table: entry.id, shard: entry.shard };
-    let opened = join(store, &mut ChunkReader::of(TableId(entry.id)), entry.meta_at).and_then(|joined| {
-        let table = TableMeta::open(TableId(entry.id), joined.content).map_err(|error| error.to_string())?;
-        let end = u64::from(entry.meta_at) + u64::from(joined.chunks);
-        if end == u64::from(entry.chunks) {
-            Ok((table, joined.bytes))
-        } else {
-            Err(format!("the metadata ends at chunk {end}, but the manifest lists {} chunks", entry.chunks))
-        }
+    let id = TableId(entry.id);
+    let own = join(store, &mut ChunkReader::of(id), entry.meta_at);
+    let meta = match &own {
+        Ok(joined) => Ok(joined.content.clone()),
+        Err(description) => meta_of(store, entry).map_err(|_| description.clone()),
+    };
+    let opened = meta.and_then(|meta| {
+        let table = TableMeta::open(id, meta.clone()).map_err(|error| error.to_string())?;
+        Ok((table, meta))
     });
-    match opened {
-        Ok((table, bytes)) => {
+    let (table, meta) = match opened {
+        Ok(opened) => opened,
+        Err(description) => return report(lost_index(entry, &description)),
+    };
+    let hidden = DroppedTrees::of(manifest.dropped_in(entry));
+    let mut reader = Reader::new(store, entry, &table, hidden);
+    match own {
+        Ok(Joined { chunks, bytes, .. }) => {
+            let end = u64::from(entry.meta_at) + u64::from(chunks);
+            if end != u64::from(entry.chunks) {
+                let listed = entry.chunks;
+                let problem =
+                    format!("the metadata ends at chunk {end}, but the manifest lists {listed} chunks");
+                return report(lost_index(entry, &problem));
+            }
             report(Finding::Block { bytes });
-            let hidden = DroppedTrees::of(manifest.dropped_in(entry));
-            Reader::new(store, entry, &table, hidden).read(bytes, report);
+            reader.bytes = bytes;
         }
-        Err(description) => report(Finding::Corruption {
-            place,
-            description: format!("index and Bloom filter: {description}"),
-        }),
+        Err(description) => {
+            report(lost_redundancy(entry, format!("index and Bloom filter: {description}")));
+            reader.corrupt = true;
+        }
     }
+    if let Some(copy) = entry.copy {
+        match read_copy(store, copy, &meta) {
+            Ok(hashes) => {
+                report(Finding::Block { bytes: copy.bytes });
+                reader.copied_hashes = Some(hashes);
+            }
+            Err(error) => report(lost_redundancy(entry, format!("index copy: {}", message_of(error)))),
+        }
+    }
+    reader.read(report);
+}
+
+fn lost_index(entry: &TableEntry, problem: &str) -> Finding {
+    let place = Location::Table { table: entry.id, shard: entry.shard };
+    Finding::Corruption { place, description: format!("index and Bloom filter: {problem}") }
+}
+
+fn lost_redundancy(entry: &TableEntry, description: String) -> Finding {
+    let place = Location::RedundantIndex { table: entry.id, shard: entry.shard };
+    Finding::Corruption { place, description }
+}
+
+/// Verifies that an index copy has this metadata, and returns the hashes of each block.
+fn read_copy(
+    store: &impl ChunkSource,
+    copy: IndexCopy,
+    meta: &Bytes,
+) -> Result<BTreeMap<u32, Vec<u64>>, StoreError> {
+    if index_copy::read_meta(store, copy)? != *meta {
+        return Err(StoreError::Corrupt("it differs from the index".into()));
+    }
+    index_copy::read_hashes(store, copy, 0..=u32::MAX)
 }
 
 /// A block or metadata, reassembled from its chunks.
@@ -86,6 +135,8 @@ struct Reader<'a, T> {
     /// Total size of the chunks read.
     bytes: u64,
     corrupt: bool,
+    /// The hashes in the index copy, as long as they agree with the blocks.
+    copied_hashes: Option<BTreeMap<u32, Vec<u64>>>,
 }
 
 impl<'a, T: ChunkSource> Reader<'a, T> {
@@ -108,11 +159,11 @@ impl<'a, T: ChunkSource> Reader<'a, T> {
             next: Some(0),
             bytes: 0,
             corrupt: false,
+            copied_hashes: None,
         }
     }
 
-    fn read(mut self, meta_bytes: u64, report: &mut Reporter<'_>) {
-        self.bytes = meta_bytes;
+    fn read(mut self, report: &mut Reporter<'_>) {
         for block in self.table.blocks() {
             match self.block(block, report) {
                 Ok(bytes) => report(Finding::Block { bytes }),
@@ -147,6 +198,13 @@ impl<'a, T: ChunkSource> Reader<'a, T> {
         let entries = block::entries(&content).map_err(|error| error.to_string())?;
         if entries.is_empty() {
             return Err("the block is empty".into());
+        }
+        let hashes = Vec::from_iter(entries.iter().map(|(key, _)| hash_of_key(key)));
+        if self.copied_hashes.take_if(|copied| copied.get(&number) != Some(&hashes)).is_some() {
+            report(lost_redundancy(
+                self.entry,
+                format!("index copy: the hashes of block {number} are wrong"),
+            ));
         }
         for (key, entry) in entries {
             let stored = self.table.decode_entry(entry).map_err(|error| error.to_string())?;

@@ -258,6 +258,7 @@ mod tests {
             chunks: 1,
             bytes: 1,
             value_tables: [].into(),
+            copy: None,
         }
     }
 

@@ -14,15 +14,15 @@ pub fn value_tables_of<'a>(tables: impl IntoIterator<Item = &'a TableEntry>) -> 
     tables.into_iter().flat_map(|table| table.value_tables.iter().copied()).collect()
 }
 
-/// The size on disk of some SSTables and of the value tables that they reference.
+/// The size on disk of some SSTables, their index copies and the value tables that they reference.
 pub fn total_bytes(tables: &[TableEntry]) -> u64 {
-    tables.iter().map(|table| table.bytes).chain(value_tables_of(tables).into_values()).sum()
+    tables.iter().map(TableEntry::bytes_with_copy).chain(value_tables_of(tables).into_values()).sum()
 }
 
 impl TableEntry {
-    /// The IDs of the SSTable and of its value tables.
+    /// The IDs of the SSTable, its index copy and its value tables.
     pub fn ids(&self) -> impl Iterator<Item = TableId> + '_ {
-        self.value_tables.iter().map(|(id, _)| *id).chain([TableId(self.id)])
+        self.value_tables.iter().map(|(id, _)| *id).chain([TableId(self.id)]).chain(self.copy_id())
     }
 
     /// Whether the SSTable has a head for this value table.
@@ -32,12 +32,13 @@ impl TableEntry {
 }
 
 impl Manifest {
-    /// The IDs of SSTables that were just removed, and of the value tables that only they referenced.
+    /// The IDs of SSTables that were just removed, their copies, and the value tables that only they used.
     pub(super) fn unlisted_with(&self, removed: &[TableEntry]) -> Vec<TableId> {
         // A compaction's outputs come last, and usually take over the references.
         let is_unused = |id: &TableId| !self.tables.iter().rev().any(|table| table.references(*id));
         let unused = value_tables_of(removed).into_keys().filter(is_unused);
-        removed.iter().map(|table| TableId(table.id)).chain(unused).collect()
+        let copies = removed.iter().filter_map(TableEntry::copy_id);
+        removed.iter().map(|table| TableId(table.id)).chain(copies).chain(unused).collect()
     }
 }
 
