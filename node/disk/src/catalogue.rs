@@ -7,14 +7,12 @@ mod tests;
 use crate::probes::DiskProbes;
 use crate::sled_trees::database::SledDatabase;
 use crate::sled_trees::errors::failed;
-use anser_storage::catalogue::{CatalogueFault, CataloguePair};
+use anser_storage::catalogue::{CATALOGUES, CatalogueFault, CataloguePair};
 use anser_storage::store::{Manifest, StoreError};
 use anser_storage::volume::VolumeChange;
 use database::CatalogueDatabases;
 use std::path::Path;
 use std::sync::Arc;
-
-const LOG_TARGET: &str = "anser_node::disk::catalogue";
 
 /// A [`CataloguePair`] with its databases. Call [`Catalogues::repair`] before changing anything in the store.
 #[derive(Debug)]
@@ -32,6 +30,11 @@ impl Catalogues {
         })
     }
 
+    /// Whether a store has the file of either catalogue.
+    pub fn exist(store: &Path) -> bool {
+        CATALOGUES.iter().any(|name| store.join(name).join("db").exists())
+    }
+
     /// Reads the newest valid catalogue that has at least `changes_min` commits.
     pub fn open(store: &Path, changes_min: u64, probes: &DiskProbes) -> Result<Catalogues, StoreError> {
         let mut databases = CatalogueDatabases::new(store, probes);
@@ -42,10 +45,7 @@ impl Catalogues {
     /// Writes each catalogue that does not hold the current state.
     pub fn repair(&mut self) -> Result<(), StoreError> {
         for CatalogueFault { name, error } in self.pair.faults() {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "{name} is unusable ({error}); rewriting it from the other catalogue; check the disk if this recurs"
-            );
+            self.databases.report_damage(name, error);
         }
         self.databases.remove_leftovers().map_err(failed)?;
         self.pair.repair(&mut self.databases)

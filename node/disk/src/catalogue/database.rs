@@ -13,6 +13,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use std::{fs, io};
 
+const LOG_TARGET: &str = "anser_node::disk::catalogue";
 const SEGMENT_BYTES: usize = 1 << 20;
 /// sled's cache can be small, since the records are read only at startup.
 const CACHE_BYTES: u64 = 2 << 20;
@@ -72,6 +73,17 @@ impl CatalogueDatabases {
         self.open.values().map(SledTrees::database).collect()
     }
 
+    /// Logs and counts a damaged catalogue, which is about to be replaced.
+    pub fn report_damage(&self, name: &str, error: &StoreError) {
+        metrics::counter!("anser_damaged_files_total", "kind" => "catalogue").increment(1);
+        tracing::warn!(
+            target: LOG_TARGET,
+            "{} is corrupt or missing ({error}); nothing is lost, and it is written again; check the disk if \
+             this recurs",
+            self.store.join(name).display()
+        );
+    }
+
     /// Removes the catalogues whose creation was interrupted.
     pub fn remove_leftovers(&self) -> io::Result<()> {
         // A killed process may have left a rename that is not durable yet.
@@ -91,7 +103,11 @@ impl CatalogueStore for CatalogueDatabases {
 
     /// The old database is removed only once the new one is durable.
     fn replace(&mut self, name: &'static str, contents: &CatalogueContents) -> Result<(), StoreError> {
-        self.open.remove(name);
+        // sled may panic when it closes a damaged database.
+        let _ignored = guarded(|| {
+            self.open.remove(name);
+            Ok(())
+        });
         let dir = self.store.join(name);
         let new = dir.with_extension("new");
         remove_dir_if_exists(&new).map_err(failed)?;
@@ -119,6 +135,18 @@ impl CatalogueStore for CatalogueDatabases {
         if trees.database().bytes_on_disk() > next.bytes() * GROWTH_FACTOR_MAX + SPARE_BYTES {
             return self.replace(name, next);
         }
-        tree::write(trees, Some(current), next).inspect_err(|_| trees.database().disable_writes())
+        let Err(error) = guarded(|| tree::write(trees, Some(current), next)) else { return Ok(()) };
+        // A write reads leaves that the start did not need, such as those of the previous listing. Damage
+        // there would fail this commit again after every restart.
+        let cause = match &error {
+            StoreError::Failed(_) => guarded(|| tree::read_all_pieces(trees)).err(),
+            StoreError::Corrupt(_) | StoreError::Unreadable(_) => Some(error.clone()),
+        };
+        trees.database().disable_writes();
+        let Some(damage @ (StoreError::Corrupt(_) | StoreError::Unreadable(_))) = cause else {
+            return Err(error);
+        };
+        self.report_damage(name, &damage);
+        self.replace(name, next)
     }
 }

@@ -191,3 +191,28 @@ fn listing_of_many_pieces_grows_and_shrinks() {
         assert_eq!((reopened.pair.contents().unmigrated.len(), reopened.pair.are_equal()), (tables, true));
     }
 }
+
+#[test]
+fn damage_in_the_previous_listing_fails_no_commit() {
+    let store = tempfile::tempdir().unwrap();
+    let tables_of = |bytes| Vec::from_iter((0..20_000).map(|id| table(id, bytes)));
+    let manifest = Manifest { tables: tables_of(1), ..Manifest::default() };
+    let previous = manifest.encode();
+    let catalogues = create(store.path(), &manifest);
+    let mut fixture = Fixture { manifest, catalogues, store };
+    fixture.commit(VolumeChange::default(), |manifest| manifest.tables = tables_of(2)).unwrap();
+    let Fixture { manifest, catalogues, store } = fixture;
+    drop(catalogues);
+    // Reopening makes sled write a snapshot, so that the next start reads only the current listing.
+    drop(open(store.path(), 1).unwrap());
+    let file = store.path().join(CATALOGUES[0]).join("db");
+    let content = fs::read(&file).unwrap();
+    let places = Vec::from_iter(memchr::memmem::find_iter(&content, &previous[125_000..125_050]));
+    assert!(!places.is_empty());
+    places.into_iter().for_each(|place| flip(&file, place as u64, 0));
+
+    let mut fixture = Fixture { manifest, catalogues: open(store.path(), 1).unwrap(), store };
+    fixture.catalogues.repair().unwrap();
+    fixture.add_volume(20_000);
+    assert_recovers(fixture.killed().path(), 2, &[20_000]);
+}
