@@ -9,17 +9,25 @@ use anser_machine::TableId;
 use anser_storage::store::{ChunkSource, ChunkStore, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 /// A view of the store that checks its time slice before each operation, and retries transient read errors.
 #[derive(Debug)]
 pub(super) struct BackgroundTrees<'a> {
     trees: &'a StoreTrees,
     slice: ThreadSlice,
+    /// The tables in which a read has failed all its retries.
+    unreadable: RefCell<BTreeSet<TableId>>,
 }
 
 impl<'a> BackgroundTrees<'a> {
     pub fn of(trees: &'a StoreTrees) -> BackgroundTrees<'a> {
-        BackgroundTrees { trees, slice: ThreadSlice::begin() }
+        BackgroundTrees { trees, slice: ThreadSlice::begin(), unreadable: RefCell::default() }
+    }
+
+    /// Takes the tables in which a read has failed all its retries.
+    pub fn take_unreadable(&self) -> BTreeSet<TableId> {
+        self.unreadable.take()
     }
 
     /// Adds a place for new tables.
@@ -74,7 +82,11 @@ impl TreeStore for BackgroundTrees<'_> {
 impl ChunkSource for BackgroundTrees<'_> {
     fn chunks_from(&self, table: TableId, first: u32) -> Result<Vec<Bytes>, StoreError> {
         self.yield_if_over();
-        retry_transient(|| self.trees.tables.chunks_from(table, first))
+        let read = retry_transient(|| self.trees.tables.chunks_from(table, first));
+        if matches!(read, Err(StoreError::Unreadable(_))) {
+            self.unreadable.borrow_mut().insert(table);
+        }
+        read
     }
 }
 
@@ -95,6 +107,10 @@ impl ChunkStore for BackgroundJob<'_> {
     fn append(&self, table: TableId, first: u32, bundle: &[Bytes]) -> Result<(), StoreError> {
         self.input.yield_if_over();
         self.output.borrow_mut().append(table, first, bundle)
+    }
+
+    fn keeps_index_copies(&self) -> bool {
+        self.output.borrow().keeps_index_copies
     }
 }
 

@@ -2,7 +2,7 @@
 //! Blocks in the OS page cache can also be read on the calling thread.
 
 use super::commit_times::CommitSpan;
-use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
+use super::jobs::{CommitJob, FetchJob, FetchSubject, Origin, TableJob};
 use super::port::JobPort;
 use anser_machine::{DiskClient, DiskRequest, Feedback};
 use anser_storage::store::TablePins;
@@ -106,7 +106,16 @@ impl DiskHandle {
                     flushes.push(TableJob::Compaction { origin, shard, inputs, plain, duty });
                 }
                 DiskRequest::Fetch { ticket, table, block, count, chunks } => {
-                    fetches.push(FetchJob { origin, ticket, table, block, count, chunks });
+                    let subject = FetchSubject::Blocks { first: block, count, chunks };
+                    fetches.push(FetchJob { origin, ticket, table, subject });
+                }
+                DiskRequest::FetchKeyHashes { ticket, table, blocks } => {
+                    fetches.push(FetchJob {
+                        origin,
+                        ticket,
+                        table,
+                        subject: FetchSubject::KeyHashes(blocks),
+                    });
                 }
             }
         }

@@ -10,6 +10,7 @@ use anser_storage::compaction::Compaction;
 use anser_storage::store::log::LogEntry;
 use anser_storage::store::{CompactionError, StoreError};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -84,6 +85,8 @@ pub(super) enum TableJob {
         origin: Origin,
         trees: TreeDrop,
     },
+    /// A fetch has found corruption, so a survey may be due.
+    DamageFound,
     /// Drop the unlisted tables whose pins have ended.
     DropReleased,
     /// Free the memtables of a pin that has ended, unless they are still in use.
@@ -158,13 +161,20 @@ pub(super) struct TreeDrop {
     pub is_log_done: bool,
 }
 
-/// A read of adjacent SSTable blocks.
+/// A read from a table.
 #[derive(Debug)]
 pub(super) struct FetchJob {
     pub origin: Origin,
     pub ticket: FetchId,
     pub table: TableId,
-    pub block: u32,
-    pub count: u32,
-    pub chunks: u32,
+    pub subject: FetchSubject,
+}
+
+/// What a [`FetchJob`] reads.
+#[derive(Debug)]
+pub(super) enum FetchSubject {
+    /// Adjacent blocks, of about `chunks` chunks.
+    Blocks { first: u32, count: u32, chunks: u32 },
+    /// The hashes of the keys in these blocks, from the index copy.
+    KeyHashes(RangeInclusive<u32>),
 }

@@ -1,8 +1,9 @@
 //! The manifest and the tables of a store: in the catalogues and in volumes. During the migration, some
 //! tables are still in the table database of formats 6 to 10.
 //!
-//! Invariant: the catalogues are valid exactly if the directory `volumes` exists. It is created once both
-//! catalogues are durable, and before their first commit.
+//! Invariant: the catalogues are valid if the directory `volumes` exists. It is created once both
+//! catalogues are durable, and before their first commit. Without it, they are valid unless a table database
+//! is as new as they are.
 
 use super::catalogue::Catalogues;
 use super::durable::sync_dir;
@@ -50,14 +51,15 @@ pub(super) struct TableStore {
 }
 
 impl TableStore {
-    /// Opens the tables. A store with neither volumes nor a table database is empty. Call
+    /// Opens the tables. A store without volumes, catalogues or a table database is empty. Call
     /// [`TableStore::repair_catalogues`] before any change, and [`TableStore::activate`] before a commit.
     pub fn open(store: &Path, config: TableStoreConfig) -> Result<TableStore, StoreError> {
         let TableStoreConfig { volumes, cache_bytes, open_volumes_max, changes_min, probes } = config;
         let has_database = TableDatabase::exists(store).map_err(failed)?;
         let open_database = || TableDatabase::open(store, cache_bytes, probes.clone());
         let mut database = None;
-        let catalogues = if volumes.try_exists().map_err(failed)? {
+        let has_only_catalogues = !has_database && Catalogues::exist(store);
+        let catalogues = if has_only_catalogues || volumes.try_exists().map_err(failed)? {
             let catalogues = Catalogues::open(store, changes_min, &probes)?;
             if has_database && !catalogues.pair.contents().unmigrated.is_empty() {
                 database = Some(open_database()?);
@@ -65,7 +67,9 @@ impl TableStore {
             catalogues
         } else if has_database {
             let manifest = database.insert(open_database()?).manifest()?;
-            Catalogues::new(store, &manifest, &probes)?
+            // Newer catalogues prove that the migration has begun, and that its volumes are lost.
+            Catalogues::open(store, changes_min.max(manifest.changes + 1), &probes)
+                .or_else(|_| Catalogues::new(store, &manifest, &probes))?
         } else {
             Catalogues::new(store, &Manifest::default(), &probes)?
         };
@@ -80,7 +84,7 @@ impl TableStore {
 
     /// Whether a store has either kind of tables.
     pub fn exists(store: &Path) -> std::io::Result<bool> {
-        Ok(store.join(VOLUMES).try_exists()? || TableDatabase::exists(store)?)
+        Ok(store.join(VOLUMES).try_exists()? || Catalogues::exist(store) || TableDatabase::exists(store)?)
     }
 
     fn catalogues(&self) -> MutexGuard<'_, Catalogues> {
@@ -98,6 +102,7 @@ impl TableStore {
         std::fs::create_dir_all(self.store.join(VOLUMES)).map_err(failed)?;
         sync_dir(&self.store).map_err(failed)?;
         self.volumes.delete_unlisted()?;
+        self.volumes.check_sizes();
         self.finish_migration();
         Ok(())
     }

@@ -17,6 +17,7 @@ mod power;
 mod read_only;
 mod reclaim;
 mod scrub;
+mod volume_damage;
 mod volumes;
 
 use super::store_trees::StoreTrees;

@@ -10,6 +10,7 @@ mod reclaim;
 mod recovery;
 mod rewrites;
 mod scrubs;
+mod surveys;
 mod tables;
 mod tail;
 

@@ -16,22 +16,23 @@ mod files;
 pub(crate) mod tests;
 mod writer;
 
-pub(crate) use database::verify_through_sled;
+pub(crate) use database::{FILE, verify_through_sled};
 pub(crate) use writer::VolumeWriter;
 
 use crate::probes::DiskProbes;
 use crate::sled_trees::errors::failed;
 use anser_machine::TableId;
-use anser_storage::store::{ChunkSource, StoreError, recovery};
+use anser_storage::store::{ChunkSource, StoreError, SurveyReport, recovery};
 use anser_storage::table::chunk;
 use anser_storage::volume::{RowMap, VolumeChange, VolumeIndex, VolumeReader, VolumeUsage};
 use bytes::Bytes;
 use descriptors::Descriptors;
 use directory::VolumeDirectory;
 use files::{SealedFiles, Wait};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 /// Maximum number of chunks in one read: about 288 KiB.
 const READ_CHUNKS_MAX: u32 = 64;
@@ -52,6 +53,8 @@ pub(crate) struct Volumes {
     /// Read-locked during each read, so that its volume is not deleted meanwhile.
     index: RwLock<VolumeIndex>,
     descriptors: Descriptors,
+    /// The tables of the volumes that may have lost data, until the surveys take them.
+    suspects: Mutex<BTreeSet<TableId>>,
     probes: DiskProbes,
 }
 
@@ -64,6 +67,7 @@ impl Volumes {
             directory,
             index: RwLock::new(index),
             descriptors: Descriptors::new(open_files_max),
+            suspects: Mutex::default(),
             probes,
         }
     }
@@ -82,6 +86,29 @@ impl Volumes {
             }
         }
         Ok(())
+    }
+
+    /// Reports the volumes whose files are missing or short. Call it at startup.
+    pub fn check_sizes(&self) {
+        let file_bytes = |id: u64| match self.path_of(id).join(FILE).metadata() {
+            Ok(file) => Some(file.len()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Some(0),
+            // The reads of the volume classify and retry such an error.
+            Err(_) => None,
+        };
+        let index = self.index();
+        VolumeReader { index: &index, files: &self.files(Wait::Allowed) }.check_sizes(file_bytes);
+    }
+
+    /// Takes the tables that need a survey.
+    pub fn take_suspects(&self) -> BTreeSet<TableId> {
+        std::mem::take(&mut *self.suspects.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// See [`VolumeReader::restore_index`].
+    pub fn restore_index(&self, report: &SurveyReport) {
+        let index = self.index();
+        VolumeReader { index: &index, files: &self.files(Wait::Allowed) }.restore_index(report);
     }
 
     /// A writer of new volumes.
@@ -195,6 +222,15 @@ impl Volumes {
         self.read(Wait::Allowed, |reader| reader.damaged_rows(map))
     }
 
+    fn files(&self, wait: Wait) -> SealedFiles<'_> {
+        SealedFiles {
+            directory: &self.directory,
+            descriptors: &self.descriptors,
+            suspects: &self.suspects,
+            wait,
+        }
+    }
+
     /// Runs `read` while no volume can be deleted.
     fn read<T>(
         &self,
@@ -205,7 +241,7 @@ impl Volumes {
             Wait::Allowed => self.index(),
             Wait::Never => self.index.try_read().map_err(failed)?,
         };
-        let files = SealedFiles { directory: &self.directory, descriptors: &self.descriptors, wait };
+        let files = self.files(wait);
         read(VolumeReader { index: &index, files: &files })
     }
 }

@@ -14,7 +14,7 @@ const SPARE_BYTES: u64 = 32 << 20;
 const BLOBS: &str = "blobs";
 
 /// The entries of a directory; none if it does not exist.
-pub(super) fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.collect(),

@@ -4,11 +4,10 @@
 //! Deliberately absent: the tables within. They are checked afterwards, with parity applied, so damage that
 //! is reported only here costs no key.
 
-use super::copy::entries;
 use super::report::{CorruptPart, InspectEvent};
 use crate::durable::remove_dir_if_exists;
 use crate::table_store::TableStore;
-use crate::volumes::{Volumes, verify_through_sled};
+use crate::volumes::{FILE, Volumes, verify_through_sled};
 use anser_storage::volume::RowMap;
 use std::path::Path;
 use std::{fs, io};
@@ -48,14 +47,9 @@ fn check_volume(volumes: &Volumes, map: &RowMap, copy: &Path) -> Result<(), Stri
     verify_through_sled(copy, &map.rows).map_err(|error| error.to_string())
 }
 
-/// Replaces `copy` with the files of a volume.
+/// Replaces `copy` with a volume's rows. sled creates its other files again, so damage to them is harmless.
 fn copy_volume(volume: &Path, copy: &Path) -> io::Result<()> {
     remove_dir_if_exists(copy)?;
     fs::create_dir(copy)?;
-    for entry in entries(volume)? {
-        if entry.file_type()?.is_file() {
-            fs::copy(entry.path(), copy.join(entry.file_name()))?;
-        }
-    }
-    Ok(())
+    fs::copy(volume.join(FILE), copy.join(FILE)).map(drop)
 }

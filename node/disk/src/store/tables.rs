@@ -1,10 +1,11 @@
 //! Tracks the live SSTables and value tables. A table is live from its listing in the manifest until it is
 //! dropped. A pin defers the drop.
 
-use super::Store;
+use super::{Store, lock};
 use crate::table_store::TableStore;
 use crate::volumes::VolumeWriter;
 use anser_machine::{StoredTable, TableId};
+use anser_proto::Capability;
 use anser_storage::store::{TableEntry, TablePins};
 use bytes::Bytes;
 use std::sync::PoisonError;
@@ -18,10 +19,17 @@ impl Store {
 
     /// A writer of new volumes.
     pub fn volume_writer(&self) -> VolumeWriter {
-        self.trees.tables.volumes.writer(self.config.volume_bytes_max)
+        let mut writer = self.trees.tables.volumes.writer(self.config.volume_bytes_max);
+        writer.keeps_index_copies = self.keeps_index_copies();
+        writer
     }
 
-    /// Makes SSTables and their value tables readable.
+    /// Whether the directory's format has index copies.
+    pub fn keeps_index_copies(&self) -> bool {
+        lock(&self.identity).required_version.supports(Capability::DamageRecovery)
+    }
+
+    /// Makes SSTables, their index copies and their value tables readable.
     pub fn tables_added(&self, tables: &[TableEntry]) {
         self.port.pins.with(|pins| pins.on_listed(tables.iter().flat_map(TableEntry::ids)));
         let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);

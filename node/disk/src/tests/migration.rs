@@ -151,15 +151,11 @@ fn start_that_misses_the_volumes_of_a_migration_keeps_the_catalogues_and_the_log
     node.append(0, 1, noise(1, 100));
     node.close();
 
-    let volumes = dir.join("store/volumes");
-    let elsewhere = dir.join("elsewhere");
-    std::fs::rename(&volumes, &elsewhere).unwrap();
-    assert!(matches!(open_with(&dir, &config()), Err(OpenError::Corrupt { .. })));
-    std::fs::rename(&elsewhere, &volumes).unwrap();
+    std::fs::remove_dir_all(dir.join("store/volumes")).unwrap();
 
     let node = open(&dir);
-    assert_eq!(node.recover(0).1.len(), 1);
-    assert_holds(&node, 0, &new);
+    let (readable, records, _) = node.recover(0);
+    assert_eq!((readable.len(), records.len()), (0, 1), "the wiped SSTable does not return");
     assert_holds(&node, 1, &tables[1]);
     node.close();
 }

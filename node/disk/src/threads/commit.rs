@@ -236,6 +236,7 @@ impl Group {
             }
             // Routed elsewhere by `submit`.
             DiskRequest::Fetch { .. }
+            | DiskRequest::FetchKeyHashes { .. }
             | DiskRequest::Flush { .. }
             | DiskRequest::Scrub { .. }
             | DiskRequest::Wipe { .. }

@@ -1,13 +1,14 @@
-//! The `anser-fetch-N` threads, which read SSTable blocks from the disk.
+//! The `anser-fetch-N` threads, which read SSTable blocks and the hashes of their keys from the disk.
 
-use crate::jobs::{FetchJob, Origin};
+use crate::jobs::{FetchJob, FetchSubject, Origin, TableJob};
 use crate::sled_trees::errors::guarded;
 use crate::sled_trees::garbage;
 use crate::store::Store;
 use crate::table_store::TableStore;
 use anser_machine::Feedback;
-use anser_storage::store::StoreError;
+use anser_storage::store::{StoreError, index_copy};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "anser_node::disk::threads::fetch";
@@ -67,13 +68,35 @@ pub(super) enum ReadOutcome {
     Transient(String),
 }
 
-/// Reads the blocks of `job`. An error other than corruption or `EIO` stops the store, or fails only this
+/// Reads hashes from an index copy. No error stops the store, since the shard can do without the hashes.
+fn read_key_hashes(store: &Store, job: &FetchJob, blocks: RangeInclusive<u32>) -> ReadOutcome {
+    let copy = store.manifest().entry_of(job.table).and_then(|entry| entry.copy);
+    let read = copy
+        .and_then(|copy| store.with_table(copy.id(), |tables| index_copy::read_hashes(tables, copy, blocks)));
+    let hashes = match read {
+        None => None,
+        Some(Ok(hashes)) => Some(hashes),
+        Some(Err(StoreError::Unreadable(reason))) => return ReadOutcome::Transient(reason),
+        Some(Err(error)) => {
+            let table = job.table.0;
+            tracing::warn!(target: LOG_TARGET, "cannot read the index copy of SSTable {table}: {error}");
+            None
+        }
+    };
+    ReadOutcome::Done(Feedback::KeyHashes { ticket: job.ticket, hashes })
+}
+
+/// Executes a job. An error other than corruption or `EIO` stops the store, or fails only this
 /// read if the disk is unwritable. No stored data is discarded.
 pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreError> {
     let ticket = job.ticket;
+    let (first, count, chunks) = match &job.subject {
+        FetchSubject::Blocks { first, count, chunks } => (*first, *count, *chunks),
+        FetchSubject::KeyHashes(blocks) => return Ok(read_key_hashes(store, job, blocks.clone())),
+    };
     let blocks = |tables: &TableStore| {
         let _later = garbage::postpone();
-        guarded(|| tables.blocks(job.table, job.block, job.count, job.chunks))
+        guarded(|| tables.blocks(job.table, first, count, chunks))
     };
     match store.with_table(job.table, blocks) {
         None => Ok(ReadOutcome::Done(Feedback::TableGone { ticket })),
@@ -81,6 +104,7 @@ pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreEr
         Some(Err(StoreError::Unreadable(reason))) => Ok(ReadOutcome::Transient(reason)),
         Some(Err(error @ StoreError::Corrupt(_))) => {
             tracing::error!(target: LOG_TARGET, "{error}");
+            store.port.tables.push([TableJob::DamageFound]);
             Ok(ReadOutcome::Done(Feedback::FetchFailed { ticket }))
         }
         Some(Err(error @ StoreError::Failed(_))) => {

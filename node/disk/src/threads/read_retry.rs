@@ -1,7 +1,7 @@
 //! The `anser-again` thread: retries block reads after I/O errors, so that the fetch threads are not blocked.
 
 use super::fetch::{ReadOutcome, read};
-use crate::jobs::FetchJob;
+use crate::jobs::{FetchJob, FetchSubject};
 use crate::retry::backoff;
 use crate::store::Store;
 use anser_machine::Feedback;
@@ -53,7 +53,11 @@ impl PendingRead {
 
     fn give_up(&self, store: &Store) {
         let FetchJob { origin, ticket, .. } = self.job;
-        store.port.feed(origin, vec![Feedback::BlockUnreadable { ticket }]);
+        let reply = match self.job.subject {
+            FetchSubject::Blocks { .. } => Feedback::BlockUnreadable { ticket },
+            FetchSubject::KeyHashes(_) => Feedback::KeyHashes { ticket, hashes: None },
+        };
+        store.port.feed(origin, vec![reply]);
     }
 }
 

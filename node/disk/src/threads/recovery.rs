@@ -1,11 +1,13 @@
-//! Sends a recovering shard its SSTables and its unflushed log records, in batches.
+//! Sends a recovering shard its SSTables and its unflushed log records, in batches, and then its damage.
 
+use super::surveys::Surveyor;
 use crate::jobs::{Origin, shard_of};
 use crate::store::Store;
-use anser_machine::{Feedback, LogRecord};
+use anser_machine::{Feedback, LogRecord, TableId};
 use anser_storage::store::StoreError;
 use anser_storage::store::recovery::{ShardTables, tables_by_group};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Log records are delivered in batches of about this size.
@@ -17,9 +19,10 @@ const LOAD_WAIT_MAX: Duration = Duration::from_secs(1);
 const LOAD_WAIT_POLL: Duration = Duration::from_millis(1);
 
 /// Recovers a shard. Its earlier appends are synced, and its flushes are complete.
-pub(super) fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
+pub(super) fn recover(store: &Store, origin: Origin, surveyor: &mut Surveyor) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
-    send_tables(store, origin, shard)?;
+    let unreadable = send_tables(store, origin, shard)?;
+    let damage = surveyor.recover(store, shard, unreadable)?;
     let (records, next) = store.log_of(shard)?;
     let mut batch: Vec<LogRecord> = Vec::new();
     let mut bytes = 0;
@@ -32,12 +35,15 @@ pub(super) fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
             store.port.feed(origin, vec![Feedback::RecoveredLog { records, next: None }]);
         }
     }
-    store.port.feed(origin, vec![Feedback::RecoveredLog { records: batch, next: Some(next) }]);
+    let mut last = vec![Feedback::RecoveredLog { records: batch, next: Some(next) }];
+    last.extend(damage);
+    store.port.feed(origin, last);
     Ok(())
 }
 
 /// Sends the SSTables by partition group, so that the encoded metadata of at most two is in memory.
-fn send_tables(store: &Store, origin: Origin, shard: u32) -> Result<(), StoreError> {
+/// Returns the tables whose metadata failed with an I/O error.
+fn send_tables(store: &Store, origin: Origin, shard: u32) -> Result<BTreeSet<TableId>, StoreError> {
     let manifest = store.manifest().clone();
     let trees = store.background();
     let mut unloaded: Option<Bytes> = None;
@@ -52,5 +58,5 @@ fn send_tables(store: &Store, origin: Origin, shard: u32) -> Result<(), StoreErr
         unloaded = if is_awaited { metas().max_by_key(|meta| meta.len()).cloned() } else { None };
         store.port.feed(origin, vec![Feedback::RecoveredTables { tables, corrupt }]);
     }
-    Ok(())
+    Ok(trees.take_unreadable())
 }

@@ -1,5 +1,6 @@
 //! Schedules the rewrites, which copy tables to new volumes: out of damaged volumes, out of volumes that are
-//! mostly garbage, and out of the table database during the [`migration`].
+//! mostly garbage, and out of the table database during the [`migration`]. They also write missing index
+//! copies.
 //!
 //! One rewrite runs at a time, in small steps, for about half of the thread's time. A failed one changes
 //! nothing, and does not stop the store.
@@ -9,8 +10,8 @@ mod migration;
 use crate::store::Store;
 use crate::volumes::{VolumeWriter, space_for};
 use anser_machine::TableId;
-use anser_storage::store::StoreError;
-use anser_storage::volume::{ChunkSpan, DiskActivity, Rewrite, RewriteError, choose_rewrite};
+use anser_storage::store::{RebuiltCopies, StoreError, Surveys};
+use anser_storage::volume::{ChunkSpan, DiskActivity, Rewrite, RewriteError, VolumeChange, choose_rewrite};
 use migration::Migration;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -100,25 +101,27 @@ impl Rewrites {
     }
 
     /// Starts the next rewrite if a search is due, and the compactions leave a place for it.
-    pub fn start_if_due(&mut self, store: &Store, has_place: bool) {
+    pub fn start_if_due(&mut self, store: &Store, has_place: bool, surveys: &mut Surveys) {
         if self.is_running() || !self.pause_left().is_zero() {
             return;
         }
         self.has_missed_search = !has_place;
         if has_place {
-            self.running = self.search(store).map(|rewrite| (rewrite, store.volume_writer()));
+            self.running = self.search(store, surveys).map(|rewrite| (rewrite, store.volume_writer()));
         }
         self.due = Instant::now() + if self.is_running() { Duration::ZERO } else { SEARCH_INTERVAL };
     }
 
-    fn search(&mut self, store: &Store) -> Option<Rewrite> {
+    fn search(&mut self, store: &Store, surveys: &mut Surveys) -> Option<Rewrite> {
         if self.unreadable_at.elapsed() >= READ_RETRY_DELAY {
             self.unreadable.clear();
         }
-        self.search_volumes(store).or_else(|| {
+        // The copies go first, since their damaged volume then needs no rewrite.
+        let rewrite = search_copies(store, surveys).or_else(|| self.search_volumes(store)).or_else(|| {
             let spans = self.migration.next_tables(store, &self.unreadable);
             (!spans.is_empty()).then(|| Rewrite::of_tables(spans))
-        })
+        })?;
+        Some(rewrite.restoring_indexes(&store.manifest()))
     }
 
     fn search_volumes(&mut self, store: &Store) -> Option<Rewrite> {
@@ -154,21 +157,26 @@ impl Rewrites {
     }
 
     /// Runs the next step if it is due.
-    pub fn step_if_due(&mut self, store: &Store) -> Result<(), StoreError> {
-        if self.pause_left().is_zero() { self.step(store) } else { Ok(()) }
+    pub fn step_if_due(&mut self, store: &Store, surveys: &mut Surveys) -> Result<(), StoreError> {
+        if self.pause_left().is_zero() { self.step(store, surveys) } else { Ok(()) }
     }
 
     /// Gives the rewrite its share of time after a job that took `took`, so that jobs cannot starve it.
-    pub fn take_share(&mut self, store: &Store, took: Duration) -> Result<(), StoreError> {
+    pub fn take_share(
+        &mut self,
+        store: &Store,
+        surveys: &mut Surveys,
+        took: Duration,
+    ) -> Result<(), StoreError> {
         let began = Instant::now();
         while self.is_running() && began.elapsed() < took {
-            self.step(store)?;
+            self.step(store, surveys)?;
         }
         Ok(())
     }
 
     /// Runs one step. The last step commits the output, and only that can fail the store.
-    fn step(&mut self, store: &Store) -> Result<(), StoreError> {
+    fn step(&mut self, store: &Store, surveys: &mut Surveys) -> Result<(), StoreError> {
         let Some((mut rewrite, mut output)) = self.running.take() else { return Ok(()) };
         if !has_space_for(store, &rewrite) {
             self.abandon(RewriteError::Write(StoreError::Failed("the disk is nearly full".into())));
@@ -179,7 +187,7 @@ impl Rewrites {
         let is_live = |table: TableId| store.with_table(table, |_| ()).is_some();
         let stepped = rewrite.step(&store.background().writing_to(&mut output), is_live);
         let finished = match stepped {
-            Ok(true) => output.finish().map(|added| rewrite.finish(added)).map_err(RewriteError::Write),
+            Ok(true) => output.finish().map_err(RewriteError::Write),
             Ok(false) => {
                 self.due = Instant::now() + began.elapsed().min(PAUSE_MAX);
                 self.running = Some((rewrite, output));
@@ -188,9 +196,11 @@ impl Rewrites {
             Err(error) => Err(error),
         };
         match finished {
-            Ok(change) => {
-                let written_bytes = change.added.iter().map(|map| map.data_bytes()).sum();
-                store.commit_tables(change, |_| ())?;
+            Ok(added) => {
+                let written_bytes = added.iter().map(|map| map.data_bytes()).sum();
+                let rebuilt = rewrite.take_rebuilt();
+                commit(store, rewrite.finish(added), &rebuilt)?;
+                surveys.on_rebuilt(&rebuilt);
                 metrics::counter!("anser_volume_rewrite_bytes_total").increment(written_bytes);
                 store.publish_size();
                 self.due = Instant::now() + REWRITE_INTERVAL;
@@ -218,6 +228,34 @@ impl Rewrites {
             }
         }
     }
+}
+
+/// The rewrite for the next SSTables that need an index copy. New copies do not use the disk reserve.
+fn search_copies(store: &Store, surveys: &mut Surveys) -> Option<Rewrite> {
+    if !surveys.needs_copies() {
+        return None;
+    }
+    let entries = surveys.next_copies(&store.manifest());
+    let needed_bytes = space_for(entries.iter().map(|entry| entry.bytes).sum());
+    let kept_bytes = store.config.reserve_bytes.max(store.config.compaction_free_bytes_min);
+    if entries.is_empty() || !store.has_free(kept_bytes.saturating_add(needed_bytes)) {
+        return None;
+    }
+    Some(Rewrite::of_index_copies(entries, &mut || store.next_table()))
+}
+
+/// Lists the output of a rewrite, and drops the index copies that it replaces.
+fn commit(store: &Store, change: VolumeChange, rebuilt: &RebuiltCopies) -> Result<(), StoreError> {
+    let mut replaced = Vec::new();
+    let mut entries = Vec::new();
+    store.commit_tables(change, |manifest| {
+        replaced = manifest.set_index_copies(rebuilt);
+        entries
+            .extend(manifest.tables.iter().filter(|entry| rebuilt.contains_key(&TableId(entry.id))).cloned());
+    })?;
+    store.tables_added(&entries);
+    store.drop_tables(&replaced);
+    Ok(())
 }
 
 /// Whether the rest of a rewrite leaves the space that a compaction must leave.

@@ -2,14 +2,14 @@
 //!
 //! It verifies the table's chunks, which are restored from parity if necessary. Before that, it verifies all
 //! rows of each volume in which the table is the live table with the lowest ID. A pass thus also covers
-//! parity rows and dropped tables.
+//! parity rows and dropped tables. The volumes of its index copy count too, and a survey verifies that copy.
 
 use crate::jobs::Origin;
 use crate::sled_trees::errors::guarded;
 use crate::store::Store;
 use anser_machine::{Feedback, TableId};
-use anser_storage::store::StoreError;
 use anser_storage::store::scrub::TableScrub;
+use anser_storage::store::{StoreError, Surveys, TableEntry};
 use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "anser_node::disk::threads::scrub";
@@ -43,7 +43,9 @@ impl ActiveScrub {
             reply(store, origin, false);
             return None;
         };
-        let volumes = store.trees.tables.volumes.index().scrubbed_with(table);
+        let copy = store.manifest().entry_of(table).and_then(TableEntry::copy_id);
+        let index = store.trees.tables.volumes.index();
+        let volumes = copy.into_iter().chain([table]).flat_map(|table| index.scrubbed_with(table)).collect();
         Some(ActiveScrub { origin, table, volumes, next_row: 0, chunks, due: Instant::now() })
     }
 
@@ -53,7 +55,11 @@ impl ActiveScrub {
     }
 
     /// Runs the next step if it is due. The last step replies.
-    pub fn step_if_due(running: &mut Option<ActiveScrub>, store: &Store) -> Result<(), StoreError> {
+    pub fn step_if_due(
+        running: &mut Option<ActiveScrub>,
+        store: &Store,
+        surveys: &mut Surveys,
+    ) -> Result<(), StoreError> {
         let Some(mut scrub) = running.take_if(|scrub| scrub.pause_left().is_zero()) else { return Ok(()) };
         let began = Instant::now();
         match guarded(|| scrub.step(store)) {
@@ -61,7 +67,14 @@ impl ActiveScrub {
                 scrub.due = Instant::now() + began.elapsed().min(PAUSE_MAX);
                 *running = Some(scrub);
             }
-            Ok(true) => reply(store, scrub.origin, false),
+            Ok(true) => {
+                if store.keeps_index_copies()
+                    && let Some(entry) = store.manifest().entry_of(scrub.table)
+                {
+                    surveys.on_scrubbed(entry);
+                }
+                reply(store, scrub.origin, false);
+            }
             Err(error @ StoreError::Failed(_)) => return Err(error),
             Err(error) => {
                 tracing::error!(target: LOG_TARGET, "scrubbing has found damage: {error}");

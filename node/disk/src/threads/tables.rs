@@ -1,5 +1,5 @@
 //! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. It begins and
-//! installs compactions. Between jobs it runs rewrites of volumes, scrubs and reclaiming in small steps.
+//! installs compactions. Between jobs it runs rewrites, surveys, scrubs and reclaiming in small steps.
 
 use super::compactions::Compactions;
 use super::flushed_memtables::FlushedMemtables;
@@ -7,6 +7,7 @@ use super::reclaim::Reclaim;
 use super::recovery::recover;
 use super::rewrites::Rewrites;
 use super::scrubs::ActiveScrub;
+use super::surveys::Surveyor;
 use crate::jobs::{Origin, TableJob, TreeDrop, shard_of};
 use crate::store::{Store, listed};
 use anser_machine::{Feedback, FrozenMemtable, Lsn, PartitionGroup};
@@ -79,6 +80,7 @@ struct BackgroundWork {
     relocating: Option<u64>,
     compactions: Compactions,
     scrub: Option<ActiveScrub>,
+    surveyor: Surveyor,
     /// A rewrite takes the place of one compaction, which bounds the volumes that are being written.
     rewrites: Rewrites,
     reclaim: Reclaim,
@@ -93,17 +95,21 @@ impl BackgroundWork {
         if self.compactions.count() > 0 {
             self.rewrites.on_compacting();
         }
-        self.rewrites.start_if_due(store, self.compactions.count() < store.compactions_max());
+        // A rewrite waits for the surveys, so that it restores all their findings together.
+        let has_place = self.compactions.count() < store.compactions_max() && !self.surveyor.has_work(store);
+        self.rewrites.start_if_due(store, has_place, &mut self.surveyor.surveys);
         let began = Instant::now();
         let mut is_busy = false;
         match job {
             Some(job) => {
                 // A scrub adds nothing to reclaim.
-                is_busy = !matches!(job, TableJob::Scrub { .. });
+                is_busy = !matches!(job, TableJob::Scrub { .. } | TableJob::DamageFound);
                 execute(store, job, self)?;
-                self.rewrites.take_share(store, began.elapsed())?;
+                self.rewrites.take_share(store, &mut self.surveyor.surveys, began.elapsed())?;
             }
-            None if self.rewrites.is_running() => self.rewrites.step_if_due(store)?,
+            None if self.rewrites.is_running() => {
+                self.rewrites.step_if_due(store, &mut self.surveyor.surveys)?
+            }
             None if self.can_reclaim() && self.reclaims_in().is_zero() => {
                 // The delay after busy steps keeps reclaiming to about half of the thread's time.
                 is_busy = !self.reclaim.is_urgent();
@@ -115,14 +121,16 @@ impl BackgroundWork {
         if is_busy {
             self.idle_since = Some(Instant::now());
         }
-        ActiveScrub::step_if_due(&mut self.scrub, store)
+        ActiveScrub::step_if_due(&mut self.scrub, store, &mut self.surveyor.surveys)?;
+        self.surveyor.take_turn(store, began.elapsed())
     }
 
     /// Time until the next step of the background work, or the next search for a rewrite.
     fn pause_left(&self) -> Duration {
         let reclaim = (self.can_reclaim() && !self.rewrites.is_running()).then(|| self.reclaims_in());
         let scrub = self.scrub.as_ref().map(ActiveScrub::pause_left);
-        reclaim.into_iter().chain(scrub).fold(self.rewrites.pause_left(), Duration::min)
+        let survey = self.surveyor.pause_left();
+        reclaim.into_iter().chain(scrub).chain(survey).fold(self.rewrites.pause_left(), Duration::min)
     }
 
     /// Time until reclaiming may continue.
@@ -162,7 +170,9 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
             flush(store, origin, &frozen, through)?;
             background.flushed.hold(frozen);
         }
-        TableJob::Recover { origin } => return recover(store, origin),
+        TableJob::Recover { origin } => return recover(store, origin, &mut background.surveyor),
+        // The job only wakes this thread.
+        TableJob::DamageFound => return Ok(()),
         TableJob::Wipe { origin, group } => wipe(store, origin, group, &background.compactions)?,
         TableJob::DropTrees { origin, trees } => drop_trees(store, origin, trees)?,
         TableJob::DropReleased => store.drop_released_tables(),

@@ -19,7 +19,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 /// The file that holds the rows, within a volume's directory.
-pub(super) const FILE: &str = "db";
+pub(crate) const FILE: &str = "db";
 /// The start of a row's header. The digit is the version of the layout.
 const MAGIC: &[u8; 8] = b"ANSERRW1";
 const MARK_BYTES: usize = 16;

@@ -5,11 +5,14 @@ use super::descriptors::Descriptors;
 use super::directory::VolumeDirectory;
 use crate::platform::{self, CORRUPTION_ERRORS};
 use crate::sled_trees::errors::failed;
+use anser_machine::TableId;
 use anser_storage::store::StoreError;
-use anser_storage::volume::VolumeFiles;
+use anser_storage::volume::{ChunkExtent, RowMap, VolumeFiles};
 use rustix::io::Errno;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
+use std::sync::{Mutex, PoisonError};
 
 const LOG_TARGET: &str = "anser_node::disk::volumes";
 
@@ -41,6 +44,8 @@ fn read_error(id: u64, error: &io::Error) -> StoreError {
 pub(super) struct SealedFiles<'a> {
     pub directory: &'a VolumeDirectory,
     pub descriptors: &'a Descriptors,
+    /// Receives the tables that need a survey.
+    pub suspects: &'a Mutex<BTreeSet<TableId>>,
     pub wait: Wait,
 }
 
@@ -63,11 +68,27 @@ impl VolumeFiles for SealedFiles<'_> {
         metrics::counter!("anser_parity_restores_total").increment(1);
     }
 
+    fn on_first_finding(&self) {
+        metrics::counter!("anser_damaged_files_total", "kind" => "volume").increment(1);
+    }
+
+    fn on_suspect(&self, map: &RowMap, finding: &str) {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "{} is corrupt or missing ({finding}); reading all its tables to find the keys that this costs",
+            self.directory.path_of(map.id).join(FILE).display()
+        );
+        let mut suspects = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
+        suspects.extend(map.extents.iter().map(ChunkExtent::table));
+    }
+
     fn on_damaged(&self, volume: u64, finding: &str) {
         metrics::counter!("anser_damaged_volumes_total").increment(1);
         tracing::warn!(
             target: LOG_TARGET,
-            "volume {volume} is damaged ({finding}), and will be rewritten; check the disk if this recurs"
+            "volume {volume} is damaged ({finding}); the corrupt file {} will be replaced, and costs no key \
+             unless an SSTable is reported too; check the disk if this recurs",
+            self.directory.path_of(volume).join(FILE).display()
         );
     }
 }

@@ -46,6 +46,8 @@ impl Drop for NewDatabases {
 /// The volumes of one job. Dropping the writer deletes them, unless it was finished.
 #[derive(Debug)]
 pub(crate) struct VolumeWriter {
+    /// Whether the job's new SSTables get index copies.
+    pub keeps_index_copies: bool,
     builder: VolumeBuilder,
     databases: NewDatabases,
     probes: DiskProbes,
@@ -58,7 +60,12 @@ impl VolumeWriter {
         volume_bytes_max: u64,
     ) -> VolumeWriter {
         let databases = NewDatabases { directory, open: None, started: Vec::new() };
-        VolumeWriter { builder: VolumeBuilder::new(ROW_BYTES, volume_bytes_max), databases, probes }
+        VolumeWriter {
+            keeps_index_copies: false,
+            builder: VolumeBuilder::new(ROW_BYTES, volume_bytes_max),
+            databases,
+            probes,
+        }
     }
 
     /// Appends the bundle that starts at chunk `first` of a table. After an error, drop the writer.
@@ -76,7 +83,7 @@ impl VolumeWriter {
     /// Seals the open volume, and returns all row maps. If the catalogue does not list the volumes, the next
     /// start deletes them.
     pub fn finish(mut self) -> Result<Vec<Arc<RowMap>>, StoreError> {
-        if self.databases.open.is_some() {
+        if !self.builder.is_sealed() {
             self.seal()?;
         }
         let maps = self.builder.finish(&mut self.databases)?;
