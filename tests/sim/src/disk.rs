@@ -12,9 +12,11 @@ mod conformance;
 mod corruption;
 mod damage;
 mod faults;
+mod fetch;
 mod log_faults;
 mod protected_log;
 mod report;
+mod surveys;
 mod tables;
 mod trees;
 mod volume_faults;
@@ -27,7 +29,7 @@ use anser_proto::Version;
 use anser_storage::store::cell::DurableCell;
 use anser_storage::store::log_files::MemoryLogFiles;
 use anser_storage::store::recovery::Unflushed;
-use anser_storage::store::{Manifest, Segments, StoreError, TableEntry, TablePins, log, recovery};
+use anser_storage::store::{Manifest, Segments, StoreError, Surveys, TableEntry, TablePins, log, recovery};
 use anser_storage::volume::VolumeChange;
 use catalogues::{CataloguesImage, SimCatalogues};
 use commit::Batch;
@@ -132,6 +134,7 @@ pub struct Disk {
     reporter: Reporter,
     manifest: Manifest,
     pins: TablePins,
+    surveys: Surveys,
     segments: Segments,
     /// Log records found at startup, kept until their shard recovers.
     unflushed: Unflushed,
@@ -172,6 +175,7 @@ impl Disk {
             reporter,
             manifest: Manifest::default(),
             pins: TablePins::default(),
+            surveys: Surveys::default(),
             segments: Segments::default(),
             unflushed: Unflushed::default(),
             writer: None,
@@ -207,6 +211,7 @@ impl Disk {
         self.unflushed = opened.unflushed;
         self.next_table = self.manifest.next_table.max(self.volumes.index.next_table_min());
         self.compaction = None;
+        self.surveys = Surveys::default();
         self.waiting.clear();
         self.batch = None;
         self.table_jobs.clear();
@@ -315,7 +320,10 @@ impl Disk {
         let mut outcome = DiskEffects::default();
         let is_write = !matches!(
             request,
-            DiskRequest::Fetch { .. } | DiskRequest::PinTables { .. } | DiskRequest::UnpinTables { .. }
+            DiskRequest::Fetch { .. }
+                | DiskRequest::FetchKeyHashes { .. }
+                | DiskRequest::PinTables { .. }
+                | DiskRequest::UnpinTables { .. }
         );
         if self.failed || (self.read_only && is_write) {
             outcome.answers.push((origin, self.refusal(origin.0)));
@@ -364,7 +372,7 @@ impl Disk {
             DiskRequest::Compaction { shard, inputs, plain, .. } => self
                 .begin_compaction(origin, shard, &inputs, &plain, &mut outcome)
                 .and_then(|()| self.begin_tables(&mut outcome)),
-            DiskRequest::Fetch { .. } => {
+            DiskRequest::Fetch { .. } | DiskRequest::FetchKeyHashes { .. } => {
                 self.fetches.push_back((origin, request));
                 if self.fetches.len() == 1 {
                     outcome.tasks.push((self.read_us(), DiskTask::Fetch));
@@ -398,7 +406,7 @@ impl Disk {
             DiskTask::Tables => self.next_step(&mut outcome),
             DiskTask::Fetch => {
                 self.end_fetch(&mut outcome);
-                // The read may have found a volume that needs a rewrite.
+                // The read may have found a volume that needs a survey or a rewrite.
                 if self.read_only { Ok(()) } else { self.begin_tables(&mut outcome) }
             }
         };
@@ -441,36 +449,5 @@ impl Disk {
 
     fn read_us(&mut self) -> u64 {
         20 + self.rng.wait(self.health.sync_us / 4 + 1)
-    }
-
-    fn end_fetch(&mut self, outcome: &mut DiskEffects) {
-        if let Some((origin, DiskRequest::Fetch { ticket, table, block, count, .. })) =
-            self.fetches.pop_front()
-        {
-            let bad = self.rng.chance(self.health.bad_blocks);
-            let gone = !self.manifest.lists(table) && !self.pins.deferred().contains_key(&table);
-            let read = recovery::read_blocks_by(table, block, count, &mut |number| {
-                self.volumes.chunk(table, number)
-            });
-            if self.volumes.has_errors
-                && let Ok(content) = &read
-            {
-                // The result is shorter if a later block is corrupt.
-                let original = recovery::read_blocks(&self.volumes.written, table, block, count);
-                let fine = original.is_ok_and(|original| original.starts_with(content));
-                self.note_corrupt_read(fine, || format!("block {block} of table {}", table.0));
-            }
-            let feedback = match read {
-                Ok(blocks) if !bad && !gone => Feedback::Fetched { ticket, blocks },
-                _ if gone => Feedback::TableGone { ticket },
-                Ok(_) => Feedback::BlockUnreadable { ticket },
-                Err(_) if self.was_corrupted() => Feedback::FetchFailed { ticket },
-                Err(error) => panic!("a stored block is unreadable: {error}"),
-            };
-            outcome.answers.push((origin, feedback));
-        }
-        if !self.fetches.is_empty() {
-            outcome.tasks.push((self.read_us(), DiskTask::Fetch));
-        }
     }
 }

@@ -93,6 +93,7 @@ impl Disk {
             }
             DiskRequest::UpgradeFormat(version) => batch.version_raises.push((origin, version)),
             DiskRequest::Fetch { .. }
+            | DiskRequest::FetchKeyHashes { .. }
             | DiskRequest::Flush { .. }
             | DiskRequest::Scrub { .. }
             | DiskRequest::Wipe { .. }

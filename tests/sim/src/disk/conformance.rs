@@ -2,11 +2,11 @@
 
 use super::{CrashKeeps, Disk, DiskEffects, DiskRequester, DiskTask, FIRST_SHARD, Health};
 use crate::rng::SimRng;
-use anser_machine::{DiskClient, DiskRequest, Feedback, LogRecord, Lsn, SlotName, Superseded};
+use anser_machine::{DiskClient, DiskRequest, Feedback, LogRecord, Lsn, SlotName, Superseded, TableId};
 use anser_proto::Version;
 use anser_storage::conformance::disk::DiskUnderTest;
 use anser_storage::conformance::shard::{key, noise};
-use anser_storage::conformance::{disk, model};
+use anser_storage::conformance::{damage, disk, model};
 use anser_storage::record::{self, HashedKey, LossRecord};
 use std::collections::VecDeque;
 
@@ -86,6 +86,29 @@ impl DiskUnderTest for Simulated {
         self.disk.crash(CrashKeeps::Random);
         self.opened()
     }
+}
+
+impl damage::DamageableDisk for Simulated {
+    fn without_volumes_of(mut self, table: TableId) -> Simulated {
+        while self.complete_next() {}
+        for file in self.disk.volumes.files.values_mut() {
+            if file.map.extents.iter().any(|extent| extent.table() == table) {
+                file.content.clear();
+            }
+        }
+        self.disk.was_corrupted = true;
+        self.reopened()
+    }
+
+    fn run_until(&mut self, mut condition: impl FnMut(&mut Simulated) -> bool) {
+        while self.complete_next() {}
+        assert!(condition(self));
+    }
+}
+
+#[test]
+fn simulated_disk_survives_lost_volumes() {
+    damage::check(|| Simulated::new(1));
 }
 
 #[test]

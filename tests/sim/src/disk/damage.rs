@@ -16,6 +16,9 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
+/// The probability, per million, that rot in an index also hits its copy.
+const COPY_TOO: u64 = 600_000;
+
 /// The start of a store key: its partition, keyspace and hash position.
 pub(crate) type KeyStart = [u8; 10];
 /// A range of positions.
@@ -74,7 +77,7 @@ pub(crate) enum RotSite {
     Block,
     /// A block of a value table, to which a head refers.
     Value,
-    /// The metadata of an SSTable.
+    /// The metadata of an SSTable, and often its copy too.
     Index,
 }
 
@@ -83,6 +86,7 @@ pub(crate) enum RotSite {
 pub(crate) struct Rot {
     pub block: Block,
     flip: DoubleFlip,
+    flip_in_copy: Option<DoubleFlip>,
 }
 
 /// The result of looking a key up in the SSTables.
@@ -134,7 +138,13 @@ impl Disk {
         let block = *blocks.get(rng.index(blocks.len().max(1)))?;
         let flip = self.volumes.destroy((block.table, block.number), rng)?;
         self.was_corrupted = true;
-        Some(Rot { block, flip })
+        let flip_in_copy = match entry.copy {
+            Some(copy) if site == RotSite::Index && rng.chance(COPY_TOO) => {
+                self.volumes.destroy((copy.id(), copy.meta_at), rng)
+            }
+            Some(_) | None => None,
+        };
+        Some(Rot { block, flip, flip_in_copy })
     }
 
     /// A random block of an SSTable, with the shard and the group that own it.
@@ -148,10 +158,23 @@ impl Disk {
     /// Flips a bit. A second call restores it.
     pub(crate) fn flip(&mut self, rot: Rot) {
         self.volumes.toggle(rot.flip);
+        if let Some(flip) = rot.flip_in_copy {
+            self.volumes.toggle(flip);
+        }
+    }
+
+    /// Whether the disk cannot restore a block. An index is lost only together with its copy.
+    pub(crate) fn is_rotten(&self, at: Block) -> bool {
+        if !self.is_beyond_parity(at) {
+            return false;
+        }
+        let entry = self.manifest.entry_of(at.table).filter(|entry| index_block(entry) == at);
+        let copy = entry.and_then(|entry| entry.copy);
+        copy.is_none_or(|copy| self.is_beyond_parity(Block { table: copy.id(), number: copy.meta_at }))
     }
 
     /// Whether a chunk of a block is beyond parity.
-    pub(crate) fn is_rotten(&self, at: Block) -> bool {
+    fn is_beyond_parity(&self, at: Block) -> bool {
         let Some(first) = self.volumes.written.of(at.table).get(at.number as usize) else { return false };
         let last = at.number + chunk::following_in_block(first);
         (at.number..=last).any(|number| self.volumes.lost.contains(&(at.table, number)))

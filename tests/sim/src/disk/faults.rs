@@ -5,7 +5,7 @@ use super::trees::FreeSpace;
 use super::{CrashKeeps, Disk, DiskEffects};
 use crate::recorder::Situation;
 use crate::rng::SimRng;
-use anser_storage::store::TreeName;
+use anser_storage::store::{IndexCopy, TreeName};
 
 /// The probability, per million, that a crash shortly before a commit falls within that commit.
 const WITHIN_COMMIT: u64 = 500_000;
@@ -80,7 +80,7 @@ impl Disk {
     /// Whether data is still stored that the disk cannot restore by itself.
     pub fn has_corruption(&self) -> bool {
         self.trees.as_written().is_some()
-            || !self.volumes.lost.is_empty()
+            || self.volumes.lost.iter().any(|(table, _)| !IndexCopy::is_copy(*table))
             || self.catalogues.are_both_damaged()
     }
 

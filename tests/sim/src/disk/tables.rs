@@ -9,13 +9,14 @@ use anser_machine::{
     CompactionInputs, DiskRequest, Feedback, FrozenMemtable, LogRecord, Lsn, PartitionGroup, StoredTable,
     TableId, UncompressedKeyspaces,
 };
+use anser_proto::Capability;
 use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::recovery::ShardTables;
 use anser_storage::store::scrub::TableScrub;
 use anser_storage::store::{
     ChunkSource, CompactionError, Manifest, StoreError, TableEntry, TreeStore, install, recovery,
 };
-use anser_storage::volume::{Rewrite, VolumeChange};
+use anser_storage::volume::{Rewrite, RewriteError, VolumeChange};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,6 +52,10 @@ pub(super) enum TableStep {
     ActiveCompaction,
     /// These volumes are being rewritten.
     Rewriting(Vec<u64>),
+    /// SSTables are getting new index copies.
+    RebuildingCopies,
+    /// One step of a survey.
+    Surveying,
     /// A table is being verified.
     Scrubbing { origin: DiskRequester, table: TableId },
     /// A partition group's SSTables are being dropped.
@@ -97,8 +102,8 @@ impl Disk {
         }
         self.at_tables = Some(match self.table_jobs.pop_front() {
             Some(TableJob::Flush { origin, frozen, through }) => {
+                let mut output = self.new_output();
                 let mut next_id = || allocate_id(&mut self.next_table);
-                let mut output = self.volumes.new_output();
                 let job = self.volumes.writing_to(&mut output);
                 let tables = install::write_frozen(&job, &mut next_id, shard_of(origin.0), &frozen)?;
                 TableStep::Written { origin, through, tables, output: Box::new(output) }
@@ -116,8 +121,14 @@ impl Disk {
         Ok(())
     }
 
-    /// The next step of a rewrite or of the compaction.
-    fn background_step(&self) -> Option<TableStep> {
+    /// The next step of a survey, a rewrite or the compaction.
+    fn background_step(&mut self) -> Option<TableStep> {
+        if self.select_survey() {
+            return Some(TableStep::Surveying);
+        }
+        if self.surveys.needs_copies() && self.has_space() {
+            return Some(TableStep::RebuildingCopies);
+        }
         let due = self.volumes.due_for_rewrite();
         if !due.is_empty() && self.has_space() {
             return Some(TableStep::Rewriting(due));
@@ -128,7 +139,7 @@ impl Disk {
     /// Whether the current step ends with the commit of new volumes.
     pub(super) fn is_about_to_commit(&self) -> bool {
         let is_last_step = match &self.at_tables {
-            Some(TableStep::Synced { .. } | TableStep::Rewriting(_)) => true,
+            Some(TableStep::Synced { .. } | TableStep::Rewriting(_) | TableStep::RebuildingCopies) => true,
             Some(TableStep::ActiveCompaction) => {
                 self.compaction.as_ref().is_some_and(|active| active.written)
             }
@@ -145,17 +156,53 @@ impl Disk {
         Ok(VolumeChange { added: self.volumes.seal(output)?, replaced: Vec::new() })
     }
 
-    /// Replaces volumes with copies of their live chunks. A full disk only postpones that.
-    fn rewrite(&mut self, replaced: Vec<u64>) -> Result<(), StoreError> {
+    fn keeps_index_copies(&self) -> bool {
+        self.min_version.supports(Capability::DamageRecovery)
+    }
+
+    /// The output of a flush or compaction.
+    fn new_output(&self) -> VolumeOutput {
+        let mut output = self.volumes.new_output();
+        output.keeps_index_copies = self.keeps_index_copies();
+        output
+    }
+
+    /// Runs and commits a rewrite. A full disk only postpones it.
+    fn rewrite(&mut self, rewrite: Rewrite) -> Result<(), StoreError> {
         if !self.has_space() {
             return Ok(());
         }
-        let mut rewrite = Rewrite::of_volumes(&self.volumes.index, replaced);
+        let mut rewrite = rewrite.restoring_indexes(&self.manifest);
         let mut output = self.volumes.new_output();
         let job = self.volumes.writing_to(&mut output);
-        while !rewrite.step(&job, |_| true).expect("even a corrupt chunk can be copied") {}
+        let mut stepped = Ok(false);
+        while matches!(stepped, Ok(false)) {
+            stepped = rewrite.step(&job, |_| true);
+        }
+        match stepped {
+            Ok(_) => {}
+            // Even a corrupt chunk can be copied, unless its file is missing.
+            Err(RewriteError::Read(table, _)) if self.volumes.is_corrupt(table) => {
+                self.volumes.immovable.insert(table);
+                return Ok(());
+            }
+            Err(error) => panic!("a rewrite has failed: {error:?}"),
+        }
         let added = self.volumes.seal(output)?;
-        self.change_manifest(rewrite.finish(added), |_| ())
+        let rebuilt = rewrite.take_rebuilt();
+        let mut replaced = Vec::new();
+        self.change_manifest(rewrite.finish(added), |manifest| {
+            replaced = manifest.set_index_copies(&rebuilt)
+        })?;
+        self.volumes.drop_tables(&self.pins.on_unlisted(&replaced));
+        self.surveys.on_rebuilt(&rebuilt);
+        Ok(())
+    }
+
+    fn rebuild_copies(&mut self) -> Result<(), StoreError> {
+        let entries = self.surveys.next_copies(&self.manifest);
+        let rewrite = Rewrite::of_index_copies(entries, &mut || allocate_id(&mut self.next_table));
+        self.rewrite(rewrite)
     }
 
     /// Starts a compaction, if none is running and its inputs still exist.
@@ -170,7 +217,7 @@ impl Disk {
         let started = Compaction::begin(&self.volumes, &self.manifest, shard, inputs, plain);
         match started {
             Ok(Some(merge)) if self.compaction.is_none() => {
-                let output = self.volumes.new_output();
+                let output = self.new_output();
                 self.compaction = Some(ActiveCompaction { origin, shard, merge, output, written: false });
             }
             Err(failure) => {
@@ -199,7 +246,11 @@ impl Disk {
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
             Some(TableStep::ActiveCompaction) => self.step_compaction(outcome)?,
-            Some(TableStep::Rewriting(replaced)) => self.rewrite(replaced)?,
+            Some(TableStep::Rewriting(replaced)) => {
+                self.rewrite(Rewrite::of_volumes(&self.volumes.index, replaced))?
+            }
+            Some(TableStep::RebuildingCopies) => self.rebuild_copies()?,
+            Some(TableStep::Surveying) => _ = self.step_survey(outcome)?,
             Some(TableStep::Scrubbing { origin, table }) => self.scrub(origin, table, outcome)?,
             Some(TableStep::Wiping { origin, group }) => self.wipe(origin, group, outcome)?,
             Some(TableStep::Dropping { origin, request }) => self.drop_trees(origin, request, outcome)?,
@@ -277,12 +328,16 @@ impl Disk {
     }
 
     fn scrub(
-        &self,
+        &mut self,
         origin: DiskRequester,
         table: TableId,
         outcome: &mut DiskEffects,
     ) -> Result<(), StoreError> {
         self.volumes.scrub_rows(table)?;
+        let entry = self.manifest.entry_of(table);
+        if let Some(copy) = entry.and_then(TableEntry::copy_id) {
+            self.volumes.scrub_rows(copy)?;
+        }
         let scrub = TableScrub::begin(&self.manifest, table);
         let is_damaged = match scrub.map_or(Ok(()), |mut scrub| scrub.step(&self.volumes, u64::MAX)) {
             Ok(()) => false,
@@ -290,6 +345,14 @@ impl Disk {
             Err(error) => return Err(error),
         };
         outcome.answers.push((origin, Feedback::Scrubbed { is_damaged }));
+        if !is_damaged
+            && self.keeps_index_copies()
+            && let Some(entry) = entry
+        {
+            self.surveys.on_scrubbed(entry);
+            // In the same step, so that frequent scrubs leave time for compactions.
+            self.finish_surveys(outcome)?;
+        }
         Ok(())
     }
 
@@ -374,7 +437,8 @@ impl Disk {
         }
         let last = Feedback::RecoveredLog { records: records.to_vec(), next: Some(next) };
         outcome.answers.push((origin, last));
-        Ok(())
+        self.surveys.on_recovery(shard, BTreeSet::new());
+        self.finish_surveys(outcome)
     }
 }
 

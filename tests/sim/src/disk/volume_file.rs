@@ -84,17 +84,25 @@ impl VolumeFile {
         }
     }
 
+    /// Whether the whole file is lost.
+    pub fn is_missing(&self) -> bool {
+        self.content.is_empty()
+    }
+
     pub fn has_errors(&self) -> bool {
-        !self.errors.is_empty()
+        self.is_missing() || !self.errors.is_empty()
     }
 
     pub fn has_error_in_column(&self, column: usize) -> bool {
-        self.errors.keys().any(|spot| spot.column == column)
+        self.is_missing() || self.errors.keys().any(|spot| spot.column == column)
     }
 
     /// The chunks that parity cannot restore.
     pub fn lost_chunks(&self) -> impl Iterator<Item = ChunkId> {
-        self.chunks().into_iter().filter(move |(_, range)| self.is_lost(range)).map(|(chunk, _)| chunk)
+        self.chunks()
+            .into_iter()
+            .filter(move |(_, range)| self.is_missing() || self.is_lost(range))
+            .map(|(chunk, _)| chunk)
     }
 
     /// A chunk with errors in one row needs the parity of its part in that row. With errors in several rows,

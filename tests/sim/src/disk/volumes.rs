@@ -8,8 +8,8 @@ use crate::recorder::Situation;
 use anser_machine::TableId;
 use anser_storage::store::{ChunkSource, ChunkStore, StoreError};
 use anser_storage::volume::{
-    DiskActivity, Row, RowMap, RowSink, VolumeBuilder, VolumeChange, VolumeFiles, VolumeIndex, VolumeReader,
-    choose_rewrite,
+    ChunkExtent, ChunkSpan, DiskActivity, Row, RowMap, RowSink, VolumeBuilder, VolumeChange, VolumeFiles,
+    VolumeIndex, VolumeReader, choose_rewrite,
 };
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -72,8 +72,9 @@ impl RowSink for NewFiles {
 pub(super) struct VolumeOutput {
     builder: VolumeBuilder,
     files: NewFiles,
-    /// The chunks, in the order of writing.
-    chunks: Vec<Bytes>,
+    chunks: BTreeMap<ChunkId, Bytes>,
+    /// Whether the job's new SSTables get index copies.
+    pub keeps_index_copies: bool,
 }
 
 /// A snapshot of the sealed volumes.
@@ -94,6 +95,10 @@ pub(super) struct SimVolumes {
     pub lost: BTreeSet<ChunkId>,
     /// Whether any volume in the index is damaged.
     pub has_errors: bool,
+    /// The tables of the volumes that may have lost data, until the surveys take them.
+    pub suspects: RefCell<BTreeSet<TableId>>,
+    /// The tables that a rewrite could not read. Their volumes stay until they are dropped.
+    pub immovable: BTreeSet<TableId>,
     /// Whether damage was found or a table dropped since the last fruitless search for a rewrite.
     may_need_rewrite: Cell<bool>,
     next_id: Rc<Cell<u64>>,
@@ -110,6 +115,9 @@ impl SimVolumes {
         self.files.retain(|id, _| index.map(*id).is_some());
         self.written.0.retain(|table, _| index.has_table(*table));
         self.index = index;
+        self.suspects.get_mut().clear();
+        self.immovable.clear();
+        self.reader().check_sizes(|id| self.files.get(&id).map(|file| file.content.len() as u64));
         self.may_need_rewrite.set(true);
         self.assess();
     }
@@ -128,7 +136,12 @@ impl SimVolumes {
 
     pub fn new_output(&self) -> VolumeOutput {
         let files = NewFiles { next_id: self.next_id.clone(), contents: Vec::new(), rows: Vec::new() };
-        VolumeOutput { builder: VolumeBuilder::new(ROW_BYTES, VOLUME_BYTES_MAX), files, chunks: Vec::new() }
+        VolumeOutput {
+            builder: VolumeBuilder::new(ROW_BYTES, VOLUME_BYTES_MAX),
+            files,
+            chunks: BTreeMap::new(),
+            keeps_index_copies: false,
+        }
     }
 
     /// The store of a job with this output.
@@ -138,12 +151,12 @@ impl SimVolumes {
 
     /// Makes an output durable, and returns its row maps.
     pub fn seal(&mut self, output: VolumeOutput) -> Result<Vec<Arc<RowMap>>, StoreError> {
-        let VolumeOutput { builder, mut files, chunks } = output;
+        let VolumeOutput { builder, mut files, mut chunks, .. } = output;
         let maps = builder.finish(&mut files)?;
-        let mut chunks = chunks.into_iter();
         for (map, content) in maps.iter().zip(files.contents) {
             let mut file = VolumeFile::new(map.clone(), content);
-            for (((table, number), range), chunk) in file.chunks().into_iter().zip(&mut chunks) {
+            for ((table, number), range) in file.chunks() {
+                let chunk = chunks.remove(&(table, number)).expect("an appended chunk");
                 let originals = self.written.0.entry(table).or_default();
                 match originals.get(number as usize) {
                     None => originals.push(chunk),
@@ -212,7 +225,12 @@ impl SimVolumes {
         if !self.may_need_rewrite.get() {
             return Vec::new();
         }
-        let chosen = choose_rewrite(&self.index.usage(), DiskActivity::Writing, VOLUME_BYTES_MAX);
+        let mut usage = self.index.usage();
+        if !self.immovable.is_empty() {
+            let is_movable = |span: &ChunkSpan| !self.immovable.contains(&span.table);
+            usage.retain(|volume| self.index.live_spans(volume.id).iter().all(is_movable));
+        }
+        let chosen = choose_rewrite(&usage, DiskActivity::Writing, VOLUME_BYTES_MAX);
         self.may_need_rewrite.set(!chosen.is_empty());
         chosen
     }
@@ -236,7 +254,7 @@ impl SimVolumes {
         read
     }
 
-    fn reader(&self) -> VolumeReader<'_, SimVolumes> {
+    pub fn reader(&self) -> VolumeReader<'_, SimVolumes> {
         VolumeReader { index: &self.index, files: self }
     }
 
@@ -252,6 +270,9 @@ impl SimVolumes {
 impl VolumeFiles for SimVolumes {
     fn read_at(&self, volume: u64, offset: u64, target: &mut [u8]) -> Result<(), StoreError> {
         let file = self.files.get(&volume).expect("a listed volume exists");
+        if file.is_missing() {
+            return Err(StoreError::Corrupt(format!("volume {volume} is missing")));
+        }
         let start = offset as usize;
         let end = start + target.len();
         target.copy_from_slice(&file.content[start..end]);
@@ -260,6 +281,10 @@ impl VolumeFiles for SimVolumes {
 
     fn on_restored(&self) {
         self.reporter.sometimes_if(Situation::ChunkRestored, true);
+    }
+
+    fn on_suspect(&self, map: &RowMap, _finding: &str) {
+        self.suspects.borrow_mut().extend(map.extents.iter().map(ChunkExtent::table));
     }
 
     fn on_damaged(&self, _volume: u64, _finding: &str) {
@@ -294,8 +319,12 @@ impl ChunkSource for VolumeJob<'_> {
 impl ChunkStore for VolumeJob<'_> {
     fn append(&self, table: TableId, first: u32, bundle: &[Bytes]) -> Result<(), StoreError> {
         let mut output = self.output.borrow_mut();
-        let VolumeOutput { builder, files, chunks } = &mut **output;
-        chunks.extend_from_slice(bundle);
+        let VolumeOutput { builder, files, chunks, .. } = &mut **output;
+        chunks.extend((first..).zip(bundle).map(|(number, chunk)| ((table, number), chunk.clone())));
         builder.append(files, table, first, bundle)
+    }
+
+    fn keeps_index_copies(&self) -> bool {
+        self.output.borrow().keeps_index_copies
     }
 }

@@ -136,6 +136,7 @@ impl Observers {
             Feedback::RecoveredTables { .. }
             | Feedback::GroupRepaired { .. }
             | Feedback::Wiped { .. }
+            | Feedback::KeyHashes { .. }
             | Feedback::Saved { .. }
             | Feedback::Loaded { .. }
             | Feedback::Compacted { .. }

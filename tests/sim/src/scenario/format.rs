@@ -267,6 +267,7 @@ impl Names {
             | DiskRequest::Scrub { .. }
             | DiskRequest::Load { .. }
             | DiskRequest::Wipe { .. }
+            | DiskRequest::FetchKeyHashes { .. }
             | DiskRequest::UpgradeFormat(_) => {
                 return None;
             }
@@ -339,6 +340,7 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
         | Feedback::TableGone { .. }
         | Feedback::Compacted { .. }
         | Feedback::Wiped { .. }
+        | Feedback::KeyHashes { .. }
         | Feedback::FormatUpgraded(_)
         | Feedback::Loaded { .. }
         | Feedback::Saved { slot: SlotName::Ring | SlotName::Peers | SlotName::Scrub } => return None,
