@@ -1,10 +1,12 @@
-//! Descriptions of corrupt SSTables and of their repair, which shards, the compactor and the disk exchange.
+//! Descriptions of corrupt SSTables, holes and repairs, which shards, the compactor and the disk exchange.
 
 use crate::table::{PartitionGroup, TableId};
 use crate::ticket::FetchId;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::PartitionId;
+use anser_model::merkle::TreeId;
+use anser_proto::replicate::{KeySet, KeySpan};
 use bytes::Bytes;
 use core::ops::RangeInclusive;
 
@@ -61,6 +63,46 @@ pub struct DamagedTable {
     pub blocks: BTreeSet<(TableId, u32)>,
 }
 
+/// What a hole has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HoleCause {
+    /// A part of an SSTable or of a value table.
+    Table,
+    /// Records of the commit log whose keys are known.
+    LogRecord,
+    /// Records of the commit log that may have had any key of the shard.
+    UnknownLogKeys,
+}
+
+/// A hole that refuses keys, as its shard reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HoleReport {
+    /// Its partition and keyspace.
+    pub tree: TreeId,
+    /// What was lost.
+    pub cause: HoleCause,
+    /// The number of keys that it refuses; `None` if it refuses a whole range. A block with keys of several
+    /// trees counts in full for each.
+    pub keys: Option<usize>,
+}
+
+/// The entries that one hole hides until it is closed: those of its keys in older SSTables.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HoleMask {
+    /// The damaged SSTable, or the stand-in for lost log records.
+    pub sstable: TableId,
+    /// The [age](crate::StoredTable::age) of that SSTable.
+    pub age: u64,
+    /// The range of the lost keys.
+    pub span: KeySpan,
+    /// The keys of the range that may have lost an entry.
+    pub lost: KeySet,
+    /// Whether only those count that the SSTable's Bloom filter admits.
+    pub uses_filter: bool,
+    /// Those of them that are not restored yet.
+    pub missing: KeySet,
+}
+
 /// The compaction that ends the holes of one SSTable, once other replicas have supplied their keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repair {
@@ -75,4 +117,6 @@ pub struct Repair {
     pub partitions: RangeInclusive<PartitionId>,
     /// All damaged SSTables of the group.
     pub damaged: Vec<DamagedTable>,
+    /// The masks of their holes, in the order of their partitions.
+    pub masks: Vec<HoleMask>,
 }

@@ -1,7 +1,7 @@
 //! The inputs of a machine: messages, disk replies and facts, with the state snapshots that facts carry.
 
 use crate::clock::ClockCorrection;
-use crate::damage::Repair;
+use crate::damage::{HoleReport, Repair};
 use crate::disk::Feedback;
 use crate::gc_pause::GcPause;
 use crate::lsn::Lsn;
@@ -137,8 +137,8 @@ pub enum Fact {
     CertificatesChecked(CertificateRisks),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
-    /// The number of records that a shard has durably logged since its data directory was created. Changes
-    /// are coalesced.
+    /// The number of records that a shard has durably logged since its data directory was created. It jumps
+    /// ahead if the end of the log is lost. Changes are coalesced.
     LogGrown {
         /// The shard.
         shard: u32,
@@ -179,7 +179,7 @@ pub enum Fact {
 pub struct AcceptedLoss {
     /// Partitions to rebuild from only the listed nodes.
     pub whole: BTreeMap<PartitionId, BTreeSet<NodeId>>,
-    /// Trees with no surviving replica, which restart empty.
+    /// Trees whose only replica is lost or has holes. They resume with what is still readable.
     pub gone: BTreeSet<TreeId>,
 }
 
@@ -273,6 +273,14 @@ pub struct ReplicaSummary {
     pub holes: u32,
     /// The partitions with a hole that serves no reads, because other replicas have not filled it yet.
     pub hole_partitions: BTreeSet<PartitionId>,
+    /// The holes that refuse keys of the shard's replicas.
+    pub open_holes: Vec<HoleReport>,
+    /// The trees that have no other replica, and a hole or an unreadable block. They serve their other keys,
+    /// and wait for an operator to accept the loss.
+    pub damaged_sole_replicas: BTreeSet<TreeId>,
+    /// The partitions that serve nothing of a keyspace, since log records with unknown keys are lost. A sole
+    /// replica does not count beside a replicated keyspace.
+    pub lost_with_log: BTreeSet<PartitionId>,
     /// The compactions that the filled holes wait for.
     pub repairs: Vec<Arc<Repair>>,
     /// The partitions with a hole that has waited a long time for enough intact sources.
@@ -286,9 +294,11 @@ pub struct ReplicaSummary {
 impl ReplicaSummary {
     /// The counts of the shard's holes.
     pub fn corruption(&self) -> CorruptionReport {
+        let mut stuck = self.stuck_holes.clone();
+        stuck.extend(self.damaged_sole_replicas.iter().map(|tree| tree.partition));
         CorruptionReport {
             holes: self.holes,
-            stuck_partitions: u32::try_from(self.stuck_holes.len()).unwrap_or(u32::MAX),
+            stuck_partitions: u32::try_from(stuck.len()).unwrap_or(u32::MAX),
             found: self.holes_found,
             repaired: self.holes_repaired,
         }

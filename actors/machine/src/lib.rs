@@ -31,7 +31,7 @@ pub use count::{
     ChannelCount, Count, LargeCollection, MemberRefusal, Op, OutcomeKind, PageCount, PinEnd, RegisterCount,
     TicketEnd, Timeline, UpdateCount, WriteTimes,
 };
-pub use damage::{Damage, DamagedPart, DamagedTable, Repair};
+pub use damage::{Damage, DamagedPart, DamagedTable, HoleCause, HoleMask, HoleReport, Repair};
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName};
 pub use event::{
     AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,

@@ -1,28 +1,34 @@
 //! Startup recovery, and the response to corrupt or unreadable SSTables.
 //!
 //! At startup the shard loads its replica status, loads its SSTables and replays the commit log. It serves
-//! once the node has confirmed that the data directory is not stale. An unreadable log record stops the
-//! shard; corruption in an SSTable opens [`holes`].
+//! once the node has confirmed that the data directory is not stale. Corruption in an SSTable opens
+//! [`holes`], and so do [`lost_records`].
 //!
 //! Deliberately absent: rebuilding lost replicas, which is a transfer.
 
 mod discarded;
+mod extents;
 mod holes;
+mod lost_records;
 mod suspects;
 
 use crate::shard::{ReplicaStatus, Shard, ShardNotice, ShardPhase};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{
-    Damage, DamagedTable, DirectoryTrust, DiskRequest, LogRecord, Lsn, Now, Outbox, SlotName, StoredTable,
-    TableId,
+    Damage, DamagedTable, DirectoryTrust, DiskRequest, FetchId, LogRecord, Lsn, Now, Outbox, SlotName,
+    StoredTable, TableId,
 };
 use anser_model::KeyState;
 use anser_proto::Refusal;
+use anser_proto::replicate::KeySet;
+use anser_storage::record::LossRecord;
 use anser_storage::{DamageExtent, StoreKey};
 use bytes::Bytes;
 use discarded::DiscardedTables;
-pub(crate) use holes::{on_corruption, on_repaired, on_tables_removed};
+use holes::LostPart;
+pub(crate) use holes::{on_corruption, on_key_hashes, on_repaired, on_tables_removed};
+use lost_records::LostRecords;
 use suspects::Suspects;
 
 /// The recovery state of a shard.
@@ -36,6 +42,12 @@ pub(crate) struct Recovery {
     corrupt: Vec<DamagedTable>,
     /// The SSTables whose index was unreadable at startup, until the ring tells what that costs.
     unreadable: Vec<DamagedTable>,
+    /// The corrupt parts that the disk has reported before the ring was known.
+    early_damage: BTreeSet<Damage>,
+    /// The failed block reads that continue once the hole of their block is open. The limits on pending
+    /// requests bound them.
+    pub parked_reads: Vec<FetchId>,
+    lost_records: LostRecords,
     discarded: DiscardedTables,
 }
 
@@ -110,14 +122,17 @@ impl Recovery {
     }
 
     /// Records the loss of the SSTables whose index is unreadable, once the ring is known.
+    ///
+    /// The shard does not serve until then, since reads would return the versions that they superseded. A
+    /// sole replica thus waits for protocol 6.
     fn record_unreadable(&mut self, shard: &mut Shard, out: &mut Outbox) {
         if shard.assignment.is_none() {
             return;
         }
         for table in core::mem::take(&mut self.unreadable) {
-            if !holes::open(shard, alloc::vec![DamageExtent { table, keys: None }], out) {
-                // Without the SSTable, reads would return the versions that it superseded.
-                return shard.stop(Refusal::DiskFailed, out);
+            let extent = DamageExtent { table: table.clone(), keys: None };
+            if !holes::open(shard, alloc::vec![LostPart { extent, keys: KeySet::all() }], out) {
+                self.unreadable.push(table);
             }
         }
     }
@@ -137,14 +152,25 @@ impl Recovery {
         if shard.phase != ShardPhase::ReplayingLog {
             return;
         }
-        let index = |key: &StoreKey, state: &Bytes| {
-            let dead_from = KeyState::encoded_dead_from_ms(state);
-            shard.tombstones.update(key, dead_from, dead_from.is_some_and(|from| from > now.wall_ms));
-        };
-        if shard.engine.recovered_log(records, index).is_err() {
-            return shard.stop(Refusal::DiskFailed, out);
+        for record in records {
+            if let Some(loss) = LossRecord::decode(&record.bytes) {
+                self.lost_records.on_loss(loss);
+                continue;
+            }
+            let index = |key: &StoreKey, state: &Bytes| {
+                self.lost_records.on_record(key);
+                let dead_from = KeyState::encoded_dead_from_ms(state);
+                shard.tombstones.update(key, dead_from, dead_from.is_some_and(|from| from > now.wall_ms));
+            };
+            if shard.engine.recovered_log(core::slice::from_ref(record), index).is_err() {
+                return shard.stop(Refusal::DiskFailed, out);
+            }
         }
         let Some(next) = next else { return };
+        if self.lost_records.is_end_lost {
+            // The holes save it. Until then, every start counts the same loss again.
+            shard.status.lost_log_ends = shard.status.lost_log_ends.saturating_add(1);
+        }
         shard.log.resume_at(next);
         shard.phase = ShardPhase::Recovered;
         if !shard.status.holes.is_empty() {
@@ -152,7 +178,7 @@ impl Recovery {
             holes::apply_damage(shard, out);
         }
         shard.reports.storage(&shard.engine, out);
-        shard.reports.log_length(now, shard.log.synced_records(), out);
+        shard.reports.log_length(now, shard.reported_log_length(), out);
         self.serve_if_ready(shard, out);
     }
 
@@ -180,6 +206,10 @@ impl Recovery {
         if shard.status.has_unfinished_wipe() {
             return self.discarded.wipe(shard, out);
         }
+        // A node must not appear ready before it reports the damage that its start has found.
+        if !shard.bad_blocks.is_empty() || !self.lost_records.advance(shard, out) {
+            return;
+        }
         shard.phase = ShardPhase::Serving;
         shard.flush_if_due(out);
         shard.notify(ShardNotice::Reassigned);
@@ -191,7 +221,37 @@ impl Recovery {
         self.suspects = Suspects::default();
         detect_lost_directory(shard);
         shard.status.save_if_due(out);
+        self.record_damage(shard, out);
+    }
+
+    /// Opens the holes that have waited for the ring or for the cluster protocol.
+    pub fn record_damage(&mut self, shard: &mut Shard, out: &mut Outbox) {
         self.record_unreadable(shard, out);
+        let damage = core::mem::take(&mut self.early_damage);
+        self.on_damage(shard, damage.into_iter().collect(), out);
+        self.serve_if_ready(shard, out);
+    }
+
+    /// The disk has found corrupt parts by itself, in a compaction or at its start.
+    pub fn on_damage(&mut self, shard: &mut Shard, damage: Vec<Damage>, out: &mut Outbox) {
+        if shard.assignment.is_none() {
+            self.early_damage.extend(damage);
+        } else {
+            // A part that cannot be recorded fails the requests that read it.
+            let _ = on_corruption(shard, &damage, out);
+        }
+    }
+
+    /// A frozen memtable was written to SSTables.
+    pub fn on_flushed(
+        &mut self,
+        shard: &mut Shard,
+        tables: Vec<StoredTable>,
+        through: Lsn,
+        out: &mut Outbox,
+    ) {
+        self.lost_records.on_flushed(shard, &tables, out);
+        shard.on_flushed(tables, through, out);
         self.serve_if_ready(shard, out);
     }
 
@@ -205,7 +265,8 @@ impl Recovery {
         is_corrupt: bool,
         out: &mut Outbox,
     ) -> bool {
-        match shard.engine.group_of_table(damage.sstable) {
+        match shard.engine.extent_of(&damage) {
+            Some(extent) if shard.status.holes.includes(&extent.table) => true,
             Some(_) if is_corrupt => on_corruption(shard, &[damage], out),
             Some(_) => self.suspects.add(shard, now, damage, out),
             None => true,

@@ -8,17 +8,19 @@ use crate::requester::{Requester, ShardResponse};
 use crate::shard::{Shard, ShardNotice, ShardPhase};
 use crate::tombstone_gc::{self, ShardGc};
 use crate::transfer::{RootsReport, Transfers};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{
-    DamagedTable, Event, Fact, Feedback, FetchId, Machine, Now, Outbox, PinEnd, SlotName, SpaceLevel,
+    DamagedTable, Event, Fact, Feedback, FetchId, HoleMask, Machine, Now, Outbox, PinEnd, SlotName,
+    SpaceLevel,
 };
 use anser_model::merkle::{MerkleTree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::pin::PinToken;
+use anser_proto::replicate::{KeySet, KeySpan};
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Body, Envelope, Refusal, Role, Tick};
+use anser_proto::{Body, Capability, Envelope, Refusal, Role, Tick};
 use bytes::Bytes;
-use core::ops::Range;
 
 /// The replicas of one shard: every partition `p` of this node with `p % shards == shard`.
 pub struct Replica {
@@ -93,9 +95,19 @@ impl Replica {
         self.shard.minter.author.life
     }
 
-    /// The holes that serve no reads, as ranges of encoded store keys.
-    pub fn holes(&self) -> impl Iterator<Item = (PartitionId, Range<Bytes>)> {
-        self.shard.status.holes.unfilled().map(|keys| (keys.partition, keys.from.clone()..keys.to.clone()))
+    /// The spans of the holes that are not filled, and the keys that each refuses.
+    pub fn holes(&self) -> impl Iterator<Item = (&KeySpan, &KeySet)> {
+        self.shard.status.holes.unfilled()
+    }
+
+    /// The entries that the holes hide.
+    pub fn masks(&self) -> &[HoleMask] {
+        self.shard.engine.masks()
+    }
+
+    /// Whether holes will open once the hashes of their keys are read.
+    pub fn is_opening_holes(&self) -> bool {
+        !self.shard.bad_blocks.is_empty()
     }
 
     /// The SSTables with parts that the shard no longer reads.
@@ -168,7 +180,7 @@ impl Replica {
         let Replica { shard, requests, recovery, gc, .. } = self;
         match feedback {
             Feedback::Durable { through } => shard.on_durable(now, through, out),
-            Feedback::Flushed { tables, through } => shard.on_flushed(tables, through, out),
+            Feedback::Flushed { tables, through } => recovery.on_flushed(shard, tables, through, out),
             Feedback::TablesReplaced { removed, added } => {
                 shard.on_compacted(&removed, added, out);
                 recovery::on_tables_removed(shard, &removed, out);
@@ -182,6 +194,9 @@ impl Replica {
                 requests.end_pin_of(shard, ticket, PinEnd::TableDropped, out);
                 self.on_fetched(now, ticket, Vec::new(), out);
             }
+            Feedback::KeyHashes { ticket, hashes } => {
+                self.on_key_hashes(now, ticket, hashes.unwrap_or_default(), out)
+            }
             Feedback::FetchFailed { ticket } => self.on_fetch_failed(now, ticket, true, out),
             Feedback::BlockUnreadable { ticket } => self.on_fetch_failed(now, ticket, false, out),
             Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes } => {
@@ -189,7 +204,7 @@ impl Replica {
             }
             Feedback::RecoveredTables { tables, corrupt } => recovery.on_tables(shard, tables, corrupt, out),
             Feedback::RecoveredLog { records, next } => recovery.on_log(shard, now, &records, next, out),
-            Feedback::GroupCorrupt { damage, .. } => _ = recovery::on_corruption(shard, &damage, out),
+            Feedback::GroupCorrupt { damage, .. } => recovery.on_damage(shard, damage, out),
             Feedback::GroupUnreadable { damage, .. } => _ = recovery.suspects.add(shard, now, damage, out),
             Feedback::Wiped { group } => shard.status.on_wiped(group, out),
             Feedback::Saved { slot: SlotName::ReplicaStatus } => {
@@ -212,8 +227,23 @@ impl Replica {
 
     /// Delivers the result of a block read. `blocks` is empty if the SSTable no longer exists.
     fn on_fetched(&mut self, now: Now, ticket: FetchId, blocks: Vec<Bytes>, out: &mut Outbox) {
-        self.recovery.suspects.on_fetched(ticket);
+        self.recovery.suspects.on_fetched(&mut self.shard, ticket, || self.requests.damage_of(ticket));
         self.requests.on_fetched(&mut self.shard, now, ticket, blocks, out);
+    }
+
+    /// Opens the holes of some bad blocks, and repeats the reads that have hit one.
+    fn on_key_hashes(
+        &mut self,
+        now: Now,
+        ticket: FetchId,
+        hashes: BTreeMap<u32, Vec<u64>>,
+        out: &mut Outbox,
+    ) {
+        recovery::on_key_hashes(&mut self.shard, ticket, hashes, out);
+        self.recovery.serve_if_ready(&mut self.shard, out);
+        for parked in core::mem::take(&mut self.recovery.parked_reads) {
+            self.on_fetched(now, parked, Vec::new(), out);
+        }
     }
 
     /// A block is corrupt or unreadable. The read continues without it if recovery records the loss, and is
@@ -223,8 +253,10 @@ impl Replica {
         requests.end_pin_of(shard, ticket, PinEnd::Corruption, out);
         let damage = requests.damage_of(ticket).or_else(|| recovery.suspects.damage_of(ticket));
         // Without a description, no request needs the block any more.
-        if damage.is_none_or(|damage| recovery.on_bad_block(shard, now, damage, is_corrupt, out)) {
+        if damage.clone().is_none_or(|damage| recovery.on_bad_block(shard, now, damage, is_corrupt, out)) {
             self.on_fetched(now, ticket, Vec::new(), out);
+        } else if damage.is_some_and(|damage| shard.bad_blocks.contains(&damage)) {
+            recovery.parked_reads.push(ticket);
         } else {
             requests.on_fetch_failed(shard, now, ticket, out);
         }
@@ -249,14 +281,21 @@ impl Replica {
             Fact::TombstoneGcPaused(pause) => gc.on_pause_changed(now, pause.is_some()),
             Fact::HintsRuledOut(dcs) => gc.walk.on_hints_ruled_out(dcs),
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
-            Fact::LossAccepted(accepted) => transfers.on_loss_accepted(shard, now, &accepted),
+            Fact::ClusterProtocol(version) => {
+                shard.recovers_by_key = version.supports(Capability::DamageRecovery);
+                recovery.record_damage(shard, out);
+                shard.notify(ShardNotice::StatusChanged);
+            }
+            Fact::LossAccepted(accepted) => {
+                recovery.suspects.on_loss_accepted(shard, &accepted.gone, out);
+                transfers.on_loss_accepted(shard, now, &accepted);
+            }
             Fact::BacklogArriving(is_arriving) => transfers.on_backlog_arriving(now, is_arriving),
             Fact::PeersChanged(peers) => transfers.on_peers(shard, now, &peers, out),
             Fact::RingAdopted(_)
             | Fact::DiskSpaceChanged(_)
             | Fact::PeerSeen { .. }
             | Fact::StutteringChanged(_)
-            | Fact::ClusterProtocol(_)
             | Fact::PeerProtocol { .. }
             | Fact::ShardChanged { .. }
             | Fact::ReplicasChanged { .. }
@@ -294,8 +333,11 @@ impl Replica {
                 ShardNotice::StatusChanged => {
                     transfers.plan(shard, now, recovery.suspects.unverified());
                     // The summary comes first: a shard must not appear ready before its losses are known.
-                    if transfers.summary(shard).is_some_and(|summary| shard.reports.status(summary, out)) {
-                        roots.invalidate();
+                    if let Some(mut summary) = transfers.summary(shard) {
+                        summary.damaged_sole_replicas.extend(recovery.suspects.sole_replicas());
+                        if shard.reports.status(summary, out) {
+                            roots.invalidate();
+                        }
                     }
                     shard.report_serving(out);
                     transfers.schedule(shard, now, out);

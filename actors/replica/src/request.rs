@@ -166,6 +166,10 @@ impl ShardRequests {
                 let request = PageRequest::new(requester, gc_generation, PageFilter::Span(*span));
                 return self.scans.on_request(shard, now, request, out);
             }
+            ReplicaRequest::ReadHole(read) => {
+                let request = PageRequest::new(requester, read.gc_generation, PageFilter::Hole(*read));
+                return self.scans.on_request(shard, now, request, out);
+            }
             ReplicaRequest::ReadRange { gc_generation, range, except, .. } => {
                 let filter = PageFilter::Range { range, except: except.into_iter().collect() };
                 let request = PageRequest::new(requester, gc_generation, filter);

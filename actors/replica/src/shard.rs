@@ -9,6 +9,7 @@
 
 mod acks;
 pub(crate) mod assignment;
+mod bad_blocks;
 pub(crate) mod disk_space;
 mod drops;
 mod early_flush;
@@ -40,6 +41,7 @@ use anser_proto::replicate::{KeySpan, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use anser_storage::{Engine, StoreKey, Stored, record};
 use assignment::ShardAssignment;
+use bad_blocks::BadBlocks;
 use bytes::Bytes;
 use disk_space::{ShardSpace, SpaceEffect};
 use early_flush::EarlyFlush;
@@ -48,7 +50,7 @@ use log_tail::LogTail;
 use pending::PendingBudget;
 use pins::ShardPins;
 use reports::ShardReports;
-pub(crate) use status::{HoleId, ReplicaStatus};
+pub(crate) use status::{HoleId, LostKeys, ReplicaStatus};
 use tombstones::TombstoneIndex;
 use waiters::Waiters;
 
@@ -134,6 +136,9 @@ pub(crate) struct Shard {
     /// `None` until the node has adopted a ring record.
     pub assignment: Option<ShardAssignment>,
     pub status: ReplicaStatus,
+    /// Whether the cluster supports [`anser_proto::Capability::DamageRecovery`].
+    pub recovers_by_key: bool,
+    pub bad_blocks: BadBlocks,
     pub engine: Engine,
     pub log: LogTail,
     pub disk_space: ShardSpace,
@@ -160,6 +165,8 @@ impl Shard {
             phase: ShardPhase::New,
             assignment: None,
             status: ReplicaStatus::intact(),
+            recovers_by_key: false,
+            bad_blocks: BadBlocks::default(),
             engine,
             log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: ShardSpace::ENOUGH,
@@ -288,7 +295,7 @@ impl Shard {
         let assignment = ShardAssignment::new(record, &self.config);
         self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
         if let Some(previous) = &self.assignment {
-            self.status.lose_new_sole_replicas(previous, &assignment);
+            self.status.lose_new_sole_replicas(previous, &assignment, self.recovers_by_key);
             self.status.narrow_losses(|partition| previous.is_joining(partition), &assignment);
         }
         self.assignment = Some(assignment);
@@ -377,7 +384,7 @@ impl Shard {
         // An earlier sync belongs to a previous actor generation.
         if self.is_serving() {
             self.log.mark_synced(through);
-            self.reports.log_length_if_due(now, self.log.synced_records(), out);
+            self.reports.log_length_if_due(now, self.reported_log_length(), out);
             self.log.release(now, out);
             self.reports.storage(&self.engine, out);
         }
@@ -414,6 +421,7 @@ impl Shard {
     pub fn on_status_saved(&mut self, out: &mut Outbox) {
         if !self.has_stopped() {
             self.status.saved();
+            self.engine.set_masks(self.status.holes.masks());
             self.status.save_if_due(out);
             self.flush_if_due(out);
             self.notify(ShardNotice::StatusChanged);

@@ -54,6 +54,24 @@ pub(crate) fn split(mut rest: KeySpan, keyspaces: &[KeyspaceId]) -> Vec<KeySpan>
     parts
 }
 
+/// The tree and the hash position with which an encoded key starts; `None` if it is too short.
+pub(crate) fn position_of(key: &[u8]) -> Option<(TreeId, KeyPosition)> {
+    let (partition, rest) = key.split_first_chunk()?;
+    let (keyspace, rest) = rest.split_first_chunk()?;
+    let partition = PartitionId(u16::from_be_bytes(*partition));
+    let keyspace = KeyspaceId(u32::from_be_bytes(*keyspace));
+    Some((TreeId { partition, keyspace }, KeyPosition(u32::from_be_bytes(*rest.first_chunk()?))))
+}
+
+/// The keys that two spans share. The span may be [empty](is_empty).
+pub(crate) fn intersection(one: KeySpan, other: &KeySpan) -> KeySpan {
+    KeySpan {
+        partition: one.partition,
+        from: one.from.max(other.from.clone()),
+        to: one.to.min(other.to.clone()),
+    }
+}
+
 pub(crate) fn is_empty(span: &KeySpan) -> bool {
     span.from >= span.to
 }

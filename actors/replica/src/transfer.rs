@@ -7,7 +7,7 @@
 //! | purpose | started by | reads | priority |
 //! |---|---|---|---|
 //! | rebuild a lost replica | a job | one local source in full; from the others, differences | `Rebuild` |
-//! | fill a hole | a job | all keys of its span | `Rebuild` |
+//! | fill a hole | a job | the keys that it misses | `Rebuild` |
 //! | verify the peers of a suspect block | a job | all keys that it would cost, without merging | `Rebuild` |
 //! | rebalancing, bootstrap | a job | Merkle tree differences | `Rebalance` |
 //! | anti-entropy, hinted handoff | a `RepairTree` request | Merkle tree differences | `Repair` |
@@ -22,6 +22,7 @@ mod merkle_diff;
 mod roots;
 mod session;
 mod sources;
+mod wanted_keys;
 
 use crate::config::ShardLimits;
 use crate::request::ShardRequests;
@@ -31,7 +32,7 @@ use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Now, Outbox, Peers, ReplicaSummary};
 use anser_model::NodeId;
 use anser_model::merkle::TreeId;
-use anser_proto::replicate::{KeySpan, ReplicaReply};
+use anser_proto::replicate::KeySpan;
 use anser_proto::sync::{MerkleTreeName, SyncReply};
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use budget::{Link, Priority, TransferBudget};
@@ -229,11 +230,8 @@ impl Transfers {
         let ShardResponse { op, from, reply } = response;
         let Some(index) = self.sessions.iter().position(|(_, session)| session.awaits(op)) else { return };
         let (owner, mut session) = self.sessions.remove(index);
-        if let Body::Replicated(
-            ReplicaReply::Page { entries, .. }
-            | ReplicaReply::PartialPage { entries, .. }
-            | ReplicaReply::Range { entries, .. },
-        ) = &reply
+        if let Body::Replicated(page) = &reply
+            && let Some(entries) = page.page_entries()
         {
             let link = if from == session.source { session.link } else { Link::Local };
             self.budget.charge(now.tick, owner.priority(), link, entries.len(), reply.payload_bytes());
@@ -287,10 +285,13 @@ impl Transfers {
 
     /// An operator has accepted the loss of some replicas, so rebuilds stop waiting for them.
     pub fn on_loss_accepted(&mut self, shard: &mut Shard, now: Now, accepted: &AcceptedLoss) {
-        self.jobs.restrict_sources(now.tick, &accepted.whole);
+        self.jobs.restrict_sources(shard, now.tick, &accepted.whole);
         if shard.is_serving()
             && let Some(ring) = &shard.assignment
         {
+            if shard.recovers_by_key {
+                self.jobs.accept_lost_keys(shard, now, accepted);
+            }
             shard.status.accept_loss(&accepted.gone, ring);
             shard.notify(ShardNotice::StatusChanged);
         }

@@ -27,8 +27,8 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    DamagedTable, FrozenMemtable, LogRecord, Lsn, MemtableEntry, MemtableKey, PartitionGroup, Separation,
-    StoredTable, Superseded, TableId, TableIndexes, TableSummary, UncompressedKeyspaces,
+    DamagedTable, FrozenMemtable, HoleMask, LogRecord, Lsn, MemtableEntry, MemtableKey, PartitionGroup,
+    Separation, StoredTable, Superseded, TableId, TableIndexes, TableSummary, UncompressedKeyspaces,
 };
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
@@ -117,6 +117,8 @@ pub struct Engine {
     tables: Tables,
     trees: MerkleTrees,
     damaged: Vec<DamagedTable>,
+    /// In the order of their partitions.
+    masks: Vec<HoleMask>,
     /// Whether the active memtable has entries from before the last change of `damaged`.
     active_predates_damage: bool,
     /// Drops in flight. SSTables that arrive before a drop's reply predate the drop.
@@ -140,6 +142,7 @@ impl Engine {
             tables: Tables::default(),
             trees: MerkleTrees::default(),
             damaged: Vec::new(),
+            masks: Vec::new(),
             active_predates_damage: false,
             dropping: VecDeque::new(),
             plain: UncompressedKeyspaces::default(),

@@ -1,40 +1,38 @@
-//! Decides which entries corruption hides, for lookups, scans and repairs alike.
+//! Decides which entries a hole hides, for lookups, scans and repairs alike.
 //!
-//! Invariant (I-142): a key that may have had an entry in a bad block reads as absent, unless a newer SSTable
-//! or a memtable has it. Older SSTables are not consulted, since the lost entry may have been the marker with
-//! which tombstone GC purged theirs. Keys that the Bloom filter rules out are unaffected.
+//! Invariant (I-142): a key that may have lost an entry reads as absent, unless a newer SSTable or a memtable
+//! has it. Older SSTables are not consulted, since the lost entry may have been the marker with which
+//! tombstone GC purged theirs. Keys that the hole's hashes or the Bloom filter rule out are unaffected.
 
+use crate::merkle_deltas::tree_of;
+use crate::store_key::hash_of_key;
 use crate::table::{Stored, TableMeta};
-use anser_machine::{DamagedTable, TableId};
+use anser_machine::{DamagedTable, HoleMask, TableId};
 
-/// One damaged SSTable.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Mask<'a> {
-    pub damaged: &'a DamagedTable,
-    /// The SSTable's metadata, if it is open.
-    pub table: Option<&'a TableMeta>,
+/// The masks of the holes in which a key may have lost an entry. `masks` must be in the order of their
+/// partitions, and `table_of` returns the metadata of an open SSTable.
+pub(crate) fn masks_of<'a>(
+    masks: &'a [HoleMask],
+    key: &'a [u8],
+    table_of: impl Fn(TableId) -> Option<&'a TableMeta>,
+) -> impl Iterator<Item = &'a HoleMask> {
+    let partition = tree_of(key).map(|(tree, _)| tree.partition);
+    let first = masks.partition_point(|mask| Some(mask.span.partition) < partition);
+    let of_partition =
+        masks.iter().skip(first).take_while(move |mask| Some(mask.span.partition) == partition);
+    of_partition.filter(move |mask| {
+        let from: &[u8] = &mask.span.from;
+        let to: &[u8] = &mask.span.to;
+        (from..to).contains(&key)
+            && mask.lost.contains(hash_of_key(key))
+            && (!mask.uses_filter || table_of(mask.sstable).is_none_or(|table| table.may_contain(key)))
+    })
 }
 
-impl Mask<'_> {
-    /// Whether a key of the SSTable's group may have had an entry in a part that is lost.
-    pub fn may_have_lost(&self, key: &[u8]) -> bool {
-        let is_in_bad_block = |table: &TableMeta| {
-            table.may_contain(key) && table.block_of(key).is_some_and(|block| self.is_bad(table.id(), block))
-        };
-        self.damaged.is_index_lost || self.table.is_some_and(is_in_bad_block)
-    }
-
-    /// Whether the mask hides a key's entry in the SSTable `source`, which has the given age.
-    pub fn hides(&self, key: &[u8], entry: &Stored, source: TableId, age: u64) -> bool {
-        match entry {
-            Stored::Head(head) if source == self.damaged.id => {
-                self.is_bad(head.location.table, head.location.block)
-            }
-            Stored::Head(_) | Stored::State(_) => age < self.damaged.age && self.may_have_lost(key),
-        }
-    }
-
-    fn is_bad(&self, table: TableId, block: u32) -> bool {
-        self.damaged.blocks.contains(&(table, block))
+/// Whether an entry of a damaged SSTable is a head whose value is in a bad block.
+pub(crate) fn has_lost_value(damaged: &DamagedTable, entry: &Stored) -> bool {
+    match entry {
+        Stored::Head(head) => damaged.blocks.contains(&(head.location.table, head.location.block)),
+        Stored::State(_) => false,
     }
 }

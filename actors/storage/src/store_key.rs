@@ -67,6 +67,12 @@ impl StoreKey {
         StoreKey(MemtableKey::from(Bytes::from(bytes)))
     }
 
+    /// A key of a partition that no user can write, since no keyspace has the ID 0. Its purge marker lets an
+    /// SSTable exist without data.
+    pub(crate) fn unused(partition: PartitionId) -> StoreKey {
+        StoreKey(MemtableKey::from(StoreKey::bound(partition, KeyspaceId(0), KeyPosition(0), &[0])))
+    }
+
     /// The store key of a user's key under a ring record.
     pub fn of(ring: &Record, keyspace: KeyspaceId, key: &Key) -> StoreKey {
         let (partition, within) = ring.position_of(keyspace, key);

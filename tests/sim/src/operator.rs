@@ -162,10 +162,13 @@ pub(crate) fn start_machines(cluster: &mut Cluster, restores_size: bool) {
     }
 }
 
-/// Accepts the loss of all data whose only replica is gone.
+/// Accepts the loss of all data whose only replica is gone or damaged.
 pub(crate) fn accept_losses(cluster: &mut Cluster) {
     for n in 0..cluster.nodes.len() {
-        let gone = cluster.nodes[n].summaries.values().flat_map(|summary| summary.gone.iter());
+        let gone = cluster.nodes[n]
+            .summaries
+            .values()
+            .flat_map(|summary| summary.gone.union(&summary.damaged_sole_replicas));
         let name = |tree: &TreeId| MerkleTreeName { partition: tree.partition, keyspace: tree.keyspace };
         let gone: Vec<MerkleTreeName> = gone.map(name).collect();
         if !gone.is_empty() {

@@ -27,6 +27,7 @@ pub mod indirect;
 pub mod join;
 pub mod keep_alive;
 mod key_location;
+mod key_set;
 pub mod mismatch;
 pub mod objection;
 mod op_id;

@@ -7,6 +7,7 @@
 //! its key.
 
 pub use crate::key_location::KeyLocation;
+pub use crate::key_set::{KEY_HASHES_MAX, KeySet};
 use crate::pin::{PinReply, PinRequest};
 use crate::range::{ListRange, RangeListing};
 use crate::register::{RegisterReply, RegisterRequest};
@@ -121,6 +122,33 @@ pub enum ReplicaRequest {
     Pin(Box<PinRequest>),
     /// Like `Arm`, for a range. Replies: `Journal`, and later at most one `Changed`.
     Follow(Box<Follow>),
+    /// Like `ReadSpan`, from protocol 6. Sent by a replica with a hole. Reply: `HolePage`.
+    ReadHole(Box<ReadHole>),
+}
+
+/// A request for the next page of the keys that a replica has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadHole {
+    /// The partition's GC generation on the requester.
+    pub gc_generation: GcGeneration,
+    /// The part of the hole that remains to be read.
+    pub span: KeySpan,
+    /// The wanted keys of that span.
+    pub keys: KeySet,
+    /// Whether an operator has accepted their loss. The replica then sends everything that it can read of
+    /// them, even if it is lost itself or hides the entries.
+    pub is_loss_accepted: bool,
+}
+
+/// One page of the keys that a [`ReadHole`] asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolePage {
+    /// The keys and their states, in order. After an accepted loss, a key may have several.
+    pub entries: Vec<PageEntry>,
+    /// The key after which the next page starts; `None` if this is the last.
+    pub more: Option<PageKey>,
+    /// The wanted keys that may lie in the replica's own holes. It is no source for those that it omits.
+    pub lacking: KeySet,
 }
 
 /// Consecutive keys of a partition, in any of its keyspaces.
@@ -263,6 +291,8 @@ pub enum ReplicaReply {
     Pin(PinReply),
     /// Like `Armed`, with the keys that have changed.
     Journal(Box<JournalExcerpt>),
+    /// One page of the keys of the requester's hole.
+    HolePage(Box<HolePage>),
 }
 
 impl PageKey {
@@ -288,6 +318,7 @@ impl ReplicaRequest {
             ReplicaRequest::Arm(request) => request.partition,
             ReplicaRequest::Follow(request) => request.arm.partition,
             ReplicaRequest::ReadSpan { span, .. } => span.partition,
+            ReplicaRequest::ReadHole(request) => request.span.partition,
             ReplicaRequest::Pin(request) => request.partition,
             ReplicaRequest::Register(request) => request.place.partition,
             ReplicaRequest::ApplyCommands(request) => request.place.partition,
@@ -308,6 +339,9 @@ impl ReplicaRequest {
             ReplicaRequest::Arm(request) => request.selection.payload_bytes(),
             ReplicaRequest::Follow(request) => request.arm.selection.payload_bytes(),
             ReplicaRequest::ReadSpan { span, .. } => span.from.len() + span.to.len(),
+            ReplicaRequest::ReadHole(request) => {
+                request.span.from.len() + request.span.to.len() + request.keys.payload_bytes()
+            }
             ReplicaRequest::Pin(request) => request.action.payload_bytes(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
             ReplicaRequest::ApplyCommands(request) => request.payload_bytes(),
@@ -318,6 +352,17 @@ impl ReplicaRequest {
 }
 
 impl ReplicaReply {
+    /// The entries, if this is a page of a transfer.
+    pub fn page_entries(&self) -> Option<&[PageEntry]> {
+        match self {
+            ReplicaReply::Page { entries, .. }
+            | ReplicaReply::PartialPage { entries, .. }
+            | ReplicaReply::Range { entries, .. } => Some(entries.as_slice()),
+            ReplicaReply::HolePage(page) => Some(page.entries.as_slice()),
+            _ => None,
+        }
+    }
+
     /// Whether `Durable` or `InMemory` follows this reply.
     pub(crate) fn precedes_durable(&self) -> bool {
         match self {
@@ -330,6 +375,7 @@ impl ReplicaReply {
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::PartialPage { .. }
+            | ReplicaReply::HolePage(_)
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
             | ReplicaReply::Listed(_)
@@ -363,9 +409,12 @@ impl ReplicaReply {
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
             ReplicaReply::Page { entries, .. }
             | ReplicaReply::PartialPage { entries, .. }
-            | ReplicaReply::Range { entries, .. } => {
-                entries.iter().map(|entry| entry.place.bytes() + entry.state.len()).sum()
-            }
+            | ReplicaReply::Range { entries, .. } => entries_bytes(entries),
+            ReplicaReply::HolePage(page) => entries_bytes(&page.entries) + page.lacking.payload_bytes(),
         }
     }
+}
+
+fn entries_bytes(entries: &[PageEntry]) -> usize {
+    entries.iter().map(|entry| entry.place.bytes() + entry.state.len()).sum()
 }

@@ -20,12 +20,7 @@ impl Envelope {
 impl Body {
     /// Whether this is a page of keys for anti-entropy, hinted handoff, rebuild or rebalancing.
     pub fn is_page(&self) -> bool {
-        matches!(
-            self,
-            Body::Replicated(
-                ReplicaReply::Page { .. } | ReplicaReply::PartialPage { .. } | ReplicaReply::Range { .. }
-            )
-        )
+        matches!(self, Body::Replicated(reply) if reply.page_entries().is_some())
     }
 
     /// Whether this is the final reply to its request.

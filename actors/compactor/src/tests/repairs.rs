@@ -5,8 +5,14 @@ use anser_machine::ReplicaSummary;
 
 fn request_repair(compactor: &mut Compactor, ms: u64, ticket: u64) {
     let partitions = PartitionId(0)..=PartitionId(0);
-    let repair =
-        Repair { ticket: FetchId(ticket), sstable: TableId(3), group: 0, partitions, damaged: Vec::new() };
+    let repair = Repair {
+        ticket: FetchId(ticket),
+        sstable: TableId(3),
+        group: 0,
+        partitions,
+        damaged: Vec::new(),
+        masks: Vec::new(),
+    };
     let copies = Arc::new(ReplicaSummary { repairs: vec![Arc::new(repair)], ..ReplicaSummary::default() });
     compactor.handle(at(ms), Event::Fact(Fact::ReplicasChanged { shard: 0, copies }), &mut Outbox::new());
 }

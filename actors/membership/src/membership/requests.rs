@@ -151,7 +151,8 @@ impl Components {
             .shards
             .replicas()
             .flat_map(|replicas| replicas.joining.union(&replicas.stuck_holes).copied());
-        let gone = self.shards.replicas().flat_map(|replicas| &replicas.gone);
+        let gone =
+            self.shards.replicas().flat_map(|replicas| replicas.gone.union(&replicas.damaged_sole_replicas));
         let gone = gone.map(|&TreeId { partition, keyspace }| MerkleTreeName { partition, keyspace });
         ReplicasDescription { member: cx.local.config.member, lost: lost.collect(), gone: gone.collect() }
     }

@@ -3,74 +3,104 @@
 //!
 //! Invariant (I-141): a hole is in the status slot before any state that was merged without its keys is in
 //! the log or in an SSTable. The shard then writes under a new instance ID and new writer IDs.
-//!
-//! Invariant: no hole opens in a sole replica, since nothing could fill it. The requests that hit the
-//! corruption are refused instead.
 
-use crate::shard::{Shard, ShardNotice};
-use crate::span;
-use alloc::collections::BTreeSet;
+use super::extents;
+use crate::shard::{LostKeys, Shard, ShardNotice};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Damage, DamagedTable, Outbox, Repair, StoredTable, TableId};
+use anser_machine::{
+    Damage, DamagedPart, DamagedTable, FetchId, HoleCause, Outbox, Repair, StoredTable, TableId,
+};
 use anser_proto::Refusal;
-use anser_proto::replicate::KeySpan;
-use anser_storage::{DamageExtent, partitions_of};
+use anser_proto::replicate::KeySet;
+use anser_storage::{DamageExtent, hash_of_key};
 
 /// An SSTable with more bad blocks counts as lost entirely, which bounds the status slot.
 const BAD_BLOCKS_MAX: usize = 256;
+/// From protocol 6, that applies only to a shard with this many bad blocks, which are sixteen full volumes.
+const SHARD_BAD_BLOCKS_MAX: usize = 1 << 18;
 
-/// Responds to corrupt parts of SSTables. Returns whether lookups now avoid all of them.
-#[must_use]
-pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outbox) -> bool {
-    let extents = damage.iter().filter_map(|damage| shard.engine.extent_of(damage)).collect();
-    open(shard, extents, out)
+/// A damaged part, and the keys that it had within its extent.
+pub(super) struct LostPart {
+    pub extent: DamageExtent,
+    pub keys: KeySet,
 }
 
-/// The holes that some damage would open, or `None` if it must not open any.
-///
-/// The keys of one hole have the same sources. Otherwise a keyspace that lacks sources would keep the hole of
-/// another open, and could thereby fail the move that brings those sources.
-pub(super) fn spans_of(shard: &Shard, extent: &DamageExtent) -> Option<Vec<KeySpan>> {
-    if !shard.has_tables() || shard.log.is_closed() {
-        return None;
+/// Responds to corrupt parts of SSTables. Returns whether lookups now avoid all of them. They do not yet if a
+/// part waits in [`Shard::bad_blocks`].
+#[must_use]
+pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outbox) -> bool {
+    let mut is_recorded = true;
+    let mut parts = Vec::new();
+    for damage in damage {
+        let Some(extent) = shard.engine.extent_of(damage) else { continue };
+        let is_by_key = shard.recovers_by_key && !extent.table.is_index_lost;
+        match &damage.part {
+            _ if shard.status.holes.includes(&extent.table) => {}
+            DamagedPart::Block(_) if is_by_key => {
+                is_recorded = false;
+                if extents::of_damage(shard, &extent, &KeySet::all()).is_some() {
+                    shard.bad_blocks.add(damage);
+                }
+            }
+            DamagedPart::Value { key, .. } if is_by_key => {
+                parts.push(LostPart { extent, keys: KeySet::from_iter([hash_of_key(key)]) });
+            }
+            _ => parts.push(LostPart { extent, keys: KeySet::all() }),
+        }
     }
-    let ring = shard.assignment.as_ref()?;
-    let partitions =
-        partitions_of(extent.table.group).filter(|at| ring.has_partition(*at) && shard.config.owns(*at));
-    let lost = |partition| match &extent.keys {
-        Some(keys) => span::within(partition, &keys.start, Some(&keys.end)),
-        None => span::of_partition(partition),
-    };
-    let boundaries = ring.replication_boundaries();
-    let spans = partitions.map(lost).filter(|keys| !span::is_empty(keys));
-    let spans: Vec<KeySpan> = spans.flat_map(|keys| span::split(keys, &boundaries)).collect();
-    let has_sole_replica = |keys: &KeySpan| ring.trees_in(keys).any(|tree| ring.is_sole_replica(tree));
-    if spans.is_empty() || spans.iter().any(has_sole_replica) {
-        return None;
+    shard.bad_blocks.read_next(&mut shard.ids, out);
+    open(shard, parts, out) && is_recorded
+}
+
+/// Opens the holes of the bad blocks that waited for these hashes. A block without any costs its whole range.
+pub(crate) fn on_key_hashes(
+    shard: &mut Shard,
+    ticket: FetchId,
+    mut hashes: BTreeMap<u32, Vec<u64>>,
+    out: &mut Outbox,
+) {
+    let Some(read) = shard.bad_blocks.take(ticket) else { return };
+    let mut parts = Vec::new();
+    for block in read.blocks {
+        let keys = hashes.remove(&block).map_or_else(KeySet::all, KeySet::from_iter);
+        let extent = shard.engine.extent_of(&Damage { sstable: read.table, part: DamagedPart::Block(block) });
+        parts.extend(extent.map(|extent| LostPart { extent, keys }));
     }
-    Some(spans)
+    open(shard, parts, out);
+    shard.bad_blocks.read_next(&mut shard.ids, out);
 }
 
 /// Opens the holes of some damage. Returns whether all of it is recorded now.
-pub(super) fn open(shard: &mut Shard, extents: Vec<DamageExtent>, out: &mut Outbox) -> bool {
+pub(super) fn open(shard: &mut Shard, parts: Vec<LostPart>, out: &mut Outbox) -> bool {
     let mut is_recorded = true;
-    let mut partitions = BTreeSet::new();
-    for mut extent in extents {
-        let known = shard.status.holes.damage_of(extent.table.id);
-        if known.is_some_and(|known| includes(known, &extent.table)) {
+    let mut bad_blocks: usize = shard.status.holes.damaged_tables().map(|table| table.blocks.len()).sum();
+    let mut by_sstable: BTreeMap<TableId, Vec<LostKeys>> = BTreeMap::new();
+    for LostPart { mut extent, mut keys } in parts {
+        if shard.status.holes.includes(&extent.table) {
             continue;
         }
-        if known.is_some_and(|known| known.blocks.len() >= BAD_BLOCKS_MAX) {
+        let known = shard.status.holes.damage_of(extent.table.id);
+        let is_limited = !shard.recovers_by_key || bad_blocks >= SHARD_BAD_BLOCKS_MAX;
+        if is_limited && known.is_some_and(|known| known.blocks.len() >= BAD_BLOCKS_MAX) {
             let table = DamagedTable { is_index_lost: true, blocks: BTreeSet::new(), ..extent.table };
             extent = DamageExtent { table, keys: None };
+            keys = KeySet::all();
         }
-        match spans_of(shard, &extent) {
-            Some(spans) => {
-                partitions.extend(spans.iter().map(|keys| keys.partition));
-                shard.status.open_holes(extent.table, spans);
+        match extents::of_damage(shard, &extent, &keys) {
+            Some(holes) => {
+                bad_blocks += extent.table.blocks.len();
+                by_sstable.entry(extent.table.id).or_default().extend(holes);
+                shard.status.holes.add_damage(extent.table);
             }
             None => is_recorded = false,
         }
+    }
+    let mut partitions = BTreeSet::new();
+    for (sstable, holes) in by_sstable {
+        let holes = if shard.recovers_by_key { extents::joined(holes) } else { holes };
+        partitions.extend(holes.iter().map(|hole| hole.span.partition));
+        shard.status.open_holes(HoleCause::Table, Some(sstable), holes);
     }
     if !partitions.is_empty() {
         shard.announce_loss(|partition| partitions.contains(&partition), out);
@@ -79,13 +109,10 @@ pub(super) fn open(shard: &mut Shard, extents: Vec<DamageExtent>, out: &mut Outb
     is_recorded
 }
 
-fn includes(known: &DamagedTable, found: &DamagedTable) -> bool {
-    known.is_index_lost || (!found.is_index_lost && found.blocks.is_subset(&known.blocks))
-}
-
 /// Tells the engine which SSTables are damaged. Repairs that started earlier no longer close their holes.
 pub(super) fn apply_damage(shard: &mut Shard, out: &mut Outbox) {
     shard.engine.set_damaged(shard.status.holes.damaged_tables().cloned().collect());
+    shard.engine.set_masks(shard.status.holes.masks());
     shard.status.holes.ticket = Some(shard.ids.ticket());
     shard.flush_if_due(out);
     shard.reports.storage(&shard.engine, out);

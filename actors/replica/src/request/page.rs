@@ -17,10 +17,10 @@ use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::Refusal;
 use anser_proto::pin::PinToken;
 use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
-use anser_proto::replicate::{KeySpan, PageEntry, PageKey, ReplicaReply};
+use anser_proto::replicate::{HolePage, KeySet, KeySpan, PageEntry, PageKey, ReadHole, ReplicaReply};
 use anser_proto::scan::{KeySelection, ListKeys};
 use anser_proto::sync::KeyRange;
-use anser_storage::{EntryPage, Scan, StoreKey, Stored};
+use anser_storage::{EntryPage, Scan, StoreKey, Stored, hash_of_key};
 use bytes::Bytes;
 
 /// Maximum number of keys in a page. [`crate::ShardLimits::page_bytes`] limits its size.
@@ -43,6 +43,8 @@ pub(super) enum PageFilter {
     After(Option<PageKey>),
     /// The keys between two stored keys.
     Span(KeySpan),
+    /// The keys that the requester's hole misses.
+    Hole(ReadHole),
     /// The keys of a range, except those with these fingerprints.
     Range { range: KeyRange, except: BTreeSet<u64> },
     /// The keys that a quorum scan selects. In a grouped keyspace it has key bounds.
@@ -81,6 +83,11 @@ impl PageRequest {
         matches!(self.filter, PageFilter::Listing(..))
     }
 
+    /// Whether the page has everything that is readable, even in a lost replica or beneath a hole.
+    fn is_loss_accepted(&self) -> bool {
+        matches!(self.filter, PageFilter::Hole(ReadHole { is_loss_accepted: true, .. }))
+    }
+
     pub fn is_foreground(&self) -> bool {
         matches!(self.filter, PageFilter::Listing(_, Some(KeyBounds { is_foreground: true, .. })))
     }
@@ -89,6 +96,7 @@ impl PageRequest {
     pub fn scan(&self, Bounds { from, to }: Bounds, page_bytes: usize) -> Scan {
         let PageFilter::Listing(_, Some(keys)) = &self.filter else {
             let scan = Scan::between(from, to, PAGE_ENTRIES_MAX, page_bytes);
+            let scan = if self.is_loss_accepted() { scan.with_hidden_entries() } else { scan };
             return if self.is_listing() { scan.with_whole_positions() } else { scan };
         };
         let scan = Scan::between(from, to, PAGE_ENTRIES_MAX.min(keys.listed_max as usize), page_bytes);
@@ -109,14 +117,15 @@ impl PageRequest {
 
     fn admit_current(&self, shard: &Shard) -> Result<(), Refusal> {
         let keyspace = match &self.filter {
-            PageFilter::After(_) | PageFilter::Span(_) => None,
+            PageFilter::After(_) | PageFilter::Span(_) | PageFilter::Hole(_) => None,
             PageFilter::Range { range, .. } => Some(range.keyspace),
             PageFilter::Listing(request, _) => {
                 return admit_listing(shard, &self.requester, request.keys.keyspace, self.gc_generation);
             }
         };
         // A rebuild lists the keys that it already has, to ask a remote source only for the rest.
-        if keyspace.is_none() || !self.is_from_self() {
+        let must_be_intact = keyspace.is_none() || !self.is_from_self();
+        if must_be_intact && !self.is_loss_accepted() {
             check_intact(shard, &self.requester, keyspace)?;
         }
         admit_transfer(shard, &self.requester, keyspace, self.gc_generation)
@@ -136,7 +145,7 @@ impl PageRequest {
             PageFilter::After(Some(last)) => {
                 Bounds { from: behind(last.keyspace, &last.key), to: partition_end(partition) }
             }
-            PageFilter::Span(keys) => {
+            PageFilter::Span(keys) | PageFilter::Hole(ReadHole { span: keys, .. }) => {
                 let KeySpan { from, to, .. } = span::within(partition, &keys.from, Some(&keys.to));
                 Bounds { from, to: Some(to) }
             }
@@ -162,10 +171,10 @@ impl PageRequest {
         }
     }
 
-    /// Whether the shard reads its own keys. It does so only for fingerprints and expiry times, and never
-    /// merges such a page.
+    /// Whether the shard reads its own keys for their fingerprints and expiry times. It never merges such a
+    /// page.
     fn is_from_self(&self) -> bool {
-        self.requester.from == self.requester.to
+        self.requester.from == self.requester.to && !self.is_loss_accepted()
     }
 
     /// Whether another replica asks, in order to merge the page. It gets the states that are due as stubs.
@@ -181,6 +190,7 @@ impl PageRequest {
         match &self.filter {
             PageFilter::After(_) | PageFilter::Span(_) => !self.is_from_self(),
             PageFilter::Range { except, .. } => !self.is_from_self() && is_missing(except, key, entry),
+            PageFilter::Hole(read) => read.keys.contains(hash_of_key(key.as_bytes())),
             PageFilter::Listing(request, _) => listing::needs_values(request, key, entry),
         }
     }
@@ -205,17 +215,18 @@ impl PageRequest {
         Ok(entries)
     }
 
-    /// The reply with a page. `has_hole` tells whether some keys in its range are lost.
+    /// The reply with a page. `with_hole` is the range of the page, if some keys in it may be lost.
     pub fn reply(
         &self,
         page: EntryPage<Stored>,
-        has_hole: bool,
+        with_hole: Option<&KeySpan>,
         shard: &Shard,
         due_by_ms: Option<u64>,
     ) -> Result<ReplicaReply, Refusal> {
+        let has_hole = with_hole.is_some() && !self.is_loss_accepted();
         let reply = match has_hole && !self.is_from_self() {
             true if self.is_listing() => return Err(Refusal::NotServing),
-            true => self.partial_reply(page, shard, due_by_ms),
+            true => self.partial_reply(page, with_hole, shard, due_by_ms),
             false => self.complete_reply(page, shard, due_by_ms),
         };
         reply.map_err(|_| Refusal::DiskFailed)
@@ -225,6 +236,7 @@ impl PageRequest {
     fn partial_reply(
         &self,
         page: EntryPage<Stored>,
+        with_hole: Option<&KeySpan>,
         shard: &Shard,
         due_by_ms: Option<u64>,
     ) -> Result<ReplicaReply, BadState> {
@@ -233,14 +245,20 @@ impl PageRequest {
         let is_sent = |(key, entry): &(StoreKey, Stored)| {
             let is_wanted = match &self.filter {
                 PageFilter::Range { except, .. } => is_missing(except, key, entry),
+                PageFilter::Hole(read) => read.keys.contains(hash_of_key(key.as_bytes())),
                 PageFilter::After(_) | PageFilter::Span(_) | PageFilter::Listing(..) => true,
             };
-            is_wanted && !shard.status.holes.lacks_key(self.requester.partition, key)
+            let is_refused =
+                with_hole.is_some() && shard.status.holes.lacks_key(self.requester.partition, key);
+            is_wanted && !is_refused
         };
-        Ok(ReplicaReply::PartialPage {
-            entries: self.page_entries(page.entries.into_iter().filter(is_sent), due_by_ms)?,
-            more,
-        })
+        let entries = self.page_entries(page.entries.into_iter().filter(is_sent), due_by_ms)?;
+        let PageFilter::Hole(read) = &self.filter else {
+            return Ok(ReplicaReply::PartialPage { entries, more });
+        };
+        let lacking =
+            with_hole.map_or_else(KeySet::none, |keys| shard.status.holes.lacking(keys, &read.keys));
+        Ok(ReplicaReply::HolePage(Box::new(HolePage { entries, more, lacking })))
     }
 
     fn complete_reply(
@@ -254,6 +272,7 @@ impl PageRequest {
                 entries: self.page_entries(page.entries.into_iter(), due_by_ms)?,
                 more: page.more,
             },
+            PageFilter::Hole(_) => self.partial_reply(page, None, shard, due_by_ms)?,
             PageFilter::Range { except, .. } => {
                 let last = if page.more { page.entries.last() } else { None };
                 let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);

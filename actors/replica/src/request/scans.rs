@@ -3,8 +3,9 @@
 //!
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
-//! Invariant: only an intact replica returns pages to other nodes, a page says whether it has a hole, and it
-//! is sent only once all of it is durable. The numbers of active, idle and waiting scans are bounded.
+//! Invariant: only an intact replica returns pages to other nodes, unless an operator has accepted a loss. A
+//! page says whether it has a hole, and is sent only once all of it is durable. The numbers of active, idle
+//! and waiting scans are bounded.
 
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
 use super::pins::UnreadablePin;
@@ -205,8 +206,8 @@ impl Scans {
                     let continues = page.more && !is_too_large && !request.is_foreground();
                     let covered =
                         before.map(|before| covered(before, page.more.then(|| remaining(&open.scan))));
-                    let has_hole = covered.is_some_and(|keys| shard.status.holes.lacks_part_of(&keys));
-                    match request.reply(page, has_hole, shard, due_by_ms) {
+                    let with_hole = covered.filter(|keys| shard.status.holes.lacks_part_of(keys));
+                    match request.reply(page, with_hole.as_ref(), shard, due_by_ms) {
                         Ok(reply) => shard.log.return_when_synced(&requester, reply, lsn, out),
                         Err(refusal) => return fail(shard, &request, refusal, out),
                     }

@@ -216,6 +216,17 @@ impl ShardAssignment {
         self.keyspaces.get(&tree.keyspace).is_some_and(|entry| entry.sole.contains(tree.partition))
     }
 
+    /// Those trees of a span that have no other replica.
+    pub fn sole_replicas_in<'a>(&'a self, keys: &'a KeySpan) -> impl Iterator<Item = TreeId> + 'a {
+        let sole = self.trees_of(keys.partition).filter(|tree| self.is_sole_replica(*tree));
+        sole.filter(|tree| span::overlap(keys, &span::of_tree(*tree)))
+    }
+
+    /// Whether some keys of a span have no other replica.
+    pub fn has_sole_replica_in(&self, keys: &KeySpan) -> bool {
+        self.sole_replicas_in(keys).next().is_some()
+    }
+
     /// The trees that have no other replica.
     pub fn sole_replicas(&self) -> impl Iterator<Item = TreeId> + '_ {
         self.keyspaces.iter().flat_map(|(&keyspace, entry)| {
@@ -282,6 +293,11 @@ impl ShardAssignment {
         let members =
             entry.flat_map(move |entry| self.record.placement.replicas(&entry.replicas, tree.partition));
         members.map(|member| member.node)
+    }
+
+    /// The trees of a partition in all keyspaces, whether or not this shard holds them.
+    pub fn all_trees_of(&self, partition: PartitionId) -> impl Iterator<Item = TreeId> + '_ {
+        self.keyspaces.keys().map(move |&keyspace| TreeId { partition, keyspace })
     }
 
     /// The trees of a partition for which this shard accepts writes.

@@ -5,7 +5,16 @@ use anser_machine::{Outbox, PinEnd};
 use anser_model::PartitionId;
 use anser_proto::Refusal;
 
+/// More records than a log can hold.
+const LOST_END_RECORDS: u64 = 1 << 32;
+
 impl Shard {
+    /// The log length that peers remember. A lost end counts as more records than it can have had. The peers
+    /// would otherwise take the data directory for an older copy, and have it quarantined.
+    pub fn reported_log_length(&self) -> u64 {
+        self.log.synced_records().saturating_add(u64::from(self.status.lost_log_ends) * LOST_END_RECORDS)
+    }
+
     /// Saves and publishes a loss that the status has just recorded, ahead of any write that no longer builds
     /// on the lost data.
     pub fn announce_loss(&mut self, is_affected: impl Fn(PartitionId) -> bool, out: &mut Outbox) {

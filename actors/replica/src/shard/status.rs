@@ -15,15 +15,16 @@ use super::fence::Fence;
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{DamagedTable, DiskRequest, Outbox, PartitionGroup, ReplicaSummary, SlotName};
+use anser_machine::{
+    DiskRequest, HoleCause, HoleReport, Outbox, PartitionGroup, ReplicaSummary, SlotName, TableId,
+};
 use anser_model::merkle::TreeId;
 use anser_model::ring::MoveProgress;
 use anser_model::{DirectoryId, PartitionId};
-use anser_proto::replicate::KeySpan;
 use anser_storage::Engine;
 use bytes::Bytes;
-pub(crate) use holes::HoleId;
 use holes::Holes;
+pub(crate) use holes::{HoleId, LostKeys};
 use slot::{Slot, SlotV1, SlotV2};
 use sole_replicas::LostSoleReplicas;
 use writers::Writers;
@@ -55,6 +56,8 @@ pub(crate) struct ReplicaStatus {
     /// The number of the save that records the last wipe.
     wipe_save: u64,
     pub holes: Holes,
+    /// How many starts have found that an unknown number of records is missing at the end of the log.
+    pub lost_log_ends: u32,
     /// They share the slot, so that one save records a loss and discards the affected IDs.
     pub writers: Writers,
     /// The number of the last save that changed the writer IDs.
@@ -74,7 +77,7 @@ impl ReplicaStatus {
     /// format.
     pub fn decode(slot: Option<&[u8]>) -> Option<ReplicaStatus> {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
-        let Slot { replicas: slot, writers, holes } = Slot::decode(slot)?;
+        let Slot { replicas: slot, writers, holes, keys, lost_log_ends } = Slot::decode(slot)?;
         let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
         let lost_sole = LostSoleReplicas::restored(lost_sole);
         Some(ReplicaStatus {
@@ -84,7 +87,8 @@ impl ReplicaStatus {
             lost_sole,
             discarded: wiping,
             writers: Writers::restored(writers),
-            holes: Holes::restored(holes),
+            holes: Holes::restored(holes, keys),
+            lost_log_ends,
             ..ReplicaStatus::intact()
         })
     }
@@ -155,10 +159,18 @@ impl ReplicaStatus {
 
     /// Marks the replicas as lost that became the only ones before their rebuild could finish, or their holes
     /// were filled. A transfer without sources for them would otherwise let them serve without their data.
-    pub fn lose_new_sole_replicas(&mut self, previous: &ShardAssignment, ring: &ShardAssignment) {
+    ///
+    /// If the shard `recovers_by_key`, such a hole waits for an operator by itself.
+    pub fn lose_new_sole_replicas(
+        &mut self,
+        previous: &ShardAssignment,
+        ring: &ShardAssignment,
+        recovers_by_key: bool,
+    ) {
         let unfinished: BTreeSet<PartitionId> = self.needing_rebuild().collect();
         let is_new_loss = |tree: &TreeId| {
-            (unfinished.contains(&tree.partition) || self.holes.lacks_part_of(&span::of_tree(*tree)))
+            (unfinished.contains(&tree.partition)
+                || (!recovers_by_key && self.holes.lacks_part_of(&span::of_tree(*tree))))
                 && previous.has_keyspace(tree.keyspace)
                 && !previous.is_sole_replica(*tree)
         };
@@ -212,10 +224,10 @@ impl ReplicaStatus {
         self.lost.iter().copied().filter(|partition| !self.rebuilt.contains_key(partition))
     }
 
-    /// Records damage, and opens its holes. The caller must save the change immediately.
-    pub fn open_holes(&mut self, damage: DamagedTable, spans: Vec<KeySpan>) {
-        spans.iter().for_each(|keys| self.writers.discard(keys.partition));
-        self.holes.open(damage, spans);
+    /// Opens holes. The caller must save the change immediately.
+    pub fn open_holes(&mut self, cause: HoleCause, sstable: Option<TableId>, parts: Vec<LostKeys>) {
+        parts.iter().for_each(|part| self.writers.discard(part.span.partition));
+        self.holes.open(cause, sstable, parts);
     }
 
     /// Whether a hole is not durably recorded yet. No memtable is flushed meanwhile.
@@ -318,7 +330,9 @@ impl ReplicaStatus {
         self.has_unsaved_loss = false;
         self.fence_save.get_or_insert(saves_started);
         let replicas = SlotV2 { content, fence: self.fence, lost_sole };
-        Slot { replicas, writers, holes: self.holes.begin_save(saves_started) }.encode()
+        self.holes.begin_save(saves_started);
+        let (holes, keys) = self.holes.stored();
+        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends }.encode()
     }
 
     /// The oldest save in flight is durable. Returns whether more partitions serve now.
@@ -341,11 +355,22 @@ impl ReplicaStatus {
         let mut summary = ReplicaSummary {
             is_unfenced,
             holes: u32::try_from(self.holes.len()).unwrap_or(u32::MAX),
-            hole_partitions: self.holes.unfilled().map(|keys| keys.partition).collect(),
+            hole_partitions: self.holes.unfilled().map(|(keys, _)| keys.partition).collect(),
+            open_holes: self.holes.reports(ring),
             holes_found: self.holes.found,
             holes_repaired: self.holes.repaired,
             ..ReplicaSummary::default()
         };
+        for &HoleReport { tree, cause, keys } in &summary.open_holes {
+            let is_sole = ring.is_sole_replica(tree);
+            if is_sole {
+                summary.damaged_sole_replicas.insert(tree);
+            }
+            let serves_nothing = cause == HoleCause::UnknownLogKeys && keys.is_none();
+            if serves_nothing && (!is_sole || ring.is_unreplicated(tree.partition)) {
+                summary.lost_with_log.insert(tree.partition);
+            }
+        }
         for partition in ring.partitions() {
             if self.serves(partition) {
                 summary.serving += 1;

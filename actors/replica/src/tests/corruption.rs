@@ -1,4 +1,5 @@
-//! A corrupt SSTable opens holes, except in a sole replica. The tests in `holes` follow them to their repair.
+//! A corrupt SSTable opens holes, except in a sole replica at protocol 5. The tests in `holes`
+//! follow them to their repair.
 
 use super::rebuild::rebuild_from_empty_peers;
 use super::*;

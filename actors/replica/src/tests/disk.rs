@@ -6,12 +6,13 @@ use anser_machine::{
 };
 use anser_model::merkle::TreeId;
 use anser_storage::conformance::table_store::MemoryTables;
-use anser_storage::record;
 use anser_storage::store::recovery;
 use anser_storage::table::{self, block, chunk};
+use anser_storage::{hash_of_key, record};
 use bytes::Bytes;
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 const FIRST_INDEX: Damage = Damage { sstable: TableId(1), part: DamagedPart::Index };
@@ -24,6 +25,15 @@ pub fn group_corrupt() -> Feedback {
 /// A compaction could not read the first SSTable.
 pub fn group_unreadable() -> Feedback {
     Feedback::GroupUnreadable { group: 0, damage: FIRST_INDEX }
+}
+
+/// The hashes of the keys that a block had before the flip of a bit in its first chunk.
+fn hashes_in(store: &MemoryTables, table: TableId, number: u32) -> Option<(u32, Vec<u64>)> {
+    store.flip_bit(table, number);
+    let content = recovery::read_block(&store.chunks, table, number);
+    store.flip_bit(table, number);
+    let entries = block::entries(&content.ok()?).ok()?;
+    Some((number, entries.iter().map(|(key, _)| hash_of_key(key)).collect()))
 }
 
 /// An SSTable's metadata and chunks.
@@ -53,6 +63,8 @@ pub struct FakeDisk {
     pub bad_blocks: bool,
     /// Makes block reads fail with an I/O error.
     pub refuses_blocks: bool,
+    /// Whether the directory has format 12, in which SSTables have the hashes of their keys.
+    pub has_key_hashes: bool,
     /// The log is truncated through this position.
     dropped: Option<Lsn>,
 }
@@ -146,8 +158,6 @@ impl FakeDisk {
                 let chunks = finished.chunks.into_iter().map(Bytes::from).collect();
                 // The test ring is so small that all partitions are in one group.
                 let age = id.0;
-                let meta = finished.meta;
-                let dropped = GroupTrees::new();
                 let listed = StoredTable {
                     id,
                     group: 0,
@@ -156,8 +166,8 @@ impl FakeDisk {
                     data_bytes: frozen.entries.iter().map(|(_, stored)| stored.state.len() as u64).sum(),
                     obsoletes: 0,
                     pruned: age,
-                    dropped,
-                    meta,
+                    dropped: GroupTrees::new(),
+                    meta: finished.meta,
                 };
                 self.tables.push(Table { listed: listed.clone(), chunks });
                 self.truncate_log(through);
@@ -172,6 +182,9 @@ impl FakeDisk {
                 if !self.tables.iter().any(|data_bytes| data_bytes.listed.id == table) =>
             {
                 Feedback::TableGone { ticket }
+            }
+            DiskRequest::FetchKeyHashes { ticket, table, blocks } if self.has_key_hashes => {
+                Feedback::KeyHashes { ticket, hashes: Some(self.key_hashes(table, blocks)) }
             }
             DiskRequest::Save { slot: SlotName::ReplicaStatus, bytes } => {
                 self.status_slot = Some(bytes);
@@ -205,6 +218,11 @@ impl FakeDisk {
             }
             other => panic!("{other:?}"),
         })
+    }
+
+    fn key_hashes(&self, table: TableId, blocks: RangeInclusive<u32>) -> BTreeMap<u32, Vec<u64>> {
+        let store = self.store.as_deref().unwrap().borrow();
+        blocks.filter_map(|number| hashes_in(&store, table, number)).collect()
     }
 
     fn truncate_log(&mut self, through: Lsn) {

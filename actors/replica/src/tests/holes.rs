@@ -1,20 +1,25 @@
 //! Corruption opens a hole, which peers fill and a repair closes. The shard runs on the real table formats.
 
+mod accepted;
+mod by_key;
 mod closing;
 mod histories;
+mod lost_records;
 mod opening;
 mod sources;
 
 use super::rebuild::page;
 use super::*;
 use crate::span;
-use anser_machine::{CompactionInputs, Damage, Separation, TableId};
+use anser_machine::{CompactionInputs, Damage, HoleCause, Separation, TableId};
 use anser_model::PartitionId;
 use anser_model::merkle::{Fingerprint, HashSum, MerkleTree};
-use anser_proto::replicate::KeySpan;
-use anser_storage::StoreKey;
+use anser_proto::Version;
+use anser_proto::replicate::{HolePage, KeySet, KeySpan, ReadHole};
 use anser_storage::conformance::shard::noise;
 use anser_storage::conformance::table_store::MemoryTables;
+use anser_storage::record::{self, HashedKey, LossRecord};
+use anser_storage::{StoreKey, hash_of_key};
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 
@@ -62,7 +67,80 @@ impl Node {
     fn start(mut config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {
         config.limits.engine.cache_bytes = 0;
         config.limits.separation = Separation { table_bytes_min: 0, ..Separation::default() };
-        Bench::with_ring(config, disk, ring)
+        let mut bench = Bench::cold(config, disk);
+        if bench.disk.has_key_hashes {
+            bench.step(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
+        }
+        bench.change_ring(ring);
+        bench.timeout();
+        bench.recover();
+        bench
+    }
+
+    /// Raises the cluster protocol from 5 to 6.
+    fn upgrade(&mut self) {
+        self.bench.disk.has_key_hashes = true;
+        self.bench.step(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
+    }
+
+    fn upgraded(mut self) -> Node {
+        self.upgrade();
+        self
+    }
+
+    fn hashes(&self, names: &[&str]) -> KeySet {
+        names.iter().map(|name| hash_of_key(self.stored_key(name).as_bytes())).collect()
+    }
+
+    /// Overwrites a key here and on the peers.
+    fn overwrite(&mut self, name: &str, counter: u64) {
+        self.put(name, successor(&self.peers[name], counter, VersionBody::Value(noise(counter, 10))));
+    }
+
+    /// Replaces an unflushed record with the loss record of its key.
+    fn lose_record(&mut self, index: usize) {
+        let logged = &mut self.bench.disk.synced[index];
+        let key = record::decode(&logged.bytes).unwrap().key;
+        logged.bytes = LossRecord::Key(HashedKey::of(key.as_bytes()).unwrap()).encode();
+    }
+
+    /// Replaces the unflushed records from this one on with one loss of unknown keys.
+    fn lose_log_from(&mut self, index: usize) {
+        self.bench.disk.synced.truncate(index + 1);
+        self.bench.disk.synced[index].bytes = LossRecord::UnknownKeys.encode();
+    }
+
+    /// Crashes, and completes the recovery.
+    fn restart(&mut self) {
+        self.crash();
+        self.bench.run_until_idle();
+    }
+
+    /// The page of a peer that has a hole in the keys `lost`.
+    fn hole_page(&self, read: &ReadHole, lost: &KeySet) -> Body {
+        let mut entries = self.peer_entries(&read.span);
+        entries.retain(|entry| {
+            let hash = hash_of_key(StoreKey::of(&self.bench.ring, KEYSPACE, &entry.place.key).as_bytes());
+            read.keys.contains(hash) && !lost.contains(hash)
+        });
+        let lacking = if read.is_loss_accepted { KeySet::none() } else { lost.intersection(&read.keys) };
+        Body::Replicated(ReplicaReply::HolePage(Box::new(HolePage { entries, more: None, lacking })))
+    }
+
+    /// Answers for twenty seconds as nodes 2 and 3, which have lost these keys.
+    fn fetch_from_damaged(&mut self, second: &KeySet, third: &KeySet) {
+        for _ in 0..ROUNDS_MAX {
+            for asked in self.bench.asked() {
+                let Body::Replicate(ReplicaRequest::ReadHole(read)) = &asked.body else {
+                    panic!("{asked:?}")
+                };
+                let lost = if asked.to.node == member(2).node { second } else { third };
+                let page = self.hole_page(read, lost);
+                self.bench.answer(&asked, page);
+            }
+            self.bench.run_until_idle();
+            self.bench.pass_ms(100);
+        }
     }
 
     /// A shard with [`KEYS`] keys in one SSTable. Its peers have the same.
@@ -193,6 +271,10 @@ impl Node {
             Body::Replicate(ReplicaRequest::ReadPage { partition, after: None, .. }) => {
                 span::of_partition(*partition)
             }
+            Body::Replicate(ReplicaRequest::ReadHole(read)) => {
+                let page = self.hole_page(read, &KeySet::none());
+                return drop(self.bench.answer(asked, page));
+            }
             Body::Replicate(ReplicaRequest::ReadRange { .. }) => {
                 return drop(self.bench.answer(asked, super::repair::range(Vec::new(), None)));
             }
@@ -284,6 +366,15 @@ impl Node {
 /// A shard with a hole at key 0.
 fn with_hole() -> Node {
     let mut node = Node::filled(ring(), SMALL_BYTES);
+    node.open_hole("k0");
+    node
+}
+
+/// A shard at protocol 6 that has lost one block with newer versions of the first keys.
+fn with_lost_overwrites(ring: Record, keys: u64) -> Node {
+    let mut node = Node::filled(ring, SMALL_BYTES).upgraded();
+    (0..keys).for_each(|number| node.overwrite(&name(number), 500 + number));
+    node.flush();
     node.open_hole("k0");
     node
 }

@@ -3,6 +3,8 @@
 //! Invariant: progress counts only within one epoch. It is not persisted: after a restart the job starts
 //! over, although the merged data stays.
 
+mod by_key;
+
 use super::full_read::FullRead;
 use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::{GRACE_MS, Sources};
@@ -11,7 +13,9 @@ use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::{NodeId, PartitionId, RingVersion, backoff};
 use anser_proto::Tick;
-use anser_proto::replicate::{KeySpan, PageKey};
+use anser_proto::replicate::{KeySet, KeySpan, PageKey};
+pub(super) use by_key::AcceptedKeys;
+use by_key::PartialSources;
 
 /// Backoff from a source after a failed session.
 const RETRY_MS: u64 = 50;
@@ -68,6 +72,11 @@ pub(super) struct TransferJob {
     pub fallbacks: Option<BTreeSet<NodeId>>,
     /// After an operator has accepted a loss, the only replicas that the job must read in full.
     pub intact: Option<BTreeSet<NodeId>>,
+    /// The keys that a hole misses, if the sources count for each separately.
+    pub missing: Option<KeySet>,
+    /// For such a hole, this takes the place of `intact`.
+    pub accepted: Option<AcceptedKeys>,
+    partial: PartialSources,
     read: BTreeSet<(NodeId, Scope)>,
     /// The scopes that were read apart from the holes of their source.
     read_around_holes: BTreeSet<(NodeId, Scope)>,
@@ -91,6 +100,9 @@ impl TransferJob {
             skips_optional_source,
             fallbacks: None,
             intact: None,
+            missing: None,
+            accepted: None,
+            partial: PartialSources::default(),
             read,
             read_around_holes: BTreeSet::new(),
             lost,
@@ -100,7 +112,11 @@ impl TransferJob {
 
     /// The same job without its progress. The grace period and an accepted loss still apply.
     pub fn restarted(&self, epoch: RingVersion, now: Tick) -> TransferJob {
-        TransferJob { intact: self.intact.clone(), ..TransferJob::new(epoch, self.grace_started_at, now) }
+        TransferJob {
+            intact: self.intact.clone(),
+            accepted: self.accepted.clone(),
+            ..TransferJob::new(epoch, self.grace_started_at, now)
+        }
     }
 
     /// Restarts the grace period when the job first gets a slot. Time in the queue says nothing about its
@@ -167,6 +183,7 @@ impl TransferJob {
         let fallback = self.fallbacks.iter().flatten().next();
         let mut candidates = match fallback {
             Some(fallback) => [*fallback].into(),
+            None if self.missing.as_ref().is_some_and(KeySet::is_empty) => return Choice::Complete,
             None if self.has_read_enough(sources, is_grace_over) => return Choice::Complete,
             None => {
                 sources.candidates(|node| self.unread_scope(sources, *node).is_none(), dead, is_grace_over)
@@ -215,8 +232,9 @@ impl TransferJob {
     pub fn start_full_read(&mut self, now: Tick, source: NodeId, keys: KeySpan, merges: bool) -> Session {
         self.is_running = true;
         // The cursor never passes a hole, so each retry would otherwise fetch all keys behind it again.
-        let stops_at_hole = self.has_met_hole(source, keys.partition);
-        let read = FullRead::new(keys, self.history.entry(source).or_default().cursor.clone(), merges);
+        let stops_at_hole = self.missing.is_none() && self.has_met_hole(source, keys.partition);
+        let mut read = FullRead::new(keys, self.history.entry(source).or_default().cursor.clone(), merges);
+        read.wanted = self.wanted_from(source);
         let mut session = Session::full_read(source, read, self.page_timeout_ms(source), now);
         session.stops_at_hole = stops_at_hole;
         session
@@ -233,6 +251,11 @@ impl TransferJob {
     /// Data from `source` has become durable, up to `cursor` if there is more: ends its backoff.
     pub fn on_progress(&mut self, source: NodeId, cursor: Option<PageKey>) {
         let past = self.history.entry(source).or_default();
+        if self.partial.lacking.contains_key(&source) {
+            // The pages before its hole were read before, so the source remains stalled.
+            past.cursor = cursor;
+            return;
+        }
         // The longer page timeout stays, since it may be the reason why this page has arrived.
         *past = SourceState { timeouts: past.timeouts, cursor, ..SourceState::default() };
     }
@@ -273,9 +296,14 @@ impl TransferJob {
     /// votes.
     pub fn on_source_lost(&mut self, source: NodeId) {
         if self.lost.insert(source) {
-            self.read.clear();
-            self.history.values_mut().for_each(|past| past.cursor = None);
+            self.forget_reads();
         }
+    }
+
+    fn forget_reads(&mut self) {
+        self.read.clear();
+        self.partial.read.clear();
+        self.history.values_mut().for_each(|past| past.cursor = None);
     }
 
     /// The sources that have been failing for a long time.

@@ -7,7 +7,7 @@
 //! Deliberately absent: completing a move, which takes a ring change.
 
 use super::budget::Priority;
-use super::job::{Choice, TransferJob};
+use super::job::{AcceptedKeys, Choice, TransferJob};
 use super::may_run_jobs;
 use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::Sources;
@@ -15,15 +15,21 @@ use crate::shard::assignment::{IncomingMove, ShardAssignment};
 use crate::shard::{HoleId, Shard, ShardNotice};
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{IncomingTransfers, Peers};
+use anser_machine::{AcceptedLoss, IncomingTransfers, Now, Peers};
 use anser_model::ring::{MoveProgress, Replicas};
-use anser_model::{NodeId, PartitionId};
+use anser_model::{Hlc, NodeId, PartitionId};
 use anser_proto::gossip::PeerState;
-use anser_proto::replicate::{KeySpan, PageKey};
+use anser_proto::replicate::{KeySet, KeySpan, PageKey};
 use anser_proto::{Refusal, Tick};
 
 /// Interval between checks for stalled rebuilds.
 const STALL_CHECK_MS: u64 = 1_000;
+/// Each filled hole rewrites the status slot. If that lists more keys, holes are filled in batches.
+const SMALL_SLOT_KEYS_MAX: usize = 16 << 10;
+const FILL_BATCH_MS: u64 = 1_000;
+/// How long a rebuild waits for the other nodes to learn of an accepted loss too. A hole would otherwise take
+/// the rebuilt replica for an intact source, and purge the entries that it hides.
+const ACCEPTANCE_SPREAD_MS: u64 = 1_000;
 
 /// Identifies a job by its purpose and partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +77,11 @@ fn fails_a_move(ring: &ShardAssignment, hole: &KeySpan) -> bool {
     joined.any(|incoming| ring.trees_in(hole).any(|tree| incoming.trees.contains(&tree)))
 }
 
+/// The current replicas of some keys, including the local one.
+fn replicas_of(ring: &ShardAssignment, keys: &KeySpan) -> BTreeSet<NodeId> {
+    ring.trees_in(keys).flat_map(|tree| ring.current_replicas(tree)).collect()
+}
+
 /// The nodes that a rebuild of some keys reads if they answer.
 fn optional_sources(
     ring: &ShardAssignment,
@@ -79,8 +90,7 @@ fn optional_sources(
     intact: Option<&BTreeSet<NodeId>>,
 ) -> BTreeSet<NodeId> {
     let keys = id.keys();
-    let replicas: BTreeSet<NodeId> =
-        ring.trees_in(&keys).flat_map(|tree| ring.current_replicas(tree)).collect();
+    let replicas = replicas_of(ring, &keys);
     // A hole in hints has no source.
     let mut nodes = if replicas.is_empty() { BTreeSet::new() } else { ring.fallbacks(keys.partition) };
     // This node may be a fallback of one keyspace, and a replica of another with more replicas.
@@ -99,6 +109,8 @@ pub(super) struct Jobs {
     /// Fallback nodes that failed to return their hints. All rebuilds skip them, until none is left.
     unavailable_fallbacks: BTreeSet<NodeId>,
     stalls_checked_at: Tick,
+    /// When the last batch of holes was filled.
+    filled_at: Tick,
 }
 
 impl Jobs {
@@ -121,22 +133,30 @@ impl Jobs {
         }
         let lost =
             shard.status.needing_rebuild().filter(|at| !ring.is_unreplicated(*at) && !ring.is_joining(*at));
-        let holes = shard.status.holes.needing_fetch().filter(|(_, keys)| !fails_a_move(ring, keys));
-        let wanted = (lost.filter(|at| ring.holds(*at)).map(JobId::Rebuild))
-            .chain(holes.map(|(hole, keys)| JobId::Fill(hole, keys.clone())))
+        let holes = shard.status.holes.needing_fetch().filter(|(_, keys, _)| !fails_a_move(ring, keys));
+        let fills = holes.map(|(hole, keys, missing)| {
+            (JobId::Fill(hole, keys.clone()), shard.recovers_by_key.then(|| missing.clone()))
+        });
+        let others = (lost.filter(|at| ring.holds(*at)).map(JobId::Rebuild))
             .chain(unverified.cloned().map(JobId::Verify));
-        for id in wanted {
+        for (id, missing) in fills.chain(others.map(|id| (id, None))) {
             let partition = id.keys().partition;
             let epoch = ring.partition_epoch(partition);
             if !may_run_jobs(shard) || self.jobs.contains_key(&id) {
                 continue;
             }
-            let job = match old.remove(&id) {
+            // A job starts over when the cluster protocol changes how its sources count.
+            let mut job = match old.remove(&id).filter(|job| job.missing.is_some() == missing.is_some()) {
                 Some(job) if job.epoch == epoch => job,
                 Some(job) => job.restarted(epoch, now),
                 None => TransferJob::new(epoch, now, now),
             };
-            self.jobs.insert(id, job);
+            // Without any source, the job would be complete at once.
+            let needs_operator = missing.is_some() && ring.has_sole_replica_in(&id.keys());
+            if !needs_operator || job.accepted.is_some() {
+                job.missing = missing;
+                self.jobs.insert(id, job);
+            }
         }
     }
 
@@ -164,6 +184,11 @@ impl Jobs {
         let job = self.jobs.get_mut(id)?;
         let ring = shard.assignment.as_ref()?;
         let sources = match id.rebuilt_partition() {
+            Some(partition) if job.accepted.is_some() => {
+                let mut replicas = replicas_of(ring, &id.keys());
+                replicas.retain(|node| ring.is_member(node));
+                return Some(job.choose_among_all(now, &replicas, Scope::Partition(partition)));
+            }
             Some(_) => {
                 let intact = job.intact.as_ref();
                 let fallbacks =
@@ -176,7 +201,11 @@ impl Jobs {
                 let has_hole = |node| job.has_met_hole(node, id.keys().partition);
                 let is_further = |node| job.has_fully_read_another(node);
                 let sources = if may_diff { sources.with_diffs(ring, is_further, has_hole) } else { sources };
-                job.note_sources_with_holes(&sources);
+                if job.missing.is_some() {
+                    job.narrow(now, &sources, shard.status.holes.room_for_keys());
+                } else {
+                    job.note_sources_with_holes(&sources);
+                }
                 Some(sources)
             }
             None => {
@@ -204,6 +233,13 @@ impl Jobs {
         }
         let choice = self.choose(shard, now, id)?;
         let job = self.jobs.get_mut(id)?;
+        if let (JobId::Fill(hole, _), Some(missing)) = (id, &job.missing)
+            && !missing.is_empty()
+        {
+            shard.status.holes.fill(*hole, missing);
+        }
+        let next_batch_at = self.filled_at.plus_ms(FILL_BATCH_MS);
+        let is_between_batches = self.filled_at < now && now < next_batch_at;
         match (choice, id) {
             (Choice::Read(source, Scope::Tree(tree)), _) => {
                 return Some(job.start_diff(now, source, tree, id.priority() == Priority::Rebuild));
@@ -217,8 +253,19 @@ impl Jobs {
                 shard.status.finish_rebuild(*partition);
                 self.jobs.remove(id);
             }
+            (Choice::Complete, JobId::Fill(..))
+                if is_between_batches && shard.status.holes.listed_keys() > SMALL_SLOT_KEYS_MAX =>
+            {
+                job.ready_at = Some(next_batch_at);
+            }
             (Choice::Complete, JobId::Fill(hole, _)) => {
-                shard.status.holes.fill(*hole);
+                let left = job.keys_left();
+                shard.status.holes.fill(*hole, &left);
+                if !left.is_empty() {
+                    // They need a new job.
+                    shard.notify(ShardNotice::StatusChanged);
+                }
+                self.filled_at = now;
                 self.jobs.remove(id);
             }
             (Choice::Complete, JobId::Verify(keys)) => {
@@ -254,6 +301,9 @@ impl Jobs {
         outcome: Outcome,
     ) {
         let Some(job) = self.jobs.get_mut(id) else { return };
+        if let Some(wanted) = session.wanted() {
+            job.on_keys_read(session.source, wanted.lacking(), outcome);
+        }
         if job.on_session_end(now, session.source, session.scope, outcome) && job.intact.is_none() {
             self.unavailable_fallbacks.insert(session.source);
         }
@@ -276,14 +326,48 @@ impl Jobs {
     }
 
     /// Limits the current rebuilds of some partitions to the given sources, and restarts those that wait.
-    pub fn restrict_sources(&mut self, now: Tick, intact: &BTreeMap<PartitionId, BTreeSet<NodeId>>) {
-        for (id, job) in &mut self.jobs {
+    pub fn restrict_sources(
+        &mut self,
+        shard: &Shard,
+        now: Tick,
+        intact: &BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    ) {
+        for (id, job) in self.jobs.iter_mut().filter(|(_, job)| job.missing.is_none()) {
             if let Some(nodes) = id.rebuilt_partition().and_then(|at| intact.get(&at)) {
+                let is_news = job.intact.is_none();
                 job.intact = Some(nodes.clone());
                 job.fallbacks = None;
                 if !job.is_running {
                     *job = job.restarted(job.epoch, now);
                 }
+                if is_news && shard.recovers_by_key {
+                    job.ready_at = Some(now.plus_ms(ACCEPTANCE_SPREAD_MS));
+                }
+            }
+        }
+    }
+
+    /// Has the holes take whatever is readable of their keys without enough sources. The jobs must then be
+    /// planned again.
+    pub fn accept_lost_keys(&mut self, shard: &Shard, now: Now, loss: &AcceptedLoss) {
+        let Some(ring) = &shard.assignment else { return };
+        // Ballots follow the clocks of their proposers.
+        let ballot_floor = Hlc::from_ms(now.wall_ms.saturating_add(shard.config.limits.max_drift_ms));
+        for (hole, span, missing) in shard.status.holes.needing_fetch() {
+            let id = JobId::Fill(hole, span.clone());
+            let keys = match (self.jobs.get(&id), loss.whole.get(&span.partition)) {
+                (Some(job), _) if job.accepted.is_some() => continue,
+                _ if ring.sole_replicas_in(span).any(|tree| loss.gone.contains(&tree)) => missing.clone(),
+                (Some(job), Some(intact)) => {
+                    job.keys_without_sources(&Sources::of_rebuild(ring, shard.node(), span, None), intact)
+                }
+                _ => KeySet::none(),
+            };
+            if !keys.is_empty() {
+                let mut job = TransferJob::new(ring.partition_epoch(span.partition), now.tick, now.tick);
+                job.missing = Some(missing.clone());
+                job.accepted = Some(AcceptedKeys { keys, ballot_floor });
+                self.jobs.insert(id, job);
             }
         }
     }

@@ -13,6 +13,7 @@
 use super::budget::Link;
 use super::full_read::FullRead;
 use super::merkle_diff::{MerkleDiff, Side};
+use super::wanted_keys::WantedKeys;
 use crate::ids::OpTag;
 use crate::request::{KeyAction, KeyOperation, ShardRequests};
 use crate::shard::Shard;
@@ -211,6 +212,11 @@ impl Session {
         if let Reader::Diff(diff) = &self.reader { diff.listed_keys } else { 0 }
     }
 
+    /// The keys that the session asks for, if its source counts for each separately.
+    pub fn wanted(&self) -> Option<&WantedKeys> {
+        if let Reader::Full(read) = &self.reader { read.wanted.as_ref() } else { None }
+    }
+
     pub fn awaits(&self, id: OpId) -> bool {
         matches!(self.state, State::Reading { op, .. } | State::Merging { op, .. } if op == id)
     }
@@ -332,11 +338,13 @@ impl Session {
                 // Reading moves the cursor behind the page. The copy allows a repetition if its merge is
                 // refused.
                 self.reader_before = (side == Side::Source).then(|| self.reader.clone());
+                let has_values =
+                    from != shard.node() || self.wanted().is_some_and(WantedKeys::is_loss_accepted);
                 match self.read(shard, reply) {
                     None => Some(Err(Failure::of(side, Refusal::NotServing))),
                     Some(entries) if entries.is_empty() => self.on_page_durable(shard, now, out),
-                    // The shard's own pages omit large values, so they must never be merged (I-104).
-                    Some(_) if from == shard.node() => Some(Err(Failure::ABORTED)),
+                    // The shard's other pages for itself omit large values, and must never be merged (I-104).
+                    Some(_) if !has_values => Some(Err(Failure::ABORTED)),
                     Some(entries) => self.merge(
                         shard,
                         requests,
@@ -383,7 +391,11 @@ impl Session {
             self.compared_through = Some(shard.log.last());
         }
         // The keys around a hole are still merged, since the source may have their last copy.
-        self.has_met_hole |= matches!(reply, ReplicaReply::PartialPage { .. });
+        self.has_met_hole |= match &reply {
+            ReplicaReply::PartialPage { .. } => true,
+            ReplicaReply::HolePage(page) => !page.lacking.is_empty(),
+            _ => false,
+        };
         match &mut self.reader {
             Reader::Diff(diff) => diff.on_reply(shard, reply),
             Reader::Full(read) => read.on_reply(shard, reply),

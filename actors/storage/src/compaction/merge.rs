@@ -347,6 +347,7 @@ impl Compaction {
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), CompactionError> {
         if self.repairing.is_some() {
+            self.turn_to_oldest_run(store)?;
             return self.carrier_entry().map_or(Ok(()), |(key, state)| self.push(store, key, state, next_id));
         }
         let has_no_merkle_deltas = self.deltas.iter().all(|(_, delta)| delta.leaves().is_empty());
@@ -431,10 +432,10 @@ impl Compaction {
     fn end_table(&mut self, store: &impl ChunkStore, next: Option<TreeId>) -> Result<(), CompactionError> {
         if let Some(table) = self.writing.take() {
             let sizes = self.relocation.end_table(store)?;
-            let mut deltas = self.deltas.take_before(next);
-            if let Some(repairing) = &mut self.repairing {
-                repairing.sums.take_before(next).iter().for_each(|(tree, sum)| deltas.add(tree, sum.clone()));
-            }
+            let deltas = match &mut self.repairing {
+                Some(repairing) => repairing.take_deltas(&mut self.deltas, next),
+                None => self.deltas.take_before(next),
+            };
             let (entry, meta) = table.finish(store, 0, &deltas, sizes)?;
             self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
         }

@@ -1,17 +1,22 @@
-//! The engine's knowledge of corrupt SSTables. It never reads their bad blocks again, and hides what those
-//! may have superseded ([`Mask`]).
+//! The engine's knowledge of corrupt SSTables. It avoids their bad blocks, and [hides](crate::mask) what lost
+//! entries may have superseded.
 //!
 //! Until a repair, the Merkle trees still include the lost entries. Deliberately absent: refusing reads of
 //! the affected keys, and storing the list of bad blocks, which are the shard's duties.
 
 use super::Engine;
 use super::tables::OpenTable;
-use crate::mask::Mask;
-use crate::store_key::{StoreKey, group_of_key};
+use crate::compaction::PURGED_STATE;
+use crate::mask::{has_lost_value, masks_of};
+use crate::store_key::StoreKey;
 use crate::table::{BadTable, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{Damage, DamagedPart, DamagedTable, PartitionGroup, StoredTable, TableId};
+use anser_machine::{
+    Damage, DamagedPart, DamagedTable, HoleMask, Lsn, PartitionGroup, StoredTable, Superseded, TableId,
+};
+use anser_model::PartitionId;
+use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 use core::ops::Range;
 
@@ -56,6 +61,35 @@ impl Engine {
         &self.damaged
     }
 
+    /// The masks of their holes.
+    pub fn masks(&self) -> &[HoleMask] {
+        &self.masks
+    }
+
+    /// Whether the loss of an SSTable may change a key of a tree. That holds for any tree if it is not open.
+    pub fn may_change(&self, table: &DamagedTable, tree: TreeId) -> bool {
+        let open = self.tables.in_group(table.group).iter().find(|open| open.table.id() == table.id);
+        open.is_none_or(|open| self.tables.may_change(open, tree))
+    }
+
+    /// Whether a frozen memtable awaits its flush.
+    pub fn is_flushing(&self) -> bool {
+        !self.flushing.is_empty()
+    }
+
+    /// Makes the next flush write an SSTable for a partition's group, and cover the log through `lsn`,
+    /// although it has no data.
+    pub fn insert_stand_in(&mut self, partition: PartitionId, lsn: Lsn) {
+        let purged = Bytes::from_static(PURGED_STATE);
+        self.active.insert(&StoreKey::unused(partition), purged, Fingerprint::NONE, lsn, Superseded::NOTHING);
+    }
+
+    /// Replaces the masks, which must be in the order of their partitions. If they hide other entries than
+    /// before, [`Engine::set_damaged`] must be called too.
+    pub fn set_masks(&mut self, masks: Vec<HoleMask>) {
+        self.masks = masks;
+    }
+
     /// Replaces the list of damaged SSTables, which may change the results of lookups.
     ///
     /// The memtables then become due for a flush: their entries describe the states that they supersede, and
@@ -85,6 +119,7 @@ impl Engine {
         tables: Vec<StoredTable>,
     ) -> Result<(), BadTable> {
         self.damaged.retain(|damaged| damaged.id != sstable);
+        self.masks.retain(|mask| mask.sstable != sstable);
         let previous: Vec<TableId> = self.tables.in_group(group).iter().map(|open| open.table.id()).collect();
         self.replace(&previous, tables, BTreeSet::from([group]))
     }
@@ -98,26 +133,31 @@ impl Engine {
         self.damaged.iter().find(|damaged| damaged.id == sstable)
     }
 
-    fn masks<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = Mask<'a>> + use<'a> {
-        let group = group_of_key(key);
-        let mask = move |damaged: &'a DamagedTable| {
-            let open = self.tables.in_group(damaged.group).iter().find(|open| open.table.id() == damaged.id);
-            Mask { damaged, table: open.map(|open| &*open.table) }
-        };
-        self.damaged.iter().filter(move |damaged| Some(damaged.group) == group).map(mask)
+    /// The masks of the holes in which a key may have lost an entry.
+    pub(super) fn masks_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a HoleMask> {
+        masks_of(&self.masks, key, move |id| {
+            self.tables.of(key).iter().map(|open| &*open.table).find(|table| table.id() == id)
+        })
+    }
+
+    fn is_beneath_hole(&self, open: &OpenTable, key: &[u8]) -> bool {
+        self.masks_of(key).any(|mask| open.age() < mask.age)
     }
 
     /// Whether a lookup must not search an SSTable for a key.
     pub(super) fn skips(&self, open: &OpenTable, key: &[u8]) -> bool {
-        let excludes = |mask: Mask<'_>| {
-            (open.age() < mask.damaged.age || open.table.id() == mask.damaged.id) && mask.may_have_lost(key)
+        let is_unreadable = |damaged: &DamagedTable| {
+            damaged.is_index_lost
+                || open.table.block_of(key).is_some_and(|block| damaged.blocks.contains(&(damaged.id, block)))
         };
-        !self.damaged.is_empty() && self.masks(key).any(excludes)
+        !self.damaged.is_empty()
+            && (self.damage_of(open.table.id()).is_some_and(is_unreadable) || self.is_beneath_hole(open, key))
     }
 
     /// Whether a key's entry in an SSTable reads as absent.
     pub(super) fn hides(&self, open: &OpenTable, key: &[u8], entry: &Stored) -> bool {
+        let is_lost = |damaged: &DamagedTable| has_lost_value(damaged, entry);
         !self.damaged.is_empty()
-            && self.masks(key).any(|mask| mask.hides(key, entry, open.table.id(), open.age()))
+            && (self.damage_of(open.table.id()).is_some_and(is_lost) || self.is_beneath_hole(open, key))
     }
 }

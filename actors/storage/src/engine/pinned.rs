@@ -53,6 +53,7 @@ impl Engine {
             flushing: self.flushing.iter().filter(is_needed).cloned().collect(),
             tables: self.tables.copy_for_reads(&groups),
             damaged: self.damaged.clone(),
+            masks: self.masks.clone(),
             ..Engine::new(EngineLimits { cache_bytes: 0, ..self.limits })
         };
         let mut tables = BTreeMap::new();

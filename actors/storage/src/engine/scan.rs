@@ -22,7 +22,9 @@ use crate::store_key::StoreKey;
 use crate::table::Stored;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Damage, DamagedPart, FETCH_BYTES_MAX, Lsn, MemtableKey, MemtableMap, TableId};
+use anser_machine::{
+    Damage, DamagedPart, DamagedTable, FETCH_BYTES_MAX, Lsn, MemtableKey, MemtableMap, TableId,
+};
 use anser_model::PartitionId;
 use anser_model::ring::KeyPosition;
 use bytes::Bytes;
@@ -57,6 +59,9 @@ pub struct Scan {
     has_whole_positions: bool,
     is_reverse: bool,
     is_foreground: bool,
+    has_hidden_entries: bool,
+    /// The SSTables of which a read has failed during this scan.
+    failed: BTreeSet<TableId>,
     pub(super) fetched: FetchedBlocks,
     /// Blocks in flight.
     in_flight: BTreeSet<(TableId, u32)>,
@@ -131,6 +136,21 @@ impl Scan {
         Scan { is_foreground: true, ..self }
     }
 
+    /// Also returns the entries that open holes hide, so a key may appear several times.
+    ///
+    /// Bad blocks are read once more, until one of their SSTable fails. An operator may have restored their
+    /// volume meanwhile.
+    #[must_use]
+    pub fn with_hidden_entries(self) -> Scan {
+        Scan { has_hidden_entries: true, ..self }
+    }
+
+    /// The damage of an SSTable, if the scan avoids it.
+    fn avoided<'a>(&self, engine: &'a Engine, sstable: TableId) -> Option<&'a DamagedTable> {
+        let retries = self.has_hidden_entries && !self.failed.contains(&sstable);
+        if retries { None } else { engine.damage_of(sstable) }
+    }
+
     /// Whether this new scan starts where an `earlier` one stopped.
     pub fn continues(&self, earlier: &Scan) -> bool {
         self.from == earlier.from && self.to == earlier.to && self.is_reverse == earlier.is_reverse
@@ -147,6 +167,9 @@ impl Scan {
         for place in range.block_ids() {
             self.in_flight.remove(&place);
             self.needs.remove(&place);
+        }
+        if contents.is_empty() {
+            self.failed.insert(range.first().sstable);
         }
         self.fetched.hold(range, contents);
     }
@@ -292,7 +315,11 @@ impl Engine {
                 scan.value_keys.extend(missing.iter().map(|(block, key)| (block.place(), key.clone())));
                 ScanStep::Fetch(scan.require(missing.into_iter().map(|(block, _)| block).collect()))
             }
-            Err(PageError::Malformed(damage)) => ScanStep::Corrupt(damage),
+            Err(PageError::Malformed(damage)) => {
+                // The block may be a known one, which the next attempt avoids.
+                let may_be_known = scan.has_hidden_entries && scan.failed.insert(damage.sstable);
+                if may_be_known { ScanStep::Fetch(Vec::new()) } else { ScanStep::Corrupt(damage) }
+            }
         }
     }
 
@@ -317,7 +344,7 @@ impl Engine {
         }
         for open in self.tables.of(&scan.from) {
             sources.extend(
-                TableCursor::new(open, self.damage_of(open.table.id()), scan).map(MergeCursor::Table),
+                TableCursor::new(open, scan.avoided(self, open.table.id()), scan).map(MergeCursor::Table),
             );
         }
         sources

@@ -249,6 +249,18 @@ impl Tables {
         self.in_group(group).iter().flat_map(|open| &open.trees).map(|(id, ..)| *id).collect()
     }
 
+    /// Whether an SSTable may have an entry that changes a key of a tree, as far as the Merkle deltas show.
+    pub fn may_change(&self, open: &OpenTable, tree: TreeId) -> bool {
+        // A tree's delta is in the last of a run's SSTables with its keys. A pruned SSTable keeps the deltas
+        // of the entries that it has left to newer ones.
+        let may_have_delta = |other: &&OpenTable| {
+            other.age() == open.age() || (other.age() < open.age() && other.summary.pruned > other.age())
+        };
+        let mut deltas =
+            self.in_group(open.group()).iter().filter(may_have_delta).flat_map(|other| &other.trees);
+        deltas.any(|(changed, ..)| *changed == tree)
+    }
+
     /// The greatest depth that all SSTable deltas of a tree support.
     pub fn depth_of(&self, id: TreeId) -> u8 {
         let changed = self.in_group(group_of(id.partition)).iter().flat_map(|open| &open.trees);

@@ -83,7 +83,7 @@ fn find_bad_table(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
         }
         _ => cluster.report_corrupt_group(n, shard, groups[rng.index(groups.len())]),
     }
-    // A sole replica stops on corruption, and needs a restart.
+    // Restart the node if a shard does not serve by then.
     cluster.undo_after(rng.wait(SECOND), Undo::Restart(n));
 }
 

@@ -3,6 +3,8 @@
 use super::rebuilding_replicas_are_silent::is_silent;
 use crate::oracle::Oracle;
 use anser_proto::Body;
+use anser_proto::replicate::{HolePage, KeySet};
+use anser_storage::hash_of_key;
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -20,4 +22,26 @@ pub(crate) fn check_page(oracle: &Oracle, node: usize, keys: &Range<Bytes>) -> R
         None => Ok(()),
         Some(slot) => Err(format!("node {node} sent a complete page, although key {slot} lies in a hole")),
     }
+}
+
+/// Checks a page with the `wanted` keys of a range. It must omit those in a hole, and name them as lacking.
+pub(crate) fn check_hole_page(
+    oracle: &Oracle,
+    node: usize,
+    keys: &Range<Bytes>,
+    wanted: &KeySet,
+    page: &HolePage,
+) -> Result<(), String> {
+    for &slot in &oracle.holes[node].slots {
+        let key = &oracle.slots[slot].store_key;
+        let hash = hash_of_key(key);
+        let is_sent = page
+            .entries
+            .iter()
+            .any(|entry| oracle.find_slot(entry.place.keyspace, &entry.place.key) == Some(slot));
+        if is_sent || (keys.contains(key) && wanted.contains(hash) && !page.lacking.contains(hash)) {
+            return Err(format!("node {node} is a source of key {slot}, which lies in a hole"));
+        }
+    }
+    Ok(())
 }

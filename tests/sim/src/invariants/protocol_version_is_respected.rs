@@ -2,6 +2,7 @@
 //! members are durably known to support it.
 
 use anser_proto::gossip::Gossip;
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Version};
 
 /// The oldest protocol version at which a node may receive a message.
@@ -9,6 +10,9 @@ fn since(body: &Body) -> Version {
     match body {
         Body::Gossip(Gossip::HandedOff { .. }) => Version::SIX,
         Body::Gossip(gossip) if has_confirmations(gossip) => Version::SIX,
+        Body::Replicate(ReplicaRequest::ReadHole(_)) | Body::Replicated(ReplicaReply::HolePage(_)) => {
+            Version::SIX
+        }
         _ => Version::OLDEST,
     }
 }

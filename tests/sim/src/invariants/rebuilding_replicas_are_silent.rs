@@ -8,9 +8,11 @@ use anser_proto::{Body, Envelope};
 
 /// Checks a message from a rebuilding replica.
 pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
-    // The rebuild compares the replica's own keys with those of a remote source.
+    // The rebuild compares the replica's own keys with those of a remote source. A sole replica reads
+    // its own hidden entries once its loss is accepted.
     let is_own_range =
-        matches!(sent.body, Body::Replicated(ReplicaReply::Range { .. })) && sent.to == sent.from;
+        matches!(sent.body, Body::Replicated(ReplicaReply::Range { .. } | ReplicaReply::HolePage(_)))
+            && sent.to == sent.from;
     if is_own_range || is_silent(&sent.body) {
         return Ok(());
     }

@@ -6,16 +6,16 @@
 use super::types::writers;
 use super::{View, merkle};
 use crate::actor::SHARDS;
-use crate::disk::{Block, FIRST_SHARD, Found, span_of_range};
+use crate::disk::{Disk, FIRST_SHARD, Found, span_of_range};
 use crate::invariants::{
     holes_are_silent, losses_have_a_cause, rebuilds_keep_acked_writes, tables_match_the_log,
 };
 use crate::recorder::{Invariant, Situation};
-use anser_machine::DamagedTable;
+use anser_machine::{DamagedTable, HoleMask};
 use anser_model::{KeyState, PartitionId};
-use anser_proto::replicate::{PageKey, ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::{KeySet, KeySpan, PageKey, ReadHole, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId};
-use anser_storage::StoreKey;
+use anser_storage::{StoreKey, hash_of_key};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,8 +23,28 @@ use std::ops::Range;
 /// What a serving shard reports about its corruption.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Report {
-    holes: Vec<(PartitionId, Range<Bytes>)>,
+    holes: Vec<(KeySpan, KeySet)>,
     damaged: Vec<DamagedTable>,
+    masks: Vec<HoleMask>,
+    /// Whether it has found damage whose holes are not open yet.
+    is_opening: bool,
+}
+
+impl Report {
+    /// Looks a key up as the shard should. A bad block is read after all if the shard rules the key out, so
+    /// the oracle still expects any state that it has there.
+    fn find(&self, disk: &Disk, shard: u32, key: &Bytes) -> Found {
+        let is_masked = |table: &&DamagedTable| {
+            self.masks.iter().any(|mask| mask.sstable == table.id && has_key(&mask.span, &mask.lost, key))
+        };
+        let damaged: Vec<DamagedTable> = self.damaged.iter().filter(is_masked).cloned().collect();
+        let bad = disk.blocks_of(&damaged);
+        disk.find(shard, key, &|at| bad.contains(&at))
+    }
+}
+
+fn has_key(span: &KeySpan, keys: &KeySet, key: &Bytes) -> bool {
+    span.from <= *key && *key < span.to && keys.contains(hash_of_key(key))
 }
 
 /// A request that a hole must not answer.
@@ -33,6 +53,7 @@ enum Asked {
     Key(usize),
     /// A page of these store keys of a partition.
     Page(PartitionId, Range<Bytes>),
+    Hole(Box<ReadHole>),
 }
 
 /// The observer's own state.
@@ -73,8 +94,12 @@ impl Holes {
         if report.damaged.len() < before.damaged.len() {
             self.repaired.insert((n, shard));
         }
-        let opened = report.holes.iter().filter(|hole| !before.holes.contains(hole));
-        writers::observe_holes(view.oracle, n, &opened.map(|(partition, _)| *partition).collect());
+        // A hole that is filled in part is not new.
+        let is_known = |span: &KeySpan, keys: &KeySet| {
+            before.holes.iter().any(|(old_span, old_keys)| old_span == span && keys.is_subset(old_keys))
+        };
+        let opened = report.holes.iter().filter(|(span, keys)| !is_known(span, keys));
+        writers::observe_holes(view.oracle, n, &opened.map(|(span, _)| span.partition).collect());
         follow(view, n, shard, &report, &report.damaged);
         *before = report;
     }
@@ -97,10 +122,9 @@ impl Holes {
         view.recorder.sometimes(Situation::TableRepaired);
         let Some(report) = self.reports.get(&(n, shard)) else { return };
         let disk = &view.nodes[n].disk;
-        let bad = disk.blocks_of(&report.damaged);
         let is_replica = |slot: &usize| view.oracle.slots[*slot].nodes.contains(&n);
         for slot in slots_of(view, shard).into_iter().filter(is_replica) {
-            let found = disk.find(shard, &view.oracle.slots[slot].store_key, &|at| bad.contains(&at));
+            let found = report.find(disk, shard, &view.oracle.slots[slot].store_key);
             let result = tables_match_the_log::check(view.oracle, n, slot, disk.flushed(shard), &found);
             view.recorder.verify(Invariant::TablesMatchTheLog, result);
         }
@@ -135,6 +159,7 @@ impl Holes {
             ReplicaRequest::ReadSpan { span, .. } => {
                 Some(Asked::Page(span.partition, span.from.clone()..span.to.clone()))
             }
+            ReplicaRequest::ReadHole(read) if !read.is_loss_accepted => Some(Asked::Hole(read.clone())),
             _ => None,
         };
         self.asked.extend(asked.map(|asked| ((n, envelope.from, envelope.op), asked)));
@@ -155,6 +180,12 @@ impl Holes {
             }
             (Some(Asked::Page(..)), Body::Replicated(ReplicaReply::PartialPage { .. })) => {
                 return view.recorder.sometimes(Situation::SourceHadHole);
+            }
+            (Some(Asked::Hole(read)), Body::Replicated(ReplicaReply::HolePage(page))) => {
+                view.recorder.sometimes_if(Situation::SourceHadHole, !page.lacking.is_empty());
+                let KeySpan { partition, from, to } = read.span.clone();
+                let end = page.more.as_ref().map_or(to, |last| behind(view, partition, last));
+                holes_are_silent::check_hole_page(view.oracle, n, &(from..end), &read.keys, page)
             }
             _ => return,
         };
@@ -181,7 +212,12 @@ fn slots_of(view: &View<'_>, shard: u32) -> Vec<usize> {
 
 fn report_of(view: &View<'_>, n: usize, shard: u32) -> Option<Report> {
     let machine = view.nodes[n].replica(FIRST_SHARD + shard as usize)?;
-    Some(Report { holes: machine.holes().collect(), damaged: machine.damaged_tables().to_vec() })
+    Some(Report {
+        holes: machine.holes().map(|(span, keys)| (span.clone(), keys.clone())).collect(),
+        damaged: machine.damaged_tables().to_vec(),
+        masks: machine.masks().to_vec(),
+        is_opening: machine.is_opening_holes(),
+    })
 }
 
 /// Updates the oracle from a shard's new report. The damage in `causes` must explain its new holes.
@@ -189,14 +225,13 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[
     view.recorder.log(|| format!("node {n} shard {shard} reports {report:?}"));
     let disk = &view.nodes[n].disk;
     let bad = disk.blocks_of(&report.damaged);
-    let is_bad = |at: Block| bad.contains(&at);
     // Other profiles also report I/O errors, and corruption that they only pretend.
     if view.profile.is_unattended {
         view.recorder.verify(Invariant::LossesHaveACause, losses_have_a_cause::check_blocks(disk, &bad));
     }
     for slot in slots_of(view, shard) {
         let key = view.oracle.slots[slot].store_key.clone();
-        match disk.find(shard, &key, &is_bad) {
+        match report.find(disk, shard, &key) {
             Found::Spoiled if view.oracle.hide(n, slot, disk.flushed(shard)) => {
                 view.recorder.sometimes(Situation::StateHidden);
                 view.recorder.log(|| format!("node {n} loses its state of key {slot}"));
@@ -207,7 +242,7 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[
                 view.oracle.reveal(n, slot, &KeyState::decode(&state).expect("a valid state"))
             }
         }
-        let is_in_hole = report.holes.iter().any(|(_, keys)| keys.contains(&key));
+        let is_in_hole = report.holes.iter().any(|(span, keys)| has_key(span, keys, &key));
         if is_in_hole && view.oracle.holes[n].slots.insert(slot) {
             let result = losses_have_a_cause::check_key(disk, causes, &key);
             view.recorder.verify(Invariant::LossesHaveACause, result);
@@ -218,9 +253,10 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[
             view.recorder.verify(Invariant::RebuildsKeepAckedWrites, result);
         }
     }
-    let span = |(partition, keys): &(PartitionId, Range<Bytes>)| (*partition, span_of_range(keys));
+    let open = report.holes.iter().filter(|(_, keys)| !keys.is_empty());
+    let spans = open.map(|(span, _)| (span.partition, span_of_range(&(span.from.clone()..span.to.clone()))));
     match *report == Report::default() {
         true => view.oracle.holes[n].shards.remove(&shard),
-        false => view.oracle.holes[n].shards.insert(shard, report.holes.iter().map(span).collect()),
+        false => view.oracle.holes[n].shards.insert(shard, spans.collect()),
     };
 }

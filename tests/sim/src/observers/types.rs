@@ -121,11 +121,7 @@ impl TypedKeys {
             Body::Replicated(ReplicaReply::Applied(applied)) => {
                 states::verify_sent(view, n, asked, &applied.state)
             }
-            Body::Replicated(
-                ReplicaReply::Page { entries, .. }
-                | ReplicaReply::PartialPage { entries, .. }
-                | ReplicaReply::Range { entries, .. },
-            ) => {
+            Body::Replicated(reply) if let Some(entries) = reply.page_entries() => {
                 for entry in entries {
                     states::verify_sent(
                         view,

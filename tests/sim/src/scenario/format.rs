@@ -161,6 +161,7 @@ impl Names {
             },
             ReplicaRequest::ListRange(range) => format!("of partition {}", range.list.keys.partition.0),
             ReplicaRequest::ReadSpan { span, .. } => format!("a hole of partition {}", span.partition.0),
+            ReplicaRequest::ReadHole(read) => format!("of partition {}", read.span.partition.0),
             ReplicaRequest::Pin(request) => format!("for partition {}", request.partition.0),
             ReplicaRequest::Arm(arm) => format!("in partition {}", arm.partition.0),
             ReplicaRequest::Follow(follow) => format!("in partition {}", follow.arm.partition.0),

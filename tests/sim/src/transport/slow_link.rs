@@ -12,7 +12,6 @@ use crate::kernel::SECOND;
 use crate::network::replicated_write;
 use crate::oracle::Oracle;
 use anser_model::{Key, KeyspaceId};
-use anser_proto::replicate::ReplicaReply;
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, Tick};
 
@@ -40,13 +39,12 @@ pub(super) fn cross(
         return None;
     }
     match &envelope.body {
-        Body::Replicated(
-            ReplicaReply::Page { entries, .. }
-            | ReplicaReply::PartialPage { entries, .. }
-            | ReplicaReply::Range { entries, .. },
-        ) if entries
-            .iter()
-            .any(|entry| is_large(&cluster.oracle, entry.place.keyspace, &entry.place.key)) =>
+        Body::Replicated(reply)
+            if reply
+                .page_entries()
+                .unwrap_or_default()
+                .iter()
+                .any(|entry| is_large(&cluster.oracle, entry.place.keyspace, &entry.place.key)) =>
         {
             let notice = cluster.network.encode(&notice_of(envelope), now);
             let boot = cluster.nodes[to].boot;

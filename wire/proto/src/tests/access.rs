@@ -98,6 +98,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ReadState { .. }
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadSpan { .. }
+            | ReplicaRequest::ReadHole(_)
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. }
             | ReplicaRequest::ListKeys(_)

@@ -49,6 +49,7 @@ pub(super) fn name(body: &Body) -> String {
             }
             ReplicaRequest::ListRange(_) => "replicate list range".into(),
             ReplicaRequest::ReadSpan { .. } => "replicate read span".into(),
+            ReplicaRequest::ReadHole(_) => "replicate read hole".into(),
             ReplicaRequest::Arm(_) => "replicate arm".into(),
             ReplicaRequest::Pin(request) => format!("replicate pin {}", pin_action_name(&request.action)),
             ReplicaRequest::Follow(_) => "replicate follow".into(),
@@ -345,6 +346,7 @@ fn replica_reply_name(reply: &ReplicaReply) -> String {
         ReplicaReply::Listed(_) => "replicated listed".into(),
         ReplicaReply::PartialPage { more: Some(_), .. } => "replicated partial page".into(),
         ReplicaReply::PartialPage { more: None, .. } => "replicated last partial page".into(),
+        ReplicaReply::HolePage(_) => "replicated hole page".into(),
         ReplicaReply::Armed => "replicated armed".into(),
         ReplicaReply::Pin(reply) => format!("replicated pin {}", pin_reply_name(reply)),
         ReplicaReply::Journal(_) => "replicated journal".into(),

@@ -1,32 +1,46 @@
-//! The holes of a shard: the key ranges that corruption has made unreadable, and the SSTables that caused
-//! them.
+//! The holes of a shard: the keys that damage has made unreadable, and the SSTables that caused them.
 //!
-//! A hole is *open* until other replicas have supplied its keys, and serves no reads. It is then *filled*,
-//! and serves again. It is *closed*, and forgotten, once a repair has rewritten the damaged SSTable.
+//! A hole is *open* while it misses keys, which it refuses. Other replicas supply them, all at once or some
+//! at a time. It is then *filled*. It is *closed*, and forgotten, once a repair has rewritten its SSTable.
 //!
-//! Invariant (I-140): a hole serves no reads until the status slot durably says that it is filled.
+//! Invariant (I-140): a hole refuses a key until the status slot durably says that the key is restored.
 //!
 //! Invariant (I-144): an SSTable is repaired only when all its holes are durably filled.
 
+mod stored;
+
+use crate::shard::assignment::ShardAssignment;
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DamagedTable, FetchId, PartitionGroup, Repair, TableId};
+use anser_machine::{DamagedTable, FetchId, HoleCause, HoleMask, HoleReport, Repair, StoredTable, TableId};
 use anser_model::PartitionId;
-use anser_proto::replicate::KeySpan;
-use anser_storage::{StoreKey, group_of};
-use serde::{Deserialize, Serialize};
+use anser_proto::replicate::{KeySet, KeySpan};
+use anser_storage::{StoreKey, group_of, hash_of_key};
+use core::ops::RangeInclusive;
+pub(super) use stored::{StoredHoles, StoredKeys};
+
+/// The holes list at most this many keys, which is more than a volume has. Further holes refuse their whole
+/// spans.
+const LISTED_KEYS_MAX: usize = 2 << 20;
 
 /// Identifies a hole until the actor restarts.
 pub(crate) type HoleId = (PartitionId, u64);
 
+/// The extent of a new hole. One without keys only has the Merkle trees of its partition recomputed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LostKeys {
+    pub span: KeySpan,
+    pub keys: KeySet,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Open,
-    /// The fetched keys are durable. No save has started yet.
+    /// Some fetched keys are durable. No save has started yet.
     Fetched,
-    /// The save with this number is recording that the hole is filled.
+    /// The save with this number is recording that.
     Saving(u64),
     Filled,
 }
@@ -34,37 +48,23 @@ enum Progress {
 #[derive(Clone, Debug)]
 struct Hole {
     span: KeySpan,
-    sstable: TableId,
+    cause: HoleCause,
+    /// `None` for lost log records, until their stand-in is flushed.
+    sstable: Option<TableId>,
+    /// The keys whose older entries are hidden.
+    lost: KeySet,
+    /// Those that must still be fetched.
+    missing: KeySet,
+    /// Those that are missing according to the durable slot.
+    refused: KeySet,
     progress: Progress,
 }
 
-/// The holes, as stored in the slot.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StoredHoles {
-    holes: Vec<StoredHole>,
-    tables: Vec<StoredDamage>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct StoredHole {
-    span: KeySpan,
-    sstable: u64,
-    is_filled: bool,
-}
-
-/// The fields of a [`DamagedTable`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct StoredDamage {
-    id: u64,
-    group: PartitionGroup,
-    age: u64,
-    is_index_lost: bool,
-    blocks: Vec<(u64, u32)>,
-}
-
-impl StoredHoles {
-    pub fn is_empty(&self) -> bool {
-        self.holes.is_empty()
+impl Hole {
+    /// The slot durably has the missing keys.
+    fn settle(&mut self) {
+        self.refused = self.missing.clone();
+        self.progress = if self.missing.is_empty() { Progress::Filled } else { Progress::Open };
     }
 }
 
@@ -87,20 +87,6 @@ pub(crate) struct Holes {
 }
 
 impl Holes {
-    pub(super) fn restored(stored: StoredHoles) -> Holes {
-        let mut restored = Holes::default();
-        for StoredHole { span, sstable, is_filled } in stored.holes {
-            let progress = if is_filled { Progress::Filled } else { Progress::Open };
-            restored.insert(Hole { span, sstable: TableId(sstable), progress });
-        }
-        for StoredDamage { id, group, age, is_index_lost, blocks } in stored.tables {
-            let id = TableId(id);
-            let blocks = blocks.into_iter().map(|(table, block)| (TableId(table), block)).collect();
-            restored.tables.insert(id, DamagedTable { id, group, age, is_index_lost, blocks });
-        }
-        restored
-    }
-
     fn insert(&mut self, hole: Hole) {
         self.last_number += 1;
         self.holes.insert((hole.span.partition, self.last_number), hole);
@@ -114,28 +100,82 @@ impl Holes {
         self.holes.len()
     }
 
+    /// The number of keys that the holes list by their hashes.
+    pub fn listed_keys(&self) -> usize {
+        self.holes.values().map(|hole| hole.lost.listed().max(hole.missing.listed())).sum()
+    }
+
+    /// How many more keys they may list.
+    pub fn room_for_keys(&self) -> usize {
+        LISTED_KEYS_MAX.saturating_sub(self.listed_keys())
+    }
+
     /// The known damage of an SSTable.
     pub fn damage_of(&self, sstable: TableId) -> Option<&DamagedTable> {
         self.tables.get(&sstable)
+    }
+
+    /// Whether some damage is recorded already.
+    pub fn includes(&self, found: &DamagedTable) -> bool {
+        self.damage_of(found.id).is_some_and(|known| {
+            known.is_index_lost || (!found.is_index_lost && found.blocks.is_subset(&known.blocks))
+        })
     }
 
     pub fn damaged_tables(&self) -> impl Iterator<Item = &DamagedTable> {
         self.tables.values()
     }
 
-    /// Records new damage, and opens a hole for each of its spans.
-    ///
-    /// Earlier holes stay, even where they overlap. The new ones then fetch those keys again, which is
-    /// necessary if the damage has destroyed what was fetched.
-    pub(super) fn open(&mut self, damage: DamagedTable, spans: Vec<KeySpan>) {
-        for span in spans {
-            self.found += 1;
-            self.insert(Hole { span, sstable: damage.id, progress: Progress::Open });
-        }
+    /// Records new damage. The caller must open its holes in the same step.
+    pub fn add_damage(&mut self, damage: DamagedTable) {
         let known = self.tables.entry(damage.id).or_insert_with(|| damage.clone());
         known.is_index_lost |= damage.is_index_lost;
         known.blocks.extend(damage.blocks);
         self.has_unsaved_hole = true;
+    }
+
+    /// Opens a hole for each part.
+    ///
+    /// Earlier holes stay, even where they overlap. The new ones then fetch those keys again, which is
+    /// necessary if the damage has destroyed what was fetched.
+    pub(super) fn open(&mut self, cause: HoleCause, sstable: Option<TableId>, parts: Vec<LostKeys>) {
+        let mut room = self.room_for_keys();
+        for LostKeys { span, keys } in parts {
+            // Every start reports lost log records again, until they are flushed.
+            let is_repeated =
+                |hole: &Hole| hole.sstable.is_none() && hole.span == span && keys.is_subset(&hole.lost);
+            if sstable.is_none() && self.in_partition(span.partition).any(is_repeated) {
+                continue;
+            }
+            let lost = if keys.listed() <= room { keys } else { KeySet::all() };
+            room -= lost.listed();
+            let progress = if lost.is_empty() { Progress::Fetched } else { Progress::Open };
+            self.found += 1;
+            self.insert(Hole {
+                span,
+                cause,
+                sstable,
+                missing: lost.clone(),
+                refused: lost.clone(),
+                lost,
+                progress,
+            });
+        }
+        self.has_unsaved_hole = true;
+    }
+
+    /// The partitions with lost log records that have no stand-in yet.
+    pub fn awaiting_stand_in(&self) -> BTreeSet<PartitionId> {
+        self.holes.values().filter(|hole| hole.sstable.is_none()).map(|hole| hole.span.partition).collect()
+    }
+
+    /// Makes an SSTable the stand-in for the lost log records of its group.
+    pub fn set_stand_in(&mut self, table: &StoredTable) {
+        let StoredTable { id, group, age, .. } = *table;
+        for hole in self.holes.values_mut().filter(|hole| group_of(hole.span.partition) == group) {
+            hole.sstable.get_or_insert(id);
+        }
+        self.add_damage(DamagedTable { id, group, age, is_index_lost: false, blocks: BTreeSet::new() });
     }
 
     /// Forgets the damage of the SSTables that no longer exist, but keeps their holes. Returns whether there
@@ -144,9 +184,10 @@ impl Holes {
         self.tables.extract_if(.., |id, _| is_gone(*id)).count() > 0
     }
 
-    /// The keys of a hole are durable. It serves again after the next save.
-    pub fn fill(&mut self, id: HoleId) {
-        if let Some(hole) = self.holes.get_mut(&id).filter(|hole| hole.progress == Progress::Open) {
+    /// The keys of a hole are durable, apart from those still `missing`. It serves them after the next save.
+    pub fn fill(&mut self, id: HoleId, missing: &KeySet) {
+        if let Some(hole) = self.holes.get_mut(&id).filter(|hole| !hole.missing.is_subset(missing)) {
+            hole.missing = hole.missing.intersection(missing);
             hole.progress = Progress::Fetched;
         }
     }
@@ -154,7 +195,7 @@ impl Holes {
     /// Closes the holes of an SSTable that was repaired.
     pub fn close(&mut self, sstable: TableId) {
         self.tables.remove(&sstable);
-        self.repaired += self.holes.extract_if(.., |_, hole| hole.sstable == sstable).count() as u64;
+        self.repaired += self.holes.extract_if(.., |_, hole| hole.sstable == Some(sstable)).count() as u64;
         self.has_unsaved_close = true;
     }
 
@@ -162,29 +203,36 @@ impl Holes {
         self.holes.range((partition, 0)..=(partition, u64::MAX)).map(|(_, hole)| hole)
     }
 
-    /// The spans that serve no reads.
-    pub fn unfilled(&self) -> impl Iterator<Item = &KeySpan> {
-        self.holes.values().filter(|hole| hole.progress != Progress::Filled).map(|hole| &hole.span)
-    }
-
-    /// The holes whose keys must still be fetched.
-    pub fn needing_fetch(&self) -> impl Iterator<Item = (HoleId, &KeySpan)> {
+    /// The spans of the holes that are not durably filled, and the keys that they refuse.
+    pub fn unfilled(&self) -> impl Iterator<Item = (&KeySpan, &KeySet)> {
         self.holes
-            .iter()
-            .filter(|(_, hole)| hole.progress == Progress::Open)
-            .map(|(id, hole)| (*id, &hole.span))
+            .values()
+            .filter(|hole| hole.progress != Progress::Filled)
+            .map(|hole| (&hole.span, &hole.refused))
     }
 
-    /// Whether a key lies in a hole that serves no reads.
+    /// The holes with keys that must still be fetched, and those keys.
+    pub fn needing_fetch(&self) -> impl Iterator<Item = (HoleId, &KeySpan, &KeySet)> {
+        let open = self.holes.iter().filter(|(_, hole)| !hole.missing.is_empty());
+        open.map(|(id, hole)| (*id, &hole.span, &hole.missing))
+    }
+
+    /// Whether a hole refuses a key.
     pub fn lacks_key(&self, partition: PartitionId, key: &StoreKey) -> bool {
         self.in_partition(partition)
-            .any(|hole| hole.progress != Progress::Filled && span::contains(&hole.span, key))
+            .any(|hole| span::contains(&hole.span, key) && hole.refused.contains(hash_of_key(key.as_bytes())))
     }
 
-    /// Whether some keys of a span lie in a hole that serves no reads.
+    /// Whether a hole may refuse some keys of a span.
     pub fn lacks_part_of(&self, keys: &KeySpan) -> bool {
         let mut holes = self.in_partition(keys.partition);
-        holes.any(|hole| hole.progress != Progress::Filled && span::overlap(&hole.span, keys))
+        holes.any(|hole| !hole.refused.is_empty() && span::overlap(&hole.span, keys))
+    }
+
+    /// Those of the `wanted` keys of a span that a hole may refuse.
+    pub fn lacking(&self, keys: &KeySpan, wanted: &KeySet) -> KeySet {
+        let holes = self.in_partition(keys.partition).filter(|hole| span::overlap(keys, &hole.span));
+        holes.fold(KeySet::none(), |lacking, hole| lacking.union(&hole.refused.intersection(wanted)))
     }
 
     /// Whether the Merkle hash of a span may still include lost entries, as it does until the hole is closed.
@@ -192,18 +240,68 @@ impl Holes {
         self.in_partition(keys.partition).any(|hole| span::overlap(&hole.span, keys))
     }
 
+    /// Describes the holes that refuse keys of the shard's replicas.
+    pub fn reports(&self, ring: &ShardAssignment) -> Vec<HoleReport> {
+        let mut reports = Vec::new();
+        for hole in self.holes.values().filter(|hole| !hole.refused.is_empty()) {
+            let keys = if hole.refused.is_all() { None } else { Some(hole.refused.listed()) };
+            reports.extend(ring.trees_in(&hole.span).map(|tree| HoleReport {
+                tree,
+                cause: hole.cause,
+                keys,
+            }));
+        }
+        reports
+    }
+
+    /// The masks of the holes whose SSTables exist, in the order of their partitions.
+    pub fn masks(&self) -> Vec<HoleMask> {
+        self.holes.values().filter_map(|hole| self.mask_of(hole)).collect()
+    }
+
+    fn mask_of(&self, hole: &Hole) -> Option<HoleMask> {
+        let table = self.damage_of(hole.sstable?)?;
+        Some(HoleMask {
+            sstable: table.id,
+            age: table.age,
+            span: hole.span.clone(),
+            lost: hole.lost.clone(),
+            uses_filter: hole.lost.is_all() && hole.cause == HoleCause::Table && !table.is_index_lost,
+            missing: hole.refused.clone(),
+        })
+    }
+
     /// The repairs of the SSTables whose holes are all filled.
     pub fn repairs(&self) -> Vec<Arc<Repair>> {
-        let sstables: BTreeSet<TableId> = self.holes.values().map(|hole| hole.sstable).collect();
-        let repair = |sstable: TableId| {
-            let holes = || self.holes.values().filter(move |hole| hole.sstable == sstable);
-            let partitions = holes().next()?.span.partition..=holes().next_back()?.span.partition;
+        let Some(ticket) = self.ticket else { return Vec::new() };
+        let mut sstables: BTreeMap<TableId, RangeInclusive<PartitionId>> = BTreeMap::new();
+        let mut unfilled: BTreeSet<TableId> = BTreeSet::new();
+        for hole in self.holes.values() {
+            let Some(sstable) = hole.sstable else { continue };
+            let last = hole.span.partition;
+            let first = sstables.get(&sstable).map_or(last, |partitions| *partitions.start());
+            sstables.insert(sstable, first..=last);
+            if hole.progress != Progress::Filled {
+                unfilled.insert(sstable);
+            }
+        }
+        // A repair omits the entries of which it finds newer ones. Those beneath an open hole must stay.
+        let is_beneath_open_hole = |table: &DamagedTable| {
+            let mut others = unfilled.iter().filter_map(|other| self.damage_of(*other));
+            others.any(|other| other.group == table.group && other.age > table.age)
+        };
+        let mut repairs = Vec::new();
+        for (sstable, partitions) in sstables {
+            if unfilled.contains(&sstable) || self.damage_of(sstable).is_some_and(is_beneath_open_hole) {
+                continue;
+            }
             let group = group_of(*partitions.start());
             let damaged = self.tables.values().filter(|table| table.group == group).cloned().collect();
-            let repair = Repair { ticket: self.ticket?, sstable, group, partitions, damaged };
-            holes().all(|hole| hole.progress == Progress::Filled).then(|| Arc::new(repair))
-        };
-        sstables.into_iter().filter_map(repair).collect()
+            let holes = self.holes.values().filter(|hole| group_of(hole.span.partition) == group);
+            let masks = holes.filter_map(|hole| self.mask_of(hole)).collect();
+            repairs.push(Arc::new(Repair { ticket, sstable, group, partitions, damaged, masks }));
+        }
+        repairs
     }
 
     pub(super) fn is_save_due(&self) -> bool {
@@ -217,32 +315,24 @@ impl Holes {
         self.has_unsaved_hole || done < self.opening_save
     }
 
-    /// Starts the save with this number, and returns what it must store.
-    pub(super) fn begin_save(&mut self, number: u64) -> StoredHoles {
+    /// Starts the save with this number.
+    pub(super) fn begin_save(&mut self, number: u64) {
         if core::mem::take(&mut self.has_unsaved_hole) {
             self.opening_save = number;
         }
         self.has_unsaved_close = false;
-        let mut stored = StoredHoles::default();
-        for Hole { span, sstable, progress } in self.holes.values_mut() {
-            if *progress == Progress::Fetched {
-                *progress = Progress::Saving(number);
+        for hole in self.holes.values_mut() {
+            if hole.progress == Progress::Fetched {
+                hole.progress = Progress::Saving(number);
             }
-            let is_filled = *progress != Progress::Open;
-            stored.holes.push(StoredHole { span: span.clone(), sstable: sstable.0, is_filled });
         }
-        for &DamagedTable { id, group, age, is_index_lost, ref blocks } in self.tables.values() {
-            let blocks = blocks.iter().map(|(table, block)| (table.0, *block)).collect();
-            stored.tables.push(StoredDamage { id: id.0, group, age, is_index_lost, blocks });
-        }
-        stored
     }
 
     /// All saves up to number `done` are durable.
     pub(super) fn saved(&mut self, done: u64) {
         for hole in self.holes.values_mut() {
             if matches!(hole.progress, Progress::Saving(save) if save <= done) {
-                hole.progress = Progress::Filled;
+                hole.settle();
             }
         }
     }

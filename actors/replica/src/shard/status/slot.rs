@@ -2,7 +2,7 @@
 //!
 //! A slot is written in the oldest format that can hold it, which is also the shortest.
 
-use super::holes::StoredHoles;
+use super::holes::{StoredHoles, StoredKeys};
 use super::sole_replicas::StoredTrees;
 use super::writers::StoredWriters;
 use crate::shard::fence::Fence;
@@ -14,7 +14,9 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The newest format. It is written only while there are holes.
+/// From data format 12. Written only while a hole needs it, or once the end of the log was lost.
+const FORMAT_WITH_KEYS: u8 = 5;
+/// Written only while there are holes.
 const FORMAT_WITH_HOLES: u8 = 4;
 /// Written only while there are writer IDs.
 const FORMAT_WITH_WRITERS: u8 = 3;
@@ -39,12 +41,14 @@ pub(super) struct SlotV2 {
     pub lost_sole: StoredTrees,
 }
 
-/// The slot in format 4. Format 3 lacks the holes.
+/// The slot in format 5. Format 4 ends with the holes, and format 3 before them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Slot {
     pub replicas: SlotV2,
     pub writers: StoredWriters,
     pub holes: StoredHoles,
+    pub keys: StoredKeys,
+    pub lost_log_ends: u32,
 }
 
 impl Slot {
@@ -52,7 +56,11 @@ impl Slot {
     pub fn decode(bytes: &[u8]) -> Option<Slot> {
         let (format, rest) = bytes.split_first()?;
         let (replicas, writers) = match *format {
-            FORMAT_WITH_HOLES => return read(rest),
+            FORMAT_WITH_KEYS => return read(rest),
+            FORMAT_WITH_HOLES => {
+                let (replicas, writers, holes) = read(rest)?;
+                return Some(Slot { replicas, writers, holes, ..Slot::default() });
+            }
             FORMAT_WITH_WRITERS => read(rest)?,
             FORMAT_FENCED => (read(rest)?, StoredWriters::new()),
             FORMAT_UNFENCED => {
@@ -62,13 +70,15 @@ impl Slot {
             }
             _ => return None,
         };
-        Some(Slot { replicas, writers, holes: StoredHoles::default() })
+        Some(Slot { replicas, writers, ..Slot::default() })
     }
 
     pub fn encode(&self) -> Bytes {
-        let Slot { replicas, writers, holes } = self;
-        let written = if !holes.is_empty() {
-            postcard::to_extend(self, Vec::from([FORMAT_WITH_HOLES]))
+        let Slot { replicas, writers, holes, keys, lost_log_ends } = self;
+        let written = if !keys.is_empty() || *lost_log_ends > 0 {
+            postcard::to_extend(self, Vec::from([FORMAT_WITH_KEYS]))
+        } else if !holes.is_empty() {
+            postcard::to_extend(&(replicas, writers, holes), Vec::from([FORMAT_WITH_HOLES]))
         } else if !writers.is_empty() {
             postcard::to_extend(&(replicas, writers), Vec::from([FORMAT_WITH_WRITERS]))
         } else if replicas.fence == Some(Fence::default()) && replicas.lost_sole.is_empty() {

@@ -1,7 +1,9 @@
 //! Tests of the replica status: its stored bytes, and when each change takes effect.
 
 use super::*;
+use anser_machine::DamagedTable;
 use anser_model::{GcGeneration, Hlc};
+use anser_proto::replicate::{KeySet, KeySpan};
 
 const OWN: DirectoryId = DirectoryId([1; 16]);
 const FORMER: DirectoryId = DirectoryId([2; 16]);
@@ -171,28 +173,52 @@ fn a_loss_overrides_a_rebuild_that_is_being_saved() {
 
 #[test]
 fn the_slot_with_holes_matches_its_golden_bytes_and_round_trips() {
-    use anser_machine::TableId;
     let mut status = ReplicaStatus::intact();
     let blocks = [(TableId(300), 5)].into();
     let damage = DamagedTable { id: TableId(300), group: 1, age: 9, is_index_lost: false, blocks };
     let keys =
         KeySpan { partition: PartitionId(17), from: Bytes::from_static(b"ab"), to: Bytes::from_static(b"c") };
-    status.open_holes(damage.clone(), vec![keys.clone()]);
+    status.holes.add_damage(damage.clone());
+    status.open_holes(
+        HoleCause::Table,
+        Some(damage.id),
+        vec![LostKeys { span: keys.clone(), keys: KeySet::all() }],
+    );
     let slot = status.begin_save();
     let before_holes = b"\x04\x00\x00\x00\x01\x00\x00\x00\x00";
     let holes = b"\x01\x11\x02ab\x01c\xac\x02\x00";
     let tables = b"\x01\xac\x02\x01\x09\x00\x01\xac\x02\x05";
     assert_eq!(slot, [&before_holes[..], holes, tables].concat());
     let mut restored = ReplicaStatus::decode(Some(&slot)).unwrap();
-    assert!(restored.holes.unfilled().eq([&keys]) && restored.holes.damaged_tables().eq([&damage]));
+    assert!(restored.holes.unfilled().eq([(&keys, &KeySet::all())]));
+    assert!(restored.holes.damaged_tables().eq([&damage]));
     assert!((0..slot.len()).all(|length| ReplicaStatus::decode(Some(&slot[..length])).is_none()));
     restored.holes.close(damage.id);
     assert_eq!(restored.begin_save(), [1, 0, 0, 0][..], "without holes, the slot has an older format");
 }
 
+#[test]
+fn the_slot_with_keys_matches_its_golden_bytes_and_round_trips() {
+    let mut status = ReplicaStatus::intact();
+    status.lost_log_ends = 3;
+    let span =
+        KeySpan { partition: PartitionId(17), from: Bytes::from_static(b"ab"), to: Bytes::from_static(b"c") };
+    status.open_holes(HoleCause::LogRecord, None, vec![LostKeys { span, keys: KeySet::from_iter([5, 6]) }]);
+    status.holes.fill((PartitionId(17), 1), &KeySet::from_iter([6]));
+    let slot = status.begin_save();
+    let before_holes = b"\x05\x00\x00\x00\x01\x00\x00\x00\x00";
+    let holes = b"\x01\x11\x02ab\x01c\x00\x00\x00";
+    let cause = b"\x01\x00\x01\x00";
+    let lost = b"\x01\x10\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06";
+    let rest = b"\x01\x01\x08\0\0\0\0\0\0\0\x06";
+    assert_eq!(slot, [&before_holes[..], holes, cause, lost, rest, b"\x03"].concat());
+    assert_eq!(ReplicaStatus::decode(Some(&slot)).unwrap().begin_save(), slot);
+    assert!((0..slot.len()).all(|length| ReplicaStatus::decode(Some(&slot[..length])).is_none()));
+}
+
 proptest::proptest! {
     #[test]
-    fn arbitrary_slots_decode_or_fail(format in 0..6_u8, rest in proptest::collection::vec(0..4_u8, 0..60)) {
+    fn arbitrary_slots_decode_or_fail(format in 0..7_u8, rest in proptest::collection::vec(0..4_u8, 0..60)) {
         if let Some(mut status) = ReplicaStatus::decode(Some(&[&[format][..], &rest].concat())) {
             status.holes.repairs();
             proptest::prop_assert!(ReplicaStatus::decode(Some(&status.begin_save())).is_some());

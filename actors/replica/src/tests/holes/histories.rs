@@ -36,6 +36,13 @@ enum Step {
     Fetch,
     Repair,
     Crash,
+    /// Raises the cluster protocol.
+    Upgrade,
+    /// A crash loses one log record, or the log from there on.
+    LoseLog {
+        record: Index,
+        is_key_known: bool,
+    },
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -52,6 +59,8 @@ fn any_step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Fetch),
         3 => Just(Step::Repair),
         1 => Just(Step::Crash),
+        1 => Just(Step::Upgrade),
+        2 => any::<(Index, bool)>().prop_map(|(record, is_key_known)| Step::LoseLog { record, is_key_known }),
     ]
 }
 
@@ -115,6 +124,20 @@ fn take(node: &mut Node, step: Step, counter: u64) {
         Step::Fetch => node.fetch(),
         Step::Repair => _ = node.repair(),
         Step::Crash => node.crash(),
+        Step::Upgrade => node.upgrade(),
+        Step::LoseLog { record, is_key_known } => {
+            let disk = &node.bench.disk;
+            if disk.has_key_hashes && !disk.synced.is_empty() {
+                let index = record.index(disk.synced.len());
+                let is_flushed = disk.synced[index].lsn <= node.store().manifest.flushed(0);
+                if is_key_known || is_flushed {
+                    node.lose_record(index)
+                } else {
+                    node.lose_log_from(index)
+                }
+                node.crash();
+            }
+        }
     }
     node.bench.run_until_idle();
 }
@@ -130,6 +153,7 @@ fn scrub(node: &mut Node) {
                 let value_tables = table.values.iter().map(|reference| reference.table).collect();
                 let feedback = node.compact(&CompactionInputs::Relocation { table: sstable, value_tables });
                 node.bench.own(feedback);
+                node.bench.run_until_idle();
             }
         }
         if node.bench.summary.holes_found == before {

@@ -216,7 +216,7 @@ fn an_io_error_opens_a_hole_only_after_the_peers_have_shown_its_keys() {
 }
 
 #[test]
-fn a_sole_replica_opens_no_hole() {
+fn a_sole_replica_opens_no_hole_at_protocol_five() {
     let mut node = Node::filled(ring_of(1), SMALL_BYTES);
     let (table, block) = node.corrupt("k0").block().unwrap();
     let place = node.bench.place(&key("k0"));

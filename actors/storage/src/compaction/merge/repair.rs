@@ -1,6 +1,6 @@
 //! The compaction that removes corruption: rewrites one damaged SSTable, and corrects the Merkle trees.
 //!
-//! The output has the SSTable's readable entries, and a purge marker for each older entry that its bad blocks
+//! The output has the SSTable's readable entries, and a purge marker for each older entry that its holes
 //! [hide](crate::mask). Lookups therefore return the same before and after. In the partitions with holes, the
 //! output's Merkle deltas are the sums of all visible keys minus the deltas of all other SSTables, both taken
 //! from the SSTables at the start.
@@ -8,19 +8,17 @@
 //! Invariant (I-145): afterwards, each Merkle leaf of those partitions equals the sum of its keys.
 
 use super::{Compaction, PURGED_STATE};
-use crate::mask::Mask;
+use crate::mask::{has_lost_value, masks_of};
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::recovery::stored_table;
-use crate::store::{ChunkSource, CompactionError, Manifest, TableEntry};
+use crate::store::{ChunkSource, ChunkStore, CompactionError, Manifest, TableEntry};
 use crate::store_key::{StoreKey, bounds_of};
 use crate::table::Stored;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DamagedPart, DamagedTable, Feedback, Repair, StoredTable, TableId};
-use anser_model::KeyspaceId;
+use anser_machine::{DamagedPart, DamagedTable, Feedback, HoleMask, Repair, StoredTable, TableId};
 use anser_model::merkle::{HashSum, MerkleDelta, TreeId};
-use anser_model::ring::KeyPosition;
 use bytes::Bytes;
 
 /// The progress of a repair.
@@ -29,13 +27,23 @@ pub(super) struct Repairing {
     request: Arc<Repair>,
     /// The request's damaged SSTables that still exist.
     damaged: Vec<DamagedTable>,
+    /// The masks of their holes.
+    masks: Vec<HoleMask>,
     /// The sums of the visible keys, for the trees whose deltas are in no output yet.
-    pub sums: MerkleDeltas,
+    sums: MerkleDeltas,
+    /// An SSTable of the oldest run, if the deltas are held back for a separate output in that run.
+    oldest: Option<TableEntry>,
 }
 
 impl Repairing {
-    fn masks<'a>(&'a self, inputs: &'a MergeIterator) -> impl Iterator<Item = Mask<'a>> {
-        self.damaged.iter().map(|damaged| Mask { damaged, table: inputs.table(damaged.id) })
+    /// Takes the deltas for an output that ends before the tree `next`.
+    pub fn take_deltas(&mut self, of_inputs: &mut MerkleDeltas, next: Option<TreeId>) -> MerkleDeltas {
+        if self.oldest.is_some() {
+            return MerkleDeltas::default();
+        }
+        let mut deltas = of_inputs.take_before(next);
+        self.sums.take_before(next).iter().for_each(|(tree, sum)| deltas.add(tree, sum.clone()));
+        deltas
     }
 
     fn is_recomputed(&self, tree: TreeId) -> bool {
@@ -83,8 +91,16 @@ impl Compaction {
             manifest.tables_of(shard).filter(|entry| entry.group == request.group).collect();
         entries.sort_by_key(|entry| core::cmp::Reverse(entry.age));
         let exists = |damaged: &&DamagedTable| entries.iter().any(|entry| entry.id == damaged.id.0);
-        let damaged = request.damaged.iter().filter(exists).cloned().collect();
-        let repairing = Repairing { request: request.clone(), damaged, sums: MerkleDeltas::default() };
+        let damaged: Vec<DamagedTable> = request.damaged.iter().filter(exists).cloned().collect();
+        let mut masks = request.masks.clone();
+        masks.retain(|mask| damaged.iter().any(|table| table.id == mask.sstable));
+        let mut repairing = Repairing {
+            request: request.clone(),
+            damaged,
+            masks,
+            oldest: None,
+            sums: MerkleDeltas::default(),
+        };
 
         let recomputed =
             bounds_of(*request.partitions.start()).start..bounds_of(*request.partitions.end()).end;
@@ -110,6 +126,13 @@ impl Compaction {
         let replaced = entries.iter().find(|entry| entry.id == request.sstable.0);
         let no_table = TableEntry { shard, group: request.group, ..TableEntry::default() };
         let like = replaced.or(entries.last()).copied().unwrap_or(&no_table);
+        // So does the correction for lost log records, whose error lies beneath their undamaged stand-in.
+        let is_stand_in = |table: &DamagedTable| {
+            table.id == request.sstable && !table.is_index_lost && table.blocks.is_empty()
+        };
+        if repairing.damaged.iter().any(is_stand_in) {
+            repairing.oldest = entries.last().copied().filter(|oldest| oldest.age < like.age).cloned();
+        }
         let newest = entries.iter().map(|entry| entry.age.max(entry.may_lack)).max().unwrap_or_default();
         Ok(Compaction {
             pruned: like.pruned,
@@ -126,15 +149,18 @@ impl Compaction {
     pub(super) fn repair_entry(&mut self, entry: &MergedEntry) -> Result<Option<Stored>, CompactionError> {
         let Some(repairing) = &mut self.repairing else { return Ok(None) };
         let MergedEntry { key, state, sstable, age, .. } = entry;
-        let hides = |mask: &Mask<'_>| mask.hides(key, state, *sstable, *age);
         let replaced = repairing.request.sstable;
-        let own_mask = repairing.masks(&self.inputs).find(|mask| mask.damaged.id == replaced);
-        let needs_marker = own_mask.as_ref().is_some_and(hides);
-        if own_mask.is_some_and(|mask| mask.may_have_lost(key)) {
+        let inputs = &self.inputs;
+        let masks: Vec<&HoleMask> = masks_of(&repairing.masks, key, move |id| inputs.table(id)).collect();
+        let is_value_lost =
+            repairing.damaged.iter().any(|table| table.id == *sstable && has_lost_value(table, state));
+        let own_age = masks.iter().find(|mask| mask.sstable == replaced).map(|mask| mask.age);
+        let needs_marker = Some(*age) < own_age || (is_value_lost && *sstable == replaced);
+        if own_age.is_some() {
             // The writes that replaced the lost entries did not know the size of older ones.
             self.obsoletes += if needs_marker { entry.bytes() } else { 0 } + entry.superseded_bytes;
         }
-        let is_visible = !repairing.masks(&self.inputs).any(|mask| hides(&mask));
+        let is_visible = !is_value_lost && masks.iter().all(|mask| *age >= mask.age);
         if let Some((tree, within)) = tree_of(key).filter(|(tree, _)| repairing.is_recomputed(*tree))
             && is_visible
         {
@@ -144,8 +170,21 @@ impl Compaction {
         Ok(if needs_marker { Some(purged()) } else { (*sstable == replaced).then(|| state.clone()) })
     }
 
-    /// If a repair has Merkle deltas but no entry, an entry with which an SSTable can carry them. It is the
-    /// purge marker of a key that cannot exist, since no keyspace has the ID 0.
+    /// After the last entry: if the deltas were held back, ends the output, and lets the next join the oldest
+    /// run.
+    pub(super) fn turn_to_oldest_run(&mut self, store: &impl ChunkStore) -> Result<(), CompactionError> {
+        if self.repairing.as_ref().is_some_and(|repairing| repairing.oldest.is_some()) {
+            self.end_table(store, None)?;
+        }
+        if let Some(oldest) = self.repairing.as_mut().and_then(|repairing| repairing.oldest.take()) {
+            self.age = oldest.age;
+            self.pruned = oldest.pruned;
+            self.last.clear();
+        }
+        Ok(())
+    }
+
+    /// If a repair has Merkle deltas but no entry, an entry with which an SSTable can carry them.
     pub(super) fn carrier_entry(&self) -> Option<(Vec<u8>, Stored)> {
         if !self.last.is_empty() {
             return None;
@@ -154,8 +193,8 @@ impl Compaction {
         let mut total = self.deltas.clone();
         repairing.sums.iter().for_each(|(tree, sum)| total.add(tree, sum.clone()));
         let partition = *repairing.request.partitions.start();
-        let key = StoreKey::bound(partition, KeyspaceId(0), KeyPosition(0), &[0]);
-        total.iter().any(|(_, delta)| !delta.leaves().is_empty()).then(|| (key.to_vec(), purged()))
+        let key = StoreKey::unused(partition);
+        total.iter().any(|(_, delta)| !delta.leaves().is_empty()).then(|| (key.as_bytes().to_vec(), purged()))
     }
 
     /// For a finished repair, reads what its shard needs to rebuild the group's Merkle trees. `manifest` must

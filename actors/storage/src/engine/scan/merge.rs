@@ -8,11 +8,12 @@ use super::{EXPECTED_ENTRIES_MAX, EntryPage, NeedsValues, Scan};
 use crate::compaction::PURGED_STATE;
 use crate::engine::Engine;
 use crate::engine::block_range::MissingBlock;
-use crate::store_key::{StoreKey, position_prefix};
+use crate::mask::has_lost_value;
+use crate::store_key::{StoreKey, hash_of_key, position_prefix};
 use crate::table::Stored;
 use crate::table::block::StateRef;
 use alloc::vec::Vec;
-use anser_machine::{Damage, Lsn};
+use anser_machine::{Damage, HoleMask, Lsn};
 use bytes::Bytes;
 use core::cmp::Ordering;
 
@@ -49,13 +50,18 @@ impl PageBuilder<'_> {
         self.keys.get(self.last_at..).unwrap_or_default()
     }
 
-    /// Decodes the last key's entry in an SSTable. If it is a head and the values are needed, returns the
-    /// complete state, or notes that its block is missing. An entry that damage hides reads as purged.
+    /// Decodes the last key's entry in an SSTable. An entry that damage hides reads as purged.
     fn resolve(&mut self, cursor: &TableCursor<'_>, entry: Bytes) -> Result<Stored, PageError> {
         let stored = cursor.decode(entry)?;
         if self.engine.hides(cursor.open, self.last_key(), &stored) {
             return Ok(Stored::State(Bytes::from_static(PURGED_STATE)));
         }
+        self.complete(cursor, stored)
+    }
+
+    /// If the last key's entry is a head and the values are needed, returns the complete state, or notes that
+    /// its block is missing.
+    fn complete(&mut self, cursor: &TableCursor<'_>, stored: Stored) -> Result<Stored, PageError> {
         let Stored::Head(head) = &stored else { return Ok(stored) };
         let key = StoreKey::parse(Bytes::copy_from_slice(self.last_key()));
         if key.is_some_and(|key| !(self.needs_values)(&key, &stored)) {
@@ -69,6 +75,47 @@ impl PageBuilder<'_> {
         let state = head.state_in(content, self.last_key());
         let damage = || Damage { sstable: cursor.table(), part: head.part(self.last_key()) };
         state.map(Stored::State).map_err(|_| PageError::Malformed(damage()))
+    }
+
+    /// Adds a key's newest entry, and the newest one beneath each hole that misses the key. Moves all sources
+    /// past the key.
+    ///
+    /// An entry above a hole may have been written without the older ones, so it does not supersede them.
+    fn push_with_hidden(&mut self, sources: &mut [MergeCursor<'_>], key: &[u8]) -> Result<(), PageError> {
+        let engine = self.engine;
+        let scan = self.scan;
+        let (open, filled): (Vec<&HoleMask>, Vec<&HoleMask>) =
+            engine.masks_of(key).partition(|mask| mask.missing.contains(hash_of_key(key)));
+        // The greatest age at which the next entry counts. Memtables are newer than all SSTables.
+        let mut age_max = Some(u64::MAX);
+        for source in sources {
+            let Some((_, entry, _)) = source.peek().filter(|(next, ..)| *next == key) else { continue };
+            let entry = entry.share();
+            let cursor = if let MergeCursor::Table(cursor) = &*source { Some(cursor) } else { None };
+            let age = cursor.map_or(u64::MAX, |cursor| cursor.open.age());
+            let sstable = cursor.map(|cursor| cursor.table());
+            let stored = match cursor {
+                Some(cursor) => cursor.decode(entry)?,
+                None => Stored::State(entry),
+            };
+            let is_replaced = filled.iter().any(|mask| age < mask.age || sstable == Some(mask.sstable));
+            let damaged = sstable.and_then(|sstable| scan.avoided(engine, sstable));
+            let is_readable = damaged.is_none_or(|damaged| !has_lost_value(damaged, &stored));
+            if Some(age) <= age_max && is_readable && !is_replaced {
+                // A readable purge marker proves that everything older was deleted.
+                let is_purged = stored.state().is_some_and(|state| state == PURGED_STATE);
+                let next_hole = open.iter().map(|mask| mask.age).filter(|below| *below < age).max();
+                age_max = if is_purged { None } else { next_hole };
+                self.push_key(key);
+                let state = match cursor {
+                    Some(cursor) => self.complete(cursor, stored)?,
+                    None => stored,
+                };
+                self.push_state(state);
+            }
+            source.advance(scan, &engine.cache).map_err(|stop| stop.after(self.bytes))?;
+        }
+        Ok(())
     }
 
     fn into_entries(self) -> Vec<(StoreKey, Stored)> {
@@ -144,9 +191,14 @@ pub(super) fn fill_page(
             page.more = true;
             break;
         }
+        page.lsn = page.lsn.max(next.lsn);
+        if scan.has_hidden_entries {
+            let key = next.key.to_vec();
+            builder.push_with_hidden(sources, &key)?;
+            continue;
+        }
         builder.push_key(next.key);
         let entry = next.state.share();
-        page.lsn = page.lsn.max(next.lsn);
         let source = next.source;
         let is_shared = next.is_shared;
         let state = match sources.get(source) {

@@ -1,0 +1,110 @@
+//! An accepted loss merges the entries that a hole hides.
+
+use super::*;
+use anser_machine::AcceptedLoss;
+use anser_model::state::register::{Ballot, Register};
+
+/// Accepts the loss of the damaged sole replicas, and of every partition with only these nodes intact.
+fn accept(node: &mut Node, intact: &[u8]) {
+    let nodes = || intact.iter().map(|number| member(*number).node).collect();
+    let whole = (0..8).map(|partition| (PartitionId(partition), nodes())).collect();
+    let gone = node.bench.summary.damaged_sole_replicas.clone();
+    node.bench.step(Event::Fact(Fact::LossAccepted(Arc::new(AcceptedLoss { whole, gone }))));
+}
+
+#[test]
+fn a_sole_replica_waits_for_the_operator_and_then_resumes_with_the_older_version() {
+    let mut node = with_lost_overwrites(ring_of(1), 1);
+    node.restart();
+    node.bench.pass_ms(200_000);
+    assert_eq!((node.refused_keys(), node.bench.summary.damaged_sole_replicas.len()), (vec![0], 1));
+    assert!(node.bench.summary.gone.is_empty());
+    accept(&mut node, &[]);
+    node.heal();
+    node.peers.insert(name(0), version(1, SMALL_BYTES));
+    node.assert_healed();
+    node.overwrite("k0", 600);
+    node.purge("k0", 601);
+    node.assert_healed();
+}
+
+#[test]
+fn a_block_that_is_readable_again_when_the_loss_is_accepted_loses_nothing() {
+    let mut node = with_lost_overwrites(ring_of(1), 1);
+    let (table, block) = node.block_of("k0").block().unwrap();
+    node.store().flip_bit(table, block);
+    accept(&mut node, &[]);
+    node.heal();
+    node.assert_healed();
+}
+
+#[test]
+fn an_io_error_in_a_sole_replica_is_reported_but_opens_no_hole_without_the_operator() {
+    let mut node = Node::filled(ring_of(1), SMALL_BYTES).upgraded();
+    for fails in [true, false, true] {
+        node.bench.disk.refuses_blocks = fails;
+        assert_eq!(node.get("k0").is_err(), fails);
+        assert_eq!(node.bench.summary.damaged_sole_replicas.is_empty(), !fails);
+    }
+    assert_eq!(node.bench.summary.holes, 0);
+    accept(&mut node, &[]);
+    node.fetch();
+    assert_eq!(node.get("k0"), Ok(KeyState::default()));
+}
+
+#[test]
+fn shards_with_unknown_lost_keys_get_everything_readable_back() {
+    for (ring, bytes) in [(ring_of(1), LARGE_BYTES), (ring(), SMALL_BYTES)] {
+        let mut node = Node::filled(ring, bytes).upgraded();
+        node.purge("k1", 500);
+        node.overwrite("k2", 501);
+        node.put_locally("lost", &version(502, 10));
+        node.lose_log_from(3);
+        node.restart();
+        // This write does not know the hidden version, so both must stay.
+        let mut sibling = KeyState::default();
+        sibling.mint(actor(3, 5), 1, &write(999, "sibling", Supersedes::Nothing)).unwrap();
+        node.put_locally("k3", &sibling);
+        node.peers.get_mut("k3").unwrap().merge(&sibling);
+        node.flush();
+        node.restart();
+        node.fetch_from_damaged(&KeySet::all(), &KeySet::all());
+        assert_eq!(node.refused_keys().len() as u64, KEYS);
+        accept(&mut node, &[]);
+        node.fetch_from_damaged(&KeySet::all(), &KeySet::all());
+        node.heal();
+        node.assert_healed();
+    }
+}
+
+#[test]
+fn an_accepted_loss_uncovers_nothing_where_the_intact_replicas_suffice() {
+    let mut node = with_lost_overwrites(ring(), 1);
+    node.peers.remove("k0");
+    accept(&mut node, &[2, 3]);
+    node.heal();
+    node.assert_healed();
+}
+
+#[test]
+fn an_sstable_beneath_an_open_hole_is_not_repaired() {
+    let mut node = with_lost_overwrites(ring(), 1);
+    node.open_hole("k1");
+    let second = node.hashes(&["k0"]);
+    node.fetch_from_damaged(&second, &KeySet::none());
+    assert_eq!((node.refused_keys(), node.repair()), (vec![0], false));
+}
+
+#[test]
+fn an_uncovered_register_promises_a_ballot_above_the_lost_one() {
+    let mut ring = ring_of(1);
+    ring.linearizable.insert(KEYSPACE);
+    let mut node = Node::empty(ring).upgraded();
+    let ballots = [WALL_MS - 10, WALL_MS + 10].map(|ms| Ballot { time: Hlc::from_ms(ms), owner: 2 });
+    ballots.iter().for_each(|ballot| node.put_locally("k0", &Register::promise(*ballot).into()));
+    node.lose_record(1);
+    node.restart();
+    accept(&mut node, &[]);
+    node.heal();
+    assert!(node.get("k0").unwrap().into_register().promised() > ballots[1]);
+}
