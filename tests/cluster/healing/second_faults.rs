@@ -76,6 +76,28 @@ fn node_without_a_peer_restores_a_bad_bit_after_a_restart() {
 }
 
 #[test]
+fn sole_replica_takes_writes_to_its_damaged_keys_once_their_loss_is_accepted() {
+    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1", "--no-restart"], ..SMALL });
+    let keys = block_on(async { Keys::fill(&cluster.client().await, "default", KEYS).await }).unchanged();
+    let node = &cluster.nodes[0];
+    let key = damage(node, &keys);
+    wait_for("the hole is reported", READY_WITHIN, || {
+        cluster.anser(&["get", key, "--timeout", "1s"]);
+        cluster.anser(&["cluster", "accept-loss", "--json"]).exits(0).json()["gone"][0]["keyspace"]
+            == "default"
+    });
+    assert!(node.is_ready());
+
+    // The repair may find the second damaged block.
+    wait_for("the holes are closed", READY_WITHIN, || {
+        cluster.cli("cluster accept-loss --yes");
+        node.metric(HOLES_REPAIRED, &[]) == node.metric(HOLES_FOUND, &[])
+    });
+    cluster.anser(&["put", key, "again"]).exits(0);
+    cluster.anser(&["get", key]).exits(0);
+}
+
+#[test]
 fn one_bad_block_on_each_node_loses_nothing() {
     let (cluster, keys, sorted) = filled_cluster();
     let logged = || cluster.metric("anser_user_bytes_total", &[]);

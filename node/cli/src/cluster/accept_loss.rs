@@ -17,12 +17,16 @@ use anser_model::NodeId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
+const STALE_WARNING: &str = "warning: lost keys resume with their newest readable version: values may be \
+                             stale, and deleted keys may return";
+
 /// Arguments of `anser cluster accept-loss`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A lost replica is rebuilt from all other replicas, so that no acknowledged write is missed. Replicas
 that were lost together block each other's rebuild, and a keyspace with one replica cannot be rebuilt.
-The keys of a corrupt block count as lost too. Everything that is still readable is kept.
+The keys of a corrupt block or log record count as lost too. Everything that is still readable is
+kept, even older versions of those keys: values may be stale, and deleted keys may return.
 
 Try recovery first: start any nodes that are down, and restore quarantined data directories.
 
@@ -54,7 +58,7 @@ pub struct AcceptLossArgs {
 struct LossesJson {
     /// Partitions whose rebuild is blocked, grouped by the nodes that have an intact replica.
     waiting: Vec<BlockedJson>,
-    /// Keyspaces whose only replica was lost.
+    /// Keyspaces whose only replica was lost or is damaged.
     gone: Vec<GoneJson>,
     away: Vec<String>,
     /// The nodes that the operator abandons with `--without`.
@@ -97,7 +101,7 @@ impl AcceptLossArgs {
             if accepts {
                 check_all_members_reported(&cluster, &losses)?;
                 PauseArgs::SKIP.warn(&losses.warnings).await;
-                voided.iter().for_each(|keyspace| output::note(&voided_warning(keyspace)));
+                data_warnings(&losses, &voided).iter().for_each(|line| output::note(line));
                 explain(client, client.accept_losses(&losses).await).await?;
             }
             Ok((cluster, losses, voided, accepts))
@@ -120,8 +124,8 @@ impl AcceptLossArgs {
             return output::json(&report);
         }
         if !accepted {
-            let voided = report.linearizable.iter().map(|keyspace| voided_warning(keyspace));
-            warnings::lines(&losses.warnings).chain(voided).try_for_each(|line| output::line(&line))?;
+            let of_data = data_warnings(&losses, &report.linearizable);
+            warnings::lines(&losses.warnings).chain(of_data).try_for_each(|line| output::line(&line))?;
         }
         output::line(&text(&report))
     }
@@ -132,6 +136,15 @@ impl AcceptLossArgs {
 fn voided(losses: &Losses, linearizable: &[KeyspaceName]) -> Vec<String> {
     let is_affected = |name: &&KeyspaceName| !losses.waiting.is_empty() || losses.gone.contains_key(name);
     linearizable.iter().filter(is_affected).map(KeyspaceName::to_string).collect()
+}
+
+/// What accepting the losses does to the data, and to the `voided` keyspaces.
+fn data_warnings(losses: &Losses, voided: &[String]) -> Vec<String> {
+    let mut lines: Vec<String> = voided.iter().map(|keyspace| voided_warning(keyspace)).collect();
+    if !losses.waiting.is_empty() || !losses.gone.is_empty() {
+        lines.push(STALE_WARNING.to_owned());
+    }
+    lines
 }
 
 fn voided_warning(keyspace: &str) -> String {
@@ -226,7 +239,7 @@ fn text(report: &LossesJson) -> String {
     }
     for GoneJson { keyspace, partitions } in gone {
         lines.push(format!(
-            "{partitions} partitions of keyspace {keyspace} are lost: the keyspace has only one replica"
+            "{partitions} partitions of keyspace {keyspace} have lost data: the keyspace has only one replica"
         ));
     }
     if *votes_lost {

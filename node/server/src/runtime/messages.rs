@@ -152,6 +152,14 @@ pub(crate) fn log_holes(shard: u32, before: Option<&ReplicaSummary>, now: &Repli
             "some keys are corrupt on this node; restoring them from other replicas. Check the disk"
         );
     }
+    if now.damaged_sole_replicas.len() > before.map_or(0, |before| before.damaged_sole_replicas.len()) {
+        tracing::error!(
+            shard,
+            copies = now.damaged_sole_replicas.len(),
+            "corrupt or unreadable keys have no other replica; run `anser cluster accept-loss` to continue with \
+             what is readable"
+        );
+    }
     if now.holes == 0 && before.is_some_and(|before| before.holes > 0) {
         tracing::info!(shard, "all corrupt keys are restored");
     }

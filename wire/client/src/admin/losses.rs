@@ -28,8 +28,8 @@ pub struct Losses {
     /// The partitions whose lost replicas have too few sources to be rebuilt, or whose replicas were all on
     /// `given_up` members. Each maps to the nodes that still have an intact replica.
     pub waiting: BTreeMap<u16, BTreeSet<NodeId>>,
-    /// By keyspace, the partitions whose only replica was lost. They serve no requests until the loss is
-    /// accepted, and are empty afterwards.
+    /// By keyspace, the partitions whose only replica was lost or is damaged. They refuse the lost keys until
+    /// the loss is accepted, and then resume with what is still readable.
     pub gone: BTreeMap<KeyspaceName, BTreeSet<u16>>,
     /// Members that did not reply. They may hold the missing data.
     pub away: BTreeSet<NodeId>,
@@ -115,7 +115,8 @@ impl Client {
     /// Accepts the losses, so that the affected partitions serve requests again. **Data that only the lost
     /// replicas held is gone permanently.** Needs an operator's certificate.
     ///
-    /// Lost replicas are rebuilt from the remaining intact ones, or count as complete if there are none.
+    /// Lost replicas are rebuilt from the remaining intact ones, or count as complete if there are none. A
+    /// damaged key gets its newest readable version, so values may be stale and deleted keys may return.
     ///
     /// # Errors
     /// [`RingError::NotAllowed`] without an operator's certificate, or [`RingError::Unknown`] if a member

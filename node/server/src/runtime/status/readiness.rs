@@ -23,6 +23,13 @@ pub(super) fn check_replicas(facts: &Facts, quarantined: &[PathBuf]) -> Result<(
             "{alone} partitions have no other replica to rebuild from; restore the data directory that held them"
         ));
     }
+    let lost_with_log: usize = facts.copies.values().map(|copies| copies.lost_with_log.len()).sum();
+    if lost_with_log > 0 {
+        return Err(format!(
+            "the commit log has lost writes to unknown keys, so {lost_with_log} partitions must be rebuilt; if too \
+             few other replicas are intact, run `anser cluster accept-loss`"
+        ));
+    }
     let (partitions, keyspaces) = facts.gone();
     if partitions > 0 {
         return Err(format!(
@@ -119,6 +126,21 @@ mod tests {
                 && lost.contains("accept-loss"),
             "{lost}"
         );
+    }
+
+    #[test]
+    fn a_lost_log_makes_a_node_unready_but_a_hole_in_a_sole_replica_does_not() {
+        let ready = |copies: ReplicaSummary| {
+            check_replicas(&Facts { copies: [(0, copies.into())].into(), ..Facts::default() }, &[])
+        };
+        let tree = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(2) };
+        assert_eq!(
+            ready(ReplicaSummary { damaged_sole_replicas: [tree].into(), ..ReplicaSummary::default() }),
+            Ok(())
+        );
+        let lost =
+            ready(ReplicaSummary { lost_with_log: [tree.partition].into(), ..ReplicaSummary::default() });
+        assert!(lost.unwrap_err().contains("accept-loss"));
     }
 
     #[test]
