@@ -568,6 +568,37 @@ tests:
               summary: "n1 has found corrupt data on its disk"
               what_to_do: "The node repairs the damaged keys from other replicas; `anser cluster status` shows the progress. Check the disk's health, and replace it if this recurs."
 
+  - name: a damaged file alerts for an hour, also if each of two starts finds one before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'anser_damaged_files_total{job="anser", instance="n1", kind="identity"}', values: '1x170'}
+      - {series: 'anser_damaged_files_total{job="anser", instance="n1", kind="volume"}', values: '0x75 1x73 0x20'}
+      - {series: 'process_start_time_seconds{job="anser", instance="n1"}', values: '0x149 9000x20'}
+    alert_rule_test:
+      - {eval_time: 70m, alertname: AnserFileDamaged}
+      - {eval_time: 145m, alertname: AnserFileDamaged}
+      - eval_time: 5m
+        alertname: AnserFileDamaged
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser, kind: identity}
+            exp_annotations:
+              summary: "n1 has found a corrupt or missing file of kind identity"
+              what_to_do: "The node's log names the file, and says what the damage has cost. Check the disk's health, and replace it if this recurs."
+      - eval_time: 80m
+        alertname: AnserFileDamaged
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser, kind: volume}
+            exp_annotations:
+              summary: "n1 has found a corrupt or missing file of kind volume"
+              what_to_do: "The node's log names the file, and says what the damage has cost. Check the disk's health, and replace it if this recurs."
+      - eval_time: 155m
+        alertname: AnserFileDamaged
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser, kind: identity}
+            exp_annotations:
+              summary: "n1 has found a corrupt or missing file of kind identity"
+              what_to_do: "The node's log names the file, and says what the damage has cost. Check the disk's health, and replace it if this recurs."
+
   - name: a damaged volume alerts for an hour
     interval: 1m
     input_series:

@@ -141,6 +141,16 @@ groups:
           summary: "{{ $labels.instance }} has found a damaged volume on its disk"
           what_to_do: "Anser restores it from parity if it can, and otherwise from other replicas. Check the disk's health, and replace it if this recurs."
 
+      # A start counts its findings before the first scrape, so `increase` alone would miss them.
+      - alert: AnserFileDamaged
+        expr: >-
+          increase(anser_damaged_files_total{job="anser"}[1h]) > 0
+          or (anser_damaged_files_total{job="anser"} > 0 and ignoring (kind) (time() - process_start_time_seconds{job="anser"} < 3600))
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has found a corrupt or missing file of kind {{ $labels.kind }}"
+          what_to_do: "The node's log names the file, and says what the damage has cost. Check the disk's health, and replace it if this recurs."
+
       - alert: AnserHolesWaitForSources
         expr: anser_holes_stuck_partitions{job="anser"} > 0
         for: 5m

@@ -19,6 +19,7 @@ pub mod conformance;
 mod dropped_trees;
 mod engine;
 mod envelope;
+pub mod identity;
 mod mask;
 mod memtable;
 mod merkle_deltas;

@@ -1,7 +1,8 @@
 //! Locks and creates a data directory, and verifies that it belongs to this node.
 //!
 //! - `LOCK` is locked by the process that uses the directory.
-//! - `identity` names the owner, and exists only once creation is complete.
+//! - `identity` names the owner, and exists only once creation is complete. From format 12,
+//!   `store/identity` is its second copy.
 //! - `store/` holds the sled databases, including the volumes, and the log files.
 //! - `witness` records the last synced positions.
 
@@ -12,7 +13,7 @@ mod quarantine;
 
 pub use error::OpenError;
 pub use format::FORMAT;
-pub(super) use identity::{IDENTITY, IDENTITY_NEW, Identity};
+pub(super) use identity::{IDENTITY, IDENTITY_NEW, Identity, IdentityFiles};
 pub use quarantine::{quarantine, quarantined_directories};
 
 use super::config::DiskConfig;
@@ -22,7 +23,7 @@ use super::sled_trees::LOG;
 use super::table_store::TableStore;
 use super::witness;
 use anser_model::DirectoryId;
-use anser_proto::Version;
+use anser_proto::{Capability, Version};
 use anser_storage::store::StoreError;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -73,19 +74,22 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
     })?;
     let store = dir.join(STORE);
     let damaged = |reason: &str| OpenError::Corrupt { dir: dir.to_path_buf(), reason: reason.into() };
-    let (identity, created) = match fs::read_to_string(dir.join(IDENTITY)) {
-        Ok(text) => {
-            let identity = Identity::parse(dir, &text)?;
+    let files = IdentityFiles::read(dir);
+    let (identity, created) = match files.identity()? {
+        Some(identity) => {
             if identity.node != config.node {
                 let dir = dir.to_path_buf();
                 return Err(OpenError::OtherNode { dir, owner: identity.node, own: config.node });
             }
-            if !has_store(&store).map_err(io)? {
+            // From format 12, recovery replaces a missing log database.
+            let can_lack_log = identity.required_version.supports(Capability::DamageRecovery);
+            let is_present = if can_lack_log { TableStore::exists(&store) } else { has_store(&store) };
+            if !is_present.map_err(io)? {
                 return Err(damaged("the store is missing"));
             }
-            (identity, false)
+            (files.repair(identity), false)
         }
-        Err(error) if error.kind() == ErrorKind::NotFound => {
+        None => {
             if store.try_exists().map_err(io)? && !dir.join(IDENTITY_NEW).try_exists().map_err(io)? {
                 // Quarantine only directories that Anser created.
                 let is_own = has_store(&store).map_err(io)?;
@@ -94,10 +98,6 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
             }
             (begin_creation(dir, config).map_err(io)?, true)
         }
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            return Err(damaged("the identity file is not valid UTF-8"));
-        }
-        Err(error) => return Err(io(error)),
     };
     Ok(Directory { dir: dir.to_path_buf(), lock, identity, store, created })
 }
@@ -123,6 +123,7 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
         shards: config.shards.max(1),
         required_version: Version::OLDEST,
         is_empty: true,
+        generation: 0,
     };
     identity.write_to(&dir.join(IDENTITY_NEW))?;
     sync_dir(dir)?;

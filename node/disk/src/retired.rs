@@ -5,7 +5,7 @@
 //! it opens it, so the slots are read from a temporary copy of the log database.
 
 use super::config::DiskConfig;
-use super::directory::{self, Directory, IDENTITY, Identity, OpenError};
+use super::directory::{self, Directory, Identity, IdentityFiles, OpenError};
 use super::migration_space;
 use super::probes::DiskProbes;
 use super::sled_trees::errors::guarded;
@@ -17,7 +17,7 @@ use anser_proto::Version;
 use anser_storage::store::cell::DurableCell;
 use bytes::Bytes;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 const LOG_TARGET: &str = "anser_node::disk::retired";
@@ -33,19 +33,10 @@ impl RetiredDirectory {
     /// Locks `dir` if it has a retired format. Any other directory, including a missing one or one with a
     /// corrupt identity, is left to [`Disk::open`](super::Disk::open).
     pub fn find(dir: &Path, node: NodeId) -> Result<Option<RetiredDirectory>, OpenError> {
-        use ErrorKind::{InvalidData, NotADirectory, NotFound, PermissionDenied};
-        let text = match fs::read_to_string(dir.join(IDENTITY)) {
-            Ok(text) => text,
-            Err(error)
-                if matches!(error.kind(), InvalidData | NotADirectory | NotFound | PermissionDenied) =>
-            {
-                return Ok(None);
-            }
+        match IdentityFiles::read(dir).identity() {
             // A second read might succeed, and the node would then serve from a retired format.
-            Err(error) => return Err(OpenError::io(dir, &error)),
-        };
-        match Identity::parse(dir, &text) {
-            Ok(identity) if identity.required_version < Version::OLDEST => {
+            Err(error @ OpenError::Failed { .. }) => Err(error),
+            Ok(Some(identity)) if identity.required_version < Version::OLDEST => {
                 let directory = directory::open(dir, &DiskConfig::new(node, identity.shards))?;
                 Ok(Some(RetiredDirectory(directory)))
             }

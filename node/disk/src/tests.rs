@@ -6,6 +6,7 @@ mod conformance;
 mod corruption;
 mod directories;
 mod formats;
+mod identities;
 mod killed;
 mod log_damage;
 mod migration;

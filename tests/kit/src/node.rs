@@ -75,8 +75,9 @@ impl TestNode {
 
     /// Whether the data directory has been upgraded, as it is once the node knows every member's version.
     pub fn has_newest_format(&self) -> bool {
-        let identity = fs::read_to_string(self.directory.join("data/identity"));
-        identity.is_ok_and(|text| text.contains(&format!("\nformat {FORMAT}\n")))
+        let identity = fs::read_to_string(self.directory.join("data/identity")).unwrap_or_default();
+        // The generation is written last, once the second copy exists.
+        identity.contains(&format!("\nformat {FORMAT}\n")) && identity.contains("\ngeneration ")
     }
 
     /// Whether `/ready` returns 200.

@@ -31,6 +31,12 @@ pub enum OpenError {
         /// The data directory.
         dir: PathBuf,
     },
+    /// The two identity files are intact, but are of different directories.
+    #[error("in data directory {}, `identity` and `store/identity` are from different directories; move away the one that does not belong to this data", dir.display())]
+    MixedIdentities {
+        /// The data directory.
+        dir: PathBuf,
+    },
     /// This build does not support the directory's format.
     #[error("data directory {} has format {found}, but this version reads formats {} to {FORMAT}; use a version that supports it", dir.display(), FORMATS[0].0)]
     UnknownFormat {

@@ -2,7 +2,7 @@
 
 use super::copy::StoreFiles;
 use super::report::{self, CorruptPart, DirectoryInfo, InspectError, InspectEvent};
-use crate::directory::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
+use crate::directory::{IDENTITY, IDENTITY_NEW, Identity, IdentityFiles, LOCK, Lock, OpenError, STORE};
 use crate::log_files;
 use crate::sled_trees::LOG;
 use crate::table_database::TABLES;
@@ -44,29 +44,33 @@ pub(super) fn lock(dir: &Path) -> Result<Option<Lock>, InspectError> {
     }
 }
 
-/// Reads and reports the identity. If it is corrupt or missing, reports that and returns `None`.
+/// Reads and reports the identity and its damage. Returns `None` if no copy is intact.
 pub(super) fn identity_info(
     dir: &Path,
     report: &mut dyn FnMut(InspectEvent),
 ) -> Result<Option<DirectoryInfo>, InspectError> {
-    let path = dir.join(IDENTITY);
-    let description = match fs::read(&path).map(String::from_utf8) {
-        Ok(Ok(text)) => match Identity::parse(dir, &text) {
-            Ok(identity) => {
-                let Identity { directory, node, shards, .. } = identity;
-                let identity_info = DirectoryInfo { directory, node, shards, format: identity.format() };
-                report(InspectEvent::DirectoryInfo(identity_info));
-                return Ok(Some(identity_info));
-            }
-            Err(OpenError::Corrupt { .. }) => "checksum mismatch".into(),
-            Err(error) => return Err(error.into()),
-        },
-        Ok(Err(_)) => "not valid UTF-8".into(),
-        Err(error) if error.kind() == ErrorKind::NotFound => match dir.join(IDENTITY_NEW).exists() {
-            true => "creation of the directory was interrupted".into(),
-            false => "the file is missing".into(),
-        },
-        Err(error) => return Err(failed(&path, &error)),
+    let files = IdentityFiles::read(dir);
+    if let Some(fault) = files.fault() {
+        report(InspectEvent::Corruption(CorruptPart {
+            place: "the identity",
+            description: format!("{} ({})", fault.description, fault.file),
+            meaning: "nothing is lost; at its next start the node rewrites it from the other copy",
+        }));
+    }
+    let description = match files.identity() {
+        Ok(Some(identity)) => {
+            let Identity { directory, node, shards, .. } = identity;
+            let identity_info = DirectoryInfo { directory, node, shards, format: identity.format() };
+            report(InspectEvent::DirectoryInfo(identity_info));
+            return Ok(Some(identity_info));
+        }
+        Ok(None) if dir.join(IDENTITY_NEW).exists() => "creation of the directory was interrupted".into(),
+        Ok(None) => "the file is missing".into(),
+        Err(OpenError::Corrupt { .. }) => "checksum mismatch".into(),
+        Err(OpenError::NotWritable { reason, .. } | OpenError::Failed { reason, .. }) => {
+            return Err(InspectError::Failed { path: dir.join(IDENTITY), description: reason });
+        }
+        Err(error) => return Err(error.into()),
     };
     let meaning = "the owner of the data is unknown, so no node will open it";
     report(InspectEvent::Corruption(CorruptPart { place: "the identity", description, meaning }));

@@ -2,7 +2,7 @@
 
 use super::conformance::reported_damage;
 use super::*;
-use crate::directory::Identity;
+use crate::directory::{Identity, IdentityFiles};
 
 pub fn upgrade_format(node: &Node, version: Version) -> Version {
     node.handle.submit(DiskClient::Control, 1, vec![DiskRequest::UpgradeFormat(version)]);
@@ -89,7 +89,7 @@ fn formats_before_11_are_retired_until_they_are_converted() {
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     node.close();
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
-    let current = Identity::parse(&dir, &text()).unwrap();
+    let current = IdentityFiles::read(&dir).identity().unwrap().unwrap();
     let find = || RetiredDirectory::find(&dir, current.node).unwrap();
     for required_version in [Version::ONE, Version::TWO, Version::THREE, Version::FOUR] {
         assert!(find().is_none());

@@ -164,6 +164,10 @@ const GAUGES: &[(&str, &str)] = &[
         "anser_damaged_volumes_total",
         "Volumes in which a read or a scrub has found damage, and which are rewritten",
     ),
+    (
+        "anser_damaged_files_total",
+        "Corrupt or missing files that the node has found in its data directory, by kind",
+    ),
     ("anser_scrub_bytes_total", "Bytes of tables that scrubbing has verified"),
     ("anser_migration_remaining_bytes", "Bytes of tables that await the migration to volumes"),
     ("anser_disk_bytes", "Size of the store's files, in bytes"),
