@@ -599,6 +599,21 @@ tests:
               summary: "n1 has found a corrupt or missing file of kind identity"
               what_to_do: "The node's log names the file, and says what the damage has cost. Check the disk's health, and replace it if this recurs."
 
+  - name: a quarantined directory is named while it blocks the rebuild
+    interval: 1m
+    input_series:
+      - {series: 'anser_quarantine_blocks_rebuild{job="anser", instance="n1", directories="/data.aside-1"}', values: '0x5 1x5 0x5'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserQuarantineBlocksRebuild}
+      - {eval_time: 15m, alertname: AnserQuarantineBlocksRebuild}
+      - eval_time: 10m
+        alertname: AnserQuarantineBlocksRebuild
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1, job: anser, directories: /data.aside-1}
+            exp_annotations:
+              summary: "n1 lacks disk space for its rebuild beside the quarantined /data.aside-1"
+              what_to_do: "Add disk space, or save the data of each directory to another disk with `anser store salvage` and then delete the directory. See deploy/docs/salvage.md."
+
   - name: a damaged volume alerts for an hour
     interval: 1m
     input_series:

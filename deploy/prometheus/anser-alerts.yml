@@ -95,6 +95,14 @@ groups:
           summary: "the rebuild of {{ $value }} partitions on {{ $labels.instance }} is stalled"
           what_to_do: "this_node.waiting in GET /api/v1/cluster lists the members that it waits for. Start the nodes that are down. Members that lost the same partitions wait for each other; see deploy/docs/recovery.md."
 
+      - alert: AnserQuarantineBlocksRebuild
+        expr: anser_quarantine_blocks_rebuild{job="anser"} > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} lacks disk space for its rebuild beside the quarantined {{ $labels.directories }}"
+          what_to_do: "Add disk space, or save the data of each directory to another disk with `anser store salvage` and then delete the directory. See deploy/docs/salvage.md."
+
       - alert: AnserPartitionsUnderReplicated
         expr: max by (job) (anser_partition_health{job="anser", state="under_replicated"}) > 0
         for: 2h

@@ -206,6 +206,7 @@ fn config(random_seed: u64) -> anser_membership::MemberConfig {
         remove_after: anser_membership::RemoveAfter::Off,
         protocol: Version::NEWEST,
         cluster_version: Version::OLDEST,
+        quarantined: Vec::new(),
     }
 }
 

@@ -145,6 +145,7 @@ impl Boot {
                 remove_after: anser_membership::RemoveAfter::Off,
                 protocol: Version::NEWEST,
                 cluster_version: Version::OLDEST,
+                quarantined: Vec::new(),
             })),
             COORDINATOR => {
                 let dc = self.entry.dc.clone();

@@ -1,6 +1,7 @@
 //! The settings of the membership actor: the node's identity, and the timing of probes.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_model::{ClusterId, Member};
 use anser_proto::Version;
@@ -43,6 +44,9 @@ pub struct MemberConfig {
     pub protocol: Version,
     /// The cluster protocol version that is recorded in the data directory.
     pub cluster_version: Version,
+    /// The paths of the quarantined directories beside the data directory. They may have the only copy of an
+    /// earlier cluster's data, so the node starts a new cluster only if an operator insists.
+    pub quarantined: Vec<String>,
 }
 
 /// The delay from the replacement of a dead member to its permanent removal.

@@ -55,6 +55,10 @@ impl LocalMember {
         LocalMember { config, random, disk_failed: false, record: None, last_seq: 0 }
     }
 
+    pub fn is_beside_quarantine(&self) -> bool {
+        !self.config.quarantined.is_empty()
+    }
+
     /// The version of the adopted record; 0 without one.
     pub fn ring_version(&self) -> RingVersion {
         self.record.as_ref().map(|record| record.ring_version).unwrap_or_default()

@@ -11,6 +11,7 @@ mod harness;
 mod large_clusters;
 mod linearizable;
 mod protocol_version;
+mod quarantine;
 mod retired_members;
 mod ring_changes;
 mod roll_call;

@@ -102,6 +102,9 @@ spec:
             # Other upgrades need no running cluster, so they can repair one that does not start.
             - --if-unlisted-keys=/node-keys
             - --timeout={{ .Values.rebalanceTimeout }}
+            {{- if .Values.decommission.deleteVolumes }}
+            - --keep-quarantined
+            {{- end }}
             {{- if .Values.decommission.fewerReplicas }}
             - --fewer-replicas
             {{- end }}

@@ -50,6 +50,7 @@ pub async fn run(args: DemoArgs) -> Result<()> {
         nodes: Some(args.nodes),
         dir: dir.clone(),
         fresh: false,
+        ignore_quarantine: false,
         fewer_replicas: false,
         port: free_base_port(args.nodes)?,
         no_restart: true,

@@ -66,6 +66,9 @@ pub struct DevArgs {
     /// Delete the existing cluster and its data first
     #[arg(long)]
     pub fresh: bool,
+    /// If no node has its cluster's data, start an empty one beside the quarantined data directories
+    #[arg(long)]
+    pub ignore_quarantine: bool,
     /// First port; node i (from 0) uses BASE+2i (UDP: QUIC; TCP: Redis) and BASE+2i+1 (UDP: bulk; TCP: HTTP)
     #[arg(long, value_name = "BASE", default_value_t = 7400)]
     pub port: u16,
@@ -90,6 +93,7 @@ pub struct DevCluster {
     /// Removed nodes that are shutting down.
     leaving: Vec<NodeProcess>,
     restart: bool,
+    ignore_quarantine: bool,
     /// Held while the cluster runs.
     _lock: File,
 }
@@ -103,8 +107,14 @@ impl DevCluster {
         ports::wait_until_free(&layout.nodes).await?;
         layout.make(args.fresh)?;
         let restart = !args.no_restart;
-        let mut cluster =
-            DevCluster { layout, processes: Vec::new(), leaving: Vec::new(), restart, _lock: lock };
+        let mut cluster = DevCluster {
+            layout,
+            processes: Vec::new(),
+            leaving: Vec::new(),
+            restart,
+            ignore_quarantine: args.ignore_quarantine,
+            _lock: lock,
+        };
         for plan in &cluster.layout.nodes {
             cluster.processes.push(NodeProcess::start(plan.clone())?);
         }
@@ -193,7 +203,9 @@ impl DevCluster {
     /// Initializes the cluster. Does nothing if it is already initialized.
     async fn initialize(&self) -> Result<()> {
         let members = self.layout.nodes.iter().map(|node| (node.name.clone(), node.quic.into())).collect();
-        init::initialize(&self.layout.operator_profile(), members, Some(PARTITIONS)).await.map(|_| ())
+        let options =
+            init::InitOptions { partitions: Some(PARTITIONS), ignore_quarantine: self.ignore_quarantine };
+        init::initialize(&self.layout.operator_profile(), members, options).await.map(|_| ())
     }
 
     /// One supervision pass: applies `dev.json`, restarts crashed nodes and rotates logs.

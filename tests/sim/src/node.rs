@@ -307,6 +307,7 @@ impl Node {
                 random_seed: self.draw_seed(),
                 protocol: self.protocol,
                 cluster_version: self.disk.min_version(),
+                quarantined: Vec::new(),
             }))),
             COORDINATOR | SECOND_COORDINATOR.. => {
                 let number = actor.checked_sub(HINTS).map_or(0, |number| number as u32);

@@ -52,6 +52,16 @@ pub enum AdminRequest {
     DescribeAccess,
     /// Asks how far the node is from having left its cluster. Reply: [`AdminReply::Departure`].
     DescribeDeparture,
+    /// Asks for the quarantined directories that the node found at its start. From protocol 6. Reply:
+    /// [`AdminReply::Quarantined`].
+    DescribeQuarantine,
+    /// Like `InitCluster`, which a node refuses beside a quarantined directory. From protocol 6.
+    InitBesideQuarantine {
+        /// The encoded genesis record.
+        record: Bytes,
+        /// The addresses of the members.
+        addresses: Vec<(NodeId, SocketAddr)>,
+    },
 }
 
 /// A node's reply to an [`AdminRequest`].
@@ -63,7 +73,8 @@ pub enum AdminReply {
     Initialized,
     /// The node is already in another cluster. Nothing changed.
     AlreadyInitialized,
-    /// The genesis record is invalid, or does not list this node with its data directory. Nothing changed.
+    /// The genesis record is invalid, does not list this node with its data directory, or is refused beside
+    /// a quarantined directory. Nothing changed.
     BadGenesis,
     /// The change is decided. Every live member has learned of it, or has had 250 ms to do so.
     Changed {
@@ -87,6 +98,8 @@ pub enum AdminReply {
     Access(AccessDescription),
     /// The reply to [`AdminRequest::DescribeDeparture`].
     Departure(Departure),
+    /// The reply to [`AdminRequest::DescribeQuarantine`]: the paths of the directories.
+    Quarantined(Vec<String>),
 }
 
 /// How far a node is from having left its cluster.

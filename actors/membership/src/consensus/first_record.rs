@@ -10,7 +10,7 @@ use crate::context::Context;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::ring::Record;
-use anser_model::{NodeId, RingVersion};
+use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
 use bytes::Bytes;
@@ -27,6 +27,11 @@ pub(super) struct FirstRecord {
     query_at: Option<Tick>,
 }
 
+/// Whether a record starts a cluster with this data directory. An earlier cluster names an earlier directory.
+fn is_genesis_with(record: &Record, member: Member) -> bool {
+    record.ring_version == RingVersion(1) && record.roster.iter().any(|entry| entry.member == member)
+}
+
 impl FirstRecord {
     pub fn next_deadline(&self) -> Option<Tick> {
         self.query_at
@@ -40,6 +45,13 @@ impl FirstRecord {
         from: NodeId,
         answer: Option<(Record, Bytes)>,
     ) {
+        // A node that has refused to initialize a cluster must not take its genesis from a peer instead.
+        let me = cx.local.config.member;
+        if cx.local.is_beside_quarantine()
+            && answer.as_ref().is_some_and(|(record, _)| is_genesis_with(record, me))
+        {
+            return;
+        }
         let version = answer.as_ref().map_or(RingVersion(0), |(record, _)| record.ring_version);
         self.answers.insert(from, version);
         let known = self.candidate.as_ref().map(|(record, ..)| record.ring_version);

@@ -37,7 +37,13 @@ impl Components {
             return cx.refuse(from, Refusal::NotServing);
         }
         let reply = match request {
-            AdminRequest::InitCluster { record, addresses } => {
+            // Every release of the command can decode this refusal. The node's log has the remedy.
+            AdminRequest::InitCluster { .. } if cx.record().is_none() && cx.local.is_beside_quarantine() => {
+                AdminReply::BadGenesis
+            }
+            AdminRequest::DescribeQuarantine => AdminReply::Quarantined(cx.local.config.quarantined.clone()),
+            AdminRequest::InitCluster { record, addresses }
+            | AdminRequest::InitBesideQuarantine { record, addresses } => {
                 return self.initialize(cx, InitRequest { operator: from, bytes: record, addresses });
             }
             AdminRequest::ChangeRing { id, change } => {

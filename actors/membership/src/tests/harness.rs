@@ -86,6 +86,7 @@ pub fn config(n: usize, seed: u64) -> MemberConfig {
         remove_after: crate::RemoveAfter::Off,
         protocol: Version::NEWEST,
         cluster_version: Version::OLDEST,
+        quarantined: Vec::new(),
     }
 }
 

@@ -7,6 +7,8 @@
 //! Nodes do not initialize a cluster by themselves, since they might form two. Nor can the genesis be created
 //! offline: it names the data directories, which nodes create on their first start.
 
+pub(super) mod quarantine;
+
 use super::failover_advice;
 use crate::failure::{Failure, FailureKind};
 use crate::{output, parse};
@@ -59,12 +61,22 @@ pub struct InitArgs {
     /// be changed later [default: 1024]
     #[arg(long)]
     pub partitions: Option<u16>,
+    /// Start an empty cluster even if a node has a quarantined data directory, which is kept
+    #[arg(long)]
+    pub ignore_quarantine: bool,
     /// Connection profile with an operator certificate
     #[arg(long, env = "ANSER_PROFILE", value_parser = parse::path())]
     pub profile: std::path::PathBuf,
     /// Print the result as JSON
     #[arg(long)]
     pub json: bool,
+}
+
+/// The options of an initialization, as in [`InitArgs`].
+#[derive(Clone, Copy, Debug)]
+pub struct InitOptions {
+    pub partitions: Option<u16>,
+    pub ignore_quarantine: bool,
 }
 
 /// Parses `NODE=HOST:PORT`.
@@ -88,7 +100,8 @@ pub fn check_distinct(members: &[(String, HostPort)]) -> Result<()> {
 pub async fn run(args: InitArgs) -> Result<()> {
     let members =
         if args.seeds.is_empty() { args.members } else { discover(&args.profile, &args.seeds).await? };
-    let record = initialize(&args.profile, members, args.partitions).await?;
+    let options = InitOptions { partitions: args.partitions, ignore_quarantine: args.ignore_quarantine };
+    let record = initialize(&args.profile, members, options).await?;
     if args.json {
         let members: Vec<_> = record.roster.iter().map(|entry| entry.name.as_str()).collect();
         let document = serde_json::json!({
@@ -151,17 +164,17 @@ impl InitialMember {
 pub async fn initialize(
     profile: &Path,
     members: Vec<(String, HostPort)>,
-    partitions: Option<u16>,
+    options: InitOptions,
 ) -> Result<Record> {
     check_distinct(&members)?;
-    initialize_with(&HostProfile::from_file(profile).map_err(Failure::from)?, members, partitions).await
+    initialize_with(&HostProfile::from_file(profile).map_err(Failure::from)?, members, options).await
 }
 
 /// Like [`initialize`], with a loaded profile and distinct members.
 pub(super) async fn initialize_with(
     profile: &HostProfile,
     members: Vec<(String, HostPort)>,
-    partitions: Option<u16>,
+    InitOptions { partitions, ignore_quarantine }: InitOptions,
 ) -> Result<Record> {
     let credentials = Credentials::load(&profile.ca, &profile.cert, &profile.key)?;
     check_operator(credentials.identity())?;
@@ -186,8 +199,22 @@ pub(super) async fn initialize_with(
         .iter()
         .map(|initial| (initial.description.member.node, initial.description.address))
         .collect();
-    for initial in initial_members.iter().filter(|initial| initial.needs_genesis(&genesis)) {
-        let request = AdminRequest::InitCluster { record: genesis.encode(), addresses: addresses.clone() };
+    initial_members.retain(|initial| initial.needs_genesis(&genesis));
+    if !ignore_quarantine {
+        // All nodes are asked first, so that a refusal leaves none of them initialized.
+        for initial in &initial_members {
+            quarantine::require_none(&initial.connection, &initial.description.name, quarantine::INIT_REMEDY)
+                .await?;
+        }
+    }
+    for initial in &initial_members {
+        let record = genesis.encode();
+        let addresses = addresses.clone();
+        let request = if ignore_quarantine && quarantine::is_guarded(&initial.connection) {
+            AdminRequest::InitBesideQuarantine { record, addresses }
+        } else {
+            AdminRequest::InitCluster { record, addresses }
+        };
         let name = &initial.description.name;
         let reply = admin_request(&initial.connection, &format!("node {name}"), request).await?;
         ensure!(reply != AdminReply::AlreadyInitialized, "node {name} already belongs to another cluster");

@@ -57,6 +57,12 @@ pub struct ReconcileArgs {
     /// Never initialize a cluster; wait for the existing one
     #[arg(long)]
     no_init: bool,
+    /// Initialize an empty cluster even if a node has a quarantined data directory, which is kept
+    #[arg(long, conflicts_with = "no_init")]
+    ignore_quarantine: bool,
+    /// Refuse to decommission a node that has a quarantined data directory; for jobs that delete its disk
+    #[arg(long)]
+    keep_quarantined: bool,
     /// Number of partitions of a new cluster, as for `anser init` [default: 1024]
     #[arg(long)]
     partitions: Option<u16>,

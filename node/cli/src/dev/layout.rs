@@ -1,11 +1,13 @@
 //! The directory of a development cluster: node addresses, certificates, configuration files and profiles.
 //!
 //! Invariant: keys and certificates of an earlier run are reused, and `--fresh` never empties a directory
-//! that `dev` did not create.
+//! that `dev` did not create. A quarantined data directory is never deleted.
 
 use super::marker::{Marker, NodeEntry, Shape};
 use super::removal::remove_gradually;
 use crate::files::{replace, write_pair};
+use crate::output;
+use anser_node::disk::quarantined_directories;
 use anser_quic::{Kind, create_ca, issue};
 use anyhow::{Context, Result, bail};
 use std::ffi::OsStr;
@@ -16,6 +18,8 @@ use std::path::{Path, PathBuf};
 
 /// The cluster name in development certificates.
 pub const CLUSTER_NAME: &str = "dev";
+/// The data directory within a node's directory.
+const DATA_DIRECTORY: &str = "data";
 /// Validity of development certificates.
 const CERTIFICATE_DAYS: u32 = 3650;
 
@@ -124,7 +128,11 @@ impl Layout {
 
     /// Deletes the directory and certificate of a removed node.
     pub(super) fn remove_files(&self, name: &str) -> Result<()> {
-        let directory = self.dir.join(name);
+        let mut directory = self.dir.join(name);
+        if let Some(quarantined) = first_quarantined(&directory) {
+            output::note(&format!("keeping the quarantined directory {}", quarantined.display()));
+            directory.push(DATA_DIRECTORY);
+        }
         remove_gradually(&directory).with_context(|| format!("cannot remove {}", directory.display()))?;
         for ending in ["pem", "key"] {
             // A leftover certificate is harmless without the node's directory.
@@ -176,7 +184,7 @@ impl Layout {
                 "[node]\nname = \"{}\"\ndc = \"{}\"\nzone = \"{}\"",
                 node.name, node.dc, node.zone
             )?;
-            writeln!(text, "data_dir = \"data\"\n")?;
+            writeln!(text, "data_dir = \"{DATA_DIRECTORY}\"\n")?;
             writeln!(
                 text,
                 "[listen]\nquic = \"{}\"\nbulk = \"{}\"\nhttp = \"{}\"\nredis = \"{}\"\napi = \"http\"\n",
@@ -226,8 +234,22 @@ impl NodePlan {
     }
 }
 
+/// A quarantined data directory within a node's directory.
+fn first_quarantined(node: &Path) -> Option<PathBuf> {
+    quarantined_directories(&node.join(DATA_DIRECTORY)).into_iter().next()
+}
+
 /// Deletes everything in a development cluster's directory except the lock file.
 fn empty(dir: &Path) -> Result<()> {
+    for entry in fs::read_dir(dir)? {
+        if let Some(quarantined) = first_quarantined(&entry?.path()) {
+            bail!(
+                "--fresh does not delete the quarantined directory {}; nothing changed; save its data with \
+                 `anser store salvage` if you need it, and delete it yourself",
+                quarantined.display()
+            );
+        }
+    }
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.file_name().is_some_and(|name| name == "lock") {
@@ -242,6 +264,20 @@ fn empty(dir: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quarantined_directory_survives_a_fresh_start_and_a_removal() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::plan(directory.path(), None, None, 7400, false).unwrap();
+        let data = layout.dir.join("n1/data");
+        let quarantined = layout.dir.join("n1/data.aside-1");
+        fs::create_dir_all(&data).unwrap();
+        fs::create_dir_all(&quarantined).unwrap();
+        assert!(empty(&layout.dir).unwrap_err().to_string().contains("data.aside-1"));
+        assert!(data.exists());
+        layout.remove_files("n1").unwrap();
+        assert!(quarantined.exists() && !data.exists());
+    }
 
     #[test]
     fn unrelated_directory_is_left_alone() {

@@ -34,10 +34,9 @@ pub fn quarantine(dir: &Path) -> Result<PathBuf, OpenError> {
             fs::rename(&real, &quarantined).map_err(|error| match error.kind() {
                 ErrorKind::ResourceBusy => OpenError::Failed {
                     dir: dir.to_path_buf(),
-                    reason:
-                        "it is a mount point, so it cannot be quarantined; empty it, or set data_dir to a \
-                           subdirectory"
-                            .to_owned(),
+                    reason: "it is a mount point, so it cannot be quarantined; save its data with \
+                         `anser store salvage`, and then empty it, or set data_dir to a subdirectory"
+                        .to_owned(),
                 },
                 _ => io(error),
             })?;
@@ -46,7 +45,27 @@ pub fn quarantine(dir: &Path) -> Result<PathBuf, OpenError> {
         }
     }
     let reason = format!(
-        "there are already {QUARANTINED_MAX} quarantined directories next to it; inspect and remove them"
+        "there are already {QUARANTINED_MAX} quarantined directories next to it; save their data with \
+         `anser store salvage`, and then remove them"
     );
     Err(OpenError::Failed { dir: dir.to_path_buf(), reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tenth_quarantine_is_refused_and_replaces_nothing() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("data");
+        for number in 1..=QUARANTINED_MAX {
+            fs::create_dir(&dir).unwrap();
+            assert!(quarantine(&dir).unwrap().ends_with(format!("data.aside-{number}")));
+        }
+        fs::create_dir(&dir).unwrap();
+        assert!(quarantine(&dir).unwrap_err().to_string().contains("anser store salvage"));
+        assert!(dir.exists());
+        assert_eq!(quarantined_directories(&dir).len(), 9);
+    }
 }

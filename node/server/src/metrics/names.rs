@@ -107,6 +107,10 @@ const COUNTERS: &[(&str, &str)] = &[
 ];
 
 const GAUGES: &[(&str, &str)] = &[
+    (
+        "anser_quarantine_blocks_rebuild",
+        "1 while a rebuild lacks disk space beside these quarantined directories",
+    ),
     ("anser_actor_mailbox_depth", "Messages queued in an actor's mailbox"),
     ("anser_actors", "Actors that this node should be running, by kind"),
     ("anser_actor_up", "1 if the actor is running, 0 if it is down"),

@@ -164,6 +164,7 @@ impl ScaleCluster {
             random_seed: self.rng.u64(),
             protocol: Version::NEWEST,
             cluster_version: host.cluster_version,
+            quarantined: Vec::new(),
         }));
         self.step(node, Some(Event::Fact(Fact::LogGrown { shard: 0, records: Some(LOG_RECORDS) })));
         self.step(node, Some(Event::Fact(Fact::ReplicasChanged { shard: 0, copies: Arc::default() })));

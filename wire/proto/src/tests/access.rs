@@ -83,6 +83,8 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
         Body::Admin(
             AdminRequest::DescribeNode
             | AdminRequest::InitCluster { .. }
+            | AdminRequest::InitBesideQuarantine { .. }
+            | AdminRequest::DescribeQuarantine
             | AdminRequest::ChangeRing { .. }
             | AdminRequest::DescribeReplicas
             | AdminRequest::AcceptLoss { .. }

@@ -165,6 +165,8 @@ fn admin_name(request: &AdminRequest) -> &'static str {
     match request {
         AdminRequest::DescribeNode => "admin describe node",
         AdminRequest::InitCluster { .. } => "admin found cluster",
+        AdminRequest::InitBesideQuarantine { .. } => "admin init beside quarantine",
+        AdminRequest::DescribeQuarantine => "admin describe quarantine",
         AdminRequest::DescribeReplicas => "admin describe copies",
         AdminRequest::AcceptLoss { .. } => "admin accept loss",
         AdminRequest::Introduce { .. } => "admin meet",
@@ -202,6 +204,7 @@ fn admin_reply_name(reply: &AdminReply) -> &'static str {
         AdminReply::Initialized => "admin reply founded",
         AdminReply::AlreadyInitialized => "admin reply already founded",
         AdminReply::BadGenesis => "admin reply bad genesis",
+        AdminReply::Quarantined(_) => "admin reply quarantined",
         AdminReply::Changed { .. } => "admin reply changed",
         AdminReply::Access(_) => "admin reply access",
         AdminReply::Departure(Departure::NoCluster) => "admin reply no cluster",

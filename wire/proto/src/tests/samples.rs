@@ -346,6 +346,10 @@ fn admin() -> Vec<Body> {
         AdminReply::Stored { bytes: 300 },
     ];
     let mut all = vec![Body::Admin(AdminRequest::DescribeNode), Body::Admin(found)];
+    let record = Bytes::from_static(b"genesis");
+    all.push(Body::Admin(AdminRequest::InitBesideQuarantine { record, addresses: vec![(node(1), v4())] }));
+    all.push(Body::Admin(AdminRequest::DescribeQuarantine));
+    all.push(Body::AdminReply(AdminReply::Quarantined(vec!["/d".into()])));
     all.push(Body::Admin(AdminRequest::DescribeReplicas));
     all.push(Body::Admin(AdminRequest::DescribeStored));
     all.push(Body::Admin(AdminRequest::Introduce { addresses: vec![(node(1), v6())] }));

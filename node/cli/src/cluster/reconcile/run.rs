@@ -192,7 +192,9 @@ impl<'a> Reconciliation<'a> {
         if self.mode == ReconcileMode::Apply {
             let members = self.listed.iter().map(|(name, host)| (name.to_string(), host.clone())).collect();
             let was_uncertain = std::mem::replace(&mut self.is_uncertain, true);
-            let result = init::initialize_with(&self.profile, members, self.args.partitions).await;
+            let ReconcileArgs { partitions, ignore_quarantine, .. } = *self.args;
+            let options = init::InitOptions { partitions, ignore_quarantine };
+            let result = init::initialize_with(&self.profile, members, options).await;
             let is_unanswered = result.as_ref().is_err_and(|error| error.is::<CallError>());
             self.is_uncertain = was_uncertain || is_unanswered;
             let record = result.map_err(Failure::from).map_err(|failure| match is_unanswered {
@@ -200,6 +202,10 @@ impl<'a> Reconciliation<'a> {
                 false => failure.into(),
             })?;
             failover_advice::print_for_new_cluster(record.roster.iter().map(|entry| &entry.dc));
+        } else if !self.args.ignore_quarantine {
+            for (name, host) in &self.listed {
+                self.survey.require_no_quarantine(name, host, init::quarantine::INIT_REMEDY).await?;
+            }
         }
         self.report.initialized = true;
         Ok(())
@@ -336,6 +342,13 @@ impl<'a> Reconciliation<'a> {
                      lost, run `anser cluster remove {name} --dead`"
                 ),
             ));
+        }
+        for (name, host) in &leaving {
+            if self.args.keep_quarantined
+                && let Some(host) = host
+            {
+                self.survey.require_no_quarantine(name, host, init::quarantine::REMOVAL_REMEDY).await?;
+            }
         }
         // Joining a member again sends it the other members' addresses, which an interrupted run has not.
         let (isolated, down): (Vec<_>, Vec<_>) = down.into_iter().partition(|(name, host)| is_at(name, host));

@@ -3,11 +3,12 @@
 use crate::cluster::init;
 use crate::failure::{Failure, FailureKind};
 use anser_client::{ClusterReply, HostPort, HostProfile};
+use anser_model::ring::NodeName;
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::{Body, Role};
-use anser_quic::{ClientEndpoint, Credentials};
+use anser_quic::{CallError, ClientEndpoint, Credentials};
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -43,6 +44,20 @@ impl NodeSurvey {
             });
         }
         requests.join_all().await.into_iter().collect()
+    }
+
+    /// Fails, with this remedy, if the node has a quarantined directory.
+    pub async fn require_no_quarantine(
+        &self,
+        name: &NodeName,
+        host: &HostPort,
+        remedy: &str,
+    ) -> Result<(), Failure> {
+        let connection = init::connect(&self.0, host).await?;
+        match init::quarantine::require_none(&connection, name, remedy).await {
+            Err(error) if error.is::<CallError>() => Err(Failure::new(FailureKind::Unreachable, error)),
+            checked => checked.map_err(Failure::from),
+        }
     }
 
     /// The newest of `known` and its members' views. A node that has just restarted may lack a change.

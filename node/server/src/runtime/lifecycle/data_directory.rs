@@ -2,9 +2,9 @@
 
 use super::open_files;
 use crate::config::{ByteSize, NodeConfig};
-use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenProgress, OpenedDirectory, Space};
+use crate::disk::{self, Disk, DiskConfig, FeedbackSink, OpenProgress, OpenedDirectory, Space};
 use crate::runtime::actors::budget::{self, MemoryBudget};
-use crate::runtime::monitors::disk_space;
+use crate::runtime::monitors::{disk_space, quarantine};
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anyhow::{Context, Result, bail};
@@ -46,10 +46,11 @@ pub(super) fn open(
     let space = Space::of(&config.data_dir).context("cannot determine the free disk space")?;
     if space.free_bytes < START_BYTES_MIN {
         bail!(
-            "{}: only {} free, but startup needs {}; free some disk space",
+            "{}: only {} free, but startup needs {}; free some disk space{}",
             config.data_dir.display(),
             ByteSize(space.free_bytes),
-            ByteSize(START_BYTES_MIN)
+            ByteSize(START_BYTES_MIN),
+            quarantine::space_advice(&disk::quarantined_directories(&config.data_dir))
         );
     }
     let sink: Arc<dyn FeedbackSink> = switchboard.clone();

@@ -12,7 +12,8 @@ use crate::runtime::actors::budget;
 use crate::runtime::actors::clock::NodeClock;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::monitors::{
-    config_drift, disk_hang, disk_space, partial_cuts, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
+    config_drift, disk_hang, disk_space, partial_cuts, quarantine, stalled_rebuild, stuck_actors, upgrade,
+    wan_traffic,
 };
 use crate::runtime::network::{certificates, enrolment, seeds, udp_buffers};
 use crate::runtime::status::console::ClusterOverview;
@@ -27,6 +28,7 @@ use anyhow::{Context, Result, anyhow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// The time for in-flight requests to finish at shutdown.
@@ -87,6 +89,7 @@ impl Node {
             &switchboard,
         ));
         let watchdog = stuck_actors::watch(&switchboard)?;
+        let quarantined = watch::Sender::new(disk::quarantined_directories(&config.data_dir));
         let view = Arc::new(NodeView {
             me: identity.node,
             name: identity.name.clone(),
@@ -94,7 +97,7 @@ impl Node {
             switchboard: switchboard.clone(),
             disk_timeout: config.timers.disk_timeout,
             draining: AtomicBool::new(false),
-            quarantined: disk::quarantined_directories(&config.data_dir),
+            quarantined: quarantined.subscribe(),
             overview: ClusterOverview::default(),
         });
         let shared_api = gateway.as_mut().and_then(|gateway| gateway.shared_api.take());
@@ -118,6 +121,7 @@ impl Node {
         let disk_monitor =
             disk_space::watch(config.data_dir.clone(), reserve, disk.handle(), switchboard.clone());
         monitors.spawn_local(disk_monitor);
+        monitors.spawn_local(quarantine::watch(config.data_dir.clone(), quarantined, switchboard.clone()));
         monitors.spawn_local(stalled_rebuild::watch(switchboard.clone()));
         monitors.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
         monitors.spawn_local(upgrade::watch(switchboard.clone()));

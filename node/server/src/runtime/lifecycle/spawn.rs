@@ -112,6 +112,7 @@ fn membership(
     let config = config.clone();
     let names = names.clone();
     let own = own.clone();
+    let quarantined = crate::disk::quarantined_directories(&config.data_dir);
     Arc::new(move |generation| {
         Box::new(Membership::new(anser_membership::MemberConfig {
             member,
@@ -133,6 +134,7 @@ fn membership(
             random_seed: random_u64(),
             protocol: Version::NEWEST,
             cluster_version,
+            quarantined: quarantined.iter().map(|path| path.display().to_string()).collect(),
         }))
     })
 }

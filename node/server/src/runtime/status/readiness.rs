@@ -1,6 +1,7 @@
 //! The reasons that `/ready` gives for incomplete replicas and a missing cluster, each with a remedy.
 
 use crate::runtime::facts::Facts;
+use crate::runtime::monitors::quarantine;
 use crate::runtime::monitors::stalled_rebuild::StalledRebuild;
 use anser_machine::SpaceLevel;
 use std::path::PathBuf;
@@ -42,35 +43,24 @@ pub(super) fn check_replicas(facts: &Facts, quarantined: &[PathBuf]) -> Result<(
 
 /// The explanation for a rebuild that is blocked by low disk space.
 fn low_space_reason(quarantined: &[PathBuf]) -> String {
-    let reason = "; there is not enough disk space for them";
-    if quarantined.is_empty() {
-        return reason.to_owned();
-    }
-    format!("{reason}; delete the quarantined directories unless you need them: {}", list(quarantined))
-}
-
-fn list(paths: &[PathBuf]) -> String {
-    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
+    format!("; there is not enough disk space for them{}", quarantine::space_advice(quarantined))
 }
 
 /// The reason why a node without a ring record does not serve. `clustered_peer` is a peer in a cluster.
 pub(super) fn unknown_cluster(quarantined: &[PathBuf], clustered_peer: Option<&str>) -> String {
     let waits = "it is waiting to learn its cluster from the seeds ([cluster] seeds)";
 
-    if let Some(peer) = clustered_peer {
+    if !quarantined.is_empty() {
+        quarantine::no_cluster_reason(quarantined)
+    } else if let Some(peer) = clustered_peer {
         // A member would have received the ring record immediately.
         format!(
             "this node is not a member of the cluster of {peer}; if it is new, add it with `anser join`; \
              members are identified by key, so if it was a member, start it with its original key"
         )
-    } else if quarantined.is_empty() {
-        format!(
-            "this node has not joined a cluster; create one with `anser init` or join one with `anser join`; if it was a member, its data directory is empty and {waits}"
-        )
     } else {
         format!(
-            "this node has a new data directory, because the previous one was quarantined as {}; {waits}",
-            list(quarantined)
+            "this node has not joined a cluster; create one with `anser init` or join one with `anser join`; if it was a member, its data directory is empty and {waits}"
         )
     }
 }
@@ -84,14 +74,14 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn node_with_a_quarantined_directory_is_not_told_to_run_init() {
+    fn node_with_a_quarantined_directory_is_told_to_salvage_before_init() {
         assert!(
             unknown_cluster(&[], None)
                 .starts_with("this node has not joined a cluster; create one with `anser init` or join one")
         );
         let reason = unknown_cluster(&["/d/data.aside-1".into(), "/d/data.aside-2".into()], None);
         assert!(reason.contains("as /d/data.aside-1, /d/data.aside-2;"), "{reason}");
-        assert!(!reason.contains("init"), "{reason}");
+        assert!(reason.contains("`anser store salvage`, run `anser init --ignore-quarantine`"), "{reason}");
         assert!(unknown_cluster(&[], Some("n2")).contains("the cluster of n2"));
     }
 
@@ -146,8 +136,6 @@ mod tests {
     #[test]
     fn low_space_reason_lists_quarantined_directories() {
         assert_eq!(low_space_reason(&[]), "; there is not enough disk space for them");
-        assert!(
-            low_space_reason(&["/d/data.aside-1".into()]).ends_with("unless you need them: /d/data.aside-1")
-        );
+        assert!(low_space_reason(&["/d/data.aside-1".into()]).ends_with("then delete them: /d/data.aside-1"));
     }
 }

@@ -8,8 +8,8 @@ use super::safe_to_stop;
 use super::warnings;
 use crate::http::StatusSource;
 use crate::runtime::messages;
-use crate::runtime::monitors::disk_hang;
 use crate::runtime::monitors::stalled_rebuild::StalledRebuild;
+use crate::runtime::monitors::{disk_hang, quarantine};
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::network::certificates;
 use crate::runtime::switchboard::Switchboard;
@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Implements [`StatusSource`] for a running node.
 pub(crate) struct NodeView {
@@ -31,8 +32,8 @@ pub(crate) struct NodeView {
     pub(crate) disk_timeout: Duration,
     /// Whether shutdown has begun.
     pub(crate) draining: AtomicBool,
-    /// The data directories quarantined at this or an earlier start.
-    pub(crate) quarantined: Vec<PathBuf>,
+    /// The data directories quarantined at this or an earlier start that still exist.
+    pub(crate) quarantined: watch::Receiver<Vec<PathBuf>>,
     pub(crate) overview: ClusterOverview,
 }
 
@@ -72,7 +73,7 @@ impl StatusSource for NodeView {
             return Err(messages::HELD_ENTRY_REASON.to_owned());
         }
         if facts.record.is_none() {
-            let unknown = || unknown_cluster(&self.quarantined, facts.clustered_peer.as_deref());
+            let unknown = || unknown_cluster(&self.quarantined.borrow(), facts.clustered_peer.as_deref());
             return Err(facts.join_status.map_or_else(unknown, messages::describe_join_status));
         }
         match facts.directory {
@@ -104,7 +105,7 @@ impl StatusSource for NodeView {
         // First, because an expired certificate causes several of the other reasons.
         certificates::check_expiry(self.switchboard.peers().network(), &self.name)?;
         self.serves()?;
-        check_replicas(&self.switchboard.peers().facts(), &self.quarantined)
+        check_replicas(&self.switchboard.peers().facts(), &self.quarantined.borrow())
     }
 
     fn reaches_quorum(&self, min_nodes: usize) -> Result<(), String> {
@@ -135,7 +136,7 @@ impl StatusSource for NodeView {
             "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": facts.gone().0 },
             "forgetting_waits_for": facts.gc_waits_for(),
             "waiting": StalledRebuild::of(&facts).map(|awaited| awaited.to_json()),
-            "set_aside": self.quarantined.iter().map(|quarantined| quarantined.display().to_string()).collect::<Vec<_>>(),
+            "set_aside": self.quarantined.borrow().iter().map(|quarantined| quarantined.display().to_string()).collect::<Vec<_>>(),
         })
     }
 
@@ -222,6 +223,7 @@ impl StatusSource for NodeView {
 
     fn record_ring_metrics(&self) {
         gauges::record_per_peer(self.switchboard.peers());
+        quarantine::record_gauge(&self.switchboard.peers().facts(), &self.quarantined.borrow());
         self.switchboard.meter().record_ring_series();
         self.overview.record_metrics(&self.switchboard);
     }
