@@ -58,6 +58,21 @@ pub fn start_saved(saved: &Path, setup: Setup) -> TestCluster {
 }
 
 #[test]
+fn data_written_by_releases_is_salvaged() {
+    for saved in ["data.tar.gz", "data-format-7.tar.gz"].into_iter().flat_map(crate::of_releases) {
+        let root = tempfile::tempdir().unwrap();
+        unpack(&saved, root.path());
+        let anser = |line: &str| {
+            run(anser_testkit::program().current_dir(root.path()).args(line.split(' ')), b"").exits(0).json()
+        };
+        let report = anser("store salvage n1/data salvaged --json");
+        assert_eq!(report["complete"], true, "{}: {report}", saved.display());
+        assert_ne!(report["keys"], 0, "{}", saved.display());
+        assert_eq!(anser("backup --verify salvaged --json")["keys"], report["keys"]);
+    }
+}
+
+#[test]
 fn data_written_by_releases_is_readable() {
     // The second archive comes from a pre-release build of 0.2.0.
     for saved in ["data.tar.gz", "data-format-7.tar.gz"].into_iter().flat_map(crate::of_releases) {

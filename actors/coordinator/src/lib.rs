@@ -61,3 +61,4 @@ pub use config::ChannelLimits;
 pub use config::{Config, FOLLOW_UP_RESERVE};
 pub use coordinator::Coordinator;
 pub use group::CoordinatorPool;
+pub use scan::form::typed_content;

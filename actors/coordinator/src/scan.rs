@@ -16,7 +16,7 @@
 //! repair, which would turn a scan of a stale replica into an unthrottled transfer.
 
 mod anchor;
-mod form;
+pub(crate) mod form;
 mod registers;
 mod request;
 mod states;

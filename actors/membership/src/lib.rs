@@ -47,6 +47,7 @@ mod topology;
 pub use config::{MemberConfig, Probing, RemoveAfter};
 pub use membership::Membership;
 pub use roll_call::RollCall;
+pub use slots::saved_record;
 
 #[cfg(test)]
 mod tests;

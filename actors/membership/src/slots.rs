@@ -5,6 +5,7 @@
 //! Invariant: any input decodes to a value or an error, in memory bounded by its length.
 
 use alloc::vec::Vec;
+use anser_model::ring::Record;
 use anser_model::{DirectoryId, NodeId};
 use anser_proto::gossip::RingBallot;
 use bytes::Bytes;
@@ -58,6 +59,11 @@ impl RingSlot {
         let [genesis] = records.as_slice() else { return Err(BadSlot) };
         Ok(RingSlot::with_genesis(genesis.clone()))
     }
+}
+
+/// The newest ring record in a ring slot, also in that of a removed node.
+pub fn saved_record(ring_slot: &[u8]) -> Option<Record> {
+    Record::decode(&RingSlot::decode(ring_slot).ok()?.newest?).ok()
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

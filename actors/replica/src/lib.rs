@@ -42,3 +42,4 @@ mod transfer;
 pub use anser_storage::EngineLimits;
 pub use config::{ReplicaConfig, ShardLimits};
 pub use replica::Replica;
+pub use shard::incomplete_partitions;

@@ -50,6 +50,7 @@ use log_tail::LogTail;
 use pending::PendingBudget;
 use pins::ShardPins;
 use reports::ShardReports;
+pub use status::offline::incomplete_partitions;
 pub(crate) use status::{HoleId, LostKeys, ReplicaStatus};
 use tombstones::TombstoneIndex;
 use waiters::Waiters;

@@ -23,6 +23,7 @@ pub(crate) mod merge_iterator;
 mod pins;
 pub mod protection;
 pub mod recovery;
+pub mod salvage;
 pub mod scrub;
 mod segments;
 mod survey;

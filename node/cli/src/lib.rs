@@ -129,7 +129,7 @@ enum Cli {
     Password(password::PasswordCommand),
     /// Run anti-entropy repair now and wait for it to finish
     Repair(repair::RepairArgs),
-    /// Verify or inspect the data directory of a stopped node
+    /// Verify, inspect or salvage the data directory of a stopped node
     #[command(subcommand)]
     Store(store::StoreCommand),
     /// Update the pods of the Helm chart

@@ -1,4 +1,4 @@
-//! `anser store`: offline inspection of a stopped node's data directory.
+//! `anser store`: offline inspection and salvage of a stopped node's data directory.
 //!
 //! Deliberately absent: repair. A node rebuilds corrupt data from the other replicas.
 
@@ -6,6 +6,7 @@ mod check;
 mod stat;
 mod survey;
 
+use crate::data::backup::salvage::SalvageArgs;
 use crate::failure::Failure;
 use crate::parse;
 
@@ -18,6 +19,8 @@ pub enum StoreCommand {
     Check(check::CheckArgs),
     /// List the SSTables, value tables, commit log segments and largest partitions in a data directory
     Stat(stat::StatArgs),
+    /// Write everything that can be read in a data directory as a backup
+    Salvage(SalvageArgs),
 }
 
 /// Arguments common to the `store` commands.
@@ -36,9 +39,11 @@ pub struct DirectoryArgs {
 
 impl StoreCommand {
     pub async fn run(self) -> Result<(), Failure> {
+        survey::silence_panics_of_other_threads();
         match self {
             StoreCommand::Check(args) => args.run().await,
             StoreCommand::Stat(args) => args.run().await,
+            StoreCommand::Salvage(args) => args.run().await,
         }
     }
 }

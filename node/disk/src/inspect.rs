@@ -1,4 +1,4 @@
-//! Offline inspection of a data directory: reports its identity and verifies all stored data.
+//! Offline inspection of a data directory: reports its identity, and verifies or salvages its data.
 //!
 //! Invariant: the directory is never modified. sled can only open a database for writing, and repairs,
 //! truncates and rewrites it on open, so it is given a temporary copy of the databases, and of one volume at
@@ -10,10 +10,12 @@
 mod copy;
 mod directory;
 mod report;
+mod salvage;
 mod verify;
 mod volumes;
 
 pub use report::{CorruptPart, DirectoryInfo, InspectError, InspectEvent};
+pub use salvage::{SalvagedDirectory, SalvagedTables};
 
 use copy::Scratch;
 use report::{STORE, UNREADABLE};

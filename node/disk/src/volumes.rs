@@ -16,6 +16,7 @@ mod files;
 pub(crate) mod tests;
 mod writer;
 
+pub(crate) use database::unmapped::UnmappedVolume;
 pub(crate) use database::{FILE, verify_through_sled};
 pub(crate) use writer::VolumeWriter;
 

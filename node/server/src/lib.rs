@@ -6,6 +6,7 @@
 pub mod config;
 pub mod http;
 pub mod metrics;
+pub mod offline;
 pub mod platform;
 pub mod runtime;
 

@@ -18,6 +18,12 @@ pub(super) struct ScanForm {
     pub limit: usize,
 }
 
+/// A key of an available keyspace as a typed scan returns it; `None` if it does not exist at `now_ms`.
+pub fn typed_content(state: &KeyState, now_ms: u64) -> Option<KeyContent> {
+    ScanForm { has_values: true, is_typed: true, order: PageOrder::Positions, limit: 1 }
+        .of_state(state, now_ms)
+}
+
 impl ScanForm {
     /// The reply with a page. If the limit cuts the page, it ends at the last returned key.
     pub fn reply(self, mut page: RangeReply) -> Outcome {

@@ -6,6 +6,7 @@
 //! Invariant: a lost partition serves again only once the slot durably says that it is rebuilt.
 
 mod holes;
+pub(super) mod offline;
 mod slot;
 mod sole_replicas;
 mod writers;

@@ -4,6 +4,8 @@
 //! Encoding: version (1 byte); index within its block and the block's chunk count (4 bytes each); content;
 //! CRC-32C (4 bytes) of the SSTable ID, the chunk number and all preceding bytes.
 
+pub(crate) mod finder;
+
 use alloc::vec::Vec;
 use anser_machine::TableId;
 use anser_model::encoding::ByteReader;

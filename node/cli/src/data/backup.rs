@@ -11,6 +11,7 @@ mod destination;
 mod difference;
 mod partial;
 mod retention;
+pub mod salvage;
 mod series;
 
 use super::backup_file::{BackupEncoder, BackupHeader, BackupPart, BackupSummary, SavedKeyspace};

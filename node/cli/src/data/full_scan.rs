@@ -160,7 +160,8 @@ impl<'a> FullScan<'a> {
     }
 }
 
-fn needs_pieces(entry: &ScanEntry) -> bool {
+/// Whether a key is saved as several pieces.
+pub(super) fn needs_pieces(entry: &ScanEntry) -> bool {
     // New positions can make a list too large to be written back in one request.
     let is_oversized = entry.collections.iter().any(|it| it.elements().payload_bytes() > MERGED_BYTES_MAX);
     let is_linearizable = entry.revision().is_some();

@@ -23,7 +23,8 @@ Exits with status 0 if the directory is intact, and with 2 if it is corrupt or c
 In the last case, --json prints nothing.
 
 A corrupt directory needs no manual repair if other replicas hold its data: on startup, the node
-discards the corrupt parts and rebuilds them. Otherwise, restore the directory from a backup.
+discards the corrupt parts and rebuilds them. Otherwise, save what is readable with
+`anser store salvage`, or restore the directory from a backup.
 
 DIR is never modified. Opening a store would recover and rewrite it, so the command reads a temporary
 copy, made next to DIR or in --scratch.")]

@@ -54,7 +54,6 @@ pub struct StoreSurvey {
 impl StoreSurvey {
     /// Inspects a directory. SIGINT, SIGTERM or SIGHUP cancels the inspection and removes the temporary copy.
     pub async fn of(directory: &DirectoryArgs, label: &'static str) -> Result<StoreSurvey, Failure> {
-        silence_panics_of_other_threads();
         let started = Instant::now();
         let mut survey = StoreSurvey::default();
         let bar = progress::bar(label, Some(0), true);
@@ -161,7 +160,7 @@ async fn termination_signal() {
 
 /// Silences panics outside the main thread. sled panics on corrupt data, also in its own threads, and those
 /// panics are reported as corruption.
-fn silence_panics_of_other_threads() {
+pub(super) fn silence_panics_of_other_threads() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if std::thread::current().name() == Some("main") {

@@ -152,6 +152,11 @@ impl IdentityFiles {
         }
     }
 
+    /// Whether an intact copy names an unsupported format.
+    pub fn proves_unknown_format(&self) -> bool {
+        self.copies.iter().any(|copy| matches!(copy, IdentityCopy::UnknownFormat(_)))
+    }
+
     /// The copy that is damaged, if the other one yields the identity.
     pub fn fault(&self) -> Option<IdentityFault> {
         let IdentityChoice::Use(chosen) = choose(&self.copies) else { return None };

@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use tokio::sync::mpsc::Sender;
 
 /// sled's cache can be small, since each block is read once.
-const CACHE_BYTES: u64 = 16 << 20;
+pub(super) const CACHE_BYTES: u64 = 16 << 20;
 /// Few enough for any limit on open files.
-const OPEN_VOLUMES_MAX: usize = 64;
+pub(super) const OPEN_VOLUMES_MAX: usize = 64;
 
 /// The store to verify.
 pub(super) struct StoreToVerify {

@@ -7,6 +7,8 @@
 //!
 //! Invariant: sled never opens a sealed volume, since opening writes to it.
 
+pub(super) mod unmapped;
+
 use crate::durable::sync_dir;
 use crate::sled_trees::database::io_threads;
 use crate::sled_trees::errors::{failed, guarded, read_error};

@@ -38,6 +38,20 @@ impl<V> ScanEntry<V> {
     }
 }
 
+impl ScanEntry {
+    /// Wraps the nodes' representation of a key of an available keyspace, which may change in any release.
+    #[doc(hidden)]
+    pub fn of_available(key: Key, content: KeyContent) -> ScanEntry {
+        StoredKey::of_content(key, content, false).into_raw_entry()
+    }
+
+    /// The same for a key of a linearizable keyspace.
+    #[doc(hidden)]
+    pub fn of_register(key: Key, content: WholeContent) -> ScanEntry {
+        StoredKey::of_register(key, content).into_raw_entry()
+    }
+}
+
 /// A key with its undecoded versions and its collections.
 pub(super) struct StoredKey {
     pub key: Key,
@@ -95,6 +109,12 @@ impl StoredKey {
             large: None,
             revision: is_linearizable.then(|| Revision::of(revision)),
         }
+    }
+
+    fn into_raw_entry(self) -> ScanEntry {
+        let StoredKey { key, versions, collections, large, revision } = self;
+        let versions = versions.into_iter().map(Version::from).collect();
+        ScanEntry { key, versions, collections, large: large.map(LargeCollection::new), revision }
     }
 
     /// Decodes all versions.

@@ -1,0 +1,163 @@
+//! `anser store salvage` turns an intact, a quarantined or a damaged directory into a backup that restores.
+
+use crate::store_check::contents;
+use anser_testkit::{CommandOutput, READY_WITHIN, Setup, TestCluster, program, run, wait_for};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The siblings or elements of each key.
+type Export = BTreeMap<String, Vec<Value>>;
+
+fn salvage(dir: &Path, file: &Path) -> CommandOutput {
+    run(program().args(["store", "salvage", "--json"]).arg(dir).arg(file), b"")
+}
+
+fn load(cluster: &TestCluster, keyspace: &str, rows: impl IntoIterator<Item = Value>) {
+    let rows: Vec<String> = rows.into_iter().map(|row| row.to_string()).collect();
+    cluster.anser_with_input(&["load", "-", "--keyspace", keyspace], rows.join("\n").as_bytes()).exits(0);
+}
+
+/// The values of a keyspace, without their revisions, the order of siblings and the bounds of pieces.
+fn export(cluster: &TestCluster, keyspace: &str) -> Export {
+    let mut keys = Export::new();
+    for line in cluster.anser(&["export", keyspace]).exits(0).text().lines() {
+        let row: Value = serde_json::from_str(line).unwrap();
+        let mut versions = row["versions"].as_array().cloned().unwrap_or_else(|| vec![row.clone()]);
+        versions.sort_by_key(|version| version["value"].to_string());
+        let parts = keys.entry(row["key"].as_str().unwrap().to_owned()).or_default();
+        for version in versions {
+            let items =
+                version["items"].as_array().cloned().unwrap_or_else(|| vec![version["value"].clone()]);
+            parts.extend(
+                items.into_iter().map(|item| json!([version["type"], version["expires_at_ms"], item])),
+            );
+        }
+    }
+    keys
+}
+
+/// One node with every kind of value in `default` and `bank`, in SSTables, value tables and the log.
+fn filled_node() -> TestCluster {
+    let settings = &[("ANSER_LIMITS_MEMORY", "128MiB")];
+    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], settings, ..Setup::default() });
+    cluster.cli("keyspace create bank --mode linearizable --grouped").exits(0);
+    for keyspace in ["default", "bank"] {
+        for command in [
+            "put @/changed old",
+            "put @/deleted old",
+            "put @/expiring v --ttl 1d",
+            "counter add @/visits 7",
+            "map set @/{ada}home city London",
+            "set add @/{ada}tags a b",
+        ] {
+            cluster.cli(&command.replace('@', keyspace)).exits(0);
+        }
+    }
+    load(
+        &cluster,
+        "default",
+        [json!({ "key": "siblings", "versions": [{ "value": "a" }, { "value": "b" }] })],
+    );
+    let piece = |piece: u32| {
+        let items: Vec<String> = (0..500).map(|item| format!("{piece}{item:01000}")).collect();
+        json!({ "key": "jobs", "versions": [{ "type": "list", "items": items, "offset": piece * 500, "last": piece == 9 }] })
+    };
+    load(&cluster, "bank", (0..10).map(piece));
+    let large = |number: u32| json!({ "key": format!("large-{number}"), "value": format!("{number:05}").repeat(20_000) });
+    load(&cluster, "default", (0..150).map(large));
+    wait_for("memtables are flushed", READY_WITHIN, || cluster.metric("anser_flushes_total", &[]) >= 2.0);
+    for keyspace in ["default", "bank"] {
+        cluster.cli(&format!("put {keyspace}/changed new")).exits(0);
+        cluster.cli(&format!("del {keyspace}/deleted")).exits(0);
+    }
+    cluster
+}
+
+fn data_and_file(cluster: &TestCluster) -> (PathBuf, PathBuf) {
+    (cluster.nodes[0].directory.join("data"), cluster.scratch().join("salvaged.anser"))
+}
+
+/// Restores a backup into a new cluster, in place of the stopped one.
+fn restore_anew(cluster: &mut TestCluster, file: &Path) {
+    cluster.nodes[0].wipe();
+    cluster.run_dev();
+    cluster.anser(&["restore", file.to_str().unwrap()]).exits(0);
+}
+
+#[test]
+fn quarantined_directory_is_salvaged_unchanged_and_restored() {
+    let mut cluster = filled_node();
+    let expected = ["default", "bank"].map(|keyspace| export(&cluster, keyspace));
+    let (data, file) = data_and_file(&cluster);
+    salvage(&data, &file).refused(2, &["in use"]);
+    cluster.stop();
+    salvage(&data, &data.join("backup")).refused(2, &["inside the data directory"]);
+    for identity in ["identity", "store/identity"] {
+        fs::remove_file(data.join(identity)).unwrap();
+    }
+    run(cluster.dev_command(), b"").exits(2).reports(&["anser store salvage", "--ignore-quarantine"]);
+
+    let quarantined = data.with_extension("aside-1");
+    let before = contents(&quarantined);
+    let report = salvage(&quarantined, &file).exits(0).json();
+    assert_eq!(report["complete"], true, "{report}");
+    assert!(contents(&quarantined) == before, "the salvage modified or created a file");
+    fs::remove_dir_all(quarantined).unwrap();
+    restore_anew(&mut cluster, &file);
+    assert!(["default", "bank"].map(|keyspace| export(&cluster, keyspace)) == expected);
+    assert_eq!(cluster.cli("keyspace show bank --json").exits(0).json()["grouped"], true);
+}
+
+#[test]
+fn volumes_are_searched_if_both_catalogues_are_lost() {
+    let mut cluster = filled_node();
+    let expected = ["default", "bank"].map(|keyspace| export(&cluster, keyspace));
+    cluster.stop();
+    let (data, file) = data_and_file(&cluster);
+    for catalogue in ["store/catalogue-a", "store/catalogue-b"] {
+        fs::remove_dir_all(data.join(catalogue)).unwrap();
+    }
+    let report = salvage(&data, &file).exits(0).json();
+    assert_eq!(report["complete"], false, "{report}");
+    assert!(report["stale"]["count"].as_u64() >= report["keys"].as_u64(), "{report}");
+    restore_anew(&mut cluster, &file);
+    assert!(["default", "bank"].map(|keyspace| export(&cluster, keyspace)) == expected);
+}
+
+#[test]
+fn flushed_keys_are_salvaged_without_the_log_and_the_ring_record() {
+    let mut cluster = filled_node();
+    let expected = export(&cluster, "default");
+    cluster.stop();
+    let (data, file) = data_and_file(&cluster);
+    for part in ["store/log", "store/slots"] {
+        fs::remove_dir_all(data.join(part)).unwrap();
+    }
+    let report = salvage(&data, &file).exits(0).json();
+    assert!(report["problems"].to_string().contains("no ring record"), "{report}");
+
+    // Without any key, the previous backup stays.
+    fs::remove_dir_all(data.join("store/volumes")).unwrap();
+    salvage(&data, &file).refused(2, &["no key to save"]);
+    restore_anew(&mut cluster, &file);
+    let mut restored = export(&cluster, "default");
+    restored.retain(|key, _| key.starts_with("large-"));
+    assert!(!restored.is_empty() && restored.iter().all(|(key, value)| expected[key] == *value));
+}
+
+#[test]
+fn hints_are_salvaged_and_reported_as_partial() {
+    let cluster = TestCluster::start_with(&["--no-restart"]);
+    cluster.cli("keyspace create single --replicas 1").exits(0);
+    cluster.wait_ring_known();
+    cluster.take_down(&[1, 2]);
+    load(&cluster, "single", (0..60).map(|number| json!({ "key": format!("key-{number}"), "value": "v" })));
+    cluster.nodes[0].kill();
+    let (data, file) = data_and_file(&cluster);
+    let report = salvage(&data, &file).exits(0).json();
+    assert_eq!(report["keys"], 60, "{report}");
+    assert!((1..60).contains(&report["partial"]["count"].as_u64().unwrap()), "{report}");
+    assert_eq!(report["unread_nodes"].as_array().unwrap().len(), 2, "{report}");
+}
