@@ -171,7 +171,8 @@ impl Disk {
                 let quarantined = directory::quarantine(dir)?;
                 tracing::error!(
                     target: LOG_TARGET,
-                    "{error}; quarantined it as {} and starting with an empty directory",
+                    "{error}; quarantined it as {}, from which `anser store salvage` can save the data; \
+                     starting with an empty directory",
                     quarantined.display()
                 );
                 Disk::open(dir, config, sink.clone())

@@ -28,7 +28,8 @@ that were lost together block each other's rebuild, and a keyspace with one repl
 The keys of a corrupt block or log record count as lost too. Everything that is still readable is
 kept, even older versions of those keys: values may be stale, and deleted keys may return.
 
-Try recovery first: start any nodes that are down, and restore quarantined data directories.
+Try recovery first: start any nodes that are down, and restore quarantined data directories,
+or save their data with `anser store salvage`.
 
 Remove permanently lost nodes with `anser cluster remove NODE --dead`. That needs a majority of the
 voters. Without one, name all lost nodes with --without. They must stay switched off: if one returns,

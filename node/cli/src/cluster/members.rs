@@ -10,6 +10,7 @@ use anser_client::ring::{NodeName, Weight};
 /// Arguments of `anser join`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
+Save any earlier data of the node with `anser store salvage` first.
 The node must be running, with an empty data directory and a certificate from the cluster's CA.
 It streams its share of the data from the existing members.
 

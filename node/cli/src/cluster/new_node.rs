@@ -49,7 +49,8 @@ impl NewNode {
             |bytes| Record::decode(bytes).is_ok_and(|record| record.cluster.to_string() == cluster.id);
         if description.genesis.as_ref().is_some_and(|bytes| !is_ours(bytes)) {
             return Err(Failure::usage(format!(
-                "node {name} already belongs to another cluster; restart it with an empty data directory"
+                "node {name} already belongs to another cluster; stop it, save its data with \
+                 `anser store salvage`, and start it with an empty data directory"
             )));
         }
         let member = cluster.members.iter().find(|member| member.node == description.member.node);
@@ -58,8 +59,8 @@ impl NewNode {
         if let Some(original) = running_at.filter(|address| *address != description.address) {
             return Err(Failure::usage(format!(
                 "the process at {host} is a duplicate of node {name}, which is running at {original} with \
-                 the same key; nothing changed; stop the duplicate, and give it its own name, a new key \
-                 (`anser certs node`) and an empty data directory"
+                 the same key; nothing changed; stop the duplicate, save any data with `anser store salvage`, \
+                 and give it its own name, a new key (`anser certs node`) and an empty data directory"
             )));
         }
         Ok(NewNode { host: host.clone(), connection, description, _endpoint: endpoint })

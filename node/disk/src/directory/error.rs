@@ -16,7 +16,7 @@ pub enum OpenError {
         dir: PathBuf,
     },
     /// The directory belongs to another node.
-    #[error("data directory {} belongs to node {owner}, but this is node {own}; use that node's key or an empty directory", dir.display())]
+    #[error("data directory {} belongs to node {owner}, but this is node {own}; use that node's key, or save the data with `anser store salvage` and use an empty directory", dir.display())]
     OtherNode {
         /// The data directory.
         dir: PathBuf,
@@ -72,8 +72,8 @@ pub enum OpenError {
     },
     /// A read failed with an I/O error. The data may still be intact.
     #[error(
-        "cannot open data directory {}: {reason}; restart once the disk is readable; if the data is lost, move the directory away and \
-         the node will rebuild from other replicas", dir.display()
+        "cannot open data directory {}: {reason}; restart once the disk is readable; if it stays unreadable, save the rest with \
+         `anser store salvage` and move the directory away, and the node will rebuild from other replicas", dir.display()
     )]
     Unreadable {
         /// The data directory.

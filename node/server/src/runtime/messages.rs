@@ -174,8 +174,9 @@ pub(crate) fn log_holes(shard: u32, before: Option<&ReplicaSummary>, now: &Repli
 }
 
 /// The explanation for a node that was removed from its cluster.
-pub const REMOVED_REASON: &str = "this node was permanently removed from its cluster and serves no requests; to join again, it needs a new \
-                           key (`anser certs node`) and an empty data directory";
+pub const REMOVED_REASON: &str = "this node was permanently removed from its cluster and serves no requests; \
+    `anser store salvage` saves its data once it is stopped; to join again, it needs a new \
+    key (`anser certs node`) and an empty data directory";
 
 /// Logs why the data directory cannot be used, if that is so.
 pub(crate) fn log_directory_status(trust: DirectoryTrust) {

@@ -194,7 +194,8 @@ pub enum ChangeError {
     NodeExists(NodeName),
     /// A removed node cannot rejoin with the same key.
     #[error(
-        "node {0} was removed permanently; to join as a new node, it needs a new key and an empty data directory"
+        "node {0} was removed permanently; `anser store salvage` saves its data; to join as a new node, \
+         it needs a new key and an empty data directory"
     )]
     WasRemoved(NodeName),
     /// The change was planned against an earlier ring record.

@@ -41,7 +41,9 @@ pub enum JoinPolicyChange {
 #[non_exhaustive]
 pub enum JoinRefusal {
     /// The node's key belongs to a removed member.
-    #[error("its key was removed permanently; it needs a new key and an empty data directory")]
+    #[error(
+        "its key was removed permanently; `anser store salvage` saves its data; it needs a new key and an empty data directory"
+    )]
     RemovedKey,
     /// The node's name is revoked.
     #[error("its name is revoked; it needs a certificate with another name")]

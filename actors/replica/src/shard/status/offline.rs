@@ -9,6 +9,6 @@ use anser_model::PartitionId;
 pub fn incomplete_partitions(status_slot: &[u8]) -> Option<BTreeSet<PartitionId>> {
     let slot = Slot::decode(status_slot)?;
     let mut partitions = slot.replicas.content.lost;
-    partitions.extend(Holes::restored(slot.holes).unfilled().map(|span| span.partition));
+    partitions.extend(Holes::restored(slot.holes, slot.keys).unfilled().map(|(span, _)| span.partition));
     Some(partitions)
 }

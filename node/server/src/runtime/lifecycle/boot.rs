@@ -36,8 +36,8 @@ pub fn run(config_path: &Path, supervised: bool, commit: &'static str) -> Result
         StopReason::StaleDirectory => {
             let quarantined = disk::quarantine(&data_dir)?;
             tracing::error!(
-                "the data directory was stale: other members know of a newer state; quarantined it as {} and \
-                 rebuilding in an empty directory",
+                "the data directory was stale: other members know of a newer state; quarantined it as {}, from \
+                 which `anser store salvage` can save the data; rebuilding in an empty directory",
                 quarantined.display()
             );
             Err(restart::in_place()).context("cannot restart with an empty data directory")

@@ -36,7 +36,8 @@ pub(crate) async fn admit(
         if shared.rejection_log.admit((address.ip(), "uses a running node's key")).is_some() {
             tracing::error!(
                 "refused a duplicate of node {0}: the process at {address} has the key of {0}, which is running at {original}; stop \
-                 the duplicate, and give it its own name and key (`anser certs node`) and an empty data directory",
+                 the duplicate, save any data with `anser store salvage`, \
+                 and give it its own name and key (`anser certs node`) and an empty data directory",
                 identity.name
             );
         }
@@ -98,6 +99,7 @@ pub(crate) fn on_refused(shared: &NetworkState, peer: SocketAddr) {
 pub(crate) fn explanation(peer: SocketAddr) -> String {
     format!(
         "this process is a duplicate and serves nothing: the node at {peer} is connected to another running process with the same key; \
+         save any data with `anser store salvage` and \
          give this one its own name and key (`anser certs node`) and an empty data directory, or stop the other and restart this one"
     )
 }
