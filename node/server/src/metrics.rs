@@ -45,6 +45,9 @@ const HELD_SECONDS: [f64; 7] = [0.000_02, 0.000_1, 0.001, 0.01, 0.05, 0.1, 0.5];
 /// Buckets for batch sizes and sibling counts.
 const COUNTS: [f64; 9] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0, 1024.0];
 
+/// The kinds of files whose damage the disk counts, from before it is open.
+const DAMAGED_FILE_KINDS: [&str; 7] = ["identity", "slot", "log", "tail", "witness", "catalogue", "volume"];
+
 /// How often histogram samples are drained into their buckets. A busy node records about 100,000 samples of 8
 /// bytes per second.
 pub const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,6 +71,9 @@ pub fn install(commit: &'static str) -> Result<PrometheusHandle> {
     metrics::set_global_recorder(recorder).context("a metrics recorder is already installed")?;
     names::describe();
     process::register(commit);
+    for kind in DAMAGED_FILE_KINDS {
+        metrics::counter!("anser_damaged_files_total", "kind" => kind).absolute(0);
+    }
     // Publishes the descriptions.
     handle.run_upkeep();
     Ok(handle)

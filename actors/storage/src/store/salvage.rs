@@ -156,7 +156,7 @@ impl StoreSalvage {
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.has_lost_unknown_keys {
-            problems.push("the commit log has lost writes of unknown keys".into());
+            problems.push("the commit log may have lost writes of unknown keys".into());
         }
         if !self.lost_keys.is_empty() {
             problems

@@ -2,7 +2,6 @@
 //!
 //! Invariant (I-209): the directory is only read. Damage is never an error, but a line in the report.
 
-use super::copy::entries;
 use super::directory;
 use super::report::InspectError;
 use super::verify::{CACHE_BYTES, OPEN_VOLUMES_MAX};
@@ -14,6 +13,7 @@ use crate::volumes::UnmappedVolume;
 use crate::{log_salvage, witness};
 use anser_machine::{SlotName, TableId};
 use anser_model::NodeId;
+use anser_storage::record::LossRecord;
 use anser_storage::store::salvage::{SalvageSource, StoreSalvage, VolumeSpan};
 use anser_storage::store::{ChunkSource, Manifest, StoreError};
 use bytes::Bytes;
@@ -109,6 +109,12 @@ impl SalvagedDirectory {
         let mut slots = BTreeMap::new();
         match log {
             Ok(log) => {
+                // Before format 12, the lost end of a log leaves no loss record.
+                let names_losses =
+                    log.records.values().flatten().any(|record| LossRecord::decode(&record.bytes).is_some());
+                if !log.problems.is_empty() && !names_losses {
+                    store.lose_unknown_keys();
+                }
                 log.records.into_values().for_each(|records| store.add_log(records));
                 problems.extend(log.problems);
                 slots = log.slots;
@@ -172,9 +178,21 @@ fn open_tables(store: &Path, copy: &Path, changes_min: u64) -> Result<(TableStor
     Ok((tables, manifest))
 }
 
+/// The entries of a directory, up to the first error.
 fn list(dir: &Path, problems: &mut Vec<String>) -> Vec<PathBuf> {
-    let listed = entries(dir).inspect_err(|error| problems.push(format!("{}: {error}", dir.display())));
-    listed.unwrap_or_default().iter().map(fs::DirEntry::path).collect()
+    let mut paths = Vec::new();
+    let listed = fs::read_dir(dir).and_then(|entries| {
+        for entry in entries {
+            paths.push(entry?.path());
+        }
+        Ok(())
+    });
+    if let Err(error) = listed
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        problems.push(format!("{}: {error}", dir.display()));
+    }
+    paths
 }
 
 /// Copies the catalogues and any table database. The copies are writable, even if the originals are not.

@@ -147,9 +147,6 @@ impl NodeMeter {
         ] {
             counter!(name).absolute(0);
         }
-        for kind in ["identity", "slot", "log", "tail", "witness", "catalogue", "volume"] {
-            counter!("anser_damaged_files_total", "kind" => kind).absolute(0);
-        }
         for reason in Rejection::ALL.map(Rejection::words).into_iter().chain(["handshake failed"]) {
             counter!("anser_wire_rejected_total", "reason" => reason).absolute(0);
         }

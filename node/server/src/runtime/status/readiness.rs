@@ -50,14 +50,14 @@ fn low_space_reason(quarantined: &[PathBuf]) -> String {
 pub(super) fn unknown_cluster(quarantined: &[PathBuf], clustered_peer: Option<&str>) -> String {
     let waits = "it is waiting to learn its cluster from the seeds ([cluster] seeds)";
 
-    if !quarantined.is_empty() {
-        quarantine::no_cluster_reason(quarantined)
-    } else if let Some(peer) = clustered_peer {
+    if let Some(peer) = clustered_peer {
         // A member would have received the ring record immediately.
         format!(
             "this node is not a member of the cluster of {peer}; if it is new, add it with `anser join`; \
              members are identified by key, so if it was a member, start it with its original key"
         )
+    } else if !quarantined.is_empty() {
+        quarantine::no_cluster_reason(quarantined)
     } else {
         format!(
             "this node has not joined a cluster; create one with `anser init` or join one with `anser join`; if it was a member, its data directory is empty and {waits}"
