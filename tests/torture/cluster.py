@@ -4,6 +4,7 @@ After the setup, no command changes the members: machines join with a token, and
 """
 
 import os
+import shutil
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -124,6 +125,7 @@ class Cluster:
         machine = Machine(
             self.anser, host, self.directory / name, self.logs / f"{name}.log", self.plan.timers
         )
+        shutil.copy(self.certs / "token", machine.token)
         machine.note(f"{host.address} in {site}/{zone}")
         self.launched.append(machine)
         self.publish_addresses()

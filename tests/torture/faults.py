@@ -4,6 +4,7 @@ import random
 import shutil
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import NamedTuple
 
 import damage
@@ -11,6 +12,7 @@ from cluster import TICK_S, Cluster, Task
 from history import now
 from machine import Machine, fail_power
 from network import Host, Impairment
+from victims import Victim, is_volume
 
 OUTAGE_S = (2, 16)
 # Longer than two replacements and removals in a row, and than the retention of tombstones.
@@ -91,7 +93,7 @@ def pause(scene: Scene) -> Task:
         yield seconds
 
 
-def lose_power(scene: Scene, scopes: list[str], harm: damage.Harm | None) -> Task:
+def lose_power(scene: Scene, scopes: list[str], is_damaging: bool) -> Task:
     """The machines of an area lose their power. One may have a weaker battery, and one is slow to boot."""
     centre = scene.member()
     name, contains = scene.area(centre.host, scopes)
@@ -105,19 +107,23 @@ def lose_power(scene: Scene, scopes: list[str], harm: damage.Harm | None) -> Tas
     with scene.event(details + (f", and {weak.name} fails {lead_s} s earlier" if lead_s else "")):
         if lead_s:
             fail_power([weak])
-            weak.boot_at = now() + lead_s + 1
+            weak.boot_at = now() + lead_s + damage.TAIL_WINDOW_S + 1
             yield lead_s
+        victims = [Victim(machine, scene.chance) for machine in scene.cluster.members if is_damaging]
+        if victims:
+            yield damage.TAIL_WINDOW_S
+        for victim in victims:
+            victim.end_observation()
         machines = [machine for machine in machines if not machine.is_terminated]
         fail_power(machines)
-        if harm and centre in machines:
-            damage_directory(scene, centre, harm)
+        flip_bits(scene, [victim for victim in victims if victim.machine in machines])
         for machine in machines:
             machine.boot_at = now() + (seconds if machine is slow else scene.duration(BOOT_S))
         yield seconds
 
 
 def power_failure(scene: Scene) -> Task:
-    return lose_power(scene, ["host", "zone", "site", "all"], None)
+    return lose_power(scene, ["host", "zone", "site", "all"], is_damaging=False)
 
 
 def cut_link(scene: Scene) -> Task:
@@ -209,39 +215,75 @@ def full_disk(scene: Scene) -> Task:
     return fill_disk(scene, 0)
 
 
-def damage_directory(scene: Scene, machine: Machine, harm: damage.Harm) -> None:
-    files = sorted(file for file in machine.data.rglob("*") if file.is_file())
-    file, description = damage.damage(files, harm, scene.chance)
-    with scene.event(f"{machine.name}, {file.relative_to(machine.data)}: {description}"):
-        machine.note(f"{file}: {description}")
+def note_damage(scene: Scene, machine: Machine, description: str) -> None:
+    machine.disk.sync()
+    with scene.event(f"{machine.name}, {description}"):
+        machine.note(description)
 
 
-def damage_machines(scene: Scene, machines: list[Machine], harms: list[damage.Harm]) -> Task:
-    """Kills the nodes, and damages a file of each before it starts again."""
+def flip_bits(scene: Scene, victims: list[Victim]) -> None:
+    """Flips a bit on each of these stopped machines. No key loses more than one copy."""
+    damaged_keys: set[bytes] = set()
+    for victim in victims:
+        note_damage(scene, victim.machine, victim.flip_bit(damaged_keys))
+
+
+def damage_machine(scene: Scene, machine: Machine, harm: damage.Harm, file: Path | None = None) -> Task:
+    """Kills a node, and damages any part of a file before it starts again."""
+    # The node is cut off first, so that the damage destroys no write that it has only just acknowledged.
+    victim = Victim(machine, scene.chance)
+    isolation = Impairment(lambda *link: machine.host in link, loss=1)
     seconds = scene.duration()
-    with scene.event(f"{', '.join(machine.name for machine in machines)} killed for {seconds} s"):
-        for machine in machines:
+    with scene.event(f"{machine.name} is cut off, and then killed for {seconds} s"):
+        with scene.cluster.network.impaired(isolation):
+            yield damage.TAIL_WINDOW_S
+            victim.end_observation()
             machine.kill(seconds)
-            machine.disk.sync()
-            damage_directory(scene, machine, scene.chance.choice(harms))
+        if not machine.is_terminated:
+            note_damage(scene, machine, victim.harm(harm, file))
         yield seconds
 
 
 def bit_rot(scene: Scene) -> Task:
-    return damage_machines(scene, [scene.member()], [damage.flip_bit, damage.zero_block])
-
-
-def bit_rot_everywhere(scene: Scene) -> Task:
-    return damage_machines(scene, scene.cluster.members, [damage.flip_bit])
+    harms = [damage.flip_bit, damage.zero_block, damage.zero_megabyte, damage.misdirect_block]
+    return damage_machine(scene, scene.member(), scene.chance.choice(harms))
 
 
 def lost_file(scene: Scene) -> Task:
-    return damage_machines(scene, [scene.member()], [damage.truncate, damage.delete])
+    return damage_machine(scene, scene.member(), scene.chance.choice([damage.truncate, damage.delete]))
+
+
+def older_file(scene: Scene) -> Task:
+    """One file loses the writes of several seconds."""
+    machine = scene.member()
+    try:
+        # A volume is written only once.
+        files = [file for file in damage.files_in(machine.data) if not is_volume(file)]
+        file = damage.choose_file(files, scene.chance)
+        older = file.read_bytes()
+    except FileNotFoundError:
+        # The running node has just deleted a file.
+        return
+    yield scene.duration()
+    yield from damage_machine(scene, machine, damage.replace_with(older), file)
+
+
+def bit_rot_everywhere(scene: Scene) -> Task:
+    victims = [Victim(machine, scene.chance) for machine in scene.cluster.members]
+    yield damage.TAIL_WINDOW_S
+    victims = [victim for victim in victims if not victim.machine.is_terminated]
+    seconds = scene.duration()
+    with scene.event(f"all members killed for {seconds} s"):
+        for victim in victims:
+            victim.end_observation()
+            victim.machine.kill(seconds)
+        flip_bits(scene, victims)
+        yield seconds
 
 
 def damaging_power_failure(scene: Scene) -> Task:
-    """All machines lose their power, which damages a file on one of them."""
-    return lose_power(scene, ["all"], damage.flip_bit)
+    """All machines lose their power, which flips a bit on each member."""
+    return lose_power(scene, ["all"], is_damaging=True)
 
 
 def lost_disk(scene: Scene) -> Task:
@@ -315,6 +357,7 @@ FAULTS = {
     "damaging_power_failure": Fault(damaging_power_failure, 2, "loss"),
     "bit_rot_everywhere": Fault(bit_rot_everywhere, 1, "loss"),
     "lost_file": Fault(lost_file, 1, "loss"),
+    "older_file": Fault(older_file, 1, "loss"),
     "early_leave": Fault(early_leave, 1, "members"),
     "wrong_issuer_clock": Fault(wrong_issuer_clock, 1),
 }

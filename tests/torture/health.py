@@ -33,6 +33,8 @@ def dead_members(cluster: Cluster) -> list[str]:
 def unhealed(cluster: Cluster) -> str | None:
     addresses = {f"{machine.host.address}:{QUIC_PORT}" for machine in cluster.machines}
     for machine in cluster.machines:
+        if machine.has_quarantined:
+            raise Failure(f"{machine.name} has quarantined its data directory")
         # It is ready, no replica is moving, and all other replicas of its partitions are intact.
         safety = machine.page("/safe-to-stop")
         if safety.status != 200 or not machine.has_joined:

@@ -62,9 +62,11 @@ class HttpClient(Client):
         super().__init__(host, number)
         self.connection: HTTPConnection | None = None
         self.stream: socket.socket | None = None
+        # The parameters of each request for one key.
+        self.query = f"timeout={TIMEOUT}"
 
     def perform(self, request: Request) -> Any:
-        path = f"/v1/kv/{request.keyspace.name}/{request.key}?timeout={TIMEOUT}"
+        path = f"/v1/kv/{request.keyspace.name}/{request.key}?{self.query}"
         match request.action:
             case "get":
                 return values(self.read(path))

@@ -26,6 +26,18 @@ def logs_directory() -> Path | None:
     return None
 
 
+def create_work_directory(work: Path, anser: Path) -> None:
+    """Creates the directory for the clusters, with the binary and the libraries that their hosts need."""
+    # The disks' images live in memory, and vanish with the mount namespace.
+    work.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "torture", work], check=True)
+    for name in ("preload", "relay"):
+        files: list[str | Path] = ["-o", work / f"{name}.so", Path(__file__).with_name(f"{name}.c")]
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", *files, "-ldl"], check=True)
+    # A later build must not replace the program during the run.
+    shutil.copy(anser, work / "anser")
+
+
 def end_with_parent() -> None:
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 

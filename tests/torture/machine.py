@@ -1,8 +1,8 @@
 """A machine: a host, a disk, and a node under a supervisor that starts it whenever the machine is up."""
 
 import math
-import shutil
 import signal
+from collections.abc import Sequence
 from pathlib import Path
 
 import processes
@@ -32,7 +32,7 @@ class Machine:
         self.directory = directory
         self.log = log
         directory.mkdir()
-        self.token = Path(shutil.copy(directory.with_name("certs") / "token", directory))
+        self.token = directory / "token"
         self.disk = Disk(directory / "disk")
         self.data = self.disk.root / "data"
         self.settings = timers | {
@@ -67,6 +67,10 @@ class Machine:
     def is_running(self) -> bool:
         return self.process is not None and self.resume_at is None and self.stop_by is None
 
+    @property
+    def has_quarantined(self) -> bool:
+        return any(self.disk.root.glob("data.aside-*"))
+
     def supervise(self) -> None:
         if self.readiness.status == 200:
             self.has_served = True
@@ -80,12 +84,14 @@ class Machine:
         if not self.process and now() >= self.boot_at:
             self.start()
 
-    def start(self) -> None:
+    def command(self) -> processes.Command:
         command: list[str | Path] = [self.anser, "node", "--token-file", self.token, "--seeds", SEEDS]
-        command += ["--dc", self.host.site, "--zone", self.host.zone, "--dir", self.directory]
+        return [*command, "--dc", self.host.site, "--zone", self.host.zone, "--dir", self.directory]
+
+    def start(self) -> None:
         self.note("the node starts")
         with self.host.entered():
-            self.process = processes.start(command, self.log, self.host.environment | self.settings)
+            self.process = processes.start(self.command(), self.log, self.host.environment | self.settings)
         self.has_served = False
 
     def note_exit(self, status: int) -> None:
@@ -146,10 +152,7 @@ class Machine:
         return health_page(self.host, path)
 
     def metric(self, name: str, absent: float = math.inf) -> float:
-        """The sum of a metric's series, or `absent` if the node does not report it."""
-        lines = self.page("/metrics").text.splitlines()
-        samples = [float(line.split()[-1]) for line in lines if line.startswith((f"{name} ", f"{name}{{"))]
-        return sum(samples) if samples else absent
+        return metric_in(self.page("/metrics"), name, absent)
 
     def start_hook(self, *words: str) -> processes.Process:
         """Starts a command on this machine, with nothing but the node's own files."""
@@ -163,7 +166,14 @@ class Machine:
             log.write(f"--- {now():.1f} s: {text}\n")
 
 
-def fail_power(machines: list[Machine]) -> None:
+def metric_in(page: Response, name: str, absent: float = math.inf) -> float:
+    """The sum of a metric's series, or `absent` if the node does not report it."""
+    lines = page.text.splitlines()
+    samples = [float(line.split()[-1]) for line in lines if line.startswith((f"{name} ", f"{name}{{"))]
+    return sum(samples) if samples else absent
+
+
+def fail_power(machines: Sequence[Machine]) -> None:
     """Cuts the power of these machines at once. Each starts again as soon as it is supervised."""
     # The nodes freeze first, so that none reacts to the errors of its disk.
     for machine in machines:

@@ -30,6 +30,8 @@ LAN_LOSS = 0.0005
 WAN_LOSS = 0.002
 CONTROL_TIMEOUT_S = 1
 CONTROL_ATTEMPTS = 30
+# The fields of `struct controls` in `preload.c`.
+CONTROLS = ["clock_ahead_ms", "sync_delay_ms", "bad_device", "bad_inode", "bad_offset"]
 
 
 def check_call(result: int) -> None:
@@ -53,7 +55,7 @@ def returning() -> Iterator[None]:
 
 
 class Host:
-    """A network namespace with one address, and the clock and disk speed of the programs that run there."""
+    """A network namespace with one address, and the clock and disk faults of the programs that run there."""
 
     def __init__(self, name: str, address: str, site: str, zone: str, directory: Path) -> None:
         self.name = name
@@ -61,7 +63,7 @@ class Host:
         self.site = site
         self.zone = zone
         self.controls = directory / f"{name}.controls"
-        self.controls.write_bytes(bytes(16))
+        self.controls.write_bytes(bytes(8 * len(CONTROLS)))
         self.environment = {
             "LD_PRELOAD": str(directory.parent / "preload.so"),
             "TORTURE_CONTROLS": str(self.controls),
@@ -82,15 +84,23 @@ class Host:
             yield
 
     def shift_clock(self, ahead_s: float) -> None:
-        self.set_control(0, ahead_s)
+        self.set_control("clock_ahead_ms", round(ahead_s * 1000))
 
     def delay_syncs(self, delay_s: float) -> None:
-        self.set_control(1, delay_s)
+        self.set_control("sync_delay_ms", round(delay_s * 1000))
 
-    def set_control(self, index: int, seconds: float) -> None:
-        """Sets a field of the structure in `preload.c`."""
+    def break_sector(self, file: Path, offset: int) -> None:
+        """Makes the reads of a file's byte fail, until a program overwrites it."""
+        self.set_control("bad_offset", offset)
+        self.set_control("bad_device", file.stat().st_dev)
+        self.set_control("bad_inode", file.stat().st_ino)
+
+    def mend_sector(self) -> None:
+        self.set_control("bad_inode", 0)
+
+    def set_control(self, name: str, value: int) -> None:
         with self.controls.open("r+b") as file:
-            os.pwrite(file.fileno(), struct.pack("q", round(seconds * 1000)), 8 * index)
+            os.pwrite(file.fileno(), struct.pack("q", value), 8 * CONTROLS.index(name))
 
 
 @dataclass(eq=False)

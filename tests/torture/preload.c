@@ -1,31 +1,40 @@
-/* Wrong clocks and slow disks. Preloaded into a program, this library shifts its system clock and delays its syncs.
+/* Wrong clocks, slow disks and bad sectors. Preloaded into a program, this library shifts its system clock, delays its
+ * syncs, and fails its reads of one byte of one file.
  *
- * The file named by TORTURE_CONTROLS holds both amounts, and is mapped into memory. Not libfaketime, since that would
+ * The file named by TORTURE_CONTROLS describes the faults, and is mapped into memory. Not libfaketime, since that would
  * open a file at every reading of a clock. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
 #define NS_PER_S 1000000000LL
 #define NS_PER_MS 1000000LL
+#define CURRENT_OFFSET (-1)
 
 struct controls {
     int64_t clock_ahead_ms;
     int64_t sync_delay_ms;
+    /* A bad sector belongs to an inode, not to a path, so a file that replaces the damaged one is readable. */
+    uint64_t bad_device;
+    uint64_t bad_inode;
+    int64_t bad_offset;
 };
 
-static const struct controls no_faults;
-static const volatile struct controls *controls = &no_faults;
+static struct controls no_faults;
+static volatile struct controls *controls = &no_faults;
 
 __attribute__((constructor)) static void map_controls(void) {
     const char *path = getenv("TORTURE_CONTROLS");
-    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    void *mapped = mmap(NULL, sizeof(struct controls), PROT_READ, MAP_SHARED, file, 0);
+    int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
+    void *mapped = mmap(NULL, sizeof(struct controls), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (mapped == MAP_FAILED) abort();
     controls = mapped;
     close(file);
@@ -53,3 +62,40 @@ static int sync_slowly(const char *call, int file) {
 int fsync(int file) { return sync_slowly("fsync", file); }
 
 int fdatasync(int file) { return sync_slowly("fdatasync", file); }
+
+static int meets_bad_sector(int file, off64_t offset, size_t length) {
+    struct stat status;
+    if (!controls->bad_inode || fstat(file, &status) != 0) return 0;
+    if (status.st_dev != controls->bad_device || status.st_ino != controls->bad_inode) return 0;
+    if (offset == CURRENT_OFFSET) offset = lseek64(file, 0, SEEK_CUR);
+    return offset <= controls->bad_offset && (size_t)(controls->bad_offset - offset) < length;
+}
+
+static ssize_t fail_read(void) {
+    errno = EIO;
+    return -1;
+}
+
+ssize_t read(int file, void *target, size_t length) {
+    return meets_bad_sector(file, CURRENT_OFFSET, length) ? fail_read() : syscall(SYS_read, file, target, length);
+}
+
+ssize_t pread64(int file, void *target, size_t length, off64_t offset) {
+    return meets_bad_sector(file, offset, length) ? fail_read() : syscall(SYS_pread64, file, target, length, offset);
+}
+
+ssize_t copy_file_range(int source, off64_t *from, int target, off64_t *to, size_t length, unsigned flags) {
+    if (meets_bad_sector(source, from ? *from : CURRENT_OFFSET, length)) return fail_read();
+    return syscall(SYS_copy_file_range, source, from, target, to, length, flags);
+}
+
+/* A disk replaces a bad sector when it is written. */
+ssize_t write(int file, const void *source, size_t length) {
+    if (meets_bad_sector(file, CURRENT_OFFSET, length)) controls->bad_inode = 0;
+    return syscall(SYS_write, file, source, length);
+}
+
+ssize_t pwrite64(int file, const void *source, size_t length, off64_t offset) {
+    if (meets_bad_sector(file, offset, length)) controls->bad_inode = 0;
+    return syscall(SYS_pwrite64, file, source, length, offset);
+}

@@ -97,16 +97,9 @@ class Run:
         self.trial: Trial | None = None
 
     def prepare(self) -> None:
-        # The disks' images live in memory, and vanish with the mount namespace.
-        self.work.mkdir()
-        subprocess.run(["mount", "-t", "tmpfs", "torture", self.work], check=True)
+        isolation.create_work_directory(self.work, self.options.anser)
         (self.work / "hosts").touch()
         subprocess.run(["mount", "--bind", self.work / "hosts", "/etc/hosts"], check=True)
-        for name in ("preload", "relay"):
-            files: list[str | Path] = ["-o", self.work / f"{name}.so", HERE / f"{name}.c"]
-            subprocess.run(["cc", "-O2", "-shared", "-fPIC", *files, "-ldl"], check=True)
-        # A later build must not replace the programs during the run.
-        shutil.copy(self.options.anser, self.work / "anser")
         shutil.copy(self.options.client, self.work / "client")
         check_power_failure(self.work / "control")
         say("control: a power failure drops unsynced data, and keeps synced data")
