@@ -44,9 +44,9 @@ jobs:
         # All stages together exceed the time limit of one job.
         stages:
           - simulator torture
-          - mutations storage fuzzers
+          - mutations storage fuzzers damage power
           # The kubelets of the stage `kubernetes` need cgroup v1, which these runners lack.
-          - --except simulator torture mutations storage fuzzers kubernetes
+          - --except simulator torture mutations storage fuzzers damage power kubernetes
     steps:
       - uses: actions/checkout@v4
         with:
