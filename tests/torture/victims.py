@@ -17,6 +17,7 @@ LOG = "store/log/db"
 # A log record has its key verbatim. These workloads write one key at a time.
 KEY_PATTERNS = [re.compile(name + rb"-\d+") for name in (b"values", b"counters", b"collections", b"queues")]
 RECENT_RECORDS = 40
+RECORD_BITS_MAX = 3
 LOG_SHARE = 0.7
 
 
@@ -59,7 +60,10 @@ class Victim:
             return self.flip_redundant_bit()
         offset, key = self.chance.choice(records[-RECENT_RECORDS:])
         damaged_keys.add(key)
-        return f"{LOG}: {damage.flip_bit(self.log, offset, self.chance)}, in a record of {key.decode()}"
+        # A node can correct one bit of a record by itself. For more, it needs the other replicas.
+        offsets = range(offset, offset + self.chance.randint(1, RECORD_BITS_MAX))
+        flips = [damage.flip_bit(self.log, one, self.chance) for one in offsets]
+        return f"{LOG}: {', '.join(flips)}, in a record of {key.decode()}"
 
     def flip_redundant_bit(self) -> str:
         """Every file but the log has a second copy, parity, or no data."""
