@@ -32,6 +32,10 @@ const WORKING_BYTES: u64 = 16 << 20;
 const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// sled may write a value again when it rewrites a leaf.
 const WRITES_PER_BYTE: u64 = 2;
+/// The keys of a slot are not preallocated, so its leaves are also rewritten when they split.
+const WRITES_PER_SLOT_BYTE: u64 = 5;
+/// The space for a record's key in the tail.
+const TAIL_BYTES_PER_RECORD: u64 = 32;
 
 /// The protected log of a store, before it is opened.
 #[derive(Debug)]
@@ -86,10 +90,15 @@ impl<'a> ProtectedLog<'a> {
         if !has_space && plan.damage.iter().any(|damage| damage.is_in_log()) {
             return Err(self.no_space(needed_bytes));
         }
+        let tail_bytes = record_count(&plan) * TAIL_BYTES_PER_RECORD;
+        if self.free_bytes < tail_bytes {
+            return Err(self.no_space(tail_bytes));
+        }
+        plan.rewrite_tail(&mut self.files)?;
+
         let restored = guarded(|| {
             let config = SledConfig::log(self.store);
             let database = if has_space {
-                plan.rewrite_tail(&mut self.files)?;
                 SledTrees::create_beside(config, probes.clone())?
             } else {
                 config.read_ahead()?;
@@ -106,6 +115,10 @@ impl<'a> ProtectedLog<'a> {
             garbage::collect();
             Ok((trees, restored))
         });
+        if restored.is_err() {
+            // An unfinished database may have filled the disk, on which no node would start to remove it.
+            replacement::remove_leftover(&self.store.join(LOG)).map_err(failed)?;
+        }
         // The plan was complete, so no error from here on justifies a quarantine.
         restored.map_err(|error| match error {
             StoreError::Corrupt(_) if !has_space => self.no_space(needed_bytes),
@@ -143,8 +156,8 @@ impl<'a> ProtectedLog<'a> {
 
     fn no_space(&self, needed_bytes: u64) -> StoreError {
         failed(format!(
-            "the commit log is corrupt, and its repair needs {} MiB of disk space, but only {} MiB are free; \
-             free or add disk space",
+            "the recovery of the commit log needs {} MiB of disk space, but only {} MiB are free; free or \
+             add disk space",
             needed_bytes.div_ceil(1 << 20),
             self.free_bytes >> 20
         ))
@@ -158,10 +171,14 @@ fn check_readable(files: &LogDirectory<'_>) -> Result<(), StoreError> {
     }
 }
 
+fn record_count(plan: &RecoveryPlan) -> u64 {
+    plan.records.values().map(|records| records.len() as u64).sum()
+}
+
 /// An upper bound on the disk space for a new database and a new tail.
 fn bytes_to_rewrite(plan: &RecoveryPlan) -> u64 {
-    let records = plan.records.values().flatten().map(|record| record.bytes.len());
-    let slots = plan.slots.values().map(|value| value.bytes.len());
-    let data_bytes: u64 = records.chain(slots).map(|bytes| bytes as u64 + RECORD_OVERHEAD_BYTES).sum();
-    data_bytes * WRITES_PER_BYTE + WORKING_BYTES
+    let record_bytes: u64 = plan.records.values().flatten().map(|record| record.bytes.len() as u64).sum();
+    let framed_bytes = record_bytes + record_count(plan) * RECORD_OVERHEAD_BYTES;
+    let slot_bytes: u64 = plan.slots.values().map(|value| value.bytes.len() as u64).sum();
+    framed_bytes * WRITES_PER_BYTE + slot_bytes * WRITES_PER_SLOT_BYTE + WORKING_BYTES
 }

@@ -3,7 +3,8 @@
 //! 1. A [`LogSurvey`] collects the frames in the raw bytes of all files.
 //! 2. A [`RecoveryPlan`] decides what the log holds. A missing record is lost if anything states that it was
 //!    durable, and torn otherwise.
-//! 3. [`RecoveryPlan::restore`] makes a tree store hold exactly that.
+//! 3. [`RecoveryPlan::rewrite_tail`] records that outside the log.
+//! 4. [`RecoveryPlan::restore`] makes a tree store hold exactly that.
 //!
 //! The approach follows "Protocol-Aware Recovery for Consensus-Based Storage" (Alagappan and others, FAST
 //! 2018). Invariant: a crash at any step leaves files from which the next start recovers the same records

@@ -227,10 +227,13 @@ fn crash_during_the_repair_changes_nothing() {
 fn full_disk_opens_an_intact_log_and_leaves_a_damaged_one_unchanged() {
     let (_guard, dir) = directory();
     fill(&dir, CommitLog::Sled);
-    recover_and_crash(&dir, 0).unwrap();
+    // Only the tail that this start writes can name the key.
+    fs::remove_file(dir.join("store/tail/0")).unwrap();
+    assert!(matches!(recover_and_crash(&dir, 0), Err(StoreError::Failed(_))));
+    recover_and_crash(&dir, 1 << 20).unwrap();
     damage_record(&dir, 7, 0xff);
     let before = fs::read(dir.join("store/log/db")).unwrap();
-    assert!(matches!(recover_and_crash(&dir, 0), Err(StoreError::Failed(_))));
+    assert!(matches!(recover_and_crash(&dir, 1 << 20), Err(StoreError::Failed(_))));
     assert!(fs::read(dir.join("store/log/db")).unwrap() == before);
     assert_eq!(losses_at_start(&dir), [7]);
 }
@@ -304,4 +307,35 @@ fn salvage_reads_both_formats_and_changes_nothing() {
             assert!(contents() == before);
         }
     }
+}
+
+#[test]
+fn large_slot_survives_the_loss_of_either_copy() {
+    let (_guard, dir) = directory();
+    let value = noise(1, 32 << 20);
+    let node = open_with_log(&dir, CommitLog::Sled);
+    node.save(SlotName::ReplicaStatus, value.slice(..16 << 20));
+    node.save(SlotName::ReplicaStatus, value.clone());
+    node.close();
+    for file in ["store/slots/16", "store/log/db"] {
+        fs::remove_file(dir.join(file)).unwrap();
+        let node = open(&dir);
+        assert!(node.load(SlotName::ReplicaStatus).unwrap() == value, "without {file}");
+        node.close();
+    }
+}
+
+#[test]
+fn two_flushes_may_end_at_the_same_record() {
+    let (_guard, dir) = directory();
+    let node = open_with_log(&dir, CommitLog::Sled);
+    write(&node, 1..=3);
+    let first = node.flush(0, &entries(1, 3, 100), 3);
+    let second = node.flush(0, &entries(9, 1, 100), 3);
+    assert!(first.age < second.age);
+    node.close();
+    let node = open(&dir);
+    let (tables, records, next) = node.recover(0);
+    assert_eq!((tables.len(), records.len(), next), (2, 0, Lsn(4)));
+    node.close();
 }

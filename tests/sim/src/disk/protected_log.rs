@@ -54,10 +54,10 @@ impl Disk {
         }
 
         let files = &mut self.log.files;
+        plan.rewrite_tail(files)?;
         let restored = if lacks_space && plan.damage.is_empty() && self.trees.as_written().is_none() {
             plan.restore(&self.trees, files, || Ok(()))?
         } else {
-            plan.rewrite_tail(files)?;
             let new = SimTrees::default();
             plan.restore(&new, files, || {
                 self.trees.restore(new.image());

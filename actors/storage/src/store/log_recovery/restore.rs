@@ -33,8 +33,16 @@ impl RecoveryPlan {
         self.records.iter().flat_map(|(shard, records)| records.iter().map(move |record| (*shard, record)))
     }
 
-    /// Replaces the tail with one that names every record. The surveyed files must have been synced.
+    /// Repairs the slot copies, and replaces the tail with one that names every record. The surveyed files
+    /// must have been synced. Whatever then happens to the tree store costs no slot, and is not silent.
     pub fn rewrite_tail(&self, files: &mut impl LogFiles) -> Result<(), StoreError> {
+        // The tail states that both copies are durable, so they come first.
+        for (name, value) in &self.slots {
+            if self.stale_copies.contains(name) {
+                let copy = FramedSlot::new(self.salt, *name, value.generation, &value.bytes);
+                files.replace(LogFile::Slot(*name), &copy.bytes())?;
+            }
+        }
         let generations = self.slots.iter().map(|(name, value)| (*name, value.generation)).collect();
         let entries = self.all_records().map(|(shard, record)| LogEntry {
             shard,
@@ -44,8 +52,8 @@ impl RecoveryPlan {
         tail::rewrite(files, self.salt, generations, entries)
     }
 
-    /// Makes `trees` and the slot copies hold the plan. `install` is called once `trees` are complete and
-    /// synced. If they are a new database, it must durably put that in place of the old one.
+    /// Makes `trees` hold the plan, after [`RecoveryPlan::rewrite_tail`]. `install` is called once they are
+    /// complete and synced. If they are a new database, it must durably put that in place of the old one.
     pub fn restore(
         mut self,
         trees: &impl TreeStore,
@@ -77,13 +85,11 @@ impl RecoveryPlan {
         self.seals.unframed.retain(|segment| listed.contains(segment));
         // A scan may find the new seals without the writes before them, unless those are synced first.
         trees.sync()?;
-        let copies = self.write_slots(trees)?;
+        let seals = self.write_slots(trees)?;
         trees.sync()?;
         install()?;
 
-        for copy in copies {
-            files.replace(LogFile::Slot(copy.name), &copy.bytes())?;
-        }
+        files.replace(LogFile::Slot(seals.name), &seals.bytes())?;
         cell::sweep_tree(trees, TreeName::Slots)?;
         let mut manifest = self.manifest;
         manifest.segments = listed;
@@ -157,25 +163,18 @@ impl RecoveryPlan {
         Ok(segment)
     }
 
-    /// Writes the new seals, and every slot that `trees` lack. Returns the second copies that are due.
-    fn write_slots(&mut self, trees: &impl TreeStore) -> Result<Vec<FramedSlot>, StoreError> {
-        let seals = self.slots.entry(cell::SEALS).or_default();
-        seals.generation += 1;
-        seals.bytes = self.seals.encode().into();
-        self.stale_copies.insert(cell::SEALS);
-
-        let mut copies = Vec::new();
+    /// Writes every slot that `trees` lack, and the new seals. Returns those, for their second copy.
+    fn write_slots(&mut self, trees: &impl TreeStore) -> Result<FramedSlot, StoreError> {
+        let old_seals = self.slots.remove(&cell::SEALS).unwrap_or_default();
         for (name, value) in &self.slots {
             let cell = DurableCell::named(*name);
-            let framed = FramedSlot::new(self.salt, *name, value.generation, &value.bytes);
             let is_current = cell.generation(trees) == Ok(value.generation) && cell.read(trees).is_ok();
             if !is_current {
-                cell.overwrite(trees, &framed)?;
-            }
-            if self.stale_copies.contains(name) {
-                copies.push(framed);
+                cell.overwrite(trees, &FramedSlot::new(self.salt, *name, value.generation, &value.bytes))?;
             }
         }
-        Ok(copies)
+        let seals = FramedSlot::new(self.salt, cell::SEALS, old_seals.generation + 1, &self.seals.encode());
+        DurableCell::named(cell::SEALS).overwrite(trees, &seals)?;
+        Ok(seals)
     }
 }

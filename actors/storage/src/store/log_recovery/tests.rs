@@ -262,3 +262,17 @@ fn crash_at_any_write_of_a_repair_changes_nothing() {
         assert_eq!(log.planned(), [written(1), lost(2), written(3)], "{kept} writes");
     }
 }
+
+#[test]
+fn interrupted_start_causes_no_false_report_and_no_silent_loss() {
+    let mut log = TestLog::new();
+    // The power fails before the tail and the slot's second copy are written.
+    log.commit(1..=2);
+    let _unfinished = log.protection.save(&log.trees, RING, b"second").unwrap();
+    log.plan().rewrite_tail(&mut log.files).unwrap();
+    assert!(log.plan().damage.is_empty());
+    // The database discards everything while it opens, and the power fails again.
+    log.trees = Memory::default();
+    assert_eq!(log.restart(), [1, 2].map(lost));
+    assert_eq!(RING.read(&log.trees).unwrap().unwrap(), "second");
+}
