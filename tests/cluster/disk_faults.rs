@@ -186,20 +186,21 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
 }
 
 #[test]
-fn node_starts_with_an_unreadable_page_in_its_log() {
+fn temporary_read_errors_in_the_only_log_lose_nothing() {
     for commit_log in [SLED, FILES] {
         let disk = Faulty::new(commit_log);
-        let mut cluster = TestCluster::start_as(disk.setup(&[]));
-        let data = cluster.nodes[0].directory.join("data");
-        wait_for("the log is protected", READY_WITHIN, || data.join("store/tail/start").exists());
-        write_all(&cluster);
+        let mut cluster = TestCluster::start_as(disk.setup(&["--nodes", "1"]));
+        let directory = cluster.nodes[0].directory.clone();
+        wait_for("the log is protected", READY_WITHIN, || directory.join("data/store/tail/start").exists());
+        cluster.put_all(Level::All, [(key(0), value(0))]);
         cluster.stop();
-        disk.begin("pread", &format!("{}/data/{}", cluster.nodes[0].name, commit_log.path), 0..1, EIO);
-        cluster.run_dev();
+        disk.begin("pread", &format!("data/{}", commit_log.path), ALL, EIO);
+        let output = run(node_command(directory.join("node.toml")).envs(disk.settings()), b"").exits(2);
+        assert!(output.err.contains("may hold acknowledged writes"), "{}", output.err);
         disk.end();
-        block_on(async { has_all(&cluster.client().await).await });
-        assert!(cluster.nodes[0].log().contains("has unreadable parts"));
-        assert!(!cluster.nodes[0].directory.join("data.aside-1").exists());
+        cluster.run_dev();
+        let found = block_on(async { read(&cluster.client().await, 0, PATIENCE).await });
+        assert!(found == Some(value(0)));
     }
 }
 

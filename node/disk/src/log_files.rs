@@ -41,7 +41,7 @@ fn read_error(path: &Path, error: &io::Error) -> StoreError {
 /// The log's files in one store.
 #[derive(Debug)]
 pub(super) struct LogDirectory<'a> {
-    store: &'a Path,
+    pub store: &'a Path,
     /// The files of which a part was unreadable.
     pub unreadable: BTreeSet<LogFile>,
 }

@@ -19,7 +19,7 @@ use super::store_trees::{SEGMENTS, StoreTrees};
 use super::table_store::TableStore;
 use super::witness::SyncedPositions;
 use anser_storage::store::frame::Salt;
-use anser_storage::store::log_files::find_salt;
+use anser_storage::store::log_files::{LogFile, find_salt};
 use anser_storage::store::log_recovery::{LogDamage, LogSurvey, RecoveryPlan, RestoredLog};
 use anser_storage::store::{Manifest, StoreError};
 use std::path::Path;
@@ -52,7 +52,7 @@ impl<'a> ProtectedLog<'a> {
     pub fn find(store: &'a Path) -> Result<Option<ProtectedLog<'a>>, StoreError> {
         let mut files = LogDirectory::of(store);
         let Some(salt) = find_salt(&mut files)? else {
-            return check_readable(&files).map(|()| None);
+            return files.unreadable.first().map_or(Ok(None), |file| Err(unreadable(*file)));
         };
         replacement::remove_leftover(&store.join(LOG)).map_err(failed)?;
         remove_dir_if_exists(&store.join(COPY)).map_err(failed)?;
@@ -72,15 +72,14 @@ impl<'a> ProtectedLog<'a> {
         let segments = SegmentFiles::open_despite_read_errors(self.store.join(SEGMENTS))?;
         self.files.sync_database()?;
         let mut survey = LogSurvey::read(&mut self.files, self.salt, manifest.clone(), witness.durable())?;
-        survey.damage.extend(self.files.unreadable.iter().copied().map(LogDamage::Unreadable));
         self.add_unframed(&mut survey, manifest, segments.bytes())?;
+        survey.damage.extend(self.files.unreadable.iter().copied().map(LogDamage::Unreadable));
 
         let plan = RecoveryPlan::of(survey)?;
-        if let Err(error) = plan.check_slots() {
-            // A copy may become readable again, so a read error never causes a quarantine.
-            check_readable(&self.files)?;
-            return Err(error);
+        if let Some(file) = plan.awaited_file() {
+            return Err(unreadable(file));
         }
+        plan.check_slots()?;
         for damage in &plan.damage {
             report(*damage);
         }
@@ -129,7 +128,7 @@ impl<'a> ProtectedLog<'a> {
 
     /// Adds the records from before the log was protected. They exist only shortly after the raise.
     fn add_unframed(
-        &self,
+        &mut self,
         survey: &mut LogSurvey,
         mut manifest: Manifest,
         segment_bytes: u64,
@@ -141,8 +140,8 @@ impl<'a> ProtectedLog<'a> {
         let database_bytes = std::fs::metadata(self.store.join(LOG).join("db")).map_or(0, |file| file.len());
         let needed_bytes = database_bytes + segment_bytes + WORKING_BYTES;
         let replayed = if self.free_bytes >= needed_bytes {
-            log_replay::replay_copy(self.store, &self.store.join(COPY), Some(&manifest))?
-        } else if survey.damage.is_empty() {
+            log_replay::replay_copy(&mut self.files, &self.store.join(COPY), Some(&manifest))?
+        } else if survey.damage.is_empty() && self.files.unreadable.is_empty() {
             log_replay::replay_in_place(self.store, Some(&manifest))
                 .map_err(|_| self.no_space(needed_bytes))?
         } else {
@@ -164,11 +163,11 @@ impl<'a> ProtectedLog<'a> {
     }
 }
 
-fn check_readable(files: &LogDirectory<'_>) -> Result<(), StoreError> {
-    match files.unreadable.first() {
-        Some(file) => Err(StoreError::Unreadable(format!("cannot read store/{file}"))),
-        None => Ok(()),
-    }
+fn unreadable(file: LogFile) -> StoreError {
+    StoreError::Unreadable(format!(
+        "cannot read parts of store/{file}, which may hold acknowledged writes (to give up only those parts, \
+         replace the file with a copy made by `dd bs=4096 conv=noerror,sync`)"
+    ))
 }
 
 fn record_count(plan: &RecoveryPlan) -> u64 {

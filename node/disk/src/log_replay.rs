@@ -41,13 +41,13 @@ pub(super) struct ReplayedLog {
 /// Replays a copy of the log, in the new directory `scratch`. Only the segments of `manifest` are read, or
 /// all if there is none.
 pub(super) fn replay_copy(
-    store: &Path,
+    files: &mut LogDirectory<'_>,
     scratch: &Path,
     manifest: Option<&Manifest>,
 ) -> Result<ReplayedLog, StoreError> {
     // The directory may be in a place that other users can read.
     fs::DirBuilder::new().mode(0o700).create(scratch).map_err(failed)?;
-    let replayed = copy_log(store, scratch).and_then(|()| match replay_in_place(scratch, manifest) {
+    let replayed = copy_log(files, scratch).and_then(|()| match replay_in_place(scratch, manifest) {
         // The segment files are still readable beside an empty database.
         Err(StoreError::Corrupt(problem)) => {
             remove_dir_if_exists(&scratch.join(LOG)).map_err(failed)?;
@@ -61,11 +61,10 @@ pub(super) fn replay_copy(
     replayed
 }
 
-fn copy_log(store: &Path, scratch: &Path) -> Result<(), StoreError> {
+fn copy_log(files: &mut LogDirectory<'_>, scratch: &Path) -> Result<(), StoreError> {
     for directory in [LOG, SEGMENTS] {
         fs::create_dir(scratch.join(directory)).map_err(failed)?;
     }
-    let mut files = LogDirectory::of(store);
     for file in files.list()?.into_iter().filter(|file| file.has_records()) {
         let mut copy = File::create(scratch.join(file.to_string())).map_err(failed)?;
         for offset in (0..u64::MAX).step_by(COPY_BYTES) {
@@ -76,7 +75,7 @@ fn copy_log(store: &Path, scratch: &Path) -> Result<(), StoreError> {
             }
         }
     }
-    derived_files::copy_intact(&store.join(LOG), &scratch.join(LOG))
+    derived_files::copy_intact(&files.store.join(LOG), &scratch.join(LOG))
 }
 
 /// Like [`replay_copy`], but lets sled change the database.

@@ -40,13 +40,13 @@ pub(crate) fn read(dir: &Path, manifest: Option<&Manifest>) -> Result<SalvagedLo
         let mut survey = LogSurvey::read(&mut files, salt, known.clone(), witness.durable())?;
         known.segments = survey.unframed_segments();
         if !known.segments.is_empty() {
-            for (segment, entry) in replay(&store, Some(&known))?.entries {
+            for (segment, entry) in replay(&mut files, Some(&known))?.entries {
                 survey.add_unframed(segment, entry);
             }
         }
         salvaged.add_survey(survey, manifest.is_some())?;
     } else {
-        salvaged.add_replay(replay(&store, manifest)?, manifest, &witness);
+        salvaged.add_replay(replay(&mut files, manifest)?, manifest, &witness);
     }
     if let Some(manifest) = manifest {
         for (shard, records) in &mut salvaged.records {
@@ -56,9 +56,9 @@ pub(crate) fn read(dir: &Path, manifest: Option<&Manifest>) -> Result<SalvagedLo
     Ok(salvaged)
 }
 
-fn replay(store: &Path, manifest: Option<&Manifest>) -> Result<ReplayedLog, StoreError> {
+fn replay(files: &mut LogDirectory<'_>, manifest: Option<&Manifest>) -> Result<ReplayedLog, StoreError> {
     let name = format!("anser-log-{}-{:x}", std::process::id(), fastrand::u64(..));
-    replay_copy(store, &std::env::temp_dir().join(name), manifest)
+    replay_copy(files, &std::env::temp_dir().join(name), manifest)
 }
 
 impl SalvagedLog {

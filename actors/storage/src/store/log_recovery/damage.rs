@@ -54,11 +54,9 @@ impl fmt::Display for LogDamage {
             LogDamage::FlippedBits(file) => {
                 write!(f, "store/{file} is corrupt: it has flipped bits, which are corrected at no cost")
             }
-            LogDamage::Unreadable(file) => write!(
-                f,
-                "store/{file} has unreadable parts, which count as corrupt; any lost records are reported \
-                 separately"
-            ),
+            LogDamage::Unreadable(file) => {
+                write!(f, "store/{file} has unreadable parts, which count as corrupt; no known write is lost")
+            }
             LogDamage::Incomplete(file) => write!(
                 f,
                 "store/{file} is corrupt, outdated or missing; its metadata is restored from other files at \

@@ -69,6 +69,19 @@ impl RecoveryPlan {
         Ok(plan)
     }
 
+    /// A file with read errors, if a record or a slot is missing. The errors may be transient, and the file
+    /// may have the last copy, so the plan must then not be carried out.
+    pub fn awaited_file(&self) -> Option<LogFile> {
+        let lacks_records = self.damage.iter().any(|damage| matches!(damage, LogDamage::LostRecords { .. }));
+        if !lacks_records && self.lost_slot.is_none() {
+            return None;
+        }
+        self.damage.iter().find_map(|damage| match damage {
+            LogDamage::Unreadable(file) => Some(*file),
+            _ => None,
+        })
+    }
+
     /// Fails if a slot is lost in both copies. The directory must then not be used, or changed.
     pub fn check_slots(&self) -> Result<(), StoreError> {
         match self.lost_slot {

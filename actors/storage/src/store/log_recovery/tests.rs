@@ -276,3 +276,20 @@ fn interrupted_start_causes_no_false_report_and_no_silent_loss() {
     assert_eq!(log.restart(), [1, 2].map(lost));
     assert_eq!(RING.read(&log.trees).unwrap().unwrap(), "second");
 }
+
+#[test]
+fn read_error_never_gives_up_a_record() {
+    let awaited_file = |log: &TestLog| {
+        let mut plan = log.plan();
+        assert_eq!(plan.awaited_file(), None);
+        plan.damage.push(LogDamage::Unreadable(LogFile::Database));
+        plan.awaited_file()
+    };
+    let mut log = TestLog::new();
+    log.commit(1..=3);
+    log.write_tail();
+    log.destroy(0, 2);
+    assert_eq!(awaited_file(&log), Some(LogFile::Database));
+    log.manifest.install(0, [], Lsn(2));
+    assert_eq!(awaited_file(&log), None, "the record is flushed");
+}
