@@ -43,6 +43,11 @@ impl DiskHandle {
         self.port.is_read_only()
     }
 
+    /// Whether the store has met damage that reopening it repairs.
+    pub fn awaits_repair(&self) -> bool {
+        self.port.awaits_repair.load(Ordering::Acquire)
+    }
+
     /// Stops a read-only store, so that it can be reopened for writing.
     pub fn stop_for_reopen(&self) {
         self.port.fail(&"the disk is writable again");

@@ -46,6 +46,8 @@ pub(super) struct JobPort {
     /// Writes have stopped, but blocks are still read.
     read_only: AtomicBool,
     failed: AtomicBool,
+    /// Whether the failure is due to damage that a start repairs.
+    pub awaits_repair: AtomicBool,
     /// Notified when the store fails.
     pub failure: Notify,
     /// The latest generation of each actor.
@@ -69,6 +71,7 @@ impl JobPort {
             sink,
             read_only: AtomicBool::new(false),
             failed: AtomicBool::new(false),
+            awaits_repair: AtomicBool::new(false),
             failure: Notify::new(),
             generations: Mutex::new(BTreeMap::new()),
         }

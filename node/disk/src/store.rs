@@ -14,6 +14,7 @@ use super::background::BackgroundTrees;
 use super::config::DiskConfig;
 use super::directory::Identity;
 use super::port::JobPort;
+use super::sled_trees::errors::is_damage;
 use super::space::try_to_write;
 use super::store_trees::StoreTrees;
 use super::witness::{SyncedPositions, Witness};
@@ -26,7 +27,7 @@ use anser_storage::volume::VolumeChange;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 const LOG_TARGET: &str = "anser_node::disk::store";
@@ -145,6 +146,9 @@ impl Store {
     /// Any other error stops the store.
     pub fn write_failed(&self, error: &StoreError) {
         use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+        if is_damage(error) && self.may_protect_log() {
+            self.port.awaits_repair.store(true, Ordering::Release);
+        }
         match try_to_write(&self.dir).map_err(|error| error.kind()) {
             Err(ReadOnlyFilesystem | StorageFull | QuotaExceeded) => self.port.stop_writes(error),
             Ok(()) | Err(_) => self.port.fail(error),

@@ -12,7 +12,7 @@ mod small_syncs;
 
 pub(crate) use cleaning::Cleaning;
 
-use super::errors::{failed, guarded, read_error, sled_error};
+use super::errors::{failed, guarded, read_error, sled_error, too_corrupt_to_write};
 use super::pieces::TreePiece;
 use super::snapshots;
 use crate::durable::drop_page_cache;
@@ -98,8 +98,7 @@ fn write_despite_corruption<T>(mut write: impl FnMut() -> sled::Result<T>) -> Re
             done => return done,
         }
     }
-    // Not `Corrupt`, which would refer to the data being written.
-    Err(StoreError::Failed("the database is too corrupt to be written".into()))
+    Err(too_corrupt_to_write())
 }
 
 /// Prepares sled's file for opening. Waits for its lock, which sled tries only once, and syncs the writes of

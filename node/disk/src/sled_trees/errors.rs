@@ -9,6 +9,17 @@ pub(crate) fn failed(error: impl std::fmt::Display) -> StoreError {
     StoreError::Failed(error.to_string())
 }
 
+/// The error of a write that keeps meeting damaged leaves. It is not `Corrupt`, which would refer to the data
+/// being written.
+pub(super) fn too_corrupt_to_write() -> StoreError {
+    failed("the database is too corrupt to be written")
+}
+
+/// Whether an error stems from damage to stored data, and not from a disk that fails to write.
+pub(crate) fn is_damage(error: &StoreError) -> bool {
+    matches!(error, StoreError::Corrupt(_) | StoreError::Unreadable(_)) || *error == too_corrupt_to_write()
+}
+
 pub(super) fn sled_error(error: sled::Error) -> StoreError {
     match error {
         sled::Error::Corruption { at: Some(place), .. } => {

@@ -339,3 +339,21 @@ fn two_flushes_may_end_at_the_same_record() {
     assert_eq!((tables.len(), records.len(), next), (2, 0, Lsn(4)));
     node.close();
 }
+
+#[test]
+fn damage_in_an_open_log_asks_for_a_start_that_repairs_it() {
+    let (_guard, dir) = directory();
+    // sled could answer from its cache.
+    fill(&dir, CommitLog::Files);
+    let node = open_idle(&dir, &config_for(CommitLog::Files));
+    damage_record(&dir, 7, 0xff);
+    node.store().write_failed(&StoreError::Failed("a sync has failed".into()));
+    assert!(!node.handle.awaits_repair());
+    node.store().write_failed(&node.store().relocate(0).unwrap_err());
+    assert!(node.handle.awaits_repair());
+    node.close();
+    // A failed store keeps its databases locked until the process ends.
+    let (_copy_guard, copied) = directory();
+    copy(&dir, &copied);
+    assert_eq!(losses_at_start(&copied), [7]);
+}

@@ -15,6 +15,10 @@ use crate::runtime::network::enrolment;
 use anser_host::runtime::System;
 use anyhow::{Context, Result, bail};
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Damage that a node meets sooner has outlasted its start, so a restart in place could repeat endlessly.
+const UPTIME_TO_REPAIR_MIN: Duration = Duration::from_secs(5);
 
 /// Runs a node until it receives a stop signal or, if `supervised`, until standard input is closed.
 /// `commit` identifies the build in the metrics.
@@ -46,6 +50,10 @@ pub fn run(config_path: &Path, supervised: bool, commit: &'static str) -> Result
             tracing::info!("restarting, to reopen the store for writing");
             Err(restart::in_place()).context("cannot restart to reopen the store for writing")
         }
+        StopReason::StoreDamaged => {
+            tracing::info!("restarting, to repair the store");
+            Err(restart::in_place()).context("cannot restart to repair the store")
+        }
         StopReason::DiskFailed => bail!(
             "the store in {} has stopped (see the log for the reason); restart the node, and check the disk if that fails",
             data_dir.display()
@@ -69,9 +77,21 @@ enum StopReason {
     NetworkFailed,
     /// The store had become read-only, and was stopped so that a restart reopens it for writing.
     DiskWritable,
+    /// The store has met damage that a start repairs.
+    StoreDamaged,
     /// A disk error stopped the store, whose state is unknown until it is reopened. The supervisor should
     /// restart the node.
     DiskFailed,
+}
+
+fn disk_stop_reason(disk: &disk::DiskHandle, uptime: Duration) -> StopReason {
+    if disk.is_read_only() {
+        StopReason::DiskWritable
+    } else if disk.awaits_repair() && uptime >= UPTIME_TO_REPAIR_MIN {
+        StopReason::StoreDamaged
+    } else {
+        StopReason::DiskFailed
+    }
 }
 
 async fn serve(config: NodeConfig, supervised: bool, commit: &'static str) -> Result<StopReason> {
@@ -104,9 +124,10 @@ async fn serve(config: NodeConfig, supervised: bool, commit: &'static str) -> Re
     systemd::report_started("running; /ready shows whether the node serves");
     let disk = node.disk.handle();
     let network = node.network.handle();
+    let started = Instant::now();
     let ended = tokio::select! {
         () = stop_requested => StopReason::Requested,
-        () = disk.failed() => if disk.is_read_only() { StopReason::DiskWritable } else { StopReason::DiskFailed },
+        () = disk.failed() => disk_stop_reason(&disk, started.elapsed()),
         () = network.failed() => StopReason::NetworkFailed,
         () = node.switchboard.peers().directory_is_replaceable() => StopReason::StaleDirectory,
     };
