@@ -1,4 +1,8 @@
 //! Finds the frames of one directory in raw bytes, and corrects those with one flipped bit.
+//!
+//! CRC-32C has a Hamming distance of 4 at every size of a frame, so it locates one bit and never takes two
+//! for one. Random damage to the largest frame looks like one bit with a probability of 2^-13, and then also
+//! passes the hash with one of 2^-32.
 
 use super::body::Frame;
 use super::{OVERHEAD_BYTES, SALT_BYTES, Salt, stated_lengths, verified_body};
@@ -8,6 +12,10 @@ use memchr::memmem::Finder;
 /// The generator polynomial of CRC-32C, with its bits reversed.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 const HALF_BYTES: usize = SALT_BYTES / 2;
+/// If a write misses or overwrites more of a frame's edge, a difference of just one bit is too unlikely.
+const EDGE_BYTES: usize = 4;
+/// The smallest part of a write that a power failure can lose.
+const SECTOR_BYTES: usize = 512;
 
 /// Scans one file.
 #[derive(Debug)]
@@ -20,6 +28,8 @@ pub struct FrameScanner<'a> {
     pub frame_bytes: u64,
     /// The number of frames in which a bit was corrected.
     pub corrected: u64,
+    /// Those among them that a torn write explains, or the reuse of their space.
+    pub possibly_torn: u64,
 }
 
 impl<'a> FrameScanner<'a> {
@@ -32,6 +42,7 @@ impl<'a> FrameScanner<'a> {
             second_half: Finder::new(second_half),
             frame_bytes: 0,
             corrected: 0,
+            possibly_torn: 0,
         }
     }
 
@@ -66,9 +77,13 @@ impl<'a> FrameScanner<'a> {
         }
         // The flipped bit may be in either length.
         for length in stated_lengths(bytes)? {
-            let corrected = bytes.get(..length + OVERHEAD_BYTES).and_then(with_bit_corrected);
-            if let Some(size) = corrected.and_then(|frame| self.read_intact(&frame, visit)) {
+            let Some(frame) = bytes.get(..length + OVERHEAD_BYTES) else { continue };
+            let Some(bit) = flipped_bit(frame) else { continue };
+            let mut corrected = frame.to_vec();
+            *corrected.get_mut(bit / 8)? ^= 1 << (bit % 8);
+            if let Some(size) = self.read_intact(&corrected, visit) {
                 self.corrected += 1;
+                self.possibly_torn += u64::from(may_be_torn(frame, bit / 8));
                 return Some(size);
             }
         }
@@ -88,17 +103,24 @@ impl<'a> FrameScanner<'a> {
     }
 }
 
-/// Flips the one bit that makes the trailing CRC match, if there is such a bit.
-fn with_bit_corrected(frame: &[u8]) -> Option<Vec<u8>> {
+/// Whether a wrong byte is at the edge of its frame, or may be in a sector that was never written.
+fn may_be_torn(frame: &[u8], offset: usize) -> bool {
+    let (before, rest) = frame.split_at(offset);
+    let is_at_edge = before.len() < EDGE_BYTES || rest.len() <= EDGE_BYTES;
+    let zeros_before = before.iter().rev().take_while(|byte| **byte == 0).count();
+    let zeros_from = rest.iter().take_while(|byte| **byte == 0).count();
+    is_at_edge || (zeros_from > 0 && zeros_before + zeros_from >= SECTOR_BYTES)
+}
+
+/// The one bit that keeps the trailing CRC from matching, if there is such a bit.
+fn flipped_bit(frame: &[u8]) -> Option<usize> {
     let (content, stored) = frame.split_last_chunk::<4>()?;
     // A CRC is linear, so the difference depends only on the bit's distance from the end of the frame.
     let difference = crc32c::crc32c(content) ^ u32::from_le_bytes(*stored);
     let mut effect: u32 = 1 << 31;
     for bit in (0..frame.len() * 8).rev() {
         if effect == difference {
-            let mut corrected = frame.to_vec();
-            *corrected.get_mut(bit / 8)? ^= 1 << (bit % 8);
-            return Some(corrected);
+            return Some(bit);
         }
         // The preceding bit passes through one more step of the division.
         effect = (effect >> 1) ^ ((effect & 1) * POLYNOMIAL);

@@ -99,3 +99,35 @@ fn value_is_assembled_from_overlapping_parts_in_any_order() {
     assert_eq!(add(0, 2), None);
     assert_eq!(add(3, 4).unwrap(), "0123456789");
 }
+
+#[test]
+fn largest_frame_is_corrected_by_one_bit_and_never_by_two() {
+    let mut value = vec![7_u8; 60_000];
+    let spare_bytes = FRAME_BYTES_MAX - encoded(&record(&value), SALT).len();
+    value.resize(value.len() + spare_bytes, 7);
+    let intact = encoded(&record(&value), SALT);
+    assert_eq!(intact.len(), FRAME_BYTES_MAX);
+    for at in [0, SALT_BYTES, HEADER_BYTES, 30_000, FRAME_BYTES_MAX - 1] {
+        let mut damaged = intact.clone();
+        damaged[at] ^= 1;
+        assert!(scanned(&damaged).concat() == intact, "byte {at}");
+        damaged[50_000] ^= 1;
+        assert!(scanned(&damaged).is_empty(), "byte {at}");
+    }
+}
+
+#[test]
+fn unwritten_sector_of_a_bitmap_counts_as_torn() {
+    let mut bitmap = [0_u8; 2000];
+    bitmap[1000] = 1;
+    let intact = encoded(&record(&bitmap), SALT);
+    let mut torn = intact.clone();
+    torn[512..1536].fill(0);
+    let mut flipped = intact;
+    flipped[700] = 1;
+    for (bytes, possibly_torn) in [(torn, 1), (flipped, 0)] {
+        let mut scanner = FrameScanner::new(&SALT);
+        scanner.scan(&bytes, bytes.len(), &mut |_| ());
+        assert_eq!((scanner.corrected, scanner.possibly_torn), (1, possibly_torn));
+    }
+}

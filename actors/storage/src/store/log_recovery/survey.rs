@@ -101,7 +101,9 @@ impl LogSurvey {
             let limit = if is_last { window.len() } else { WINDOW_BYTES - FRAME_BYTES_MAX };
             offset += scanner.scan(&window, limit, &mut |frame| self.add(file, frame)) as u64;
         }
-        if scanner.corrected > 0 {
+        let is_replaced_atomically = matches!(file, LogFile::Slot(_) | LogFile::StartTail);
+        let excused = if is_replaced_atomically { 0 } else { scanner.possibly_torn };
+        if scanner.corrected > excused {
             self.damage.push(LogDamage::FlippedBits(file));
         }
         // That file is replaced atomically, so a power failure leaves nothing but frames in it.

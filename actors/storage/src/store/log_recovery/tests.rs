@@ -293,3 +293,14 @@ fn read_error_never_gives_up_a_record() {
     log.manifest.install(0, [], Lsn(2));
     assert_eq!(awaited_file(&log), None, "the record is flushed");
 }
+
+#[test]
+fn frame_that_is_torn_by_one_bit_is_not_reported() {
+    let mut log = TestLog::new();
+    log.commit(1..=1);
+    log.trees.edit(TreeName::Log(0), &[0; 8], |piece| *piece.last_mut().unwrap() ^= 1);
+    assert!(log.plan().damage.is_empty());
+    log.trees.edit(TreeName::Log(0), &[0; 8], |piece| piece[60] ^= 1);
+    assert_eq!(log.plan().damage, [LogDamage::FlippedBits(LogFile::Database)]);
+    assert_eq!(log.restart(), [written(1)]);
+}
