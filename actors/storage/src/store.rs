@@ -29,6 +29,7 @@ mod segments;
 mod survey;
 mod tree_store;
 pub(crate) mod value_table;
+pub mod witness;
 
 #[cfg(test)]
 pub(crate) mod memory;
