@@ -62,21 +62,22 @@ LOG_DATABASE = "store/log/db"
 SEGMENT = r"store/segments/\d+"
 SNAPSHOT = r"snap\.[0-9A-F]+"
 VOLUME = FileKind("volume", r"store/volumes/\d+/db", Content.TABLES, Aim.KEY)
+SPARE_SEGMENT = FileKind("spare_segment", "store/segments/spare", commit_logs=("files",))
 KINDS = [
     FileKind("lock", "LOCK", harms=("absence",)),
     FileKind("identity", "identity", is_verified=True),
     FileKind("identity_copy", "store/identity", is_verified=True),
-    FileKind("witness", "witness"),
-    FileKind("slot_copy", "store/slots/[^/]+"),
-    FileKind("tail", "store/tail/[^/]+"),
+    FileKind("witness", "witness", is_verified=True),
+    FileKind("slot_copy", r"store/slots/\d+", is_verified=True),
+    FileKind("start_tail", "store/tail/start"),
+    FileKind("tail", r"store/tail/\d+"),
     FileKind("log", LOG_DATABASE, Content.RECORDS, Aim.KEY, ("sled",)),
     FileKind("log_header", LOG_DATABASE, Content.RECORDS, Aim.HEADER, ("sled",), PARTIAL_HARMS),
     FileKind("slots", LOG_DATABASE, commit_logs=("files",)),
     FileKind("log_conf", "store/log/conf"),
-    FileKind("log_snapshot", f"store/log/{SNAPSHOT}"),
     FileKind("segment", SEGMENT, Content.RECORDS, Aim.KEY, ("files",)),
     FileKind("segment_header", SEGMENT, Content.RECORDS, Aim.HEADER, ("files",), PARTIAL_HARMS),
-    FileKind("spare_segment", "store/segments/spare", commit_logs=("files",)),
+    SPARE_SEGMENT,
     FileKind("catalogue_a", "store/catalogue-a/db"),
     FileKind("catalogue_b", "store/catalogue-b/db"),
     FileKind("catalogue_conf", "store/catalogue-[ab]/conf"),
@@ -85,10 +86,8 @@ KINDS = [
     VOLUME._replace(name="volume_metadata", aim=Aim.METADATA),
     FileKind("volume_conf", r"store/volumes/\d+/conf"),
 ]
-# A read error in the commit log may be transient, so a node may refuse to start instead of giving up records.
-BLOCKS_START_IF_UNREADABLE = (LOG_DATABASE, SEGMENT)
-# A power failure can leave an unfinished replacement behind, which a start deletes unread.
-UNFINISHED = r"store/[^/]+\.new/.+"
+# A power failure can leave these behind, and a start deletes or overwrites them unread.
+UNFINISHED = r"store/([^/]+\.new/.+|log\.copy/.+|(slots|tail)/next)"
 
 
 class Cell(NamedTuple):

@@ -34,6 +34,7 @@ from traffic import (
 )
 
 FLUSHED = frozenset({1, 2})
+GENERATIONS_SINCE_START = 2
 # The writes of one generation in each keyspace.
 NEW_VALUES = [SMALL_BYTES] * 6 + [MEDIUM_BYTES] * 3
 LARGE_VALUES_FLUSHED = 12
@@ -89,7 +90,7 @@ class Preparation:
         self.write_generation()
         self.flush()
         self.write_generation()
-        # The restart makes sled write its snapshots. It also begins a segment, which has room for all writes
+        # The restart gives the catalogues snapshots. It also begins a segment, which has room for all writes
         # until the next stop because of this ballast. The previous segment therefore remains as the spare.
         for _ in range(BALLAST_BEFORE_RESTART):
             self.write_ballast()

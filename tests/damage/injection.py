@@ -10,7 +10,7 @@ from damage import BLOCK_BYTES, MEGABYTE
 from history import Failure, Key
 
 from cells import NARROW_HARMS, Aim, Cell, Content
-from images import FLUSHED, Image, generations_of_values
+from images import FLUSHED, GENERATIONS_SINCE_START, Image, generations_of_values
 from testbed import Node
 from traffic import LARGE_BYTES, MARK, mark_of
 
@@ -123,7 +123,9 @@ class Injection:
             # A second occurrence is garbage or parity, and cannot be told from the one that is read.
             keys = [key for key in keys if len(self.places[newest_mark(key)]) == 1] or keys
         elif hits_distinct_records(self.cell) and self.cell.harm != "flipped_bit":
-            keys = list(filter(is_large, keys))
+            # A start packs the earlier records into shared pieces, which may split a value.
+            rewritten = max(self.generations.values()) - GENERATIONS_SINCE_START
+            keys = [key for key in keys if is_large(key) and self.image.keys[key][-1] > rewritten]
         if not keys:
             raise Failure(f"no key can be found in the files {self.cell.kind.pattern} of {self.node.name}")
         return self.chance.choice(keys)

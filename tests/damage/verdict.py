@@ -12,7 +12,7 @@ from typing import NamedTuple
 from history import Failure, Key, now
 from machine import fail_power
 
-from cells import BLOCKS_START_IF_UNREADABLE, SCOPES, Aim, Cell, Content
+from cells import SCOPES, SPARE_SEGMENT, Aim, Cell, Content
 from images import Image, copy_directory
 from injection import Inapplicable, Injection, Injury, hits_distinct_records
 from testbed import Node, Testbed, testbed
@@ -81,19 +81,19 @@ class CellRun:
 
     def start(self) -> None:
         self.bed.launch()
-        if self.cell.harm == "read_error" and self.cell.kind.pattern in BLOCKS_START_IF_UNREADABLE:
+        if self.cell.harm == "read_error" and self.cell.kind.content is Content.RECORDS:
             self.end_read_errors()
         self.bed.wait_until("all nodes serve", lambda: all(node.serves() for node in self.bed.nodes))
 
     def end_read_errors(self) -> None:
-        """A node that refuses to start must have lost nothing once its disk works again."""
+        """A read error may be transient, so a node must refuse to start instead of giving up a record."""
         for node, injury in self.injuries.items():
             if node.status_after_opening() == REFUSED_START:
                 node.forget_process()
                 node.host.mend_sector()
                 node.start()
-                self.injuries[node] = injury._replace(is_costly=False, keys=set())
                 self.remarks.append(f"{node.name} refused to start")
+            self.injuries[node] = injury._replace(is_costly=False, keys=set())
 
     def read_damaged(self) -> None:
         """No answer is wrong, and only a key with damage in most of its copies may be refused."""
@@ -151,6 +151,9 @@ class CellRun:
         """The repairs are complete and durable, so a start after a power failure finds nothing."""
         # Damage in a part of a volume that nothing has read yet may still come to light.
         repaired = [node for node in self.injuries if not self.keeps_damaged_volume(node)]
+        if self.cell.kind == SPARE_SEGMENT:
+            # The first start has made it a segment, which only this start reads.
+            repaired = []
         fail_power(list(self.injuries))
         for node in self.injuries:
             node.settings.pop(SCRUB_SETTING, None)
