@@ -14,7 +14,6 @@
 pub(crate) mod tests;
 
 use super::chunks::{ChunkReader, ChunkSource, ChunkStore, ChunkWriter};
-use super::manifest::TableEntry;
 use super::manifest::index_copies::IndexCopy;
 use super::tree_store::StoreError;
 use crate::store_key::hash_of_key;
@@ -128,7 +127,8 @@ pub(crate) fn read_meta(store: &impl ChunkSource, copy: IndexCopy) -> Result<Byt
     read_content(store, &mut ChunkReader::of(copy.id()), copy.meta_at)
 }
 
-/// Reads the hashes of the keys in some blocks, by block number and in the order of the keys.
+/// Reads the hashes of the keys in some blocks, by block number and in the order of the keys. The result is
+/// never partial.
 pub fn read_hashes(
     store: &impl ChunkSource,
     copy: IndexCopy,
@@ -164,18 +164,4 @@ pub fn read_hashes(
         }
     }
     Ok(hashes)
-}
-
-/// Like [`read_hashes`], but returns `None` if the SSTable has no readable copy. The result is never partial.
-pub fn key_hashes(
-    store: &impl ChunkSource,
-    entry: &TableEntry,
-    blocks: RangeInclusive<u32>,
-) -> Result<Option<BTreeMap<u32, Vec<u64>>>, StoreError> {
-    let Some(copy) = entry.copy else { return Ok(None) };
-    match read_hashes(store, copy, blocks) {
-        Ok(hashes) => Ok(Some(hashes)),
-        Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => Ok(None),
-        Err(error @ StoreError::Failed(_)) => Err(error),
-    }
 }

@@ -5,10 +5,12 @@
 //!
 //! Deliberately absent: persistence. A shard stores its holes, and a start or a scrub finds the rest again.
 
+mod blocks;
 mod table;
 #[cfg(test)]
 mod tests;
 
+pub(super) use blocks::BlockSurvey;
 pub use table::SurveyReport;
 
 use super::chunks::ChunkSource;

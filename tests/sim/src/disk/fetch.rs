@@ -12,10 +12,8 @@ impl Disk {
                 outcome.answers.push((origin, self.fetch_blocks(ticket, table, block, count)));
             }
             Some((origin, DiskRequest::FetchKeyHashes { ticket, table, blocks })) => {
-                let hashes = self.manifest.entry_of(table).and_then(|entry| {
-                    index_copy::key_hashes(&self.volumes, entry, blocks)
-                        .expect("a read finds only corruption")
-                });
+                let copy = self.manifest.entry_of(table).and_then(|entry| entry.copy);
+                let hashes = copy.and_then(|copy| index_copy::read_hashes(&self.volumes, copy, blocks).ok());
                 outcome.answers.push((origin, Feedback::KeyHashes { ticket, hashes }));
             }
             _ => {}

@@ -6,7 +6,7 @@ use crate::conformance::records::decode_hash_chunk;
 use crate::conformance::table_store::{MemoryChunks, MemoryTables};
 use crate::store::check::{Finding, Location, check};
 use crate::store::memory::Memory;
-use crate::store::{Manifest, recovery};
+use crate::store::{Manifest, TableEntry, recovery};
 use anser_machine::{CompactionInputs, Lsn, StoredTable};
 use proptest::prelude::*;
 
@@ -46,7 +46,7 @@ fn manifest_with_copies_matches_golden_bytes() {
 #[test]
 fn each_block_has_all_its_hashes_or_none() {
     let (store, table, copy) = with_copy();
-    let read = |blocks| key_hashes(&store.chunks, &store.manifest.tables[0], blocks).unwrap();
+    let read = |blocks| read_hashes(&store.chunks, copy, blocks).ok();
     assert!(copy.meta_at > 3);
     for (block, hashes) in sample_hashes(&table) {
         let expected = Some(BTreeMap::from([(block, hashes)]));

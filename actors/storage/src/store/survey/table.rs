@@ -1,23 +1,18 @@
 //! The survey of one SSTable, in small steps: its index copy, its index, its blocks and their values.
 
+use super::blocks::{BlockSurvey, STEP_BYTES};
 use crate::dropped_trees::DroppedTrees;
-use crate::store::chunks::{ChunkReader, ChunkSource};
+use crate::store::chunks::ChunkSource;
 use crate::store::manifest::index_copies::IndexCopy;
 use crate::store::manifest::{Manifest, TableEntry};
-use crate::store::recovery::{corrupt, meta_of, own_meta_of, read_block_of};
+use crate::store::recovery::{corrupt, meta_of, own_meta_of};
 use crate::store::scrub::TableScrub;
 use crate::store::tree_store::StoreError;
-use crate::store::value_table::ValueReader;
-use crate::table::block::{self, BadBlock};
-use crate::table::{BLOCK_BYTES, Head, Stored, TableMeta};
-use alloc::collections::{BTreeSet, VecDeque};
+use crate::table::TableMeta;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{Damage, DamagedPart, PartitionGroup, TableId};
-use bytes::Bytes;
 use core::ops::Range;
-
-/// Bytes read per step.
-const STEP_BYTES: usize = 256 << 10;
 
 /// The result of surveying one SSTable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,21 +36,11 @@ pub struct SurveyReport {
 pub(super) struct TableSurvey {
     pub entry: TableEntry,
     pub report: SurveyReport,
-    /// Those of the SSTable, its copy and its value tables that may be damaged.
-    suspects: BTreeSet<TableId>,
-    /// Whether a block with an I/O error counts as lost.
-    gives_up_unreadable: bool,
-    dropped: DroppedTrees,
     /// The verification of the copy, until it ends.
     copy: Option<TableScrub>,
     /// The metadata, once it is read.
     table: Option<TableMeta>,
-    /// The index position of the next block.
-    position: usize,
-    reader: ChunkReader,
-    /// The keys and heads of the last block whose values remain to be read.
-    heads: VecDeque<(Bytes, Head)>,
-    values: ValueReader,
+    blocks: BlockSurvey,
 }
 
 impl TableSurvey {
@@ -67,6 +52,10 @@ impl TableSurvey {
     ) -> TableSurvey {
         let sstable = TableId(entry.id);
         let copy = entry.copy.filter(|copy| suspects.contains(&copy.id()));
+        let mut blocks = BlockSurvey::of(sstable);
+        blocks.suspects = suspects;
+        blocks.gives_up_unreadable = gives_up_unreadable;
+        blocks.dropped = DroppedTrees::of(manifest.dropped_in(entry));
         TableSurvey {
             entry: entry.clone(),
             report: SurveyReport {
@@ -77,15 +66,9 @@ impl TableSurvey {
                 restorable_index: None,
                 is_copy_lost: false,
             },
-            suspects,
-            gives_up_unreadable,
-            dropped: DroppedTrees::of(manifest.dropped_in(entry)),
             copy: copy.map(|copy| TableScrub::of(copy.id(), copy.bytes)),
             table: None,
-            position: 0,
-            reader: ChunkReader::of(sstable),
-            heads: VecDeque::new(),
-            values: ValueReader::default(),
+            blocks,
         }
     }
 
@@ -99,24 +82,20 @@ impl TableSurvey {
                 Err(_) => self.report.is_copy_lost = true,
             }
             // Damage to the copy says nothing about the SSTable, which is in other volumes.
-            return Ok(self.copy.is_none() && self.suspects.iter().copied().all(IndexCopy::is_copy));
+            return Ok(self.copy.is_none() && self.blocks.suspects.iter().copied().all(IndexCopy::is_copy));
         }
         let table = match self.table.take().map_or_else(|| self.read_index(store), Ok) {
             Ok(table) => table,
             Err(StoreError::Corrupt(_)) => {
-                self.note(DamagedPart::Index);
+                self.report.damage.push(Damage { sstable: self.report.sstable, part: DamagedPart::Index });
                 return Ok(true);
             }
             Err(StoreError::Unreadable(_)) => return Ok(true),
             Err(error @ StoreError::Failed(_)) => return Err(error),
         };
-        let is_complete = self.read_parts(store, &table)?;
+        let is_complete = self.blocks.step(store, &table, &mut self.report.damage)?;
         self.table = Some(table);
         Ok(is_complete)
-    }
-
-    fn note(&mut self, part: DamagedPart) {
-        self.report.damage.push(Damage { sstable: self.report.sstable, part });
     }
 
     fn read_index(&mut self, store: &impl ChunkSource) -> Result<TableMeta, StoreError> {
@@ -129,52 +108,5 @@ impl TableSurvey {
             }
         };
         TableMeta::open(self.report.sstable, meta).map_err(|error| corrupt(self.entry.id, &error))
-    }
-
-    /// Reads some blocks and values, and returns whether the survey is complete.
-    fn read_parts(&mut self, store: &impl ChunkSource, table: &TableMeta) -> Result<bool, StoreError> {
-        let mut read_bytes = 0;
-        while read_bytes < STEP_BYTES {
-            let (part, read) = if let Some((key, head)) = self.heads.pop_front() {
-                (head.part(&key), self.values.read(store, &key, &head))
-            } else if let Some(number) = table.block_at(self.position) {
-                self.position += 1;
-                (DamagedPart::Block(number), self.read_block(store, table, number))
-            } else {
-                return Ok(true);
-            };
-            read_bytes += read.as_ref().map_or(BLOCK_BYTES, Bytes::len);
-            match read {
-                Ok(_) => {}
-                // The error may be transient, and each further one may take seconds.
-                Err(StoreError::Unreadable(_)) if !self.gives_up_unreadable => return Ok(true),
-                Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => self.note(part),
-                Err(error @ StoreError::Failed(_)) => return Err(error),
-            }
-        }
-        Ok(false)
-    }
-
-    /// Reads a block, and queues its heads that lead to a suspect.
-    fn read_block(
-        &mut self,
-        store: &impl ChunkSource,
-        table: &TableMeta,
-        number: u32,
-    ) -> Result<Bytes, StoreError> {
-        let (content, _) = read_block_of(store, &mut self.reader, number)?;
-        if self.entry.value_tables.is_empty() {
-            return Ok(content);
-        }
-        let malformed = |error: BadBlock| corrupt(table.id().0, &error);
-        for (key, entry) in block::entries(&content).map_err(malformed)? {
-            if let Stored::Head(head) = table.decode_entry(entry).map_err(malformed)?
-                && self.suspects.contains(&head.location.table)
-                && !self.dropped.hides(&key)
-            {
-                self.heads.push_back((key, head));
-            }
-        }
-        Ok(content)
     }
 }

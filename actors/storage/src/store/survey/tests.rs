@@ -91,3 +91,12 @@ fn io_errors_cost_blocks_only_after_a_recovery_has_retried_the_index() {
     let report = only_report(&mut surveys, &failing, &store.manifest);
     assert_eq!(report.damage.len(), store.manifest.tables[0].meta_at as usize);
 }
+
+#[test]
+fn failed_compaction_reports_each_lost_block_once() {
+    let (mut store, table, _) = with_copy();
+    assert!([2, 3, 5].iter().all(|chunk| store.flip_bit(table.id, *chunk)));
+    let failure = store.compact(&CompactionInputs::Single(table.id), &Default::default()).unwrap_err();
+    let parts = Vec::from_iter(failure.damage.into_iter().map(|damage| damage.part));
+    assert_eq!(parts, [2, 3, 5].map(DamagedPart::Block));
+}

@@ -3,7 +3,7 @@
 use super::{Fixture, Job, MemoryFiles, SMALL_ROW_BYTES};
 use crate::conformance::damage::{sample, sample_hashes};
 use crate::conformance::table_store::MemoryTables;
-use crate::store::index_copy::{key_hashes, tests::with_copy};
+use crate::store::index_copy::{read_hashes, tests::with_copy};
 use crate::store::{IndexCopy, Surveys};
 use crate::volume::{Rewrite, VolumeBuilder, VolumeIndex};
 use anser_machine::{Lsn, TableId};
@@ -87,8 +87,8 @@ fn older_sstables_get_their_copies_together_unless_they_are_damaged() {
         Rewrite::of_index_copies(surveys.next_copies(&store.manifest), &mut || ids.next().unwrap());
     while !rewrite.step(&store.chunks, |_| true).unwrap() {}
     assert!(store.manifest.set_index_copies(&rewrite.take_rebuilt()).is_empty());
-    let hashes = [0, 1, 2]
-        .map(|at: usize| key_hashes(&store.chunks, &store.manifest.tables[at], 0..=u32::MAX).unwrap());
+    let read = |copy| read_hashes(&store.chunks, copy, 0..=u32::MAX).unwrap();
+    let hashes = [0, 1, 2].map(|at: usize| store.manifest.tables[at].copy.map(read));
     assert_eq!(hashes, [Some(sample_hashes(&tables[0])), None, Some(sample_hashes(&tables[2]))]);
     assert_eq!(store.manifest.next_table, 6);
 }
