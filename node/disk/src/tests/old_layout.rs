@@ -19,14 +19,17 @@ pub fn convert(dir: &Path) {
     let trees = open_trees(&store);
     let config = SledConfig { dir: store.join(TABLES), segment_bytes: 2 << 20, cache_bytes: 4 << 20 };
     let database = SledTrees::open(config, Default::default()).unwrap();
-    let tables = trees.tables.volumes.index().tables();
+    // Those formats have no index copies.
+    let mut manifest = trees.tables.manifest().unwrap();
+    manifest.tables.iter_mut().for_each(|entry| entry.copy = None);
+    let mut tables = trees.tables.volumes.index().tables();
+    tables.retain(|table| manifest.lists(*table));
     for table in tables {
         let firsts = (0..u32::MAX).step_by(BUNDLE_CHUNKS as usize);
         let bundles = firsts.map(|first| (first, trees.tables.chunks_from(table, first).unwrap()));
         let bundles = Vec::from_iter(bundles.take_while(|(_, chunks)| !chunks.is_empty()));
         write_table(&database, TreeName::Table(table), &bundles);
     }
-    let manifest = trees.tables.manifest().unwrap();
     MANIFEST.write(&database, &manifest.encode()).unwrap().sweep(&database).unwrap();
     database.sync().unwrap();
     drop(trees);
