@@ -25,6 +25,14 @@ use table::TableSurvey;
 /// The SSTables that get new copies together end with the one that takes their total to this size.
 const COPY_BATCH_BYTES: u64 = 64 << 20;
 
+/// The users of a table's lost parts.
+#[derive(Debug, Default)]
+struct LostParts {
+    shard: u32,
+    /// The table itself, or the SSTables with heads of its lost values.
+    sstables: BTreeSet<TableId>,
+}
+
 /// The surveys of a store. The number of its tables bounds every collection.
 #[derive(Debug, Default)]
 pub struct Surveys {
@@ -33,8 +41,8 @@ pub struct Surveys {
     /// The suspects whose index stayed unreadable during a recovery.
     unreadable: BTreeSet<TableId>,
     current: Option<TableSurvey>,
-    /// The tables with lost blocks, each with its shard.
-    damaged: BTreeMap<TableId, u32>,
+    /// The tables with lost parts.
+    damaged: BTreeMap<TableId, LostParts>,
     /// The shards that have received their SSTables.
     recovered: BTreeSet<u32>,
     /// The SSTables that need a new index copy.
@@ -54,7 +62,8 @@ impl Surveys {
     /// count as lost, whereas an I/O error proves nothing in any other survey.
     pub fn on_recovery(&mut self, shard: u32, unreadable: BTreeSet<TableId>) {
         self.recovered.insert(shard);
-        let known = Vec::from_iter(self.damaged.extract_if(.., |_, owner| *owner == shard).map(|(id, _)| id));
+        let known =
+            Vec::from_iter(self.damaged.extract_if(.., |_, lost| lost.shard == shard).map(|(id, _)| id));
         self.suspect(known);
         self.suspect(unreadable.iter().copied());
         self.unreadable.extend(unreadable);
@@ -122,10 +131,24 @@ impl Surveys {
         if report.is_copy_lost {
             self.without_copy.insert(report.sstable);
         }
-        for (table, _) in report.damage.iter().filter_map(|damage| damage.block()) {
-            self.damaged.insert(table, report.shard);
+        for damage in &report.damage {
+            let table = damage.block().map_or(report.sstable, |(table, _)| table);
+            let lost = self.damaged.entry(table).or_default();
+            lost.shard = report.shard;
+            lost.sstables.insert(report.sstable);
         }
         Ok(Some(report))
+    }
+
+    /// The tables with lost parts that a listed SSTable still needs. Their volumes must not be rewritten: an
+    /// operator may put an intact file back, which a start would delete if it were no longer listed.
+    pub fn awaiting_repair(&self, manifest: &Manifest) -> BTreeSet<TableId> {
+        if self.damaged.is_empty() {
+            return BTreeSet::new();
+        }
+        let listed = BTreeSet::from_iter(manifest.tables.iter().map(|entry| TableId(entry.id)));
+        let needed = self.damaged.iter().filter(|(_, lost)| !lost.sstables.is_disjoint(&listed));
+        needed.map(|(table, _)| *table).collect()
     }
 
     /// The notification for the shard of a report. A shard that has yet to recover is told then.

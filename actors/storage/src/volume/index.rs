@@ -209,6 +209,11 @@ impl VolumeIndex {
         self.volumes.get(&id).map(|indexed| &*indexed.volume)
     }
 
+    /// Whether a volume may have lost data.
+    pub(super) fn is_suspect(&self, id: u64) -> bool {
+        self.volume(id).is_some_and(|volume| volume.is_suspect.load(Ordering::Relaxed))
+    }
+
     /// A volume's row map.
     pub fn map(&self, id: u64) -> Option<Arc<RowMap>> {
         self.volumes.get(&id).map(|indexed| indexed.volume.map.clone())

@@ -39,6 +39,8 @@ pub struct Rewrite {
     /// What is left to copy.
     spans: VecDeque<ChunkSpan>,
     replaced: Vec<u64>,
+    /// Those of the replaced volumes that were not suspect at the start.
+    unsuspected: Vec<u64>,
     indexes: IndexRestorer,
     /// The index copies that are left to write, and those that are done.
     rebuilds: VecDeque<CopyRebuild>,
@@ -49,7 +51,8 @@ impl Rewrite {
     /// A rewrite that replaces these volumes.
     pub fn of_volumes(index: &VolumeIndex, replaced: Vec<u64>) -> Rewrite {
         let spans = replaced.iter().flat_map(|id| index.live_spans(*id)).collect();
-        Rewrite { spans, replaced, ..Rewrite::default() }
+        let unsuspected = replaced.iter().copied().filter(|id| !index.is_suspect(*id)).collect();
+        Rewrite { spans, replaced, unsuspected, ..Rewrite::default() }
     }
 
     /// A rewrite of whole tables that are in no volume yet.
@@ -75,6 +78,12 @@ impl Rewrite {
     pub fn bytes_left(&self) -> u64 {
         let copies = self.rebuilds.iter().map(|rebuild| rebuild.entry.bytes);
         self.spans.iter().map(|span| span.bytes).chain(copies).sum()
+    }
+
+    /// Whether one of its volumes has become suspect. The rewrite must then be dropped, since only a survey
+    /// can tell whether the volume [has to stay](crate::store::Surveys::awaiting_repair).
+    pub fn has_new_suspect(&self, index: &VolumeIndex) -> bool {
+        self.unsuspected.iter().any(|id| index.is_suspect(*id))
     }
 
     /// Copies some chunks, and returns whether all are copied. Skips the tables that are no longer live.

@@ -48,7 +48,7 @@ fn scrub_has_a_volume_rewritten_for_damage_in_any_row() {
 }
 
 #[test]
-fn scrub_reports_the_table_that_parity_cannot_restore_even_after_a_rewrite() {
+fn scrub_reports_the_table_that_parity_cannot_restore_until_it_is_dropped() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     flush_groups(&node, 4);
@@ -57,7 +57,9 @@ fn scrub_reports_the_table_that_parity_cannot_restore_even_after_a_rewrite() {
     // These columns of the second row are unused.
     [0, 2].into_iter().for_each(|row| flip(&file, map.rows[row].offset + 190_000, 0));
     assert_eq!(scrub_all(&node), [TableId(1)]);
-    wait_until("the volume is replaced", || !file.exists());
     assert_eq!(scrub_all(&node), [TableId(1)]);
+    node.wipe(1);
+    wait_until("the volume is replaced", || !file.exists());
+    assert_eq!(scrub_all(&node), []);
     node.close();
 }

@@ -84,6 +84,37 @@ fn short_volume_is_rewritten_and_regains_its_index() {
 }
 
 #[test]
+fn incomplete_volume_stays_listed_until_its_file_is_put_back() {
+    // The file is empty, or has its full size but only zeros.
+    for is_preallocated in [false, true] {
+        let (_guard, dir) = directory();
+        let node = open_with_log(&dir, CommitLog::Sled);
+        let written = flush_groups(&node, 4);
+        let other = node.flush(1, &entries(1, 25, 4000), 0);
+        let other = volumes_of(&node, other.id).remove(0).join("db");
+        node.close();
+        let file = first_volume(&dir);
+        let complete = fs::read(&file).unwrap();
+        fs::write(&file, vec![0_u8; if is_preallocated { complete.len() } else { 0 }]).unwrap();
+        // Damaged volumes are rewritten in order, so this one shows that the first was passed over.
+        let short_bytes = other.metadata().unwrap().len() - 1;
+        File::options().write(true).open(&other).unwrap().set_len(short_bytes).unwrap();
+
+        let mut node = open_idle(&dir, &config());
+        assert!(!node.trees().tables.volumes.scrub_row(0, 0).unwrap());
+        node.start();
+        wait_until("the other volume is replaced", || !other.exists());
+        node.close();
+
+        fs::write(&file, complete).unwrap();
+        let node = open(&dir);
+        assert_has(&node, &written);
+        assert!(!has_reported_damage(&node));
+        node.close();
+    }
+}
+
+#[test]
 fn one_failed_read_reveals_the_damage_in_all_tables_of_its_volume() {
     let (_guard, dir) = directory();
     let node = open_with_log(&dir, CommitLog::Sled);

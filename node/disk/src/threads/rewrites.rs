@@ -117,19 +117,22 @@ impl Rewrites {
             self.unreadable.clear();
         }
         // The copies go first, since their damaged volume then needs no rewrite.
-        let rewrite = search_copies(store, surveys).or_else(|| self.search_volumes(store)).or_else(|| {
-            let spans = self.migration.next_tables(store, &self.unreadable);
-            (!spans.is_empty()).then(|| Rewrite::of_tables(spans))
-        })?;
+        let rewrite =
+            search_copies(store, surveys).or_else(|| self.search_volumes(store, surveys)).or_else(|| {
+                let spans = self.migration.next_tables(store, &self.unreadable);
+                (!spans.is_empty()).then(|| Rewrite::of_tables(spans))
+            })?;
         Some(rewrite.restoring_indexes(&store.manifest()))
     }
 
-    fn search_volumes(&mut self, store: &Store) -> Option<Rewrite> {
+    fn search_volumes(&mut self, store: &Store, surveys: &Surveys) -> Option<Rewrite> {
         let volumes = &store.trees.tables.volumes;
         let mut usage = volumes.usage();
-        if !self.unreadable.is_empty() {
-            let is_readable = |span: &ChunkSpan| !self.unreadable.contains(&span.table);
-            usage.retain(|volume| volumes.index().live_spans(volume.id).iter().all(is_readable));
+        let mut immovable = surveys.awaiting_repair(&store.manifest());
+        immovable.extend(&self.unreadable);
+        if !immovable.is_empty() {
+            let is_movable = |span: &ChunkSpan| !immovable.contains(&span.table);
+            usage.retain(|volume| volumes.index().live_spans(volume.id).iter().all(is_movable));
         }
         let chosen = choose_rewrite(&usage, self.activity(store), store.config.volume_bytes_max);
         if chosen.is_empty() {
@@ -186,6 +189,9 @@ impl Rewrites {
         // Tables are dropped only by this thread, between steps.
         let is_live = |table: TableId| store.with_table(table, |_| ()).is_some();
         let stepped = rewrite.step(&store.background().writing_to(&mut output), is_live);
+        if rewrite.has_new_suspect(&store.trees.tables.volumes.index()) {
+            return Ok(());
+        }
         let finished = match stepped {
             Ok(true) => output.finish().map_err(RewriteError::Write),
             Ok(false) => {

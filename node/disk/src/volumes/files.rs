@@ -54,7 +54,12 @@ impl VolumeFiles for SealedFiles<'_> {
         let read = match self.wait {
             Wait::Allowed => {
                 let file = self.descriptors.get(volume, || self.directory.path_of(volume).join(FILE));
-                file.and_then(|file| file.read_exact_at(target, offset))
+                let read = file.and_then(|file| file.read_exact_at(target, offset));
+                if read.as_ref().is_err_and(|error| error.kind() == ErrorKind::UnexpectedEof) {
+                    // A complete copy may take the name of a short file, so the next read opens it again.
+                    self.descriptors.close(volume);
+                }
+                read
             }
             Wait::Never => {
                 let file = self.descriptors.try_get(volume).ok_or_else(|| failed("the file is not open"))?;

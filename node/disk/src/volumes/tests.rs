@@ -248,6 +248,20 @@ fn damage_in_two_rows_costs_only_the_blocks_in_common_columns() {
 }
 
 #[test]
+fn short_file_is_read_again_once_a_complete_one_takes_its_name() {
+    let fixture = Fixture::new();
+    let sample = Sample::of_rows(TABLE, 4);
+    let [map] = fixture.write(&[&sample], 64 << 20).try_into().unwrap();
+    let file = fixture.file(map.id);
+    let complete = file.with_extension("complete");
+    fs::rename(&file, &complete).unwrap();
+    fs::write(&file, "short").unwrap();
+    assert_eq!(fixture.lost_blocks(&sample), sample.blocks.len());
+    fs::rename(&complete, &file).unwrap();
+    fixture.assert_holds(&sample);
+}
+
+#[test]
 fn truncated_or_missing_file_is_corruption() {
     let fixture = Fixture::new();
     let sample = Sample::of_rows(TABLE, 4);

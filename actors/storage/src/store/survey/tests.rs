@@ -100,3 +100,19 @@ fn failed_compaction_reports_each_lost_block_once() {
     let parts = Vec::from_iter(failure.damage.into_iter().map(|damage| damage.part));
     assert_eq!(parts, [2, 3, 5].map(DamagedPart::Block));
 }
+
+#[test]
+fn table_awaits_a_repair_while_it_has_lost_parts_and_is_listed() {
+    let (mut store, table, copy) = with_copy();
+    let mut surveys = Surveys::default();
+    // The index is lost only with the second flip.
+    for (id, chunk) in [(table.id, store.manifest.tables[0].meta_at), (copy.id(), copy.meta_at)] {
+        assert!(surveys.awaiting_repair(&store.manifest).is_empty());
+        store.flip_bit(id, chunk);
+        surveys.suspect([table.id]);
+        only_report(&mut surveys, &store.chunks, &store.manifest);
+    }
+    assert_eq!(surveys.awaiting_repair(&store.manifest), BTreeSet::from([table.id]));
+    store.manifest.wipe(0, table.group);
+    assert!(surveys.awaiting_repair(&store.manifest).is_empty());
+}

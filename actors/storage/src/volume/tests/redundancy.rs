@@ -92,3 +92,13 @@ fn older_sstables_get_their_copies_together_unless_they_are_damaged() {
     assert_eq!(hashes, [Some(sample_hashes(&tables[0])), None, Some(sample_hashes(&tables[2]))]);
     assert_eq!(store.manifest.next_table, 6);
 }
+
+#[test]
+fn rewrite_gives_way_to_a_survey_only_once() {
+    let fixture = Fixture::damaged_at(&[10, 510]);
+    for is_first in [true, false] {
+        let rewrite = Rewrite::of_volumes(&fixture.index, vec![fixture.index.usage()[0].id]);
+        fixture.lost_chunks();
+        assert_eq!(rewrite.has_new_suspect(&fixture.index), is_first);
+    }
+}
