@@ -155,6 +155,7 @@ impl Recovery {
         for record in records {
             if let Some(loss) = LossRecord::decode(&record.bytes) {
                 self.lost_records.on_loss(loss);
+                self.lost_records.is_end_lost |= record.bytes == LossRecord::unknown_end();
                 continue;
             }
             let index = |key: &StoreKey, state: &Bytes| {
@@ -163,7 +164,7 @@ impl Recovery {
                 shard.tombstones.update(key, dead_from, dead_from.is_some_and(|from| from > now.wall_ms));
             };
             if shard.engine.recovered_log(core::slice::from_ref(record), index).is_err() {
-                return shard.stop(Refusal::DiskFailed, out);
+                self.lost_records.on_invalid(&record.bytes);
             }
         }
         let Some(next) = next else { return };

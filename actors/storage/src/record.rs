@@ -1,6 +1,6 @@
 //! The format of a commit log record: a key's complete state after a write. Only a key's last record matters.
 //!
-//! Encoding: kind (1 byte: 2 if the key had no fingerprint before, 3 if it had; 4 and 5 are loss records);
+//! Encoding: kind (1 byte: 2 if the key had no fingerprint before, 3 if it had; 4 to 6 are loss records);
 //! length of the store key (LEB128); store key; for kind 3, the previous state's fingerprint (16 bytes) and
 //! length (LEB128); encoded state; CRC-32C of all preceding bytes (4 bytes).
 
@@ -172,6 +172,13 @@ mod tests {
             "{}",
             next.escape_ascii()
         );
+    }
+
+    #[test]
+    fn unknown_end_matches_golden_bytes() {
+        let golden = b"\x06\xb9\xb4\xdc\x74";
+        assert_eq!(LossRecord::unknown_end().as_ref(), golden);
+        assert_eq!(LossRecord::decode(golden), Some(LossRecord::UnknownKeys));
     }
 
     #[test]

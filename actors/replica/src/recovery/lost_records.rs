@@ -23,9 +23,11 @@ use alloc::vec::Vec;
 use anser_machine::{DiskRequest, HoleCause, Outbox, StoredTable};
 use anser_model::PartitionId;
 use anser_model::merkle::TreeId;
+use anser_proto::Refusal;
 use anser_proto::replicate::KeySet;
 use anser_storage::StoreKey;
-use anser_storage::record::{HashedKey, LossRecord};
+use anser_storage::record::{self, HashedKey, LossRecord};
+use bytes::Bytes;
 
 /// The losses that the replay has met. The size of the log bounds them.
 #[derive(Debug, Default)]
@@ -35,23 +37,29 @@ pub(super) struct LostRecords {
     /// The trees with a lost record that an intact one supersedes. Only their Merkle leaves are wrong.
     superseded: BTreeSet<TreeId>,
     has_unknown_keys: bool,
-    /// Whether the last record so far stands for any number of lost ones.
+    has_invalid_record: bool,
+    /// Whether every shard has lost an unknown number of records.
     pub is_end_lost: bool,
     is_flushing_stand_ins: bool,
 }
 
 impl LostRecords {
     pub fn on_loss(&mut self, loss: LossRecord) {
-        self.is_end_lost = loss == LossRecord::UnknownKeys;
         match loss {
             LossRecord::Key(key) => _ = self.keys.insert(key),
             LossRecord::UnknownKeys => self.has_unknown_keys = true,
         }
     }
 
+    /// A record cannot be replayed, although the log has found it intact. It was damaged before its append.
+    pub fn on_invalid(&mut self, bytes: &Bytes) {
+        self.has_invalid_record = true;
+        let key = record::decode(bytes).ok().and_then(|record| HashedKey::of(record.key.as_bytes()));
+        self.on_loss(key.map_or(LossRecord::UnknownKeys, LossRecord::Key));
+    }
+
     /// A record is intact. It has the key's complete state, so the key's earlier records are not needed.
     pub fn on_record(&mut self, key: &StoreKey) {
-        self.is_end_lost = false;
         if !self.keys.is_empty() && HashedKey::of(key.as_bytes()).is_some_and(|key| self.keys.remove(&key)) {
             self.superseded.extend(span::position_of(key.as_bytes()).map(|(tree, _)| tree));
         }
@@ -61,6 +69,11 @@ impl LostRecords {
     pub fn advance(&mut self, shard: &mut Shard, out: &mut Outbox) -> bool {
         if self.has_unknown_keys || !self.keys.is_empty() || !self.superseded.is_empty() {
             let Some(ring) = &shard.assignment else { return false };
+            // The cluster protocol is known before the ring. Release 0.5.0 could not read these holes.
+            if self.has_invalid_record && !shard.recovers_by_key {
+                shard.stop(Refusal::DiskFailed, out);
+                return false;
+            }
             let (cause, holes) = core::mem::take(self).into_holes(shard, ring);
             shard.status.open_holes(cause, None, holes);
             shard.announce_loss(|_| true, out);

@@ -11,6 +11,9 @@ const LOST_END_RECORDS: u64 = 1 << 32;
 impl Shard {
     /// The log length that peers remember. A lost end counts as more records than it can have had. The peers
     /// would otherwise take the data directory for an older copy, and have it quarantined.
+    ///
+    /// Peers remember only the sum of all shards. No loss of a single shard may therefore count like this, or
+    /// it would conceal that the others are stale.
     pub fn reported_log_length(&self) -> u64 {
         self.log.synced_records().saturating_add(u64::from(self.status.lost_log_ends) * LOST_END_RECORDS)
     }

@@ -51,7 +51,7 @@ fn a_disk_that_fails_in_recovery_leaves_the_shard_stopped() {
 }
 
 #[test]
-fn a_corrupt_log_record_stops_the_shard() {
+fn at_protocol_5_a_corrupt_log_record_stops_the_shard() {
     let mut bench = Bench::new();
     bench.mint("k", write(1, "a", Supersedes::Present));
     bench.sync();

@@ -3,8 +3,9 @@
 //! A loss record has an LSN like any other record, so it is relocated, dropped and flushed with its
 //! neighbours. Every start therefore reports the loss, until its shard has flushed beyond it.
 //!
-//! Encoding: kind (1 byte: 4 if the key is known, 5 if not); for kind 4, the length of the key's position
-//! prefix (1 byte), that prefix, and the hash of the whole key (8 bytes, little endian); CRC-32C.
+//! Encoding: kind (1 byte: 4 if the key is known, 5 if not, 6 for an unknown end); for kind 4, the length of
+//! the key's position prefix (1 byte), that prefix, and the hash of the whole key (8 bytes, little endian);
+//! CRC-32C.
 
 use crate::checksum::{checked, put_checksum};
 use crate::store_key::{PREFIX_BYTES, hash_of_key};
@@ -14,6 +15,7 @@ use bytes::Bytes;
 
 const KIND_LOST_KEY: u8 = 4;
 const KIND_UNKNOWN_KEYS: u8 = 5;
+const KIND_UNKNOWN_END: u8 = 6;
 
 /// Identifies a store key without its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,10 +59,18 @@ impl LossRecord {
         Bytes::from(out)
     }
 
+    /// The record that every shard gets if nothing tells how long the log was. It decodes as
+    /// [`LossRecord::UnknownKeys`].
+    pub fn unknown_end() -> Bytes {
+        let mut out = Vec::from([KIND_UNKNOWN_END]);
+        put_checksum(&mut out);
+        Bytes::from(out)
+    }
+
     /// Decodes and verifies a loss record. Returns `None` for any other bytes, such as an ordinary record.
     pub fn decode(bytes: &[u8]) -> Option<LossRecord> {
         // Replay offers every record, so the kind is tested before the checksum.
-        if !matches!(bytes.first(), Some(&(KIND_LOST_KEY | KIND_UNKNOWN_KEYS))) {
+        if !matches!(bytes.first(), Some(&(KIND_LOST_KEY | KIND_UNKNOWN_KEYS | KIND_UNKNOWN_END))) {
             return None;
         }
         let mut reader = ByteReader::new(checked(bytes)?);

@@ -175,7 +175,7 @@ fn witness_reveals_a_loss_before_the_tail_knows_the_record() {
     fs::remove_file(dir.join("store/tail/0")).unwrap();
     damage_record(&dir, RECORDS, 0xff);
     let node = open(&dir);
-    assert_eq!(node.recover(0).1.last().unwrap().bytes, LossRecord::UnknownKeys.encode());
+    assert_eq!(LossRecord::decode(&node.recover(0).1.last().unwrap().bytes), Some(LossRecord::UnknownKeys));
     node.close();
 }
 

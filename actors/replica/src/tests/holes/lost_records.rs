@@ -1,6 +1,7 @@
 //! The holes of lost commit log records.
 
 use super::*;
+use anser_machine::Superseded;
 use anser_model::state::register::Ballot;
 use anser_proto::register::{RegisterAction, RegisterRequest};
 
@@ -112,9 +113,35 @@ fn a_log_without_its_end_does_not_appear_shorter_to_the_peers() {
     (500..510).for_each(|counter| node.overwrite("k0", counter));
     let mut remembered = node.bench.replica.shard.reported_log_length();
     node.lose_log_from(0);
+    node.bench.disk.synced[0].bytes = LossRecord::unknown_end();
     for _ in 0..2 {
         node.restart();
         assert!(node.bench.grown[0] >= remembered);
         remembered = node.bench.grown[0];
+    }
+}
+
+#[test]
+fn an_unknown_last_record_does_not_conceal_a_stale_directory() {
+    let mut node = filled();
+    (500..510).for_each(|counter| node.overwrite("k0", counter));
+    let remembered = node.bench.replica.shard.reported_log_length();
+    node.lose_log_from(0);
+    node.restart();
+    assert!(node.bench.grown[0] < remembered);
+}
+
+#[test]
+fn an_invalid_record_opens_a_hole() {
+    for has_key in [true, false] {
+        let mut node = filled();
+        node.overwrite("k0", 500);
+        let garbage = Bytes::from_static(b"garbage");
+        let with_key = record::encode(&node.stored_key("k0"), &garbage, Superseded::NOTHING).bytes;
+        node.bench.disk.synced[0].bytes = if has_key { with_key } else { garbage };
+        node.restart();
+        assert_eq!(node.refused_keys().len() as u64, if has_key { 1 } else { KEYS });
+        node.heal();
+        node.assert_healed();
     }
 }

@@ -187,7 +187,7 @@ impl RecoveryPlan {
             lsn.0 += 1;
         }
         if is_end_unknown {
-            records.push(loss_at(lsn));
+            records.push(LogRecord { bytes: LossRecord::unknown_end(), ..loss_at(lsn) });
         }
         if lost > 0 {
             self.report(LogDamage::LostRecords { shard, records: lost, are_keys_known });

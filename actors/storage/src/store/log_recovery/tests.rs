@@ -219,7 +219,7 @@ fn end_is_unknown_only_if_both_the_tail_and_the_log_are_damaged() {
     log.files.remove(&LogFile::StartTail);
     assert_eq!(log.planned(), [1, 2, 3, 4, 5].map(written));
     log.trees = Memory::default();
-    assert_eq!(log.restart(), [unknown(), unknown()]);
+    assert_eq!(log.restart(), [unknown(), LossRecord::unknown_end()]);
 }
 
 #[test]
