@@ -285,7 +285,7 @@ impl Transfers {
 
     /// An operator has accepted the loss of some replicas, so rebuilds stop waiting for them.
     pub fn on_loss_accepted(&mut self, shard: &mut Shard, now: Now, accepted: &AcceptedLoss) {
-        self.jobs.restrict_sources(shard, now.tick, &accepted.whole);
+        self.jobs.restrict_sources(now.tick, &accepted.whole);
         if shard.is_serving()
             && let Some(ring) = &shard.assignment
         {

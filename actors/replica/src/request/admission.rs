@@ -139,9 +139,10 @@ pub(super) fn check_intact(
 }
 
 /// The refusal of a replica that is not intact. Rebuilds of linearizable keyspaces must tell a lost source
-/// from one that is starting or stopping. `Lost` is not sent elsewhere, since it restarts a rebuild's reads.
+/// from one that is starting or stopping. From protocol 6, so must every rebuild after an accepted loss.
 fn refusal_of_lost(shard: &Shard, ring: &ShardAssignment, partition: PartitionId) -> Refusal {
-    let is_lost = !shard.status.serves(partition) && ring.holds_registers(partition);
+    let is_lost =
+        !shard.status.serves(partition) && (shard.recovers_by_key || ring.holds_registers(partition));
     if is_lost { Refusal::Lost } else { Refusal::NotServing }
 }
 

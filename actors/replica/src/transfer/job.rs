@@ -70,8 +70,10 @@ pub(super) struct TransferJob {
     /// and only if they answer. After an accepted loss, that also holds for the replicas that are not intact.
     /// `None` until a rebuild starts.
     pub fallbacks: Option<BTreeSet<NodeId>>,
-    /// After an operator has accepted a loss, the only replicas that the job must read in full.
+    /// After an operator has accepted a loss, the replicas that were intact then.
     pub intact: Option<BTreeSet<NodeId>>,
+    /// The sources that have reported the loss of their whole replica.
+    pub rebuilding: BTreeSet<NodeId>,
     /// The keys that a hole misses, if the sources count for each separately.
     pub missing: Option<KeySet>,
     /// For such a hole, this takes the place of `intact`.
@@ -100,6 +102,7 @@ impl TransferJob {
             skips_optional_source,
             fallbacks: None,
             intact: None,
+            rebuilding: BTreeSet::new(),
             missing: None,
             accepted: None,
             partial: PartialSources::default(),

@@ -27,9 +27,6 @@ const STALL_CHECK_MS: u64 = 1_000;
 /// Each filled hole rewrites the status slot. If that lists more keys, holes are filled in batches.
 const SMALL_SLOT_KEYS_MAX: usize = 16 << 10;
 const FILL_BATCH_MS: u64 = 1_000;
-/// How long a rebuild waits for the other nodes to learn of an accepted loss too. A hole would otherwise take
-/// the rebuilt replica for an intact source, and purge the entries that it hides.
-const ACCEPTANCE_SPREAD_MS: u64 = 1_000;
 
 /// Identifies a job by its purpose and partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +79,13 @@ fn replicas_of(ring: &ShardAssignment, keys: &KeySpan) -> BTreeSet<NodeId> {
     ring.trees_in(keys).flat_map(|tree| ring.current_replicas(tree)).collect()
 }
 
+/// The replicas of a job's keys that are neither removed nor `abandoned`.
+fn remaining_replicas(ring: &ShardAssignment, id: &JobId, abandoned: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let mut replicas = replicas_of(ring, &id.keys());
+    replicas.retain(|node| ring.is_member(node) && !abandoned.contains(node));
+    replicas
+}
+
 /// The nodes that a rebuild of some keys reads if they answer.
 fn optional_sources(
     ring: &ShardAssignment,
@@ -106,6 +110,8 @@ fn optional_sources(
 pub(super) struct Jobs {
     jobs: BTreeMap<JobId, TransferJob>,
     dead: BTreeSet<NodeId>,
+    /// The nodes that have been dead ever since an operator accepted a loss without them.
+    abandoned: BTreeSet<NodeId>,
     /// Fallback nodes that failed to return their hints. All rebuilds skip them, until none is left.
     unavailable_fallbacks: BTreeSet<NodeId>,
     stalls_checked_at: Tick,
@@ -185,8 +191,7 @@ impl Jobs {
         let ring = shard.assignment.as_ref()?;
         let sources = match id.rebuilt_partition() {
             Some(partition) if job.accepted.is_some() => {
-                let mut replicas = replicas_of(ring, &id.keys());
-                replicas.retain(|node| ring.is_member(node));
+                let replicas = remaining_replicas(ring, id, &self.abandoned);
                 return Some(job.choose_among_all(now, &replicas, Scope::Partition(partition)));
             }
             Some(_) => {
@@ -194,7 +199,16 @@ impl Jobs {
                 let fallbacks =
                     job.fallbacks.get_or_insert_with(|| optional_sources(ring, shard.node(), id, intact));
                 fallbacks.retain(|node| intact.is_some() || !self.unavailable_fallbacks.contains(node));
-                let sources = Sources::of_rebuild(ring, shard.node(), &id.keys(), intact);
+                let mut required = intact.cloned();
+                // A replica with holes must first merge what they hide (I-196). If it missed the acceptance,
+                // it would take this replica for an intact source, and purge those entries.
+                if let (Some(required), JobId::Rebuild(_)) = (&mut required, id)
+                    && shard.recovers_by_key
+                {
+                    let replicas = remaining_replicas(ring, id, &self.abandoned);
+                    required.extend(replicas.difference(&job.rebuilding));
+                }
+                let sources = Sources::of_rebuild(ring, shard.node(), &id.keys(), required.as_ref());
                 // A verification must prove that the sources can read all their data. The Merkle tree of a
                 // hole still includes the lost keys.
                 let may_diff = matches!(id, JobId::Rebuild(_));
@@ -311,7 +325,13 @@ impl Jobs {
             (Priority::Rebalance, Ok(())) => shard.notify(ShardNotice::StatusChanged),
             // A move with several silent sources never waits for all of them, and would keep its slot.
             (Priority::Rebalance, Err(_)) => job.ready_at = Some(now),
-            (Priority::Rebuild, Err(Failure::Source(Refusal::Lost))) => job.on_source_lost(session.source),
+            (Priority::Rebuild, Err(Failure::Source(Refusal::Lost))) => {
+                job.rebuilding.insert(session.source);
+                // Only votes require the other sources to be read again.
+                if shard.assignment.as_ref().is_some_and(|ring| ring.holds_registers(id.keys().partition)) {
+                    job.on_source_lost(session.source);
+                }
+            }
             (Priority::Rebuild | Priority::Repair, _) => {}
         }
     }
@@ -320,28 +340,20 @@ impl Jobs {
     pub fn on_peers(&mut self, now: Tick, peers: &Peers) {
         self.dead =
             peers.iter().filter(|(_, peer)| peer.state == PeerState::Dead).map(|(node, _)| *node).collect();
+        self.abandoned.retain(|node| self.dead.contains(node));
         for (_, job) in self.jobs.iter_mut().filter(|(id, _)| id.priority() == Priority::Rebalance) {
             job.ready_at = job.ready_at.map(|at| at.min(now));
         }
     }
 
     /// Limits the current rebuilds of some partitions to the given sources, and restarts those that wait.
-    pub fn restrict_sources(
-        &mut self,
-        shard: &Shard,
-        now: Tick,
-        intact: &BTreeMap<PartitionId, BTreeSet<NodeId>>,
-    ) {
+    pub fn restrict_sources(&mut self, now: Tick, intact: &BTreeMap<PartitionId, BTreeSet<NodeId>>) {
         for (id, job) in self.jobs.iter_mut().filter(|(_, job)| job.missing.is_none()) {
             if let Some(nodes) = id.rebuilt_partition().and_then(|at| intact.get(&at)) {
-                let is_news = job.intact.is_none();
                 job.intact = Some(nodes.clone());
                 job.fallbacks = None;
                 if !job.is_running {
                     *job = job.restarted(job.epoch, now);
-                }
-                if is_news && shard.recovers_by_key {
-                    job.ready_at = Some(now.plus_ms(ACCEPTANCE_SPREAD_MS));
                 }
             }
         }
@@ -351,6 +363,7 @@ impl Jobs {
     /// planned again.
     pub fn accept_lost_keys(&mut self, shard: &Shard, now: Now, loss: &AcceptedLoss) {
         let Some(ring) = &shard.assignment else { return };
+        self.abandoned.clone_from(&self.dead);
         // Ballots follow the clocks of their proposers.
         let ballot_floor = Hlc::from_ms(now.wall_ms.saturating_add(shard.config.limits.max_drift_ms));
         for (hole, span, missing) in shard.status.holes.needing_fetch() {

@@ -1,6 +1,7 @@
 //! An accepted loss merges the entries that a hole hides.
 
 use super::*;
+use crate::tests::rebuild::replacement_config;
 use anser_machine::AcceptedLoss;
 use anser_model::state::register::{Ballot, Register};
 
@@ -107,4 +108,26 @@ fn an_uncovered_register_promises_a_ballot_above_the_lost_one() {
     accept(&mut node, &[]);
     node.heal();
     assert!(node.get("k0").unwrap().into_register().promised() > ballots[1]);
+}
+
+#[test]
+fn an_accepted_rebuild_waits_for_a_replica_with_holes_even_while_that_restarts() {
+    let mut node = Node::empty(ring());
+    node.bench = Node::start(replacement_config(2), FakeDisk::default(), ring());
+    node.upgrade();
+    assert_refused(node.bench.ask_page("k", None), Refusal::Lost);
+    accept(&mut node, &[]);
+    let with_hole = Body::Replicated(ReplicaReply::PartialPage { entries: Vec::new(), more: None });
+    for (reply, waiting) in [(refused(Refusal::NotServing), 8), (with_hole, 8), (page(Vec::new(), false), 0)]
+    {
+        for _ in 0..ROUNDS_MAX {
+            for asked in node.bench.asked() {
+                let is_wiped = asked.to.node == member(3).node;
+                node.bench.answer(&asked, if is_wiped { refused(Refusal::Lost) } else { reply.clone() });
+            }
+            node.bench.run_until_idle();
+            node.bench.pass_ms(500);
+        }
+        assert_eq!(node.bench.summary.joining.len(), waiting);
+    }
 }

@@ -4,7 +4,8 @@
 //! A key is restored as soon as its own sources suffice.
 //!
 //! Invariant (I-194): hidden entries are read only for the keys whose sources cannot suffice when an operator
-//! accepts the loss. Every replica must then answer, since each may have the newest readable entry.
+//! accepts the loss. Every replica must then answer, since each may have the newest readable entry. Only
+//! those that were dead at the acceptance are skipped.
 
 use super::{Choice, TransferJob};
 use crate::transfer::session::{Failure, Outcome, Scope};
