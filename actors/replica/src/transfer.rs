@@ -154,6 +154,7 @@ impl Transfers {
                 }
             }
         }
+        shard.status.holes.is_batching = self.jobs.continue_batch();
         shard.status.save_if_due(out);
     }
 

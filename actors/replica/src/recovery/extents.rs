@@ -32,6 +32,7 @@ pub(super) fn of_damage(shard: &Shard, extent: &DamageExtent, keys: &KeySet) -> 
     // A block that crosses partitions spans every keyspace, but has keys of few. For a sole replica, a
     // needless hole would need an operator.
     let is_affected = |tree: TreeId| match ring.is_sole_replica(tree) {
+        _ if shard.engine.has_dropped(&extent.table, tree) => false,
         _ if first_tree == Some(tree) => true,
         true => shard.engine.may_change(&extent.table, tree),
         false => extent.table.is_index_lost || shard.merkle_tree(tree).is_some(),
@@ -74,10 +75,11 @@ fn by_replication(ring: &ShardAssignment, spans: impl Iterator<Item = KeySpan>) 
     Some(spans.into_iter().map(|span| LostKeys { span, keys: KeySet::all() }).collect())
 }
 
-/// Joins the adjacent parts of each tree, and scattered ones too if there are many. No key is added.
-pub(super) fn joined(mut parts: Vec<LostKeys>) -> Vec<LostKeys> {
+/// Joins the adjacent parts of each tree, and scattered ones too if they are many together with the shard's
+/// `other_holes`. No key is added.
+pub(super) fn joined(mut parts: Vec<LostKeys>, other_holes: usize) -> Vec<LostKeys> {
     parts.sort_unstable_by(|one, other| one.span.cmp(&other.span));
-    let are_many = parts.len() > SEPARATE_HOLES_MAX;
+    let are_many = parts.len() + other_holes > SEPARATE_HOLES_MAX;
     let kind = |part: &LostKeys| {
         let tree = span::position_of(&part.span.from).map(|(tree, _)| tree);
         (part.span.partition, tree, part.keys.is_all(), part.keys.is_empty())

@@ -53,22 +53,20 @@ pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outb
     open(shard, parts, out) && is_recorded
 }
 
-/// Opens the holes of the bad blocks that waited for these hashes. A block without any costs its whole range.
+/// Records the keys of some bad blocks, and opens their holes unless more are being read.
 pub(crate) fn on_key_hashes(
     shard: &mut Shard,
     ticket: FetchId,
-    mut hashes: BTreeMap<u32, Vec<u64>>,
+    hashes: BTreeMap<u32, Vec<u64>>,
     out: &mut Outbox,
 ) {
-    let Some(read) = shard.bad_blocks.take(ticket) else { return };
+    shard.bad_blocks.on_hashes(ticket, hashes);
+    shard.bad_blocks.read_next(&mut shard.ids, out);
     let mut parts = Vec::new();
-    for block in read.blocks {
-        let keys = hashes.remove(&block).map_or_else(KeySet::all, KeySet::from_iter);
-        let extent = shard.engine.extent_of(&Damage { sstable: read.table, part: DamagedPart::Block(block) });
-        parts.extend(extent.map(|extent| LostPart { extent, keys }));
+    for (damage, keys) in shard.bad_blocks.take_batch() {
+        parts.extend(shard.engine.extent_of(&damage).map(|extent| LostPart { extent, keys }));
     }
     open(shard, parts, out);
-    shard.bad_blocks.read_next(&mut shard.ids, out);
 }
 
 /// Opens the holes of some damage. Returns whether all of it is recorded now.
@@ -98,7 +96,8 @@ pub(super) fn open(shard: &mut Shard, parts: Vec<LostPart>, out: &mut Outbox) ->
     }
     let mut partitions = BTreeSet::new();
     for (sstable, holes) in by_sstable {
-        let holes = if shard.recovers_by_key { extents::joined(holes) } else { holes };
+        let holes =
+            if shard.recovers_by_key { extents::joined(holes, shard.status.holes.len()) } else { holes };
         partitions.extend(holes.iter().map(|hole| hole.span.partition));
         shard.status.open_holes(HoleCause::Table, Some(sstable), holes);
     }

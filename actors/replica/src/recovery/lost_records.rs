@@ -123,7 +123,7 @@ impl LostRecords {
                 holes.push(LostKeys { span, keys: KeySet::from_iter([hash]) });
             }
         }
-        let mut holes = extents::joined(holes);
+        let mut holes = extents::joined(holes, 0);
         for tree in self.superseded {
             holes.push(LostKeys { span: span::of_tree(tree), keys: KeySet::none() });
         }

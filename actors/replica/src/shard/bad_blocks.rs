@@ -5,7 +5,12 @@
 
 use crate::ids::Ids;
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{Damage, DiskRequest, FetchId, Outbox, TableId};
+use alloc::vec::Vec;
+use anser_machine::{Damage, DamagedPart, DiskRequest, FetchId, Outbox, TableId};
+use anser_proto::replicate::KeySet;
+
+/// Once this many keys are known, their holes open without waiting for further SSTables.
+const BATCH_KEYS_MAX: usize = 1 << 20;
 
 /// The waiting blocks, which are at most all blocks of the shard.
 #[derive(Debug, Default)]
@@ -13,25 +18,29 @@ pub(crate) struct BadBlocks {
     queued: BTreeMap<TableId, BTreeSet<u32>>,
     /// One SSTable is read at a time, which bounds the memory of the replies.
     reading: Option<HashRead>,
+    /// The blocks whose keys are known. They open their holes together, since that rewrites the status slot.
+    batch: BTreeMap<Damage, KeySet>,
+    batch_keys: usize,
 }
 
 /// A request for the hashes of some bad blocks.
 #[derive(Debug)]
-pub(crate) struct HashRead {
+struct HashRead {
     ticket: FetchId,
-    pub table: TableId,
-    pub blocks: BTreeSet<u32>,
+    table: TableId,
+    blocks: BTreeSet<u32>,
 }
 
 impl BadBlocks {
     pub fn is_empty(&self) -> bool {
-        self.queued.is_empty() && self.reading.is_none()
+        self.queued.is_empty() && self.reading.is_none() && self.batch.is_empty()
     }
 
     pub fn contains(&self, damage: &Damage) -> bool {
         let Some((table, block)) = damage.block() else { return false };
         self.queued.get(&table).is_some_and(|blocks| blocks.contains(&block))
             || self.reading.as_ref().is_some_and(|read| read.table == table && read.blocks.contains(&block))
+            || self.batch.contains_key(damage)
     }
 
     pub fn add(&mut self, damage: &Damage) {
@@ -54,8 +63,22 @@ impl BadBlocks {
         }
     }
 
-    /// Ends the request with this ticket.
-    pub fn take(&mut self, ticket: FetchId) -> Option<HashRead> {
-        self.reading.take_if(|read| read.ticket == ticket)
+    /// Ends the request with this ticket. A block without hashes costs its whole range.
+    pub fn on_hashes(&mut self, ticket: FetchId, mut hashes: BTreeMap<u32, Vec<u64>>) {
+        let Some(read) = self.reading.take_if(|read| read.ticket == ticket) else { return };
+        for block in read.blocks {
+            let keys = hashes.remove(&block).map_or_else(KeySet::all, KeySet::from_iter);
+            self.batch_keys += keys.listed();
+            self.batch.insert(Damage { sstable: read.table, part: DamagedPart::Block(block) }, keys);
+        }
+    }
+
+    /// Takes the blocks whose holes open now, with their keys.
+    pub fn take_batch(&mut self) -> BTreeMap<Damage, KeySet> {
+        if self.reading.is_some() && self.batch_keys < BATCH_KEYS_MAX {
+            return BTreeMap::new();
+        }
+        self.batch_keys = 0;
+        core::mem::take(&mut self.batch)
     }
 }

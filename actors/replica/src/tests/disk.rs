@@ -57,6 +57,8 @@ pub struct FakeDisk {
     pub store: Option<Rc<RefCell<MemoryTables>>>,
     /// The slot with the replica status.
     pub status_slot: Option<Bytes>,
+    /// How often it was written.
+    pub saves: usize,
     /// Makes SSTable metadata corrupt.
     pub unreadable: bool,
     /// Makes blocks corrupt.
@@ -188,6 +190,7 @@ impl FakeDisk {
             }
             DiskRequest::Save { slot: SlotName::ReplicaStatus, bytes } => {
                 self.status_slot = Some(bytes);
+                self.saves += 1;
                 Feedback::Saved { slot: SlotName::ReplicaStatus }
             }
             DiskRequest::Load { slot: SlotName::ReplicaStatus } => {

@@ -24,9 +24,6 @@ use anser_proto::{Refusal, Tick};
 
 /// Interval between checks for stalled rebuilds.
 const STALL_CHECK_MS: u64 = 1_000;
-/// Each filled hole rewrites the status slot. If that lists more keys, holes are filled in batches.
-const SMALL_SLOT_KEYS_MAX: usize = 16 << 10;
-const FILL_BATCH_MS: u64 = 1_000;
 
 /// Identifies a job by its purpose and partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,8 +112,8 @@ pub(super) struct Jobs {
     /// Fallback nodes that failed to return their hints. All rebuilds skip them, until none is left.
     unavailable_fallbacks: BTreeSet<NodeId>,
     stalls_checked_at: Tick,
-    /// When the last batch of holes was filled.
-    filled_at: Tick,
+    /// Whether the progress of the holes must be saved now. Each check for stalls ends a batch.
+    has_batch_ended: bool,
 }
 
 impl Jobs {
@@ -252,8 +249,6 @@ impl Jobs {
         {
             shard.status.holes.fill(*hole, missing);
         }
-        let next_batch_at = self.filled_at.plus_ms(FILL_BATCH_MS);
-        let is_between_batches = self.filled_at < now && now < next_batch_at;
         match (choice, id) {
             (Choice::Read(source, Scope::Tree(tree)), _) => {
                 return Some(job.start_diff(now, source, tree, id.priority() == Priority::Rebuild));
@@ -267,11 +262,6 @@ impl Jobs {
                 shard.status.finish_rebuild(*partition);
                 self.jobs.remove(id);
             }
-            (Choice::Complete, JobId::Fill(..))
-                if is_between_batches && shard.status.holes.listed_keys() > SMALL_SLOT_KEYS_MAX =>
-            {
-                job.ready_at = Some(next_batch_at);
-            }
             (Choice::Complete, JobId::Fill(hole, _)) => {
                 let left = job.keys_left();
                 shard.status.holes.fill(*hole, &left);
@@ -279,7 +269,6 @@ impl Jobs {
                     // They need a new job.
                     shard.notify(ShardNotice::StatusChanged);
                 }
-                self.filled_at = now;
                 self.jobs.remove(id);
             }
             (Choice::Complete, JobId::Verify(keys)) => {
@@ -385,6 +374,11 @@ impl Jobs {
         }
     }
 
+    /// Whether the progress of the holes may wait for a later save. If not, a new batch starts.
+    pub fn continue_batch(&mut self) -> bool {
+        !core::mem::take(&mut self.has_batch_ended) && self.stall_check_at().is_some()
+    }
+
     pub fn stall_check_at(&self) -> Option<Tick> {
         self.rebuilds().next().map(|_| self.stalls_checked_at.plus_ms(STALL_CHECK_MS))
     }
@@ -392,6 +386,7 @@ impl Jobs {
     pub fn check_stalls_if_due(&mut self, shard: &mut Shard, now: Tick) {
         if self.stall_check_at().is_some_and(|at| at <= now) {
             self.stalls_checked_at = now;
+            self.has_batch_ended = true;
             shard.notify(ShardNotice::StatusChanged);
         }
     }

@@ -72,6 +72,12 @@ impl Engine {
         open.is_none_or(|open| self.tables.may_change(open, tree))
     }
 
+    /// Whether an SSTable's keys of a tree were dropped, so that their loss costs nothing.
+    pub fn has_dropped(&self, table: &DamagedTable, tree: TreeId) -> bool {
+        let mut tables = self.tables.in_group(table.group).iter();
+        tables.any(|open| open.table.id() == table.id && open.hidden.has(tree))
+    }
+
     /// Whether a frozen memtable awaits its flush.
     pub fn is_flushing(&self) -> bool {
         !self.flushing.is_empty()

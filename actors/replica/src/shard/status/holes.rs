@@ -24,6 +24,10 @@ pub(super) use stored::{StoredHoles, StoredKeys};
 /// The holes list at most this many keys, which is more than a volume has. Further holes refuse their whole
 /// spans.
 const LISTED_KEYS_MAX: usize = 2 << 20;
+/// Each save rewrites all holes. If they take more than this, their progress is saved in batches.
+const SMALL_SLOT_BYTES_MAX: usize = 128 << 10;
+/// The typical size of a stored hole without its keys.
+const STORED_HOLE_BYTES: usize = 64;
 
 /// Identifies a hole until the actor restarts.
 pub(crate) type HoleId = (PartitionId, u64);
@@ -80,6 +84,8 @@ pub(crate) struct Holes {
     pub repaired: u64,
     has_unsaved_hole: bool,
     has_unsaved_close: bool,
+    /// Whether more holes may be filled soon, so that one save can record them all.
+    pub is_batching: bool,
     /// The number of the save that records the newest hole.
     opening_save: u64,
     /// Identifies the current damage in repairs. `None` until the engine has been told of any.
@@ -101,7 +107,7 @@ impl Holes {
     }
 
     /// The number of keys that the holes list by their hashes.
-    pub fn listed_keys(&self) -> usize {
+    fn listed_keys(&self) -> usize {
         self.holes.values().map(|hole| hole.lost.listed().max(hole.missing.listed())).sum()
     }
 
@@ -305,9 +311,13 @@ impl Holes {
     }
 
     pub(super) fn is_save_due(&self) -> bool {
-        self.has_unsaved_hole
-            || self.has_unsaved_close
-            || self.holes.values().any(|hole| hole.progress == Progress::Fetched)
+        let bytes = self.listed_keys() * size_of::<u64>() + self.len() * STORED_HOLE_BYTES;
+        let is_small = bytes <= SMALL_SLOT_BYTES_MAX;
+        let has_fetched = self.holes.values().any(|hole| hole.progress == Progress::Fetched);
+        let is_fill_due = has_fetched && (is_small || !self.is_batching);
+        // If a close is not saved, a restart only recomputes the Merkle trees again.
+        let is_close_due = self.has_unsaved_close && is_small;
+        self.has_unsaved_hole || is_fill_due || is_close_due
     }
 
     /// Whether a hole is not durably recorded, given that all saves up to number `done` are durable.
