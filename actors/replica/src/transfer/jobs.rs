@@ -352,7 +352,9 @@ impl Jobs {
     /// planned again.
     pub fn accept_lost_keys(&mut self, shard: &Shard, now: Now, loss: &AcceptedLoss) {
         let Some(ring) = &shard.assignment else { return };
-        self.abandoned.clone_from(&self.dead);
+        // A node that has answered the operator only seems dead.
+        let is_intact = |node: &NodeId| loss.whole.values().any(|intact| intact.contains(node));
+        self.abandoned = self.dead.iter().copied().filter(|node| !is_intact(node)).collect();
         // Ballots follow the clocks of their proposers.
         let ballot_floor = Hlc::from_ms(now.wall_ms.saturating_add(shard.config.limits.max_drift_ms));
         for (hole, span, missing) in shard.status.holes.needing_fetch() {

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::tests::rebuild::replacement_config;
-use anser_machine::AcceptedLoss;
+use anser_machine::{AcceptedLoss, PeerView};
 use anser_model::state::register::{Ballot, Register};
+use anser_proto::gossip::PeerState;
 
 /// Accepts the loss of the damaged sole replicas, and of every partition with only these nodes intact.
 fn accept(node: &mut Node, intact: &[u8]) {
@@ -129,5 +130,21 @@ fn an_accepted_rebuild_waits_for_a_replica_with_holes_even_while_that_restarts()
             node.bench.pass_ms(500);
         }
         assert_eq!(node.bench.summary.joining.len(), waiting);
+    }
+}
+
+#[test]
+fn an_accepted_hole_skips_only_a_node_that_was_dead_at_the_acceptance() {
+    let mut node = with_lost_overwrites(ring(), 1);
+    accept(&mut node, &[2]);
+    let dead = PeerView { address: ([127, 0, 0, 1], 3).into(), state: PeerState::Dead, incarnation: 0 };
+    node.bench.step(Event::Fact(Fact::PeersChanged(Arc::new([(member(3).node, dead)].into()))));
+    for expected in [vec![0], vec![]] {
+        for _ in 0..60 {
+            node.fetch_except(|asked| asked.to.node == member(3).node);
+            node.bench.pass_ms(1000);
+        }
+        assert_eq!(node.refused_keys(), expected);
+        accept(&mut node, &[2]);
     }
 }
