@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use crate::actor::SHARDS;
-use crate::disk::{Damage, FIRST_SHARD};
+use crate::disk::{Damage, FIRST_SHARD, span_of_range};
 use crate::node::Presence;
 use crate::oracle::{Cause, Gap};
 use anser_model::PartitionId;
@@ -20,13 +20,14 @@ impl Cluster {
             gaps.extend(lost.map(|partition| Gap::of_partition(n, *partition, Cause::Wipe)));
             for damage in self.nodes[n].disk.damage().iter().filter(|damage| !self.is_known(n, damage)) {
                 let cause = if damage.is_obsolete { Cause::ObsoleteDamage } else { Cause::Damage };
-                let parts = self.oracle.gaps_in(n, &damage.span, cause).into_iter();
+                let parts = self.oracle.gaps_in(n, &damage.span, &damage.keys, cause).into_iter();
                 gaps.extend(parts.filter(|gap| u32::from(gap.partition.0) % SHARDS == damage.shard));
             }
             // These were checked to lie within bad blocks, which a compaction may have replaced since.
-            for (partition, span) in self.oracle.holes[n].shards.values().flatten() {
-                let parts = self.oracle.gaps_in(n, span, Cause::Hole).into_iter();
-                gaps.extend(parts.filter(|gap| gap.partition == *partition));
+            for (span, keys) in self.oracle.holes[n].shards.values().flatten() {
+                let positions = span_of_range(&(span.from.clone()..span.to.clone()));
+                let parts = self.oracle.gaps_in(n, &positions, keys, Cause::Hole).into_iter();
+                gaps.extend(parts.filter(|gap| gap.partition == span.partition));
             }
         }
         gaps

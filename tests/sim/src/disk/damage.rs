@@ -7,11 +7,12 @@ use super::Disk;
 use super::volume_faults::DoubleFlip;
 use super::volumes::WrittenChunks;
 use crate::rng::SimRng;
-use anser_machine::{DamagedTable, PartitionGroup, TableId};
+use anser_machine::{DamagedTable, HoleMask, PartitionGroup, TableId};
 use anser_model::{KeyspaceId, PartitionId};
+use anser_proto::replicate::{KeySet, KeySpan};
 use anser_storage::store::{TableEntry, recovery};
 use anser_storage::table::{Head, TableMeta, block, chunk};
-use anser_storage::{group_of, partitions_of};
+use anser_storage::{group_of, hash_of_key, partitions_of};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
@@ -49,6 +50,11 @@ pub(crate) fn span_of_range(keys: &Range<Bytes>) -> Span {
     position_of(&keys.start)..=last
 }
 
+/// Whether a store key is one of the `keys` of a hole's span.
+pub(crate) fn has_key(span: &KeySpan, keys: &KeySet, key: &Bytes) -> bool {
+    span.from <= *key && *key < span.to && keys.contains(hash_of_key(key))
+}
+
 fn padded(prefix: &[u8], padding: u8) -> KeyStart {
     std::array::from_fn(|at| prefix.get(at).copied().unwrap_or(padding))
 }
@@ -66,6 +72,8 @@ pub(crate) struct Damage {
     pub shard: u32,
     pub block: Block,
     pub span: Span,
+    /// The keys of the span that it costs. Those are all, unless the disk can still name them.
+    pub keys: KeySet,
     /// Whether it is a value that a newer entry has replaced, and that no read needs.
     pub is_obsolete: bool,
 }
@@ -94,7 +102,7 @@ pub(crate) struct Rot {
 pub(crate) enum Found {
     Nothing,
     State(Bytes),
-    /// The lookup reaches a bad block.
+    /// The lookup reaches a bad block, or the entries that a hole hides.
     Spoiled,
 }
 
@@ -214,10 +222,11 @@ impl Disk {
 
     fn damage_in(&self, entry: &TableEntry, is_bad: &dyn Fn(Block) -> bool) -> Vec<Damage> {
         let shard = entry.shard;
-        let in_span = |block: Block, span: Span| Damage { shard, block, span, is_obsolete: false };
+        let in_span =
+            |block: Block, span: Span, keys: KeySet| Damage { shard, block, span, keys, is_obsolete: false };
         if is_bad(index_block(entry)) {
             let spans = partitions_of(entry.group).map(|partition| span_of(&partition.0.to_be_bytes()));
-            return spans.map(|span| in_span(index_block(entry), span)).collect();
+            return spans.map(|span| in_span(index_block(entry), span, KeySet::all())).collect();
         }
         let written = &self.volumes.written;
         let table = open_table(written, entry);
@@ -227,20 +236,62 @@ impl Disk {
             if is_bad(block) {
                 let from = table.separator_at(position).expect("a block has a separator");
                 let to = table.separator_at(position + 1).unwrap_or(table.range().1);
-                damage.push(in_span(block, position_of(from)..=position_of(to)));
+                damage.push(in_span(
+                    block,
+                    position_of(from)..=position_of(to),
+                    self.keys_lost_with(entry, block),
+                ));
             }
         }
         for (key, head) in heads(written, &table) {
             if is_bad(value_block(&head)) {
-                let is_obsolete = self.find(shard, &key, &|at| at == value_block(&head)) != Found::Spoiled;
-                damage.push(Damage { shard, block: value_block(&head), span: span_of(&key), is_obsolete });
+                let block = value_block(&head);
+                let is_obsolete = self.find(shard, &key, 0, &|at| at == block) != Found::Spoiled;
+                let keys = KeySet::from_iter([hash_of_key(&key)]);
+                damage.push(Damage { shard, block, span: span_of(&key), keys, is_obsolete });
             }
         }
         damage
     }
 
-    /// Looks a store key up in a shard's SSTables, newest first.
-    pub(crate) fn find(&self, shard: u32, key: &[u8], is_bad: &dyn Fn(Block) -> bool) -> Found {
+    /// The keys of a block's span that its loss may cost. With an intact index copy, those are only its own.
+    fn keys_lost_with(&self, entry: &TableEntry, at: Block) -> KeySet {
+        if entry.copy_id().is_none_or(|copy| self.volumes.is_corrupt(copy)) {
+            return KeySet::all();
+        }
+        let entries = block::entries(&read(&self.volumes.written, at)).expect("a valid block");
+        entries.into_iter().map(|(key, _)| hash_of_key(&key)).collect()
+    }
+
+    /// Looks a store key up as a shard with these masks should. A bad block is read after all if no mask has
+    /// the key, so the oracle still expects any state that it has there.
+    pub(crate) fn find_masked(
+        &self,
+        shard: u32,
+        key: &Bytes,
+        damaged: &[DamagedTable],
+        masks: &[HoleMask],
+    ) -> Found {
+        let masks: Vec<&HoleMask> = masks.iter().filter(|mask| self.is_masked(mask, key)).collect();
+        let mut damaged = damaged.to_vec();
+        damaged.retain(|table| masks.iter().any(|mask| mask.sstable == table.id));
+        let bad = self.blocks_of(&damaged);
+        let age_min = masks.iter().map(|mask| mask.age).max();
+        match self.find(shard, key, age_min.unwrap_or(0), &|at| bad.contains(&at)) {
+            Found::Nothing if age_min.is_some() => Found::Spoiled,
+            found => found,
+        }
+    }
+
+    /// Whether a mask has a key. It ends with its SSTable, even before the shard has heard of that.
+    fn is_masked(&self, mask: &HoleMask, key: &Bytes) -> bool {
+        let Some(entry) = self.manifest.entry_of(mask.sstable) else { return false };
+        has_key(&mask.span, &mask.lost, key)
+            && (!mask.uses_filter || open_table(&self.volumes.written, entry).may_contain(key))
+    }
+
+    /// Looks a store key up in a shard's SSTables, from the newest down to `age_min`.
+    fn find(&self, shard: u32, key: &[u8], age_min: u64, is_bad: &dyn Fn(Block) -> bool) -> Found {
         let partition = PartitionId(u16::from_be_bytes([key[0], key[1]]));
         let keyspace = KeyspaceId(u32::from_be_bytes([key[2], key[3], key[4], key[5]]));
         let rank = partitions_of(group_of(partition)).position(|other| other == partition).unwrap_or(0);
@@ -248,7 +299,8 @@ impl Disk {
             self.manifest.dropped_in(entry).get(&keyspace).is_some_and(|bits| bits >> rank & 1 == 1)
         };
         let mut entries: Vec<&TableEntry> = self.manifest.tables_of(shard).collect();
-        entries.retain(|entry| entry.group == group_of(partition) && !is_dropped(entry));
+        entries
+            .retain(|entry| entry.group == group_of(partition) && entry.age >= age_min && !is_dropped(entry));
         entries.sort_by_key(|entry| std::cmp::Reverse((entry.age, entry.id)));
         // The SSTables of a run have disjoint keys, so damage to one does not hide a state in another.
         let in_run = |run: &[&TableEntry]| {
@@ -264,9 +316,6 @@ impl Disk {
         }
         let written = &self.volumes.written;
         let table = open_table(written, entry);
-        if !table.may_contain(key) {
-            return Found::Nothing;
-        }
         let Some(number) = table.block_of(key) else { return Found::Nothing };
         let mut at = Block { table: table.id(), number };
         // The second round follows a head to its value.

@@ -1,9 +1,10 @@
 //! I-131: a replica gives up only the keys that a fault has destroyed. A bad block never costs a partition.
 
-use crate::disk::{Block, Disk, position_of};
+use crate::disk::{Block, Damage, Disk, position_of};
 use crate::oracle::Oracle;
 use anser_machine::DamagedTable;
 use anser_model::PartitionId;
+use anser_storage::hash_of_key;
 use std::collections::BTreeSet;
 
 /// Checks a partition that a node reports as lost.
@@ -22,13 +23,23 @@ pub(crate) fn check_blocks(disk: &Disk, blocks: &BTreeSet<Block>) -> Result<(), 
     }
 }
 
-/// Checks a store key that has entered a hole because of these SSTables.
-pub(crate) fn check_key(disk: &Disk, damaged: &[DamagedTable], key: &[u8]) -> Result<(), String> {
+/// Checks a store key that has entered a hole because of these SSTables. Unless the hole must use the
+/// hashes of an index copy, any key in the range of a bad block passes.
+pub(crate) fn check_key(
+    disk: &Disk,
+    damaged: &[DamagedTable],
+    key: &[u8],
+    must_use_hashes: bool,
+) -> Result<(), String> {
     let bad = disk.blocks_of(damaged);
     let damage = disk.damage_of(&|block| bad.contains(&block));
     // A compaction may have replaced an SSTable just before its shard heard of the damage.
     let is_outdated = damaged.iter().any(|table| !disk.lists(table.id));
-    if is_outdated || damage.iter().any(|damage| damage.span.contains(&position_of(key))) {
+    let has_key = |damage: &Damage| {
+        damage.span.contains(&position_of(key))
+            && (!must_use_hashes || damage.keys.contains(hash_of_key(key)))
+    };
+    if is_outdated || damage.iter().any(has_key) {
         return Ok(());
     }
     Err(format!("key {key:x?} lies in a hole, but in none of the bad blocks {bad:?}"))

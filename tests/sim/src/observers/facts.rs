@@ -38,7 +38,6 @@ pub(crate) fn observe(view: &mut View<'_>, n: usize, fact: &Fact) {
         Fact::ShardChanged { shard, serving } => {
             view.recorder.log(|| format!("node {n} shard {shard} serves: {serving}"));
             if *serving {
-                merkle::find_undropped(view, n, *shard);
                 merkle::check_shard_trees(view, n, *shard);
             }
         }

@@ -6,7 +6,7 @@
 use super::types::writers;
 use super::{View, merkle};
 use crate::actor::SHARDS;
-use crate::disk::{Disk, FIRST_SHARD, Found, span_of_range};
+use crate::disk::{Disk, FIRST_SHARD, Found, has_key};
 use crate::invariants::{
     holes_are_silent, losses_have_a_cause, rebuilds_keep_acked_writes, tables_match_the_log,
 };
@@ -15,7 +15,7 @@ use anser_machine::{DamagedTable, HoleMask};
 use anser_model::{KeyState, PartitionId};
 use anser_proto::replicate::{KeySet, KeySpan, PageKey, ReadHole, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId};
-use anser_storage::{StoreKey, hash_of_key};
+use anser_storage::StoreKey;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -31,20 +31,9 @@ struct Report {
 }
 
 impl Report {
-    /// Looks a key up as the shard should. A bad block is read after all if the shard rules the key out, so
-    /// the oracle still expects any state that it has there.
     fn find(&self, disk: &Disk, shard: u32, key: &Bytes) -> Found {
-        let is_masked = |table: &&DamagedTable| {
-            self.masks.iter().any(|mask| mask.sstable == table.id && has_key(&mask.span, &mask.lost, key))
-        };
-        let damaged: Vec<DamagedTable> = self.damaged.iter().filter(is_masked).cloned().collect();
-        let bad = disk.blocks_of(&damaged);
-        disk.find(shard, key, &|at| bad.contains(&at))
+        disk.find_masked(shard, key, &self.damaged, &self.masks)
     }
-}
-
-fn has_key(span: &KeySpan, keys: &KeySet, key: &Bytes) -> bool {
-    span.from <= *key && *key < span.to && keys.contains(hash_of_key(key))
 }
 
 /// A request that a hole must not answer.
@@ -76,6 +65,8 @@ impl Holes {
         if !is_serving {
             self.reports.remove(&(n, shard));
         } else if let Some(report) = report_of(view, n, shard) {
+            // A hole may hide the states that an undone drop brings back.
+            merkle::find_undropped(view, n, shard);
             let mut causes = self.unreported.remove(&(n, shard)).unwrap_or_default();
             causes.extend_from_slice(&report.damaged);
             if report != Report::default() || view.oracle.holes[n].shards.contains_key(&shard) {
@@ -244,7 +235,7 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[
         }
         let is_in_hole = report.holes.iter().any(|(span, keys)| has_key(span, keys, &key));
         if is_in_hole && view.oracle.holes[n].slots.insert(slot) {
-            let result = losses_have_a_cause::check_key(disk, causes, &key);
+            let result = losses_have_a_cause::check_key(disk, causes, &key, view.profile.is_unattended);
             view.recorder.verify(Invariant::LossesHaveACause, result);
         } else if !is_in_hole && view.oracle.holes[n].slots.contains(&slot) {
             view.recorder.sometimes(Situation::HoleFilled);
@@ -254,9 +245,8 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[
         }
     }
     let open = report.holes.iter().filter(|(_, keys)| !keys.is_empty());
-    let spans = open.map(|(span, _)| (span.partition, span_of_range(&(span.from.clone()..span.to.clone()))));
     match *report == Report::default() {
         true => view.oracle.holes[n].shards.remove(&shard),
-        false => view.oracle.holes[n].shards.insert(shard, spans.collect()),
+        false => view.oracle.holes[n].shards.insert(shard, open.cloned().collect()),
     };
 }

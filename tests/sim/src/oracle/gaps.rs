@@ -1,14 +1,16 @@
 //! Gaps in the replica sets, and which of them the cluster can close without an operator.
 //!
-//! A gap is a dead machine, an empty directory or a damaged range. The rules are those of the manual, and
+//! A gap is a dead machine, an empty directory or some damaged keys. The rules are those of the manual, and
 //! share no code with the product's choice of sources.
 
 use super::Oracle;
-use crate::disk::{KeyStart, Span, span_of};
+use crate::disk::{Span, position_of, span_of};
 use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
 use anser_model::ring::Keyspace;
 use anser_model::{KeyspaceId, PartitionId};
+use anser_proto::replicate::KeySet;
+use anser_storage::hash_of_key;
 use std::collections::BTreeSet;
 
 /// The fault behind a gap.
@@ -32,6 +34,8 @@ pub(crate) struct Gap {
     pub node: usize,
     pub partition: PartitionId,
     pub span: Span,
+    /// The keys of the span that are lost.
+    pub keys: KeySet,
     pub cause: Cause,
 }
 
@@ -62,11 +66,16 @@ fn overlap(one: &Span, other: &Span) -> Option<Span> {
 impl Gap {
     /// A gap of a whole partition.
     pub fn of_partition(node: usize, partition: PartitionId, cause: Cause) -> Gap {
-        Gap { node, partition, span: span_of(&partition.0.to_be_bytes()), cause }
+        Gap { node, partition, span: span_of(&partition.0.to_be_bytes()), keys: KeySet::all(), cause }
     }
 
+    /// Whether the gaps may share a key.
     pub fn overlaps(&self, other: &Gap) -> bool {
-        overlap(&self.span, &other.span).is_some()
+        overlap(&self.span, &other.span).is_some() && !self.keys.intersection(&other.keys).is_empty()
+    }
+
+    fn has_key(&self, key: &[u8]) -> bool {
+        self.span.contains(&position_of(key)) && self.keys.contains(hash_of_key(key))
     }
 
     fn concerns(&self, keyspace: KeyspaceId) -> bool {
@@ -74,7 +83,7 @@ impl Gap {
     }
 }
 
-/// Joins the gaps of one node that overlap, since one job repairs them.
+/// Joins the gaps of one node whose spans overlap, since one job may repair them.
 fn join(gaps: &[Gap], gap: &Gap) -> Gap {
     let mut joined = gap.clone();
     let extends = |other: &Gap, joined: &Gap| {
@@ -84,6 +93,7 @@ fn join(gaps: &[Gap], gap: &Gap) -> Gap {
     while let Some(other) = gaps.iter().find(|other| extends(other, &joined)) {
         let from = *joined.span.start().min(other.span.start());
         joined.span = from..=*joined.span.end().max(other.span.end());
+        joined.keys = joined.keys.union(&other.keys);
     }
     joined
 }
@@ -101,10 +111,10 @@ fn meet_every_majority<'a>(
 impl Oracle {
     /// The parts of a span in which a node is a current or pending replica: one for each partition, since one
     /// job repairs all its keyspaces.
-    pub fn gaps_in(&self, node: usize, span: &Span, cause: Cause) -> Vec<Gap> {
+    pub fn gaps_in(&self, node: usize, span: &Span, keys: &KeySet, cause: Cause) -> Vec<Gap> {
         let gap_in = |partition: PartitionId| {
             let whole = Gap::of_partition(node, partition, cause);
-            let gap = Gap { span: overlap(span, &whole.span)?, ..whole };
+            let gap = Gap { span: overlap(span, &whole.span)?, keys: keys.clone(), ..whole };
             let is_replica = |keyspace: &Keyspace| {
                 gap.concerns(keyspace.id)
                     && self.sets_of(keyspace, partition).flatten().any(|site| site.node == self.ids[node])
@@ -137,7 +147,7 @@ impl Oracle {
         }
     }
 
-    /// Whether enough replicas are intact in the entire span of a gap.
+    /// Whether enough replicas are intact in all keys of a gap.
     fn has_sources(&self, gap: &Gap, gaps: &[Gap]) -> bool {
         let gaps_of = |site: &ReplicaSite| {
             let node = self.node(&site.node);
@@ -159,10 +169,10 @@ impl Oracle {
     }
 
     /// Whether a key lies outside the gaps of a majority of each of its replica sets.
-    pub fn has_intact_quorum(&self, slot: usize, position: &KeyStart, gaps: &[Gap]) -> bool {
-        let is_intact = |site: &&ReplicaSite| {
-            !gaps.iter().any(|gap| self.ids[gap.node] == site.node && gap.span.contains(position))
-        };
+    pub fn has_intact_quorum(&self, slot: usize, gaps: &[Gap]) -> bool {
+        let key = &self.slots[slot].store_key;
+        let is_intact =
+            |site: &&ReplicaSite| !gaps.iter().any(|gap| self.ids[gap.node] == site.node && gap.has_key(key));
         let sets = self.replica_sets_at(slot, self.newest.ring_version);
         sets.iter().all(|set| 2 * set.iter().filter(is_intact).count() > set.len())
     }
@@ -187,13 +197,17 @@ mod tests {
 
     fn damage(node: usize, from: u8, to: u8) -> Gap {
         let span = [0, 0, 0, 0, 0, 1, 0, 0, 0, from]..=[0, 0, 0, 0, 0, 1, 0, 0, 0, to];
-        Gap { node, partition: PARTITION, span, cause: Cause::Damage }
+        Gap { node, partition: PARTITION, span, keys: KeySet::all(), cause: Cause::Damage }
     }
 
     #[test]
     fn gaps_heal_unless_they_overlap_on_a_majority() {
         let wipe = |node| Gap::of_partition(node, PARTITION, Cause::Wipe);
+        let one_key = |node: usize, hash: u64| Gap { keys: KeySet::from_iter([hash]), ..damage(node, 1, 2) };
         let table = [
+            (1, vec![one_key(0, 7), one_key(1, 8), one_key(2, 9)], 0),
+            (1, vec![one_key(0, 7), one_key(1, 7), one_key(2, 9)], 2),
+            (1, vec![one_key(0, 7), damage(1, 2, 3)], 2),
             (1, vec![damage(0, 1, 2), damage(1, 3, 4), damage(2, 5, 6)], 0),
             (1, vec![damage(0, 1, 3), damage(1, 3, 4), damage(2, 5, 6)], 2),
             (1, vec![damage(0, 1, 2), damage(0, 2, 4), damage(1, 4, 5)], 3),

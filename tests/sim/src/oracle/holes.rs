@@ -3,9 +3,9 @@
 //! A key in a hole is treated like a key of a lost partition, but keeps any state that is still readable.
 
 use super::{Oracle, Stored};
-use crate::disk::Span;
 use anser_machine::Lsn;
-use anser_model::{KeyState, PartitionId};
+use anser_model::KeyState;
+use anser_proto::replicate::{KeySet, KeySpan};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The holes of one node.
@@ -14,7 +14,7 @@ pub(crate) struct NodeHoles {
     /// The keys that it must not serve.
     pub slots: BTreeSet<usize>,
     /// The shards with a hole or a damaged SSTable, each with its open holes. Some have no key under test.
-    pub shards: BTreeMap<u32, Vec<(PartitionId, Span)>>,
+    pub shards: BTreeMap<u32, Vec<(KeySpan, KeySet)>>,
     /// The durable states that are lost with a bad block, unless that becomes readable again.
     hidden: BTreeMap<usize, Stored>,
 }

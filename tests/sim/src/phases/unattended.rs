@@ -8,7 +8,6 @@ use super::recovery::{self, AGREEMENT_US};
 use super::{HEALED_TIMEOUT_US, conditions};
 use crate::clients::{Client, Intent, RegisterIntent};
 use crate::cluster::Cluster;
-use crate::disk::position_of;
 use crate::invariants::{acked_write_survives, healing_completes};
 use crate::kernel::{MS, SECOND};
 use crate::node::Presence;
@@ -60,7 +59,7 @@ pub(super) fn check_stuck(world: &mut World) {
     let Cluster { oracle, recorder, .. } = &mut world.cluster;
     history::check(oracle, recorder);
     for slot in oracle.plain_slots() {
-        if oracle.has_intact_quorum(slot, &position_of(&oracle.slots[slot].store_key), &gaps) {
+        if oracle.has_intact_quorum(slot, &gaps) {
             // Hints are not delivered to every replica yet.
             let mut merged = KeyState::default();
             oracle.members().into_iter().for_each(|n| _ = merged.merge(oracle.stores[n].durable(slot)));
@@ -173,8 +172,7 @@ fn await_joins(
 fn read_intact_keys(world: &mut World) {
     let gaps = world.cluster.gaps();
     let oracle = &world.cluster.oracle;
-    let is_intact =
-        |slot: &usize| oracle.has_intact_quorum(*slot, &position_of(&oracle.slots[*slot].store_key), &gaps);
+    let is_intact = |slot: &usize| oracle.has_intact_quorum(*slot, &gaps);
     let get = |slot| Intent { level: Some(Level::Quorum), ..get_of_all(slot) };
     let gets: Vec<Intent> = oracle.plain_slots().filter(is_intact).map(get).collect();
     let read = |slot| RegisterIntent {
