@@ -14,6 +14,8 @@ mod damage;
 mod faults;
 mod fetch;
 mod log_faults;
+mod log_history;
+mod log_loss;
 mod protected_log;
 mod report;
 mod surveys;
@@ -22,6 +24,7 @@ mod trees;
 mod volume_faults;
 mod volume_file;
 mod volumes;
+mod written_log;
 
 use crate::rng::SimRng;
 use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
@@ -34,6 +37,8 @@ use anser_storage::volume::VolumeChange;
 use catalogues::{CataloguesImage, SimCatalogues};
 use commit::Batch;
 pub(crate) use damage::{Block, Damage, Found, RotSite, Span, has_key, position_of, span_of, span_of_range};
+use log_history::LogHistory;
+pub(crate) use log_loss::{LogLoss, LogLosses};
 use protected_log::SimLog;
 use report::Reporter;
 use std::collections::{BTreeMap, VecDeque};
@@ -111,6 +116,7 @@ fn cell_of(origin: DiskRequester, slot: SlotName) -> DurableCell {
 pub(crate) struct DirectoryBackup {
     trees: Image,
     log_files: MemoryLogFiles,
+    log_history: LogHistory,
     catalogues: CataloguesImage,
     volumes: VolumesImage,
     min_version: Version,
@@ -239,6 +245,7 @@ impl Disk {
         DirectoryBackup {
             trees: self.trees.image(),
             log_files: self.log.files.clone(),
+            log_history: self.log.history.clone(),
             catalogues: self.catalogues.image(),
             volumes: self.volumes.image(),
             min_version: self.min_version,
@@ -249,6 +256,7 @@ impl Disk {
     pub(crate) fn restore(&mut self, backup: DirectoryBackup) {
         self.trees.restore(backup.trees);
         self.log.files = backup.log_files;
+        self.log.history = backup.log_history;
         self.catalogues.restore(backup.catalogues);
         self.volumes.restore(backup.volumes);
         self.min_version = backup.min_version;

@@ -10,6 +10,7 @@ mod cuts;
 mod disks;
 mod holds;
 mod impostors;
+pub(crate) mod log_damage;
 mod long_cut;
 mod misrouting;
 mod relays;
@@ -99,6 +100,7 @@ impl Faults {
             Kind::LongCrash => self.long_crash(cluster, rng),
             Kind::ReplicasDown => crashes::crash_replicas(cluster, rng),
             Kind::PowerLoss => sites::cut_power(cluster, rng),
+            Kind::LogDamage => log_damage::inject(cluster, n, rng),
             Kind::Partition | Kind::LongPartition | Kind::OneWay | Kind::ClientCut => {
                 self.cut(cluster, kind, n, rng)
             }

@@ -5,7 +5,7 @@ pub(crate) mod startup;
 use crate::actor::{Actor, MEMBERSHIP, Mail, is_coordinator};
 use crate::cluster::{Cluster, SYNC_US};
 use crate::disk::{DiskEffects, FIRST_SHARD, shard_of};
-use crate::faults::{Faults, attrition};
+use crate::faults::{Faults, attrition, log_damage};
 use crate::job::{Job, Undo};
 use crate::kernel::{MS, Timer, true_wall_ms};
 use crate::observers::{Observers, facts, losses, queues, storage};
@@ -308,6 +308,10 @@ impl Host {
                 losses::follow_summary(&mut cluster.view(), n, *shard, copies);
                 if before.as_ref().is_some_and(|before| copies.holes > before.holes) {
                     crash_soon(cluster, n);
+                }
+                let holes_before = before.as_ref().map_or(0, |before| before.holes);
+                if copies.holes > holes_before && cluster.profile.has_log_damage() {
+                    log_damage::follow_holes(cluster, n);
                 }
                 let has_begun = |before: &ReplicaSummary| {
                     copies.holes > before.holes || copies.arrivals.len() > before.arrivals.len()

@@ -72,6 +72,8 @@ fn run_phases(world: &mut World) {
             return run_each(world, &[unattended::check_stuck]);
         }
         run_each(world, &[unattended::converge]);
+    } else if world.cluster.profile.has_log_damage() {
+        run_each(world, &[unattended::heal, recovery::converge]);
     } else {
         run_each(world, &[recovery::recover]);
     }

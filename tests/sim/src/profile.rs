@@ -91,6 +91,11 @@ impl Profile {
         self.faults.iter().any(|(kind, _)| *kind == Kind::ClientCongestion)
     }
 
+    /// Whether power failures damage several nodes at once. No operator acts in such a profile.
+    pub(crate) fn has_log_damage(&self) -> bool {
+        self.faults.iter().any(|(kind, _)| *kind == Kind::LogDamage)
+    }
+
     /// Whether requests must succeed during the faults.
     pub(crate) fn has_slowdowns(&self) -> bool {
         self.slow_sync_ms.is_some()

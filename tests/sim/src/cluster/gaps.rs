@@ -2,10 +2,11 @@
 
 use super::Cluster;
 use crate::actor::SHARDS;
-use crate::disk::{Damage, FIRST_SHARD, span_of_range};
+use crate::disk::{Damage, FIRST_SHARD, LogLoss, span_of, span_of_range};
 use crate::node::Presence;
 use crate::oracle::{Cause, Gap};
 use anser_model::PartitionId;
+use anser_proto::replicate::KeySet;
 
 impl Cluster {
     /// The gaps that exist now, whether or not a node has found them.
@@ -23,12 +24,30 @@ impl Cluster {
                 let parts = self.oracle.gaps_in(n, &damage.span, &damage.keys, cause).into_iter();
                 gaps.extend(parts.filter(|gap| u32::from(gap.partition.0) % SHARDS == damage.shard));
             }
-            // These were checked to lie within bad blocks, which a compaction may have replaced since.
+            for (shard, loss) in
+                self.nodes[n].disk.log_losses().iter().chain(&self.oracle.holes[n].log_losses)
+            {
+                gaps.extend(self.gaps_of_log(n, *shard, loss));
+            }
+            // These were checked to have a cause, which a compaction may have replaced since.
             for (span, keys) in self.oracle.holes[n].shards.values().flatten() {
                 let positions = span_of_range(&(span.from.clone()..span.to.clone()));
                 let parts = self.oracle.gaps_in(n, &positions, keys, Cause::Hole).into_iter();
                 gaps.extend(parts.filter(|gap| gap.partition == span.partition));
             }
+        }
+        gaps
+    }
+
+    fn gaps_of_log(&self, n: usize, shard: u32, loss: &LogLoss) -> Vec<Gap> {
+        if loss.has_unknown_keys {
+            let of_node = self.gaps_of_node(n, Cause::Damage);
+            return of_node.filter(|gap| u32::from(gap.partition.0) % SHARDS == shard).collect();
+        }
+        let mut gaps = Vec::new();
+        for key in &loss.keys {
+            let keys = KeySet::from_iter([key.hash]);
+            gaps.extend(self.oracle.gaps_in(n, &span_of(&key.prefix), &keys, Cause::Damage));
         }
         gaps
     }

@@ -55,6 +55,7 @@ impl Cluster {
         }
         self.recorder.sometimes_if(Situation::CrashAtRebuild, !self.oracle.lost[n].is_empty());
         self.recorder.sometimes_if(Situation::CrashAtHole, !self.oracle.holes[n].is_empty());
+        self.recorder.sometimes_if(Situation::CrashAtLogLoss, !self.oracle.holes[n].log_losses.is_empty());
         let node = &mut self.nodes[n];
         node.up = false;
         node.paused = false;

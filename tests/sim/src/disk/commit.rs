@@ -70,6 +70,7 @@ impl Disk {
             DiskRequest::Save { slot, bytes } => {
                 let cell = cell_of(origin, slot);
                 if let Some(protection) = &self.log.protection {
+                    self.log.history.on_slot_written(cell, bytes.clone());
                     let (stale, saved) = protection.save(&self.trees, cell, &bytes)?;
                     batch.stale.push(stale);
                     batch.saved = Some(saved);
@@ -178,6 +179,7 @@ impl Disk {
     pub(super) fn end_batch(&mut self, outcome: &mut DiskEffects) -> Result<(), StoreError> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
         self.trees.sync()?;
+        self.log.history.on_synced(&batch.last);
         if !batch.content.is_empty() {
             self.complete_group(&batch.content, batch.saved.as_ref(), outcome)?;
         }

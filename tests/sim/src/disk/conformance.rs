@@ -136,8 +136,15 @@ fn losses_after(fault: LogFault, seed: u64) -> usize {
     }
     while simulated.complete_next() {}
     fault(&mut simulated.disk, &mut SimRng::new(seed, "fault")).unwrap();
+    assert!(simulated.disk.assess_log_damage());
+    let predicted: usize = simulated.disk.log_losses().values().map(|loss| loss.keys.len()).sum();
+    if seed.is_multiple_of(2) {
+        simulated.disk.crash_during_start(&mut SimRng::new(seed, "start"));
+    }
 
     let mut simulated = simulated.killed();
+    let verdicts = simulated.disk.take_damage_report().log_recoveries;
+    assert!(!verdicts.is_empty() && verdicts.iter().all(Result::is_ok), "{verdicts:?}");
     simulated.ask(shard, DiskRequest::Recover);
     let Feedback::RecoveredLog { records, .. } = simulated.answer(shard) else { panic!("expected the log") };
     assert_eq!(records.len(), RECORDS as usize);
@@ -151,6 +158,7 @@ fn losses_after(fault: LogFault, seed: u64) -> usize {
         );
         losses += 1;
     }
+    assert_eq!(losses, predicted);
     losses
 }
 

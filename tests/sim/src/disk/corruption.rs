@@ -56,6 +56,14 @@ impl SimTrees {
         self.originals.borrow_mut().entry((name, key.to_vec())).or_insert(written);
     }
 
+    /// Gives every damaged value its original content back.
+    pub fn undo_damage(&self) {
+        let mut content = self.content.borrow_mut();
+        for ((name, key), written) in self.originals.take() {
+            content.get_mut(&name).expect("the tree exists").set(&key, Some(written));
+        }
+    }
+
     /// A view of the trees without their corruption.
     pub fn originals(&self) -> AsWritten<'_> {
         AsWritten(self)

@@ -2,6 +2,7 @@
 
 use super::report::DamageReport;
 use super::trees::FreeSpace;
+use super::volume_faults::VolumeCut;
 use super::{CrashKeeps, Disk, DiskEffects};
 use crate::recorder::Situation;
 use crate::rng::SimRng;
@@ -36,18 +37,19 @@ impl Disk {
         self.reporter.sometimes_if(Situation::CrashAtCommit, is_interrupted);
     }
 
-    /// Corrupts the log, a slot, a chunk or the manifest, and describes the location. Only a protected log
-    /// and its slots survive that.
+    /// Corrupts the log, a slot, a chunk or the manifest, and describes the location. A protected log
+    /// survives that, unless both copies of a slot are hit.
     pub fn corrupt(&mut self) -> Option<String> {
         let rng = &mut self.rng;
         let describe = |(tree, key): (TreeName, Vec<u8>)| format!("{tree} at {key:?}");
-        let location = match rng.below(4) {
+        let location = match rng.below(5) {
             0 if self.log.protection.is_some() => {
                 let mut rng = SimRng::new(rng.u64(), "log");
                 self.flip_log_bit(&mut rng)?
             }
             0 => describe(self.trees.corrupt(rng, |tree| matches!(tree, TreeName::Log(_)))?),
-            1 => describe(self.trees.corrupt(rng, |tree| tree == TreeName::Slots)?),
+            4 if self.log.protection.is_some() => self.destroy_slot()?,
+            1 | 4 => describe(self.trees.corrupt(rng, |tree| tree == TreeName::Slots)?),
             2 => {
                 let chunk = self.volumes.random_chunk(rng)?;
                 self.volumes.destroy(chunk, rng)?;
@@ -65,6 +67,18 @@ impl Disk {
     /// Damages a row of a volume within the reach of its parity, and describes the location.
     pub(crate) fn damage_row(&mut self, rng: &mut SimRng) -> Option<String> {
         self.volumes.damage_row(rng)
+    }
+
+    /// Truncates or deletes a volume of a stopped node.
+    pub(crate) fn shorten_volume(&mut self, rng: &mut SimRng) -> Option<VolumeCut> {
+        let cut = self.volumes.shorten(rng)?;
+        self.was_corrupted = true;
+        Some(cut)
+    }
+
+    /// Takes that damage back.
+    pub(crate) fn undo_volume_cut(&mut self, cut: VolumeCut) {
+        self.volumes.undo_cut(cut);
     }
 
     /// Damages a catalogue while the other is intact, and returns its name.

@@ -1,17 +1,22 @@
-//! Damages a protected commit log, its tail or one copy of a slot. Each method describes its damage, or
+//! Damages a protected commit log, its tail or its slots. A fault at a random place describes that place, or
 //! returns `None` if there is nothing to damage.
 //!
-//! Damage to the newest group looks like a torn write until the tail knows that group. Call
-//! [`Disk::write_tail`] first, unless such a loss may go unnoticed.
+//! Damage to the newest group looks like a torn write until the tail knows that group.
+//! `Disk::assess_log_damage` tells whether that has happened.
 
 use super::Disk;
+use super::log_loss::losses_in;
+use super::trees::SimTrees;
+use super::written_log::{FRAMED_VERSION, WrittenLog};
 use crate::rng::SimRng;
+use anser_machine::SlotName;
+use anser_storage::store::cell::DurableCell;
 use anser_storage::store::log_files::LogFile;
 use anser_storage::store::{TreeName, TreeStore as _};
 use std::ops::ControlFlow;
 
-/// The first byte of a piece that consists of frames.
-const FRAMED_VERSION: u8 = 2;
+/// Zeros hit one of this many newest pieces, since most older records are flushed or superseded.
+const RECENT_PIECES_MAX: usize = 24;
 /// Maximum length of a zeroed range, in bytes.
 const ZEROS_MAX: usize = 512;
 /// Maximum number of pieces that the log loses at its end.
@@ -68,9 +73,11 @@ impl Disk {
         Some(self.store_damaged(piece))
     }
 
-    /// Zeroes a range within one piece of the log, which destroys the records there.
+    /// Zeroes a range within a recent piece of the log, which destroys the records there.
     pub fn damage_log_records(&mut self, rng: &mut SimRng) -> Option<String> {
-        let mut piece = pick(self.framed_pieces(), rng)?;
+        let recent: Vec<StoredPiece> =
+            self.framed_pieces().into_iter().rev().take(RECENT_PIECES_MAX).collect();
+        let mut piece = pick(recent, rng)?;
         zero_range(&mut piece.bytes, rng);
         Some(self.store_damaged(piece))
     }
@@ -83,6 +90,41 @@ impl Disk {
             oldest = Some(self.store_damaged(StoredPiece { bytes: Vec::new(), ..piece }));
         }
         oldest.map(|oldest| format!("the log from {oldest}"))
+    }
+
+    /// Derives [`Disk::log_losses`] from the damaged pieces. Returns whether a start can notice every loss.
+    pub(crate) fn assess_log_damage(&mut self) -> bool {
+        let written = WrittenLog::read(&self.trees, &self.manifest).expect("only frames are damaged");
+        self.log.losses = losses_in(&self.log.history.worst_case(&written), &self.manifest);
+        !self.log.history.has_silent_loss(&written)
+    }
+
+    /// Takes back all damage to the pieces.
+    pub(crate) fn undo_log_damage(&mut self) {
+        self.trees.undo_damage();
+        self.log.losses.clear();
+    }
+
+    /// Deletes the log database and the tail of a stopped node with this many shards.
+    pub(crate) fn erase_log_and_tail(&mut self, shards: u32) {
+        self.was_corrupted = true;
+        self.trees = SimTrees::default();
+        self.log.files.retain(|file, _| matches!(file, LogFile::Slot(_)));
+        for shard in 0..shards {
+            self.log.history.erased_shards.insert(shard);
+            self.log.losses.entry(shard).or_default().has_unknown_keys = true;
+        }
+    }
+
+    /// Destroys both copies of a slot, which costs the directory. It takes the slot that every start writes,
+    /// so the tail knows that it existed.
+    pub(super) fn destroy_slot(&mut self) -> Option<String> {
+        let DurableCell { tree, name } = DurableCell::of(SlotName::Incarnation, 0);
+        let second = self.log.files.remove(&LogFile::Slot(name))?;
+        self.trees.damage(tree, &[name], vec![0_u8; second.len()].into());
+        self.write_tail();
+        self.log.history.is_slot_destroyed = true;
+        Some(format!("both copies of slot {name}"))
     }
 
     /// Damages one tail file. By itself, that costs nothing.

@@ -11,6 +11,8 @@ pub(crate) struct DamageReport {
     pub has_checks: bool,
     /// The first such item that was unreadable or wrong.
     pub casualty: Option<String>,
+    /// The verdict on each recovery of a protected log.
+    pub log_recoveries: Vec<Result<(), String>>,
     pub situations: Vec<Situation>,
 }
 
@@ -26,6 +28,10 @@ impl Reporter {
         if !has_survived {
             report.casualty.get_or_insert_with(item);
         }
+    }
+
+    pub fn note_log_recovery(&self, verdict: Result<(), String>) {
+        self.0.borrow_mut().log_recoveries.push(verdict);
     }
 
     pub fn has_casualty(&self) -> bool {

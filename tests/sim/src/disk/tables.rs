@@ -181,7 +181,7 @@ impl Disk {
         }
         match stepped {
             Ok(_) => {}
-            // Even a corrupt chunk can be copied, unless its file is missing.
+            // Even a corrupt chunk can be copied, unless its file is missing or short.
             Err(RewriteError::Read(table, _)) if self.volumes.is_corrupt(table) => {
                 self.volumes.immovable.insert(table);
                 return Ok(());

@@ -1,4 +1,4 @@
-//! Damages the rows of volumes, either within the reach of their parity or beyond it.
+//! Damages the rows of volumes, either within the reach of their parity or beyond it, and truncates them.
 //!
 //! Invariant: a fault never repairs a chunk. It therefore avoids the columns that already have an error.
 
@@ -12,6 +12,8 @@ const IN_PARITY_ROW: u64 = 200_000;
 const BURST_BYTES_MAX: usize = 16;
 /// The probability, per million, that the second damaged row may be a data row, which costs another chunk.
 const ANY_SECOND_ROW: u64 = 200_000;
+/// The probability, per million, that a shortened volume is missing entirely.
+const WHOLE_FILE: u64 = 400_000;
 
 /// The same bit, flipped in the same column of two rows.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +21,14 @@ pub(super) struct DoubleFlip {
     volume: u64,
     spots: [Spot; 2],
     mask: u8,
+}
+
+/// The lost end of a volume's file. An empty file stands for a missing one.
+#[derive(Debug)]
+pub(crate) struct VolumeCut {
+    pub volume: u64,
+    pub kept_bytes: usize,
+    removed: Vec<u8>,
 }
 
 impl SimVolumes {
@@ -81,6 +91,22 @@ impl SimVolumes {
         Some(format!("{} bytes of volume {volume} from {first:?}", spots.len()))
     }
 
+    /// Removes the end of a listed volume, or all of it.
+    pub fn shorten(&mut self, rng: &mut SimRng) -> Option<VolumeCut> {
+        let chunk = self.random_chunk(rng)?;
+        let (volume, _) = self.random_spot(chunk, rng)?;
+        let content = &mut self.files.get_mut(&volume)?.content;
+        let kept_bytes = if rng.chance(WHOLE_FILE) { 0 } else { rng.index(content.len()) };
+        let removed = content.split_off(kept_bytes);
+        self.assess();
+        Some(VolumeCut { volume, kept_bytes, removed })
+    }
+
+    pub fn undo_cut(&mut self, cut: VolumeCut) {
+        self.files.get_mut(&cut.volume).expect("an existing volume").content.extend(cut.removed);
+        self.assess();
+    }
+
     fn flip(&mut self, volume: u64, spots: &[Spot], mask: u8) {
         let file = self.files.get_mut(&volume).expect("an existing volume");
         spots.iter().for_each(|spot| file.flip(*spot, mask));
@@ -119,6 +145,23 @@ mod tests {
         assert!(rewrite.step(&volumes.writing_to(&mut output), |_| true).unwrap());
         let added = volumes.seal(output).unwrap();
         volumes.apply(rewrite.finish(added), |_| true);
+    }
+
+    #[test]
+    fn oracle_and_reader_agree_on_the_lost_chunks_of_a_short_volume() {
+        for seed in 0..100 {
+            let mut rng = SimRng::new(seed, "cut");
+            let mut volumes = filled(&mut rng);
+            volumes.damage_row(&mut rng);
+            let cut = volumes.shorten(&mut rng).unwrap();
+            for table in (0..TABLES).map(TableId) {
+                let read = volumes.chunk(table, 0).ok().flatten();
+                let is_wrong = read.as_ref() != volumes.written.of(table).first();
+                assert_eq!(is_wrong, volumes.is_corrupt(table), "seed {seed}, {table:?}");
+            }
+            volumes.undo_cut(cut);
+            assert!(volumes.lost.is_empty(), "seed {seed}");
+        }
     }
 
     #[test]

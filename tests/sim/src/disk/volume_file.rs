@@ -84,30 +84,35 @@ impl VolumeFile {
         }
     }
 
-    /// Whether the whole file is lost.
-    pub fn is_missing(&self) -> bool {
-        self.content.is_empty()
+    /// Whether the file has lost its end, or is missing.
+    fn is_short(&self) -> bool {
+        (self.content.len() as u64) < self.map.file_bytes
+    }
+
+    fn is_cut_off(&self, spot: Spot) -> bool {
+        self.map.rows[spot.row].offset as usize + spot.column >= self.content.len()
     }
 
     pub fn has_errors(&self) -> bool {
-        self.is_missing() || !self.errors.is_empty()
+        self.is_short() || !self.errors.is_empty()
     }
 
     pub fn has_error_in_column(&self, column: usize) -> bool {
-        self.is_missing() || self.errors.keys().any(|spot| spot.column == column)
+        self.is_short() || self.errors.keys().any(|spot| spot.column == column)
     }
 
     /// The chunks that parity cannot restore.
     pub fn lost_chunks(&self) -> impl Iterator<Item = ChunkId> {
-        self.chunks()
-            .into_iter()
-            .filter(move |(_, range)| self.is_missing() || self.is_lost(range))
-            .map(|(chunk, _)| chunk)
+        self.chunks().into_iter().filter(move |(_, range)| self.is_lost(range)).map(|(chunk, _)| chunk)
     }
 
     /// A chunk with errors in one row needs the parity of its part in that row. With errors in several rows,
     /// it needs that of all its parts.
     fn is_lost(&self, range: &Range<usize>) -> bool {
+        // The parity row comes last, so a cut within the data takes all of it.
+        if self.is_cut_off(Spot::of(range.end - 1)) {
+            return true;
+        }
         let is_inside = |spot: &&Spot| {
             spot.row < self.parity_row() && range.contains(&(spot.row * ROW_BYTES + spot.column))
         };
@@ -119,6 +124,9 @@ impl VolumeFile {
 
     /// Whether the other rows yield the original byte: their errors in its column cancel each other.
     fn is_covered(&self, spot: Spot) -> bool {
+        if self.is_cut_off(Spot { row: self.parity_row(), ..spot }) {
+            return false;
+        }
         let column = self.errors.range(Spot { row: 0, ..spot }..=Spot { row: usize::MAX, ..spot });
         let others = column.filter(|(other, _)| other.row != spot.row);
         others.fold(0_u8, |sum, (_, error)| sum ^ error) == 0

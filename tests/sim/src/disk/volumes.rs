@@ -270,12 +270,11 @@ impl SimVolumes {
 impl VolumeFiles for SimVolumes {
     fn read_at(&self, volume: u64, offset: u64, target: &mut [u8]) -> Result<(), StoreError> {
         let file = self.files.get(&volume).expect("a listed volume exists");
-        if file.is_missing() {
-            return Err(StoreError::Corrupt(format!("volume {volume} is missing")));
-        }
         let start = offset as usize;
-        let end = start + target.len();
-        target.copy_from_slice(&file.content[start..end]);
+        let Some(stored) = file.content.get(start..start + target.len()) else {
+            return Err(StoreError::Corrupt(format!("volume {volume} is missing or short")));
+        };
+        target.copy_from_slice(stored);
         Ok(())
     }
 

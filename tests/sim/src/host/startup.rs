@@ -13,6 +13,8 @@ use crate::recorder::{Invariant, Situation};
 use anser_machine::Fact;
 use anser_model::RingVersion;
 use anser_storage::store::StoreError;
+use anser_storage::store::log_files::LogFile;
+use anser_storage::store::log_recovery::LogDamage;
 
 /// The supervisor's delay before it retries a failed start.
 const RETRY_US: u64 = 300 * MS;
@@ -36,6 +38,7 @@ impl Host {
             return cannot_start(cluster, n, &error);
         }
         cluster.recorder.verify(Invariant::StoreReopens, Ok(()));
+        follow_log_damage(cluster, n);
         cluster.nodes[n].begin(at);
         self.observers.observe_start(n);
         for actor in 0..cluster.nodes[n].hosts.len() {
@@ -49,6 +52,22 @@ impl Host {
     }
 }
 
+/// Records the damage that a start has found in its log, and tells the oracle which keys that costs.
+fn follow_log_damage(cluster: &mut Cluster, n: usize) {
+    let disk = &mut cluster.nodes[n].disk;
+    cluster.oracle.holes[n].add_log_losses(disk.take_log_losses());
+    for damage in disk.log_damage() {
+        cluster.recorder.log(|| format!("node {n} warns: {damage}"));
+        cluster.recorder.sometimes(match damage {
+            LogDamage::FlippedBits(_) => Situation::LogBitCorrected,
+            LogDamage::Incomplete(LogFile::Database) => Situation::FirstSlotCopyRepaired,
+            LogDamage::Incomplete(LogFile::Slot(_)) => Situation::SecondSlotCopyRepaired,
+            LogDamage::Incomplete(LogFile::StartTail) => Situation::TailRepaired,
+            _ => continue,
+        });
+    }
+}
+
 /// Handles a store that fails to open. On a full disk the supervisor retries; a corrupt directory is
 /// quarantined, and the node starts with an empty one.
 fn cannot_start(cluster: &mut Cluster, n: usize, error: &StoreError) {
@@ -58,7 +77,9 @@ fn cannot_start(cluster: &mut Cluster, n: usize, error: &StoreError) {
             cluster.recorder.sometimes(Situation::StartedFull);
             cluster.start_after(n, RETRY_US);
         }
-        StoreError::Corrupt(_) if cluster.nodes[n].disk.was_corrupted() => {
+        StoreError::Corrupt(_)
+            if cluster.nodes[n].disk.was_corrupted() && !cluster.profile.has_log_damage() =>
+        {
             cluster.recorder.sometimes(Situation::Quarantine);
             cluster.start_empty(n, MS);
         }
@@ -76,6 +97,10 @@ pub(super) fn verify_disk_reads(cluster: &mut Cluster, n: usize) {
     }
     let report = cluster.nodes[n].disk.take_damage_report();
     report.situations.into_iter().for_each(|situation| cluster.recorder.sometimes(situation));
+    for verdict in report.log_recoveries {
+        let result = verdict.map_err(|flaw| format!("node {n}: {flaw}"));
+        cluster.recorder.verify(Invariant::LogLossesAreExact, result);
+    }
     if report.has_checks {
         let result = restorable_damage_is_harmless::check(n, report.casualty);
         cluster.recorder.verify(Invariant::RestorableDamageIsHarmless, result);

@@ -45,3 +45,19 @@ pub(crate) fn check_hole_page(
     }
     Ok(())
 }
+
+/// I-191: checks a key that may have lost its last log record, when its shard starts to serve.
+pub(crate) fn check_lost_record(
+    oracle: &Oracle,
+    node: usize,
+    slot: usize,
+    is_in_hole: bool,
+) -> Result<(), String> {
+    let key = &oracle.slots[slot];
+    // After a move, the shard may not have known that it is a replica.
+    let was_always_replica = key.nodes.contains(&node) && key.moved == oracle.initial.ring_version;
+    if is_in_hole || !was_always_replica {
+        return Ok(());
+    }
+    Err(format!("node {node} serves key {slot}, whose last log record may be lost"))
+}

@@ -44,3 +44,11 @@ pub(crate) fn check_key(
     }
     Err(format!("key {key:x?} lies in a hole, but in none of the bad blocks {bad:?}"))
 }
+
+/// Checks a key that a node has refused as lost.
+pub(crate) fn check_refusal(oracle: &Oracle, node: usize, slot: usize) -> Result<(), String> {
+    if oracle.is_missing(node, slot) {
+        return Ok(());
+    }
+    Err(format!("node {node} refuses key {slot}, which no fault has destroyed"))
+}

@@ -14,7 +14,7 @@ use crate::recorder::{Invariant, Situation};
 use anser_machine::{DamagedTable, HoleMask};
 use anser_model::{KeyState, PartitionId};
 use anser_proto::replicate::{KeySet, KeySpan, PageKey, ReadHole, ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, OpId};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,10 @@ struct Report {
 }
 
 impl Report {
+    fn refuses(&self, key: &Bytes) -> bool {
+        self.holes.iter().any(|(span, keys)| has_key(span, keys, key))
+    }
+
     fn find(&self, disk: &Disk, shard: u32, key: &Bytes) -> Found {
         disk.find_masked(shard, key, &self.damaged, &self.masks)
     }
@@ -67,6 +71,7 @@ impl Holes {
         } else if let Some(report) = report_of(view, n, shard) {
             // A hole may hide the states that an undone drop brings back.
             merkle::find_undropped(view, n, shard);
+            follow_log_loss(view, n, shard, &report);
             let mut causes = self.unreported.remove(&(n, shard)).unwrap_or_default();
             causes.extend_from_slice(&report.damaged);
             if report != Report::default() || view.oracle.holes[n].shards.contains_key(&shard) {
@@ -163,6 +168,10 @@ impl Holes {
         }
         let asked = self.asked.remove(&(n, envelope.to, envelope.op));
         let result = match (asked, &envelope.body) {
+            (Some(Asked::Key(slot)), Body::Refused(Refusal::Lost)) if view.profile.has_log_damage() => {
+                let result = losses_have_a_cause::check_refusal(view.oracle, n, slot);
+                return view.recorder.verify(Invariant::LossesHaveACause, result);
+            }
             (Some(Asked::Key(slot)), reply) => holes_are_silent::check_reply(view.oracle, n, slot, reply),
             (Some(Asked::Page(partition, keys)), Body::Replicated(ReplicaReply::Page { entries, more })) => {
                 let last = if *more { entries.last() } else { None };
@@ -211,13 +220,38 @@ fn report_of(view: &View<'_>, n: usize, shard: u32) -> Option<Report> {
     })
 }
 
+/// Gives up the keys that a shard has lost with its log. It starts to serve, so they must lie in its holes.
+fn follow_log_loss(view: &mut View<'_>, n: usize, shard: u32, report: &Report) {
+    let Some(loss) = view.oracle.holes[n].log_losses.remove(&shard) else { return };
+    view.recorder.sometimes(if loss.has_unknown_keys {
+        Situation::UnknownLogKeysLost
+    } else {
+        Situation::LogRecordLost
+    });
+    view.recorder.sometimes_if(Situation::LogLossBesideDownPeer, view.nodes.iter().any(|node| !node.up));
+    for slot in slots_of(view, shard) {
+        let key = view.oracle.slots[slot].store_key.clone();
+        if !loss.has_unknown_keys && !loss.names(&key) {
+            continue;
+        }
+        view.recorder.log(|| format!("node {n} loses key {slot} with its log"));
+        view.oracle.lose_with_log(n, slot);
+        if report.refuses(&key) {
+            view.oracle.holes[n].slots.insert(slot);
+        }
+        let result = holes_are_silent::check_lost_record(view.oracle, n, slot, report.refuses(&key));
+        view.recorder.verify(Invariant::HolesAreSilent, result);
+    }
+}
+
 /// Updates the oracle from a shard's new report. The damage in `causes` must explain its new holes.
 fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[DamagedTable]) {
     view.recorder.log(|| format!("node {n} shard {shard} reports {report:?}"));
     let disk = &view.nodes[n].disk;
     let bad = disk.blocks_of(&report.damaged);
     // Other profiles also report I/O errors, and corruption that they only pretend.
-    if view.profile.is_unattended {
+    let is_damage_real = view.profile.is_unattended || view.profile.has_log_damage();
+    if is_damage_real {
         view.recorder.verify(Invariant::LossesHaveACause, losses_have_a_cause::check_blocks(disk, &bad));
     }
     for slot in slots_of(view, shard) {
@@ -233,9 +267,9 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report, causes: &[
                 view.oracle.reveal(n, slot, &KeyState::decode(&state).expect("a valid state"))
             }
         }
-        let is_in_hole = report.holes.iter().any(|(span, keys)| has_key(span, keys, &key));
+        let is_in_hole = report.refuses(&key);
         if is_in_hole && view.oracle.holes[n].slots.insert(slot) {
-            let result = losses_have_a_cause::check_key(disk, causes, &key, view.profile.is_unattended);
+            let result = losses_have_a_cause::check_key(disk, causes, &key, is_damage_real);
             view.recorder.verify(Invariant::LossesHaveACause, result);
         } else if !is_in_hole && view.oracle.holes[n].slots.contains(&slot) {
             view.recorder.sometimes(Situation::HoleFilled);

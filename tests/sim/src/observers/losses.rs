@@ -27,7 +27,7 @@ pub(crate) fn follow_summary(view: &mut View<'_>, n: usize, shard: u32, summary:
 
 fn observe_loss(view: &mut View<'_>, n: usize, partition: PartitionId) {
     view.recorder.log(|| format!("node {n} lost partition {}", partition.0));
-    if view.profile.is_unattended {
+    if view.profile.is_unattended || view.profile.has_log_damage() {
         let result = losses_have_a_cause::check_partition(view.oracle, n, partition);
         view.recorder.verify(Invariant::LossesHaveACause, result);
     }

@@ -16,7 +16,7 @@ use crate::recorder::{Invariant, Situation, TraceEvent};
 use anser_machine::{CompactionInputs, DiskRequest, Feedback, Lsn};
 use anser_model::KeyState;
 use anser_model::merkle::TreeId;
-use anser_storage::record;
+use anser_storage::record::{self, LossRecord};
 use std::collections::BTreeSet;
 
 impl Observers {
@@ -93,7 +93,9 @@ impl Observers {
                 consensus::count_own_votes(view, n);
             }
             Feedback::RecoveredLog { records, next } => {
-                for log_record in records {
+                // The oracle has learnt of the lost records at the start.
+                for log_record in records.iter().filter(|record| LossRecord::decode(&record.bytes).is_none())
+                {
                     let record = record::decode(&log_record.bytes).expect("a recovered record decodes");
                     if let Some(slot) = view.oracle.slot_of(record.key.as_bytes()) {
                         view.oracle.recover(n, log_record.lsn, slot, &record.state);
@@ -152,9 +154,13 @@ impl Observers {
         *self.queues.unflushed(n, shard) = UnflushedLog::default();
         view.oracle.stores[n].recovered_to(number, next);
         view.oracle.stores[n].found_in_tables(number, flushed);
+        // One loss record may stand for the whole end of the log.
+        let may_be_shorter =
+            view.oracle.holes[n].log_losses.get(&number).is_some_and(|loss| loss.has_unknown_keys);
         for slot in 0..view.oracle.slots.len() {
             if view.oracle.slots[slot].shard(SHARDS) == shard {
-                let result = synced_log_is_recovered::check(next, view.oracle.stores[n].position(slot));
+                let synced = if may_be_shorter { None } else { view.oracle.stores[n].position(slot) };
+                let result = synced_log_is_recovered::check(next, synced);
                 view.recorder.verify(Invariant::SyncedLogIsRecovered, result);
                 view.oracle.stores[n].reset_memory(slot);
             }

@@ -20,9 +20,9 @@ pub(crate) enum Cause {
     Death,
     /// The data directory was wiped, and the partition is not rebuilt yet.
     Wipe,
-    /// A block is damaged, and its node has not found that yet.
+    /// A block or the log is damaged, and no serving shard has a hole for that yet.
     Damage,
-    /// A block is damaged, and its node has opened a hole for it.
+    /// A block or the log is damaged, and its node has opened a hole for it.
     Hole,
     /// A value is damaged that no read needs. The node may repair it, but need not.
     ObsoleteDamage,

@@ -3,6 +3,7 @@
 //! A key in a hole is treated like a key of a lost partition, but keeps any state that is still readable.
 
 use super::{Oracle, Stored};
+use crate::disk::LogLosses;
 use anser_machine::Lsn;
 use anser_model::KeyState;
 use anser_proto::replicate::{KeySet, KeySpan};
@@ -15,6 +16,8 @@ pub(crate) struct NodeHoles {
     pub slots: BTreeSet<usize>,
     /// The shards with a hole or a damaged SSTable, each with its open holes. Some have no key under test.
     pub shards: BTreeMap<u32, Vec<(KeySpan, KeySet)>>,
+    /// The keys that each shard has lost with its log, from the start that found that until it serves.
+    pub log_losses: LogLosses,
     /// The durable states that are lost with a bad block, unless that becomes readable again.
     hidden: BTreeMap<usize, Stored>,
 }
@@ -22,6 +25,16 @@ pub(crate) struct NodeHoles {
 impl NodeHoles {
     pub fn is_empty(&self) -> bool {
         self.shards.is_empty()
+    }
+
+    /// Adds the losses of a start to those whose recovery a crash has interrupted.
+    pub fn add_log_losses(&mut self, losses: LogLosses) {
+        for (shard, loss) in losses {
+            self.shards.entry(shard).or_default();
+            let known = self.log_losses.entry(shard).or_default();
+            known.keys.extend(loss.keys);
+            known.has_unknown_keys |= loss.has_unknown_keys;
+        }
     }
 }
 
@@ -42,6 +55,12 @@ impl Oracle {
         self.lose_hint(node, slot);
         self.weaken_guarantees(node, slot);
         true
+    }
+
+    /// Records that a node has lost its state of a key with its log. Unlike a hidden state, it never returns.
+    pub fn lose_with_log(&mut self, node: usize, slot: usize) {
+        self.hide(node, slot, Lsn(u64::MAX));
+        self.holes[node].hidden.remove(&slot);
     }
 
     /// Records that the lookup of a key reaches no bad block, and yields `found`. A hidden state returns if a

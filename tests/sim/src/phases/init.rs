@@ -33,8 +33,10 @@ pub(crate) fn init_cluster(world: &mut World) {
     world.require(Invariant::ViewsAgree, INIT_US, |cluster| {
         cluster.initialized.iter().all(|initialized| *initialized) && conditions::views_agree(cluster).is_ok()
     });
-    if world.cluster.profile.is_unattended {
+    if world.cluster.profile.is_unattended || world.cluster.profile.has_log_damage() {
         world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
+    }
+    if world.cluster.profile.is_unattended {
         allow_joins(world);
     }
     if world.cluster.profile.has_groups {

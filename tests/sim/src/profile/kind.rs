@@ -12,6 +12,8 @@ pub(crate) enum Kind {
     ReplicasDown,
     /// All nodes lose power and restart.
     PowerLoss,
+    /// Several or all nodes lose power, and restart with damaged logs, slots and volumes.
+    LogDamage,
     /// The network splits into two sides.
     Partition,
     /// Messages from one node to another are lost.
@@ -149,6 +151,7 @@ impl Kind {
             | Kind::ReplicasDown
             | Kind::SiteCrash
             | Kind::PowerLoss
+            | Kind::LogDamage
             | Kind::ClientCut
             | Kind::ClientCongestion
             | Kind::ClientClockStep
@@ -193,6 +196,7 @@ impl Kind {
             | Kind::HoldFailure
             | Kind::UpdateFailure
             | Kind::PowerLoss
+            | Kind::LogDamage
             | Kind::Panic
             | Kind::Poison
             | Kind::DiskFailure

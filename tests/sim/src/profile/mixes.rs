@@ -436,6 +436,14 @@ pub(super) const UNATTENDED: &[(Kind, u64)] = &[
     (Kind::Partition, 20_000),
     (Kind::LongCut, 4_000),
 ];
+/// Power failures with and without damage. The other faults make the replicas differ, and destroy no data.
+pub(super) const LOG_DAMAGE: &[(Kind, u64)] = &[
+    (Kind::LogDamage, 1_500),
+    (Kind::PowerLoss, 12_000),
+    (Kind::OneWay, 4_000),
+    (Kind::Panic, 3_000),
+    (Kind::SlowDisk, 5_000),
+];
 /// A long cut, with so few other faults that its members are replaced and become due for removal.
 pub(super) const LONG_CUT: &[(Kind, u64)] =
     &[(Kind::LongCut, 1_000), (Kind::Crash, 30_000), (Kind::Wipe, 40_000)];

@@ -181,9 +181,20 @@ const UNATTENDED_DCS: Profile = Profile {
     faults_ms: 10_000,
     ..UNATTENDED
 };
+/// Enough keys that several replicas can lose different ones.
+const LOG_DAMAGE: Profile = Profile {
+    name: "log_damage",
+    partitions: 4,
+    clients: 4,
+    keys: 6,
+    faults_ms: 7_000,
+    has_gc: true,
+    faults: mixes::LOG_DAMAGE,
+    ..FAULTS
+};
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 51] = [
+pub const PROFILES: [Profile; 53] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -374,6 +385,8 @@ pub const PROFILES: [Profile; 51] = [
         faults: mixes::LONG_CUT,
         ..UNATTENDED
     },
+    LOG_DAMAGE,
+    Profile { name: "log_damage_registers", clients: 5, keys: 5, has_registers: true, ..LOG_DAMAGE },
     Profile {
         name: "long",
         nodes_per_dc: (3, 7),

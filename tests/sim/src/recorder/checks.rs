@@ -89,6 +89,7 @@ names! {
         QueuesAreBounded = "queues_are_bounded",
         StoreReopens = "store_reopens",
         SyncedLogIsRecovered = "synced_log_is_recovered",
+        LogLossesAreExact = "log_losses_are_exact",
         FailedDisksStopShards = "failed_disks_stop_shards",
         CorruptionIsDetected = "corruption_is_detected",
         RestorableDamageIsHarmless = "restorable_damage_is_harmless",
