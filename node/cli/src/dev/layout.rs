@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 pub const CLUSTER_NAME: &str = "dev";
 /// The data directory within a node's directory.
 const DATA_DIRECTORY: &str = "data";
+/// Holds the quarantined directories of deleted nodes, within the cluster's directory.
+const QUARANTINE_DIRECTORY: &str = "quarantined";
 /// Validity of development certificates.
 const CERTIFICATE_DAYS: u32 = 3650;
 
@@ -92,7 +94,9 @@ impl Layout {
                 }
                 existing
             }
-            None if fs::read_dir(&dir)?.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lock")) => {
+            None if fs::read_dir(&dir)?
+                .any(|entry| entry.is_ok_and(|entry| !outlives_cluster(&entry.path()))) =>
+            {
                 bail!(
                     "{} is not empty and is not a development cluster; choose another directory with --dir",
                     dir.display()
@@ -128,11 +132,8 @@ impl Layout {
 
     /// Deletes the directory and certificate of a removed node.
     pub(super) fn remove_files(&self, name: &str) -> Result<()> {
-        let mut directory = self.dir.join(name);
-        if let Some(quarantined) = first_quarantined(&directory) {
-            output::note(&format!("keeping the quarantined directory {}", quarantined.display()));
-            directory.push(DATA_DIRECTORY);
-        }
+        let directory = self.dir.join(name);
+        move_quarantined(&self.dir, &directory)?;
         remove_gradually(&directory).with_context(|| format!("cannot remove {}", directory.display()))?;
         for ending in ["pem", "key"] {
             // A leftover certificate is harmless without the node's directory.
@@ -234,27 +235,41 @@ impl NodePlan {
     }
 }
 
-/// A quarantined data directory within a node's directory.
-fn first_quarantined(node: &Path) -> Option<PathBuf> {
-    quarantined_directories(&node.join(DATA_DIRECTORY)).into_iter().next()
+/// Moves the quarantined directories out of a node's directory, which is about to be deleted. In their new
+/// place, they do not keep a later node of that name from starting a cluster.
+fn move_quarantined(dir: &Path, node: &Path) -> Result<()> {
+    let Ok(node) = node.canonicalize() else { return Ok(()) };
+    let name = node.file_name().unwrap_or_default().to_string_lossy();
+    let parent = dir.join(QUARANTINE_DIRECTORY);
+    let found = quarantined_directories(&node.join(DATA_DIRECTORY));
+    // If the data directory is a symbolic link, they may be elsewhere already.
+    for quarantined in found.iter().filter(|path| path.starts_with(&node)) {
+        let failure = || format!("cannot move {} to {}", quarantined.display(), parent.display());
+        let mut targets = (1..=u16::MAX).map(|number| parent.join(format!("{name}-{number}")));
+        let target = targets.find(|target| !target.exists()).with_context(failure)?;
+        fs::create_dir_all(&parent).with_context(failure)?;
+        fs::rename(quarantined, &target).with_context(failure)?;
+        output::note(&format!(
+            "kept a quarantined data directory as {}; `anser store salvage` can save its data",
+            target.display()
+        ));
+    }
+    Ok(())
 }
 
-/// Deletes everything in a development cluster's directory except the lock file.
+/// Whether an entry of a development cluster's directory stays when the cluster is deleted.
+fn outlives_cluster(path: &Path) -> bool {
+    path.ends_with("lock") || path.ends_with(QUARANTINE_DIRECTORY)
+}
+
+/// Deletes everything in a development cluster's directory except the lock file and quarantined data.
 fn empty(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir)? {
-        if let Some(quarantined) = first_quarantined(&entry?.path()) {
-            bail!(
-                "--fresh does not delete the quarantined directory {}; nothing changed; save its data with \
-                 `anser store salvage` if you need it, and delete it yourself",
-                quarantined.display()
-            );
-        }
-    }
-    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.file_name().is_some_and(|name| name == "lock") {
+        if outlives_cluster(&path) {
             continue;
         }
+        move_quarantined(dir, &path)?;
         let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         removed.with_context(|| format!("cannot remove {}", path.display()))?;
     }
@@ -269,14 +284,17 @@ mod tests {
     fn quarantined_directory_survives_a_fresh_start_and_a_removal() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::plan(directory.path(), None, None, 7400, false).unwrap();
-        let data = layout.dir.join("n1/data");
-        let quarantined = layout.dir.join("n1/data.aside-1");
-        fs::create_dir_all(&data).unwrap();
-        fs::create_dir_all(&quarantined).unwrap();
-        assert!(empty(&layout.dir).unwrap_err().to_string().contains("data.aside-1"));
-        assert!(data.exists());
+        let node = layout.dir.join("n1");
+        fs::create_dir_all(node.join("data.aside-1/first")).unwrap();
         layout.remove_files("n1").unwrap();
-        assert!(quarantined.exists() && !data.exists());
+        assert!(!node.exists());
+        fs::create_dir_all(node.join("data.aside-1/second")).unwrap();
+        empty(&layout.dir).unwrap();
+        assert!(!node.exists());
+        for kept in ["quarantined/n1-1/first", "quarantined/n1-2/second"] {
+            assert!(layout.dir.join(kept).exists(), "{kept}");
+        }
+        Layout::plan(directory.path(), None, None, 7400, false).unwrap();
     }
 
     #[test]
