@@ -117,6 +117,18 @@ def check_update_strategies() -> None:
         assert ("anser-rollout" in pod_templates(objects)) == has_rollout, values
 
 
+def check_quarantine_guard() -> None:
+    """The upgrade hook protects quarantined directories if it deletes volumes, and its image can."""
+    for values, is_guarded in (
+        ("nodes=3", True),
+        ("decommission.deleteVolumes=false", False),
+        ("image.tag=0.5.0", False),
+    ):
+        templates = pod_templates(submit("anser", *DEFAULTS, f"--set={values}"))
+        steps = {step["name"]: step["args"] for step in templates["anser-upgrade"]["spec"]["initContainers"]}
+        assert ("--keep-quarantined" in steps["decommission"]) == is_guarded, values
+
+
 def check_endpoints() -> None:
     """The Service selects a label exactly if the pods have it and the upgrade hook maintains it."""
     redis = "redis.enabled=true"
@@ -226,6 +238,7 @@ def main() -> None:
         assert pod_templates(small)["anser-dc1"] == pod_templates(large)["anser-dc1"], "scaling restarts pods"
         print("keys and tokens reach only the pods that need them, and scaling restarts no pod")
         check_update_strategies()
+        check_quarantine_guard()
         check_released_backup_values()
         print("several data centres get a rollout, and backups a deadline")
         check_endpoints()

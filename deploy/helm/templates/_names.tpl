@@ -79,6 +79,13 @@ labels:
 {{- join "," $terms }}
 {{- end }}
 
+{{/* Not empty if the image's tag names a release before 0.6.0. */}}
+{{- define "anser.isImageBefore060" -}}
+{{- if regexMatch `^v?0\.[1-5]\.` (.Values.image.tag | default "") -}}
+true
+{{- end }}
+{{- end }}
+
 {{/* Not empty if the image's tag names a release before 0.5.0. */}}
 {{- define "anser.isImageBefore050" -}}
 {{- if regexMatch `^v?0\.[1-4]\.` (.Values.image.tag | default "") -}}

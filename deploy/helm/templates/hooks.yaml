@@ -102,7 +102,7 @@ spec:
             # Other upgrades need no running cluster, so they can repair one that does not start.
             - --if-unlisted-keys=/node-keys
             - --timeout={{ .Values.rebalanceTimeout }}
-            {{- if .Values.decommission.deleteVolumes }}
+            {{- if and .Values.decommission.deleteVolumes (not (include "anser.isImageBefore060" .)) }}
             - --keep-quarantined
             {{- end }}
             {{- if .Values.decommission.fewerReplicas }}
