@@ -7,6 +7,7 @@ use crate::gc_pause::GcPause;
 use crate::lsn::Lsn;
 use crate::table::TableSummary;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
@@ -49,7 +50,7 @@ pub enum Event {
 /// - The coordinators: `LostPageRead`.
 /// - The compactor: `ScrubChanged`.
 /// - The hint store: `HandedOff`.
-/// - The node's runtime: the remaining facts, about its connections, certificates and disk space.
+/// - The node's runtime: the remaining facts, about its connections, certificates and disk.
 #[derive(Clone, Debug)]
 pub enum Fact {
     /// The node has adopted a ring record and stored it durably.
@@ -137,6 +138,8 @@ pub enum Fact {
     CertificatesChecked(CertificateRisks),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
+    /// The paths of the quarantined directories that remain, after an operator has removed some.
+    QuarantineChanged(Arc<[String]>),
     /// The number of records that a shard has durably logged since its data directory was created. It jumps
     /// ahead if the end of the log is lost. Changes are coalesced.
     LogGrown {

@@ -195,6 +195,7 @@ impl Components {
                 self.own_directory.on_rebuilding(shard, copies.joining.len() + copies.hole_partitions.len());
                 self.shards.on_replicas(shard, copies);
             }
+            Fact::QuarantineChanged(paths) => cx.local.config.quarantined = paths.to_vec(),
             // Published by this actor, or irrelevant to it.
             Fact::RingAdopted(_)
             | Fact::DirectoryChecked(_)

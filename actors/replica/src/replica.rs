@@ -312,6 +312,7 @@ impl Replica {
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
             | Fact::CertificatesChecked(_)
+            | Fact::QuarantineChanged(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
             | Fact::HintsChanged { .. } => {}

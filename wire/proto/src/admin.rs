@@ -52,8 +52,7 @@ pub enum AdminRequest {
     DescribeAccess,
     /// Asks how far the node is from having left its cluster. Reply: [`AdminReply::Departure`].
     DescribeDeparture,
-    /// Asks for the quarantined directories that the node found at its start. From protocol 6. Reply:
-    /// [`AdminReply::Quarantined`].
+    /// Asks for the node's quarantined directories. From protocol 6. Reply: [`AdminReply::Quarantined`].
     DescribeQuarantine,
     /// Like `InitCluster`, which a node refuses beside a quarantined directory. From protocol 6.
     InitBesideQuarantine {

@@ -4,7 +4,7 @@ use super::harness::{config, genesis, member};
 use super::single_node::SingleNode;
 use super::steps::{init_request, replies};
 use crate::MemberConfig;
-use anser_machine::{DiskRequest, Effect, SlotName};
+use anser_machine::{DiskRequest, Effect, Event, Fact, SlotName};
 use anser_model::{DirectoryId, Member};
 use anser_proto::Body;
 use anser_proto::admin::{AdminReply, AdminRequest};
@@ -46,4 +46,11 @@ fn peers_supply_the_earlier_cluster_but_no_new_one() {
         }
         assert_eq!(saves_ring(&effects), is_adopted);
     }
+}
+
+#[test]
+fn removal_of_the_directory_lifts_the_refusal() {
+    let mut node = beside_quarantine(member(0));
+    node.event(Event::Fact(Fact::QuarantineChanged(Vec::new().into())));
+    assert!(saves_ring(&node.ask(init_request(&genesis(3)))));
 }

@@ -423,34 +423,7 @@ impl NodeMeter {
             }
             Fact::PeersChanged(peers) => cluster.peers = peers.clone(),
             Fact::TombstoneGcPaused(pause) => cluster.gc_pause.observe(Instant::now(), pause.as_deref()),
-            Fact::ShardChanged { .. }
-            | Fact::TablesChanged { .. }
-            | Fact::RootsChanged { .. }
-            | Fact::HealingHeld(_)
-            | Fact::RemovalsHeld(_)
-            | Fact::HandedOff(_)
-            | Fact::JoinAnswered(_)
-            | Fact::EntryHeld
-            | Fact::ConditionsChanged(_)
-            | Fact::RisksChanged(_)
-            | Fact::ScrubChanged(_)
-            | Fact::LostPageRead(_)
-            | Fact::CertificatesChecked(_)
-            | Fact::UnreachableChanged(_)
-            | Fact::CutsChanged(_)
-            | Fact::HintsChanged { .. }
-            | Fact::HintsRuledOut(_)
-            | Fact::BacklogArriving(_)
-            | Fact::LossAccepted(_)
-            | Fact::ReplicasChanged { .. }
-            | Fact::DiskSpaceChanged(_)
-            | Fact::LogGrown { .. }
-            | Fact::DirectoryChecked(_)
-            | Fact::ClusterProtocol(_)
-            | Fact::ClocksCompared(_)
-            | Fact::StutteringChanged(_)
-            | Fact::PeerProtocol { .. }
-            | Fact::PeerSeen { .. } => {}
+            _ => {}
         }
     }
 

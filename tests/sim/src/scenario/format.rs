@@ -385,6 +385,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::ScrubChanged(_)
         | Fact::LostPageRead(_)
         | Fact::CertificatesChecked(_)
+        | Fact::QuarantineChanged(_)
         | Fact::UnreachableChanged(_)
         | Fact::CutsChanged(_)
         | Fact::HintsChanged { .. }

@@ -11,7 +11,7 @@ use anyhow::{Result, bail, ensure};
 pub const INIT_REMEDY: &str = "start a member that still has its data, or pass --ignore-quarantine to start \
     an empty cluster";
 /// How to decommission a node nevertheless.
-pub const REMOVAL_REMEDY: &str = "delete the directories and restart the node, or keep its disk and omit \
+pub const REMOVAL_REMEDY: &str = "delete the directories and wait a few seconds, or keep its disk and omit \
     --keep-quarantined (in the Helm chart, set decommission.deleteVolumes=false)";
 
 /// Whether the node's release reports its quarantined directories, and refuses a new cluster beside them.
@@ -31,7 +31,7 @@ pub async fn require_none(connection: &ClientConnection, name: &NodeName, remedy
     };
     ensure!(
         paths.is_empty(),
-        "{label} found quarantined data at its start, in {}; save it with `anser store salvage`; then {remedy}",
+        "{label} has quarantined data in {}; save it with `anser store salvage`; then {remedy}",
         paths.join(", ")
     );
     Ok(())

@@ -5,7 +5,8 @@
 use crate::disk;
 use crate::runtime::facts::Facts;
 use crate::runtime::switchboard::Switchboard;
-use anser_machine::SpaceLevel;
+use anser_host::EffectSink as _;
+use anser_machine::{Fact, SpaceLevel};
 use anser_quic::LogLimiter;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -68,7 +69,11 @@ pub(crate) async fn watch(data_dir: PathBuf, known: Sender<Vec<PathBuf>>, switch
         if facts.record.is_none() && !quarantined.is_empty() && warnings.admit("cluster").is_some() {
             tracing::warn!("{}", no_cluster_reason(&quarantined));
         }
-        known.send_replace(quarantined);
+        if *known.borrow() != quarantined {
+            let paths = quarantined.iter().map(|path| path.display().to_string()).collect();
+            switchboard.publish(Fact::QuarantineChanged(paths));
+            known.send_replace(quarantined);
+        }
     }
 }
 

@@ -115,18 +115,7 @@ impl NetworkFacts {
                 facts.cluster_version = Some(*version);
                 tracing::info!(%version, "all members support this protocol version; older releases can no longer open the data directory");
             }
-            Fact::TablesChanged { .. }
-            | Fact::BacklogArriving(_)
-            | Fact::ScrubChanged(_)
-            | Fact::LostPageRead(_)
-            | Fact::CertificatesChecked(_)
-            | Fact::RootsChanged { .. }
-            | Fact::HintsChanged { .. }
-            | Fact::HintsRuledOut(_)
-            | Fact::HandedOff(_)
-            | Fact::LossAccepted(_)
-            | Fact::LogGrown { .. }
-            | Fact::PeerSeen { .. } => {}
+            _ => {}
         }
     }
 
