@@ -23,7 +23,7 @@ use super::sled_trees::LOG;
 use super::table_store::TableStore;
 use super::witness;
 use anser_model::DirectoryId;
-use anser_proto::{Capability, Version};
+use anser_proto::Version;
 use anser_storage::store::StoreError;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -81,10 +81,7 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
                 let dir = dir.to_path_buf();
                 return Err(OpenError::OtherNode { dir, owner: identity.node, own: config.node });
             }
-            // From format 12, recovery replaces a missing log database.
-            let can_lack_log = identity.required_version.supports(Capability::DamageRecovery);
-            let is_present = if can_lack_log { TableStore::exists(&store) } else { has_store(&store) };
-            if !is_present.map_err(io)? {
+            if !has_store(&store).map_err(io)? {
                 return Err(damaged("the store is missing"));
             }
             (files.repair(identity), false)

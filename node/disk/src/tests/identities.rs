@@ -70,3 +70,15 @@ fn second_identity_keeps_a_store_from_being_created_again() {
     fs::rename(dir.join("identity"), dir.join("identity.new")).unwrap();
     assert_start_restores(&dir, identity);
 }
+
+#[test]
+fn format_alone_does_not_excuse_a_missing_log() {
+    let (_guard, dir) = directory();
+    raised(&dir);
+    for part in ["store/log", "store/slots", "store/tail"] {
+        fs::remove_dir_all(dir.join(part)).unwrap();
+    }
+    fs::remove_file(dir.join("witness")).unwrap();
+    assert!(matches!(open_with(&dir, &config()).err().unwrap(), OpenError::Corrupt { .. }));
+    assert!(!dir.join("store/log").exists());
+}
