@@ -63,7 +63,10 @@ fn data_written_by_releases_is_salvaged() {
         let root = tempfile::tempdir().unwrap();
         unpack(&saved, root.path());
         let anser = |line: &str| {
-            run(anser_testkit::program().current_dir(root.path()).args(line.split(' ')), b"").exits(0).json()
+            let mut command = anser_testkit::program();
+            // A container may have no writable temporary directory.
+            command.env("TMPDIR", root.path().join("absent"));
+            run(command.current_dir(root.path()).args(line.split(' ')), b"").exits(0).json()
         };
         let report = anser("store salvage n1/data salvaged --json");
         assert_eq!(report["complete"], true, "{}: {report}", saved.display());

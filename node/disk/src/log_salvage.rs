@@ -1,7 +1,6 @@
 //! Reads whatever is left of the commit log and the slots of a closed data directory, in any format.
 //!
-//! Invariant: the directory is never modified. Where sled is needed, it opens a copy in the system's
-//! temporary directory.
+//! Invariant: the directory is never modified. Where sled is needed, it opens a copy.
 
 use super::directory::STORE;
 use super::log_files::LogDirectory;
@@ -29,8 +28,8 @@ pub(crate) struct SalvagedLog {
 }
 
 /// Reads the log of the data directory `dir`. Without a manifest, a gap may have been flushed. Every intact
-/// record is then returned, and no loss record is added.
-pub(crate) fn read(dir: &Path, manifest: Option<&Manifest>) -> Result<SalvagedLog, StoreError> {
+/// record is then returned, and no loss record is added. `copy` is an unused path for a temporary directory.
+pub(crate) fn read(dir: &Path, copy: &Path, manifest: Option<&Manifest>) -> Result<SalvagedLog, StoreError> {
     let store = dir.join(STORE);
     let witness = Witness::peek(dir)?;
     let mut files = LogDirectory::of(&store);
@@ -40,13 +39,13 @@ pub(crate) fn read(dir: &Path, manifest: Option<&Manifest>) -> Result<SalvagedLo
         let mut survey = LogSurvey::read(&mut files, salt, known.clone(), witness.durable())?;
         known.segments = survey.unframed_segments();
         if !known.segments.is_empty() {
-            for (segment, entry) in replay(&mut files, Some(&known))?.entries {
+            for (segment, entry) in replay_copy(&mut files, copy, Some(&known))?.entries {
                 survey.add_unframed(segment, entry);
             }
         }
         salvaged.add_survey(survey, manifest.is_some())?;
     } else {
-        salvaged.add_replay(replay(&mut files, manifest)?, manifest, &witness);
+        salvaged.add_replay(replay_copy(&mut files, copy, manifest)?, manifest, &witness);
     }
     if let Some(manifest) = manifest {
         for (shard, records) in &mut salvaged.records {
@@ -54,11 +53,6 @@ pub(crate) fn read(dir: &Path, manifest: Option<&Manifest>) -> Result<SalvagedLo
         }
     }
     Ok(salvaged)
-}
-
-fn replay(files: &mut LogDirectory<'_>, manifest: Option<&Manifest>) -> Result<ReplayedLog, StoreError> {
-    let name = format!("anser-log-{}-{:x}", std::process::id(), fastrand::u64(..));
-    replay_copy(files, &std::env::temp_dir().join(name), manifest)
 }
 
 impl SalvagedLog {

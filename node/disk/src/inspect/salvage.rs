@@ -7,6 +7,7 @@ use super::report::InspectError;
 use super::verify::{CACHE_BYTES, OPEN_VOLUMES_MAX};
 use crate::directory::{IdentityFiles, Lock, STORE};
 use crate::probes::DiskProbes;
+use crate::sled_trees::LOG;
 use crate::sled_trees::errors::guarded;
 use crate::table_store::{TABLE_DATABASES, TableStore, TableStoreConfig, VOLUMES};
 use crate::volumes::UnmappedVolume;
@@ -104,7 +105,7 @@ impl SalvagedDirectory {
             )),
         }
         let is_current = tables.listed.is_some() && manifest.changes >= changes_min;
-        let log = guarded(|| log_salvage::read(dir, is_current.then_some(&manifest)));
+        let log = guarded(|| log_salvage::read(dir, &scratch.join(LOG), is_current.then_some(&manifest)));
         let mut store = StoreSalvage::new(&tables, manifest, is_current);
         let mut slots = BTreeMap::new();
         match log {

@@ -300,7 +300,8 @@ fn salvage_reads_both_formats_and_changes_nothing() {
             losses.iter().for_each(|lsn| damage_record(&dir, *lsn, 0xff));
             let contents = || Vec::from_iter(files_in(&dir).iter().map(|file| fs::read(file).unwrap()));
             let before = contents();
-            let salvaged = crate::log_salvage::read(&dir, Some(&manifest)).unwrap();
+            let salvaged =
+                crate::log_salvage::read(&dir, &dir.with_extension("copy"), Some(&manifest)).unwrap();
             assert_eq!(losses_in(&salvaged.records[&0]), losses);
             assert_eq!(salvaged.problems.len(), losses.len());
             assert_eq!(salvaged.slots[&(SlotName::Ring, 0)], "ring");
