@@ -130,7 +130,7 @@ impl StoreSalvage {
             );
         }
         let is_all_stale = self.has_lost_unknown_keys || !self.is_manifest_current;
-        let mut indexed = self.indexed.entries(source).peekable();
+        let mut indexed = self.indexed.entries(source, pass).peekable();
         let mut loose = self.loose.sorted().iter_mut().peekable();
         loop {
             // The window's first key is complete once every input has passed it.

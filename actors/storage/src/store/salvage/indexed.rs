@@ -2,16 +2,19 @@
 //!
 //! Invariant: each failed read excludes another block or SSTable, which bounds the restarts of a merge.
 
-use super::Candidate;
+use super::{Candidate, SalvagePass};
+use crate::dropped_trees::DroppedTrees;
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
-use crate::store::recovery::{meta_of, read_block_of};
+use crate::store::recovery::{meta_of, read_block, read_block_of};
+use crate::store::value_table::ValueReader;
 use crate::store::{ChunkReader, ChunkSource, CompactionError, Manifest, TableEntry};
-use crate::table::TableMeta;
+use crate::table::{Stored, TableMeta, block};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_machine::{DamagedPart, DamagedTable, PartitionGroup, TableId};
+use anser_model::KeyState;
 use bytes::Bytes;
 use core::cmp::Reverse;
 
@@ -93,12 +96,15 @@ impl IndexedTables {
     pub fn entries<'a>(
         &'a mut self,
         source: &'a impl ChunkSource,
+        pass: SalvagePass,
     ) -> impl Iterator<Item = (Bytes, Candidate)> + 'a {
         let manifest = &self.manifest;
         self.groups.values_mut().flat_map(move |tables| GroupEntries {
             source,
             manifest,
             tables: tables.as_mut_slice(),
+            pass,
+            values: ValueReader::default(),
             merge: None,
             last: Bytes::new(),
         })
@@ -122,6 +128,8 @@ struct GroupEntries<'a, S> {
     source: &'a S,
     manifest: &'a Manifest,
     tables: &'a mut [Table],
+    pass: SalvagePass,
+    values: ValueReader,
     /// `None` at first, and after an error.
     merge: Option<MergeIterator>,
     /// The last key that was returned.
@@ -141,10 +149,40 @@ impl<S: ChunkSource> GroupEntries<'_, S> {
         Ok(merge)
     }
 
+    /// The key's newest readable state beneath `found`, unless that state has no value.
+    fn older_value(&mut self, found: &MergedEntry, merge: &MergeIterator) -> Option<Bytes> {
+        let key = found.key.as_slice();
+        let state = self.tables.iter().filter(|table| table.entry.age < found.age).find_map(|table| {
+            let index = merge.table(table.damage.id)?;
+            if !index.may_contain(key) || DroppedTrees::of(self.manifest.dropped_in(&table.entry)).hides(key)
+            {
+                return None;
+            }
+            let content = read_block(self.source, table.damage.id, index.block_of(key)?).ok()?;
+            let entry = block::search(&content, key).ok().flatten()?;
+            match index.decode_entry(entry).ok()? {
+                Stored::State(state) => Some(state),
+                Stored::Head(head) => self.values.read(self.source, key, &head).ok(),
+            }
+        })?;
+        let has_value = KeyState::decode_shared(&state).ok()?.has_value();
+        has_value.then_some(state)
+    }
+
     fn try_next(&mut self) -> Result<Option<(Bytes, Candidate)>, CompactionError> {
         let mut merge = self.merge.take().map_or_else(|| self.open(), Ok)?;
-        let Some(found) = merge.pop(self.source)? else { return Ok(None) };
-        let may_be_stale = self.tables.iter().any(|table| table.may_supersede(&found, &merge));
+        let Some(mut found) = merge.pop(self.source)? else { return Ok(None) };
+        let mut may_be_stale = self.tables.iter().any(|table| table.may_supersede(&found, &merge));
+        if self.pass == SalvagePass::Complete
+            && let Stored::Head(head) = &found.state
+        {
+            if let Ok(state) = self.values.read(self.source, &found.key, head) {
+                found.state = Stored::State(state);
+            } else if let Some(state) = self.older_value(&found, &merge) {
+                found.state = Stored::State(state);
+                may_be_stale = true;
+            }
+        }
         self.merge = Some(merge);
         self.last = found.key.into();
         Ok(Some((self.last.clone(), Candidate { stored: found.state, age: Some(found.age), may_be_stale })))

@@ -5,7 +5,7 @@ use crate::conformance::table_store::MemoryChunks;
 use crate::fingerprint_of;
 use crate::record::HashedKey;
 use crate::store::install;
-use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, Superseded, TableId};
+use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, Separation, Superseded, TableId};
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, PartitionId, RequestId, VersionBody};
@@ -42,7 +42,17 @@ fn state(writes: u8) -> Bytes {
 
 /// Two SSTables, with the first and the second write of every key.
 fn sample() -> (MemoryChunks, Manifest) {
+    sample_in(MemoryChunks::default(), Separation::default())
+}
+
+/// The same with index copies, and with the value tables 1 and 3.
+fn separated_sample() -> (MemoryChunks, Manifest) {
     let tables = MemoryChunks::default();
+    tables.keep_index_copies();
+    sample_in(tables, Separation { inline_bytes_max: 100, table_bytes_min: 0 })
+}
+
+fn sample_in(tables: MemoryChunks, separation: Separation) -> (MemoryChunks, Manifest) {
     let mut manifest = Manifest::default();
     let mut last_id = 0;
     let mut next_id = || {
@@ -60,7 +70,8 @@ fn sample() -> (MemoryChunks, Manifest) {
             };
             (key.memtable_key().clone(), entry)
         };
-        let frozen: FrozenMemtable = (0..KEYS).map(key).map(entry).collect();
+        let mut frozen: FrozenMemtable = (0..KEYS).map(key).map(entry).collect();
+        frozen.separation = separation;
         let written = install::write_frozen(&tables, &mut next_id, 0, &frozen).unwrap();
         manifest.tables.extend(written.into_iter().map(|(entry, _)| entry));
     }
@@ -131,4 +142,33 @@ fn states_are_merged_without_a_manifest() {
     let mut found = read(&mut salvage, &tables);
     found.dedup();
     assert_eq!(found, [(3, true), (2, true)]);
+}
+
+#[test]
+fn unreadable_large_value_yields_the_older_one() {
+    let (tables, manifest) = separated_sample();
+    assert!(tables.edit(TableId(3), 0, |chunk| chunk[12] ^= 1));
+    let mut found = read(&mut StoreSalvage::new(&tables, manifest, true), &tables);
+    found.dedup();
+    assert_eq!(found, [(1, true), (2, false)]);
+}
+
+#[test]
+fn index_copy_leaves_no_doubt() {
+    let (tables, manifest) = separated_sample();
+    let newer = &manifest.tables[1];
+    assert!(tables.edit(TableId(newer.id), newer.meta_at, |chunk| chunk[12] ^= 1));
+    let mut salvage = StoreSalvage::new(&tables, manifest, true);
+    assert!(read(&mut salvage, &tables).iter().all(|found| *found == (2, false)));
+    assert!(salvage.problems().is_empty());
+}
+
+#[test]
+fn search_takes_neither_index_copies_nor_heads_for_states() {
+    let (tables, _) = separated_sample();
+    let mut salvage = StoreSalvage::new(&tables, Manifest::default(), false);
+    for table in tables.tables() {
+        assert_eq!(salvage.add_volume(table.0, &tables.all_of(table).concat()), 0);
+    }
+    assert!(read(&mut salvage, &tables).iter().all(|found| *found == (2, true)));
 }
