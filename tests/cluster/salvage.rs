@@ -1,11 +1,20 @@
 //! `anser store salvage` turns an intact, a quarantined or a damaged directory into a backup that restores.
 
 use crate::store_check::contents;
-use anser_testkit::{CommandOutput, READY_WITHIN, Setup, TestCluster, program, run, wait_for};
+use anser_testkit::standalone::StandaloneNode;
+use anser_testkit::{
+    CommandOutput, READY_WITHIN, Setup, TestCluster, http_get, node_command, program, run, wait_for,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Fills an element in the middle of the list `bank/jobs`.
+const MIDDLE: &str = "the middle of a list";
+/// The start of each row of a volume.
+const ROW_MAGIC: &[u8] = b"ANSERRW1";
 
 /// The siblings or elements of each key.
 type Export = BTreeMap<String, Vec<Value>>;
@@ -43,6 +52,7 @@ fn filled_node() -> TestCluster {
     let settings = &[("ANSER_LIMITS_MEMORY", "128MiB")];
     let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], settings, ..Setup::default() });
     cluster.cli("keyspace create bank --mode linearizable --grouped").exits(0);
+    cluster.cli("keyspace alter bank --compression off").exits(0);
     for keyspace in ["default", "bank"] {
         for command in [
             "put @/changed old",
@@ -61,7 +71,10 @@ fn filled_node() -> TestCluster {
         [json!({ "key": "siblings", "versions": [{ "value": "a" }, { "value": "b" }] })],
     );
     let piece = |piece: u32| {
-        let items: Vec<String> = (0..500).map(|item| format!("{piece}{item:01000}")).collect();
+        let mut items: Vec<String> = (0..500).map(|item| format!("{piece}{item:01000}")).collect();
+        if piece == 5 {
+            items[0] = MIDDLE.repeat(50);
+        }
         json!({ "key": "jobs", "versions": [{ "type": "list", "items": items, "offset": piece * 500, "last": piece == 9 }] })
     };
     load(&cluster, "bank", (0..10).map(piece));
@@ -101,7 +114,10 @@ fn quarantined_directory_is_salvaged_unchanged_and_restored() {
 
     let quarantined = data.with_extension("aside-1");
     let before = contents(&quarantined);
-    let report = salvage(&quarantined, &file).exits(0).json();
+    run(Command::new("chmod").args(["-R", "a-w"]).arg(&quarantined), b"").exits(0);
+    let output = salvage(&quarantined, &file);
+    run(Command::new("chmod").args(["-R", "u+w"]).arg(&quarantined), b"").exits(0);
+    let report = output.exits(0).json();
     assert_eq!(report["complete"], true, "{report}");
     assert!(contents(&quarantined) == before, "the salvage modified or created a file");
     fs::remove_dir_all(quarantined).unwrap();
@@ -160,4 +176,64 @@ fn hints_are_salvaged_and_reported_as_partial() {
     assert_eq!(report["keys"], 60, "{report}");
     assert!((1..60).contains(&report["partial"]["count"].as_u64().unwrap()), "{report}");
     assert_eq!(report["unread_nodes"].as_array().unwrap().len(), 2, "{report}");
+}
+
+/// Damages every occurrence of `text` in a volume, and then the parity row, which is the last one.
+fn destroy(volume: &Path, text: &[u8]) {
+    let mut content = fs::read(volume).unwrap();
+    let places: Vec<usize> = (0..content.len()).filter(|place| content[*place..].starts_with(text)).collect();
+    if places.is_empty() {
+        return;
+    }
+    for place in places {
+        content[place] ^= 1;
+    }
+    let parity = content.windows(ROW_MAGIC.len()).rposition(|window| window == ROW_MAGIC).unwrap();
+    content[parity..].fill(0xff);
+    fs::write(volume, content).unwrap();
+}
+
+#[test]
+fn collection_with_a_missing_page_is_reported_and_restores_as_a_prefix() {
+    let mut cluster = filled_node();
+    // The register is then in the log, and shares no block with the page.
+    cluster.cli("list push bank/jobs last").exits(0);
+    let expected = export(&cluster, "bank").remove("jobs").unwrap();
+    cluster.stop();
+    let (data, file) = data_and_file(&cluster);
+    for volume in fs::read_dir(data.join("store/volumes")).unwrap() {
+        destroy(&volume.unwrap().path().join("db"), MIDDLE.as_bytes());
+    }
+    let report = salvage(&data, &file).exits(0).json();
+    restore_anew(&mut cluster, &file);
+    let restored = export(&cluster, "bank").remove("jobs").unwrap_or_default();
+    assert!(restored.len() < expected.len() && expected.starts_with(&restored), "{report}");
+    // The bad block may also have held an inner page, which every piece needs.
+    let doubt = if restored.is_empty() { "unreadable" } else { "truncated" };
+    assert_eq!(report[doubt]["keys"], json!(["bank/jobs"]), "{report}");
+}
+
+#[test]
+fn removed_member_is_salvaged_with_its_keyspaces() {
+    let cluster = TestCluster::start_with(&["--nodes", "4", "--no-restart"]);
+    cluster.cli("keyspace create everywhere --replicas 4").exits(0);
+    cluster.wait_ring_known();
+    cluster.cli("put everywhere/key value --consistency all").exits(0);
+    cluster.take_down(&[1]);
+    cluster.cli("cluster remove n2 --dead --fewer-replicas").exits(0);
+    let node = &cluster.nodes[1];
+    let command = node_command(node.directory.join("node.toml"));
+    let running = StandaloneNode::start(command, node.http, node.directory.join("log"));
+    wait_for("the node knows that it was removed", READY_WITHIN, || {
+        http_get(node.http, "/ready").is_some_and(|(_, page)| page.contains("was permanently removed"))
+    });
+    running.stop();
+
+    let file = cluster.scratch().join("salvaged.anser");
+    let report = salvage(&node.directory.join("data"), &file).exits(0).json();
+    assert_eq!(report["complete"], true, "{report}");
+    cluster
+        .anser(&["restore", file.to_str().unwrap(), "--keyspace", "everywhere", "--into", "default"])
+        .exits(0);
+    assert_eq!(cluster.cli("get key").exits(0).text(), "value");
 }
