@@ -11,6 +11,7 @@
 mod chain;
 mod confirmations;
 mod conversion;
+mod damage;
 mod data;
 mod groups;
 mod healing;
