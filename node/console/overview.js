@@ -95,9 +95,11 @@ function memberFindings(members) {
  */
 function riskFindings({ kind, severity, message }) {
   const title = {
+    damage: "A replica refuses damaged keys",
+    quarantine: "A data directory is quarantined",
     stuck_holes: "Corrupt keys wait for sources",
     lost_pages: "A large collection has lost pages",
-    corruption: "Corruption is being repaired",
+    corruption: "Corruption was found",
     scrub_overdue: "Scrubbing is overdue",
     scrub_age: "Scrubbing",
     gc_paused: "Tombstone GC is paused",

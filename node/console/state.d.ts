@@ -72,6 +72,8 @@ export interface Cluster {
 /** A risk that one or more members report. */
 export interface Risk {
   kind:
+    | "damage"
+    | "quarantine"
     | "stuck_holes"
     | "lost_pages"
     | "corruption"

@@ -45,6 +45,9 @@ fn cluster_is_initialized_beside_a_quarantined_directory_only_with_the_option() 
     run(&format!("init --ignore-quarantine --partitions 64 {second}")).exits(0);
     wait_for("both nodes are ready", READY_WITHIN, || nodes.iter().all(|node| node.answers("/ready")));
     run(&format!("init {second}")).exits(0);
+    wait_for("the status names the directory", READY_WITHIN, || {
+        site.anser(&["cluster", "status", "--profile", "alice.toml"]).text().contains("data-2.aside-1 on n2")
+    });
     run("cluster reconcile --allow-remove --fewer-replicas --keep-quarantined")
         .exits(2)
         .reports(&["data-2.aside-1"]);

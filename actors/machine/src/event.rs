@@ -14,6 +14,7 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, HeldHealing, HeldRemoval, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::cut::CutReport;
+use anser_proto::damage::{DamageReport, HoleWait};
 use anser_proto::gossip::PeerState;
 use anser_proto::join::JoinStatus;
 use anser_proto::risk::{CertificateRisks, CorruptionReport, LostPage, RiskReport, ScrubStatus};
@@ -46,7 +47,8 @@ pub enum Event {
 /// - Membership: `RingAdopted`, `PeersChanged`, `StutteringChanged`, `HealingHeld`, `RemovalsHeld`,
 ///   `JoinAnswered`, `EntryHeld`, `LossAccepted`, `DirectoryChecked`, `ClusterProtocol` and `ClocksCompared`.
 /// - The replica actors: every fact that names a shard.
-/// - The syncer: `TombstoneGcPaused`, `HintsRuledOut`, `ConditionsChanged`, `RisksChanged` and `CutsChanged`.
+/// - The syncer: `TombstoneGcPaused`, `HintsRuledOut`, `ConditionsChanged`, `RisksChanged`, `CutsChanged` and
+///   `DamageChanged`.
 /// - The coordinators: `LostPageRead`.
 /// - The compactor: `ScrubChanged`.
 /// - The hint store: `HandedOff`.
@@ -130,6 +132,10 @@ pub enum Fact {
     UnreachableChanged(Arc<BTreeSet<NodeId>>),
     /// The members that report a partial cut, including this node.
     CutsChanged(Arc<BTreeMap<NodeId, Arc<CutReport>>>),
+    /// The members that report open holes or quarantined directories, including this node.
+    DamageChanged(Arc<BTreeMap<NodeId, Arc<DamageReport>>>),
+    /// The paths of the node's quarantined directories.
+    QuarantineChanged(Arc<[String]>),
     /// The progress of scrubbing; `None` if it is off, or the node has no SSTable.
     ScrubChanged(Option<ScrubStatus>),
     /// A request needed a lost page of a large collection.
@@ -138,8 +144,6 @@ pub enum Fact {
     CertificatesChecked(CertificateRisks),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
-    /// The paths of the quarantined directories that remain, after an operator has removed some.
-    QuarantineChanged(Arc<[String]>),
     /// The number of records that a shard has durably logged since its data directory was created. It jumps
     /// ahead if the end of the log is lost. Changes are coalesced.
     LogGrown {
@@ -288,6 +292,8 @@ pub struct ReplicaSummary {
     pub repairs: Vec<Arc<Repair>>,
     /// The partitions with a hole that has waited a long time for enough intact sources.
     pub stuck_holes: BTreeSet<PartitionId>,
+    /// What the holes of each tree wait for, if they are stuck or their loss was accepted.
+    pub hole_waits: BTreeMap<TreeId, HoleWait>,
     /// How many holes were found since the machine started.
     pub holes_found: u64,
     /// How many holes were repaired since the machine started.

@@ -12,6 +12,7 @@ mod clock;
 mod compaction;
 mod count;
 mod damage;
+mod damage_report;
 mod disk;
 mod event;
 mod facts;
@@ -32,6 +33,7 @@ pub use count::{
     TicketEnd, Timeline, UpdateCount, WriteTimes,
 };
 pub use damage::{Damage, DamagedPart, DamagedTable, HoleCause, HoleMask, HoleReport, Repair};
+pub use damage_report::damage_report;
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName};
 pub use event::{
     AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,

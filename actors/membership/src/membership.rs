@@ -212,6 +212,7 @@ impl Components {
             | Fact::CertificatesChecked(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
+            | Fact::DamageChanged(_)
             | Fact::LossAccepted(_)
             | Fact::DiskSpaceChanged(_) => {}
         }

@@ -312,9 +312,10 @@ impl Replica {
             | Fact::ScrubChanged(_)
             | Fact::LostPageRead(_)
             | Fact::CertificatesChecked(_)
-            | Fact::QuarantineChanged(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
+            | Fact::DamageChanged(_)
+            | Fact::QuarantineChanged(_)
             | Fact::HintsChanged { .. } => {}
         }
     }

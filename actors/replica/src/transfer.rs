@@ -307,6 +307,7 @@ impl Transfers {
         let (waiting, awaited) = self.jobs.stalled_rebuilds();
         let mut summary = ReplicaSummary { waiting, awaited, ..shard.status.summary(ring) };
         summary.stuck_holes = self.jobs.stuck_holes();
+        summary.hole_waits = self.jobs.hole_waits(shard, ring);
         if shard.is_serving() && shard.engine.is_ready_for_repair() {
             summary.repairs = shard.status.holes.repairs();
         }

@@ -6,9 +6,10 @@
 //! list of partitions; not polling, since a healthy cluster would pay for it.
 //!
 //! The figures that a healthy member also has travel in a second, slower report (`risks.rs`). Partial cuts
-//! have a third one (`cuts.rs`).
+//! have a third one (`cuts.rs`), and the details of disk damage a fourth (`damage.rs`).
 
 mod cuts;
+mod damage;
 mod reports;
 mod risks;
 
@@ -21,11 +22,14 @@ use anser_machine::{DirectoryTrust, Event, Fact, Peers, ReplicaSummary, SpaceLev
 use anser_model::ring::HeldHealing;
 use anser_model::{NodeId, PartitionId};
 use anser_proto::Tick;
+use anser_proto::client::Outcome;
 use anser_proto::cut::CutReport;
+use anser_proto::damage::DamageReport;
 use anser_proto::gossip::PeerState;
 use anser_proto::risk::{RiskReport, RisksReply};
 use anser_proto::sync::{LISTED_PARTITIONS_MAX, MemberCondition, SyncReply};
 use cuts::CutTracker;
+use damage::DamageTracker;
 use reports::{FIRST_REPORT_MS, MemberReports, interval_ms};
 use risks::RiskTracker;
 
@@ -43,6 +47,7 @@ pub(crate) struct ConditionTracker {
     reports: MemberReports<MemberCondition>,
     risks: RiskTracker,
     cuts: CutTracker,
+    damage: DamageTracker,
     held_healing: Arc<[HeldHealing]>,
 }
 
@@ -57,6 +62,7 @@ impl ConditionTracker {
         if let Event::Fact(fact) = event {
             self.risks.on_fact(cx, fact);
             self.cuts.on_fact(cx, fact);
+            self.damage.on_fact(cx, fact);
         }
         match event {
             // Replaces the reports that were published before a restart of the actor.
@@ -108,6 +114,16 @@ impl ConditionTracker {
         self.cuts.on_notice(cx, from, report);
     }
 
+    /// Records the damage that a member has reported.
+    pub fn on_damage(&mut self, cx: &mut Context, from: NodeId, report: DamageReport) {
+        self.damage.on_notice(cx, from, report);
+    }
+
+    /// The damage in the whole cluster, for an operator.
+    pub fn describe_damage(&self) -> Outcome {
+        self.damage.describe()
+    }
+
     /// The partial cuts in the whole cluster, for an operator.
     pub fn describe_cuts(&self) -> Vec<(NodeId, CutReport)> {
         self.cuts.reports()
@@ -130,10 +146,16 @@ impl ConditionTracker {
     }
 
     pub fn next_deadline(&self) -> Option<Tick> {
-        [self.reports.next_expiry(), self.report_at, self.risks.next_deadline(), self.cuts.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.reports.next_expiry(),
+            self.report_at,
+            self.risks.next_deadline(),
+            self.cuts.next_deadline(),
+            self.damage.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub fn on_timeout(&mut self, cx: &mut Context) {
@@ -145,6 +167,7 @@ impl ConditionTracker {
         }
         self.risks.on_timeout(cx, &self.peers);
         self.cuts.on_timeout(cx, &self.peers);
+        self.damage.on_timeout(cx, &self.peers, &self.replicas, self.is_disk_full);
     }
 
     fn report(&mut self, cx: &mut Context) {

@@ -65,6 +65,7 @@ impl Syncer {
             }
             Body::Synced(SyncReply::Risks(report)) => self.conditions.on_risks(cx, address.node, *report),
             Body::Synced(SyncReply::Cut(report)) => self.conditions.on_cut(cx, address.node, report),
+            Body::Synced(SyncReply::Damage(report)) => self.conditions.on_damage(cx, address.node, *report),
             Body::Synced(reply) if is_current && self.gc.awaits(from) => {
                 self.gc.on_reply(cx, from, Ok(&reply));
             }
@@ -88,6 +89,9 @@ impl Syncer {
             }
             Body::Client(ClientRequest::DescribeCuts) => {
                 cx.respond(from, reply_with(Outcome::Cuts(self.conditions.describe_cuts())));
+            }
+            Body::Client(ClientRequest::DescribeDamage) => {
+                cx.respond(from, reply_with(self.conditions.describe_damage()));
             }
             // Replies to an earlier generation, and messages for other actors.
             _ => {}

@@ -2,6 +2,7 @@
 
 mod conditions;
 mod cuts;
+mod damage;
 mod erasure;
 mod gc_pause;
 mod groups;

@@ -22,7 +22,8 @@ Examples:
   anser health --safe-to-stop   before a machine is stopped or replaced
   anser health 10.0.0.1:7401
 
-A ready node may still refuse writes, for example with a full disk. It then prints a warning on stderr.
+A ready node may still refuse writes, for example with a full disk, or have damaged keys or a quarantined
+directory. The command then prints a warning on stderr.
 
 A node is safe to stop if all replicas of its partitions serve, no replica is moving, and a majority of the
 voters remains without it. Never restart or replace a machine because that check fails.

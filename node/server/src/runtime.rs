@@ -20,4 +20,5 @@ pub use lifecycle::check::check;
 pub use log::start_log;
 pub use messages::{MAJORITY_CLOCK, REMOVED_REASON, age, describe_clock_skew};
 pub use status::cuts::PartialCuts;
+pub use status::damage::DiskDamage;
 pub use status::risks::{MemberRisks, Risk, RiskContext, Severity};

@@ -98,6 +98,34 @@ fn sole_replica_takes_writes_to_its_damaged_keys_once_their_loss_is_accepted() {
 }
 
 #[test]
+fn hole_that_waits_for_a_dead_node_is_named_until_it_is_filled() {
+    let (cluster, _, sorted) = filled_cluster();
+    let [damaged, dead, intact] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
+    wait_for("the format is raised", READY_WITHIN, || cluster.nodes.iter().all(TestNode::has_newest_format));
+    dead.kill();
+    let key = damage(damaged, &sorted);
+    let holes = || cluster.cli("cluster status --json").exits(0).json()["damage"]["holes"].clone();
+    wait_for("the status names the dead node", READY_WITHIN, || {
+        cluster.anser(&["get", key, "--consistency", "quorum", "--timeout", "1s"]);
+        holes()[0]["down"][0] == dead.name
+    });
+    assert_eq!(holes()[0]["member"], damaged.name);
+    let wait = format!("table data; they wait for other nodes (down: {})", dead.name);
+    assert!(cluster.cli("cluster status").text().contains(&wait));
+    assert!(damaged.page("/ready")["notes"]["warnings"].to_string().contains(&wait));
+    wait_for("another node's console names it", READY_WITHIN, || {
+        intact.page("/console/state").to_string().contains(&wait)
+    });
+    let repair = cluster.cli("repair").exits(3).reports(&["damaged keys remain"]);
+    assert!(!repair.text().contains("in sync"));
+
+    let mut command = node_command(dead.directory.join("node.toml"));
+    command.envs(SMALL.settings.iter().copied());
+    let _restarted = StandaloneNode::start(command, dead.http, dead.directory.join("log"));
+    wait_for("the hole is filled", READY_WITHIN, || holes() == serde_json::json!([]));
+}
+
+#[test]
 fn one_bad_block_on_each_node_loses_nothing() {
     let (cluster, keys, sorted) = filled_cluster();
     let logged = || cluster.metric("anser_user_bytes_total", &[]);

@@ -146,7 +146,10 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
     let is_allowed = match &envelope.body {
         Body::Gateway(_) | Body::GatewayReply(_) => false,
         Body::Client(
-            ClientRequest::Repair { .. } | ClientRequest::DescribeRisks | ClientRequest::DescribeCuts,
+            ClientRequest::Repair { .. }
+            | ClientRequest::DescribeRisks
+            | ClientRequest::DescribeCuts
+            | ClientRequest::DescribeDamage,
         ) => !is_node && to == Role::Syncer,
         Body::Client(ClientRequest::DescribeHints) => !is_node && to == Role::Hints,
         Body::Client(_) => !is_node && matches!(to, Role::Coordinator | Role::Membership),
@@ -240,6 +243,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         ClientRequest::Repair { begin: false, .. }
         | ClientRequest::DescribeHints
         | ClientRequest::DescribeCuts
+        | ClientRequest::DescribeDamage
         | ClientRequest::DescribeRisks => true,
         ClientRequest::Repair { keyspace: Some(keyspace), .. } => has(keyspace, Permission::Write),
         ClientRequest::Repair { keyspace: None, .. } => access.rights(name).is_none(),

@@ -7,6 +7,7 @@ pub use failure::Failure;
 
 use crate::Version;
 use crate::cut::CutReport;
+use crate::damage::DamageReport;
 use crate::gossip::PeerState;
 use crate::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::register::{ExecuteReply, ExecuteRequest};
@@ -84,6 +85,9 @@ pub enum ClientRequest {
     /// Asks for the coming automatic removals. Sent to membership. Needs
     /// [`crate::Capability::Confirmations`].
     DescribeRemovals,
+    /// Asks for the members' open holes and quarantined directories. Sent to the syncer, which is not ready
+    /// for it until the cluster has [`crate::Capability::DamageRecovery`].
+    DescribeDamage,
 }
 
 /// A request to write or delete a key.
@@ -191,6 +195,8 @@ pub enum Outcome {
     Changes(Box<ChangesReply>),
     /// The reply to [`ClientRequest::DescribeRemovals`], sorted by name.
     Removals(Vec<ComingRemoval>),
+    /// The reply to [`ClientRequest::DescribeDamage`]: the members that report damage, the most urgent first.
+    Damage(Vec<(NodeId, DamageReport)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -387,6 +393,7 @@ impl ClientRequest {
             | ClientRequest::DescribeHints
             | ClientRequest::DescribeRisks
             | ClientRequest::DescribeCuts
+            | ClientRequest::DescribeDamage
             | ClientRequest::DescribeModes
             | ClientRequest::DescribeGroups
             | ClientRequest::DescribeJoinPolicies
@@ -438,6 +445,7 @@ impl ClientReply {
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Risks(risks) => risks.payload_bytes(),
             Outcome::Cuts(cuts) => cuts.iter().map(|(_, cut)| size_of_val(cut.unreachable.as_slice())).sum(),
+            Outcome::Damage(reports) => reports.iter().map(|(_, report)| report.payload_bytes()).sum(),
             Outcome::JoinPolicies(policies) => size_of_val(policies.as_slice()),
             Outcome::Removals(removals) => size_of_val(removals.as_slice()),
             Outcome::Hints(hints) => size_of_val(hints.as_slice()),

@@ -18,6 +18,7 @@ pub mod channel;
 pub mod client;
 pub mod client_clock;
 pub mod cut;
+pub mod damage;
 pub mod envelope;
 pub mod frame;
 pub mod gateway;

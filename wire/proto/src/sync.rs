@@ -6,6 +6,7 @@
 //! Invariant: syncers see only hashes. Key states travel from replica to replica ([`crate::replicate`]).
 
 use crate::cut::CutReport;
+use crate::damage::DamageReport;
 use crate::risk::RiskReport;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -165,6 +166,9 @@ pub enum SyncReply {
     /// The live members to which the sender cannot connect, repeated while there are any and sent once more
     /// afterwards. Goes to every member's syncer.
     Cut(CutReport),
+    /// The sender's open holes and quarantined directories, repeated like `Cut`. Needs
+    /// [`crate::Capability::DamageRecovery`].
+    Damage(Box<DamageReport>),
 }
 
 /// The problems of a running member, which failure detection does not reveal. The default has none. Only
@@ -234,6 +238,7 @@ impl SyncReply {
             | SyncReply::BacklogArriving
             | SyncReply::Risks(_)
             | SyncReply::Cut(_)
+            | SyncReply::Damage(_)
             | SyncReply::Condition(_) => true,
             SyncReply::DifferingTrees { .. }
             | SyncReply::TreeRepaired { .. }

@@ -36,7 +36,10 @@ impl Body {
             }
             // Goes to every member, and only the control connection is open to all of them.
             Body::Synced(
-                sync::SyncReply::Condition(_) | sync::SyncReply::Risks(_) | sync::SyncReply::Cut(_),
+                sync::SyncReply::Condition(_)
+                | sync::SyncReply::Risks(_)
+                | sync::SyncReply::Cut(_)
+                | sync::SyncReply::Damage(_),
             ) => TrafficClass::Control,
             // Writes wait while a cut lasts, so it must wait neither behind data nor for a connection.
             Body::Replicate(_) if self.is_urgent() => TrafficClass::Control,

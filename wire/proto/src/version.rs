@@ -53,7 +53,7 @@ pub enum Capability {
     /// [`Gossip::HandedOff`](crate::gossip::Gossip::HandedOff), and the request for the coming removals.
     Confirmations,
     /// Recovery from damage by key: second copies of metadata and indexes, log pieces that identify
-    /// themselves, and holes that name their keys.
+    /// themselves, holes that name their keys, and [damage reports](crate::damage).
     DamageRecovery,
 }
 

@@ -85,6 +85,7 @@ impl Components {
                 | ClientRequest::DescribeHints
                 | ClientRequest::DescribeRisks
                 | ClientRequest::DescribeCuts
+                | ClientRequest::DescribeDamage
                 | ClientRequest::Execute(_)
                 | ClientRequest::Scan(_)
                 | ClientRequest::ScanRange(_)

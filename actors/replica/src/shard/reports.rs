@@ -47,10 +47,10 @@ impl ShardReports {
     /// Publishes a loss ahead of the step's later writes, which no longer build on the lost data. The
     /// progress of transfers, which `summary` lacks, is carried over from the last report.
     pub fn loss(&mut self, mut summary: ReplicaSummary, out: &mut Outbox) {
-        let ReplicaSummary { waiting, awaited, stuck_holes, mut arrivals, .. } =
+        let ReplicaSummary { waiting, awaited, stuck_holes, hole_waits, mut arrivals, .. } =
             self.summary.clone().unwrap_or_default();
         arrivals.append(&mut summary.arrivals);
-        self.status(ReplicaSummary { waiting, awaited, stuck_holes, arrivals, ..summary }, out);
+        self.status(ReplicaSummary { waiting, awaited, stuck_holes, hole_waits, arrivals, ..summary }, out);
     }
 
     /// Reports the log length. Peers remember it, in order to detect a stale data directory.

@@ -4,6 +4,7 @@
 //! over, although the merged data stays.
 
 mod by_key;
+mod wait;
 
 use super::full_read::FullRead;
 use super::session::{Failure, Outcome, Scope, Session};
@@ -12,8 +13,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::{NodeId, PartitionId, RingVersion, backoff};
-use anser_proto::Tick;
 use anser_proto::replicate::{KeySet, KeySpan, PageKey};
+use anser_proto::{Refusal, Tick};
 pub(super) use by_key::AcceptedKeys;
 use by_key::PartialSources;
 
@@ -40,6 +41,8 @@ struct SourceState {
     retry_at: Tick,
     /// Since when the source itself has caused the failures.
     failing_since: Option<Tick>,
+    /// The last of those failures, other than a refusal under load.
+    last_failure: Option<Failure>,
     timeouts: u32,
     /// Where a full read resumes.
     cursor: Option<PageKey>,
@@ -289,6 +292,9 @@ impl TransferJob {
                 past.timeouts = past.timeouts.saturating_add(u32::from(failure == Failure::SourceTimeout));
                 // A local failure backs off too, but must not make the source appear stalled.
                 past.failing_since = if is_local_failure { None } else { past.failing_since.or(Some(now)) };
+                if !is_local_failure && failure != Failure::Source(Refusal::Busy) {
+                    past.last_failure = Some(failure);
+                }
             }
         }
         false

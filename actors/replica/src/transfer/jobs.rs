@@ -16,8 +16,10 @@ use crate::shard::{HoleId, Shard, ShardNotice};
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_machine::{AcceptedLoss, IncomingTransfers, Now, Peers};
+use anser_model::merkle::TreeId;
 use anser_model::ring::{MoveProgress, Replicas};
 use anser_model::{Hlc, NodeId, PartitionId};
+use anser_proto::damage::HoleWait;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeySet, KeySpan, PageKey};
 use anser_proto::{Refusal, Tick};
@@ -415,6 +417,19 @@ impl Jobs {
             JobId::Rebuild(_) | JobId::Verify(_) | JobId::Move(..) => None,
         };
         self.jobs.iter().filter_map(stuck).collect()
+    }
+
+    /// What the holes of each tree wait for, if they are stuck or their loss was accepted.
+    pub fn hole_waits(&self, shard: &Shard, ring: &ShardAssignment) -> BTreeMap<TreeId, HoleWait> {
+        let mut waits: BTreeMap<TreeId, HoleWait> = BTreeMap::new();
+        for (id, job) in &self.jobs {
+            if let JobId::Fill(_, keys) = id
+                && let Some(wait) = job.hole_wait(self.stalls_checked_at, ring, shard.node(), keys)
+            {
+                ring.trees_in(keys).for_each(|tree| waits.entry(tree).or_default().merge(&wait));
+            }
+        }
+        waits
     }
 
     /// The progress of the incoming moves of intact partitions.

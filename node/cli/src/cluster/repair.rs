@@ -1,11 +1,15 @@
 //! `anser repair`: runs anti-entropy on all nodes and waits for it to finish.
 
+mod holes;
+
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, name_of, progress};
 use anser_client::{Client, ClusterReply, KeyspaceName, Repair, RepairError};
 use anser_model::NodeId;
+use holes::HoleWatch;
 use serde::Serialize;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -13,7 +17,8 @@ use std::time::Instant;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Anti-entropy runs continuously in the background. This command starts a full pass now, and waits
-until the replicas are in sync.
+until the replicas are in sync. It exits with status 3 if a full disk prevents that, or if a replica
+still refuses damaged keys.
 
 Examples:
   anser repair
@@ -35,6 +40,8 @@ struct RepairJson<'a> {
     seconds: f64,
     away: &'a [String],
     full: &'a [String],
+    /// The members that still have open holes.
+    damaged: &'a [String],
 }
 
 impl RepairArgs {
@@ -46,12 +53,15 @@ impl RepairArgs {
             bar.set_message(format!("keys, {} pairs of nodes left", repair.left));
         };
         let repair = async |client: &Client| {
-            Ok((client.cluster().await?, client.repair(self.keyspace.as_ref(), show).await))
+            let cluster = client.cluster().await?;
+            let watch = HoleWatch { client, cluster: &cluster, keyspace: self.keyspace.as_ref() };
+            let outcome = Box::pin(run_pass(watch, show)).await;
+            Ok((cluster, outcome))
         };
         let done = self.client.run(repair).await.map_err(|failure| failure.at("repair"));
         bar.finish_and_clear();
         let (cluster, repair) = done?;
-        let repair = repair.map_err(|error| {
+        let (repair, damaged) = repair.map_err(|error| {
             let hint = match error {
                 RepairError::OldMembers => "; `anser cluster status` lists them",
                 _ => "",
@@ -64,11 +74,20 @@ impl RepairArgs {
         let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| name_of(&cluster, node)).collect();
         let away: Vec<String> = names(&repair.away);
         let full: Vec<String> = names(&repair.full);
+        let damaged: Vec<String> = names(&damaged);
         if self.client.json {
             let Repair { compared, repaired, bytes, .. } = repair;
-            output::json(&RepairJson { compared, repaired, bytes, seconds, away: &away, full: &full })?;
+            output::json(&RepairJson {
+                compared,
+                repaired,
+                bytes,
+                seconds,
+                away: &away,
+                full: &full,
+                damaged: &damaged,
+            })?;
         } else {
-            output::line(&text(&cluster, &repair, seconds))?;
+            output::line(&text(&cluster, &repair, seconds, !damaged.is_empty()))?;
         }
         if !away.is_empty() && !self.client.json {
             output::note(&format!(
@@ -76,22 +95,46 @@ impl RepairArgs {
                 away.join(", ")
             ));
         }
-        if full.is_empty() {
+        let line = if !full.is_empty() {
+            format!(
+                "the disk of {} is full; free some space, and anti-entropy completes the repair",
+                full.join(", ")
+            )
+        } else if !damaged.is_empty() {
+            format!(
+                "damaged keys remain on {}; `anser cluster status` shows what they wait for",
+                damaged.join(", ")
+            )
+        } else {
             return Ok(());
-        }
-        let line = format!(
-            "the disk of {} is full; free some space, and anti-entropy completes the repair",
-            full.join(", ")
-        );
+        };
         Err(Failure::new(FailureKind::Unavailable, line).at("repair"))
     }
 }
 
-fn text(cluster: &ClusterReply, repair: &Repair, seconds: f64) -> String {
+/// Runs the repair. Also returns the members whose holes keep it incomplete.
+async fn run_pass(
+    watch: HoleWatch<'_>,
+    show: impl Fn(&Repair),
+) -> Result<(Repair, BTreeSet<NodeId>), RepairError> {
+    let latest = RefCell::new(Repair::default());
+    let on_progress = |repair: &Repair| {
+        show(repair);
+        latest.replace(repair.clone());
+    };
+    let repair = tokio::select! {
+        repair = watch.client.repair(watch.keyspace, on_progress) => repair?,
+        damaged = watch.until_blocked(&latest) => return Ok((latest.take(), damaged)),
+    };
+    Ok((repair, watch.until_filled().await))
+}
+
+fn text(cluster: &ClusterReply, repair: &Repair, seconds: f64, has_holes: bool) -> String {
     if repair.compared == 0 && !repair.away.is_empty() {
         return "no replicas could be compared".to_owned();
     }
     let found = match repair.repaired {
+        0 if has_holes => "some lack damaged keys".to_owned(),
         0 => "all were in sync".to_owned(),
         keys => format!("repaired {keys} keys ({} bytes)", repair.bytes),
     };

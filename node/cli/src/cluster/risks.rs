@@ -1,5 +1,5 @@
 //! What threatens the cluster's data, for `cluster status` and `cluster ring`: replicas that are not live,
-//! blockers, coming removals, partial cuts, and the members' risk reports.
+//! blockers, coming removals, partial cuts, disk damage, and the members' risk reports.
 
 use super::{blockers, removals};
 use crate::output::name_of;
@@ -7,7 +7,7 @@ use anser_client::ring::{Blocker, Ring};
 use anser_client::{Client, ClusterReply};
 use anser_model::NodeId;
 use anser_model::ring::LiveReplicas;
-use anser_node::runtime::{MemberRisks, PartialCuts, Risk, RiskContext};
+use anser_node::runtime::{DiskDamage, MemberRisks, PartialCuts, Risk, RiskContext};
 use anser_proto::gossip::PeerState;
 use anser_proto::risk::ComingRemoval;
 use serde::Serialize;
@@ -24,6 +24,8 @@ pub(super) struct Risks {
     pub cuts: Option<PartialCuts>,
     /// `None` if no node reports them.
     pub removals: Option<Vec<ComingRemoval>>,
+    /// `None` if no node reports it.
+    pub damage: Option<DiskDamage>,
 }
 
 /// The partitions of the keyspaces that share a replication setting.
@@ -38,11 +40,12 @@ pub(super) struct LiveReplicasJson {
 
 impl Risks {
     pub async fn find(client: &Client, cluster: &ClusterReply, ring: &Ring) -> Risks {
-        let (mut blockers, reply, cuts, removals) = tokio::join!(
+        let (mut blockers, reply, cuts, removals, damage) = tokio::join!(
             blockers::find(client, cluster, ring),
             client.risks(cluster),
             client.cuts(cluster),
-            client.removals(cluster)
+            client.removals(cluster),
+            client.damage(cluster)
         );
         blockers.extend(reply.iter().flat_map(|reply| reply.held_healing.clone()).map(Blocker::HealingHeld));
         blockers.extend(removals.iter().flatten().filter_map(removals::blocker));
@@ -65,12 +68,20 @@ impl Risks {
         };
         let cuts =
             cuts.map(|cuts| PartialCuts::new(cuts.iter().map(|(node, report)| (node, report)), live_name));
+        let damage = damage.map(|reports| {
+            DiskDamage::new(
+                reports.iter().map(|(node, report)| (node, report)),
+                |node| name_of(cluster, node),
+                |id| ring.keyspace_name(id).map(ToString::to_string),
+            )
+        });
         Risks {
             live_replicas: live_replicas.into_iter().map(Into::into).collect(),
             blockers,
             members,
             cuts,
             removals,
+            damage,
         }
     }
 
@@ -88,7 +99,8 @@ impl Risks {
     /// The risks that the members report.
     pub fn reported(&self) -> Option<Vec<Risk>> {
         let cut = self.cuts.as_ref().and_then(PartialCuts::risk);
-        self.members.as_ref().map(|members| Risk::list(members.values()).into_iter().chain(cut).collect())
+        let damage = self.damage.iter().flat_map(DiskDamage::risks);
+        Some(damage.chain(Risk::list(self.members.as_ref()?.values())).chain(cut).collect())
     }
 }
 

@@ -17,8 +17,9 @@ use anser_node::runtime::{MAJORITY_CLOCK, describe_clock_skew};
 REPLICAS counts partition replicas over all keyspaces; keyspaces with the same replication setting
 share replica sets and count once. Lines that begin with `blocked:` report why a topology change
 cannot finish, or why a dead member is not replaced, and how to proceed. Further lines show partitions
-that lack live replicas, corruption, lost pages, a paused tombstone GC, the age of the last scrub,
-live members that cannot connect to each other, and the auto-join policies.
+that lack live replicas, damaged keys and what they wait for, quarantined directories, lost pages,
+a paused tombstone GC, the age of the last scrub, live members that cannot connect to each other,
+and the auto-join policies.
 
 With several data centres, a second table shows how far each is behind each PEER, and its traffic
 with that PEER: over the last ten seconds, and since its nodes started.

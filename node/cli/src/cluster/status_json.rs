@@ -10,7 +10,7 @@ use crate::output::name_of;
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{ClusterReply, DataCentre, Differences, MemberView};
 use anser_model::NodeId;
-use anser_node::runtime::{MemberRisks, PartialCuts, Risk};
+use anser_node::runtime::{DiskDamage, MemberRisks, PartialCuts, Risk};
 use anser_proto::risk::ComingRemoval;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -40,6 +40,8 @@ pub struct StatusJson {
     cuts: Option<PartialCuts>,
     /// The members that will be removed unless they return; `None` if no node reports them.
     removals: Option<Vec<ComingRemoval>>,
+    /// The open holes and quarantined directories; `None` if no node reports them.
+    damage: Option<DiskDamage>,
     /// The join policies by data centre; `None` if no node reported them.
     auto_join: Option<Policies>,
 }
@@ -98,6 +100,7 @@ impl StatusJson {
             risks: risks.reported(),
             cuts: risks.cuts.clone(),
             removals: risks.removals.clone(),
+            damage: risks.damage.clone(),
             auto_join: None,
         }
     }

@@ -6,6 +6,7 @@ use anser_model::ring::{HeldHealing, HeldRemoval, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
 use anser_proto::cut::CutReport;
+use anser_proto::damage::DamageReport;
 use anser_proto::gossip::PeerState;
 use anser_proto::join::JoinStatus;
 use anser_proto::risk::RiskReport;
@@ -53,6 +54,8 @@ pub(crate) struct Facts {
     pub(crate) unreachable: Arc<BTreeSet<NodeId>>,
     /// The members that report a partial cut, including this node.
     pub(crate) cuts: Arc<BTreeMap<NodeId, Arc<CutReport>>>,
+    /// The members that report open holes or quarantined directories, including this node.
+    pub(crate) damage: Arc<BTreeMap<NodeId, Arc<DamageReport>>>,
     /// The cluster protocol version, and the version of each peer.
     pub(crate) cluster_version: Option<Version>,
     pub(crate) peer_versions: BTreeMap<NodeId, Version>,

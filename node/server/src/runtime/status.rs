@@ -2,6 +2,7 @@
 
 pub(super) mod console;
 pub(super) mod cuts;
+pub(super) mod damage;
 mod gauges;
 mod quorum;
 mod readiness;

@@ -3,6 +3,7 @@
 
 use anser_proto::gossip::Gossip;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Version};
 
 /// The oldest protocol version at which a node may receive a message.
@@ -13,6 +14,7 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::ReadHole(_)) | Body::Replicated(ReplicaReply::HolePage(_)) => {
             Version::SIX
         }
+        Body::Synced(SyncReply::Damage(_)) => Version::SIX,
         _ => Version::OLDEST,
     }
 }

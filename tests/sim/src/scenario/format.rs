@@ -385,9 +385,10 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::ScrubChanged(_)
         | Fact::LostPageRead(_)
         | Fact::CertificatesChecked(_)
-        | Fact::QuarantineChanged(_)
         | Fact::UnreachableChanged(_)
         | Fact::CutsChanged(_)
+        | Fact::DamageChanged(_)
+        | Fact::QuarantineChanged(_)
         | Fact::HintsChanged { .. }
         | Fact::TombstoneGcPaused(_)
         | Fact::HintsRuledOut(_)

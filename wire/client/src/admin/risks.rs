@@ -6,6 +6,7 @@ use anser_model::ring::LiveReplicas;
 use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use anser_proto::cut::CutReport;
+use anser_proto::damage::DamageReport;
 use anser_proto::retry::Attempt;
 use anser_proto::risk::{ComingRemoval, RisksReply};
 use anser_proto::{Capability, Role, Version};
@@ -45,6 +46,17 @@ impl Client {
         let needed = Capability::Confirmations.since();
         match self.ask_member(cluster, needed, Role::Membership, request).await? {
             Outcome::Removals(removals) => Some(removals),
+            _ => None,
+        }
+    }
+
+    /// Like [`Client::risks`], for the members with open holes or quarantined directories. `None` also until
+    /// every member sends such reports. It may change in any release.
+    #[doc(hidden)]
+    pub async fn damage(&self, cluster: &ClusterReply) -> Option<Vec<(NodeId, DamageReport)>> {
+        let needed = Capability::DamageRecovery.since();
+        match self.ask_member(cluster, needed, Role::Syncer, ClientRequest::DescribeDamage).await? {
+            Outcome::Damage(reports) => Some(reports),
             _ => None,
         }
     }

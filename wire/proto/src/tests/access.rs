@@ -160,7 +160,8 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         ClientRequest::DescribeHints => (Role::Hints, SESSIONS),
         ClientRequest::Repair { begin: false, .. }
         | ClientRequest::DescribeRisks
-        | ClientRequest::DescribeCuts => (Role::Syncer, SESSIONS),
+        | ClientRequest::DescribeCuts
+        | ClientRequest::DescribeDamage => (Role::Syncer, SESSIONS),
         ClientRequest::Repair { keyspace: Some(_), .. } => (Role::Syncer, WRITERS),
         ClientRequest::Repair { keyspace: None, .. } => (Role::Syncer, UNRESTRICTED),
         ClientRequest::DescribeRing

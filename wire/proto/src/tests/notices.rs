@@ -4,6 +4,7 @@ use super::samples::node;
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Outcome};
 use crate::cut::CutReport;
+use crate::damage::{DamageCause, DamageReport, HoleState, HoleWait, KeyspaceDamage};
 use crate::frame::LANE_FRAME_BYTES_MAX;
 use crate::risk::{
     CertificateRisks, CorruptionReport, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply,
@@ -34,6 +35,7 @@ pub(super) fn samples() -> Vec<Body> {
     let cut = CutReport { unreachable: vec![node(3)] };
     let cuts = Outcome::Cuts(vec![(node(1), cut.clone())]);
     let removals = Outcome::Removals(vec![coming_removal()]);
+    let damage = Outcome::Damage(vec![(node(1), damage_report())]);
     vec![
         Body::Synced(SyncReply::BacklogArriving),
         notice(vec![PartitionId(1), PartitionId(300)]),
@@ -45,7 +47,23 @@ pub(super) fn samples() -> Vec<Body> {
         Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: cuts }),
         Body::Client(ClientRequest::DescribeRemovals),
         Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: removals }),
+        Body::Synced(SyncReply::Damage(Box::new(damage_report()))),
+        Body::Client(ClientRequest::DescribeDamage),
+        Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: damage }),
     ]
+}
+
+fn damage_report() -> DamageReport {
+    let wait =
+        HoleWait { state: HoleState::WaitsForAcceptLoss, down: [node(2)].into(), damaged: [node(3)].into() };
+    let entry = KeyspaceDamage {
+        keyspace: KeyspaceId(9),
+        cause: DamageCause::UnknownLogKeys,
+        keys: 5,
+        ranges: 6,
+        wait,
+    };
+    DamageReport { holes: vec![entry], is_truncated: false, quarantined: vec!["/d".into()] }
 }
 
 fn risk_report() -> RiskReport {
@@ -79,4 +97,17 @@ fn largest_condition_fits_the_control_lane() {
     let largest = notice(vec![PartitionId(u16::MAX); LISTED_PARTITIONS_MAX]);
     let mut buffer = vec![0; LANE_FRAME_BYTES_MAX / 2];
     assert!(postcard::to_slice(&largest, &mut buffer).is_ok());
+}
+
+#[test]
+fn largest_damage_report_fits_the_control_lane() {
+    let mut report = damage_report();
+    report.holes[0].wait.down = (0..200).map(node).collect();
+    report.holes[0].wait.damaged = (0..200).map(node).collect();
+    report.holes = vec![report.holes[0].clone(); 200];
+    report.quarantined = vec!["é".repeat(2000) + "1"; 200];
+    report.truncate();
+    assert!(report.is_truncated && report.quarantined[0].ends_with("é1"));
+    let mut buffer = vec![0; LANE_FRAME_BYTES_MAX / 2];
+    assert!(postcard::to_slice(&report, &mut buffer).is_ok());
 }

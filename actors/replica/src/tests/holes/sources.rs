@@ -8,6 +8,7 @@ use anser_machine::AcceptedLoss;
 use anser_model::KeyspaceName;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{Keyspace, Move, MoveProgress};
+use anser_proto::damage::{HoleState, HoleWait};
 use std::collections::BTreeSet;
 
 fn partial(entries: Vec<PageEntry>, more: Option<PageKey>) -> Body {
@@ -161,6 +162,20 @@ fn an_interrupted_read_is_not_resumed_behind_a_hole() {
 }
 
 #[test]
+fn a_hole_with_a_silent_source_waits_for_that_node_and_not_for_an_operator() {
+    let mut node = with_hole();
+    assert!(node.bench.summary.hole_waits.is_empty());
+    for _ in 0..60 {
+        node.fetch_except(|asked: &Envelope| asked.to.node == member(2).node);
+        node.bench.run_until_idle();
+        node.bench.pass_ms(1000);
+    }
+    let down = [member(2).node].into();
+    let wait = HoleWait { state: HoleState::WaitsForNodes, down, ..HoleWait::default() };
+    assert_eq!(node.bench.summary.hole_waits.values().next(), Some(&wait));
+}
+
+#[test]
 fn overlapping_holes_wait_and_alert_until_the_loss_is_accepted() {
     let mut node = with_hole();
     let partitions = node.bench.summary.hole_partitions.clone();
@@ -174,6 +189,9 @@ fn overlapping_holes_wait_and_alert_until_the_loss_is_accepted() {
     };
     (0..15).for_each(|_| answer_with_holes(&mut node, &[]));
     assert_eq!((&node.bench.summary.stuck_holes, node.bench.summary.waiting), (&partitions, 0));
+    let damaged = [member(2).node].into();
+    let wait = HoleWait { state: HoleState::WaitsForAcceptLoss, damaged, ..HoleWait::default() };
+    assert_eq!(node.bench.summary.hole_waits.values().next(), Some(&wait));
     assert_eq!(node.get("k0"), Err(Refusal::NotServing));
 
     // Only node 2 has the newest version, outside its own hole.

@@ -22,8 +22,13 @@ fn blocks_rebuild(facts: &Facts, quarantined: &[PathBuf]) -> bool {
     !quarantined.is_empty() && joining > alone && facts.space.level != SpaceLevel::Enough
 }
 
+/// The paths as text.
+pub(crate) fn displayed(paths: &[PathBuf]) -> Vec<String> {
+    paths.iter().map(|path| path.display().to_string()).collect()
+}
+
 fn list(paths: &[PathBuf]) -> String {
-    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
+    displayed(paths).join(", ")
 }
 
 /// The end of a message about a lack of disk space; empty without quarantined directories.
@@ -47,16 +52,19 @@ pub(crate) fn no_cluster_reason(quarantined: &[PathBuf]) -> String {
     )
 }
 
-/// Records the gauge for one scrape. Its label lets an alert name the directories.
+/// Records the gauges for one scrape. Their label lets an alert name the directories.
 pub(crate) fn record_gauge(facts: &Facts, quarantined: &[PathBuf]) {
     let is_blocked = u8::from(blocks_rebuild(facts, quarantined));
     metrics::gauge!("anser_quarantine_blocks_rebuild", "directories" => list(quarantined))
         .set(f64::from(is_blocked));
+    metrics::gauge!("anser_quarantined_directories", "directories" => list(quarantined))
+        .set(quarantined.len() as f64);
 }
 
 /// Keeps `known` current, and logs what the directories block, until none is left. Only a start adds one.
 pub(crate) async fn watch(data_dir: PathBuf, known: Sender<Vec<PathBuf>>, switchboard: Arc<Switchboard>) {
     let warnings = LogLimiter::default();
+    let mut published: Vec<PathBuf> = Vec::new();
     while !known.borrow().is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;
         let dir = data_dir.clone();
@@ -69,11 +77,11 @@ pub(crate) async fn watch(data_dir: PathBuf, known: Sender<Vec<PathBuf>>, switch
         if facts.record.is_none() && !quarantined.is_empty() && warnings.admit("cluster").is_some() {
             tracing::warn!("{}", no_cluster_reason(&quarantined));
         }
-        if *known.borrow() != quarantined {
-            let paths = quarantined.iter().map(|path| path.display().to_string()).collect();
-            switchboard.publish(Fact::QuarantineChanged(paths));
-            known.send_replace(quarantined);
+        if quarantined != published {
+            switchboard.publish(Fact::QuarantineChanged(displayed(&quarantined).into()));
+            published.clone_from(&quarantined);
         }
+        known.send_replace(quarantined);
     }
 }
 

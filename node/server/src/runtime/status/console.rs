@@ -7,6 +7,7 @@ mod health;
 mod survey;
 
 use super::cuts::PartialCuts;
+use super::damage::DiskDamage;
 use super::risks::{MemberRisks, Risk, RiskContext};
 use crate::metrics::{NodeMeter, PeerRepair, RebalancingProgress};
 use crate::runtime::facts::Facts;
@@ -71,6 +72,9 @@ impl ClusterOverview {
         let live_name =
             |node: &NodeId| (*node == me || facts.is_live_member(node)).then(|| facts.name_of(node));
         let cuts = PartialCuts::new(facts.cuts.iter().map(|(node, report)| (node, &**report)), live_name);
+        let damage = facts.damage.iter().map(|(node, report)| (node, &**report));
+        let damage = DiskDamage::new(damage, context.member, context.keyspace);
+        let lines = damage.risks().into_iter().chain(Risk::list(risks.values())).chain(cuts.risk());
         Some(json!({
             "name": record.cluster_name,
             "ring_version": record.ring_version.0,
@@ -83,7 +87,7 @@ impl ClusterOverview {
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
             "blockers": blockers.collect::<Vec<_>>(),
             "clock_skews": skews.collect::<Vec<_>>(),
-            "risks": Risk::list(risks.values()).into_iter().chain(cuts.risk()).collect::<Vec<_>>(),
+            "risks": lines.collect::<Vec<_>>(),
         }))
     }
 

@@ -252,7 +252,7 @@ fn gc_pause(members: &[&MemberRisks], cause: GcPauseCause) -> Option<Risk> {
 }
 
 /// The distinct names in order, up to a limit. `None` if there are none.
-fn names<'a>(all: impl Iterator<Item = &'a String>) -> Option<String> {
+pub(super) fn names<'a>(all: impl Iterator<Item = &'a String>) -> Option<String> {
     let all: BTreeSet<&str> = all.map(String::as_str).collect();
     let shown: Vec<&str> = all.iter().copied().take(NAMES_MAX).collect();
     match all.len() - shown.len() {

@@ -24,6 +24,12 @@ pub(super) fn check(me: NodeId, record: &Record, facts: &Facts) -> Result<(), St
             return Err(format!("{}, which shares partitions with this node, {flaw}", facts.name_of(&node)));
         }
     }
+    // A partner may have the same damage without knowing it, until the fill reads its keys.
+    if facts.copies.values().any(|shard| !shard.open_holes.is_empty()) {
+        return Err(
+            "this node is restoring corrupt keys; `anser cluster status` shows what they wait for".to_owned()
+        );
+    }
     let others = record.voters.iter().filter(|voter| voter.node != me);
     let remaining = others.filter(|voter| absence(facts, &voter.node).is_none()).count();
     if remaining <= record.voters.len() / 2 {
@@ -77,7 +83,9 @@ fn damage(facts: &Facts, node: &NodeId) -> Option<&'static str> {
         return Some("refuses writes, because its disk is full");
     }
     let has_holes = facts.risks.get(node).is_some_and(|report| report.corruption.holes > 0);
-    has_holes.then_some("is restoring corrupt keys")
+    // The damage report arrives sooner, but only from protocol 6.
+    let has_open_holes = facts.damage.get(node).is_some_and(|report| !report.holes.is_empty());
+    (has_holes || has_open_holes).then_some("is restoring corrupt keys")
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The health checks and status documents behind the HTTP endpoints.
 
 use super::console::ClusterOverview;
+use super::damage::DiskDamage;
 use super::gauges;
 use super::quorum;
 use super::readiness::{check_replicas, unknown_cluster};
@@ -131,12 +132,17 @@ impl StatusSource for NodeView {
         let serves = facts.directory == Some(DirectoryTrust::Current);
         let serving = if serves { serving } else { 0 };
         let is_read_only = self.switchboard.opened_disk().is_some_and(|disk| disk.is_read_only());
+        let quarantined = quarantine::displayed(&self.quarantined.borrow());
+        let damage = DiskDamage::of_node(self.me, &facts, &quarantined);
+        let mut warnings = warnings::list(self.me, &facts, is_read_only);
+        warnings.extend(damage.risks().into_iter().map(|risk| risk.message));
         json!({
-            "warnings": warnings::list(self.me, &facts, is_read_only),
+            "warnings": warnings,
+            "damage": damage,
             "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": facts.gone().0 },
             "forgetting_waits_for": facts.gc_waits_for(),
             "waiting": StalledRebuild::of(&facts).map(|awaited| awaited.to_json()),
-            "set_aside": self.quarantined.borrow().iter().map(|quarantined| quarantined.display().to_string()).collect::<Vec<_>>(),
+            "set_aside": quarantined,
         })
     }
 
@@ -223,7 +229,9 @@ impl StatusSource for NodeView {
 
     fn record_ring_metrics(&self) {
         gauges::record_per_peer(self.switchboard.peers());
-        quarantine::record_gauge(&self.switchboard.peers().facts(), &self.quarantined.borrow());
+        let facts = self.switchboard.peers().facts();
+        quarantine::record_gauge(&facts, &self.quarantined.borrow());
+        DiskDamage::of_node(self.me, &facts, &[]).record_gauges();
         self.switchboard.meter().record_ring_series();
         self.overview.record_metrics(&self.switchboard);
     }

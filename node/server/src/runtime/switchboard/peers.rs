@@ -107,6 +107,7 @@ impl NetworkFacts {
             Fact::RisksChanged(reports) => facts.risks = reports.clone(),
             Fact::UnreachableChanged(nodes) => facts.unreachable = nodes.clone(),
             Fact::CutsChanged(reports) => facts.cuts = reports.clone(),
+            Fact::DamageChanged(reports) => facts.damage = reports.clone(),
             Fact::PeerProtocol { node, version } => {
                 facts.peer_versions.insert(*node, *version);
             }

@@ -1,12 +1,13 @@
 //! Each reason for which a node must keep running.
 
 use super::*;
-use anser_machine::PeerView;
+use anser_machine::{HoleCause, HoleReport, PeerView, ReplicaSummary, damage_report};
+use anser_model::merkle::TreeId;
 use anser_model::ring::{
     Change, ChangeId, ClusterSpec, DcName, MoveProgress, NodeName, Properties, Replicas, RosterEntry, Weight,
     ZoneName,
 };
-use anser_model::{ClusterId, DirectoryId, KeyspaceName, Member};
+use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member};
 use anser_proto::risk::{CorruptionReport, RiskReport};
 use anser_proto::sync::MemberCondition;
 use std::sync::Arc;
@@ -109,4 +110,18 @@ fn holder_of_an_only_replica_may_not_stop() {
     let properties = Properties { replicas: Some(Replicas::PerDc(1)), ..Properties::default() };
     let record = cluster(3).next(ChangeId(1), &Change::CreateKeyspace { name, properties }).unwrap().unwrap();
     assert!(verdict(&facts(&record, &[])).contains("the only replica of some partitions of keyspace cache"));
+}
+
+#[test]
+fn node_may_not_stop_while_it_or_a_partner_has_an_open_hole() {
+    let healthy = || facts(&cluster(3), &[]);
+    let tree = TreeId { partition: PartitionId(0), keyspace: KeyspaceId(1) };
+    let open_holes = vec![HoleReport { tree, cause: HoleCause::Table, keys: Some(1) }];
+    let shard = Arc::new(ReplicaSummary { open_holes, ..ReplicaSummary::default() });
+    let damaged = Facts { copies: [(0, shard)].into(), ..healthy() };
+    assert!(verdict(&damaged).starts_with("this node is restoring corrupt keys"));
+
+    let beside = |report| Facts { damage: Arc::new([(node(1), Arc::new(report))].into()), ..healthy() };
+    assert!(verdict(&beside(damage_report(&damaged.copies, false, &[]))).starts_with("n1, which shares"));
+    assert_eq!(verdict(&beside(damage_report(&healthy().copies, false, &["/d".to_owned()]))), "safe");
 }
