@@ -644,6 +644,47 @@ tests:
               summary: "2 partitions on n1 have corrupt key ranges that lack enough intact sources"
               what_to_do: "Start the nodes that are down. If the other replicas are damaged too, see `anser cluster accept-loss`."
 
+  - name: damaged keys are named while they wait, but not while they are filled
+    interval: 1m
+    input_series:
+      - {series: 'anser_hole_keys{job="anser", instance="n1", keyspace="bank", cause="table", state="waits_for_nodes", sources="down: n2"}', values: '7x5 stale'}
+      - {series: 'anser_hole_ranges{job="anser", instance="n1", keyspace="bank", cause="table", state="waits_for_nodes", sources="down: n2"}', values: '0x5 stale'}
+      - {series: 'anser_hole_keys{job="anser", instance="n3", keyspace="solo", cause="read_error", state="waits_for_accept_loss"}', values: '0x5 stale'}
+      - {series: 'anser_hole_ranges{job="anser", instance="n3", keyspace="solo", cause="read_error", state="waits_for_accept_loss"}', values: '1x5 stale'}
+      - {series: 'anser_hole_keys{job="anser", instance="n4", keyspace="bank", cause="log_record", state="filling"}', values: '3x5 stale'}
+      - {series: 'anser_hole_ranges{job="anser", instance="n4", keyspace="bank", cause="log_record", state="filling"}', values: '0x5 stale'}
+      - {series: 'anser_hole_keys{job="anser", instance="n5"}', values: '0x5 stale'}
+      - {series: 'anser_hole_ranges{job="anser", instance="n5"}', values: '0x5 stale'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: AnserDamagedKeysWait}
+      - {eval_time: 8m, alertname: AnserDamagedKeysWait}
+      - eval_time: 4m
+        alertname: AnserDamagedKeysWait
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser, keyspace: bank, cause: table, state: waits_for_nodes, sources: "down: n2"}
+            exp_annotations:
+              summary: "n1 refuses up to 7 known keys of keyspace bank (table): waits_for_nodes (down: n2)"
+              what_to_do: "For waits_for_nodes, start the nodes that are down. For waits_for_space, free disk space. For waits_for_accept_loss, see `anser cluster accept-loss` and deploy/docs/recovery.md."
+          - exp_labels: {severity: ticket, instance: n3, job: anser, keyspace: solo, cause: read_error, state: waits_for_accept_loss}
+            exp_annotations:
+              summary: "n3 refuses key ranges of keyspace solo (read_error): waits_for_accept_loss"
+              what_to_do: "For waits_for_nodes, start the nodes that are down. For waits_for_space, free disk space. For waits_for_accept_loss, see `anser cluster accept-loss` and deploy/docs/recovery.md."
+
+  - name: a quarantined directory is named until it is deleted
+    interval: 1m
+    input_series:
+      - {series: 'anser_quarantined_directories{job="anser", instance="n1", directories="/data.aside-1"}', values: '1x5 stale'}
+      - {series: 'anser_quarantined_directories{job="anser", instance="n2"}', values: '0x10'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: AnserDirectoryQuarantined}
+      - eval_time: 4m
+        alertname: AnserDirectoryQuarantined
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser, directories: /data.aside-1}
+            exp_annotations:
+              summary: "n1 has quarantined /data.aside-1"
+              what_to_do: "Delete each directory once the node is rebuilt. If it may have the only copy of some data, run `anser store salvage` first. See deploy/docs/salvage.md."
+
   - name: a scrub that is more than a day late alerts
     interval: 1m
     input_series:

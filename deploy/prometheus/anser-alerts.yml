@@ -167,6 +167,24 @@ groups:
           summary: "{{ $value }} partitions on {{ $labels.instance }} have corrupt key ranges that lack enough intact sources"
           what_to_do: "Start the nodes that are down. If the other replicas are damaged too, see `anser cluster accept-loss`."
 
+      # This adds the details to the page above. Its labels change with the sources, which restarts its timer.
+      - alert: AnserDamagedKeysWait
+        expr: >-
+          anser_hole_keys{job="anser", state!="filling"}
+          and (anser_hole_keys{job="anser"} + anser_hole_ranges{job="anser"} > 0)
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ if gt $value 0.0 }}up to {{ $value | humanize }} known keys{{ else }}key ranges{{ end }} of keyspace {{ $labels.keyspace }} ({{ $labels.cause }}): {{ $labels.state }}{{ with $labels.sources }} ({{ . }}){{ end }}"
+          what_to_do: "For waits_for_nodes, start the nodes that are down. For waits_for_space, free disk space. For waits_for_accept_loss, see `anser cluster accept-loss` and deploy/docs/recovery.md."
+
+      - alert: AnserDirectoryQuarantined
+        expr: anser_quarantined_directories{job="anser"} > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has quarantined {{ $labels.directories }}"
+          what_to_do: "Delete each directory once the node is rebuilt. If it may have the only copy of some data, run `anser store salvage` first. See deploy/docs/salvage.md."
+
       - alert: AnserScrubOverdue
         expr: anser_scrub_late_seconds{job="anser"} > 86400
         labels: {severity: ticket}
