@@ -33,7 +33,6 @@ enum Topic {
     Join,
     HeldEntry,
     DiskSpace,
-    Quarantine,
     Directory,
     Serving(u32),
     Replicas(u32),
