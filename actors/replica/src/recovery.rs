@@ -155,7 +155,6 @@ impl Recovery {
         for record in records {
             if let Some(loss) = LossRecord::decode(&record.bytes) {
                 self.lost_records.on_loss(loss);
-                self.lost_records.is_end_lost |= record.bytes == LossRecord::unknown_end();
                 continue;
             }
             let index = |key: &StoreKey, state: &Bytes| {

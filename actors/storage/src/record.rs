@@ -110,16 +110,14 @@ pub(crate) fn tree_in(bytes: &[u8]) -> Option<TreeId> {
     tree_of(reader.length_prefixed()?).map(|(tree, _)| tree)
 }
 
-/// The key of a record or a loss record, without verifying the rest.
-pub(crate) fn hashed_key_in(bytes: &[u8]) -> Option<HashedKey> {
+/// The loss record that would replace a record, which is not verified. A loss record replaces itself.
+pub(crate) fn loss_of(bytes: &[u8]) -> LossRecord {
     let mut reader = ByteReader::new(bytes);
-    if matches!(reader.byte()?, KIND_FIRST | KIND_NEXT) {
-        return HashedKey::of(reader.length_prefixed()?);
-    }
-    match LossRecord::decode(bytes)? {
-        LossRecord::Key(key) => Some(key),
-        LossRecord::UnknownKeys => None,
-    }
+    let loss = match reader.byte() {
+        Some(KIND_FIRST | KIND_NEXT) => reader.length_prefixed().and_then(HashedKey::of).map(LossRecord::Key),
+        _ => LossRecord::decode(bytes),
+    };
+    loss.unwrap_or(LossRecord::UnknownKeys)
 }
 
 /// A record's encoded state, without verifying the checksum. It suits only records that were never stored.
@@ -177,8 +175,8 @@ mod tests {
     #[test]
     fn unknown_end_matches_golden_bytes() {
         let golden = b"\x06\xb9\xb4\xdc\x74";
-        assert_eq!(LossRecord::unknown_end().as_ref(), golden);
-        assert_eq!(LossRecord::decode(golden), Some(LossRecord::UnknownKeys));
+        assert_eq!(LossRecord::UnknownEnd.encode().as_ref(), golden);
+        assert_eq!(LossRecord::decode(golden), Some(LossRecord::UnknownEnd));
     }
 
     #[test]

@@ -47,8 +47,9 @@ impl LostRecords {
     pub fn on_loss(&mut self, loss: LossRecord) {
         match loss {
             LossRecord::Key(key) => _ = self.keys.insert(key),
-            LossRecord::UnknownKeys => self.has_unknown_keys = true,
+            LossRecord::UnknownKeys | LossRecord::UnknownEnd => self.has_unknown_keys = true,
         }
+        self.is_end_lost |= loss == LossRecord::UnknownEnd;
     }
 
     /// A record cannot be replayed, although the log has found it intact. It was damaged before its append.

@@ -40,6 +40,8 @@ pub enum LossRecord {
     Key(HashedKey),
     /// Any number of writes, of any keys of the shard.
     UnknownKeys,
+    /// Like `UnknownKeys`, but the length of the log is unknown too. Every shard gets this record.
+    UnknownEnd,
 }
 
 impl LossRecord {
@@ -54,15 +56,8 @@ impl LossRecord {
                 out.extend_from_slice(&key.hash.to_le_bytes());
             }
             LossRecord::UnknownKeys => out.push(KIND_UNKNOWN_KEYS),
+            LossRecord::UnknownEnd => out.push(KIND_UNKNOWN_END),
         }
-        put_checksum(&mut out);
-        Bytes::from(out)
-    }
-
-    /// The record that every shard gets if nothing tells how long the log was. It decodes as
-    /// [`LossRecord::UnknownKeys`].
-    pub fn unknown_end() -> Bytes {
-        let mut out = Vec::from([KIND_UNKNOWN_END]);
         put_checksum(&mut out);
         Bytes::from(out)
     }
@@ -74,11 +69,13 @@ impl LossRecord {
             return None;
         }
         let mut reader = ByteReader::new(checked(bytes)?);
-        let record = if reader.byte()? == KIND_LOST_KEY {
-            let prefix = reader.length_prefixed()?.try_into().ok()?;
-            LossRecord::Key(HashedKey { prefix, hash: reader.u64()? })
-        } else {
-            LossRecord::UnknownKeys
+        let record = match reader.byte()? {
+            KIND_LOST_KEY => {
+                let prefix = reader.length_prefixed()?.try_into().ok()?;
+                LossRecord::Key(HashedKey { prefix, hash: reader.u64()? })
+            }
+            KIND_UNKNOWN_END => LossRecord::UnknownEnd,
+            _ => LossRecord::UnknownKeys,
         };
         reader.rest().is_empty().then_some(record)
     }

@@ -29,7 +29,7 @@ struct ExpectedRecord {
 fn describe(record: Option<&LogRecord>) -> String {
     let Some(record) = record else { return "the end of the log".to_owned() };
     match LossRecord::decode(&record.bytes) {
-        Some(loss) => format!("the loss of {loss:?} (kind {}) at LSN {}", record.bytes[0], record.lsn.0),
+        Some(loss) => format!("the loss of {loss:?} at LSN {}", record.lsn.0),
         None => format!("{} bytes at LSN {}", record.bytes.len(), record.lsn.0),
     }
 }
@@ -144,7 +144,7 @@ impl LogHistory {
     fn check_shard(&self, log: &WrittenLog, shard: u32, recovered: &[LogRecord]) -> Result<(), String> {
         if self.erased_shards.contains(&shard) {
             if recovered.last().and_then(|last| LossRecord::decode(&last.bytes))
-                == Some(LossRecord::UnknownKeys)
+                == Some(LossRecord::UnknownEnd)
             {
                 return Ok(());
             }

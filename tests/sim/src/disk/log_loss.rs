@@ -40,7 +40,7 @@ pub(super) fn losses_in(records: &BTreeMap<u32, Vec<LogRecord>>, manifest: &Mani
         {
             match LossRecord::decode(&record.bytes) {
                 Some(LossRecord::Key(key)) => _ = loss.keys.insert(key),
-                Some(LossRecord::UnknownKeys) => loss.has_unknown_keys = true,
+                Some(LossRecord::UnknownKeys | LossRecord::UnknownEnd) => loss.has_unknown_keys = true,
                 None if loss.keys.is_empty() => {}
                 None => _ = loss.keys.remove(&key_of(&record.bytes)),
             }

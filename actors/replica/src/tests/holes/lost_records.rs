@@ -113,7 +113,7 @@ fn a_log_without_its_end_does_not_appear_shorter_to_the_peers() {
     (500..510).for_each(|counter| node.overwrite("k0", counter));
     let mut remembered = node.bench.replica.shard.reported_log_length();
     node.lose_log_from(0);
-    node.bench.disk.synced[0].bytes = LossRecord::unknown_end();
+    node.bench.disk.synced[0].bytes = LossRecord::UnknownEnd.encode();
     for _ in 0..2 {
         node.restart();
         assert!(node.bench.grown[0] >= remembered);

@@ -3,7 +3,7 @@
 //! kind.
 
 use super::part::ValuePart;
-use crate::record::HashedKey;
+use crate::record::{HashedKey, LossRecord};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::Lsn;
@@ -14,6 +14,10 @@ const KIND_TRAILER: u8 = 2;
 const KIND_SLOT: u8 = 3;
 const KIND_KEYS: u8 = 4;
 const KIND_GENERATIONS: u8 = 5;
+
+const FLAG_UNKNOWN_KEYS: u8 = 0;
+const FLAG_KEY: u8 = 1;
+const FLAG_UNKNOWN_END: u8 = 2;
 
 /// Each shard's last LSN.
 pub type LogEnds = BTreeMap<u32, u64>;
@@ -42,8 +46,8 @@ pub struct RecordKey {
     pub shard: u32,
     /// The record's position in that shard's log.
     pub lsn: Lsn,
-    /// `None` for a loss of unknown keys. Encoded as a flag, the prefix and the hash (8 bytes).
-    pub key: Option<HashedKey>,
+    /// What replaces the record if it is lost. Encoded as a flag, then a key's prefix and hash (8 bytes).
+    pub loss: LossRecord,
 }
 
 /// The content of a frame.
@@ -164,10 +168,14 @@ fn read_map<K: Ord + TryFrom<u64>>(mut reader: ByteReader<'_>) -> Option<BTreeMa
 fn put_key(out: &mut Vec<u8>, record: &RecordKey) {
     put_varint(out, u64::from(record.shard));
     put_varint(out, record.lsn.0);
-    out.push(u8::from(record.key.is_some()));
-    if let Some(key) = &record.key {
-        out.extend_from_slice(&key.prefix);
-        out.extend_from_slice(&key.hash.to_le_bytes());
+    match &record.loss {
+        LossRecord::UnknownKeys => out.push(FLAG_UNKNOWN_KEYS),
+        LossRecord::UnknownEnd => out.push(FLAG_UNKNOWN_END),
+        LossRecord::Key(key) => {
+            out.push(FLAG_KEY);
+            out.extend_from_slice(&key.prefix);
+            out.extend_from_slice(&key.hash.to_le_bytes());
+        }
     }
 }
 
@@ -176,11 +184,13 @@ fn read_keys(mut reader: ByteReader<'_>) -> Option<Vec<RecordKey>> {
     while !reader.rest().is_empty() {
         let shard = u32::try_from(reader.varint()?).ok()?;
         let lsn = Lsn(reader.varint()?);
-        let key = match reader.byte()? {
-            0 => None,
-            _ => Some(HashedKey { prefix: reader.array()?, hash: reader.u64()? }),
+        let loss = match reader.byte()? {
+            FLAG_UNKNOWN_KEYS => LossRecord::UnknownKeys,
+            FLAG_KEY => LossRecord::Key(HashedKey { prefix: reader.array()?, hash: reader.u64()? }),
+            FLAG_UNKNOWN_END => LossRecord::UnknownEnd,
+            _ => return None,
         };
-        keys.push(RecordKey { shard, lsn, key });
+        keys.push(RecordKey { shard, lsn, loss });
     }
     Some(keys)
 }

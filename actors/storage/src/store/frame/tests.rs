@@ -1,7 +1,7 @@
 //! Tests of the encoding of frames, and of scans of damaged bytes.
 
 use super::*;
-use crate::record::HashedKey;
+use crate::record::{HashedKey, LossRecord};
 use crate::store::protection::SegmentSeals;
 use anser_machine::Lsn;
 
@@ -32,12 +32,19 @@ fn golden(name: &str) -> Vec<u8> {
 #[test]
 fn frames_and_seals_match_golden_bytes() {
     let trailer = PieceTrailer { segment: 7, number: 2, first: 1, is_last: true, durable: [(3, 299)].into() };
-    let known = RecordKey { shard: 3, lsn: Lsn(1), key: Some(HashedKey { prefix: *b"0123456789", hash: 5 }) };
+    let known = RecordKey {
+        shard: 3,
+        lsn: Lsn(1),
+        loss: LossRecord::Key(HashedKey { prefix: *b"0123456789", hash: 5 }),
+    };
     let frames = [
         ("record", record(b"record")),
         ("trailer", Frame::Trailer(trailer)),
         ("slot", Frame::Slot { name: 16, generation: 2, hash: 9, part: ValuePart::of(b"value", 1, 3) }),
-        ("keys", Frame::Keys(vec![known, RecordKey { shard: 3, lsn: Lsn(2), key: None }])),
+        (
+            "keys",
+            Frame::Keys(vec![known, RecordKey { shard: 3, lsn: Lsn(2), loss: LossRecord::UnknownKeys }]),
+        ),
         ("generations", Frame::Generations([(1, 4), (16, 2)].into())),
     ];
     for (name, frame) in frames {
@@ -48,6 +55,14 @@ fn frames_and_seals_match_golden_bytes() {
     let seals = SegmentSeals { ends: [(7, LogEnds::from([(3, 300)]))].into(), unframed: [7].into() };
     assert_eq!(seals.encode(), golden("seals"));
     assert_eq!(SegmentSeals::decode(&golden("seals")), Some(seals));
+}
+
+#[test]
+fn unknown_end_in_the_tail_matches_golden_bytes() {
+    let frame = Frame::Keys(vec![RecordKey { shard: 3, lsn: Lsn(7), loss: LossRecord::UnknownEnd }]);
+    let stored = encoded(&frame, SALT);
+    assert_eq!(stored[HEADER_BYTES..][..4], [4, 3, 7, 2]);
+    assert_eq!(Frame::take(&mut stored.as_slice()), Some(frame));
 }
 
 #[test]

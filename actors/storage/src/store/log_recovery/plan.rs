@@ -6,7 +6,7 @@
 use super::damage::LogDamage;
 use super::slots::SlotValue;
 use super::survey::LogSurvey;
-use crate::record::{HashedKey, LossRecord};
+use crate::record::LossRecord;
 use crate::store::cell::{self, DurableCell};
 use crate::store::frame::{LogEnds, Salt};
 use crate::store::log_files::LogFile;
@@ -168,14 +168,15 @@ impl RecoveryPlan {
         }
         let mut intact = self.records.remove(&shard).unwrap_or_default().into_iter().peekable();
         let mut records = Vec::with_capacity(intact.len());
-        let mut keys: Option<BTreeMap<Lsn, HashedKey>> = None;
+        let mut losses: Option<BTreeMap<Lsn, LossRecord>> = None;
         let mut lost = 0;
         let mut are_keys_known = true;
         let mut loss_at = |lsn: Lsn| {
-            let key = keys.get_or_insert_with(|| keys_of(survey, shard)).get(&lsn).copied();
+            let named = losses.get_or_insert_with(|| losses_of(survey, shard)).get(&lsn);
+            let loss = named.copied().unwrap_or(LossRecord::UnknownKeys);
             lost += 1;
-            are_keys_known &= key.is_some();
-            LogRecord { lsn, bytes: key.map_or(LossRecord::UnknownKeys, LossRecord::Key).encode() }
+            are_keys_known &= matches!(loss, LossRecord::Key(_));
+            LogRecord { lsn, bytes: loss.encode() }
         };
         let mut lsn = Lsn(flushed + 1);
         loop {
@@ -187,7 +188,7 @@ impl RecoveryPlan {
             lsn.0 += 1;
         }
         if is_end_unknown {
-            records.push(LogRecord { bytes: LossRecord::unknown_end(), ..loss_at(lsn) });
+            records.push(LogRecord { bytes: LossRecord::UnknownEnd.encode(), ..loss_at(lsn) });
         }
         if lost > 0 {
             self.report(LogDamage::LostRecords { shard, records: lost, are_keys_known });
@@ -199,8 +200,9 @@ impl RecoveryPlan {
     }
 }
 
-/// The keys that the tail knows of a shard's records.
-fn keys_of(survey: &LogSurvey, shard: u32) -> BTreeMap<Lsn, HashedKey> {
+/// The loss records that the tail has for a shard's LSNs, except those that tell nothing.
+fn losses_of(survey: &LogSurvey, shard: u32) -> BTreeMap<Lsn, LossRecord> {
     let of_shard = survey.keys.iter().filter(|named| named.shard == shard);
-    of_shard.filter_map(|named| Some((named.lsn, named.key?))).collect()
+    let known = of_shard.filter(|named| named.loss != LossRecord::UnknownKeys);
+    known.map(|named| (named.lsn, named.loss)).collect()
 }

@@ -219,7 +219,21 @@ fn end_is_unknown_only_if_both_the_tail_and_the_log_are_damaged() {
     log.files.remove(&LogFile::StartTail);
     assert_eq!(log.planned(), [1, 2, 3, 4, 5].map(written));
     log.trees = Memory::default();
-    assert_eq!(log.restart(), [unknown(), LossRecord::unknown_end()]);
+    assert_eq!(log.restart(), [unknown(), LossRecord::UnknownEnd.encode()]);
+}
+
+#[test]
+fn unknown_end_survives_an_interrupted_start_and_its_own_loss() {
+    let mut log = TestLog::new();
+    log.commit(1..=1);
+    log.restart();
+    log.files.remove(&LogFile::StartTail);
+    log.trees = Memory::default();
+    log.plan().rewrite_tail(&mut log.files).unwrap();
+    let expected = [unknown(), LossRecord::UnknownEnd.encode()];
+    assert_eq!(log.restart(), expected);
+    log.trees = Memory::default();
+    assert_eq!(log.restart(), expected);
 }
 
 #[test]

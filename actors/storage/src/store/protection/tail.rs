@@ -18,7 +18,7 @@ pub(super) fn put_keys<'a>(out: &mut Vec<u8>, salt: Salt, entries: impl Iterator
         let keys = entries.by_ref().take(FRAME_KEYS_MAX).map(|entry| RecordKey {
             shard: entry.shard,
             lsn: entry.lsn,
-            key: record::hashed_key_in(entry.bytes),
+            loss: record::loss_of(entry.bytes),
         });
         Frame::Keys(keys.collect()).put(out, salt);
     }
