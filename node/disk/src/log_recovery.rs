@@ -17,10 +17,9 @@ use super::sled_trees::{LOG, SledConfig, SledTrees, garbage, replacement};
 use super::space::Space;
 use super::store_trees::{SEGMENTS, StoreTrees};
 use super::table_store::TableStore;
-use super::witness::SyncedPositions;
 use anser_storage::store::frame::Salt;
 use anser_storage::store::log_files::{LogFile, find_salt};
-use anser_storage::store::log_recovery::{LogDamage, LogSurvey, RecoveryPlan, RestoredLog};
+use anser_storage::store::log_recovery::{DurablePosition, LogDamage, LogSurvey, RecoveryPlan, RestoredLog};
 use anser_storage::store::{Manifest, StoreError};
 use std::path::Path;
 
@@ -64,14 +63,14 @@ impl<'a> ProtectedLog<'a> {
     pub fn open(
         mut self,
         tables: TableStore,
-        witness: &SyncedPositions,
+        durable: DurablePosition,
         probes: DiskProbes,
         report: &mut dyn FnMut(LogDamage),
     ) -> Result<(StoreTrees, RestoredLog), StoreError> {
         let manifest = tables.manifest()?;
         let segments = SegmentFiles::open_despite_read_errors(self.store.join(SEGMENTS))?;
         self.files.sync_database()?;
-        let mut survey = LogSurvey::read(&mut self.files, self.salt, manifest.clone(), witness.durable())?;
+        let mut survey = LogSurvey::read(&mut self.files, self.salt, manifest.clone(), durable)?;
         self.add_unframed(&mut survey, manifest, segments.bytes())?;
         survey.damage.extend(self.files.unreadable.iter().copied().map(LogDamage::Unreadable));
 

@@ -36,7 +36,9 @@ pub(crate) fn read(dir: &Path, copy: &Path, manifest: Option<&Manifest>) -> Resu
     let mut salvaged = SalvagedLog::default();
     if let Some(salt) = find_salt(&mut files)? {
         let mut known = manifest.cloned().unwrap_or_default();
-        let mut survey = LogSurvey::read(&mut files, salt, known.clone(), witness.durable())?;
+        // The identity may be lost, and one shard suffices to report an unknown end.
+        let durable = witness.durable().with_shards(1);
+        let mut survey = LogSurvey::read(&mut files, salt, known.clone(), durable)?;
         known.segments = survey.unframed_segments();
         if !known.segments.is_empty() {
             for (segment, entry) in replay_copy(&mut files, copy, Some(&known))?.entries {

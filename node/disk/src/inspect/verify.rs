@@ -78,7 +78,9 @@ fn open_trees(
     }
     let Some(log) = ProtectedLog::find(copy)? else { return Ok((StoreTrees::open(copy, config)?, None)) };
     let tables = TableStore::open(copy, config)?;
-    let (trees, restored) = log.open(tables, positions, DiskProbes::default(), &mut |found| {
+    // The identity may be lost, and one shard suffices to report an unknown end.
+    let durable = positions.durable().with_shards(1);
+    let (trees, restored) = log.open(tables, durable, DiskProbes::default(), &mut |found| {
         report(log_damage(found.to_string(), matches!(found, LogDamage::LostRecords { .. })));
     })?;
     Ok((trees, Some(restored)))

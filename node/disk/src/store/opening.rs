@@ -76,8 +76,9 @@ fn open_trees(
     // Recovery discards the records that this manifest calls flushed.
     let manifest = adopt_manifest(&tables, positions)?;
     config.progress.enter(OpenStage::CommitLog { read: 0, segments: manifest.segments.len() });
+    let durable = positions.durable().with_shards(directory.identity.shards);
     let (trees, restored) =
-        log.open(tables, positions, probes, &mut |damage| report_damage(damage.kind(), &damage.to_string()))?;
+        log.open(tables, durable, probes, &mut |damage| report_damage(damage.kind(), &damage.to_string()))?;
     Ok((trees, Some(restored)))
 }
 

@@ -189,6 +189,21 @@ fn tail_is_written_without_a_further_request() {
 }
 
 #[test]
+fn every_shard_learns_that_the_log_the_tail_and_the_witness_are_gone() {
+    let (_guard, dir) = directory();
+    fill(&dir, CommitLog::Sled);
+    fs::remove_dir_all(dir.join("store/tail")).unwrap();
+    for file in ["store/log/db", "witness"] {
+        fs::remove_file(dir.join(file)).unwrap();
+    }
+    let node = open(&dir);
+    for shard in 0..node.opened.shards {
+        assert_eq!(node.recover(shard).1.last().unwrap().bytes, LossRecord::UnknownEnd.encode());
+    }
+    node.close();
+}
+
+#[test]
 fn slot_that_is_gone_in_both_copies_is_refused() {
     let (_guard, dir) = directory();
     let older = fill(&dir, CommitLog::Sled);
@@ -204,7 +219,7 @@ fn recover_and_crash(dir: &Path, free_bytes: u64) -> Result<(), StoreError> {
     let mut log = ProtectedLog::find(&store)?.unwrap();
     log.free_bytes = free_bytes;
     let tables = TableStore::open(&store, table_config(&store))?;
-    log.open(tables, &Witness::peek(dir)?, Default::default(), &mut |_| ()).map(drop)
+    log.open(tables, Witness::peek(dir)?.durable(), Default::default(), &mut |_| ()).map(drop)
 }
 
 #[test]

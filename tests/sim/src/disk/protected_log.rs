@@ -7,6 +7,7 @@ use super::log_loss::{LogLosses, losses_in};
 use super::trees::SimTrees;
 use super::written_log::WrittenLog;
 use super::{Disk, DiskEffects, DiskTask};
+use crate::actor::SHARDS;
 use crate::recorder::Situation;
 use crate::rng::SimRng;
 use anser_proto::Capability;
@@ -106,7 +107,8 @@ impl Disk {
         let written = WrittenLog::read(&self.trees, &manifest);
         let mut files = self.log.files.clone();
         files.insert(LogFile::Database, self.trees.raw_bytes());
-        let mut survey = LogSurvey::read(&mut files, salt, manifest, DurablePosition::default())?;
+        let durable = DurablePosition::default().with_shards(SHARDS);
+        let mut survey = LogSurvey::read(&mut files, salt, manifest, durable)?;
         for segment in survey.unframed_segments() {
             // The records after any corruption count as lost.
             let _ = log::replay(&self.trees, segment, &mut |entry| {

@@ -30,6 +30,16 @@ pub struct DurablePosition {
     pub slots: SlotGenerations,
 }
 
+impl DurablePosition {
+    /// Adds the first `shards` shards. Each then learns of an unknown end, even if no file mentions it.
+    pub fn with_shards(mut self, shards: u32) -> DurablePosition {
+        for shard in 0..shards {
+            raise(&mut self.lsns, shard, 0);
+        }
+        self
+    }
+}
+
 /// Identifies one append of a record. A relocated record has several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct RecordPlace {

@@ -113,7 +113,8 @@ impl TestLog {
         let mut files = self.files.clone();
         files.insert(LogFile::Database, self.database());
         let salt = find_salt(&mut files).unwrap().unwrap();
-        let survey = LogSurvey::read(&mut files, salt, self.manifest.clone(), DurablePosition::default());
+        let durable = DurablePosition::default().with_shards(1);
+        let survey = LogSurvey::read(&mut files, salt, self.manifest.clone(), durable);
         RecoveryPlan::of(survey.unwrap()).unwrap()
     }
 
@@ -234,6 +235,15 @@ fn unknown_end_survives_an_interrupted_start_and_its_own_loss() {
     assert_eq!(log.restart(), expected);
     log.trees = Memory::default();
     assert_eq!(log.restart(), expected);
+}
+
+#[test]
+fn shard_that_no_file_mentions_learns_of_an_unknown_end() {
+    let mut log = TestLog::new();
+    log.commit(1..=2);
+    log.files.remove(&LogFile::StartTail);
+    log.trees = Memory::default();
+    assert_eq!(log.restart(), [LossRecord::UnknownEnd.encode()]);
 }
 
 #[test]
