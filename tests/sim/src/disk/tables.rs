@@ -129,7 +129,7 @@ impl Disk {
         if self.surveys.needs_copies() && self.has_space() {
             return Some(TableStep::RebuildingCopies);
         }
-        let due = self.volumes.due_for_rewrite();
+        let due = self.volumes.due_for_rewrite(&self.surveys.awaiting_repair(&self.manifest));
         if !due.is_empty() && self.has_space() {
             return Some(TableStep::Rewriting(due));
         }
@@ -178,6 +178,9 @@ impl Disk {
         let mut stepped = Ok(false);
         while matches!(stepped, Ok(false)) {
             stepped = rewrite.step(&job, |_| true);
+        }
+        if rewrite.has_new_suspect(&self.volumes.index) {
+            return Ok(());
         }
         match stepped {
             Ok(_) => {}
@@ -246,6 +249,8 @@ impl Disk {
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
             Some(TableStep::ActiveCompaction) => self.step_compaction(outcome)?,
+            // A read has found a suspect since the volumes were chosen, so its survey goes first.
+            Some(TableStep::Rewriting(_)) if !self.volumes.suspects.borrow().is_empty() => {}
             Some(TableStep::Rewriting(replaced)) => {
                 self.rewrite(Rewrite::of_volumes(&self.volumes.index, replaced))?
             }

@@ -122,6 +122,7 @@ mod tests {
     use anser_storage::table::chunk;
     use anser_storage::volume::{Rewrite, VolumeChange};
     use bytes::Bytes;
+    use std::collections::BTreeSet;
 
     const TABLES: u64 = 12;
 
@@ -140,11 +141,19 @@ mod tests {
     }
 
     fn rewrite_damaged(volumes: &mut SimVolumes) {
-        let mut rewrite = Rewrite::of_volumes(&volumes.index, volumes.due_for_rewrite());
+        let mut rewrite = Rewrite::of_volumes(&volumes.index, volumes.due_for_rewrite(&BTreeSet::new()));
         let mut output = volumes.new_output();
         assert!(rewrite.step(&volumes.writing_to(&mut output), |_| true).unwrap());
         let added = volumes.seal(output).unwrap();
         volumes.apply(rewrite.finish(added), |_| true);
+    }
+
+    #[test]
+    fn damaged_volume_is_rewritten_only_after_its_repair() {
+        let mut volumes = filled(&mut SimRng::new(0, "wait"));
+        volumes.reader().check_sizes(|_| Some(0));
+        assert!(volumes.due_for_rewrite(&BTreeSet::from([TableId(0)])).is_empty());
+        assert_eq!(volumes.due_for_rewrite(&BTreeSet::new()).len(), 1);
     }
 
     #[test]

@@ -220,18 +220,20 @@ impl SimVolumes {
         self.lost.iter().any(|(other, _)| *other == table)
     }
 
-    /// The volumes to rewrite next, if there are any.
-    pub fn due_for_rewrite(&self) -> Vec<u64> {
+    /// The volumes to rewrite next, if there are any. Those with a table in `awaiting_repair` stay.
+    pub fn due_for_rewrite(&self, awaiting_repair: &BTreeSet<TableId>) -> Vec<u64> {
         if !self.may_need_rewrite.get() {
             return Vec::new();
         }
         let mut usage = self.index.usage();
-        if !self.immovable.is_empty() {
-            let is_movable = |span: &ChunkSpan| !self.immovable.contains(&span.table);
+        let immovable = &self.immovable | awaiting_repair;
+        if !immovable.is_empty() {
+            let is_movable = |span: &ChunkSpan| !immovable.contains(&span.table);
             usage.retain(|volume| self.index.live_spans(volume.id).iter().all(is_movable));
         }
         let chosen = choose_rewrite(&usage, DiskActivity::Writing, VOLUME_BYTES_MAX);
-        self.may_need_rewrite.set(!chosen.is_empty());
+        // A repair can end the wait without dropping a table.
+        self.may_need_rewrite.set(!chosen.is_empty() || !awaiting_repair.is_empty());
         chosen
     }
 
