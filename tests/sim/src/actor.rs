@@ -16,8 +16,8 @@ use anser_replica::Replica;
 use anser_syncer::Syncer;
 use std::collections::BTreeMap;
 
-/// The number of shards per node.
-pub(crate) const SHARDS: u32 = 2;
+pub(crate) use crate::disk::SHARDS;
+
 /// Actor indices within a node.
 pub(crate) const MEMBERSHIP: usize = 0;
 pub(crate) const COORDINATOR: usize = 1;

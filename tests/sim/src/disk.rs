@@ -96,6 +96,8 @@ pub struct Health {
 
 /// The index of the first replica actor in a node.
 pub const FIRST_SHARD: usize = 2;
+/// The number of shards per node.
+pub(crate) const SHARDS: u32 = 2;
 
 /// The shard number of a replica actor.
 pub(crate) fn shard_of(actor: usize) -> u32 {

@@ -105,6 +105,11 @@ impl Disk {
         self.log.losses.clear();
     }
 
+    /// Whether the slots have second copies, as they do once the log is protected.
+    pub(crate) fn has_slot_copies(&self) -> bool {
+        self.log.files.keys().any(|file| matches!(file, LogFile::Slot(_)))
+    }
+
     /// Deletes the log database and the tail of a stopped node with this many shards.
     pub(crate) fn erase_log_and_tail(&mut self, shards: u32) {
         self.was_corrupted = true;

@@ -11,7 +11,6 @@ use crate::oracle::Cause;
 use crate::profile::Kind;
 use crate::recorder::{Injected, Situation};
 use crate::rng::SimRng;
-use anser_machine::Lsn;
 
 /// The number of places that a fault tries on each node, until the cluster can heal its damage.
 const ATTEMPTS_MAX: usize = 6;
@@ -104,11 +103,9 @@ fn damage_records(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
 
 /// Deletes a node's log and its tail, which costs all its keys.
 fn erase_log(cluster: &mut Cluster, n: usize) {
-    // Without the witness, a shard that has never flushed may leave no evidence of its records.
-    let have_flushed = (0..SHARDS).all(|shard| cluster.nodes[n].disk.flushed(shard) > Lsn(0));
     let mut gaps = cluster.gaps();
     gaps.extend(cluster.gaps_of_node(n, Cause::Damage));
-    if have_flushed && cluster.oracle.unhealable(&gaps).is_empty() {
+    if cluster.nodes[n].disk.has_slot_copies() && cluster.oracle.unhealable(&gaps).is_empty() {
         cluster.nodes[n].disk.erase_log_and_tail(SHARDS);
         record(cluster, n, Injected::DamagedLog, Some("the whole log and its tail".to_owned()));
     }
