@@ -8,12 +8,10 @@ use super::extents;
 use crate::shard::{LostKeys, Shard, ShardNotice};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{
-    Damage, DamagedPart, DamagedTable, FetchId, HoleCause, Outbox, Repair, StoredTable, TableId,
-};
+use anser_machine::{Damage, DamagedTable, FetchId, HoleCause, Outbox, Repair, StoredTable, TableId};
 use anser_proto::Refusal;
 use anser_proto::replicate::KeySet;
-use anser_storage::{DamageExtent, hash_of_key};
+use anser_storage::DamageExtent;
 
 /// An SSTable with more bad blocks counts as lost entirely, which bounds the status slot.
 const BAD_BLOCKS_MAX: usize = 256;
@@ -34,22 +32,15 @@ pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outb
     let mut parts = Vec::new();
     for damage in damage {
         let Some(extent) = shard.engine.extent_of(damage) else { continue };
-        let is_by_key = shard.recovers_by_key && !extent.table.is_index_lost;
-        match &damage.part {
+        match extent.keys.clone().filter(|_| shard.recovers_by_key) {
             _ if shard.status.holes.includes(&extent.table) => {}
-            DamagedPart::Block(_) if is_by_key => {
-                is_recorded = false;
-                if extents::of_damage(shard, &extent, &KeySet::all()).is_some() {
-                    shard.bad_blocks.add(damage);
-                }
-            }
-            DamagedPart::Value { key, .. } if is_by_key => {
-                parts.push(LostPart { extent, keys: KeySet::from_iter([hash_of_key(key)]) });
-            }
-            _ => parts.push(LostPart { extent, keys: KeySet::all() }),
+            Some(_) if extents::of_damage(shard, &extent, &KeySet::all()).is_none() => is_recorded = false,
+            Some(range) => shard.bad_blocks.add(damage, range),
+            None => parts.push(LostPart { extent, keys: KeySet::all() }),
         }
     }
-    shard.bad_blocks.read_next(&mut shard.ids, out);
+    parts.extend(take_known_parts(shard, out));
+    is_recorded &= !damage.iter().any(|damage| shard.bad_blocks.contains(damage));
     open(shard, parts, out) && is_recorded
 }
 
@@ -60,13 +51,19 @@ pub(crate) fn on_key_hashes(
     hashes: BTreeMap<u32, Vec<u64>>,
     out: &mut Outbox,
 ) {
-    shard.bad_blocks.on_hashes(ticket, hashes);
-    shard.bad_blocks.read_next(&mut shard.ids, out);
+    shard.bad_blocks.on_hashes(ticket, hashes, &shard.engine, &shard.log, &mut shard.ids, out);
+    let parts = take_known_parts(shard, out);
+    open(shard, parts, out);
+}
+
+/// Continues with the waiting bad blocks, and takes those whose holes open now.
+fn take_known_parts(shard: &mut Shard, out: &mut Outbox) -> Vec<LostPart> {
+    shard.bad_blocks.read_next(&shard.engine, &shard.log, &mut shard.ids, out);
     let mut parts = Vec::new();
     for (damage, keys) in shard.bad_blocks.take_batch() {
         parts.extend(shard.engine.extent_of(&damage).map(|extent| LostPart { extent, keys }));
     }
-    open(shard, parts, out);
+    parts
 }
 
 /// Opens the holes of some damage. Returns whether all of it is recorded now.

@@ -27,11 +27,14 @@ pub fn group_unreadable() -> Feedback {
     Feedback::GroupUnreadable { group: 0, damage: FIRST_INDEX }
 }
 
-/// The hashes of the keys that a block had before the flip of a bit in its first chunk.
+/// The hashes of a block that is intact or has one flipped bit, as an index copy would list them.
 fn hashes_in(store: &MemoryTables, table: TableId, number: u32) -> Option<(u32, Vec<u64>)> {
-    store.flip_bit(table, number);
-    let content = recovery::read_block(&store.chunks, table, number);
-    store.flip_bit(table, number);
+    let content = recovery::read_block(&store.chunks, table, number).or_else(|_| {
+        store.flip_bit(table, number);
+        let content = recovery::read_block(&store.chunks, table, number);
+        store.flip_bit(table, number);
+        content
+    });
     let entries = block::entries(&content.ok()?).ok()?;
     Some((number, entries.iter().map(|(key, _)| hash_of_key(key)).collect()))
 }

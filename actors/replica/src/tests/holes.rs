@@ -7,6 +7,7 @@ mod histories;
 mod lost_records;
 mod opening;
 mod sources;
+mod superseded;
 mod volumes;
 
 use super::rebuild::page;

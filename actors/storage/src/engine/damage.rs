@@ -8,17 +8,18 @@ use super::Engine;
 use super::tables::OpenTable;
 use crate::compaction::PURGED_STATE;
 use crate::mask::{has_lost_value, masks_of};
-use crate::store_key::StoreKey;
+use crate::store_key::{StoreKey, hash_of_key};
 use crate::table::{BadTable, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{
-    Damage, DamagedPart, DamagedTable, HoleMask, Lsn, PartitionGroup, StoredTable, Superseded, TableId,
+    Damage, DamagedPart, DamagedTable, HoleMask, Lsn, MemtableKey, PartitionGroup, StoredTable, Superseded,
+    TableId,
 };
 use anser_model::PartitionId;
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
-use core::ops::Range;
+use core::ops::{Range, RangeInclusive};
 
 /// The extent of one damaged part.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +55,33 @@ impl Engine {
         let key = key.as_bytes();
         let newest = self.tables.newest_admitting(key)?;
         Some(Damage { sstable: newest.table.id(), part: DamagedPart::Block(newest.table.block_of(key)?) })
+    }
+
+    /// The SSTables that are newer than `sstable`, each with its blocks that may have some of these keys.
+    pub fn newer_blocks(&self, sstable: TableId, keys: &Range<Bytes>) -> Vec<(TableId, RangeInclusive<u32>)> {
+        let Some(older) = self.tables.get(sstable) else { return Vec::new() };
+        let start: &[u8] = &keys.start;
+        let end: &[u8] = &keys.end;
+        let blocks_of = |open: &OpenTable| {
+            let (smallest, greatest) = open.table.range();
+            let first = open.table.block_of(start.max(smallest))?;
+            let last = open.table.block_of(end.min(greatest))?;
+            Some((open.table.id(), first..=last))
+        };
+        let tables = self.tables.in_group(older.group()).iter();
+        tables.filter(|open| open.age() > older.age()).filter_map(blocks_of).collect()
+    }
+
+    /// The hash and the LSN of each memtable entry in a range of keys.
+    pub fn memtable_hashes(&self, keys: &Range<Bytes>) -> Vec<(u64, Lsn)> {
+        let start = MemtableKey::from(keys.start.clone());
+        let frozen = self.flushing.iter().map(|flushing| flushing.frozen.entries.range(&start));
+        let mut hashes = Vec::new();
+        for entries in frozen.chain([self.active.entries().range(&start)]) {
+            let within = entries.take_while(|(key, _)| *key.as_bytes() < keys.end);
+            hashes.extend(within.map(|(key, entry)| (hash_of_key(key.as_bytes()), entry.lsn)));
+        }
+        hashes
     }
 
     /// The damaged SSTables.

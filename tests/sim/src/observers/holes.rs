@@ -95,7 +95,14 @@ impl Holes {
             before.holes.iter().any(|(old_span, old_keys)| old_span == span && keys.is_subset(old_keys))
         };
         let opened = report.holes.iter().filter(|(span, keys)| !is_known(span, keys));
-        writers::observe_holes(view.oracle, n, &opened.map(|(span, _)| span.partition).collect());
+        let mut partitions: BTreeSet<PartitionId> = opened.map(|(span, _)| span.partition).collect();
+        // A hole whose keys are all superseded may differ from an earlier one only in its SSTable.
+        for mask in &report.masks {
+            if !before.masks.iter().any(|old| old.sstable == mask.sstable && old.span == mask.span) {
+                partitions.insert(mask.span.partition);
+            }
+        }
+        writers::observe_holes(view.oracle, n, &partitions);
         follow(view, n, shard, &report, &report.damaged);
         *before = report;
     }

@@ -20,7 +20,8 @@ pub(crate) enum Cause {
     Death,
     /// The data directory was wiped, and the partition is not rebuilt yet.
     Wipe,
-    /// A block or the log is damaged, and no serving shard has a hole for that yet.
+    /// A block or the log is damaged, and no serving shard has a hole for that yet. The gap has all keys of
+    /// a block, although the hole will omit those that are superseded by then.
     Damage,
     /// A block or the log is damaged, and its node has opened a hole for it.
     Hole,
