@@ -115,7 +115,7 @@ fn retired_directory_that_has_lost_its_ring_slot_is_not_taken_for_empty() {
     node.save(SlotName::Ring, Bytes::from_static(b"ring"));
     node.close();
     std::fs::copy(dir.join("witness"), rolled_back.join("witness")).unwrap();
-    let current = Identity::parse(&dir, &std::fs::read_to_string(dir.join("identity")).unwrap()).unwrap();
+    let current = IdentityFiles::read(&dir).identity().unwrap().unwrap();
     Identity { required_version: Version::FOUR, ..current }.replace_in(&rolled_back).unwrap();
     let retired = RetiredDirectory::find(&rolled_back, current.node).unwrap().expect("the format is retired");
     let error = retired.membership_slots().unwrap_err().to_string();

@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn damaged_volume_is_rewritten_only_after_its_repair() {
-        let mut volumes = filled(&mut SimRng::new(0, "wait"));
+        let volumes = filled(&mut SimRng::new(0, "wait"));
         volumes.reader().check_sizes(|_| Some(0));
         assert!(volumes.due_for_rewrite(&BTreeSet::from([TableId(0)])).is_empty());
         assert_eq!(volumes.due_for_rewrite(&BTreeSet::new()).len(), 1);

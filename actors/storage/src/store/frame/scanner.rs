@@ -6,7 +6,6 @@
 
 use super::body::Frame;
 use super::{OVERHEAD_BYTES, SALT_BYTES, Salt, stated_lengths, verified_body};
-use alloc::vec::Vec;
 use memchr::memmem::Finder;
 
 /// The generator polynomial of CRC-32C, with its bits reversed.
