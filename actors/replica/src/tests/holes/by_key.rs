@@ -19,16 +19,17 @@ fn a_bad_block_costs_only_the_keys_with_its_hashes() {
 #[test]
 fn hundreds_of_bad_blocks_make_few_holes_and_hide_no_other_key() {
     let mut node = Node::filled(ring(), SMALL_BYTES).upgraded();
-    (1000..1300).for_each(|number| node.put(&name(number), version(number, 3000)));
+    // The SSTable is sparse, so a block has five of these keys in four chunks.
+    (1000..2500).for_each(|number| node.put(&name(number), version(number, 3000)));
     node.flush();
     let sstable = node.sstables()[1];
-    (0..290).for_each(|block| assert!(node.store().flip_bit(sstable, block)));
+    (0..290).for_each(|block| assert!(node.store().flip_bit(sstable, 4 * block)));
     let found = node.compact(&CompactionInputs::Single(sstable));
     node.bench.own(found);
     node.bench.run_until_idle();
     assert!(node.refused_keys().is_empty());
     assert!((1..=16).contains(&node.bench.summary.holes));
-    assert!(node.bench.disk.status_slot.as_ref().unwrap().len() < 16 * 290);
+    assert!(node.bench.disk.status_slot.as_ref().unwrap().len() < 16 * 5 * 290);
     node.heal();
     node.assert_healed();
 }
