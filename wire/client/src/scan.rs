@@ -1,6 +1,7 @@
 //! Listing the keys of a keyspace, with their values. See [`KeyspaceHandle::scan`] and
 //! [`KeyspaceHandle::range`].
 
+mod by_key;
 mod content;
 mod cursor;
 mod range;
@@ -160,6 +161,10 @@ impl<C: Codec> Scan<C> {
 
     /// Like [`typed`](Self::typed), but returns a collection of over 4 MiB as [`ScanEntry::large`]. Otherwise
     /// such a key is an error that [exceeds a limit](crate::Error::exceeds_limit), after which reading
+    /// continues.
+    ///
+    /// A smaller collection with [lost pages](ScanEntry::has_lost_pages) is returned in the same way.
+    /// Otherwise it is an [`ErrorKind::DataLost`](crate::ErrorKind::DataLost), after which a typed scan
     /// continues.
     pub fn with_large(mut self) -> Self {
         self.allows_large = true;

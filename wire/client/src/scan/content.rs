@@ -7,7 +7,7 @@ use crate::handle::KeyspaceHandle;
 use crate::revision::{Revision, revision_of};
 use crate::types::{LargeCollection, StoredCollection};
 use anser_model::Key;
-use anser_model::operation::{Entry, Kind, Rejection, Summary, Value};
+use anser_model::operation::{COMMAND_BYTES_MAX, Entry, Kind, Rejection, Summary, Value};
 use anser_proto::client::ShownVersion;
 use anser_proto::scan::{KeyContent, ScannedKey};
 use anser_proto::snapshot::WholeContent;
@@ -25,16 +25,23 @@ pub struct ScanEntry<V = Bytes> {
     /// The key's collection, in a [typed](super::Scan::typed) scan. If types were created concurrently, the
     /// first is the one that commands see, and it hides the others and the `versions`.
     pub collections: Vec<StoredCollection>,
-    /// Set instead of `collections` for a collection of over 4 MiB. See
+    /// Set instead of `collections` for a collection of over 4 MiB, or with lost pages. See
     /// [`with_large`](super::Scan::with_large).
     pub large: Option<LargeCollection>,
     revision: Option<Revision>,
+    has_lost_pages: bool,
 }
 
 impl<V> ScanEntry<V> {
     /// The key's revision. `None` in an available keyspace, and with `keys_only`.
     pub fn revision(&self) -> Option<Revision> {
         self.revision
+    }
+
+    /// Whether the collection is in [`large`](Self::large) only because a part of it was lost. A scan does
+    /// not read a collection of over 4 MiB, and so finds no loss there.
+    pub fn has_lost_pages(&self) -> bool {
+        self.has_lost_pages
     }
 }
 
@@ -68,14 +75,7 @@ impl StoredKey {
 
     /// A key of a linearizable keyspace, as a typed scan returns it.
     pub fn of_register(key: Key, content: WholeContent) -> StoredKey {
-        let content = match content {
-            WholeContent::Entry(entry) if entry.value.kind() == Kind::String => {
-                KeyContent::Values(vec![entry.into()])
-            }
-            WholeContent::Entry(entry) => KeyContent::Collection(entry),
-            WholeContent::Large(summary) => KeyContent::Large(summary),
-        };
-        StoredKey::of_content(key, content, true)
+        StoredKey::of_content(key, register_content(content), true)
     }
 
     fn of_content(key: Key, content: KeyContent, is_linearizable: bool) -> StoredKey {
@@ -114,7 +114,14 @@ impl StoredKey {
     fn into_raw_entry(self) -> ScanEntry {
         let StoredKey { key, versions, collections, large, revision } = self;
         let versions = versions.into_iter().map(Version::from).collect();
-        ScanEntry { key, versions, collections, large: large.map(LargeCollection::new), revision }
+        ScanEntry {
+            key,
+            versions,
+            collections,
+            large: large.map(LargeCollection::new),
+            revision,
+            has_lost_pages: false,
+        }
     }
 
     /// Decodes all versions.
@@ -124,12 +131,26 @@ impl StoredKey {
         allows_large: bool,
     ) -> Result<ScanEntry<C::Value>> {
         let StoredKey { key, versions, collections, large, revision } = self;
+        // Nodes return the elements of every collection that fits a reply.
+        let has_lost_pages = large.is_some_and(|summary| summary.bytes <= COMMAND_BYTES_MAX as u64);
+        if has_lost_pages && !allows_large {
+            let message =
+                format!("the collection {key} has lost pages; delete the key, or restore it from a backup");
+            return Err(Error::new(ErrorKind::DataLost, message));
+        }
         // A program that copies `collections` would otherwise skip the key silently.
         if large.is_some() && !allows_large {
             return Err(Error::rejected(keyspace.target.name()?, &key, Rejection::TooManyElements));
         }
         let large = large.map(LargeCollection::new);
-        Ok(ScanEntry { versions: keyspace.decode(&key, versions)?, key, collections, large, revision })
+        Ok(ScanEntry {
+            versions: keyspace.decode(&key, versions)?,
+            key,
+            collections,
+            large,
+            revision,
+            has_lost_pages,
+        })
     }
 
     /// Merges the versions into one value, as a get does.
@@ -142,5 +163,16 @@ impl StoredKey {
         let no_values = || Error::new(ErrorKind::InvalidInput, "a scan with `keys_only` has no values");
         let value = keyspace.merge(&key, versions, None)?.ok_or_else(no_values)?;
         Ok((key, value))
+    }
+}
+
+/// The content of a key of a linearizable keyspace, as the page of a typed scan holds it.
+pub(super) fn register_content(content: WholeContent) -> KeyContent {
+    match content {
+        WholeContent::Entry(entry) if entry.value.kind() == Kind::String => {
+            KeyContent::Values(vec![entry.into()])
+        }
+        WholeContent::Entry(entry) => KeyContent::Collection(entry),
+        WholeContent::Large(summary) => KeyContent::Large(summary),
     }
 }

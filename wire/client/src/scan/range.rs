@@ -3,6 +3,7 @@
 //! Deliberately absent: prefetching, since most queries end within their first page.
 
 use super::PAGE_TIMEOUT_DEFAULT;
+use super::by_key;
 use super::content::{ScanEntry, StoredKey};
 use crate::client::Client;
 use crate::codec::{Codec, IntoBytes, Raw};
@@ -11,7 +12,7 @@ use crate::handle::KeyspaceHandle;
 use crate::linearizable::Mode;
 use anser_model::group::{BadRange, GroupRange, KeyGroup};
 use anser_model::{Key, Level};
-use anser_proto::range::{RangeOptions, RangeQuery, RangeReply, RangeRequest};
+use anser_proto::range::{PageOrder, RangeOptions, RangeQuery, RangeReply, RangeRequest};
 use anser_proto::scan::{KeyContent, ScannedKey};
 use bytes::Bytes;
 use futures_util::Stream;
@@ -242,8 +243,23 @@ struct Fetched {
     is_linearizable: bool,
 }
 
+/// Lists the keys of a page, and reads their values one by one.
+async fn page_by_key(client: &Client, mut request: RangeRequest, timeout: Duration) -> Result<RangeReply> {
+    request.options.has_values = false;
+    let listed = client.shared.range_page(&request, timeout).await?;
+    let order = if request.options.is_reverse { PageOrder::Descending } else { PageOrder::Ascending };
+    let keyspace = client.keyspace(request.keyspace.as_str()).with_timeout(timeout);
+    by_key::add_values(&keyspace, listed, order).await
+}
+
 async fn fetch(client: Client, request: RangeRequest, timeout: Duration) -> Result<Fetched> {
-    let page = client.shared.range_page(&request, timeout).await?;
+    let RangeOptions { is_typed, has_values, .. } = request.options;
+    let page = match client.shared.range_page(&request, timeout).await {
+        Err(error) if error.kind() == ErrorKind::DataLost && is_typed && has_values => {
+            Box::pin(page_by_key(&client, request.clone(), timeout)).await?
+        }
+        page => page?,
+    };
     let has_collection = page.entries.iter().any(|entry| matches!(entry.content, KeyContent::Collection(_)));
     // The view of a new client may still lack the modes.
     let is_linearizable = has_collection

@@ -1,5 +1,6 @@
 //! A scan's requests to the cluster: the checks before it starts, and each page with its retries.
 
+use super::by_key;
 use super::cursor::{HashSpace, PARTITION_WIDTH, locate};
 use super::window::Fetch;
 use crate::client::Client;
@@ -9,7 +10,7 @@ use anser_model::group::KeyGroup;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId, PartitionId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::range::{Boundary, InvalidPage};
+use anser_proto::range::{Boundary, InvalidPage, PageOrder, RangeReply};
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::scan::{KeySelection, ScanRequest, ScannedKey};
 use bytes::Bytes;
@@ -117,6 +118,26 @@ impl ScannedKeyspace {
         outcome.map_err(|last| Error::of_read(last, &self.name))
     }
 
+    async fn request_page(&self, fetch: &Fetch, keys: &KeySelection) -> Result<RangeReply> {
+        let FetchOptions { is_typed, level, all_reachable, .. } = self.options;
+        let scan =
+            ScanRequest { keyspace: self.name.clone(), keys: keys.clone(), level, all_reachable, is_typed };
+        let is_grouped = self.record.is_grouped(self.space.keyspace);
+        let request = ClientRequest::scan_page(scan, is_grouped, fetch.from.clone());
+        let page = self.send(keys.partition, Some(fetch), request).await?.into_page();
+        page.ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage))
+    }
+
+    /// Lists the keys of a page, and reads their values one by one.
+    async fn page_by_key(&self, fetch: &Fetch) -> Result<RangeReply> {
+        let keys = KeySelection { has_values: false, ..self.selection(fetch) };
+        let listed = self.request_page(fetch, &keys).await?;
+        let is_grouped = self.record.is_grouped(self.space.keyspace);
+        let order = if is_grouped { PageOrder::Ascending } else { PageOrder::Positions };
+        let keyspace = self.client.keyspace(self.name.as_str()).with_timeout(self.options.timeout);
+        by_key::add_values(&keyspace, listed, order).await
+    }
+
     /// The offset of the only group that can have keys with the scan's prefix, if there is one.
     pub fn group_offset(&self) -> Option<u64> {
         let keyspace = self.space.keyspace;
@@ -157,13 +178,12 @@ impl PageSource for ScannedKeyspace {
 
     async fn page(&self, fetch: &Fetch) -> Result<Fetched<ScannedKey>> {
         let keys = self.selection(fetch);
-        let FetchOptions { is_typed, level, all_reachable, .. } = self.options;
-        let scan =
-            ScanRequest { keyspace: self.name.clone(), keys: keys.clone(), level, all_reachable, is_typed };
-        let is_grouped = self.record.is_grouped(self.space.keyspace);
-        let request = ClientRequest::scan_page(scan, is_grouped, fetch.from.clone());
-        let page = self.send(keys.partition, Some(fetch), request).await?.into_page();
-        let page = page.ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage))?;
+        let page = match self.request_page(fetch, &keys).await {
+            Err(error) if error.kind() == ErrorKind::DataLost && self.options.is_typed && keys.has_values => {
+                Box::pin(self.page_by_key(fetch)).await?
+            }
+            page => page?,
+        };
         check_end(page.next.as_ref(), &keys, &fetch.from)?;
         let payload_bytes = page.payload_bytes();
         Ok(Fetched { entries: page.entries, next: page.next, unread: page.unread, payload_bytes })

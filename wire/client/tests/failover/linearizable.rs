@@ -19,7 +19,7 @@ const TOO_OLD: Option<Outcome> = Some(Outcome::Failed(Failure::TooOld));
 
 type Log = Arc<Mutex<Vec<Request>>>;
 
-fn executed(replies: Vec<Reply>) -> Option<Outcome> {
+pub fn executed(replies: Vec<Reply>) -> Option<Outcome> {
     Some(Outcome::Executed(ExecuteReply {
         replies,
         replicas: 3,

@@ -1,9 +1,13 @@
-//! Scans against invalid pages and a stalled runtime.
+//! Scans against invalid pages, lost pages and a stalled runtime.
 
+use crate::linearizable::executed;
 use crate::nodes::Nodes;
 use anser_client::ErrorKind;
+use anser_model::Key;
+use anser_model::operation::{Command, Kind, PieceCommand, Reply, Revision, Summary};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::scan::ScanReply;
+use anser_proto::objection::Objection;
+use anser_proto::scan::{KeyContent, ScanReply, ScannedKey};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -62,4 +66,39 @@ async fn a_runtime_that_blocks_beyond_the_timeout_does_not_fail_the_scan() {
     };
     let (next, ()) = tokio::join!(scan.next(), block);
     assert!(next.is_none() && scan.is_complete(), "{next:?}");
+}
+
+#[tokio::test]
+async fn a_typed_scan_names_a_collection_with_lost_pages_and_continues() {
+    let nodes = Nodes::start(1);
+    let record = nodes.ring().record;
+    let summary =
+        Summary { kind: Kind::List, length: 9, bytes: 900, revision: Revision(1), expires_at_ms: None };
+    nodes.script_others(move |request| match request {
+        ClientRequest::DescribeRecord => Some(Outcome::Record(record.clone())),
+        ClientRequest::Scan(scan) if scan.keys.partition.0 > 0 || scan.keys.first > 0 => {
+            Some(Outcome::Scan(empty_page(None)))
+        }
+        ClientRequest::Scan(scan) if !scan.keys.has_values => {
+            let key = Key::new("jobs").unwrap();
+            let entries = vec![ScannedKey { position: 0, key, content: KeyContent::Kind(Kind::List) }];
+            Some(Outcome::Scan(ScanReply { entries, ..empty_page(None) }))
+        }
+        ClientRequest::Execute(read)
+            if read.request.commands == [Command::Piece(PieceCommand::ReadUpTo(0))] =>
+        {
+            executed(vec![Reply::Summary(summary)])
+        }
+        ClientRequest::Scan(_) | ClientRequest::Execute(_) => {
+            Some(Outcome::Failed(Objection::LostPage.into()))
+        }
+        _ => None,
+    });
+    let keyspace = nodes.client("client").await.unwrap().keyspace("default");
+    let mut scan = keyspace.scan().with_large();
+    assert!(scan.next().await.unwrap().unwrap().has_lost_pages());
+    assert!(scan.next().await.is_none() && scan.is_complete());
+
+    let error = keyspace.scan().typed().next().await.unwrap().unwrap_err();
+    assert!(error.kind() == ErrorKind::DataLost && error.to_string().contains("jobs"), "{error}");
 }

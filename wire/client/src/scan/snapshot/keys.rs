@@ -12,7 +12,7 @@ use crate::scan::content::{ScanEntry, StoredKey};
 use crate::scan::cursor::Cursor;
 use crate::scan::reader::ScanReader;
 use anser_model::Key;
-use anser_model::operation::COMMAND_BYTES_MAX;
+use anser_model::operation::{COMMAND_BYTES_MAX, Summary};
 use anser_proto::snapshot::{ContentReader, ResolvedKey, Resolver, WholeContent};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -126,6 +126,7 @@ impl SnapshotScan {
         let value_bytes = value.map_or(0, |value| value.payload_bytes());
         let value_bytes = if is_paged { value_bytes.min(COMMAND_BYTES_MAX) } else { value_bytes };
         let bytes = OVERHEAD_BYTES + key.as_bytes().len() + value_bytes;
+        let summary = content.entry.as_ref().map(Summary::of);
         let reader = ContentReader::new(content);
         let content = match is_paged {
             false => QueuedContent::Unpaged(reader),
@@ -133,7 +134,7 @@ impl SnapshotScan {
                 let pins = Arc::clone(&self.pins);
                 let key = key.clone();
                 let mut task = JoinSet::new();
-                task.spawn(async move { load(&pins, &key, reader).await });
+                task.spawn(async move { load(&pins, &key, reader, summary).await });
                 self.loads += 1;
                 QueuedContent::Loading(task)
             }
@@ -148,7 +149,7 @@ impl SnapshotScan {
         content: QueuedContent,
     ) -> Result<(WholeContent, ContentReader)> {
         match content {
-            QueuedContent::Unpaged(reader) => load(&self.pins, key, reader).await,
+            QueuedContent::Unpaged(reader) => load(&self.pins, key, reader, None).await,
             QueuedContent::Loading(mut task) => {
                 self.loads -= 1;
                 let loaded = task.join_next().await.and_then(Result::ok);
@@ -158,7 +159,16 @@ impl SnapshotScan {
     }
 }
 
-async fn load(pins: &Pins, key: &Key, mut reader: ContentReader) -> Result<(WholeContent, ContentReader)> {
-    let whole = pins.read(key, &mut reader, ContentReader::whole).await?;
+/// Reads the content of a key. A collection with a lost page is returned as its `summary`.
+async fn load(
+    pins: &Pins,
+    key: &Key,
+    mut reader: ContentReader,
+    summary: Option<Summary>,
+) -> Result<(WholeContent, ContentReader)> {
+    let whole = match pins.read(key, &mut reader, ContentReader::whole).await {
+        Err(error) if error.kind() == ErrorKind::DataLost => WholeContent::Large(summary.ok_or(error)?),
+        whole => whole?,
+    };
     Ok((whole, reader))
 }

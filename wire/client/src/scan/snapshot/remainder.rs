@@ -3,14 +3,12 @@
 //! Invariant: no key is returned both from the snapshot and from here.
 
 use super::pins::Pins;
-use crate::error::{Result, unexpected};
+use crate::error::Result;
 use crate::handle::KeyspaceHandle;
-use crate::scan::Scan;
 use crate::scan::content::{ScanEntry, StoredKey};
 use crate::scan::cursor::Cursor;
+use crate::scan::{Scan, by_key};
 use anser_model::Key;
-use anser_model::operation::{COMMAND_BYTES_MAX, Command, PieceCommand, Reply};
-use anser_proto::snapshot::WholeContent;
 use std::sync::Arc;
 
 /// The keys that a [`SnapshotScan`](super::SnapshotScan) has not returned.
@@ -70,16 +68,7 @@ impl KeyspaceHandle {
     /// any release.
     #[doc(hidden)]
     pub async fn scan_entry(&self, key: &Key) -> Result<Option<ScanEntry>> {
-        let target = &self.target;
-        let commands = [Command::Piece(PieceCommand::ReadUpTo(COMMAND_BYTES_MAX as u64))];
-        let mut replies =
-            target.client.shared.run_typed(target.name()?, key, &commands, target.options).await?;
-        let content = match replies.pop() {
-            Some(Reply::Value(None)) => return Ok(None),
-            Some(Reply::Value(Some(entry))) => WholeContent::Entry(entry),
-            Some(Reply::Summary(summary)) => WholeContent::Large(summary),
-            other => return Err(unexpected(&other, false)),
-        };
+        let Some(content) = by_key::read(self, key).await? else { return Ok(None) };
         StoredKey::of_register(key.clone(), content).into_entry(self, true).map(Some)
     }
 }
