@@ -62,7 +62,7 @@ With --base, the file holds only the keys that differ from that backup, and a re
 The cluster still reads every key. --keep never deletes the base of a file in the same directory.
 
 --keep spares, with a warning, backups of another cluster or part, those with over four times as many
-keys as the new one, and those dated in the future.
+keys as the new one, those from before a collection lost pages, and those dated in the future.
 
 An existing FILE is replaced only by a complete backup. The file is compressed, but not encrypted.")]
 pub struct BackupArgs {
@@ -246,6 +246,7 @@ impl BackupArgs {
             dropped_keyspaces,
             snapshot: snapshots.saved.clone(),
             torn: scan.omissions.torn,
+            lost: scan.omissions.lost,
         };
         sink.write(encoder.finish(summary.clone())).await?;
         let bases = base_files.into_iter().map(|(_, path)| path).collect();

@@ -3,7 +3,7 @@
 //! Invariant: it returns every earlier acknowledged write that reached one of the replicas read, or a newer
 //! version. The replicas and hints that it could not include are recorded in [`Omissions`]. A linearizable
 //! keyspace has none: it uses no hints, and a majority of its replicas has every acknowledged write. A
-//! collection that changes between its pieces is recorded too.
+//! collection that changes between its pieces, or has lost pages, is recorded too.
 
 mod snapshots;
 mod source;
@@ -14,7 +14,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::parse;
 use anser_client::scan::ScanEntry;
-use anser_client::{Client, ErrorKind, KeyspaceName, Level};
+use anser_client::{Client, ErrorKind, Key, KeyspaceName, Level};
 use anser_model::operation::MERGED_BYTES_MAX;
 pub use snapshots::{SnapshotChoice, Snapshots};
 use source::{KeySource, KeyStream};
@@ -52,6 +52,8 @@ pub(super) struct Omissions {
     /// The hints that no live replica had fetched.
     pub undelivered_hints: u64,
     pub torn: TornCollections,
+    /// The collections with lost pages.
+    pub lost: TornCollections,
 }
 
 /// A scan of some keyspaces.
@@ -125,8 +127,10 @@ impl<'a> FullScan<'a> {
             }
             if needs_pieces(&entry) {
                 let key = entry.key.clone();
-                read_pieces(&mut source, entry.into(), &mut each).await?;
-                if source.is_torn() {
+                let end = read_pieces(&mut source, entry.into(), &mut each).await?;
+                if end == PiecesEnd::LostPage {
+                    self.omissions.add_lost(keyspace, &key);
+                } else if source.is_torn() {
                     self.omissions.torn.add(keyspace, key);
                 }
             } else {
@@ -168,22 +172,39 @@ pub(super) fn needs_pieces(entry: &ScanEntry) -> bool {
     entry.large.is_some() || (is_oversized && is_linearizable)
 }
 
+/// Where the read of a collection has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PiecesEnd {
+    LastPiece,
+    LostPage,
+}
+
 /// Passes on the pieces of a large collection, all with the expiry time of the first.
 async fn read_pieces(
     source: &mut KeySource<'_>,
     SavedKey { key, revision, .. }: SavedKey,
     each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+) -> Result<PiecesEnd, Failure> {
     let mut next = match source.next_piece(&key).await? {
         Err(error) if error.kind() == ErrorKind::WrongType => {
-            return read_replacement(source.keyspace.scan_entry(&key).await?, each).await;
+            read_replacement(source.keyspace.scan_entry(&key).await?, each).await?;
+            return Ok(PiecesEnd::LastPiece);
         }
+        Err(error) if error.kind() == ErrorKind::DataLost => return Ok(PiecesEnd::LostPage),
         first => first?,
     };
     let expires_at_ms = next.as_ref().and_then(|first| first.expires_at_ms);
     let mut offset = 0;
+    let mut end = PiecesEnd::LastPiece;
     while let Some(mut collection) = next {
-        next = source.next_piece(&key).await??;
+        next = match source.next_piece(&key).await? {
+            // Earlier pieces cannot be taken back, so this one becomes the last.
+            Err(error) if error.kind() == ErrorKind::DataLost => {
+                end = PiecesEnd::LostPage;
+                None
+            }
+            piece => piece?,
+        };
         collection.expires_at_ms = expires_at_ms;
         let piece = Some(Piece { offset, is_last: next.is_none() });
         offset += collection.len();
@@ -196,7 +217,7 @@ async fn read_pieces(
         })
         .await?;
     }
-    Ok(())
+    Ok(end)
 }
 
 /// Passes on the value that has replaced a large collection since the scan listed it.
@@ -214,7 +235,23 @@ async fn read_replacement(
     }
 }
 
+fn warn_of_lost_pages(keyspace: &KeyspaceName, key: &Key) {
+    output::note(&format!(
+        "warning: the collection {keyspace}/{} has lost pages, so its copy is missing or incomplete; delete \
+         the key, or restore it from an earlier backup",
+        output::key(key)
+    ));
+}
+
 impl Omissions {
+    /// Records a collection with lost pages. If the record has no room for its key, warns at once.
+    fn add_lost(&mut self, keyspace: &KeyspaceName, key: &Key) {
+        self.lost.add(keyspace, key.clone());
+        if self.lost.unnamed() > 0 {
+            warn_of_lost_pages(keyspace, key);
+        }
+    }
+
     /// Prints a warning for each kind of omission.
     pub fn warn(&self) {
         if !self.unread_nodes.is_empty() {
@@ -238,9 +275,15 @@ impl Omissions {
                 output::key(key)
             ));
         }
-        let unnamed = self.torn.count.saturating_sub(self.torn.named.len() as u64);
+        let unnamed = self.torn.unnamed();
         if unnamed > 0 {
             output::note(&format!("warning: {unnamed} more collections were changed while they were read"));
+        }
+        for (keyspace, key) in &self.lost.named {
+            warn_of_lost_pages(keyspace, key);
+        }
+        if self.lost.unnamed() > 0 {
+            output::note(&format!("warning: {} more collections have lost pages", self.lost.unnamed()));
         }
     }
 }

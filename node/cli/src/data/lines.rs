@@ -40,6 +40,13 @@ pub(super) fn write_json(out: &mut impl Write, document: &impl Serialize) -> io:
 }
 
 pub(super) fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: LineFormat) -> io::Result<()> {
+    if entry.has_lost_pages() {
+        output::note(&format!(
+            "warning: the collection {} has lost pages, so its elements are not listed; delete the key, or \
+             restore it from a backup",
+            output::key(&entry.key)
+        ));
+    }
     let large =
         entry.large.as_ref().map(|it| CollectionJson::large(it.type_name, it.length, it.expires_at_ms));
     if format == LineFormat::Json {

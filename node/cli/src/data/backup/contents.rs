@@ -97,7 +97,8 @@ impl BackupContents {
     pub(in crate::data) fn warn_of_omissions(summary: &BackupSummary) {
         let unread_nodes = summary.unread_nodes.iter().cloned().collect();
         let torn = summary.torn.clone();
-        Omissions { unread_nodes, undelivered_hints: summary.undelivered_hints, torn }.warn();
+        let lost = summary.lost.clone();
+        Omissions { unread_nodes, undelivered_hints: summary.undelivered_hints, torn, lost }.warn();
         for name in &summary.dropped_keyspaces {
             output::note(&format!(
                 "warning: keyspace {name} was dropped during the backup, which holds at most some of its keys"
@@ -128,6 +129,7 @@ impl BackupContents {
             "dropped_keyspaces": self.summary.dropped_keyspaces,
             "snapshot": snapshot,
             "torn_collections": self.summary.torn.count,
+            "lost_collections": self.summary.lost.count,
             "access": {
                 "revoked": self.revoked_names(),
                 "restricted": self.restricted_names(),

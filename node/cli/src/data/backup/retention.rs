@@ -1,7 +1,8 @@
 //! `--keep`: deletes the backups of a series that newer ones have replaced.
 //!
 //! Invariant: an intact backup is deleted only for one of the same cluster and part, with a later name and at
-//! least a quarter as many keys. All other backups are spared, and do not count towards `--keep`.
+//! least a quarter as many keys, and with no further collection that has lost pages. All other backups are
+//! spared, and do not count towards `--keep`.
 //! A file also stays while any remaining file in its directory depends on it (I-92).
 //!
 //! Deliberately absent: verifying the older files, which would read the whole series after every backup.
@@ -127,7 +128,11 @@ fn compare(path: &Path, new: &BackupContents) -> Result<Standing, BadBackup> {
     if let Some(difference) = reader.header().origin_difference(&new.header) {
         return Ok(Standing::Spared(difference));
     }
-    let keys = reader.skim()?;
+    let (keys, lost) = reader.skim()?;
+    let new_lost = &new.summary.lost;
+    if new_lost.count > lost.count || new_lost.named.iter().any(|name| !lost.named.contains(name)) {
+        return Ok(Standing::Spared("it may hold a collection that has since lost pages".to_owned()));
+    }
     let new_keys = new.summary.keys;
     if keys > new_keys.saturating_mul(SHRINK_FACTOR_MAX) {
         return Ok(Standing::Spared(format!("it has {keys} keys, and the new backup only {new_keys}")));

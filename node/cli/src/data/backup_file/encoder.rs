@@ -115,6 +115,9 @@ impl BackupEncoder {
         if summary.torn.count > 0 {
             self.append(&Record::Torn(summary.torn.clone()));
         }
+        if summary.lost.count > 0 {
+            self.append(&Record::Lost(summary.lost.clone()));
+        }
         self.append(&Record::End(summary));
         self.close_block()
     }

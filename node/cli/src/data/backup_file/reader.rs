@@ -3,7 +3,7 @@
 //! Memory is bounded by one block, and one key or piece.
 
 use super::blocks::{BadBackup, BlockReader};
-use super::records::{BackupHeader, BackupSummary, Record};
+use super::records::{BackupHeader, BackupSummary, Record, TornCollections};
 use crate::data::saved::{Piece, SavedKey};
 use anser_client::access::AccessList;
 use anser_client::types::StoredCollection;
@@ -187,7 +187,7 @@ impl<R: Read> BackupReader<R> {
                     self.open.take()
                 }
                 Record::Access(_) => return Err(self.corrupt("its access rules are out of place")),
-                Record::Dropped(_) | Record::Snapshot(_) | Record::Torn(_) => {
+                Record::Dropped(_) | Record::Snapshot(_) | Record::Torn(_) | Record::Lost(_) => {
                     self.add_to_trailer(record)?;
                     self.open.take()
                 }
@@ -225,6 +225,7 @@ impl<R: Read> BackupReader<R> {
                 self.trailer.snapshot = Some(snapshot.clone());
             }
             Record::Torn(torn) if torn.is_valid() => self.trailer.torn = torn,
+            Record::Lost(lost) if lost.is_valid() => self.trailer.lost = lost,
             _ => return Err(self.corrupt("its snapshot or its torn collections are invalid")),
         }
         Ok(())
@@ -239,8 +240,8 @@ impl<R: Read> BackupReader<R> {
             return Err(self.corrupt(MISSING_PIECE));
         }
         self.records.end()?;
-        let BackupSummary { dropped_keyspaces, snapshot, torn, .. } = mem::take(&mut self.trailer);
-        self.summary = Some(BackupSummary { dropped_keyspaces, snapshot, torn, ..summary });
+        let BackupSummary { dropped_keyspaces, snapshot, torn, lost, .. } = mem::take(&mut self.trailer);
+        self.summary = Some(BackupSummary { dropped_keyspaces, snapshot, torn, lost, ..summary });
         Ok(())
     }
 
@@ -352,14 +353,17 @@ impl<R: Read> BackupReader<R> {
 }
 
 impl<R: Read + Seek> BackupReader<R> {
-    /// The number of keys according to the summary. It skips the blocks before the last, so it detects an
-    /// incomplete file, but not every corruption.
-    pub fn skim(self) -> Result<u64, BadBackup> {
+    /// The number of keys, and the collections with lost pages. It skips the blocks before the last, so it
+    /// detects an incomplete file, but not every corruption.
+    pub fn skim(self) -> Result<(u64, TornCollections), BadBackup> {
         let Records { mut blocks, .. } = self.records;
         let mut records = Records { content: blocks.last()?, position: 0, blocks };
+        let mut lost = TornCollections::default();
         loop {
-            if let Record::End(summary) = records.next()? {
-                return records.end().map(|()| summary.keys);
+            match records.next()? {
+                Record::Lost(collections) => lost = collections,
+                Record::End(summary) => return records.end().map(|()| (summary.keys, lost)),
+                _ => {}
             }
         }
     }

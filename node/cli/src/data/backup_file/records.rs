@@ -66,6 +66,8 @@ pub(super) enum Record {
     Snapshot(SavedSnapshot),
     /// The collections that changed between their pieces, if there are any.
     Torn(TornCollections),
+    /// The collections with lost pages, if there are any.
+    Lost(TornCollections),
 }
 
 /// The origin and scope of a backup.
@@ -119,6 +121,9 @@ pub struct BackupSummary {
     /// Encoded apart, in [`Record::Torn`].
     #[serde(skip)]
     pub torn: TornCollections,
+    /// The collections with lost pages. Encoded apart, in [`Record::Lost`].
+    #[serde(skip)]
+    pub lost: TornCollections,
 }
 
 /// The linearizable keyspaces that a backup holds as they were at one instant.
@@ -129,7 +134,7 @@ pub struct SavedSnapshot {
     pub keyspaces: Vec<KeyspaceName>,
 }
 
-/// The large collections that were changed or deleted between their pieces.
+/// Large collections that were not saved whole: they changed between their pieces, or have lost pages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TornCollections {
     pub count: u64,
@@ -203,6 +208,11 @@ impl TornCollections {
         if self.named.len() < TORN_NAMED_MAX {
             self.named.push((keyspace.clone(), key));
         }
+    }
+
+    /// The number of collections whose keys are not recorded.
+    pub fn unnamed(&self) -> u64 {
+        self.count.saturating_sub(self.named.len() as u64)
     }
 
     pub(super) fn is_valid(&self) -> bool {

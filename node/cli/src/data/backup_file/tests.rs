@@ -424,3 +424,13 @@ fn part_is_numbered_from_one() {
         assert!(text.parse::<BackupPart>().is_err(), "{text}");
     }
 }
+
+#[test]
+fn collections_with_lost_pages_encode_to_their_golden_bytes_and_back() {
+    let (header, entries, mut summary) = snapshot_sample();
+    summary.lost.add(&KeyspaceName::default(), Key::new("L").unwrap());
+    let record = postcard::to_allocvec(&Record::Lost(summary.lost.clone())).unwrap();
+    assert_eq!(hex(&record), "1301010764656661756c74014c");
+    let sample = (header, entries, summary);
+    assert_eq!(decode(&encode(&sample)).unwrap(), sample);
+}

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use anser_client::scan::snapshot::{Remainder, SnapshotPieces, SnapshotScan};
 use anser_client::scan::{Scan, ScanEntry};
 use anser_client::types::{Pieces, StoredCollection};
-use anser_client::{Error, Key, KeyspaceHandle};
+use anser_client::{Error, ErrorKind, Key, KeyspaceHandle};
 
 /// Where the next key comes from.
 pub(super) enum KeyStream {
@@ -58,7 +58,8 @@ impl<'a> KeySource<'a> {
         }
     }
 
-    /// The next piece of the latest key. The inner error is that of a read of the current collection.
+    /// The next piece of the latest key. The inner error is a lost page, or that of a read of the current
+    /// collection.
     pub async fn next_piece(
         &mut self,
         key: &Key,
@@ -66,6 +67,8 @@ impl<'a> KeySource<'a> {
         if let KeyPieces::Snapshot(pieces) = &mut self.pieces {
             let error = match pieces.next().await {
                 Ok(piece) => return Ok(Ok(piece)),
+                // The snapshot still holds the other keys.
+                Err(error) if error.kind() == ErrorKind::DataLost => return Ok(Err(error)),
                 Err(error) => error,
             };
             self.pieces = KeyPieces::Current(pieces.remainder(&self.keyspace));

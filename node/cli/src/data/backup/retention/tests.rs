@@ -8,7 +8,7 @@ use crate::data::saved::SavedKey;
 use anser_client::access::AccessList;
 use anser_client::keyspaces::Keyspace;
 use anser_client::linearizable::Mode;
-use anser_client::{Key, StoredValue};
+use anser_client::{Key, KeyspaceName, StoredValue};
 use bytes::Bytes;
 use tempfile::TempDir;
 
@@ -20,9 +20,11 @@ struct Origin {
     keys: u64,
     /// The day of its base.
     base: Option<u8>,
+    /// The key of a collection with lost pages.
+    lost: Option<&'static str>,
 }
 
-const SHOP: Origin = Origin { cluster_id: "0a", part: BackupPart::ALL, keys: 40, base: None };
+const SHOP: Origin = Origin { cluster_id: "0a", part: BackupPart::ALL, keys: 40, base: None, lost: None };
 
 /// A directory of backups, which are named by their day.
 struct Store(TempDir);
@@ -41,7 +43,7 @@ impl Store {
         self.0.path().join(format!("shop-202601{day:02}T000000Z.anser"))
     }
 
-    fn write(&self, day: u8, Origin { cluster_id, part, keys, base }: Origin) -> BackupContents {
+    fn write(&self, day: u8, Origin { cluster_id, part, keys, base, lost }: Origin) -> BackupContents {
         let id = |day: u8| BaseId::of(&File::open(self.path(day)).unwrap(), &self.path(day), day.into());
         let header = BackupHeader {
             started_at_ms: day.into(),
@@ -65,7 +67,11 @@ impl Store {
                 piece: None,
             }));
         }
-        file.extend(encoder.finish(BackupSummary { keys, ..BackupSummary::default() }));
+        let mut summary = BackupSummary { keys, ..BackupSummary::default() };
+        if let Some(key) = lost {
+            summary.lost.add(&KeyspaceName::default(), Key::new(key).unwrap());
+        }
+        file.extend(encoder.finish(summary));
         fs::write(self.path(day), file).unwrap();
         self.verify(day)
     }
@@ -211,4 +217,14 @@ fn files_before_one_of_a_later_release_may_be_its_bases() {
     fs::write(store.path(2), b"\x89ANSERBK\x02").unwrap();
     store.run(6, 6, SHOP);
     assert_eq!(store.days(), [1, 2, 4, 5, 6]);
+}
+
+#[test]
+fn backups_from_before_a_collection_lost_pages_are_spared() {
+    let store = Store::with(&[1]);
+    store.write(2, Origin { lost: Some("other"), ..SHOP });
+    for day in 3..=7 {
+        assert_eq!(store.run(day, day, Origin { lost: Some("jobs"), ..SHOP }).len(), 2);
+    }
+    assert_eq!(store.days(), [1, 2, 5, 6, 7]);
 }
