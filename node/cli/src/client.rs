@@ -1,7 +1,7 @@
 //! The options of all commands that talk to a cluster, and the connection that they open.
 
 use crate::failure::Failure;
-use crate::parse;
+use crate::{damage, parse};
 use anser_client::{Client, ClientBuilder, HostProfile, ProfileError};
 use futures_util::future::LocalBoxFuture;
 use std::path::PathBuf;
@@ -34,7 +34,10 @@ impl ClientArgs {
         action: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let client = self.connect().await?;
-        let result = action(&client).await;
+        let result = match action(&client).await {
+            Err(failure) => Err(Box::pin(damage::add_advice(failure, &client)).await),
+            done => done,
+        };
         client.close().await;
         result
     }

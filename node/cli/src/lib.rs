@@ -8,6 +8,7 @@ mod access;
 mod certs;
 mod client;
 mod cluster;
+mod damage;
 mod data;
 mod definition;
 mod demo;

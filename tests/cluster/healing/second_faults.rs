@@ -116,6 +116,10 @@ fn hole_that_waits_for_a_dead_node_is_named_until_it_is_filled() {
     wait_for("another node's console names it", READY_WITHIN, || {
         intact.page("/console/state").to_string().contains(&wait)
     });
+    wait_for("a failed scan points to the damage", READY_WITHIN, || {
+        let scan = cluster.cli("scan --values --consistency quorum --timeout 1s");
+        scan.err.contains(&format!("damaged keys on {}", damaged.name))
+    });
     let repair = cluster.cli("repair").exits(3).reports(&["damaged keys remain"]);
     assert!(!repair.text().contains("in sync"));
 

@@ -10,13 +10,17 @@ use crate::output::json::Explained;
 use crate::output::name_of;
 use crate::output::warnings::{self, PauseArgs};
 use crate::ring_error::explain;
-use crate::{ClientArgs, output};
+use crate::{ClientArgs, damage, output};
 use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, ClusterReply, KeyspaceName, Losses};
 use anser_model::NodeId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
+/// How long the holes get to close after an accepted loss, before the open ones are reported.
+const CLOSE_WAIT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const STALE_WARNING: &str = "warning: lost keys resume with their newest readable version: values may be \
                              stale, and deleted keys may return";
 
@@ -74,6 +78,9 @@ struct LossesJson {
     /// The linearizable keyspaces whose guarantees the loss voids, in the partitions of `waiting` and `gone`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     linearizable: Vec<String>,
+    /// The members that have open holes when the command ends.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    damaged: Vec<String>,
 }
 
 /// The number of blocked partitions whose intact replicas are on the nodes in `whole`.
@@ -105,10 +112,12 @@ impl AcceptLossArgs {
                 data_warnings(&losses, &voided).iter().for_each(|line| output::note(line));
                 explain(client, client.accept_losses(&losses).await).await?;
             }
-            Ok((cluster, losses, voided, accepts))
+            let wait = if accepts { CLOSE_WAIT } else { Duration::ZERO };
+            let damaged = Box::pin(still_damaged(client, wait)).await;
+            Ok((cluster, losses, voided, accepts, damaged))
         };
         let done = self.client.run_as_operator(action).await;
-        let (cluster, losses, voided, accepted) =
+        let (cluster, losses, voided, accepted, damaged) =
             done.map_err(|failure| failure.at("cluster accept-loss"))?;
         let report = LossesJson {
             waiting: blocked(&cluster, &losses),
@@ -120,6 +129,7 @@ impl AcceptLossArgs {
             accepted,
             warnings: Explained::all(&losses.warnings),
             linearizable: voided,
+            damaged,
         };
         if self.client.json {
             return output::json(&report);
@@ -129,6 +139,21 @@ impl AcceptLossArgs {
             warnings::lines(&losses.warnings).chain(of_data).try_for_each(|line| output::line(&line))?;
         }
         output::line(&text(&report))
+    }
+}
+
+/// Waits for all holes to close, and returns the members that still have some.
+async fn still_damaged(client: &Client, wait: Duration) -> Vec<String> {
+    let started = Instant::now();
+    let mut members = Vec::new();
+    loop {
+        if let Some(reported) = damage::members_with_holes(client).await {
+            members = reported;
+        }
+        if members.is_empty() || started.elapsed() >= wait {
+            return members;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -270,5 +295,25 @@ fn text(report: &LossesJson) -> String {
         }
         (false, false) => start_or_abandon_advice(&[given_up.as_slice(), away].concat()),
     });
+    if !report.damaged.is_empty() {
+        lines.push(format!(
+            "damaged keys remain on {}; this command does not cover damage that was found in the last \
+             seconds; watch `anser cluster status`, and run the command again if the status asks for it",
+            report.damaged.join(", ")
+        ));
+    }
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holes_that_remain_open_are_reported() {
+        let report = LossesJson { accepted: true, votes_lost: true, ..LossesJson::default() };
+        assert!(!text(&report).contains("remain"));
+        let report = LossesJson { damaged: vec!["n2".to_owned()], ..report };
+        assert!(text(&report).contains("damaged keys remain on n2"));
+    }
 }

@@ -1,0 +1,42 @@
+//! Finds the members with damaged keys, for the messages of commands.
+//!
+//! A coordinator reports a replica that refuses a damaged key like one that is down, so an error alone does
+//! not reveal damage.
+
+use crate::failure::{Failure, FailureKind};
+use crate::output::name_of;
+use anser_client::Client;
+use anser_model::NodeId;
+use std::time::Duration;
+
+/// The longest delay of a failed command by the search for damage.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The sorted names of the members that report open holes; `None` if no member replies.
+pub(crate) async fn members_with_holes(client: &Client) -> Option<Vec<String>> {
+    let cluster = client.cluster().await.ok()?;
+    let nodes: Vec<NodeId> = if let Some(reports) = client.damage(&cluster).await {
+        reports.iter().filter(|(_, report)| !report.holes.is_empty()).map(|(node, _)| *node).collect()
+    } else {
+        // Before protocol 6, members report only their totals.
+        let reports = client.risks(&cluster).await?.reports;
+        reports.iter().filter(|(_, report)| report.corruption.holes > 0).map(|(node, _)| *node).collect()
+    };
+    let mut names: Vec<String> = nodes.iter().map(|node| name_of(&cluster, node)).collect();
+    names.sort();
+    Some(names)
+}
+
+/// Points to the cluster's damage, if that can have caused the failure.
+pub(crate) async fn add_advice(failure: Failure, client: &Client) -> Failure {
+    if !matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown) {
+        return failure;
+    }
+    match tokio::time::timeout(PROBE_TIMEOUT, members_with_holes(client)).await {
+        Ok(Some(members)) if !members.is_empty() => failure.and(format_args!(
+            "the cause may be damaged keys on {}; see `anser cluster status`",
+            members.join(", ")
+        )),
+        _ => failure,
+    }
+}
