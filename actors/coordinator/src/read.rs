@@ -388,7 +388,12 @@ impl QuorumRead {
         if !self.requests.refused(node, refusal) {
             return Progress::Wait;
         }
-        self.is_declined |= refusal == Refusal::NotServing && self.plan.is_current_replica(&node);
+        self.is_declined |=
+            matches!(refusal, Refusal::NotServing | Refusal::Lost) && self.plan.is_current_replica(&node);
+        // Fallback nodes may have been asked while this replica was silent.
+        if self.is_quorum_lost() {
+            self.dismiss_fallbacks();
+        }
         self.answers.remove(&node);
         self.replace(cx);
         self.judge(cx)

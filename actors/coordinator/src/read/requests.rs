@@ -29,6 +29,8 @@ struct Request {
     state: ReadState,
     /// Whether the last request could not be sent, or the replica is considered dead.
     unreached: bool,
+    /// Whether the replica has reported the loss of the key, and has not answered since.
+    has_lost_key: bool,
 }
 
 impl Request {
@@ -53,7 +55,15 @@ impl ReadRequests {
             }
             None => {
                 let state = ReadState::Waiting;
-                self.0.push(Request { node, sent: now, want, tries: 1, state, unreached: false });
+                self.0.push(Request {
+                    node,
+                    sent: now,
+                    want,
+                    tries: 1,
+                    state,
+                    unreached: false,
+                    has_lost_key: false,
+                });
             }
         }
     }
@@ -63,6 +73,7 @@ impl ReadRequests {
         let request = self.waiting_mut(node).filter(|request| request.want == want)?;
         request.state = ReadState::Answered;
         request.unreached = false;
+        request.has_lost_key = false;
         Some(request.sent)
     }
 
@@ -76,10 +87,11 @@ impl ReadRequests {
             }
         };
         request.unreached = refusal == Refusal::NotSent;
+        request.has_lost_key |= refusal == Refusal::Lost;
         true
     }
 
-    /// Gives up on a replica whose answer could not be decoded.
+    /// Gives up on a node whose answer cannot be used.
     pub fn give_up(&mut self, node: NodeId) {
         if let Some(request) = self.0.iter_mut().find(|request| request.node == node) {
             request.state = ReadState::Lost;
@@ -162,6 +174,11 @@ impl ReadRequests {
             ReadState::Waiting | ReadState::Answered | ReadState::Again(_) => true,
             ReadState::Refused | ReadState::Lost => false,
         })
+    }
+
+    /// Whether a replica is known to have lost the key.
+    pub fn has_lost_key(&self, node: &NodeId) -> bool {
+        self.0.iter().any(|request| request.node == *node && request.has_lost_key)
     }
 
     /// Whether no request is known to have reached a replica.

@@ -2,8 +2,11 @@
 //!
 //! Dead replicas are replaced immediately. A silent replica is awaited for half of the timeout first, because
 //! a fallback node holds only the writes that it took during the outage.
+//!
+//! Invariant (I-198): no fallback node counts if the level needs a replica that reports the loss of the key.
 
-use super::QuorumRead;
+use super::{QuorumRead, Scope};
+use crate::fallbacks::FallbackNodes;
 use crate::operation::Cx;
 use crate::view::View;
 use alloc::vec::Vec;
@@ -17,7 +20,23 @@ const PATIENCE_PARTS: u64 = 2;
 
 impl QuorumRead {
     pub(super) fn is_sloppy(&self) -> bool {
-        self.allows_fallbacks && self.keyspace_info.is_sloppy()
+        self.allows_fallbacks && self.keyspace_info.is_sloppy() && !self.is_quorum_lost()
+    }
+
+    /// Whether the level needs a replica that has lost the key. The others may all have missed a write, of
+    /// which no fallback node has a hint. A read of stamps is exempt, since its write replaces the value.
+    pub(super) fn is_quorum_lost(&self) -> bool {
+        let may_have_key = |node: &NodeId| !self.requests.has_lost_key(node);
+        self.scope != Scope::Stamp && self.plan.need.as_ref().is_ok_and(|need| !need.met_if(may_have_key))
+    }
+
+    /// Stops counting the fallback nodes that were asked.
+    pub(super) fn dismiss_fallbacks(&mut self) {
+        self.fallbacks = FallbackNodes::default();
+        for fallback in &self.plan.fallbacks {
+            self.requests.give_up(fallback.node);
+            self.answers.remove(&fallback.node);
+        }
     }
 
     pub(super) fn fallback_time(&self, now: Tick) -> Tick {

@@ -371,3 +371,44 @@ fn empty_fallbacks_make_a_get_unavailable_only_if_no_replica_may_still_answer() 
         assert_eq!(outcome(&rig.full(&to_fallbacks[1], &KeyState::default())), Outcome::Failed(expected));
     }
 }
+
+/// Runs a get whose first two replicas give these refusals after `delay_us`. No other node has the key.
+fn get_despite(refusals: [Refusal; 2], delay_us: u64) -> Outcome {
+    let mut rig = Rig::with_fallbacks();
+    let mut sent = rig.get(get());
+    let refusing = [sent[0].to.node, sent[1].to.node];
+    sent.extend(rig.pass(delay_us));
+    for _ in 0..1000 {
+        for request in std::mem::take(&mut sent) {
+            if request.to == session() {
+                return outcome(&[request]);
+            }
+            let is_full = brief(std::slice::from_ref(&request))[0].1 == "full";
+            sent.extend(match refusing.iter().position(|node| *node == request.to.node) {
+                Some(at) => rig.refuse(&request, refusals[at]),
+                None if is_full => rig.full(&request, &KeyState::default()),
+                None => rig.digest(&request, &KeyState::default()),
+            });
+        }
+        sent.extend(rig.pass(1000));
+    }
+    panic!("the get was not answered");
+}
+
+#[test]
+fn fallbacks_do_not_hide_the_loss_of_a_quorum() {
+    for delay_us in [0, ANSWER_US / 2] {
+        let outcome = get_despite([Refusal::Lost; 2], delay_us);
+        assert!(matches!(outcome, Outcome::Failed(Failure::Unknown { .. })), "{outcome:?}");
+    }
+}
+
+#[test]
+fn fallbacks_bridge_an_outage_beside_a_loss() {
+    for first in [Refusal::Lost, Refusal::NotServing] {
+        for second in [Refusal::NotSent, Refusal::NotServing] {
+            let receipt = got(get_despite([first, second], 0)).receipt;
+            assert_eq!((receipt.answered, receipt.fallbacks), (1, 1));
+        }
+    }
+}

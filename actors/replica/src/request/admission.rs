@@ -37,8 +37,10 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &KeyOpera
         KeyAction::Mint(_) | KeyAction::Update(_) => {
             (is_intact() && ring.is_current_replica(keyspace, partition)) || is_fallback()
         }
-        KeyAction::Read(_) => (is_intact() && ring.accepts_writes(keyspace, partition)) || is_fallback(),
-        KeyAction::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
+        KeyAction::Read(_) if !is_intact() && ring.accepts_writes(keyspace, partition) && !is_fallback() => {
+            return Err(refusal_of_lost_key(shard));
+        }
+        KeyAction::Read(_) | KeyAction::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
         KeyAction::Erase(_) => ring.accepts_writes(keyspace, partition),
     };
     // A key stored under the wrong partition would never be found again.
@@ -59,8 +61,15 @@ fn check_holes(shard: &Shard, ring: &ShardAssignment, operation: &KeyOperation) 
     match operation.action {
         KeyAction::Store(_) | KeyAction::Erase(_) => Ok(()),
         KeyAction::Register(_) => Err(Refusal::Lost),
-        KeyAction::Mint(_) | KeyAction::Update(_) | KeyAction::Read(_) => Err(Refusal::NotServing),
+        KeyAction::Mint(_) | KeyAction::Update(_) => Err(Refusal::NotServing),
+        KeyAction::Read(_) => Err(refusal_of_lost_key(shard)),
     }
+}
+
+/// The refusal of a read of a lost key. A sloppy quorum must tell a loss from a shard that is starting or
+/// stopping (I-198). Before protocol 6, an executor recognizes a loss only by `NotServing`.
+fn refusal_of_lost_key(shard: &Shard) -> Refusal {
+    if shard.recovers_by_key { Refusal::Lost } else { Refusal::NotServing }
 }
 
 /// Checks a `Confirm`, which concerns a whole tree. Its GC generation does not matter, since a quorum of one

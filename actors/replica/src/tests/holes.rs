@@ -254,7 +254,8 @@ impl Node {
     /// Corrupts a key's block, and has a read find that.
     fn open_hole(&mut self, name: &str) -> Damage {
         let damage = self.corrupt(name);
-        assert_eq!(self.get(name), Err(Refusal::NotServing));
+        let refusal = if self.bench.disk.has_key_hashes { Refusal::Lost } else { Refusal::NotServing };
+        assert_eq!(self.get(name), Err(refusal));
         damage
     }
 

@@ -116,3 +116,16 @@ fn an_empty_keyspace_with_one_replica_gets_no_hole() {
     node.heal();
     node.assert_healed();
 }
+
+#[test]
+fn a_read_learns_of_a_loss_from_protocol_6() {
+    let mut damaged = Node::filled(ring(), SMALL_BYTES);
+    damaged.open_hole("k0");
+    let mut wiped = Node::empty(ring());
+    wiped.bench = Node::start(replacement_config(2), FakeDisk::default(), ring());
+    for mut node in [damaged, wiped] {
+        assert_refused(node.bench.read("k0", ReadMode::Full), Refusal::NotServing);
+        node.upgrade();
+        assert_refused(node.bench.read("k0", ReadMode::Full), Refusal::Lost);
+    }
+}
