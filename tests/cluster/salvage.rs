@@ -165,17 +165,18 @@ fn flushed_keys_are_salvaged_without_the_log_and_the_ring_record() {
 
 #[test]
 fn hints_are_salvaged_and_reported_as_partial() {
-    let cluster = TestCluster::start_with(&["--no-restart"]);
+    // With two nodes, the survivor is the fallback node of every key.
+    let cluster = TestCluster::start_with(&["--nodes", "2", "--no-restart"]);
     cluster.cli("keyspace create single --replicas 1").exits(0);
     cluster.wait_ring_known();
-    cluster.take_down(&[1, 2]);
+    cluster.take_down(&[1]);
     load(&cluster, "single", (0..60).map(|number| json!({ "key": format!("key-{number}"), "value": "v" })));
     cluster.nodes[0].kill();
     let (data, file) = data_and_file(&cluster);
     let report = salvage(&data, &file).exits(0).json();
     assert_eq!(report["keys"], 60, "{report}");
     assert!((1..60).contains(&report["partial"]["count"].as_u64().unwrap()), "{report}");
-    assert_eq!(report["unread_nodes"].as_array().unwrap().len(), 2, "{report}");
+    assert_eq!(report["unread_nodes"].as_array().unwrap().len(), 1, "{report}");
 }
 
 /// Damages every occurrence of `text` in a volume, and then the parity row, which is the last one.
