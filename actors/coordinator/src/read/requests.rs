@@ -181,6 +181,11 @@ impl ReadRequests {
         self.0.iter().any(|request| request.node == *node && request.has_lost_key)
     }
 
+    /// The number of replicas that are known to have lost the key.
+    pub fn lost_copies(&self) -> usize {
+        self.0.iter().filter(|request| request.has_lost_key).count()
+    }
+
     /// Whether no request is known to have reached a replica.
     pub fn reached_none(&self) -> bool {
         self.0.iter().all(|request| request.unreached)

@@ -3,7 +3,8 @@
 //! Dead replicas are replaced immediately. A silent replica is awaited for half of the timeout first, because
 //! a fallback node holds only the writes that it took during the outage.
 //!
-//! Invariant (I-198): no fallback node counts if the level needs a replica that reports the loss of the key.
+//! Invariant (I-198): no fallback node counts if several replicas report the loss of the key, and the level
+//! needs one of them.
 
 use super::{QuorumRead, Scope};
 use crate::fallbacks::FallbackNodes;
@@ -26,6 +27,10 @@ impl QuorumRead {
     /// Whether the level needs a replica that has lost the key. The others may all have missed a write, of
     /// which no fallback node has a hint. A read of stamps is exempt, since its write replaces the value.
     pub(super) fn is_quorum_lost(&self) -> bool {
+        // A write at a quorum survives a single loss, so replacing one disk must fail no read.
+        if self.requests.lost_copies() <= 1 {
+            return false;
+        }
         let may_have_key = |node: &NodeId| !self.requests.has_lost_key(node);
         self.scope != Scope::Stamp && self.plan.need.as_ref().is_ok_and(|need| !need.met_if(may_have_key))
     }

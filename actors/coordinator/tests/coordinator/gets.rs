@@ -372,11 +372,11 @@ fn empty_fallbacks_make_a_get_unavailable_only_if_no_replica_may_still_answer() 
     }
 }
 
-/// Runs a get whose first two replicas give these refusals after `delay_us`. No other node has the key.
-fn get_despite(refusals: [Refusal; 2], delay_us: u64) -> Outcome {
+/// Runs a get whose first replicas give these refusals after `delay_us`. No other node has the key.
+fn get_despite(get: GetRequest, refusals: &[Refusal], delay_us: u64) -> Outcome {
     let mut rig = Rig::with_fallbacks();
-    let mut sent = rig.get(get());
-    let refusing = [sent[0].to.node, sent[1].to.node];
+    let mut sent = rig.get(get);
+    let refusing: Vec<_> = sent.iter().take(refusals.len()).map(|request| request.to.node).collect();
     sent.extend(rig.pass(delay_us));
     for _ in 0..1000 {
         for request in std::mem::take(&mut sent) {
@@ -398,7 +398,7 @@ fn get_despite(refusals: [Refusal; 2], delay_us: u64) -> Outcome {
 #[test]
 fn fallbacks_do_not_hide_the_loss_of_a_quorum() {
     for delay_us in [0, ANSWER_US / 2] {
-        let outcome = get_despite([Refusal::Lost; 2], delay_us);
+        let outcome = get_despite(get(), &[Refusal::Lost; 2], delay_us);
         assert!(matches!(outcome, Outcome::Failed(Failure::Unknown { .. })), "{outcome:?}");
     }
 }
@@ -407,8 +407,15 @@ fn fallbacks_do_not_hide_the_loss_of_a_quorum() {
 fn fallbacks_bridge_an_outage_beside_a_loss() {
     for first in [Refusal::Lost, Refusal::NotServing] {
         for second in [Refusal::NotSent, Refusal::NotServing] {
-            let receipt = got(get_despite([first, second], 0)).receipt;
+            let receipt = got(get_despite(get(), &[first, second], 0)).receipt;
             assert_eq!((receipt.answered, receipt.fallbacks), (1, 1));
         }
     }
+}
+
+#[test]
+fn fallback_replaces_a_single_lost_replica_at_level_all() {
+    let get = GetRequest { level: LEVEL_ALL, ..get() };
+    let receipt = got(get_despite(get, &[Refusal::Lost], 0)).receipt;
+    assert_eq!((receipt.answered, receipt.fallbacks), (2, 1));
 }
