@@ -1,6 +1,7 @@
 //! From protocol 6, a hole has only the damaged keys, and its sources count for each of them.
 
 use super::*;
+use crate::tests::rebuild::replacement_config;
 use anser_model::KeyspaceName;
 use anser_model::ring::Keyspace;
 

@@ -238,7 +238,7 @@ fn skimming_counts_the_keys_of_a_complete_file_only() {
     let large = vec![7; BLOCK_BYTES];
     let file = encode(&content(Vec::from([b"a", b"b", b"c"].map(|key| entry(0, key, &[(&large, None)])))));
     let skim = |file: &[u8]| BackupReader::open(Cursor::new(file)).and_then(BackupReader::skim);
-    assert_eq!(skim(&file).unwrap(), 3);
+    assert_eq!(skim(&file).unwrap().0, 3);
     for length in 1..file.len() {
         assert!(matches!(skim(&file[..length]), Err(BadBackup::Truncated(_))), "{length}");
     }
