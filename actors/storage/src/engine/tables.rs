@@ -249,15 +249,10 @@ impl Tables {
         self.in_group(group).iter().flat_map(|open| &open.trees).map(|(id, ..)| *id).collect()
     }
 
-    /// Whether an SSTable may have an entry that changes a key of a tree, as far as the Merkle deltas show.
+    /// Whether an SSTable may have an entry that changes a key of a tree. Its own deltas do not tell, since
+    /// they omit contexts and may cancel out. Only a tree without a delta in the whole group is ruled out.
     pub fn may_change(&self, open: &OpenTable, tree: TreeId) -> bool {
-        // A tree's delta is in the last of a run's SSTables with its keys. A pruned SSTable keeps the deltas
-        // of the entries that it has left to newer ones.
-        let may_have_delta = |other: &&OpenTable| {
-            other.age() == open.age() || (other.age() < open.age() && other.summary.pruned > other.age())
-        };
-        let mut deltas =
-            self.in_group(open.group()).iter().filter(may_have_delta).flat_map(|other| &other.trees);
+        let mut deltas = self.in_group(open.group()).iter().flat_map(|other| &other.trees);
         deltas.any(|(changed, ..)| *changed == tree)
     }
 

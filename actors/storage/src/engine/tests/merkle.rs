@@ -253,6 +253,25 @@ fn trees_deepen_as_the_memtable_grows() {
 }
 
 #[test]
+fn sstable_without_a_delta_may_change_any_tree_with_data() {
+    let mut store = Store::default();
+    let key = key(0);
+    let state = state(0, 1);
+    for (lsn, before) in [(Lsn(1), None), (Lsn(2), Some(&state))] {
+        let mut memtable = crate::memtable::Memtable::new();
+        memtable.insert(&key, state.clone(), fingerprint(&key, Some(&state)), lsn, superseded(&key, before));
+        let frozen =
+            memtable.freeze(Default::default(), Default::default(), Default::default(), Default::default());
+        store.flush(&frozen, lsn);
+    }
+    let engine = store.reopen(EngineLimits::default());
+    let newest = engine.extent_of(&engine.damage_at(&key).unwrap()).unwrap().table;
+    let tree = |keyspace| TreeId { partition: PartitionId(0), keyspace: KeyspaceId(keyspace) };
+    assert!(engine.may_change(&newest, tree(1)));
+    assert!(!engine.may_change(&newest, tree(2)));
+}
+
+#[test]
 fn cache_yields_to_metadata_but_keeps_a_minimum() {
     let limits = EngineLimits { cache_bytes: 800, ..EngineLimits::default() };
     let table = [(0, 800), (800, 800), (801, 799), (1500, 100), (1501, 100), (usize::MAX, 100)];
