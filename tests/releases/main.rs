@@ -13,6 +13,7 @@ mod confirmations;
 mod conversion;
 mod damage;
 mod data;
+mod empty;
 mod groups;
 mod healing;
 mod interface;
