@@ -379,3 +379,15 @@ fn abandoned_call_has_no_effect_and_fails_no_other() {
         assert_eq!(gateway.plain("GET b"), Frame::bulk("2"));
     }
 }
+
+#[test]
+fn abandoned_call_fails_no_other_after_a_late_wrong_guess() {
+    let gateway = Gateway::default();
+    gateway.freeze_peeks();
+    gateway.plain("SET b 10");
+    gateway.delays.set(Some(("replace b", 4000)));
+    gateway.abandoned.set(Some(1));
+    gateway.run(&["block INCR a; INCR b"; 3]);
+    assert_eq!(gateway.outcomes(), [CONFIRMED, CallOutcome::Failed(CallFailure::Expired), CONFIRMED]);
+    assert_eq!(gateway.plain("GET b"), Frame::bulk("12"));
+}

@@ -35,12 +35,19 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let mut is_late = false;
         // A wrong guess or a dropped call invalidates the evaluation. The locks stay, so no guess is wrong
         // twice. The loop ends, since each repetition has locked a further key, or has fewer calls.
-        while self.replace(&mut drafts, &evaluation).await? || self.drop_abandoned_calls() {
-            // One more repetition may start after the deadline, so that a long wait for locks is not in vain.
-            if is_late {
-                return Err(CallFailure::Expired.into());
+        loop {
+            if self.replace(&mut drafts, &evaluation).await? {
+                // One more repetition may start after the deadline, so that a long wait is not in vain.
+                if is_late {
+                    return Err(CallFailure::Expired.into());
+                }
+                is_late = self.host.now() >= self.deadline();
+            } else if self.drop_abandoned_calls() {
+                // The other calls were ready to commit. Without the dropped ones, they may use further keys.
+                is_late = false;
+            } else {
+                break;
             }
-            is_late = self.host.now() >= self.deadline();
             // An evaluation must not predate the writes that it reads, or its TTLs would cut theirs short.
             // The seed stays, so that a script with random choices names the keys that are locked.
             self.environment.now_ms = self.host.environment().now_ms;

@@ -341,6 +341,7 @@ impl BatchHost for Gateway {
                 self.loses_reply_to.set(Some(delayed));
             }
             self.advance_wall_clocks(ms);
+            self.tick.update(|tick| tick.plus_ms(ms));
         }
         let is_lost = self.loses_reply_to.get() == Some(&names) && self.loses_reply_to.take().is_some();
         self.requests.borrow_mut().extend(Some(names).filter(|names| !names.is_empty()));
