@@ -2,19 +2,21 @@
 //!
 //! Each key has one watch, whose read counts the key's elements. It then gives as many clients a *turn* to
 //! pop, in their order of arrival. A client has one turn at a time, also if it waits for several keys.
+//! All threads share the queues. A watch runs on the thread of the client that has created its queue.
 //!
 //! Invariant: while a counted element has not been offered, no client of its queue is idle. Deliberately
 //! absent: fairness between nodes, which would need state at the key's replicas.
 
+use crate::auth::Caller;
 use crate::cause::Cause;
-use crate::store::{Scope, StoreError, WatchLoop};
+use crate::lock::lock;
+use crate::store::{Keyspace, Scope, StoreError, WatchLoop};
 use anser_model::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::watch::{WatchSelection, Watcher};
 use foldhash::HashMap;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -32,152 +34,140 @@ const QUEUE_BYTES: usize = 2048;
 /// The memory of a client's place in one queue.
 const PLACE_BYTES: usize = 64;
 
-/// A key has one queue for each type of collection.
-type KeyQueues = Vec<Rc<Queue>>;
-
-/// The queues of a gateway.
+/// The queues of a node.
 #[derive(Default)]
-pub(crate) struct Blocked {
-    queues: RefCell<HashMap<(KeyspaceId, Key), KeyQueues>>,
-    arrivals: Cell<u64>,
-    clients: Cell<usize>,
-    bytes: Cell<usize>,
+pub(crate) struct Blocked(Mutex<QueueTable>);
+
+/// One lock covers all queues, since a turn in one of them makes its client busy in the others.
+#[derive(Default)]
+struct QueueTable {
+    /// A key has one queue for each type of collection.
+    by_key: HashMap<(KeyspaceId, Key), Vec<QueueId>>,
+    queues: HashMap<QueueId, Queue>,
+    clients: HashMap<Arrival, Client>,
+    created_queues: u64,
+    arrivals: u64,
+    bytes: usize,
 }
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct QueueId(u64);
+
+/// Identifies a client, and orders it among the others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Arrival(u64);
 
 struct Queue {
     key: Key,
     /// The read that counts the elements.
     probe: Command,
-    /// In order of arrival.
-    clients: RefCell<BTreeMap<u64, Rc<Client>>>,
+    clients: BTreeSet<Arrival>,
     /// The elements of the last count for which no turn was given.
-    unoffered: Cell<u64>,
+    unoffered: u64,
     /// When a client last left.
-    used_at: Cell<Instant>,
+    used_at: Instant,
     /// The start of the first count that has failed since the key was last read.
-    failing_since: Cell<Option<Instant>>,
+    failing_since: Option<Instant>,
 }
 
 struct Client {
-    scope: Scope,
-    state: RefCell<State>,
-    woken: Notify,
+    caller: Caller,
+    keyspace: Keyspace,
+    state: State,
+    woken: Arc<Notify>,
 }
 
 enum State {
     Idle,
-    Turn(Rc<Queue>),
-    /// The client has taken its turn, or has not asked for one yet.
+    Turn(Key),
+    /// The client has taken its turn.
     Busy,
     Failed(StoreError),
 }
 
 /// A client's places in the queues of its keys, until it is dropped.
 pub(crate) struct Places {
-    blocked: Rc<Blocked>,
-    arrival: u64,
-    client: Rc<Client>,
-    queues: Vec<Rc<Queue>>,
+    blocked: Arc<Blocked>,
+    arrival: Arrival,
+    woken: Arc<Notify>,
+    queues: Vec<QueueId>,
 }
 
 impl Blocked {
     /// The number of blocked clients.
     pub(crate) fn clients(&self) -> usize {
-        self.clients.get()
+        lock(&self.0).clients.len()
     }
 
     /// Queues a client for each of its keys, which it has just found empty.
     pub(crate) fn join(
-        self: &Rc<Self>,
+        self: &Arc<Self>,
         scope: Scope,
         keys: &[Key],
         probe: &Command,
     ) -> Result<Places, StoreError> {
         let needed: usize = keys.iter().map(|key| PLACE_BYTES + queue_bytes(key)).sum();
-        if self.bytes.get() + needed > BYTES_MAX {
+        let mut table = lock(&self.0);
+        if table.bytes + needed > BYTES_MAX {
             return Err(StoreError::Refused(
                 Cause::Limit,
                 "this node's clients are blocked on too many keys; block on fewer keys, or use more nodes"
                     .to_owned(),
             ));
         }
-        self.bytes.update(|bytes| bytes + keys.len() * PLACE_BYTES);
-        self.arrivals.update(|arrivals| arrivals + 1);
-        self.clients.update(|clients| clients + 1);
-        let arrival = self.arrivals.get();
-        let queues: Vec<Rc<Queue>> = keys.iter().map(|key| self.queue(&scope, key, probe)).collect();
-        let client = Rc::new(Client { scope, state: RefCell::new(State::Busy), woken: Notify::new() });
-        for queue in &queues {
-            queue.clients.borrow_mut().insert(arrival, Rc::clone(&client));
-            queue.failing_since.set(None);
+        table.bytes += keys.len() * PLACE_BYTES;
+        table.arrivals += 1;
+        let arrival = Arrival(table.arrivals);
+        let woken = Arc::new(Notify::new());
+        let client = Client {
+            caller: scope.caller.clone(),
+            keyspace: scope.keyspace.clone(),
+            // It is idle at once, or a later client of another thread could overtake it.
+            state: State::Idle,
+            woken: Arc::clone(&woken),
+        };
+        table.clients.insert(arrival, client);
+        let mut queues = Vec::with_capacity(keys.len());
+        let mut unwatched = Vec::new();
+        for key in keys {
+            let id = table.find(scope.keyspace.id, key, probe).unwrap_or_else(|| {
+                let id = table.create(scope.keyspace.id, key, probe);
+                unwatched.push((id, key.clone()));
+                id
+            });
+            let queue = table.queue(id);
+            queue.clients.insert(arrival);
+            queue.failing_since = None;
+            table.give_turns(id);
+            queues.push(id);
         }
-        Ok(Places { blocked: Rc::clone(self), arrival, client, queues })
+        drop(table);
+        for (id, key) in unwatched {
+            tokio::task::spawn_local(Arc::clone(self).watch(id, key, probe.clone(), scope.clone()));
+        }
+        Ok(Places { blocked: Arc::clone(self), arrival, woken, queues })
     }
 
-    /// Finds a queue, or creates it and starts its watch.
-    fn queue(self: &Rc<Self>, scope: &Scope, key: &Key, probe: &Command) -> Rc<Queue> {
-        let mut queues = self.queues.borrow_mut();
-        let of_key = queues.entry((scope.keyspace.id, key.clone())).or_default();
-        if let Some(queue) = of_key.iter().find(|queue| queue.probe == *probe) {
-            return Rc::clone(queue);
-        }
-        let queue = Rc::new(Queue {
-            key: key.clone(),
-            probe: probe.clone(),
-            clients: RefCell::default(),
-            unoffered: Cell::new(0),
-            used_at: Cell::new(Instant::now()),
-            failing_since: Cell::new(None),
-        });
-        of_key.push(Rc::clone(&queue));
-        self.bytes.update(|bytes| bytes + queue_bytes(key));
-        tokio::task::spawn_local(Rc::clone(self).watch(Rc::clone(&queue), scope.clone()));
-        queue
-    }
-
-    async fn watch(self: Rc<Self>, queue: Rc<Queue>, mut scope: Scope) {
-        let watcher = Watcher::new(scope.keyspace.name.clone(), WatchSelection::Key(queue.key.clone()), None);
+    async fn watch(self: Arc<Self>, id: QueueId, key: Key, probe: Command, mut scope: Scope) {
+        let watcher = Watcher::new(scope.keyspace.name.clone(), WatchSelection::Key(key.clone()), None);
         let mut watch = WatchLoop::new(watcher.polling_every(POLL_INTERVAL));
         loop {
             watch.wait(&scope).await;
-            // The watch runs under the grants of the client that has waited longest.
-            let first = queue.clients.borrow().values().next().cloned();
-            match &first {
-                Some(first) => scope = first.scope.clone(),
-                None if queue.used_at.get().elapsed() >= LINGER => break,
-                None => {}
+            if lock(&self.0).remove_if_unused(scope.keyspace.id, id) {
+                return;
             }
+            let first = lock(&self.0).adopt_first_login(id, &mut scope);
             let started = Instant::now();
-            match Box::pin(queue.count(&scope)).await {
+            match Box::pin(count(&scope, &key, &probe)).await {
                 Ok(elements) => {
-                    queue.failing_since.set(None);
                     watch.on_read(None);
-                    queue.unoffered.set(elements);
-                    queue.give_turns();
-                }
-                Err(error) if error.is_temporary() && queue.record_failure(started) < OUTAGE_MAX => {
-                    watch.on_read_failed();
+                    lock(&self.0).record_count(id, elements);
                 }
                 Err(error) => {
                     watch.on_read_failed();
-                    match error.is_of_caller() {
-                        true => first.iter().for_each(|client| client.fail(&error)),
-                        false => queue.clients.borrow().values().for_each(|client| client.fail(&error)),
-                    }
+                    lock(&self.0).record_failure(id, first, started, &error);
                 }
             }
-        }
-        self.remove(scope.keyspace.id, &queue);
-    }
-
-    fn remove(&self, keyspace: KeyspaceId, queue: &Rc<Queue>) {
-        self.bytes.update(|bytes| bytes - queue_bytes(&queue.key));
-        let name = (keyspace, queue.key.clone());
-        let mut queues = self.queues.borrow_mut();
-        let mut others = queues.remove(&name).unwrap_or_default();
-        others.retain(|other| !Rc::ptr_eq(other, queue));
-        if !others.is_empty() {
-            queues.insert(name, others);
         }
     }
 }
@@ -186,88 +176,215 @@ fn queue_bytes(key: &Key) -> usize {
     QUEUE_BYTES + key.as_bytes().len()
 }
 
-impl Queue {
-    async fn count(&self, scope: &Scope) -> Result<u64, StoreError> {
-        let Scope { store, caller, keyspace, .. } = scope;
-        let probe =
-            store.execute(caller, keyspace, self.key.clone(), vec![self.probe.clone()], scope.start_by());
-        // As in Redis, a key that gets another type does not end the wait.
-        Ok(match probe.await?.replies.as_slice() {
-            [Reply::Integer(elements)] => u64::try_from(*elements).unwrap_or(0),
-            _ => 0,
-        })
+async fn count(scope: &Scope, key: &Key, probe: &Command) -> Result<u64, StoreError> {
+    let Scope { store, caller, keyspace, .. } = scope;
+    let probe = store.execute(caller, keyspace, key.clone(), vec![probe.clone()], scope.start_by());
+    // As in Redis, a key that gets another type does not end the wait.
+    Ok(match probe.await?.replies.as_slice() {
+        [Reply::Integer(elements)] => u64::try_from(*elements).unwrap_or(0),
+        _ => 0,
+    })
+}
+
+impl QueueTable {
+    fn queue(&mut self, id: QueueId) -> &mut Queue {
+        self.queues.get_mut(&id).unwrap_or_else(|| unreachable!("a queue outlives its clients"))
     }
 
-    /// Records that the count which began at `started` has failed. Returns the length of the outage so far.
-    fn record_failure(&self, started: Instant) -> Duration {
-        let since = self.failing_since.get().unwrap_or(started);
-        self.failing_since.set(Some(since));
-        since.elapsed()
+    fn client(&mut self, arrival: Arrival) -> &mut Client {
+        self.clients.get_mut(&arrival).unwrap_or_else(|| unreachable!("a client exists while it has places"))
     }
 
-    fn give_turns(self: &Rc<Queue>) {
-        let clients = self.clients.borrow();
-        for client in clients.values() {
-            if self.unoffered.get() == 0 {
+    fn find(&self, keyspace: KeyspaceId, key: &Key, probe: &Command) -> Option<QueueId> {
+        let of_key = self.by_key.get(&(keyspace, key.clone()))?;
+        of_key.iter().copied().find(|id| self.queues.get(id).is_some_and(|queue| queue.probe == *probe))
+    }
+
+    fn create(&mut self, keyspace: KeyspaceId, key: &Key, probe: &Command) -> QueueId {
+        self.created_queues += 1;
+        let id = QueueId(self.created_queues);
+        let queue = Queue {
+            key: key.clone(),
+            probe: probe.clone(),
+            clients: BTreeSet::new(),
+            unoffered: 0,
+            used_at: Instant::now(),
+            failing_since: None,
+        };
+        self.queues.insert(id, queue);
+        self.by_key.entry((keyspace, key.clone())).or_default().push(id);
+        self.bytes += queue_bytes(key);
+        id
+    }
+
+    /// Returns whether the queue was removed. This is one step, so no client joins a queue without a watch.
+    fn remove_if_unused(&mut self, keyspace: KeyspaceId, id: QueueId) -> bool {
+        let queue = self.queue(id);
+        if !queue.clients.is_empty() || queue.used_at.elapsed() < LINGER {
+            return false;
+        }
+        let key = queue.key.clone();
+        self.queues.remove(&id);
+        self.bytes -= queue_bytes(&key);
+        let name = (keyspace, key);
+        let mut others = self.by_key.remove(&name).unwrap_or_default();
+        others.retain(|other| *other != id);
+        if !others.is_empty() {
+            self.by_key.insert(name, others);
+        }
+        true
+    }
+
+    /// Lets a watch run under the grants of the client that has waited longest. Returns that client.
+    fn adopt_first_login(&mut self, id: QueueId, scope: &mut Scope) -> Option<Arrival> {
+        let first = *self.queue(id).clients.first()?;
+        let client = self.client(first);
+        scope.caller = client.caller.clone();
+        scope.keyspace = client.keyspace.clone();
+        Some(first)
+    }
+
+    fn record_count(&mut self, id: QueueId, elements: u64) {
+        let queue = self.queue(id);
+        queue.failing_since = None;
+        queue.unoffered = elements;
+        self.give_turns(id);
+    }
+
+    /// Records the failure of a count that began at `started`, under the login of `first`.
+    fn record_failure(&mut self, id: QueueId, first: Option<Arrival>, started: Instant, error: &StoreError) {
+        let queue = self.queue(id);
+        if error.is_temporary() {
+            let since = queue.failing_since.get_or_insert(started);
+            if since.elapsed() < OUTAGE_MAX {
+                return;
+            }
+        }
+        let affected = if error.is_of_caller() { BTreeSet::from_iter(first) } else { queue.clients.clone() };
+        for arrival in affected {
+            if let Some(client) = self.clients.get_mut(&arrival)
+                && client.is_idle()
+            {
+                client.wake(State::Failed(error.clone()));
+            }
+        }
+    }
+
+    fn give_turns(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        for arrival in &queue.clients {
+            if queue.unoffered == 0 {
                 break;
             }
-            if client.is_idle() {
-                self.unoffered.update(|elements| elements - 1);
-                client.wake(State::Turn(Rc::clone(self)));
+            if let Some(client) = self.clients.get_mut(arrival)
+                && client.is_idle()
+            {
+                queue.unoffered -= 1;
+                client.wake(State::Turn(queue.key.clone()));
             }
+        }
+    }
+
+    /// Offers an element of a key again. `queues` are those of the client that had the turn.
+    fn pass_on(&mut self, queues: &[QueueId], key: &Key) {
+        if let Some(id) = queues.iter().copied().find(|id| self.queue(*id).key == *key) {
+            self.queue(id).unoffered += 1;
+            self.give_turns(id);
         }
     }
 }
 
 impl Client {
     fn is_idle(&self) -> bool {
-        matches!(*self.state.borrow(), State::Idle)
+        matches!(self.state, State::Idle)
     }
 
-    fn wake(&self, state: State) {
-        self.state.replace(state);
+    fn wake(&mut self, state: State) {
+        self.state = state;
+        // The notification is kept if the client does not wait for it yet.
         self.woken.notify_one();
-    }
-
-    fn fail(&self, error: &StoreError) {
-        if self.is_idle() {
-            self.wake(State::Failed(error.clone()));
-        }
     }
 }
 
 impl Places {
     /// Waits for a turn, and returns its key. After cancelling this, the caller must drop its places.
     pub(crate) async fn turn(&self) -> Result<Key, StoreError> {
-        self.client.state.replace(State::Idle);
-        self.queues.iter().for_each(Queue::give_turns);
-        self.client.woken.notified().await;
-        match self.client.state.replace(State::Busy) {
-            State::Turn(queue) => Ok(queue.key.clone()),
+        self.end_previous_turn();
+        self.woken.notified().await;
+        let mut table = lock(&self.blocked.0);
+        match std::mem::replace(&mut table.client(self.arrival).state, State::Busy) {
+            State::Turn(key) => Ok(key),
             State::Failed(error) => Err(error),
             State::Idle | State::Busy => unreachable!("a blocked client was woken without a turn"),
         }
     }
 
+    fn end_previous_turn(&self) {
+        let mut table = lock(&self.blocked.0);
+        let client = table.client(self.arrival);
+        if matches!(client.state, State::Busy) {
+            client.state = State::Idle;
+            self.queues.iter().for_each(|id| table.give_turns(*id));
+        }
+    }
+
     /// Gives the turn for a key to the next client, after a pop that failed.
     pub(crate) fn pass_on(&self, key: &Key) {
-        if let Some(queue) = self.queues.iter().find(|queue| queue.key == *key) {
-            queue.unoffered.update(|elements| elements + 1);
-            queue.give_turns();
-        }
+        lock(&self.blocked.0).pass_on(&self.queues, key);
     }
 }
 
 impl Drop for Places {
     fn drop(&mut self) {
-        if let State::Turn(unused) = self.client.state.replace(State::Busy) {
-            self.pass_on(&unused.key);
+        let now = Instant::now();
+        let mut table = lock(&self.blocked.0);
+        table.bytes -= self.queues.len() * PLACE_BYTES;
+        for id in &self.queues {
+            let queue = table.queue(*id);
+            queue.clients.remove(&self.arrival);
+            queue.used_at = now;
         }
-        self.blocked.clients.update(|clients| clients - 1);
-        self.blocked.bytes.update(|bytes| bytes - self.queues.len() * PLACE_BYTES);
-        for queue in &self.queues {
-            queue.clients.borrow_mut().remove(&self.arrival);
-            queue.used_at.set(Instant::now());
+        if let Some(Client { state: State::Turn(unused), .. }) = table.clients.remove(&self.arrival) {
+            table.pass_on(&self.queues, &unused);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::fake;
+    use anser_model::operation::ListCommand;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
+        fake::run(
+            |_| None,
+            async |store, caller, _| {
+                let blocked = Arc::<Blocked>::default();
+                let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+                let keys = [Key::new("jobs").unwrap()];
+                let join =
+                    || blocked.join(scope.clone(), &keys, &Command::List(ListCommand::Length)).unwrap();
+                let leaving = join();
+                let second = join();
+                let third = join();
+                assert_eq!(lock(&blocked.0).queues.len(), 1);
+                // Only the last client has begun to wait.
+                let mut third_turn = std::pin::pin!(third.turn());
+                assert!(third_turn.as_mut().now_or_never().is_none());
+                std::thread::scope(|threads| {
+                    threads.spawn(|| {
+                        lock(&blocked.0).record_count(leaving.queues[0], 1);
+                        drop(leaving);
+                    });
+                });
+                assert!(third_turn.as_mut().now_or_never().is_none());
+                assert_eq!(second.turn().now_or_never(), Some(Ok(keys[0].clone())));
+                second.pass_on(&keys[0]);
+                assert_eq!(third_turn.now_or_never(), Some(Ok(keys[0].clone())));
+            },
+        );
     }
 }

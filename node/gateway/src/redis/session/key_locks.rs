@@ -4,30 +4,39 @@
 //! Correctness does not depend on these locks: a script's write is conditional anyway. Invariant: a key has
 //! an entry only while a script holds or awaits its lock.
 
+use crate::lock::lock;
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
-use std::cell::RefCell;
-use std::rc::Rc;
-use tokio::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
+use tokio::sync::{Mutex as FairMutex, MutexGuard};
 
 type Name = (KeyspaceId, Key);
 
-/// A fair lock for each key.
+/// A fair lock for each key, which all threads share.
 #[derive(Default)]
-pub(crate) struct KeyLocks(RefCell<HashMap<Name, Rc<Mutex<()>>>>);
+pub(crate) struct KeyLocks(Mutex<HashMap<Name, UsedLock>>);
+
+#[derive(Default)]
+struct UsedLock {
+    lock: Arc<FairMutex<()>>,
+    /// Not the reference count of `lock`, which also changes while the table is unlocked.
+    users: usize,
+}
 
 /// Keeps a key's lock in existence.
 pub(crate) struct KeyLock<'a> {
     locks: &'a KeyLocks,
     name: Name,
-    lock: Rc<Mutex<()>>,
+    lock: Arc<FairMutex<()>>,
 }
 
 impl KeyLocks {
     pub(crate) fn find(&self, keyspace: KeyspaceId, key: &Key) -> KeyLock<'_> {
         let name = (keyspace, key.clone());
-        let lock = self.0.borrow_mut().entry(name.clone()).or_default().clone();
-        KeyLock { locks: self, name, lock }
+        let mut table = lock(&self.0);
+        let used = table.entry(name.clone()).or_default();
+        used.users += 1;
+        KeyLock { locks: self, name, lock: Arc::clone(&used.lock) }
     }
 }
 
@@ -39,16 +48,18 @@ impl KeyLock<'_> {
 
 impl Drop for KeyLock<'_> {
     fn drop(&mut self) {
-        // The table has the other reference.
-        if Rc::strong_count(&self.lock) == 2 {
-            self.locks.0.borrow_mut().remove(&self.name);
+        let mut table = lock(&self.locks.0);
+        let Some(used) = table.get_mut(&self.name) else { return };
+        used.users -= 1;
+        if used.users == 0 {
+            table.remove(&self.name);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Key, KeyLocks, KeyspaceId};
+    use super::{Key, KeyLocks, KeyspaceId, lock};
     use futures_util::FutureExt;
 
     #[test]
@@ -57,12 +68,14 @@ mod tests {
         let key = Key::new("k").unwrap();
         let [first, second, other] = [1, 1, 2].map(|keyspace| locks.find(KeyspaceId(keyspace), &key));
         let held = first.acquire().now_or_never().unwrap();
-        assert!(second.acquire().now_or_never().is_none());
-        assert!(other.acquire().now_or_never().is_some());
+        std::thread::scope(|threads| {
+            threads.spawn(|| assert!(second.acquire().now_or_never().is_none()));
+            threads.spawn(|| assert!(other.acquire().now_or_never().is_some()));
+        });
         drop(held);
         drop((first, other));
-        assert_eq!(locks.0.borrow().len(), 1);
+        assert_eq!(lock(&locks.0).len(), 1);
         drop(second);
-        assert!(locks.0.borrow().is_empty());
+        assert!(lock(&locks.0).is_empty());
     }
 }
