@@ -1,4 +1,4 @@
-//! The calls that wait at one gateway, by the key that they will lock first.
+//! The calls that wait at one node, by the key that they will lock first.
 //!
 //! Invariant: a queue exists exactly while one task [serves](Turn::serve) it, one batch at a time.
 //! Correctness does not depend on the choice of a queue. Their length is bounded by the connections, each of
@@ -9,12 +9,12 @@ use super::evaluation::BatchMember;
 use super::homes::Homes;
 use super::host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope};
 use anser_model::Key;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The queues of a gateway. Only calls with the same scope `S` share a batch. Clones share the queues.
-pub struct Queues<S, T>(Rc<RefCell<State<S, T>>>);
+/// The queues of a node. Only calls with the same scope `S` share a batch. Clones share the queues, also
+/// between threads.
+pub struct Queues<S, T>(Arc<Mutex<State<S, T>>>);
 
 struct State<S, T> {
     queues: BTreeMap<(S, Key), VecDeque<BatchCall<T>>>,
@@ -30,18 +30,20 @@ pub struct Turn<S: Clone + Ord, T> {
     name: (S, Key),
     /// The declared keys of the calls in the current batch.
     running: Vec<Key>,
+    /// Whether the queue is removed. Its name may then belong to another turn.
+    is_closed: bool,
 }
 
 impl<S, T> Default for Queues<S, T> {
     fn default() -> Queues<S, T> {
         let state = State { queues: BTreeMap::new(), users: BTreeMap::new(), homes: Homes::default() };
-        Queues(Rc::new(RefCell::new(state)))
+        Queues(Arc::new(Mutex::new(state)))
     }
 }
 
 impl<S, T> Clone for Queues<S, T> {
     fn clone(&self) -> Queues<S, T> {
-        Queues(Rc::clone(&self.0))
+        Queues(Arc::clone(&self.0))
     }
 }
 
@@ -49,19 +51,23 @@ impl<S: Clone + Ord, T> Queues<S, T> {
     /// Queues a call, and returns a turn if its queue is new. A call that declares no key is returned
     /// instead, and must [run alone](run_alone).
     pub fn add(&self, scope: S, call: BatchCall<T>) -> Result<Option<Turn<S, T>>, BatchCall<T>> {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state();
         let Some(key) = state.choose(&scope, &call) else { return Err(call) };
         state.count(&scope, &call.keys);
         let name = (scope, key);
         let is_new = !state.queues.contains_key(&name);
         state.queues.entry(name.clone()).or_default().push_back(call);
-        Ok(is_new.then(|| Turn { queues: self.clone(), name, running: Vec::new() }))
+        Ok(is_new.then(|| Turn { queues: self.clone(), name, running: Vec::new(), is_closed: false }))
     }
 
     /// Whether no call waits or runs.
     pub fn is_empty(&self) -> bool {
-        let state = self.0.borrow();
+        let state = self.state();
         state.queues.is_empty() && state.users.is_empty()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<S, T>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -102,7 +108,7 @@ impl<S: Clone + Ord, T> Turn<S, T> {
     /// Runs batches until the queue is empty.
     pub async fn serve<H: BatchHost<Ticket = T>>(mut self, host: &H) {
         let mut precedent = Precedent::default();
-        while let Some(first) = self.take() {
+        while let Some(first) = self.take_or_close() {
             let BatchEnd { members, outcome, copied_bytes } =
                 BatchAttempt::new(host, first, &mut self, &mut precedent).run().await;
             let (postponed, included): (Vec<_>, _) = members.into_iter().partition(|it| it.is_postponed);
@@ -117,6 +123,19 @@ impl<S: Clone + Ord, T> Turn<S, T> {
                 }
             }
         }
+    }
+
+    /// Removes the oldest call, or else the empty queue. This is one step, since a call that another thread
+    /// added in between would never be served.
+    fn take_or_close(&mut self) -> Option<BatchCall<T>> {
+        let mut state = self.queues.state();
+        let Some(call) = state.queues.get_mut(&self.name)?.pop_front() else {
+            state.queues.remove(&self.name);
+            self.is_closed = true;
+            return None;
+        };
+        self.running.extend_from_slice(&call.keys);
+        Some(call)
     }
 
     /// Whether the calls of a failed batch may succeed on their own.
@@ -149,7 +168,7 @@ impl<S: Clone + Ord, T> Turn<S, T> {
 
     /// Returns calls to the front of the queue.
     fn end_batch(&mut self, postponed: Vec<BatchMember<T>>) {
-        let mut state = self.queues.0.borrow_mut();
+        let mut state = self.queues.state();
         state.uncount(&self.name.0, std::mem::take(&mut self.running));
         for BatchMember { call, .. } in postponed.into_iter().rev() {
             state.count(&self.name.0, &call.keys);
@@ -164,7 +183,7 @@ impl<S: Clone + Ord, T> Waiting<T> for Turn<S, T> {
     }
 
     fn take(&mut self) -> Option<BatchCall<T>> {
-        let call = self.queues.0.borrow_mut().queues.get_mut(&self.name)?.pop_front()?;
+        let call = self.queues.state().queues.get_mut(&self.name)?.pop_front()?;
         self.running.extend_from_slice(&call.keys);
         Some(call)
     }
@@ -172,9 +191,14 @@ impl<S: Clone + Ord, T> Waiting<T> for Turn<S, T> {
 
 impl<S: Clone + Ord, T> Drop for Turn<S, T> {
     fn drop(&mut self) {
-        while self.take().is_some() {}
-        self.end_batch(Vec::new());
-        self.queues.0.borrow_mut().queues.remove(&self.name);
+        if self.is_closed {
+            return;
+        }
+        let mut state = self.queues.state();
+        state.uncount(&self.name.0, std::mem::take(&mut self.running));
+        for call in state.queues.remove(&self.name).unwrap_or_default() {
+            state.uncount(&self.name.0, call.keys);
+        }
     }
 }
 
@@ -197,5 +221,34 @@ pub async fn run_alone<H: BatchHost>(host: &H, call: BatchCall<H::Ticket>) {
         BatchAttempt::new(host, call, &mut Nobody, &mut Precedent::default()).run().await;
     for BatchMember { call, .. } in members {
         host.finish(call.ticket, outcome.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BatchCall, Key, Queues, Turn};
+    use anser_model::Hlc;
+    use anser_proto::Tick;
+
+    fn add_on_another_thread(queues: &Queues<(), u8>, ticket: u8) -> Option<Turn<(), u8>> {
+        let keys = vec![Key::new("k").unwrap()];
+        let call =
+            BatchCall { ticket, keys, source: None, needs_locks: false, began: Hlc(1), deadline: Tick(1) };
+        std::thread::scope(|threads| threads.spawn(|| queues.add((), call).unwrap()).join().unwrap())
+    }
+
+    #[test]
+    fn call_that_arrives_while_a_turn_ends_gets_a_new_turn() {
+        let queues = Queues::default();
+        let mut ending = add_on_another_thread(&queues, 1).unwrap();
+        assert_eq!(ending.take_or_close().unwrap().ticket, 1);
+        ending.end_batch(Vec::new());
+        assert!(ending.take_or_close().is_none());
+        let mut next = add_on_another_thread(&queues, 2).unwrap();
+        drop(ending);
+        assert!(add_on_another_thread(&queues, 3).is_none());
+        assert_eq!(next.take_or_close().unwrap().ticket, 2);
+        drop(next);
+        assert!(queues.is_empty());
     }
 }

@@ -1,7 +1,11 @@
 //! The queues of the calls that are combined into batches, and the tasks that perform their effects.
 //!
 //! A task serves one queue, or runs one call alone. It is no part of a connection, so a client that leaves
-//! or stalls holds up no other call.
+//! or stalls holds up no other call. A queue's task runs on the thread of its first call, and serves the calls
+//! of all threads.
+//!
+//! Invariant: a task that waits for memory holds no admission. The tasks that have the memory may be waiting
+//! for admission, and so may plain commands.
 
 use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
@@ -15,20 +19,20 @@ use anser_proto::Tick;
 use anser_proto::transaction::{Part, PartError, TransactionDriver};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{SemaphorePermit, mpsc, oneshot};
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// A call waits for locks, and restarts, until this long after the latest start of its command.
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
 
-/// The calls of a gateway that wait for a batch.
+/// The calls of a node that wait for a batch.
 pub(crate) struct CallBatches {
     /// By keyspace and client name.
-    queues: batch::Queues<(KeyspaceId, Rc<str>), Ticket>,
+    queues: batch::Queues<(KeyspaceId, Arc<str>), Ticket>,
     budget: CopyBudget,
 }
 
@@ -100,20 +104,13 @@ impl CallBatches {
             deadline,
             is_alone,
         } = submission;
-        let scope = (keyspace.id, Rc::from(caller.name()));
-        let runner = Runner {
-            store: store.clone(),
-            keyspace,
-            caller: RefCell::new(caller.clone()),
-            limits,
-            shared_run_max,
-            durable: Cell::new(0),
-            memory: self.budget.empty_reservation(),
-        };
+        let scope = (keyspace.id, Arc::from(caller.name()));
+        let budget = self.budget.clone();
+        let context = TaskContext { store: store.clone(), keyspace, limits, shared_run_max, budget };
         let (messages, inbox) = mpsc::unbounded_channel();
         let left = deadline.saturating_duration_since(Instant::now());
         let call = BatchCall {
-            ticket: Ticket { caller, ending, is_repeated, messages },
+            ticket: Ticket { caller: caller.clone(), ending, is_repeated, messages },
             keys,
             source,
             needs_locks,
@@ -124,58 +121,111 @@ impl CallBatches {
         match queued {
             Ok(None) => {}
             Ok(Some(turn)) => drop(spawn_local(async move {
-                if let Ok(_admitted) = runner.store.admit_transaction(deadline).await {
+                let runner = Runner::new(&context, caller);
+                if runner.admit(deadline).await.is_ok() {
                     turn.serve(&runner).await;
                 }
             })),
-            Err(call) => runner.separate(call, 0),
+            Err(call) => drop(spawn_local(context.run_alone(call, 0))),
         }
         inbox
     }
 }
 
-struct Runner {
+/// The resources and limits of a task.
+#[derive(Clone)]
+struct TaskContext {
     store: Store,
     keyspace: Keyspace,
-    /// The login of the last evaluated call. All calls have the same name, but a login can expire.
-    caller: RefCell<Caller>,
     limits: WorkspaceLimits,
     shared_run_max: Duration,
-    durable: Cell<u8>,
-    memory: Reservation,
+    budget: CopyBudget,
 }
 
-impl Runner {
+impl TaskContext {
+    async fn run_alone(self, call: BatchCall<Ticket>, expected_bytes: usize) {
+        let runner = Runner::new(&self, call.ticket.caller.clone());
+        let time_left = Duration::from_micros(call.deadline.since_us(runner.now()));
+        match runner.reserve_and_admit(expected_bytes, time_left).await {
+            Ok(()) => batch::run_alone(&runner, call).await,
+            Err(failure) => runner.finish(call.ticket, CallOutcome::Failed(failure)),
+        }
+    }
+}
+
+struct Runner<'a> {
+    context: &'a TaskContext,
+    /// The login of the last evaluated call. All calls have the same name, but a login can expire.
+    caller: RefCell<Caller>,
+    durable: Cell<u8>,
+    memory: Reservation,
+    admission: RefCell<Option<SemaphorePermit<'a>>>,
+}
+
+impl<'a> Runner<'a> {
+    fn new(context: &'a TaskContext, caller: Caller) -> Runner<'a> {
+        Runner {
+            context,
+            caller: RefCell::new(caller),
+            durable: Cell::new(0),
+            memory: context.budget.empty_reservation(),
+            admission: RefCell::new(None),
+        }
+    }
+
+    /// Waits for admission, unless the task has it.
+    async fn admit(&self, start_by: Instant) -> Result<(), StoreError> {
+        if self.admission.borrow().is_none() {
+            let admitted = self.context.store.admit_transaction(start_by).await?;
+            self.admission.replace(Some(admitted));
+        }
+        Ok(())
+    }
+
+    /// Releases the task's memory and admission, and waits for them in that order.
+    async fn reserve_and_admit(&self, bytes: usize, within: Duration) -> Result<(), CallFailure<StoreError>> {
+        let start_by = Instant::now() + within;
+        self.admission.take();
+        if !self.memory.renew(bytes, within).await {
+            return Err(CallFailure::NoMemory);
+        }
+        self.admit(start_by).await.map_err(CallFailure::Request)
+    }
+
     async fn send_part(&self, part: Part, timeout: Duration) -> Result<Vec<Reply>, PartError<StoreError>> {
         let caller = self.caller.borrow().clone();
         let persists_until = Instant::now() + timeout + PERSISTENCE.saturating_sub(LOCK_WAIT);
-        let executed = self.store.send_part(&caller, &self.keyspace, part, timeout, persists_until).await?;
+        let executed = self
+            .context
+            .store
+            .send_part(&caller, &self.context.keyspace, part, timeout, persists_until)
+            .await?;
         self.durable.set(executed.durable);
         if matches!(executed.replies.first(), Some(Reply::ConditionFailed { .. })) {
-            self.store.metrics().script_retry();
+            self.context.store.metrics().script_retry();
         }
         Ok(executed.replies)
     }
 }
 
-impl BatchHost for Runner {
+impl BatchHost for Runner<'_> {
     type Ticket = Ticket;
     type Error = StoreError;
 
     fn now(&self) -> Tick {
-        self.store.tick()
+        self.context.store.tick()
     }
 
     fn environment(&self) -> Environment {
-        self.store.environment(Some(&self.keyspace))
+        self.context.store.environment(Some(&self.context.keyspace))
     }
 
     fn limits(&self) -> WorkspaceLimits {
-        self.limits
+        self.context.limits
     }
 
     fn begin(&self, began: Hlc) -> TransactionDriver<StoreError> {
-        self.store.driver(began)
+        self.context.store.driver(began)
     }
 
     fn classify(&self, error: &StoreError) -> ErrorScope {
@@ -198,9 +248,13 @@ impl BatchHost for Runner {
             return Evaluated::Gone;
         }
         self.caller.replace(ticket.caller.clone());
-        let evaluated =
-            if is_alone { Ok(evaluated.await) } else { timeout(self.shared_run_max, evaluated).await };
-        evaluated.map_or(Evaluated::Slow, |evaluated| evaluated.unwrap_or(Evaluated::Gone))
+        tokio::select! {
+            biased;
+            evaluated = evaluated => evaluated.unwrap_or(Evaluated::Gone),
+            // If another thread drops the receiver during the send, `reply` can stay in the channel.
+            () = ticket.messages.closed() => Evaluated::Gone,
+            () = sleep(self.context.shared_run_max), if !is_alone => Evaluated::Slow,
+        }
     }
 
     async fn send(
@@ -208,11 +262,18 @@ impl BatchHost for Runner {
         parts: Vec<Part>,
         timeout: Duration,
     ) -> Vec<Result<Vec<Reply>, PartError<StoreError>>> {
+        // The queue's previous batch may have lost the admission in a failed wait for memory.
+        if let Err(error) = self.admit(Instant::now() + timeout).await {
+            return parts
+                .iter()
+                .map(|_| Err(PartError { error: error.clone(), maybe_applied: false }))
+                .collect();
+        }
         join_all(parts.into_iter().map(|part| self.send_part(part, timeout))).await
     }
 
     async fn pause(&self, longest: Duration) {
-        sleep(longest.mul_f64(self.store.jitter())).await;
+        sleep(longest.mul_f64(self.context.store.jitter())).await;
     }
 
     fn try_reserve_memory(&self, bytes: usize) -> bool {
@@ -220,7 +281,7 @@ impl BatchHost for Runner {
     }
 
     async fn await_memory(&self, bytes: usize, timeout: Duration) -> bool {
-        self.memory.renew(bytes, timeout).await
+        self.reserve_and_admit(bytes, timeout).await.is_ok()
     }
 
     fn release_memory(&self) {
@@ -238,25 +299,62 @@ impl BatchHost for Runner {
     }
 
     fn separate(&self, call: BatchCall<Ticket>, expected_bytes: usize) {
-        let runner = Runner {
-            store: self.store.clone(),
-            keyspace: self.keyspace.clone(),
-            caller: RefCell::new(call.ticket.caller.clone()),
-            limits: self.limits,
-            shared_run_max: self.shared_run_max,
-            durable: Cell::new(0),
-            memory: self.memory.budget().empty_reservation(),
-        };
-        spawn_local(async move {
-            let time_left = || Duration::from_micros(call.deadline.since_us(runner.now()));
-            // The memory comes first, so that waiting calls take no admission from plain commands.
-            if !runner.await_memory(expected_bytes, time_left()).await {
-                return runner.finish(call.ticket, CallOutcome::Failed(CallFailure::NoMemory));
-            }
-            match runner.store.admit_transaction(Instant::now() + time_left()).await {
-                Ok(_admitted) => batch::run_alone(&runner, call).await,
-                Err(error) => runner.finish(call.ticket, CallOutcome::Failed(CallFailure::Request(error))),
-            }
+        spawn_local(self.context.clone().run_alone(call, expected_bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::fake;
+    use anser_model::operation::Command;
+
+    const BUDGET_BYTES: usize = 4 << 20;
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Runs a test with a task that has all admission, and one that has all memory.
+    fn run(test: impl AsyncFnOnce(Runner<'_>, Runner<'_>)) {
+        fake::run(
+            |_| fake::done(),
+            async |store, caller, _| {
+                let context = TaskContext {
+                    store: store.clone(),
+                    keyspace: store.keyspace(0).unwrap(),
+                    limits: WorkspaceLimits::default(),
+                    shared_run_max: SECOND,
+                    budget: CopyBudget::new(BUDGET_BYTES),
+                };
+                let admitted = Runner::new(&context, caller.clone());
+                let reserved = Runner::new(&context, caller.clone());
+                admitted.admit(Instant::now()).await.unwrap();
+                assert!(reserved.try_reserve_memory(BUDGET_BYTES));
+                assert!(reserved.admit(Instant::now()).await.is_err());
+                test(admitted, reserved).await;
+            },
+        );
+    }
+
+    #[test]
+    fn wait_for_memory_leaves_the_admission_to_the_holder_of_the_memory() {
+        run(async |admitted, reserved| {
+            let holder = async {
+                reserved.admit(Instant::now() + SECOND).await.unwrap();
+                drop(reserved);
+            };
+            let (has_memory, ()) = tokio::join!(admitted.await_memory(BUDGET_BYTES, 2 * SECOND), holder);
+            assert!(has_memory);
+        });
+    }
+
+    #[test]
+    fn request_after_a_failed_wait_for_memory_needs_admission() {
+        run(async |failed, reserved| {
+            let read = || vec![Part { key: Key::new("k").unwrap(), commands: vec![Command::Get] }];
+            assert!(!failed.await_memory(BUDGET_BYTES, SECOND).await);
+            reserved.admit(Instant::now()).await.unwrap();
+            assert!(failed.send(read(), SECOND).await[0].is_err());
+            drop(reserved);
+            assert!(failed.send(read(), SECOND).await[0].is_ok());
         });
     }
 }

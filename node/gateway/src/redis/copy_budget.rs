@@ -47,10 +47,6 @@ impl CopyBudget {
 }
 
 impl Reservation {
-    pub fn budget(&self) -> &CopyBudget {
-        &self.budget
-    }
-
     /// Raises the reservation to at least `bytes`. Returns false if that memory is taken or awaited.
     pub fn try_raise(&self, bytes: usize) -> bool {
         let mut held = self.held.borrow_mut();

@@ -9,6 +9,7 @@ mod outages;
 mod programs;
 mod properties;
 mod replicas;
+mod threads;
 
 use crate::config::{Conditional, Config, Multi};
 use crate::redis::connection::RedisConnection;
@@ -100,7 +101,7 @@ impl Setup {
                 fake.join(self.record());
                 let mut service = RedisService::new(store.clone());
                 service.limits = self.limits;
-                service.scripts = Scripts::new(self.scripts);
+                service.scripts = Scripts::new(self.scripts).into();
                 let client = service.clients.add(store.config().reported_address());
                 let session = Session::new(Rc::new(service), client, Some(caller.clone()));
                 let (near, far) = tokio::io::duplex(1 << 20);

@@ -1,0 +1,88 @@
+//! Clients of different request threads share the node's queues and scripts.
+
+use super::replicas::Replicas;
+use super::{Client, RUN_TIME_MAX, Setup, is_error};
+use crate::config::Config;
+use crate::redis::blocked::Blocked;
+use crate::redis::connection::RedisConnection;
+use crate::redis::session::{Session, SharedService};
+use crate::store::fake;
+use anser_model::KeyspaceId;
+use anser_model::operation::TransactionCommand;
+use anser_proto::client::ClientRequest;
+use anser_resp::Frame;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::time::{sleep, timeout};
+
+/// Runs a test with four connections to a linearizable keyspace, which alternate between two services.
+fn run(test: impl AsyncFnOnce([Client<'_>; 4], &Blocked)) {
+    let mut replicas = Replicas::new(Setup::real(true));
+    let config = Config { requests_max: 64, ..fake::config() };
+    let coordinator = move |request: &ClientRequest| replicas.answer(request);
+    fake::run_with(config, coordinator, async |store, caller, fake| {
+        let mut record = fake::record();
+        record.linearizable.insert(KeyspaceId(1));
+        fake.join(record);
+        let shared = SharedService::new(store.config());
+        let services =
+            [store.clone(), fake.second_store()].map(|store| Rc::new(shared.clone().with_store(store)));
+        let clients = [0, 1, 0, 1].map(|thread| {
+            let service = &services[thread];
+            let client = service.clients.add(store.config().reported_address());
+            let session = Session::new(service.clone(), client, Some(caller.clone()));
+            let (near, far) = tokio::io::duplex(1 << 20);
+            let input = service.store.sockets().watch_nothing();
+            tokio::task::spawn_local(RedisConnection::new(session, far, input).run());
+            Client { stream: BufReader::new(near), fake }
+        });
+        timeout(RUN_TIME_MAX, test(clients, &services[0].blocked)).await.expect("a reply is missing");
+    });
+}
+
+#[test]
+fn blocked_clients_of_all_threads_are_served_in_order_of_arrival() {
+    run(async |[mut producer, mut workers @ ..], blocked| {
+        for (earlier, worker) in workers.iter_mut().enumerate() {
+            worker.stream.write_all(b"BLPOP jobs 0\r\n").await.unwrap();
+            while blocked.clients() == earlier {
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+        for (worker, job) in workers.iter_mut().zip(["a", "b", "c"]) {
+            producer.run(&format!("RPUSH jobs {job}")).await;
+            assert_eq!(worker.read().await, Frame::Array(vec![Frame::bulk("jobs"), Frame::bulk(job)]));
+        }
+        assert_eq!(blocked.clients(), 0);
+    });
+}
+
+#[test]
+fn calls_of_all_threads_share_one_commit() {
+    run(async |[mut first, mut second, ..], _| {
+        first.run("RPUSH jobs a a").await;
+        // The second call arrives while the first one waits for a reply.
+        first.fake.delay.set(Duration::from_millis(10));
+        let line = "LMOVE jobs taken LEFT RIGHT";
+        assert_eq!(tokio::join!(first.run(line), second.run(line)), (Frame::bulk("a"), Frame::bulk("a")));
+        let is_commit = |request: &ClientRequest| {
+            let ClientRequest::Execute(execute) = request else { return false };
+            matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }))
+        };
+        assert_eq!(first.fake.batches.take().into_iter().flatten().filter(is_commit).count(), 1);
+    });
+}
+
+#[test]
+fn script_is_loaded_and_flushed_for_all_threads() {
+    run(async |[mut first, mut second, ..], _| {
+        // Virtual time would jump to the next timeout while the script is compiled.
+        tokio::time::resume();
+        let Frame::Bulk(sha) = first.run("SCRIPT LOAD return").await else { panic!("it is not loaded") };
+        let sha = String::from_utf8_lossy(&sha);
+        assert_eq!(second.run(&format!("SCRIPT EXISTS {sha}")).await, Frame::Array(vec![Frame::Integer(1)]));
+        assert_eq!(second.run("SCRIPT FLUSH").await, Frame::OK);
+        assert!(is_error(&first.run(&format!("EVALSHA {sha} 0")).await, "NOSCRIPT"));
+    });
+}
