@@ -2,7 +2,7 @@
 //!
 //! | module | part |
 //! |---|---|
-//! | `listener`, `sentinel_listener` | accepting connections |
+//! | `listener`, `sentinel_listener` | accepting connections, and running them on the request threads |
 //! | `connection` | reading, pipelining and writing |
 //! | `session` | the state of connections, the commands on it, pub/sub and Sentinel |
 //! | `transaction` | `MULTI` blocks, scripts, and transactions across keys |
@@ -25,4 +25,4 @@ mod sentinel_listener;
 mod session;
 mod transaction;
 
-pub use listener::serve;
+pub use listener::{SharedRedis, serve};

@@ -10,6 +10,7 @@ mod dispatch;
 mod encoding;
 mod group;
 mod lanes;
+mod messages;
 mod output;
 mod pipeline;
 mod replies;
@@ -24,7 +25,6 @@ use crate::redis::outcome::UNREAD_BYTES_MAX;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::Session;
 use crate::redis::session::clients::ClientMemory;
-use crate::redis::session::pubsub;
 use crate::stalls::InputWatch;
 use anser_resp::{ErrorReply, Frame};
 use dispatch::{CommandDispatcher, Dispatched};
@@ -150,7 +150,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             if self.session.client.is_evicted() {
                 return Poll::Ready(self.overflow("the buffers of all connections exceed their limit"));
             }
-            let has_advanced = if was_encoding { self.resume(cx) } else { self.pass(cx, &mut turn_bytes) };
+            let passed = if was_encoding { Ok(self.resume(cx)) } else { self.pass(cx, &mut turn_bytes) };
+            let has_advanced = match passed {
+                Ok(has_advanced) => has_advanced,
+                Err(end) => return Poll::Ready(end),
+            };
             if let Some(end) = self.check_limits() {
                 return Poll::Ready(end);
             }
@@ -164,29 +168,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         Poll::Ready(Turn::Yield)
     }
 
-    /// Moves a subscriber's messages to the output. None is moved between the effect of a command and the
-    /// encoding of its confirmation, and no command runs before they are moved, so both keep their order.
-    fn encode_messages(&mut self) -> Result<(), Turn> {
-        const TOO_SLOW: &str = "it does not read its messages as fast as they are published";
-        let messages = pubsub::commands::take_messages(&self.session).map_err(|reason| match reason {
-            CloseReason::Buffers => self.overflow(TOO_SLOW),
-            reason => Turn::Abort(reason),
-        })?;
-        if self.closing.is_some() {
-            return Ok(());
-        }
-        for message in messages {
-            self.socket.output.push(message);
-            self.is_output_due = true;
-            if self.socket.output.len() > UNREAD_BYTES_MAX {
-                return Err(self.overflow(TOO_SLOW));
-            }
-        }
-        Ok(())
-    }
-
     /// Advances every stage once. Returns whether another pass may advance further.
-    fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> bool {
+    fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> Result<bool, Turn> {
         let has_waited = self.has_stalled_commands();
         let mut has_advanced = self.closing.is_none() && self.read(cx);
         if has_waited || self.input_watch.is_stale() {
@@ -218,10 +201,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             has_advanced = true;
             *turn_bytes += reply_bytes / REPLY_BYTES_PER_TURN_BYTE;
         }
+        self.encode_new_messages()?;
         has_advanced |= self.encode_replies(cx);
         has_advanced |= self.write(cx);
         self.detect_end_of_pipeline();
-        has_advanced
+        Ok(has_advanced)
     }
 
     /// Reads if input is needed, or if the running command must learn that its client has left.
@@ -397,9 +381,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         self.batch_started = None;
         if self.socket.is_flushed() {
             self.is_output_due = false;
-            self.session.client.blocked_since.set(None);
+            self.session.client.note_flushed();
         } else if has_written || self.blocked_since().is_none() {
-            self.session.client.blocked_since.set(Some(Instant::now()));
+            self.session.client.note_blocked();
         }
         self.is_paused && !self.must_pause()
     }
@@ -410,7 +394,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     }
 
     fn blocked_since(&self) -> Option<Instant> {
-        self.session.client.blocked_since.get()
+        self.session.client.blocked_since()
     }
 
     /// Whether new commands wait for the client to read.
@@ -425,12 +409,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             - self.encoding.as_ref().map_or(0, |encoding| encoding.queued_surplus_bytes())
             + self.encoding.as_ref().map_or(0, |encoding| encoding.unencoded_bytes())
             + transaction_bytes.get()
-            + listed_bytes.get()
-            + client.subscriber.borrow().own_bytes();
-        let shared = self.socket.output.message_bytes() + client.subscriber.borrow().message_bytes();
-        let usage = ClientMemory { own, shared };
-        if usage != client.usage() {
-            service.clients.report(client, usage);
+            + listed_bytes.get();
+        let shared = self.socket.output.message_bytes();
+        if service.clients.report(client, ClientMemory { own, shared }) {
             service.store.metrics().buffer_bytes(service.clients.bytes());
         }
         client.note_activity();

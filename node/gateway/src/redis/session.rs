@@ -16,6 +16,7 @@ mod waits;
 pub(crate) use limits::SessionLimits;
 
 use crate::auth::Caller;
+use crate::config::Config;
 use crate::fallbacks::{Fallback, FallbackLog};
 use crate::redis::batches::CallBatches;
 use crate::redis::blocked::Blocked;
@@ -34,46 +35,88 @@ use sentinel::{ClientOrigin, Sentinel};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use waits::Waits;
 
-/// The state that all connections of a gateway share.
-pub(crate) struct RedisService {
-    pub(crate) store: Store,
-    pub(crate) clients: Clients,
-    pub(crate) scripts: Scripts,
-    pub(crate) limits: SessionLimits,
-    pub(crate) key_locks: KeyLocks,
-    pub(crate) batches: CallBatches,
-    pub(crate) blocked: Rc<Blocked>,
-    pub(crate) pubsub: PubSub,
-    sentinel: Sentinel,
-    pub(crate) refusals: Refusals,
-    pub(crate) fallbacks: FallbackLog,
-    /// Keyed by the message.
-    pub(crate) warnings: LogLimiter<&'static str>,
+/// The state that the connections of all threads share. Clones share it.
+#[derive(Clone)]
+pub(crate) struct SharedService {
+    clients: Arc<Clients>,
+    scripts: Arc<Scripts>,
+    key_locks: Arc<KeyLocks>,
+    batches: Arc<CallBatches>,
+    blocked: Arc<Blocked>,
+    pubsub: Arc<PubSub>,
+    sentinel: Arc<Sentinel>,
+    refusals: Arc<Refusals>,
+    fallbacks: Arc<FallbackLog>,
+    warnings: Arc<LogLimiter<&'static str>>,
     started: Instant,
 }
 
-impl RedisService {
-    pub(crate) fn new(store: Store) -> RedisService {
-        RedisService {
-            clients: Clients::new(store.config().buffer_bytes_max),
-            scripts: Scripts::new(anser_script::ScriptLimits::default()),
-            limits: SessionLimits::default(),
-            key_locks: KeyLocks::default(),
-            batches: CallBatches::new(store.config().buffer_bytes_max),
-            blocked: Rc::default(),
-            pubsub: PubSub::default(),
-            sentinel: Sentinel::default(),
-            refusals: Refusals::default(),
-            fallbacks: FallbackLog::default(),
-            warnings: LogLimiter::default(),
+impl SharedService {
+    pub(crate) fn new(config: &Config) -> SharedService {
+        SharedService {
+            clients: Arc::new(Clients::new(config.buffer_bytes_max)),
+            scripts: Arc::new(Scripts::new(anser_script::ScriptLimits::default())),
+            key_locks: Arc::default(),
+            batches: Arc::new(CallBatches::new(config.buffer_bytes_max)),
+            blocked: Arc::default(),
+            pubsub: Arc::default(),
+            sentinel: Arc::default(),
+            refusals: Arc::default(),
+            fallbacks: Arc::default(),
+            warnings: Arc::default(),
             started: Instant::now(),
-            store,
         }
+    }
+
+    /// The service of the store's thread.
+    pub(crate) fn with_store(self, store: Store) -> RedisService {
+        RedisService {
+            store,
+            clients: self.clients,
+            scripts: self.scripts,
+            limits: SessionLimits::default(),
+            key_locks: self.key_locks,
+            batches: self.batches,
+            blocked: self.blocked,
+            pubsub: self.pubsub,
+            sentinel: self.sentinel,
+            refusals: self.refusals,
+            fallbacks: self.fallbacks,
+            warnings: self.warnings,
+            started: self.started,
+        }
+    }
+}
+
+/// One thread's store, with the state that all connections of the node share.
+pub(crate) struct RedisService {
+    pub(crate) store: Store,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) scripts: Arc<Scripts>,
+    pub(crate) limits: SessionLimits,
+    pub(crate) key_locks: Arc<KeyLocks>,
+    pub(crate) batches: Arc<CallBatches>,
+    pub(crate) blocked: Arc<Blocked>,
+    pub(crate) pubsub: Arc<PubSub>,
+    sentinel: Arc<Sentinel>,
+    pub(crate) refusals: Arc<Refusals>,
+    pub(crate) fallbacks: Arc<FallbackLog>,
+    /// Keyed by the message.
+    pub(crate) warnings: Arc<LogLimiter<&'static str>>,
+    started: Instant,
+}
+
+#[cfg(test)]
+impl RedisService {
+    /// The service of a node with one thread.
+    pub(crate) fn new(store: Store) -> RedisService {
+        SharedService::new(store.config()).with_store(store)
     }
 }
 
@@ -104,7 +147,7 @@ pub(crate) enum PortKind {
 /// The state of one connection.
 pub(crate) struct Session {
     pub(crate) service: Rc<RedisService>,
-    pub(crate) client: Rc<ClientInfo>,
+    pub(crate) client: Arc<ClientInfo>,
     port: PortKind,
     /// `None` until the client has logged in.
     caller: RefCell<Option<Caller>>,
@@ -143,7 +186,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(service: Rc<RedisService>, client: Rc<ClientInfo>, caller: Option<Caller>) -> Session {
+    pub(crate) fn new(service: Rc<RedisService>, client: Arc<ClientInfo>, caller: Option<Caller>) -> Session {
         let session = Session {
             waits: Waits::new(service.store.config().wait_max),
             service,
@@ -177,7 +220,7 @@ impl Session {
     }
 
     fn set_caller(&self, caller: Option<Caller>) {
-        self.client.details.borrow_mut().user = caller.as_ref().map_or("", Caller::name).to_owned();
+        self.client.details().user = caller.as_ref().map_or("", Caller::name).to_owned();
         self.caller.replace(caller);
         self.check_login();
     }
@@ -201,7 +244,7 @@ impl Session {
     }
 
     pub(crate) fn protocol(&self) -> Protocol {
-        self.client.details.borrow().protocol
+        self.client.protocol()
     }
 
     /// The number of writes that are running, or may have been applied.
@@ -232,7 +275,7 @@ impl Session {
 
     /// The index of the last `SELECT`, whose keyspace may not exist.
     pub(crate) fn database(&self) -> u32 {
-        self.client.details.borrow().database
+        self.client.database()
     }
 
     pub(crate) fn keyspace(&self) -> Result<Keyspace, StoreError> {

@@ -6,7 +6,7 @@ use crate::redis::session::pubsub::broadcast::{REFERENCE_BYTES, SharedMessage};
 use bytes::{Buf, BytesMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// An empty buffer is released if it has held more than this.
 pub(super) const IDLE_BUFFER_BYTES_MAX: usize = 16 << 10;
@@ -31,7 +31,7 @@ enum Part {
     /// The next bytes of `replies`.
     Replies(usize),
     Message {
-        message: Rc<SharedMessage>,
+        message: Arc<SharedMessage>,
         written: usize,
     },
 }
@@ -54,7 +54,7 @@ impl OutputBuffer {
         self.message_bytes
     }
 
-    pub(super) fn push(&mut self, message: Rc<SharedMessage>) {
+    pub(super) fn push(&mut self, message: Arc<SharedMessage>) {
         if self.replies.len() > self.covered_bytes {
             self.parts.push_back(Part::Replies(self.replies.len() - self.covered_bytes));
             self.covered_bytes = self.replies.len();

@@ -6,7 +6,7 @@ use super::output::{IDLE_BUFFER_BYTES_MAX, OutputBuffer};
 use crate::metrics::Totals;
 use bytes::{BufMut, BytesMut};
 use std::pin::{Pin, pin};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -23,7 +23,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 pub(super) struct RedisSocket<S> {
     stream: S,
-    totals: Rc<Totals>,
+    totals: Arc<Totals>,
     pub(super) input: BytesMut,
     pub(super) output: OutputBuffer,
     /// When input was last read.
@@ -38,7 +38,7 @@ pub(super) struct RedisSocket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
-    pub(super) fn new(stream: S, totals: Rc<Totals>) -> RedisSocket<S> {
+    pub(super) fn new(stream: S, totals: Arc<Totals>) -> RedisSocket<S> {
         RedisSocket {
             stream,
             totals,
@@ -94,7 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
             Poll::Ready(Ok(0) | Err(_)) => self.has_ended = true,
             Poll::Ready(Ok(bytes)) => {
                 self.arrival = Instant::now();
-                self.totals.input_bytes.update(|total| total + bytes as u64);
+                self.totals.input_bytes.add(bytes as u64);
                 self.read_bytes = (bytes * 2).max(self.read_bytes / 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
                 self.input_peak_bytes = self.input_peak_bytes.max(self.input.len());
             }
@@ -126,7 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
                 Poll::Ready(Ok(0) | Err(_)) => self.is_broken = true,
                 Poll::Ready(Ok(bytes)) => {
                     self.output.advance(bytes);
-                    self.totals.output_bytes.update(|total| total + bytes as u64);
+                    self.totals.output_bytes.add(bytes as u64);
                 }
             }
         }

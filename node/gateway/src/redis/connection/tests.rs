@@ -3,6 +3,7 @@
 mod conversations;
 mod large_replies;
 mod sentinel;
+mod threads;
 
 use super::{CloseReason, RedisConnection};
 use crate::redis::session::{RedisService, Session};
@@ -222,7 +223,7 @@ fn connection_without_a_valid_login_closes_at_its_deadline() {
             let sessions = [None, Some(caller.clone())].map(|caller| {
                 Session::new(service.clone(), service.clients.add(store.config().reported_address()), caller)
             });
-            fake.mailbox.set_record(fake::record().next(ChangeId(1), &change).unwrap().unwrap().into());
+            fake.mailboxes.set_record(fake::record().next(ChangeId(1), &change).unwrap().unwrap().into());
             for session in sessions {
                 let (_client_side, stream) = tokio::io::duplex(64);
                 let mut connection = RedisConnection::new(session, stream, store.sockets().watch_nothing());

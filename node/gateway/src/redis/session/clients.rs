@@ -1,4 +1,4 @@
-//! The open connections of a gateway, and their shared memory budget.
+//! The open connections of all threads, and their shared memory budget.
 //!
 //! Invariant: whenever the connections together report more than the budget, the largest ones are evicted
 //! until the rest fits. Not backpressure on all of them, since one client could then stall every other.
@@ -7,195 +7,90 @@
 //! stopped reading.
 //!
 //! A message counts once, however many subscribers have not read it. It adds to the size of each of them.
+//!
+//! Within the budget, a report only changes an atomic total. Victims are chosen under the lock of the list.
 
-use super::pubsub::PubSub;
+mod client;
+
+pub(crate) use client::{ClientDetails, ClientInfo, ClientMemory};
+
 use super::pubsub::broadcast::{BroadcastBytes, REFERENCE_BYTES, SharedMessage};
 use super::pubsub::subscriber::Subscriber;
+use crate::lock::lock;
 use crate::metrics::CloseReason;
-use anser_resp::Protocol;
-use bytes::Bytes;
-use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::rc::Rc;
-use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-/// A connection that has done nothing for this long does not release its memory by itself.
-const IDLE: Duration = Duration::from_secs(1);
 /// A client that has accepted none of its output for this long gives way to any reader.
 const STALLED: Duration = Duration::from_secs(5);
-/// The activity of smaller connections is not recorded, since that would cost every command time.
-const TRACKED_BYTES_MIN: usize = 16 << 10;
-/// A connection hoards memory if it has over this many times that of a reader.
-const HOARDING_FACTOR: usize = 2;
+/// Dismisses the future connections too.
+const EVERY_ID: u64 = u64::MAX;
 
-/// The part of a connection's state that other connections can see.
-pub(crate) struct ClientInfo {
-    pub(crate) id: u64,
-    pub(crate) address: SocketAddr,
-    pub(crate) opened: Instant,
-    pub(crate) details: RefCell<ClientDetails>,
-    pub(crate) subscriber: RefCell<Subscriber>,
-    usage: Cell<ClientMemory>,
-    /// When its task last ran with a large usage.
-    active_at: Cell<tokio::time::Instant>,
-    /// When it last accepted output, if some remains.
-    pub(crate) blocked_since: Cell<Option<tokio::time::Instant>>,
-    is_evicted: Cell<bool>,
-    waker: RefCell<Option<Waker>>,
-}
-
-/// The memory that a connection keeps in use, in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClientMemory {
-    pub(crate) own: usize,
-    /// Its unread messages.
-    pub(crate) shared: usize,
-}
-
-impl ClientMemory {
-    pub(crate) fn total(self) -> usize {
-        self.own + self.shared
-    }
-}
-
-/// The fields of `CLIENT LIST` that commands change.
-#[derive(Default)]
-pub(crate) struct ClientDetails {
-    pub(crate) user: String,
-    pub(crate) name: Bytes,
-    pub(crate) library_name: Bytes,
-    pub(crate) library_version: Bytes,
-    pub(crate) database: u32,
-    pub(crate) protocol: Protocol,
-}
-
-impl ClientInfo {
-    /// The memory that the connection last reported.
-    pub(crate) fn usage(&self) -> ClientMemory {
-        self.usage.get()
-    }
-
-    /// Records that the connection's task has run.
-    pub(crate) fn note_activity(&self) {
-        if self.usage().total() >= TRACKED_BYTES_MIN {
-            self.active_at.set(tokio::time::Instant::now());
-        }
-    }
-
-    /// Whether it has output, and has accepted none for this long.
-    pub(crate) fn has_stalled_for(&self, time: Duration) -> bool {
-        self.blocked_since.get().is_some_and(|since| since.elapsed() >= time)
-    }
-
-    /// Whether it deserves eviction more than a reader that needs `needed_bytes`.
-    fn is_hoarding(&self, needed_bytes: usize) -> bool {
-        let factor = if self.active_at.get().elapsed() >= IDLE { 1 } else { HOARDING_FACTOR };
-        !self.is_evicted() && self.usage().total() > factor * needed_bytes
-    }
-
-    /// Whether the connection must close to free its memory.
-    pub(crate) fn is_evicted(&self) -> bool {
-        self.is_evicted.get()
-    }
-
-    /// Sets the waker of the connection's task.
-    pub(crate) fn set_waker(&self, waker: Waker) {
-        self.waker.replace(Some(waker));
-    }
-
-    pub(crate) fn is_subscribed(&self) -> bool {
-        !self.subscriber.borrow().is_empty()
-    }
-
-    /// Ends all subscriptions, without confirmations.
-    pub(crate) fn unsubscribe_all(&self, pubsub: &PubSub) {
-        for topic in self.subscriber.take().topics() {
-            pubsub.topics.write().remove(self.id, topic);
-        }
-    }
-
-    pub(crate) fn wake(&self) {
-        self.waker.borrow().iter().for_each(Waker::wake_by_ref);
-    }
-}
+type ClientsById = BTreeMap<u64, Arc<ClientInfo>>;
 
 /// All open connections.
+#[derive(Default)]
 pub(crate) struct Clients {
-    open: RefCell<BTreeMap<u64, Rc<ClientInfo>>>,
-    last_id: Cell<u64>,
-    /// The connections' own memory.
-    own_bytes: Cell<usize>,
+    open: Mutex<ClientsById>,
+    last_id: AtomicU64,
+    /// The connections' own memory, and their reservations.
+    own_bytes: AtomicUsize,
     broadcast_bytes: BroadcastBytes,
-    /// The most memory that the evicted connections can free by closing.
-    evicted_bytes: Cell<usize>,
+    /// The most memory that the evicted connections can free by closing. Changes under the lock of `open`.
+    evicted_bytes: AtomicUsize,
     bytes_max: usize,
-    is_stopping: Cell<bool>,
     /// The connections up to this ID must close.
-    last_dismissed_id: Cell<u64>,
+    last_dismissed_id: AtomicU64,
 }
 
 impl Clients {
     pub(crate) fn new(bytes_max: usize) -> Clients {
-        Clients {
-            open: RefCell::default(),
-            last_id: Cell::new(0),
-            own_bytes: Cell::new(0),
-            broadcast_bytes: BroadcastBytes::default(),
-            evicted_bytes: Cell::new(0),
-            bytes_max,
-            is_stopping: Cell::new(false),
-            last_dismissed_id: Cell::new(0),
-        }
+        Clients { bytes_max, ..Clients::default() }
     }
 
-    pub(crate) fn add(&self, address: SocketAddr) -> Rc<ClientInfo> {
-        self.last_id.update(|id| id + 1);
-        let client = Rc::new(ClientInfo {
-            id: self.last_id.get(),
-            address,
-            opened: Instant::now(),
-            details: RefCell::default(),
-            subscriber: RefCell::default(),
-            usage: Cell::default(),
-            active_at: Cell::new(tokio::time::Instant::now()),
-            blocked_since: Cell::new(None),
-            is_evicted: Cell::new(false),
-            waker: RefCell::new(None),
-        });
-        self.open.borrow_mut().insert(client.id, client.clone());
+    pub(crate) fn add(&self, address: SocketAddr) -> Arc<ClientInfo> {
+        let id = self.last_id.fetch_add(1, SeqCst) + 1;
+        let client = Arc::new(ClientInfo::new(id, address));
+        lock(&self.open).insert(id, client.clone());
         client
     }
 
     /// Forgets a connection that has dropped its buffers.
     pub(crate) fn remove(&self, client: &ClientInfo) {
-        if client.is_evicted() {
-            self.evicted_bytes.update(|bytes| bytes - client.usage().total());
-        }
-        self.set_usage(client, ClientMemory::default());
-        self.open.borrow_mut().remove(&client.id);
+        // Frees its messages. No other thread changes its usage from here on.
+        client.subscriber().end(CloseReason::Client);
+        let mut open = lock(&self.open);
+        open.remove(&client.id);
+        self.settle(client, ClientMemory::default());
         // Other subscribers may keep its messages in memory.
-        self.evict();
+        if client.is_evicted() || self.is_over_budget() {
+            self.evict_largest(&open);
+        }
     }
 
-    pub(crate) fn find(&self, id: u64) -> Option<Rc<ClientInfo>> {
-        self.open.borrow().get(&id).cloned()
+    /// Those of the connections that are still open.
+    pub(crate) fn find(&self, ids: &BTreeSet<u64>) -> Vec<Arc<ClientInfo>> {
+        let open = lock(&self.open);
+        ids.iter().filter_map(|id| open.get(id).cloned()).collect()
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.open.borrow().len()
+        lock(&self.open).len()
     }
 
     /// The number of connections since the start.
     pub(crate) fn total(&self) -> u64 {
-        self.last_id.get()
+        self.last_id.load(SeqCst)
     }
 
     /// The memory of all connections.
     pub(crate) fn bytes(&self) -> usize {
-        self.own_bytes.get() + self.broadcast_bytes.get()
+        self.own_bytes.load(SeqCst) + self.broadcast_bytes.get()
     }
 
     pub(crate) fn broadcast_bytes(&self) -> &BroadcastBytes {
@@ -203,40 +98,85 @@ impl Clients {
     }
 
     /// The open connections, oldest first.
-    pub(crate) fn list(&self) -> Vec<Rc<ClientInfo>> {
-        self.open.borrow().values().cloned().collect()
+    pub(crate) fn list(&self) -> Vec<Arc<ClientInfo>> {
+        lock(&self.open).values().cloned().collect()
     }
 
-    /// Records a connection's memory. This may evict any connection, including that one.
-    pub(crate) fn report(&self, client: &ClientInfo, usage: ClientMemory) {
-        if !client.is_evicted() {
-            self.set_usage(client, usage);
-            self.evict();
+    /// Records the memory of a connection's task, to which its subscriptions and queued messages are added.
+    /// Returns whether the sum has changed. This may evict any connection, including that one.
+    pub(crate) fn report(&self, client: &ClientInfo, mut usage: ClientMemory) -> bool {
+        // Held to the end, so that the charge of a new message is not overwritten.
+        let subscriber = client.used_subscriber();
+        if let Some(subscriber) = &subscriber {
+            usage.own += subscriber.own_bytes();
+            usage.shared += subscriber.message_bytes();
         }
+        let is_unchanged = usage == client.usage() && client.reserved_bytes.load(Relaxed) == 0;
+        if is_unchanged || client.is_evicted() {
+            return false;
+        }
+        self.settle(client, usage);
+        self.enforce_budget();
+        true
+    }
+
+    /// Replaces a connection's usage and its reservation, in one change of the total.
+    fn settle(&self, client: &ClientInfo, usage: ClientMemory) {
+        let charged_bytes = client.usage().own + client.reserved_bytes.load(Relaxed);
+        client.reserved_bytes.store(0, Relaxed);
+        client.set_usage(usage);
+        // The addition wraps too, so it subtracts if the usage has fallen.
+        self.own_bytes.fetch_add(usage.own.wrapping_sub(charged_bytes), SeqCst);
     }
 
     /// Returns whether a connection may keep the reply of a read. It may if the reply fits, if stalled
     /// connections give way, or if its next report will evict a hoarding connection.
+    ///
+    /// `reply_bytes` includes its other replies since its last report. They stay reserved until the next one,
+    /// so that a reader on another thread is not given the same room.
     pub(crate) fn make_room(&self, client: &ClientInfo, reply_bytes: usize) -> bool {
         let needed_bytes = client.usage().total() + reply_bytes;
-        let missing_bytes = (self.bytes() + reply_bytes).saturating_sub(self.allowed_bytes());
-        missing_bytes == 0
-            || self.evict_stalled(client, missing_bytes)
-            || self.open.borrow().values().any(|other| other.is_hoarding(needed_bytes))
+        let added_bytes = reply_bytes.saturating_sub(client.reserved_bytes.load(Relaxed));
+        if self.try_reserve(added_bytes).is_err() {
+            let open = lock(&self.open);
+            // The previous holder of the lock may have made room.
+            if let Err(missing_bytes) = self.try_reserve(added_bytes) {
+                let has_room = self.evict_stalled(&open, client, missing_bytes)
+                    || open.values().any(|other| other.is_hoarding(needed_bytes));
+                if !has_room {
+                    return false;
+                }
+                self.own_bytes.fetch_add(added_bytes, SeqCst);
+            }
+        }
+        client.reserved_bytes.fetch_add(added_bytes, Relaxed);
+        true
+    }
+
+    /// Adds to the total if the budget allows it. The error is the number of missing bytes.
+    fn try_reserve(&self, bytes: usize) -> Result<(), usize> {
+        let allowed_bytes = self.allowed_bytes();
+        let other_bytes = self.broadcast_bytes.get() + bytes;
+        let add = |own_bytes| (own_bytes + other_bytes <= allowed_bytes).then_some(own_bytes + bytes);
+        match self.own_bytes.try_update(SeqCst, SeqCst, add) {
+            Ok(_) => Ok(()),
+            Err(own_bytes) => Err(own_bytes + other_bytes - allowed_bytes),
+        }
     }
 
     /// Evicts the largest stalled connections, if they can free the missing bytes. Returns whether they can.
-    fn evict_stalled(&self, reader: &ClientInfo, mut missing_bytes: usize) -> bool {
-        let mut stalled = self.list();
-        stalled
-            .retain(|other| other.id != reader.id && !other.is_evicted() && other.has_stalled_for(STALLED));
-        if stalled.iter().map(|other| other.usage().own).sum::<usize>() < missing_bytes {
+    fn evict_stalled(&self, open: &ClientsById, reader: &ClientInfo, mut missing_bytes: usize) -> bool {
+        let mut stalled = usages(open);
+        stalled.retain(|(other, _)| {
+            other.id != reader.id && !other.is_evicted() && other.has_stalled_for(STALLED)
+        });
+        if stalled.iter().map(|(_, usage)| usage.own).sum::<usize>() < missing_bytes {
             return false;
         }
-        stalled.sort_by_key(|other| Reverse(other.usage().own));
-        for other in stalled {
-            self.mark_evicted(&other);
-            missing_bytes = missing_bytes.saturating_sub(other.usage().own);
+        stalled.sort_by_key(|(_, usage)| Reverse(usage.own));
+        for (other, usage) in stalled {
+            self.evict(other, usage);
+            missing_bytes = missing_bytes.saturating_sub(usage.own);
             if missing_bytes == 0 {
                 break;
             }
@@ -246,66 +186,94 @@ impl Clients {
 
     /// The budget, and the memory that the evicted connections are about to free.
     fn allowed_bytes(&self) -> usize {
-        self.bytes_max.saturating_add(self.evicted_bytes.get())
+        self.bytes_max.saturating_add(self.evicted_bytes.load(SeqCst))
     }
 
-    /// Queues a message for a subscriber. This may evict any connection too.
-    pub(crate) fn queue_message(&self, client: &ClientInfo, message: &Rc<SharedMessage>) {
-        if client.subscriber.borrow_mut().push(message) {
-            let ClientMemory { own, shared } = client.usage();
-            self.report(
-                client,
-                ClientMemory { own: own + REFERENCE_BYTES, shared: shared + message.bytes().len() },
-            );
+    fn is_over_budget(&self) -> bool {
+        self.bytes() > self.allowed_bytes()
+    }
+
+    /// Queues a message for a connection, whose subscriber the caller has locked. This may evict any
+    /// connection too.
+    pub(crate) fn queue_message(
+        &self,
+        client: &ClientInfo,
+        subscriber: &mut Subscriber,
+        message: &Arc<SharedMessage>,
+    ) {
+        if !client.is_evicted() && subscriber.push(message) {
+            let mut usage = client.usage();
+            usage.own += REFERENCE_BYTES;
+            usage.shared += message.bytes().len();
+            client.set_usage(usage);
+            self.own_bytes.fetch_add(REFERENCE_BYTES, SeqCst);
+            self.enforce_budget();
         }
         if client.is_evicted() {
-            client.subscriber.borrow_mut().end(CloseReason::Buffers);
+            subscriber.end(CloseReason::Buffers);
         }
     }
 
-    fn evict(&self) {
-        while self.bytes() > self.allowed_bytes() {
-            let open = self.open.borrow();
-            let remaining = open.values().filter(|client| !client.is_evicted());
-            let Some(largest) = remaining.max_by_key(|client| client.usage().total()) else { return };
-            self.mark_evicted(largest);
+    fn enforce_budget(&self) {
+        if self.is_over_budget() {
+            self.evict_largest(&lock(&self.open));
         }
     }
 
-    fn mark_evicted(&self, client: &ClientInfo) {
-        self.evicted_bytes.update(|bytes| bytes + client.usage().total());
-        client.is_evicted.set(true);
-        client.wake();
+    /// Evicts the largest connections until the rest fits.
+    fn evict_largest(&self, open: &ClientsById) {
+        // Other threads keep reporting. The excess and the victims therefore come from the same readings, or
+        // one connection could be evicted for memory that another has just freed.
+        let usages = usages(open);
+        let own_bytes: usize = usages.iter().map(|(_, usage)| usage.own).sum();
+        let evicted = usages.iter().filter(|(client, _)| client.is_evicted());
+        self.evicted_bytes.store(evicted.map(|(_, usage)| usage.total()).sum(), SeqCst);
+        let bytes = own_bytes + self.broadcast_bytes.get();
+        while bytes > self.allowed_bytes() {
+            let remaining = usages.iter().filter(|(client, _)| !client.is_evicted());
+            let Some((largest, usage)) = remaining.max_by_key(|(_, usage)| usage.total()) else { return };
+            self.evict(largest, *usage);
+        }
     }
 
-    fn set_usage(&self, client: &ClientInfo, usage: ClientMemory) {
-        self.own_bytes.update(|total| total - client.usage.replace(usage).own + usage.own);
+    fn evict(&self, client: &ClientInfo, usage: ClientMemory) {
+        self.evicted_bytes.fetch_add(usage.total(), SeqCst);
+        client.mark_evicted();
     }
 
-    /// Dismisses the connections, because the gateway is stopping.
+    /// Dismisses all connections, also later ones, because the gateway is stopping.
     pub(crate) fn stop(&self) {
-        self.is_stopping.set(true);
-        self.dismiss();
+        self.dismiss_up_to(EVERY_ID);
     }
 
     /// Asks every open connection to answer its running commands and close.
     pub(crate) fn dismiss(&self) {
-        self.last_dismissed_id.set(self.last_id.get());
-        self.wake_all();
+        self.dismiss_up_to(self.total());
+    }
+
+    fn dismiss_up_to(&self, id: u64) {
+        if self.last_dismissed_id.fetch_max(id, SeqCst) < id {
+            self.wake_all();
+        }
     }
 
     pub(crate) fn is_dismissed(&self, client: &ClientInfo) -> bool {
-        client.id <= self.last_dismissed_id.get()
+        client.id <= self.last_dismissed_id.load(SeqCst)
     }
 
     /// Makes every connection check its login and limits, even if it is idle.
     pub(crate) fn wake_all(&self) {
-        self.open.borrow().values().for_each(|client| client.wake());
+        self.list().iter().for_each(|client| client.wake());
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
-        self.is_stopping.get()
+        self.last_dismissed_id.load(SeqCst) == EVERY_ID
     }
+}
+
+/// One reading of each connection's memory.
+fn usages(open: &ClientsById) -> Vec<(&ClientInfo, ClientMemory)> {
+    open.values().map(|client| (&**client, client.usage())).collect()
 }
 
 #[cfg(test)]
@@ -332,6 +300,41 @@ mod tests {
         clients.remove(&large);
         clients.remove(&medium);
         assert_eq!((clients.count(), clients.bytes()), (1, 1));
+    }
+
+    #[test]
+    fn room_for_a_reply_is_reserved_until_the_next_report() {
+        let clients = Clients::new(100);
+        let [first, second] = [(); 2].map(|()| clients.add(([127, 0, 0, 1], 1).into()));
+        assert!(clients.make_room(&first, 50));
+        assert!(clients.make_room(&first, 60));
+        assert!(!clients.make_room(&second, 60));
+        clients.report(&first, own(0));
+        assert!(clients.make_room(&second, 60));
+        clients.remove(&second);
+        assert_eq!(clients.bytes(), 0);
+    }
+
+    #[test]
+    fn racing_threads_spare_a_small_connection_and_leak_no_memory() {
+        let clients = Clients::new(100);
+        let small = clients.add(([127, 0, 0, 1], 1).into());
+        clients.report(&small, own(1));
+        let churn = || {
+            for _ in 0..2000 {
+                let client = clients.add(small.address);
+                for bytes in [60, 0, 200] {
+                    clients.report(&client, own(bytes));
+                }
+                clients.remove(&client);
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(churn);
+            scope.spawn(churn);
+        });
+        assert!(!small.is_evicted());
+        assert_eq!((clients.bytes(), clients.allowed_bytes()), (1, 100));
     }
 
     #[test]

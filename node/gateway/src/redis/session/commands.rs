@@ -8,7 +8,7 @@ use crate::store::StoreError;
 use anser_resp::{ClientAction, ConnectionAction, Credentials, Frame, Protocol, SubscriptionAction};
 use bytes::Bytes;
 use std::fmt::Write;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The size limit of a connection's name, and of its library's name and version.
 const NAME_BYTES_MAX: usize = 1024;
@@ -29,8 +29,10 @@ impl Session {
                 Ok(Frame::OK)
             }
             ConnectionAction::Reset => {
-                self.client.details.take();
                 self.client.unsubscribe_all(&self.service.pubsub);
+                self.client.set_protocol(Protocol::Resp2);
+                self.client.set_database(0);
+                *self.client.details() = ClientDetails::default();
                 self.unwatch();
                 self.set_caller(self.first_caller.clone());
                 Ok(Frame::status("RESET"))
@@ -75,16 +77,17 @@ impl Session {
         if !self.is_logged_in() {
             return Err(Frame::error(HELLO_BEFORE_LOGIN));
         }
-        let mut details = self.client.details.borrow_mut();
-        details.protocol = protocol.unwrap_or(details.protocol);
+        if let Some(protocol) = protocol {
+            self.client.set_protocol(protocol);
+        }
         if let Some(name) = name {
-            details.name = name;
+            self.client.details().name = name;
         }
         let is_sentinel = self.port == PortKind::Sentinel;
         let mut fields = vec![
             ("server", Frame::bulk("redis")),
             ("version", Frame::bulk(info::REDIS_VERSION)),
-            ("proto", Frame::Integer(number(details.protocol))),
+            ("proto", Frame::Integer(number(self.protocol()))),
             ("id", Frame::count(self.client.id)),
             ("mode", Frame::bulk(if is_sentinel { "sentinel" } else { "standalone" })),
             ("role", Frame::bulk("master")),
@@ -103,7 +106,8 @@ impl Session {
         if reply.is_err() && self.store().is_out_of_range(index) {
             return reply;
         }
-        let previous = std::mem::replace(&mut self.client.details.borrow_mut().database, index);
+        let previous = self.database();
+        self.client.set_database(index);
         if previous != index && matches!(*self.watch.borrow(), WatchState::Keys(_)) {
             self.watch.replace(WatchState::Broken("SELECT changed the keyspace after WATCH"));
         }
@@ -120,7 +124,7 @@ impl Session {
     }
 
     fn client_command(&self, action: ClientAction) -> Result<Frame, Frame> {
-        let details = || self.client.details.borrow_mut();
+        let details = || self.client.details();
         match action {
             ClientAction::SetName(name) => details().name = within_limit(name)?,
             ClientAction::SetLibraryName(name) => details().library_name = within_limit(name)?,
@@ -139,11 +143,12 @@ impl Session {
     }
 
     /// The connections of the caller's own name. No grant covers the addresses of other clients.
-    fn list(&self, mut ids: Option<Vec<u64>>, is_subscribed: Option<bool>) -> Vec<Rc<ClientInfo>> {
+    fn list(&self, mut ids: Option<Vec<u64>>, is_subscribed: Option<bool>) -> Vec<Arc<ClientInfo>> {
         ids.iter_mut().for_each(|ids| ids.sort_unstable());
+        let user = self.client.details().user.clone();
         let mut clients = self.service.clients.list();
         clients.retain(|client| {
-            client.details.borrow().user == self.client.details.borrow().user
+            client.details().user == user
                 && is_subscribed.is_none_or(|wanted| client.is_subscribed() == wanted)
                 && ids.as_ref().is_none_or(|ids| ids.binary_search(&client.id).is_ok())
         });
@@ -151,16 +156,17 @@ impl Session {
     }
 
     /// The lines of `CLIENT LIST`. Fields without a meaning here are constant, since libraries expect them.
-    fn describe(&self, clients: &[Rc<ClientInfo>]) -> Frame {
+    fn describe(&self, clients: &[Arc<ClientInfo>]) -> Frame {
         let mut text = String::new();
         for client in clients {
-            let ClientDetails { user, name, library_name, library_version, database, protocol } =
-                &*client.details.borrow();
+            let ClientDetails { user, name, library_name, library_version } = &client.details().clone();
             let [name, library_name, library_version] =
                 [name, library_name, library_version].map(|bytes| String::from_utf8_lossy(bytes));
-            let flags = if client.is_subscribed() { 'P' } else { 'N' };
-            let patterns = client.subscriber.borrow().patterns();
-            let channels = client.subscriber.borrow().count() - patterns;
+            let database = client.database();
+            let subscriber = client.subscriber();
+            let flags = if subscriber.is_empty() { 'N' } else { 'P' };
+            let patterns = subscriber.patterns();
+            let channels = subscriber.count() - patterns;
             // Writing to a string cannot fail.
             let _ = writeln!(
                 text,
@@ -173,7 +179,7 @@ impl Session {
                 self.store().config().reported_address(),
                 client.opened.elapsed().as_secs(),
                 client.usage().total(),
-                number(*protocol),
+                number(client.protocol()),
             );
         }
         Frame::Verbatim(text.into())

@@ -14,7 +14,6 @@ use anser_model::ring::Permission;
 use anser_resp::{Frame, Pattern, TopicKind};
 use anser_script::ServerInfo;
 use bytes::Bytes;
-use std::cell::Cell;
 
 /// The version of Redis whose behaviour the gateway follows.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
@@ -42,7 +41,7 @@ pub(crate) struct InfoValues {
 impl RedisService {
     pub(crate) fn info(&self) -> InfoValues {
         let config = self.store.config();
-        let totals = self.store.metrics().totals();
+        let metrics = self.store.metrics();
         let topics = self.pubsub.topics.read();
         InfoValues {
             port: config.reported_address().port(),
@@ -53,16 +52,16 @@ impl RedisService {
             blocked: self.blocked.clients(),
             statistics: [
                 ("total_connections_received", self.clients.total()),
-                ("total_commands_processed", totals.commands.get()),
-                ("total_net_input_bytes", totals.input_bytes.get()),
-                ("total_net_output_bytes", totals.output_bytes.get()),
-                ("rejected_connections", totals.rejected_connections.get()),
+                ("total_commands_processed", metrics.total(|totals| &totals.commands)),
+                ("total_net_input_bytes", metrics.total(|totals| &totals.input_bytes)),
+                ("total_net_output_bytes", metrics.total(|totals| &totals.output_bytes)),
+                ("rejected_connections", metrics.total(|totals| &totals.rejected_connections)),
                 ("evicted_keys", 0),
                 ("pubsub_channels", topics.count(TopicKind::Channel) as u64),
                 ("pubsub_patterns", topics.count(TopicKind::Pattern) as u64),
-                ("total_error_replies", totals.errors.get()),
+                ("total_error_replies", metrics.total(|totals| &totals.errors)),
             ],
-            errors: totals.errors_by_code.each_ref().map(Cell::get),
+            errors: metrics.errors_by_code(),
             buffer_bytes: self.clients.bytes(),
             sentinel: None,
         }

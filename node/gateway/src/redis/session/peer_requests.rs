@@ -7,7 +7,7 @@ use anser_proto::gateway::{GatewayReply, GatewayRequest};
 use anser_proto::{Body, Refusal};
 use std::rc::Rc;
 
-/// Answers until the task is aborted.
+/// Answers for all threads on the first one, until the task is aborted.
 pub(crate) async fn serve(service: Rc<RedisService>) {
     let mut requests = service.store.open_peer_requests();
     while let Some(envelope) = requests.recv().await {

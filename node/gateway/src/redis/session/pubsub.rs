@@ -3,6 +3,8 @@
 //! Invariant (I-86): all subscriptions belong to one inbox. When it is replaced, their connections close
 //! before any further message is delivered. Deliberately absent: the broadcast, which the coordinator
 //! performs.
+//!
+//! One task on the first thread delivers to the subscribers of all threads, so they all see the same order.
 
 pub(crate) mod broadcast;
 pub(crate) mod census;
@@ -24,10 +26,9 @@ use anser_resp::{Protocol, Publication, TopicKind};
 use broadcast::SharedMessage;
 use bytes::Bytes;
 use events::{EVENTS, MASTER_DOWN, SWITCH_MASTER};
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use topics::{SharedTopics, Topic};
 
@@ -44,8 +45,8 @@ pub(crate) struct PubSub {
     pub(crate) topics: SharedTopics,
     /// The position up to which the inbox is delivered; `None` while there is no inbox.
     delivered: watch::Sender<Option<Position>>,
-    /// Set by the first subscription. Until then, the coordinator keeps no messages for this gateway.
-    is_collecting: Cell<bool>,
+    /// Notified by subscriptions. Until the first, the coordinator keeps no messages for this gateway.
+    demand: Notify,
 }
 
 impl PubSub {
@@ -61,6 +62,15 @@ impl PubSub {
         let publication = Publication { channel: event.into(), payload: payload.into() };
         for topic in self.matching(EVENTS, &publication.channel) {
             self.deliver_to(&topic, &publication, service);
+        }
+    }
+
+    /// Waits until every message that is published from now on will reach this gateway.
+    async fn open_inbox(&self) -> Result<(), StoreError> {
+        self.demand.notify_one();
+        match timeout(INBOX_WAIT_MAX, self.delivered.subscribe().wait_for(Option::is_some)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(StoreError::NotReady),
         }
     }
 
@@ -95,37 +105,33 @@ impl PubSub {
     /// Queues a message for the current subscribers of one topic.
     fn deliver_to(&self, topic: &Topic, publication: &Publication, service: &RedisService) {
         let clients = &service.clients;
-        let topics = self.topics.read();
-        let Some(ids) = topics.subscribers_of(topic) else { return };
+        // The topics are unlocked again before any subscriber is locked.
+        let receivers = self.topics.read().subscribers_of(topic).map(|ids| clients.find(ids));
+        let Some(receivers) = receivers else { return };
         let frame = publication.frame((topic.kind == TopicKind::Pattern).then_some(&topic.name));
         let mut resp2 = None;
         let mut resp3 = None;
-        for client in ids.iter().filter_map(|id| clients.find(*id)) {
-            // A connection takes its messages before its next command, which may change the protocol.
-            let protocol = client.details.borrow().protocol;
+        for client in receivers {
+            // Its subscriptions and its protocol change only under this lock.
+            let mut subscriber = client.subscriber();
+            if !subscriber.has(topic) {
+                continue;
+            }
+            let protocol = client.protocol();
             let encoded = if protocol == Protocol::Resp2 { &mut resp2 } else { &mut resp3 };
             let message = encoded
                 .get_or_insert_with(|| SharedMessage::new(&frame, protocol, clients.broadcast_bytes()));
-            clients.queue_message(&client, message);
+            clients.queue_message(&client, &mut subscriber, message);
+            drop(subscriber);
             client.wake();
         }
     }
 }
 
-/// Waits until every message that is published from now on will reach this gateway.
-async fn open_inbox(service: &Rc<RedisService>) -> Result<(), StoreError> {
-    if !service.pubsub.is_collecting.replace(true) {
-        tokio::task::spawn_local(collect(Rc::clone(service)));
-    }
-    match timeout(INBOX_WAIT_MAX, service.pubsub.delivered.subscribe().wait_for(Option::is_some)).await {
-        Ok(Ok(_)) => Ok(()),
-        _ => Err(StoreError::NotReady),
-    }
-}
-
-/// Delivers messages until the gateway stops.
-async fn collect(service: Rc<RedisService>) {
+/// Delivers messages from the first subscription until the gateway stops. Runs on the first thread.
+pub(crate) async fn collect(service: Rc<RedisService>) {
     let RedisService { store, clients, pubsub, .. } = &*service;
+    pubsub.demand.notified().await;
     while !clients.is_stopping() {
         let from = *pubsub.delivered.borrow();
         match store.call_channels(ChannelRequest::Collect(from)).await {
@@ -150,9 +156,9 @@ async fn collect(service: Rc<RedisService>) {
 
 fn replace_inbox(service: &RedisService, first: Option<Position>) {
     let mut subscribers = service.clients.list();
-    subscribers.retain(|client| client.is_subscribed());
+    subscribers.retain(|client| !client.subscriber().is_empty());
     for client in &subscribers {
-        client.subscriber.borrow_mut().end(CloseReason::Gap);
+        client.subscriber().end(CloseReason::Gap);
         client.wake();
     }
     service.pubsub.delivered.send_replace(first);
@@ -188,13 +194,14 @@ mod tests {
                     |stars| Topic { keyspace, kind: TopicKind::Pattern, name: "*".repeat(stars).into() };
                 let topics: Vec<Topic> = (1..=PATTERNS).map(pattern).collect();
                 service.pubsub.topics.write().add(client.id, &BTreeSet::from_iter(&topics)).unwrap();
+                topics.iter().for_each(|topic| client.subscriber().add(topic));
                 let message =
                     ChannelMessage { keyspace, channel: "news".into(), payload: vec![0; 1 << 20].into() };
                 let mut slice = TimeSlice::start();
                 let take = async {
                     let mut counts: Vec<usize> = Vec::new();
                     for _ in 0..=PATTERNS {
-                        counts.push(client.subscriber.borrow_mut().take_messages().unwrap().len());
+                        counts.push(client.subscriber().take_messages().unwrap().len());
                         tokio::task::yield_now().await;
                     }
                     counts

@@ -15,12 +15,14 @@ mod switches;
 
 use super::pubsub::events::adds_only_events;
 use super::{PortKind, Session};
+use crate::lock::lock;
 use anser_proto::gateway::Visitor;
 use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, Spec, SubscriptionAction};
 use referrals::Referrals;
-use std::cell::{Cell, RefCell};
-use std::time::Instant;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use switches::Switches;
+use tokio::time::Instant;
 
 /// The library name of StackExchange.Redis, which sends `SENTINEL MASTERS` to every server when it connects.
 const PROBING_LIBRARY: &[u8] = b"SE.Redis";
@@ -28,21 +30,21 @@ const PROBING_LIBRARY: &[u8] = b"SE.Redis";
 /// The state of Sentinel that all connections share.
 #[derive(Default)]
 pub(crate) struct Sentinel {
-    referrals: RefCell<Referrals>,
-    switches: RefCell<Switches>,
+    referrals: Mutex<Referrals>,
+    switches: Mutex<Switches>,
     /// Whether any client has used Sentinel. Until then, the node's standing is not monitored.
-    is_used: Cell<bool>,
+    is_used: AtomicBool,
     /// Whether the node has been unable to serve for a while.
-    is_failing: Cell<bool>,
+    is_failing: AtomicBool,
 }
 
 impl Sentinel {
     /// Notes that a client is being sent to this gateway, whose node was just found ready.
     pub(super) fn expect(&self, visitor: Visitor) {
-        self.is_used.set(true);
+        self.is_used.store(true, SeqCst);
         // The client connects before the monitor's next check.
-        self.is_failing.set(false);
-        self.referrals.borrow_mut().add(visitor, Instant::now());
+        self.is_failing.store(false, SeqCst);
+        lock(&self.referrals).add(visitor, Instant::now());
     }
 }
 
@@ -89,14 +91,13 @@ impl Session {
     pub(crate) fn must_ask_next_sentinel(&self, error: &ErrorReply) -> bool {
         error.code() == discovery::NO_MASTER_CODE.as_bytes()
             && self.origin.get() == ClientOrigin::Unknown
-            && !self.client.details.borrow().library_name.starts_with(PROBING_LIBRARY)
+            && !self.client.details().library_name.starts_with(PROBING_LIBRARY)
     }
 
     /// Determines the connection's origin at its first command on data.
     pub(crate) fn note_command(&self, action: &Action) {
         if self.origin.get() == ClientOrigin::Unknown && uses_data(self.port, action) {
-            let mut referrals = self.service.sentinel.referrals.borrow_mut();
-            let is_referred = referrals.claim(&self.visitor(), self.client.opened);
+            let is_referred = self.claim_referral();
             self.origin.set(if is_referred { ClientOrigin::Referred } else { ClientOrigin::Direct });
         }
     }
@@ -104,7 +105,9 @@ impl Session {
     /// Notes an error that is being sent to the client.
     pub(crate) fn note_error(&self, error: &ErrorReply) {
         let is_outage = error.class == ErrorClass::Unavailable || error.code() == b"UNKNOWN";
-        if is_outage && self.service.sentinel.is_failing.get() && self.origin.get() == ClientOrigin::Referred
+        if is_outage
+            && self.service.sentinel.is_failing.load(SeqCst)
+            && self.origin.get() == ClientOrigin::Referred
         {
             self.origin.set(ClientOrigin::Stranded);
         }
@@ -112,7 +115,7 @@ impl Session {
 
     /// Whether the connection must close, so that its client asks for another master.
     pub(crate) fn must_move(&self, is_blocking: bool) -> bool {
-        self.service.sentinel.is_failing.get()
+        self.service.sentinel.is_failing.load(SeqCst)
             && self.origin.get().must_move(is_blocking || self.client.is_subscribed())
     }
 
@@ -122,16 +125,26 @@ impl Session {
             let masters = vec![Frame::bulk(self.store().config().sentinel.name.clone())];
             return Frame::Array(vec![Frame::bulk("sentinel"), Frame::Array(masters)]);
         }
-        self.service.sentinel.is_used.set(true);
+        self.service.sentinel.is_used.store(true, SeqCst);
         if self.origin.replace(ClientOrigin::Confirmed) == ClientOrigin::Unknown {
             // No other connection may take its referral.
-            self.service.sentinel.referrals.borrow_mut().claim(&self.visitor(), self.client.opened);
+            self.claim_referral();
         }
         Frame::Array(vec![Frame::bulk("master"), Frame::Integer(0), Frame::Array(Vec::new())])
     }
 
+    /// Removes the referral that the connection has followed. Returns whether there was one.
+    fn claim_referral(&self) -> bool {
+        let sentinel = &self.service.sentinel;
+        if !sentinel.is_used.load(SeqCst) {
+            return false;
+        }
+        let visitor = self.visitor();
+        lock(&sentinel.referrals).claim(&visitor, self.client.opened)
+    }
+
     fn visitor(&self) -> Visitor {
-        let library = &self.client.details.borrow().library_name;
+        let library = &self.client.details().library_name;
         // Frameworks add their own name in parentheses, but not on every connection.
         let length = library.iter().position(|byte| *byte == b'(').unwrap_or(library.len());
         Visitor { host: self.client.address.ip().to_canonical(), library: library.slice(..length) }

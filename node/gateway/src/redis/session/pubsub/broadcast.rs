@@ -4,8 +4,8 @@
 
 use anser_resp::{Frame, Protocol};
 use bytes::BytesMut;
-use std::cell::Cell;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 /// The memory of a broadcast, besides its content.
 const OVERHEAD_BYTES: usize = 96;
@@ -14,11 +14,11 @@ pub(crate) const REFERENCE_BYTES: usize = 32;
 
 /// The memory of all broadcasts. Clones share the total.
 #[derive(Clone, Default)]
-pub(crate) struct BroadcastBytes(Rc<Cell<usize>>);
+pub(crate) struct BroadcastBytes(Arc<AtomicUsize>);
 
 impl BroadcastBytes {
     pub(crate) fn get(&self) -> usize {
-        self.0.get()
+        self.0.load(SeqCst)
     }
 }
 
@@ -28,11 +28,11 @@ pub(crate) struct SharedMessage {
 }
 
 impl SharedMessage {
-    pub(crate) fn new(frame: &Frame, protocol: Protocol, total: &BroadcastBytes) -> Rc<SharedMessage> {
+    pub(crate) fn new(frame: &Frame, protocol: Protocol, total: &BroadcastBytes) -> Arc<SharedMessage> {
         let mut encoded = BytesMut::new();
         frame.encode(protocol, &mut encoded);
-        total.0.update(|total| total + OVERHEAD_BYTES + encoded.len());
-        Rc::new(SharedMessage { encoded: Vec::from(encoded).into(), total: total.clone() })
+        total.0.fetch_add(OVERHEAD_BYTES + encoded.len(), SeqCst);
+        Arc::new(SharedMessage { encoded: Vec::from(encoded).into(), total: total.clone() })
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -42,6 +42,6 @@ impl SharedMessage {
 
 impl Drop for SharedMessage {
     fn drop(&mut self) {
-        self.total.0.update(|total| total - OVERHEAD_BYTES - self.encoded.len());
+        self.total.0.fetch_sub(OVERHEAD_BYTES + self.encoded.len(), SeqCst);
     }
 }

@@ -4,9 +4,9 @@
 //! while it has a read grant.
 
 use super::broadcast::SharedMessage;
+use super::census;
 use super::events::{EVENTS, are_events, is_event, may_be_event};
 use super::topics::Topic;
-use super::{census, open_inbox};
 use crate::cause::Cause;
 use crate::metrics::CloseReason;
 use crate::redis::session::{PortKind, Session};
@@ -16,7 +16,7 @@ use anser_model::ring::Permission;
 use anser_resp::{Action, Frame, PubSubQuery, Spec, SubscriptionAction, TopicKind};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The most subscriptions of one connection.
 const SUBSCRIPTIONS_MAX: usize = 65_536;
@@ -30,20 +30,14 @@ pub(crate) async fn change(session: &Session, action: SubscriptionAction) -> Res
         }
         SubscriptionAction::Add(kind, names) => {
             let keyspace = readable_keyspace(session).map_err(|error| error.frame())?;
-            open_inbox(&session.service).await.map_err(|error| error.frame())?;
+            session.service.pubsub.open_inbox().await.map_err(|error| error.frame())?;
             subscribe(session, named(port, keyspace, kind, names))?
         }
         SubscriptionAction::Remove(kind, names) if names.is_empty() => {
-            let topics: Vec<Topic> = session
-                .client
-                .subscriber
-                .borrow()
-                .topics()
-                .filter(|topic| topic.kind == kind)
-                .cloned()
-                .collect();
+            let topics: Vec<Topic> =
+                session.client.subscriber().topics().filter(|topic| topic.kind == kind).cloned().collect();
             if topics.is_empty() {
-                return Ok(kind.unsubscribed(None, session.client.subscriber.borrow().count()));
+                return Ok(kind.unsubscribed(None, session.client.subscriber().count()));
             }
             unsubscribe(session, topics)
         }
@@ -71,7 +65,7 @@ fn lacks_grant(session: &Session) -> bool {
 
 fn topic_to_remove(session: &Session, kind: TopicKind, name: Bytes) -> Result<Topic, StoreError> {
     let event = Topic { keyspace: EVENTS, kind, name };
-    if is_event(session.port, kind, &event.name) || session.client.subscriber.borrow().has(&event) {
+    if is_event(session.port, kind, &event.name) || session.client.subscriber().has(&event) {
         return Ok(event);
     }
     Ok(Topic { keyspace: session.keyspace()?.id, ..event })
@@ -92,7 +86,8 @@ fn readable_keyspace(session: &Session) -> Result<KeyspaceId, StoreError> {
 }
 
 fn subscribe(session: &Session, topics: Vec<Topic>) -> Result<Vec<Frame>, Frame> {
-    let mut subscriber = session.client.subscriber.borrow_mut();
+    session.client.note_subscription();
+    let mut subscriber = session.client.subscriber();
     let added: BTreeSet<&Topic> = topics.iter().filter(|topic| !subscriber.has(topic)).collect();
     if subscriber.count() + added.len() > SUBSCRIPTIONS_MAX {
         return Err(Cause::Limit.frame(format!(
@@ -100,6 +95,7 @@ fn subscribe(session: &Session, topics: Vec<Topic>) -> Result<Vec<Frame>, Frame>
         )));
     }
     session.service.pubsub.topics.write().add(session.client.id, &added)?;
+    subscriber.hold_later_messages();
     let confirm = |topic: Topic| {
         subscriber.add(&topic);
         topic.kind.subscribed(topic.name, subscriber.count())
@@ -108,7 +104,7 @@ fn subscribe(session: &Session, topics: Vec<Topic>) -> Result<Vec<Frame>, Frame>
 }
 
 fn unsubscribe(session: &Session, topics: Vec<Topic>) -> Vec<Frame> {
-    let mut subscriber = session.client.subscriber.borrow_mut();
+    let mut subscriber = session.client.subscriber();
     let mut shared = session.service.pubsub.topics.write();
     let confirm = |topic: Topic| {
         shared.remove(session.client.id, &topic);
@@ -119,8 +115,12 @@ fn unsubscribe(session: &Session, topics: Vec<Topic>) -> Vec<Frame> {
 }
 
 /// Removes a connection's queued messages, unless it must close.
-pub(crate) fn take_messages(session: &Session) -> Result<Vec<Rc<SharedMessage>>, CloseReason> {
-    let mut subscriber = session.client.subscriber.borrow_mut();
+pub(crate) fn take_messages(session: &Session) -> Result<Vec<Arc<SharedMessage>>, CloseReason> {
+    let mut subscriber = session.client.subscriber();
+    if subscriber.is_empty() {
+        // These arrived just before its last subscription ended.
+        return subscriber.take_messages();
+    }
     let caller = session.caller().map_err(|_| CloseReason::Access)?;
     if !subscriber
         .keyspaces()

@@ -7,7 +7,7 @@ use crate::redis::outcome::UNREAD_BYTES_MAX;
 use anser_model::KeyspaceId;
 use anser_resp::TopicKind;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The memory of a subscription, besides its name.
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 384;
@@ -18,8 +18,10 @@ pub(crate) struct Subscriber {
     topics: BTreeMap<KeyspaceId, BTreeSet<Topic>>,
     patterns: usize,
     topic_bytes: usize,
-    messages: Vec<Rc<SharedMessage>>,
+    messages: Vec<Arc<SharedMessage>>,
     message_bytes: usize,
+    /// The messages from this index on must follow the reply of the running command.
+    held_from: Option<usize>,
     /// Set once it has missed a message, so that its connection must close.
     ended: Option<CloseReason>,
 }
@@ -75,15 +77,32 @@ impl Subscriber {
         }
     }
 
+    /// Removes all subscriptions.
+    pub fn take_topics(&mut self) -> Vec<Topic> {
+        self.patterns = 0;
+        self.topic_bytes = 0;
+        std::mem::take(&mut self.topics).into_values().flatten().collect()
+    }
+
+    /// Makes the next [`Subscriber::take_messages`] leave the messages that arrive from now on.
+    pub fn hold_later_messages(&mut self) {
+        self.held_from.get_or_insert(self.messages.len());
+    }
+
+    /// Whether [`Subscriber::take_messages`] would have an effect.
+    pub fn has_news(&self) -> bool {
+        !self.messages.is_empty() || self.held_from.is_some() || self.ended.is_some()
+    }
+
     /// Queues a message, unless the connection must close. Returns whether it did.
-    pub fn push(&mut self, message: &Rc<SharedMessage>) -> bool {
+    pub fn push(&mut self, message: &Arc<SharedMessage>) -> bool {
         if self.message_bytes > UNREAD_BYTES_MAX {
             self.end(CloseReason::Buffers);
         }
         if self.ended.is_some() {
             return false;
         }
-        self.messages.push(Rc::clone(message));
+        self.messages.push(Arc::clone(message));
         self.message_bytes += message.bytes().len();
         true
     }
@@ -95,9 +114,14 @@ impl Subscriber {
         self.message_bytes = 0;
     }
 
-    /// Removes the queued messages, unless the connection must close.
-    pub fn take_messages(&mut self) -> Result<Vec<Rc<SharedMessage>>, CloseReason> {
-        self.message_bytes = 0;
-        self.ended.map_or_else(|| Ok(std::mem::take(&mut self.messages)), Err)
+    /// Removes the queued messages that are not held, and ends the hold, unless the connection must close.
+    pub fn take_messages(&mut self) -> Result<Vec<Arc<SharedMessage>>, CloseReason> {
+        if let Some(reason) = self.ended {
+            return Err(reason);
+        }
+        let due = self.held_from.take().unwrap_or(self.messages.len());
+        let held = self.messages.split_off(due);
+        self.message_bytes = held.iter().map(|message| message.bytes().len()).sum();
+        Ok(std::mem::replace(&mut self.messages, held))
     }
 }

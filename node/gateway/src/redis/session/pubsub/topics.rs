@@ -37,7 +37,7 @@ pub(crate) struct Topics {
     patterns: usize,
 }
 
-/// Only the gateway's thread writes. Script threads read, for the reply of `PUBLISH`.
+/// The topics of all threads. Script threads read them too, for the reply of `PUBLISH`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedTopics(Arc<RwLock<Topics>>);
 

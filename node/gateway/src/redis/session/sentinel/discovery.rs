@@ -80,7 +80,7 @@ async fn refer(session: &Session) -> Option<RedisAddress> {
 fn has_no_handshake(session: &Session) -> bool {
     session.port == PortKind::Redis
         && session.protocol() == Protocol::Resp2
-        && session.client.details.borrow().library_name.is_empty()
+        && session.client.details().library_name.is_empty()
 }
 
 fn no_master() -> Frame {

@@ -4,27 +4,29 @@
 
 use super::peers::{self, GatewayStatus};
 use super::switches::{GatewaySurvey, MonitoredGateway, Switch, Switches};
+use crate::lock::lock;
 use crate::redis::session::RedisService;
 use crate::redis::session::pubsub::events::{MASTER_DOWN, SWITCH_MASTER};
 use crate::store::{NodeHealth, Store};
 use futures_util::StreamExt;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Clients are sent away after this many failed checks in a row. The restart of an actor takes less.
 const FAILED_CHECKS_MIN: u32 = 2;
 
-/// Runs until the task is aborted.
+/// Runs on the first thread, until the task is aborted.
 pub(crate) async fn run(service: Rc<RedisService>) {
     let RedisService { store, clients, pubsub, sentinel, .. } = &*service;
     let mut failed_checks: u32 = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let has_failed = sentinel.is_used.get() && store.standing() == NodeHealth::Failing;
+        let has_failed = sentinel.is_used.load(SeqCst) && store.standing() == NodeHealth::Failing;
         failed_checks = if has_failed { failed_checks.saturating_add(1) } else { 0 };
         let is_failing = failed_checks >= FAILED_CHECKS_MIN;
-        let was_failing = sentinel.is_failing.replace(is_failing);
+        let was_failing = sentinel.is_failing.swap(is_failing, SeqCst);
         if is_failing && !was_failing {
             tracing::warn!("this node cannot serve; closing the connections of Sentinel's clients");
             clients.wake_all();
@@ -34,7 +36,7 @@ pub(crate) async fn run(service: Rc<RedisService>) {
         }
         let name = &store.config().sentinel.name;
         let survey = survey(store).await;
-        let switches = sentinel.switches.borrow_mut().update(&survey);
+        let switches = lock(&sentinel.switches).update(&survey);
         for Switch { from, to } in switches {
             let lost = format!("{name} {} {}", from.host, from.port);
             pubsub.announce(MASTER_DOWN, format!("master {lost}"), &service);
@@ -47,9 +49,9 @@ pub(crate) async fn run(service: Rc<RedisService>) {
 /// loss goes unannounced.
 pub(crate) async fn prepare_switches(service: &RedisService) {
     if !service.pubsub.awaits_switches() {
-        service.sentinel.switches.replace(Switches::default());
+        *lock(&service.sentinel.switches) = Switches::default();
         let survey = survey(&service.store).await;
-        service.sentinel.switches.borrow_mut().update(&survey);
+        lock(&service.sentinel.switches).update(&survey);
     }
 }
 

@@ -7,7 +7,8 @@
 
 use anser_proto::gateway::Visitor;
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The time between an answer and its connection, which may include a DNS lookup.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
