@@ -11,6 +11,7 @@ pub use password_file::{BadPasswordFile, PASSWORD_BYTES_MAX, PasswordFile, Passw
 pub(crate) use passwords::LoginError;
 
 use crate::config::Config;
+use crate::lock::lock;
 use crate::stalls::WatchedSocket;
 use crate::tls::{
     AdoptedTls, CertificateReloader, Certificates, ClientCertificate, ClientStream, GatewayTls, TlsLink,
@@ -18,19 +19,19 @@ use crate::tls::{
 use crate::watched_files::WatchedFiles;
 use passwords::{Account, Passwords};
 use std::io;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use tokio::task::{JoinHandle, spawn_local};
 
 /// The name of a client that needs no login, or that sends a password without a name.
 pub const DEFAULT_NAME: &str = "default";
 
 /// An authenticated client. Cheap to clone.
 #[derive(Clone)]
-pub struct Caller(Rc<Proof>);
+pub struct Caller(Arc<Proof>);
 
 enum Proof {
     Loopback,
-    Password(String, Rc<Account>),
+    Password(String, Arc<Account>),
     Certificate(ClientCertificate),
 }
 
@@ -94,39 +95,61 @@ impl Secrets {
     }
 }
 
-/// Identifies clients.
+/// Identifies the clients of all threads.
 pub(crate) struct Authenticator {
-    /// The caller of every new connection, if no login is required.
-    anonymous: Option<Caller>,
-    passwords: Option<Rc<Passwords>>,
-    tls: Option<Rc<GatewayTls>>,
+    requires_login: bool,
+    passwords: Option<Arc<Passwords>>,
+    tls: Option<Arc<GatewayTls>>,
+    /// The tasks that reload the files, until they are spawned.
+    watchers: Mutex<Vec<SpawnWatcher>>,
 }
 
+type SpawnWatcher = Box<dyn FnOnce() -> JoinHandle<()> + Send>;
+
 impl Authenticator {
-    /// Spawns the local tasks that reload the files.
-    pub(crate) fn start(config: &Config, secrets: Secrets, link: Arc<TlsLink>) -> Authenticator {
+    pub(crate) fn new(config: &Config, secrets: Secrets, link: Arc<TlsLink>) -> Authenticator {
+        let mut watchers: Vec<SpawnWatcher> = Vec::new();
         let passwords = secrets.passwords.map(|(files, file)| {
-            let passwords = Rc::new(Passwords::new(&file, &secrets.random));
-            let target = Rc::clone(&passwords);
-            tokio::task::spawn_local(files.watch("passwords", async move |file| target.reload(&file).await));
+            let passwords = Arc::new(Passwords::new(&file, &secrets.random));
+            let target = Arc::clone(&passwords);
+            let reload = async move |file| target.reload(&file).await;
+            watchers.push(Box::new(move || spawn_local(files.watch("passwords", reload))));
             passwords
         });
         let tls = secrets.certificates.map(|(files, certificates)| {
-            let tls = Rc::new(GatewayTls::new(secrets.cluster, certificates, Arc::clone(&link)));
-            let target = Rc::clone(&tls);
-            tokio::task::spawn_local(files.watch(link, move |renewed| target.renew(renewed)));
+            let tls = Arc::new(GatewayTls::new(secrets.cluster, certificates, Arc::clone(&link)));
+            let target = Arc::clone(&tls);
+            let renew = move |renewed| target.renew(renewed);
+            watchers.push(Box::new(move || spawn_local(files.watch(link, renew))));
             tls
         });
-        let anonymous = (!config.requires_login()).then(|| Caller(Rc::new(Proof::Loopback)));
-        Authenticator { anonymous, passwords, tls }
+        Authenticator {
+            requires_login: config.requires_login(),
+            passwords,
+            tls,
+            watchers: Mutex::new(watchers),
+        }
+    }
+
+    /// Spawns the local tasks that reload the files. Later calls do nothing.
+    pub(crate) fn watch_files(&self) {
+        for spawn in lock(&self.watchers).drain(..) {
+            spawn();
+        }
+    }
+
+    /// The caller of a new connection, if no login is required. Each has its own reference count, which its
+    /// commands change.
+    fn anonymous(&self) -> Option<Caller> {
+        if self.requires_login { None } else { Some(Caller(Arc::new(Proof::Loopback))) }
     }
 
     /// Performs the TLS handshake, if there is one. Returns the caller, unless it must send a password.
     pub(crate) async fn accept(&self, socket: WatchedSocket) -> io::Result<(ClientStream, Option<Caller>)> {
-        let Some(tls) = &self.tls else { return Ok((ClientStream::Plain(socket), self.anonymous.clone())) };
+        let Some(tls) = &self.tls else { return Ok((ClientStream::Plain(socket), self.anonymous())) };
         // Boxed, since every connection's task would otherwise have room for a handshake.
         let (stream, certificate) = Box::pin(tls.accept(socket)).await?;
-        Ok((stream, certificate.map(|certificate| Caller(Rc::new(Proof::Certificate(certificate))))))
+        Ok((stream, certificate.map(|certificate| Caller(Arc::new(Proof::Certificate(certificate))))))
     }
 
     /// Verifies a name and a password. Without a password file, it behaves like a Redis without passwords.
@@ -136,11 +159,11 @@ impl Authenticator {
             if name != DEFAULT_NAME.as_bytes() {
                 return Err(LoginError::Wrong);
             }
-            return self.anonymous.clone().ok_or(LoginError::Wrong);
+            return self.anonymous().ok_or(LoginError::Wrong);
         };
         let name = name.map_or(DEFAULT_NAME.into(), String::from_utf8_lossy);
         let account = passwords.verify(&name, password).await?;
-        Ok(Caller(Rc::new(Proof::Password(name.into_owned(), account))))
+        Ok(Caller(Arc::new(Proof::Password(name.into_owned(), account))))
     }
 
     /// Whether the caller's password or certificate would still be accepted.

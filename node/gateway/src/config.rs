@@ -42,7 +42,7 @@ pub struct Config {
     pub buffer_bytes_max: usize,
     /// The size limit of a value.
     pub value_bytes_max: usize,
-    /// Most requests of the gateway at the coordinator. Further requests wait.
+    /// Most requests of the gateway at the coordinators, from all threads together. Further requests wait.
     pub requests_max: usize,
     /// How long a command may wait before its request starts.
     pub wait_max: Duration,

@@ -2,10 +2,11 @@
 //!
 //! Invariant: every label has a closed set of values, and every series exists from the start at 0.
 
+use crate::lock::lock;
 use crate::{fallbacks, refusals};
 use ::metrics::{Counter, Gauge, counter, gauge};
-use std::cell::Cell;
-use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 const CLOSED: &str = "anser_redis_connections_closed_total";
 const ERRORS: &str = "anser_redis_errors_total";
@@ -82,21 +83,39 @@ impl CloseReason {
     }
 }
 
-/// The counters in `INFO`, since a metric's handle cannot be read.
+/// A counter that any thread reads, but only one writes. It therefore needs no atomic addition.
 #[derive(Default)]
-pub(crate) struct Totals {
-    pub(crate) commands: Cell<u64>,
-    pub(crate) rejected_connections: Cell<u64>,
-    pub(crate) input_bytes: Cell<u64>,
-    pub(crate) output_bytes: Cell<u64>,
-    pub(crate) errors: Cell<u64>,
-    pub(crate) errors_by_code: [Cell<u64>; CODES.len()],
+pub(crate) struct ThreadCounter(AtomicU64);
+
+impl ThreadCounter {
+    pub(crate) fn add(&self, count: u64) {
+        self.0.store(self.get() + count, Relaxed);
+    }
+
+    fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
 }
 
-/// Handles to the gateway's series.
+/// One thread's part of the counters in `INFO`, since a metric's handle cannot be read. Parts share no cache
+/// line.
+#[derive(Default)]
+#[repr(align(128))]
+pub(crate) struct Totals {
+    pub(crate) commands: ThreadCounter,
+    pub(crate) rejected_connections: ThreadCounter,
+    pub(crate) input_bytes: ThreadCounter,
+    pub(crate) output_bytes: ThreadCounter,
+    pub(crate) errors: ThreadCounter,
+    errors_by_code: [ThreadCounter; CODES.len()],
+}
+
+/// One thread's handles to the gateway's series.
 #[derive(Clone)]
 pub struct Metrics {
-    totals: Rc<Totals>,
+    totals: Arc<Totals>,
+    /// The totals of every thread.
+    all_totals: Arc<Mutex<Vec<Arc<Totals>>>>,
     connections: Gauge,
     rejected: Counter,
     commands: Counter,
@@ -118,8 +137,10 @@ impl Metrics {
         }
         refusals::register();
         fallbacks::register();
+        let totals = Arc::default();
         Metrics {
-            totals: Rc::default(),
+            all_totals: Arc::new(Mutex::new(vec![Arc::clone(&totals)])),
+            totals,
             connections: gauge!("anser_redis_connections"),
             rejected: counter!("anser_redis_connections_rejected_total"),
             commands: counter!("anser_redis_commands_total"),
@@ -129,6 +150,13 @@ impl Metrics {
             buffer_bytes: gauge!("anser_redis_buffer_bytes"),
             requests_waiting: gauge!("anser_redis_requests_waiting"),
         }
+    }
+
+    /// Handles to the same series, with a new part of the totals.
+    pub(crate) fn for_new_thread(&self) -> Metrics {
+        let totals = Arc::default();
+        lock(&self.all_totals).push(Arc::clone(&totals));
+        Metrics { totals, ..self.clone() }
     }
 
     /// Counts an accepted connection, until [`Metrics::connection_closed`].
@@ -145,22 +173,22 @@ impl Metrics {
     /// Counts a connection that exceeded the connection limit.
     pub fn connection_rejected(&self) {
         self.rejected.increment(1);
-        self.totals.rejected_connections.update(|total| total + 1);
+        self.totals.rejected_connections.add(1);
     }
 
     /// Counts received commands.
     pub fn commands(&self, count: u64) {
         self.commands.increment(count);
-        self.totals.commands.update(|total| total + count);
+        self.totals.commands.add(count);
     }
 
     /// Counts an error reply by its code.
     pub fn error(&self, code: &[u8]) {
         let index = CODES.iter().position(|known| known.as_bytes() == code);
         index.and_then(|index| self.errors.get(index)).unwrap_or(&self.other_errors).increment(1);
-        self.totals.errors.update(|total| total + 1);
+        self.totals.errors.add(1);
         if let Some(of_code) = index.and_then(|index| self.totals.errors_by_code.get(index)) {
-            of_code.update(|total| total + 1);
+            of_code.add(1);
         }
     }
 
@@ -174,8 +202,26 @@ impl Metrics {
         self.buffer_bytes.set(bytes as f64);
     }
 
-    pub(crate) fn totals(&self) -> Rc<Totals> {
-        Rc::clone(&self.totals)
+    /// The sum of a counter over all threads.
+    pub(crate) fn total(&self, counter: impl Fn(&Totals) -> &ThreadCounter) -> u64 {
+        lock(&self.all_totals).iter().map(|totals| counter(totals).get()).sum()
+    }
+
+    /// The number of error replies of all threads, for each of [`CODES`].
+    pub(crate) fn errors_by_code(&self) -> [u64; CODES.len()] {
+        let all_totals = lock(&self.all_totals);
+        std::array::from_fn(|index| {
+            all_totals
+                .iter()
+                .filter_map(|totals| totals.errors_by_code.get(index))
+                .map(ThreadCounter::get)
+                .sum()
+        })
+    }
+
+    /// This thread's part of the totals.
+    pub(crate) fn totals(&self) -> Arc<Totals> {
+        Arc::clone(&self.totals)
     }
 
     pub(crate) fn login(&self, is_ok: bool) {

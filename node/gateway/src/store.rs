@@ -1,7 +1,7 @@
 //! The gateway's client of its own node: runs commands and scans through the local coordinator, under the
 //! admission limits and the access list that apply to every client session.
 //!
-//! The store lives on the network thread, like the connections and a sole coordinator.
+//! Each request thread has its own [`Store`]. Their limits are in one [`SharedStore`].
 //!
 //! Invariant: every error except [`StoreError::Unknown`] means that nothing changed.
 
@@ -20,6 +20,7 @@ mod peers;
 mod persistence;
 mod request;
 mod scope;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -29,14 +30,16 @@ pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub use error::StoreError;
 pub(crate) use large_reads::ListedElements;
-pub use mailbox::{GatewayHost, Mailbox, NodeHealth};
+pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
 pub(crate) use persistence::{PERSISTENCE, Persistence};
 pub(crate) use request::transfer_time;
 pub use scope::{Scope, WatchLoop, Write};
+pub(crate) use shared::PAGES_MAX;
+pub use shared::SharedStore;
 pub(crate) use transaction::Locks;
 pub use walk::{Walk, Walked};
 
-use crate::auth::{Authenticator, Caller, Secrets};
+use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::config::{Conditional, Config, DATABASES};
 use crate::metrics::Metrics;
@@ -48,25 +51,22 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::access::Sender;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Role, Tick};
-use anser_quic::LogLimiter;
-use bulk_writes::BulkWrites;
+use anser_proto::{Body, Role};
 pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
 use catalogue::KeyspaceCache;
 use exchange::Exchange;
 use identities::Identities;
-use large_reads::{KeyReads, LargeReads};
+use large_reads::KeyReads;
 use request::StoreDelivery;
-use std::cell::{Cell, RefCell, RefMut};
+use shared::NodeWide;
+use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
-pub(crate) const PAGES_MAX: usize = 16;
 /// The time limit for creating a keyspace of a development cluster.
 const CREATION_MS_MAX: u64 = 5000;
 /// The pause between two attempts to create it.
@@ -74,29 +74,19 @@ const CREATION_PAUSE: Duration = Duration::from_millis(50);
 /// How long a node that was found serving is assumed to continue.
 const SERVING_CACHE_MS: u64 = 100;
 
-/// A handle to the node. Cheap to clone.
+/// One thread's handle to the node. Cheap to clone.
 #[derive(Clone)]
-pub struct Store(Rc<Shared>);
+pub struct Store(Rc<PerThread>);
 
-struct Shared {
-    config: Config,
+struct PerThread {
+    shared: SharedStore,
+    thread: usize,
     metrics: Metrics,
-    authenticator: Authenticator,
     sockets: Rc<Sockets>,
     exchange: Rc<Exchange>,
     catalogue: RefCell<KeyspaceCache>,
-    identities: Identities,
+    identities: Arc<Identities>,
     random: RefCell<fastrand::Rng>,
-    admission: Semaphore,
-    large_reads: LargeReads,
-    bulk_writes: BulkWrites,
-    pages: Semaphore,
-    /// Held while a keyspace is being created.
-    creation: Mutex<()>,
-    /// When to ask the node again whether it serves.
-    serving_until: Cell<Tick>,
-    /// Keyed by the reason and the client's name.
-    warnings: LogLimiter<(&'static str, String)>,
 }
 
 /// The results of one request.
@@ -111,50 +101,65 @@ pub struct Executed {
 }
 
 impl Store {
-    /// Starts the store's tasks on the current `LocalSet`, which should be the coordinator's. `writer` must
-    /// be random, since it makes request IDs unique.
-    pub fn start(
-        config: Config,
-        secrets: Secrets,
-        node: Box<dyn GatewayHost>,
-        mailbox: Arc<Mailbox>,
-        writer: u128,
-    ) -> Store {
-        Store(Rc::new(Shared {
-            metrics: Metrics::register(),
-            authenticator: Authenticator::start(&config, secrets, Arc::clone(&mailbox.tls)),
+    /// Starts the store of a request thread on the current `LocalSet`. `writer` must be random, since it
+    /// makes request IDs unique. All stores use the writer of the one that starts first.
+    ///
+    /// # Panics
+    ///
+    /// If `thread` has no mailbox.
+    pub fn start(shared: SharedStore, thread: usize, node: Box<dyn GatewayHost>, writer: u128) -> Store {
+        let NodeWide { config, mailboxes, metrics, identities, .. } = &*shared.0;
+        let store = Store(Rc::new(PerThread {
+            thread,
+            metrics: metrics.for_new_thread(),
             sockets: Sockets::start(node.stalls()),
-            exchange: Exchange::start(node, mailbox),
-            catalogue: RefCell::new(KeyspaceCache::new(&config)),
-            identities: Identities::new(writer),
-            random: RefCell::new(fastrand::Rng::with_seed(writer as u64)),
-            admission: Semaphore::new(config.requests_max),
-            large_reads: LargeReads::new(),
-            bulk_writes: BulkWrites::default(),
-            pages: Semaphore::new(PAGES_MAX),
-            creation: Mutex::new(()),
-            serving_until: Cell::default(),
-            warnings: LogLimiter::default(),
-            config,
-        }))
+            exchange: Exchange::start(node, mailboxes, thread),
+            catalogue: RefCell::new(KeyspaceCache::new(config)),
+            identities: Arc::clone(identities.get_or_init(|| Arc::new(Identities::new(writer)))),
+            random: RefCell::new(fastrand::Rng::with_seed(writer as u64 ^ thread as u64)),
+            shared,
+        }));
+        if store.is_first() {
+            store.node_wide().authenticator.watch_files();
+        }
+        store
+    }
+
+    /// The number of the store's request thread.
+    pub fn thread(&self) -> usize {
+        self.0.thread
+    }
+
+    /// Whether this thread runs the listeners, and the tasks that a node has only once.
+    pub fn is_first(&self) -> bool {
+        self.0.thread == 0
+    }
+
+    /// The state that this store shares with those of the other threads.
+    pub fn shared(&self) -> &SharedStore {
+        &self.0.shared
+    }
+
+    fn node_wide(&self) -> &NodeWide {
+        &self.0.shared.0
     }
 
     /// The gateway's settings.
     pub fn config(&self) -> &Config {
-        &self.0.config
+        self.0.shared.config()
     }
 
     /// Waits until the node has left its cluster for good.
     pub(crate) async fn removed(&self) {
-        self.0.exchange.mailbox.removal.cancelled().await;
+        self.node_wide().mailboxes.removal.cancelled().await;
     }
 
     /// A token that is cancelled when the node's next decommission begins.
     pub(crate) fn departure(&self) -> CancellationToken {
-        self.0.exchange.mailbox.departure()
+        self.node_wide().mailboxes.departure()
     }
 
-    /// The open sockets.
+    /// The open sockets of this thread.
     pub(crate) fn sockets(&self) -> &Rc<Sockets> {
         &self.0.sockets
     }
@@ -173,10 +178,11 @@ impl Store {
     pub fn is_serving(&self) -> bool {
         let node = &self.0.exchange.node;
         let now = node.tick();
-        if now >= self.0.serving_until.get() && node.is_serving() {
-            self.0.serving_until.set(now.plus_ms(SERVING_CACHE_MS));
+        let serving_until = &self.node_wide().serving_until;
+        if now.0 >= serving_until.load(Relaxed) && node.is_serving() {
+            serving_until.fetch_max(now.plus_ms(SERVING_CACHE_MS).0, Relaxed);
         }
-        now < self.0.serving_until.get()
+        now.0 < serving_until.load(Relaxed)
     }
 
     /// A random number that is not fit for secrets.
@@ -209,7 +215,7 @@ impl Store {
         self.check_caller(caller)?;
         match self.keyspace(index) {
             Err(StoreError::Refused(Cause::UnknownKeyspace, _))
-                if self.0.config.is_development && index < DATABASES =>
+                if self.config().is_development && index < DATABASES =>
             {
                 let name = self.catalogue().name_of(index);
                 self.authorize(caller, &name, Permission::Write)?;
@@ -224,7 +230,7 @@ impl Store {
         let exchange = &self.0.exchange;
         let id = ChangeId(self.random());
         let deadline = exchange.node.tick().plus_ms(CREATION_MS_MAX);
-        let _alone = self.0.creation.lock().await;
+        let _alone = self.node_wide().creation.lock().await;
         while self.keyspace(index).is_err() && exchange.node.tick() < deadline {
             let change = Change::CreateKeyspace { name: name.clone(), properties: Properties::default() };
             let request = Body::Admin(Sender::Client(caller.name()).attribute(id, change));
@@ -246,7 +252,7 @@ impl Store {
     pub fn check(&self, caller: &Caller, keyspace: &Keyspace, command: &Command) -> Result<(), StoreError> {
         let needed = if command.is_read() { Permission::Read } else { Permission::Write };
         self.authorize(caller, &keyspace.name, needed)?;
-        let limit = self.0.config.value_bytes_max;
+        let limit = self.config().value_bytes_max;
         if command.payload_bytes() > limit {
             return Err(StoreError::too_large(limit as u64));
         }
@@ -255,7 +261,7 @@ impl Store {
 
     /// Checks that a keyspace allows conditional commands, `WATCH`, and scripts that write.
     pub fn check_conditional(&self, keyspace: &Keyspace) -> Result<(), StoreError> {
-        match self.0.config.conditional {
+        match self.config().conditional {
             Conditional::Refuse if !keyspace.is_linearizable => Err(StoreError::Refused(
                 Cause::NotLinearizable,
                 format!(
@@ -334,27 +340,27 @@ impl Store {
         };
         let executed = self.deliver(delivery, key.clone(), commands).await?;
         if let Some(read) = read {
-            self.0.large_reads.record(read, large_reads::listed_bytes(&executed.replies));
+            self.node_wide().large_reads.record(read, large_reads::listed_bytes(&executed.replies));
         }
         if is_scattered {
-            self.0.bulk_writes.record(keyspace.id, &key, bytes, &executed.replies);
+            self.node_wide().bulk_writes.record(keyspace.id, &key, bytes, &executed.replies);
         }
         Ok(executed)
     }
 
     /// Makes large reads wait while a reply, whose elements have this much memory, is being encoded.
     pub(crate) fn hold_elements(&self, bytes: usize) -> ListedElements {
-        self.0.large_reads.hold_elements(bytes)
+        self.node_wide().large_reads.hold_elements(bytes)
     }
 
     /// Whether a collection is being filled so quickly that its writes may wait for long.
     pub(crate) fn is_being_filled(&self, keyspace: &Keyspace, key: &Key) -> bool {
-        self.0.bulk_writes.is_bulk(keyspace.id, key)
+        self.node_wide().bulk_writes.is_bulk(keyspace.id, key)
     }
 
     /// Counts the `bytes` of a transaction's commands that have added elements to a collection.
     pub(crate) fn record_growth(&self, keyspace: &Keyspace, key: &Key, bytes: usize) {
-        self.0.bulk_writes.record_growth(keyspace.id, key, bytes);
+        self.node_wide().bulk_writes.record_growth(keyspace.id, key, bytes);
     }
 
     async fn deliver(
@@ -384,7 +390,7 @@ impl Store {
     /// The catalogue, with the node's newest ring record.
     fn catalogue(&self) -> RefMut<'_, KeyspaceCache> {
         let mut catalogue = self.0.catalogue.borrow_mut();
-        catalogue.refresh(&self.0.exchange.mailbox);
+        catalogue.refresh(&self.node_wide().mailboxes);
         catalogue
     }
 }

@@ -1,4 +1,4 @@
-//! Bounds the time for which a long loop keeps the gateway's thread.
+//! Bounds the time for which a long loop keeps its request thread.
 
 use std::time::{Duration, Instant};
 

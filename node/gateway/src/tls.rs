@@ -11,20 +11,21 @@ pub(crate) use certificates::{CertificateReloader, Certificates};
 pub use link::{AdoptedTls, TlsLink};
 pub(crate) use stream::ClientStream;
 
+use crate::lock::lock;
 use crate::stalls::WatchedSocket;
 use anser_quic::{CertificateInfo, CertificateUse, Kind};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::Acceptor;
-use std::cell::{Cell, RefCell};
 use std::io;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_rustls::LazyConfigAcceptor;
 
 /// The time limit of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The mean time between two handshakes. Their signatures are computed on the network thread, which a flood
+/// The mean time between two handshakes. Their signatures are computed on the request threads, which a flood
 /// of connections must not occupy. Not a limit on concurrent handshakes, since silent clients could exhaust
 /// that.
 const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(2);
@@ -39,7 +40,7 @@ pub(crate) struct ClientCertificate {
     chain: Vec<CertificateDer<'static>>,
     expires_at_s: i64,
     /// The [`GatewayTls::renewals`] at the last verification.
-    verified_at: Cell<u64>,
+    verified_at: AtomicU64,
     _in_use: CertificateUse,
 }
 
@@ -47,23 +48,32 @@ pub(crate) struct ClientCertificate {
 pub(crate) struct GatewayTls {
     cluster: String,
     link: Arc<TlsLink>,
-    certificates: RefCell<Certificates>,
-    renewals: Cell<u64>,
+    certificates: Mutex<Certificates>,
+    /// Changes only while `certificates` is locked.
+    renewals: AtomicU64,
     /// The time at which the handshakes so far would have ended at the mean rate.
-    paced_until: Cell<Instant>,
+    paced_until: Mutex<Instant>,
 }
 
 impl GatewayTls {
     pub(crate) fn new(cluster: String, certificates: Certificates, link: Arc<TlsLink>) -> GatewayTls {
-        let certificates = RefCell::new(certificates);
-        let paced_until = Cell::new(Instant::now());
-        GatewayTls { cluster, link, certificates, renewals: Cell::new(0), paced_until }
+        let certificates = Mutex::new(certificates);
+        let paced_until = Mutex::new(Instant::now());
+        GatewayTls { cluster, link, certificates, renewals: AtomicU64::new(0), paced_until }
     }
 
     /// Uses these certificates for new connections.
     pub(crate) fn renew(&self, certificates: Certificates) {
-        self.certificates.replace(certificates);
-        self.renewals.set(self.renewals.get() + 1);
+        let mut current = lock(&self.certificates);
+        *current = certificates;
+        self.renewals.fetch_add(1, SeqCst);
+    }
+
+    /// The certificates, and the number of their renewal. If those were read apart, a verification by a
+    /// removed CA could count as current.
+    fn current(&self) -> (Certificates, u64) {
+        let certificates = lock(&self.certificates);
+        (certificates.clone(), self.renewals.load(SeqCst))
     }
 
     /// Performs the handshake. Returns the client's certificate, if it presented one.
@@ -78,9 +88,8 @@ impl GatewayTls {
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
-            let config = Arc::clone(&self.certificates.borrow().config);
-            let renewals = self.renewals.get();
-            let stream = hello.into_stream(config).await?;
+            let (certificates, renewals) = self.current();
+            let stream = hello.into_stream(certificates.config).await?;
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.map(|chain| self.identify(chain, renewals)).transpose()?;
             Ok((ClientStream::Tls(Box::new(stream)), certificate))
@@ -103,7 +112,7 @@ impl GatewayTls {
                 name: identity.name,
                 chain: chain.to_vec(),
                 expires_at_s,
-                verified_at: Cell::new(renewals),
+                verified_at: AtomicU64::new(renewals),
             }),
         }
     }
@@ -114,23 +123,25 @@ impl GatewayTls {
         if i128::from(now.as_secs()) > i128::from(certificate.expires_at_s) {
             return false;
         }
-        if certificate.verified_at.get() != self.renewals.get() {
+        if certificate.verified_at.load(SeqCst) != self.renewals.load(SeqCst) {
             let Some((leaf, intermediates)) = certificate.chain.split_first() else { return false };
-            if self.certificates.borrow().verifier.verify_client_cert(leaf, intermediates, now).is_err() {
+            let (certificates, renewals) = self.current();
+            if certificates.verifier.verify_client_cert(leaf, intermediates, now).is_err() {
                 return false;
             }
-            certificate.verified_at.set(self.renewals.get());
+            certificate.verified_at.store(renewals, SeqCst);
         }
         true
     }
 }
 
 /// Reserves the next turn for a handshake, and returns the time until then; `None` if that is too long.
-fn reserve_turn(paced_until: &Cell<Instant>, now: Instant) -> Option<Duration> {
-    let until = paced_until.get().max(now) + HANDSHAKE_INTERVAL;
+fn reserve_turn(paced_until: &Mutex<Instant>, now: Instant) -> Option<Duration> {
+    let mut paced_until = lock(paced_until);
+    let until = now.max(*paced_until) + HANDSHAKE_INTERVAL;
     let wait = (until - now).saturating_sub(HANDSHAKE_INTERVAL * HANDSHAKE_BURST);
     (wait <= HANDSHAKE_WAIT_MAX).then(|| {
-        paced_until.set(until);
+        *paced_until = until;
         wait
     })
 }
@@ -142,7 +153,7 @@ mod tests {
     #[test]
     fn handshakes_are_paced_after_a_burst_and_their_queue_is_bounded() {
         let now = Instant::now();
-        let paced_until = Cell::new(now);
+        let paced_until = Mutex::new(now);
         let waits: Vec<Duration> = (0..10_000).map_while(|_| reserve_turn(&paced_until, now)).collect();
         assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), HANDSHAKE_BURST as usize);
         assert_eq!(waits.last(), Some(&HANDSHAKE_WAIT_MAX));

@@ -42,7 +42,7 @@ impl PasswordHash {
         Ok(PasswordHash::derive(password, salt, ITERATIONS_NEW))
     }
 
-    pub(super) fn derive(password: &[u8], salt: [u8; SALT_BYTES], iterations: NonZeroU32) -> PasswordHash {
+    pub(crate) fn derive(password: &[u8], salt: [u8; SALT_BYTES], iterations: NonZeroU32) -> PasswordHash {
         let mut hash = [0; HASH_BYTES];
         pbkdf2::derive(PBKDF2_HMAC_SHA256, iterations, &salt, password, &mut hash);
         PasswordHash { iterations, salt, hash }

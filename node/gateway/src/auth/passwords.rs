@@ -10,12 +10,12 @@
 //! itself is not kept for that comparison.
 
 use super::password_file::{PASSWORD_BYTES_MAX, PasswordFile, PasswordHash};
+use crate::lock::lock;
 use foldhash::HashMap;
 use ring::hmac;
-use std::cell::{Cell, OnceCell, RefCell};
 use std::num::NonZeroUsize;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
@@ -29,10 +29,10 @@ const COMPARISON_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// One line of the password file.
 pub(super) struct Account {
-    hash: RefCell<PasswordHash>,
-    verified: OnceCell<Verified>,
+    hash: Mutex<PasswordHash>,
+    verified: OnceLock<Verified>,
     /// False once the password was changed or removed.
-    is_current: Cell<bool>,
+    is_current: AtomicBool,
 }
 
 /// What is kept of a password that has been verified.
@@ -45,24 +45,24 @@ struct Verified {
 
 impl Account {
     fn new(hash: PasswordHash) -> Account {
-        Account { hash: RefCell::new(hash), verified: OnceCell::new(), is_current: Cell::new(true) }
+        Account { hash: Mutex::new(hash), verified: OnceLock::new(), is_current: AtomicBool::new(true) }
     }
 
     /// Takes over a new hash if it is one of the verified password.
     async fn adopt(&self, hash: &PasswordHash) {
         let Some(verified) = self.verified.get() else { return };
-        if *self.hash.borrow() == *hash {
+        if *lock(&self.hash) == *hash {
             return;
         }
         let key = verified.key.clone();
         let candidate = hash.clone();
         if tokio::task::spawn_blocking(move || candidate.matches_key(&key)).await.unwrap_or(false) {
-            self.hash.replace(hash.clone());
+            *lock(&self.hash) = hash.clone();
         }
     }
 
     pub(super) fn is_current(&self) -> bool {
-        self.is_current.get()
+        self.is_current.load(SeqCst)
     }
 }
 
@@ -79,8 +79,8 @@ pub(crate) enum LoginError {
 
 /// The accounts of the password file.
 pub(super) struct Passwords {
-    accounts: RefCell<HashMap<String, Rc<Account>>>,
-    decoy: RefCell<PasswordHash>,
+    accounts: Mutex<HashMap<String, Arc<Account>>>,
+    decoy: Mutex<PasswordHash>,
     key: hmac::Key,
     hashing: Arc<Semaphore>,
 }
@@ -90,8 +90,8 @@ impl Passwords {
     pub(super) fn new(file: &PasswordFile, secret: &[u8]) -> Passwords {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let passwords = Passwords {
-            accounts: RefCell::default(),
-            decoy: RefCell::new(file.decoy()),
+            accounts: Mutex::default(),
+            decoy: Mutex::new(file.decoy()),
             key: hmac::Key::new(hmac::HMAC_SHA256, secret),
             hashing: Arc::new(Semaphore::new((cores / CORES_PER_HASH).max(1))),
         };
@@ -105,7 +105,7 @@ impl Passwords {
     pub(super) async fn reload(&self, file: &PasswordFile) {
         let started = Instant::now();
         for (name, hash) in file.entries().take_while(|_| started.elapsed() < COMPARISON_TIME_MAX) {
-            let account = self.accounts.borrow().get(name).cloned();
+            let account = lock(&self.accounts).get(name).cloned();
             if let Some(account) = account {
                 account.adopt(hash).await;
             }
@@ -115,20 +115,22 @@ impl Passwords {
 
     /// Keeps the accounts that have the file's hash, and replaces the others.
     fn replace(&self, file: &PasswordFile) {
-        let mut previous = self.accounts.take();
-        previous.values().for_each(|account| account.is_current.set(false));
-        let accounts = file.entries().map(|(name, hash)| {
-            let kept = previous.remove(name).filter(|account| *account.hash.borrow() == *hash);
-            let account = kept.unwrap_or_else(|| Rc::new(Account::new(hash.clone())));
-            account.is_current.set(true);
-            (name.to_owned(), account)
-        });
-        self.accounts.replace(accounts.collect());
-        self.decoy.replace(file.decoy());
+        let mut accounts = lock(&self.accounts);
+        let mut previous = std::mem::take(&mut *accounts);
+        for (name, hash) in file.entries() {
+            let is_unchanged = previous.get(name).is_some_and(|account| *lock(&account.hash) == *hash);
+            let kept = if is_unchanged { previous.remove(name) } else { None };
+            accounts.insert(name.to_owned(), kept.unwrap_or_else(|| Arc::new(Account::new(hash.clone()))));
+        }
+        // Other threads read the flags without the lock, so that of a kept account must never be cleared.
+        for account in previous.values() {
+            account.is_current.store(false, SeqCst);
+        }
+        *lock(&self.decoy) = file.decoy();
     }
 
     /// Returns the account if the password is right.
-    pub(super) async fn verify(&self, name: &str, password: &[u8]) -> Result<Rc<Account>, LoginError> {
+    pub(super) async fn verify(&self, name: &str, password: &[u8]) -> Result<Arc<Account>, LoginError> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(LoginError::Wrong);
         }
@@ -141,8 +143,8 @@ impl Passwords {
         if let Some(account) = self.recognize(name, password) {
             return Ok(account);
         }
-        let account = self.accounts.borrow().get(name).cloned();
-        let hash = account.as_ref().map_or(&self.decoy, |account| &account.hash).borrow().clone();
+        let account = lock(&self.accounts).get(name).cloned();
+        let hash = lock(account.as_ref().map_or(&self.decoy, |account| &account.hash)).clone();
         let attempt = password.to_vec();
         // The thread holds the turn, so that a client cannot release it early by disconnecting.
         let hashed = tokio::task::spawn_blocking(move || (hash.matches(&attempt), turn)).await;
@@ -156,8 +158,8 @@ impl Passwords {
     }
 
     /// The account, if this password was verified before.
-    fn recognize(&self, name: &str, password: &[u8]) -> Option<Rc<Account>> {
-        let account = self.accounts.borrow().get(name).cloned();
+    fn recognize(&self, name: &str, password: &[u8]) -> Option<Arc<Account>> {
+        let account = lock(&self.accounts).get(name).cloned();
         let tag = account.as_ref().and_then(|account| account.verified.get()).map(|verified| verified.tag);
         let is_match = hmac::verify(&self.key, password, tag.as_ref().map_or(&[], AsRef::as_ref)).is_ok();
         if is_match { account } else { None }
@@ -214,6 +216,19 @@ mod tests {
         assert!(passwords.verify("changed", b"p").await.is_err());
         assert!(passwords.verify("removed", b"p").await.is_err());
         assert!(passwords.verify("changed", b"q").await.is_ok());
+    }
+
+    #[test]
+    fn other_threads_never_see_a_reload_end_an_unchanged_login() {
+        let file = file(&[("web", "p")]);
+        let passwords = Passwords::new(&file, b"secret");
+        let account = lock(&passwords.accounts)["web"].clone();
+        std::thread::scope(|scope| {
+            let reloads = scope.spawn(|| (0..2000).for_each(|_| passwords.replace(&file)));
+            while !reloads.is_finished() {
+                assert!(account.is_current());
+            }
+        });
     }
 
     #[tokio::test]

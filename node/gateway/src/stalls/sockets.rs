@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The sockets of the gateway's thread.
+/// The sockets of one request thread. All threads share the detector.
 pub(crate) struct Sockets {
     detector: Arc<StallDetector>,
     /// The end of the last stall after which all sockets were inspected.

@@ -63,7 +63,8 @@ fn listen() -> (TcpListener, SocketAddr) {
 
 fn serve_redis(store: &Store) -> SocketAddr {
     let (listener, address) = listen();
-    spawn_local(redis::serve(listener, store.clone(), std::future::pending()));
+    let shared = redis::SharedRedis::new(store.shared(), 1);
+    spawn_local(redis::serve(shared, Some(listener), store.clone(), std::future::pending()));
     address
 }
 
@@ -78,8 +79,8 @@ fn serve_http(store: &Store) -> SocketAddr {
         idle_timeout: Duration::from_secs(60),
     };
     spawn_local(http::serve(
-        ConnectionSource::Listener(listener),
-        config,
+        http::SharedHttp::new(config, store.config(), 1),
+        Some(ConnectionSource::Listener(listener)),
         store.clone(),
         CancellationToken::new(),
     ));
@@ -175,7 +176,7 @@ fn running_command_is_answered_and_those_behind_it_never_start() {
             until(|| requests(fake) == 2).await;
             client.send(waiting);
             let sent_bytes = (2 * SET.len() + waiting.len()) as u64;
-            until(|| store.metrics().totals().input_bytes.get() == sent_bytes).await;
+            until(|| store.metrics().total(|totals| &totals.input_bytes) == sent_bytes).await;
             fake.stall(STALL);
             store.sockets().detector().heartbeat();
             // The first key becomes free while the connection still awaits the second.

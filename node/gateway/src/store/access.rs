@@ -27,10 +27,10 @@ impl Store {
     pub(crate) async fn accept(&self, accepted: Accepted) -> io::Result<OpenedConnection> {
         let address = accepted.address;
         let (socket, input) = self.0.sockets.watch(accepted);
-        let (stream, caller) = self.0.authenticator.accept(socket).await.inspect_err(|error| {
+        let (stream, caller) = self.node_wide().authenticator.accept(socket).await.inspect_err(|error| {
             // Health checks connect and close without sending anything.
             if error.kind() != io::ErrorKind::UnexpectedEof
-                && let Some(suppressed) = self.0.warnings.admit(("handshake", String::new()))
+                && let Some(suppressed) = self.node_wide().warnings.admit(("handshake", String::new()))
             {
                 tracing::warn!(%address, suppressed, "a gateway client's TLS handshake failed: {error}");
             }
@@ -64,11 +64,11 @@ impl Store {
     }
 
     async fn verify(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, LoginError> {
-        let caller = self.0.authenticator.log_in(name, password).await;
+        let caller = self.node_wide().authenticator.log_in(name, password).await;
         let caller = caller
             .and_then(|caller| if self.is_revoked(&caller) { Err(LoginError::Wrong) } else { Ok(caller) });
         if caller.is_err()
-            && let Some(suppressed) = self.0.warnings.admit(("login", String::new()))
+            && let Some(suppressed) = self.node_wide().warnings.admit(("login", String::new()))
         {
             // The name is omitted, since users sometimes send their password in its place.
             tracing::warn!(suppressed, "a gateway client failed to log in");
@@ -78,7 +78,7 @@ impl Store {
 
     /// Whether the caller's name is revoked, or its password or certificate is no longer valid.
     pub fn is_revoked(&self, caller: &Caller) -> bool {
-        !self.0.authenticator.is_current(caller)
+        !self.node_wide().authenticator.is_current(caller)
             || self.catalogue().record().is_ok_and(|record| record.access.is_revoked(caller.name()))
     }
 
@@ -111,7 +111,7 @@ impl Store {
     }
 
     pub(super) fn check_login(&self, caller: &Caller) -> Result<(), StoreError> {
-        if self.0.authenticator.is_current(caller) { Ok(()) } else { Err(StoreError::LoginExpired) }
+        if self.node_wide().authenticator.is_current(caller) { Ok(()) } else { Err(StoreError::LoginExpired) }
     }
 
     /// Counts and logs a denial, and returns its error.
@@ -127,7 +127,7 @@ impl Store {
         let name = caller.name().to_owned();
         metrics::counter!("anser_access_denied_total", "reason" => reason).increment(1);
         let is_revoked = denial == Denial::Revoked;
-        if let Some(suppressed) = self.0.warnings.admit((reason, name.clone())) {
+        if let Some(suppressed) = self.node_wide().warnings.admit((reason, name.clone())) {
             let keyspace = (!is_revoked).then_some(keyspace.as_str());
             tracing::warn!(kind = "redis", name, keyspace, reason, suppressed, "access denied");
         }

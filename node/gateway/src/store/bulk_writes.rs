@@ -6,11 +6,12 @@
 //!
 //! Deliberately absent: lists, whose flushes write few pages.
 
+use crate::lock::lock;
 use anser_model::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
-use std::cell::RefCell;
 use std::hash::BuildHasher;
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ const KEYS_MAX: usize = 1024;
 
 /// The recent writes, by the hash of their key. A collision only grants more time.
 #[derive(Default)]
-pub(super) struct BulkWrites(RefCell<HashMap<u64, Volume>>);
+pub(super) struct BulkWrites(Mutex<HashMap<u64, Volume>>);
 
 struct Volume {
     window_start: Instant,
@@ -52,7 +53,7 @@ impl BulkWrites {
 
     /// Whether the scattered writes to a key get [`BULK_TIMEOUT`].
     pub(super) fn is_bulk(&self, keyspace: KeyspaceId, key: &Key) -> bool {
-        let volumes = self.0.borrow();
+        let volumes = lock(&self.0);
         if volumes.is_empty() {
             return false;
         }
@@ -62,7 +63,7 @@ impl BulkWrites {
 
     fn add(&self, keyspace: KeyspaceId, key: &Key, bytes: usize) {
         let now = Instant::now();
-        let mut volumes = self.0.borrow_mut();
+        let mut volumes = lock(&self.0);
         let hash = volumes.hasher().hash_one((keyspace.0, key.as_bytes()));
         if volumes.len() >= KEYS_MAX && !volumes.contains_key(&hash) {
             volumes.retain(|_, volume| now < volume.is_bulk_until);

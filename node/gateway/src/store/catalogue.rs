@@ -1,18 +1,17 @@
 //! Maps `SELECT` indexes to the keyspaces of the newest ring record.
 
 use super::error::StoreError;
-use super::mailbox::Mailbox;
+use super::mailbox::Mailboxes;
 use crate::config::Config;
 use anser_model::ring::{Conflicts, Record};
 use anser_model::{KeyspaceId, KeyspaceName};
 use foldhash::HashMap;
 use std::ops::Deref;
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// A keyspace, as it was when it was looked up. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Keyspace(Rc<KeyspaceTraits>);
+pub struct Keyspace(Arc<KeyspaceTraits>);
 
 /// The properties of a [`Keyspace`].
 #[derive(Debug, PartialEq, Eq)]
@@ -37,7 +36,7 @@ impl Keyspace {
     /// Looks up a keyspace in a ring record.
     pub(super) fn of(record: &Record, name: &KeyspaceName) -> Option<Keyspace> {
         let definition = record.keyspace(name)?;
-        Some(Keyspace(Rc::new(KeyspaceTraits {
+        Some(Keyspace(Arc::new(KeyspaceTraits {
             id: definition.id,
             name: name.clone(),
             is_linearizable: record.is_linearizable(definition.id),
@@ -57,7 +56,8 @@ impl Deref for Keyspace {
     }
 }
 
-/// The ring record, and the keyspaces that were looked up in it.
+/// The ring record, and the keyspaces that were looked up in it. Each thread has its own, so that lookups
+/// write no shared memory.
 pub(super) struct KeyspaceCache {
     /// The keyspaces of the first indexes.
     listed: Vec<KeyspaceName>,
@@ -81,8 +81,8 @@ impl KeyspaceCache {
     }
 
     /// Adopts the node's newest record.
-    pub(super) fn refresh(&mut self, mailbox: &Mailbox) {
-        if let Some(record) = mailbox.newer_record(&mut self.records_seen) {
+    pub(super) fn refresh(&mut self, mailboxes: &Mailboxes) {
+        if let Some(record) = mailboxes.newer_record(&mut self.records_seen) {
             self.record = Some(record);
             self.found.clear();
         }

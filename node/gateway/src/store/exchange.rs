@@ -1,12 +1,12 @@
-//! Sends the requests of all connections to the node in batches, and hands out the replies.
+//! Sends the requests of one thread's connections to the node in batches, and hands out the replies.
 //!
-//! One task does both. It runs on the network thread, after the connections that were ready with it, so
+//! One task does both. It runs on the same thread, after the connections that were ready with it, so
 //! their requests form one batch without a timer or a thread switch.
 //!
 //! Invariant: every call ends, with a reply or shortly after its deadline. Deliberately absent: a timer per
 //! call; one periodic sweep finds the lost ones.
 
-use super::mailbox::{GatewayHost, Mailbox};
+use super::mailbox::{GatewayHost, Mailbox, Mailboxes};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use foldhash::HashMap;
@@ -46,7 +46,11 @@ impl AwaitedReply {
 /// The requests in flight.
 pub(super) struct Exchange {
     pub(super) node: Box<dyn GatewayHost>,
-    pub(super) mailbox: Arc<Mailbox>,
+    mailboxes: Arc<Mailboxes>,
+    /// This thread's mailbox.
+    mailbox: Arc<Mailbox>,
+    /// The thread's number, which is the generation of its operations.
+    thread: u32,
     address: Address,
     next_seq: Cell<u64>,
     unsent: RefCell<Vec<Envelope>>,
@@ -55,11 +59,18 @@ pub(super) struct Exchange {
 
 impl Exchange {
     /// Spawns the exchange's local task.
-    pub(super) fn start(node: Box<dyn GatewayHost>, mailbox: Arc<Mailbox>) -> Rc<Exchange> {
+    pub(super) fn start(
+        node: Box<dyn GatewayHost>,
+        mailboxes: &Arc<Mailboxes>,
+        thread: usize,
+    ) -> Rc<Exchange> {
+        let Some(mailbox) = mailboxes.get(thread) else { unreachable!("thread {thread} has no mailbox") };
         let address = node.address();
         let exchange = Rc::new(Exchange {
             node,
-            mailbox,
+            mailboxes: Arc::clone(mailboxes),
+            mailbox: Arc::clone(mailbox),
+            thread: thread as u32,
             address,
             next_seq: Cell::default(),
             unsent: RefCell::default(),
@@ -75,7 +86,7 @@ impl Exchange {
         Envelope {
             from: self.address,
             to: Address { node: self.address.node, role: to, slot: 0 },
-            op: OpId { generation: 0, seq },
+            op: OpId { generation: self.thread, seq },
             ring_version: RingVersion::default(),
             deadline,
             body,
@@ -123,7 +134,9 @@ impl Exchange {
             self.mailbox.take_replies(&mut replies);
             let mut calls = self.calls.borrow_mut();
             for reply in replies.drain(..) {
-                if let Entry::Occupied(call) = calls.entry(reply.op.seq)
+                if reply.op.generation != self.thread {
+                    self.forward(reply);
+                } else if let Entry::Occupied(call) = calls.entry(reply.op.seq)
                     && call.get().to == reply.from.node
                 {
                     call.remove().end(Some(reply.body));
@@ -134,6 +147,14 @@ impl Exchange {
                 let lost = calls.extract_if(|_, call| call.deadline.plus_ms(GRACE_MS) <= now);
                 lost.for_each(|(_, call)| call.end(None));
             }
+        }
+    }
+
+    /// Passes a reply to the thread that awaits it. The replies of other members all reach the first thread.
+    #[cold]
+    fn forward(&self, reply: Envelope) {
+        if let Some(mailbox) = self.mailboxes.get(reply.op.generation as usize) {
+            mailbox.push([reply]);
         }
     }
 

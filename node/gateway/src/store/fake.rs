@@ -1,6 +1,6 @@
 //! A node for tests, whose coordinator is a closure and whose time is virtual.
 
-use super::{GatewayHost, Mailbox, NodeHealth, Store};
+use super::{GatewayHost, Mailboxes, NodeHealth, SharedStore, Store};
 use crate::auth::{Caller, Secrets};
 use crate::config::{Conditional, Config};
 use crate::stalls::StallDetector;
@@ -9,11 +9,12 @@ use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, Rost
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
 use anser_proto::channel::{ChannelReply, ChannelRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
+use anser_proto::gateway::GATEWAY_SESSION;
 use anser_proto::register::ExecuteReply;
 use anser_proto::{Address, Body, Envelope, Role, Tick, Version};
 use bytes::Bytes;
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -30,6 +31,8 @@ pub(crate) struct FakeNode {
     pub batches: RefCell<Vec<Vec<ClientRequest>>>,
     /// The payloads of the published messages.
     pub published: RefCell<Vec<Bytes>>,
+    /// The requests to the membership actor and to other gateways, which get no reply.
+    pub unanswered: RefCell<Vec<Envelope>>,
     /// The time that each reply takes.
     pub delay: Cell<Duration>,
     pub is_serving: Cell<bool>,
@@ -41,13 +44,32 @@ pub(crate) struct FakeNode {
     stalled_us: Arc<AtomicU64>,
     stalls: Arc<StallDetector>,
     coordinator: RefCell<Coordinator>,
-    pub mailbox: Arc<Mailbox>,
+    pub mailboxes: Arc<Mailboxes>,
+    shared: SharedStore,
+    this: Weak<FakeNode>,
+    second_store: OnceCell<Store>,
+}
+
+/// The node as one thread's store sees it. The slots count down from that of the first thread.
+struct FakeSession {
+    node: Rc<FakeNode>,
+    thread: u32,
 }
 
 impl FakeNode {
+    /// The store of the node's second request thread. It runs on the test's thread, in the same virtual time.
+    pub fn second_store(&self) -> Store {
+        self.second_store.get_or_init(|| self.start_store(1)).clone()
+    }
+
+    fn start_store(&self, thread: u32) -> Store {
+        let session = FakeSession { node: self.this.upgrade().unwrap(), thread };
+        Store::start(self.shared.clone(), thread as usize, Box::new(session), 7 + u128::from(thread))
+    }
+
     /// Adopts a ring record, and starts to serve.
     pub fn join(&self, record: Record) {
-        self.mailbox.set_record(Arc::new(record));
+        self.mailboxes.set_record(Arc::new(record));
         self.is_serving.set(true);
     }
 
@@ -57,13 +79,15 @@ impl FakeNode {
     }
 
     pub fn release_oldest(&self) {
-        self.mailbox.push([self.held.borrow_mut().remove(0)]);
+        post(&self.mailboxes, self.held.borrow_mut().remove(0));
     }
 
     /// Sends the held replies, and holds no more.
     pub fn release(&self) {
         self.is_holding.set(false);
-        self.mailbox.push(self.held.take());
+        for reply in self.held.take() {
+            post(&self.mailboxes, reply);
+        }
     }
 
     fn reply(&self, reply: Envelope) {
@@ -72,44 +96,58 @@ impl FakeNode {
         }
         let delay = self.delay.get();
         if delay.is_zero() {
-            return self.mailbox.push([reply]);
+            return post(&self.mailboxes, reply);
         }
-        let mailbox = self.mailbox.clone();
+        let mailboxes = self.mailboxes.clone();
         tokio::task::spawn_local(async move {
             sleep(delay).await;
-            mailbox.push([reply]);
+            post(&mailboxes, reply);
         });
     }
 }
 
-impl GatewayHost for Rc<FakeNode> {
+/// Delivers a reply, which still has the addresses of its request.
+fn post(mailboxes: &Mailboxes, reply: Envelope) {
+    let thread = GATEWAY_SESSION - reply.from.slot;
+    mailboxes.get(thread as usize).unwrap().push([reply]);
+}
+
+impl GatewayHost for FakeSession {
     fn address(&self) -> Address {
-        Address { node: ME, role: Role::Session, slot: 0 }
+        Address { node: ME, role: Role::Session, slot: GATEWAY_SESSION - self.thread }
     }
 
     fn deliver(&self, batch: Vec<Envelope>) {
         let mut requests = Vec::new();
         for envelope in batch {
             if let Body::Channel(ChannelRequest::Publish(messages)) = &envelope.body {
-                self.published.borrow_mut().extend(messages.iter().map(|message| message.payload.clone()));
-                self.reply(Envelope { body: Body::ChannelReply(ChannelReply::Published(None)), ..envelope });
+                self.node
+                    .published
+                    .borrow_mut()
+                    .extend(messages.iter().map(|message| message.payload.clone()));
+                self.node
+                    .reply(Envelope { body: Body::ChannelReply(ChannelReply::Published(None)), ..envelope });
+                continue;
+            }
+            if matches!(envelope.body, Body::Admin(_) | Body::Gateway(_)) {
+                self.node.unanswered.borrow_mut().push(envelope);
                 continue;
             }
             let Body::Client(request) = &envelope.body else { panic!("{envelope:?}") };
             requests.push(request.clone());
-            if let Some(body) = (self.coordinator.borrow_mut())(request) {
-                self.reply(Envelope { body, ..envelope });
+            if let Some(body) = (self.node.coordinator.borrow_mut())(request) {
+                self.node.reply(Envelope { body, ..envelope });
             }
         }
-        self.batches.borrow_mut().push(requests);
+        self.node.batches.borrow_mut().push(requests);
     }
 
     fn is_serving(&self) -> bool {
-        self.is_serving.get()
+        self.node.is_serving.get()
     }
 
     fn standing(&self) -> NodeHealth {
-        if self.is_serving.get() { NodeHealth::Ready } else { NodeHealth::Failing }
+        if self.node.is_serving.get() { NodeHealth::Ready } else { NodeHealth::Failing }
     }
 
     fn reachable_members(&self) -> Vec<NodeId> {
@@ -121,7 +159,7 @@ impl GatewayHost for Rc<FakeNode> {
     }
 
     fn tick(&self) -> Tick {
-        Tick(self.started.elapsed().as_micros() as u64)
+        Tick(self.node.started.elapsed().as_micros() as u64)
     }
 
     fn wall_ms(&self) -> u64 {
@@ -129,7 +167,7 @@ impl GatewayHost for Rc<FakeNode> {
     }
 
     fn stalls(&self) -> Arc<StallDetector> {
-        self.stalls.clone()
+        self.node.stalls.clone()
     }
 }
 
@@ -197,20 +235,25 @@ pub(crate) fn run_with(
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let stalled_us = Arc::<AtomicU64>::default();
-        let fake = Rc::new(FakeNode {
+        let mailboxes = Arc::new(Mailboxes::new(2));
+        let fake = Rc::new_cyclic(|this| FakeNode {
             stalled_us: stalled_us.clone(),
             stalls: Arc::new(StallDetector::new(move || Tick(stalled_us.load(Relaxed)))),
             batches: RefCell::default(),
             published: RefCell::default(),
+            unanswered: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),
             is_holding: Cell::new(false),
             held: RefCell::default(),
             started: Instant::now(),
             coordinator: RefCell::new(Box::new(coordinator)),
-            mailbox: Arc::default(),
+            shared: SharedStore::new(config, secrets, mailboxes.clone()),
+            mailboxes,
+            this: this.clone(),
+            second_store: OnceCell::new(),
         });
-        let store = Store::start(config, secrets, Box::new(fake.clone()), fake.mailbox.clone(), 7);
+        let store = fake.start_store(0);
         let caller = store.authenticate(Some(b"default"), b"").await.unwrap();
         test(&store, &caller, &fake).await;
     });

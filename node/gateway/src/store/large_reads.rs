@@ -14,8 +14,10 @@ use anser_model::operation::{
 use anser_model::{Key, KeyspaceId};
 use anser_proto::client::GetReply;
 use foldhash::HashMap;
-use std::cell::RefCell;
+use foldhash::fast::RandomState;
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{PoisonError, RwLock};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 /// Smaller replies cost about as much as the rest of their request.
@@ -36,7 +38,10 @@ pub(super) struct KeyReads<'a> {
 
 pub(super) struct LargeReads {
     /// The size of the last reply, by the hash of its read. A collision only misjudges a cost.
-    costs: RefCell<HashMap<u64, u32>>,
+    costs: RwLock<HashMap<u64, u32>>,
+    /// Whether `costs` has entries. While it has none, reads need neither a hash nor the lock.
+    has_costs: AtomicBool,
+    hasher: RandomState,
     /// One permit per byte.
     in_flight: Semaphore,
     /// The memory of the elements of the replies that are being encoded.
@@ -61,7 +66,9 @@ impl Drop for ListedElements {
 impl LargeReads {
     pub(super) fn new() -> LargeReads {
         LargeReads {
-            costs: RefCell::default(),
+            costs: RwLock::default(),
+            has_costs: AtomicBool::new(false),
+            hasher: RandomState::default(),
             in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX),
             element_bytes: watch::Sender::new(0),
         }
@@ -69,14 +76,19 @@ impl LargeReads {
 
     /// The permits that a read needs, if its last reply was large, or its commands ask for a large one.
     pub(super) fn cost(&self, read: KeyReads<'_>) -> Option<u32> {
-        let costs = self.costs.borrow();
-        if !costs.is_empty()
-            && let Some(cost) = costs.get(&read.hash(costs.hasher()))
-        {
-            return Some(*cost);
+        if let Some(cost) = self.last_cost(read) {
+            return Some(cost);
         }
         let bytes = read.commands.iter().map(repeated_bytes).fold(0, usize::saturating_add);
         (bytes >= LARGE_BYTES_MIN).then_some(bytes.min(IN_FLIGHT_BYTES_MAX) as u32)
+    }
+
+    fn last_cost(&self, read: KeyReads<'_>) -> Option<u32> {
+        if !self.has_costs.load(Relaxed) {
+            return None;
+        }
+        let hash = read.hash(&self.hasher);
+        self.costs.read().unwrap_or_else(PoisonError::into_inner).get(&hash).copied()
     }
 
     /// Waits until the reads in flight and the replies that are being encoded leave room for a read.
@@ -99,13 +111,14 @@ impl LargeReads {
 
     /// Records the bytes of collections in a reply.
     pub(super) fn record(&self, read: KeyReads<'_>, bytes: usize) {
-        let mut costs = self.costs.borrow_mut();
-        if bytes < LARGE_BYTES_MIN && costs.is_empty() {
+        if bytes < LARGE_BYTES_MIN && self.last_cost(read).is_none() {
             return;
         }
-        let hash = read.hash(costs.hasher());
+        let hash = read.hash(&self.hasher);
+        let mut costs = self.costs.write().unwrap_or_else(PoisonError::into_inner);
         costs.remove(&hash);
         if bytes < LARGE_BYTES_MIN {
+            self.has_costs.store(!costs.is_empty(), Relaxed);
             return;
         }
         if costs.len() >= READS_MAX
@@ -114,6 +127,7 @@ impl LargeReads {
             costs.remove(&cheapest);
         }
         costs.insert(hash, bytes.min(IN_FLIGHT_BYTES_MAX) as u32);
+        self.has_costs.store(true, Relaxed);
     }
 }
 

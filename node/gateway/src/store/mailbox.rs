@@ -1,13 +1,14 @@
 //! The boundary between the gateway and its node: requests leave through [`GatewayHost`]. Replies, ring
-//! records and the requests of other members' gateways arrive in the [`Mailbox`].
+//! records and the requests of other members' gateways arrive in the [`Mailboxes`].
 
+use crate::lock::lock;
 use crate::stalls::StallDetector;
 use crate::tls::TlsLink;
 use anser_model::NodeId;
 use anser_model::ring::Record;
 use anser_proto::{Address, Envelope, Tick, Version};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -27,7 +28,7 @@ pub enum NodeHealth {
 
 /// The node that hosts the gateway.
 pub trait GatewayHost {
-    /// The session address of the gateway. Messages to it must be put into the [`Mailbox`].
+    /// The session address of this thread's store. Replies to it must be put into the thread's [`Mailbox`].
     fn address(&self) -> Address;
     /// Delivers authorized requests to the node's actors, under their admission limits. Never blocks.
     fn deliver(&self, batch: Vec<Envelope>);
@@ -47,15 +48,40 @@ pub trait GatewayHost {
     fn stalls(&self) -> Arc<StallDetector>;
 }
 
-/// The node's input to the gateway. Any thread may write to it.
+/// The replies to one thread's store. Any thread may add to them. Mailboxes share no cache line.
 #[derive(Default)]
+#[repr(align(128))]
 pub struct Mailbox {
-    /// The state of the certificates.
-    pub tls: Arc<TlsLink>,
     /// At most one reply for each request, so the limit on requests bounds this too.
     replies: Mutex<Vec<Envelope>>,
     /// Wakes the exchange, for replies and for new requests.
     pub(super) wake: Notify,
+}
+
+impl Mailbox {
+    /// Adds replies. Only the first that waits wakes the thread, which then takes all.
+    pub fn push(&self, replies: impl IntoIterator<Item = Envelope>) {
+        let mut waiting = lock(&self.replies);
+        let was_empty = waiting.is_empty();
+        waiting.extend(replies);
+        let needs_wake = was_empty && !waiting.is_empty();
+        drop(waiting);
+        if needs_wake {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Swaps the replies with an empty buffer.
+    pub(super) fn take_replies(&self, empty: &mut Vec<Envelope>) {
+        std::mem::swap(&mut *lock(&self.replies), empty);
+    }
+}
+
+/// The node's input to the gateway. Any thread may write to it.
+pub struct Mailboxes {
+    /// The state of the certificates.
+    pub tls: Arc<TlsLink>,
+    by_thread: Vec<Arc<Mailbox>>,
     record: Mutex<Option<Arc<Record>>>,
     /// Counts the records, so that every command can check for a new one without a lock.
     records: AtomicU64,
@@ -68,11 +94,24 @@ pub struct Mailbox {
     pub(super) removal: CancellationToken,
 }
 
-impl Mailbox {
-    /// Adds replies.
-    pub fn push(&self, replies: impl IntoIterator<Item = Envelope>) {
-        self.replies.lock().unwrap_or_else(PoisonError::into_inner).extend(replies);
-        self.wake.notify_one();
+impl Mailboxes {
+    /// The input of a gateway with this many request threads.
+    pub fn new(threads: usize) -> Mailboxes {
+        Mailboxes {
+            tls: Arc::default(),
+            by_thread: (0..threads).map(|_| Arc::default()).collect(),
+            record: Mutex::default(),
+            records: AtomicU64::new(0),
+            peer_requests: OnceLock::new(),
+            is_leaving: AtomicBool::new(false),
+            departure: Mutex::default(),
+            removal: CancellationToken::new(),
+        }
+    }
+
+    /// The destination of the replies to a thread's store.
+    pub fn get(&self, thread: usize) -> Option<&Arc<Mailbox>> {
+        self.by_thread.get(thread)
     }
 
     /// Queues a request of another member's gateway. Returns it if this gateway will not answer it.
@@ -92,7 +131,9 @@ impl Mailbox {
 
     /// Sets the ring record, whose access list applies from the next command on.
     pub fn set_record(&self, record: Arc<Record>) {
-        *self.record.lock().unwrap_or_else(PoisonError::into_inner) = Some(record);
+        let mut current = lock(&self.record);
+        *current = Some(record);
+        // Counted under the lock: once any thread has used the record, every thread notices it.
         self.records.fetch_add(1, Ordering::Release);
     }
 
@@ -102,7 +143,7 @@ impl Mailbox {
     pub fn set_leaving(&self, is_leaving: bool) {
         let was_leaving = self.is_leaving.swap(is_leaving, Ordering::Relaxed);
         if is_leaving && !was_leaving {
-            std::mem::take(&mut *self.departure.lock().unwrap_or_else(PoisonError::into_inner)).cancel();
+            std::mem::take(&mut *lock(&self.departure)).cancel();
         }
     }
 
@@ -113,12 +154,7 @@ impl Mailbox {
 
     /// A token that is cancelled when the next decommission begins.
     pub(super) fn departure(&self) -> CancellationToken {
-        self.departure.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Swaps the replies with an empty buffer.
-    pub(super) fn take_replies(&self, empty: &mut Vec<Envelope>) {
-        std::mem::swap(&mut *self.replies.lock().unwrap_or_else(PoisonError::into_inner), empty);
+        lock(&self.departure).clone()
     }
 
     /// The record, if it has changed since `seen`, which is then updated.
@@ -127,6 +163,6 @@ impl Mailbox {
         if std::mem::replace(seen, records) == records {
             return None;
         }
-        self.record.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.record).clone()
     }
 }

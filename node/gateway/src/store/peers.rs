@@ -38,6 +38,7 @@ impl Store {
     }
 
     /// Sends a request once. `None` if the peer does not answer in time, or serves no Redis clients.
+    /// Any thread may ask.
     pub(crate) async fn ask_peer(
         &self,
         peer: NodeId,
@@ -47,7 +48,9 @@ impl Store {
         let exchange = &self.0.exchange;
         let deadline = exchange.node.tick().plus_ms(timeout_ms);
         let envelope = exchange.envelope(Role::Session, deadline, Body::Gateway(request));
-        let reply = exchange.call(Envelope { to: gateway_of(peer), ..envelope });
+        // A peer may address only the first thread's session, whose exchange forwards the reply.
+        let from = gateway_of(self.own_id());
+        let reply = exchange.call(Envelope { from, to: gateway_of(peer), ..envelope });
         match tokio::time::timeout(Duration::from_millis(timeout_ms), reply).await {
             Ok(Some(Body::GatewayReply(reply))) => Some(reply),
             _ => None,
@@ -56,7 +59,7 @@ impl Store {
 
     /// Starts to accept the requests of other gateways.
     pub(crate) fn open_peer_requests(&self) -> mpsc::Receiver<Envelope> {
-        self.0.exchange.mailbox.open_peer_requests()
+        self.node_wide().mailboxes.open_peer_requests()
     }
 
     /// Sends the reply to another gateway's request.

@@ -98,7 +98,7 @@ impl Store {
             delivery.timeout.map_or(DEADLINE_MS + transfer_ms(bytes), |timeout| timeout.as_millis() as u64);
         let timeout = Duration::from_millis(timeout_ms);
         let persistence_time = delivery.persistence_time();
-        let (mut rid, mut issued) = identities.issue(node.wall_ms());
+        let (mut rid, mut issued) = identities.issue(|| node.wall_ms());
         let route = RetryRoute::unmeasured(1);
         let mut driver = RetryDriver::new(delivery.kind(), bytes, timeout, route);
         let mut now = started;
@@ -148,7 +148,7 @@ impl Store {
                     return Err(StoreError::Unknown(reason.to_owned()));
                 }
                 RetryStep::Reissue { node_ms } => {
-                    (rid, issued) = identities.reissue(issued, node_ms, node.wall_ms())
+                    (rid, issued) = identities.reissue(issued, node_ms, || node.wall_ms())
                 }
                 RetryStep::Reroute(_) => driver.reroute(route, elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
@@ -180,13 +180,14 @@ impl Store {
         bytes: usize,
         start_by: Instant,
     ) -> Result<SemaphorePermit<'_>, StoreError> {
-        let permits = (1 + bytes / BYTES_PER_PERMIT).min(self.0.config.requests_max);
+        let permits = (1 + bytes / BYTES_PER_PERMIT).min(self.config().requests_max);
         let permits = u32::try_from(permits).unwrap_or(u32::MAX);
-        if let Ok(admitted) = self.0.admission.try_acquire_many(permits) {
+        let free = &self.node_wide().admission.free;
+        if let Ok(admitted) = free.try_acquire_many(permits) {
             return Ok(admitted);
         }
         let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
-        let admitted = Box::pin(self.wait_to_start(start_by, self.0.admission.acquire_many(permits)));
+        let admitted = Box::pin(self.wait_to_start(start_by, free.acquire_many(permits)));
         admitted.await?.map_err(|_closed| StoreError::WaitedTooLong)
     }
 
@@ -196,7 +197,7 @@ impl Store {
         read: KeyReads<'_>,
         start_by: Instant,
     ) -> Result<Option<SemaphorePermit<'_>>, StoreError> {
-        let large_reads = &self.0.large_reads;
+        let large_reads = &self.node_wide().large_reads;
         let Some(cost) = large_reads.cost(read) else { return Ok(None) };
         let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
         Box::pin(self.wait_to_start(start_by, large_reads.admit(read, cost))).await

@@ -101,7 +101,7 @@ impl Scope {
         let _admitted = self.store.admit_read(read, self.start_by()).await?;
         match self.store.run(self.read(), request).await? {
             Outcome::Get(found) => {
-                self.store.0.large_reads.record(read, large_reads::rendered_bytes(&found));
+                self.store.node_wide().large_reads.record(read, large_reads::rendered_bytes(&found));
                 Ok(found)
             }
             _ => Err(StoreError::Refused(Cause::Internal, UNEXPECTED_REPLY.to_owned())),
@@ -223,7 +223,7 @@ impl Scope {
     }
 
     async fn page_turn(&self) -> Result<SemaphorePermit<'_>, StoreError> {
-        let turn = timeout_at(self.start_by(), self.store.0.pages.acquire()).await;
+        let turn = timeout_at(self.start_by(), self.store.node_wide().pages.acquire()).await;
         turn.ok().and_then(Result::ok).ok_or(StoreError::WaitedTooLong)
     }
 

@@ -1,5 +1,7 @@
 //! Tests of batching, admission and retries, against a scripted coordinator.
 
+mod threads;
+
 use super::fake::{self, FakeNode, WALL_MS, done, reply};
 use super::{Executed, Store, StoreError};
 use crate::auth::Caller;
@@ -44,7 +46,7 @@ fn outcome(is_linearizable: bool, command: Command, replies: Vec<Option<Body>>) 
         async |store, caller, fake| {
             let mut record = fake::record();
             record.linearizable.extend(is_linearizable.then_some(KeyspaceId(1)));
-            fake.mailbox.set_record(Arc::new(record));
+            fake.mailboxes.set_record(Arc::new(record));
             let code = match execute(store, caller, command).await.map_err(|error| error.frame()) {
                 Err(Frame::Error(text)) => {
                     String::from_utf8_lossy(&text).split(' ').next().unwrap().to_owned()
@@ -118,7 +120,7 @@ fn request_never_reaches_a_new_keyspace_of_the_same_name() {
             let old = store.keyspace(0).unwrap();
             let mut record = fake::record();
             record.keyspaces[0].id = KeyspaceId(2);
-            fake.mailbox.set_record(Arc::new(record));
+            fake.mailboxes.set_record(Arc::new(record));
             let error = store
                 .execute(caller, &old, Key::new("k").unwrap(), vec![WRITE], Instant::now())
                 .await

@@ -92,7 +92,7 @@ impl Store {
 
     /// A timestamp after all earlier ones of this gateway.
     pub(crate) fn stamp(&self) -> Hlc {
-        self.0.identities.issue(self.now_ms()).1
+        self.0.identities.issue(|| self.now_ms()).1
     }
 
     /// A random number from 0 to 1.
@@ -107,15 +107,15 @@ impl Store {
             now_ms: self.now_ms(),
             default_ttl_ms: keyspace.and_then(|keyspace| keyspace.ttl_ms),
             writer: self.random(),
-            value_bytes_max: self.0.config.value_bytes_max,
+            value_bytes_max: self.config().value_bytes_max,
             can_page: keyspace.is_some_and(|keyspace| keyspace.is_linearizable),
         }
     }
 
     /// The driver of a new transaction with this priority.
     pub(crate) fn driver(&self, began: Hlc) -> TransactionDriver<StoreError> {
-        let (origin, _) = self.0.identities.issue(self.now_ms());
-        TransactionDriver::new(origin, began, self.0.config.value_bytes_max)
+        let (origin, _) = self.0.identities.issue(|| self.now_ms());
+        TransactionDriver::new(origin, began, self.config().value_bytes_max)
     }
 
     /// Runs one request of an admitted transaction. If it decides the transaction and is in doubt, it is

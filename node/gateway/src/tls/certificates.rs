@@ -20,6 +20,7 @@ use std::sync::Arc;
 const LOG_TARGET: &str = "anser_gateway::watched_files";
 
 /// The TLS configuration for new connections.
+#[derive(Clone)]
 pub(crate) struct Certificates {
     pub(super) config: Arc<ServerConfig>,
     pub(super) verifier: Arc<dyn ClientCertVerifier>,

@@ -1,8 +1,9 @@
 //! What the gateway's TLS and its node tell each other.
 
+use crate::lock::lock;
 use anser_quic::{ClientCertificates, Credentials};
 use rustls::RootCertStore;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// What the gateway begins with instead of its files.
 #[derive(Default)]
@@ -26,28 +27,28 @@ pub struct TlsLink {
 impl TlsLink {
     /// Makes the gateway trust the CAs that the node has adopted.
     pub fn trust(&self, credentials: &Credentials) {
-        *self.roots.lock().unwrap_or_else(PoisonError::into_inner) = Some(credentials.roots());
+        *lock(&self.roots) = Some(credentials.roots());
     }
 
     /// Why the gateway's certificate files are unusable, if they are.
     pub fn problem(&self) -> Option<String> {
-        self.problem.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.problem).clone()
     }
 
     /// The certificate and the private key that the gateway uses, as their files held them.
     pub fn listener_files(&self) -> Option<[Vec<u8>; 2]> {
-        self.listener_files.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.listener_files).clone()
     }
 
     pub(super) fn set_listener_files(&self, contents: [Vec<u8>; 2]) {
-        *self.listener_files.lock().unwrap_or_else(PoisonError::into_inner) = Some(contents);
+        *lock(&self.listener_files) = Some(contents);
     }
 
     pub(super) fn take_roots(&self) -> Option<Arc<RootCertStore>> {
-        self.roots.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.roots).take()
     }
 
     pub(super) fn set_problem(&self, problem: Option<String>) {
-        *self.problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *lock(&self.problem) = problem;
     }
 }

@@ -1,0 +1,73 @@
+//! The state that the stores of all request threads share.
+//!
+//! Invariant: no limit or guarantee depends on the number of threads. Deliberately absent: a share of each
+//! limit per thread, since one busy connection could then use only a part of it.
+
+use super::bulk_writes::BulkWrites;
+use super::identities::Identities;
+use super::large_reads::LargeReads;
+use super::mailbox::Mailboxes;
+use crate::auth::{Authenticator, Secrets};
+use crate::config::Config;
+use crate::metrics::Metrics;
+use anser_quic::LogLimiter;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Mutex, Semaphore};
+
+/// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
+pub(crate) const PAGES_MAX: usize = 16;
+
+/// The node-wide part of the gateway's stores. Cheap to clone, and any thread may use it.
+#[derive(Clone)]
+pub struct SharedStore(pub(super) Arc<NodeWide>);
+
+pub(super) struct NodeWide {
+    pub config: Config,
+    pub mailboxes: Arc<Mailboxes>,
+    pub metrics: Metrics,
+    pub authenticator: Authenticator,
+    /// Set by the store that starts first.
+    pub identities: OnceLock<Arc<Identities>>,
+    pub admission: RequestPermits,
+    pub large_reads: LargeReads,
+    pub bulk_writes: BulkWrites,
+    pub pages: Semaphore,
+    /// Held while a keyspace is being created.
+    pub creation: Mutex<()>,
+    /// The tick at which to ask the node again whether it serves.
+    pub serving_until: AtomicU64,
+    /// Keyed by the reason and the client's name.
+    pub warnings: LogLimiter<(&'static str, String)>,
+}
+
+/// The gateway's share of the coordinators. Every request changes it, so it has its own cache lines.
+#[repr(align(128))]
+pub(super) struct RequestPermits {
+    pub free: Semaphore,
+}
+
+impl SharedStore {
+    /// Creates the state. It starts no task, and so needs no runtime.
+    pub fn new(config: Config, secrets: Secrets, mailboxes: Arc<Mailboxes>) -> SharedStore {
+        SharedStore(Arc::new(NodeWide {
+            metrics: Metrics::register(),
+            authenticator: Authenticator::new(&config, secrets, Arc::clone(&mailboxes.tls)),
+            identities: OnceLock::new(),
+            admission: RequestPermits { free: Semaphore::new(config.requests_max) },
+            large_reads: LargeReads::new(),
+            bulk_writes: BulkWrites::default(),
+            pages: Semaphore::new(PAGES_MAX),
+            creation: Mutex::new(()),
+            serving_until: AtomicU64::new(0),
+            warnings: LogLimiter::default(),
+            mailboxes,
+            config,
+        }))
+    }
+
+    /// The gateway's settings.
+    pub fn config(&self) -> &Config {
+        &self.0.config
+    }
+}
