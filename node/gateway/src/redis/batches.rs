@@ -1,8 +1,8 @@
 //! The queues of the calls that are combined into batches, and the tasks that perform their effects.
 //!
 //! A task serves one queue, or runs one call alone. It is no part of a connection, so a client that leaves
-//! or stalls holds up no other call. A queue's task runs on the thread of its first call, and serves the calls
-//! of all threads.
+//! or stalls holds up no other call. A queue's task runs on the thread of its first call, and serves the
+//! calls of all threads.
 //!
 //! Invariant: a task that waits for memory holds no admission. The tasks that have the memory may be waiting
 //! for admission, and so may plain commands.
