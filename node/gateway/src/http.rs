@@ -37,7 +37,7 @@ mod stale_input;
 mod watches;
 
 pub use config::ApiConfig;
-pub use connections::{ConnectionSource, serve};
+pub use connections::{ConnectionSource, SharedHttp, serve};
 pub use handover::{Handover, is_for_api};
 pub use hosts::{AllowedHosts, HostPattern};
 pub use meter::ApiMeter;

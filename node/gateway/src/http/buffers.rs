@@ -24,6 +24,7 @@ const BODY_PAUSE_MAX: Duration = Duration::from_secs(10);
 const BODY_BYTES_PER_SECOND_MIN: usize = 16 << 10;
 
 /// The memory that all connections share.
+#[derive(Clone)]
 pub(super) struct Buffers(Arc<Budget>);
 
 struct Budget {
@@ -135,20 +136,27 @@ impl Charge {
         if bytes <= UNCHARGED_BYTES_MAX.max(self.bytes) {
             return true;
         }
-        let others = self.budget.used.load(Relaxed) - self.bytes;
-        if others > 0 && others + bytes > total_bytes_max {
-            return false;
+        // The check and the charge are one step, since other threads charge too.
+        let raised = self.budget.used.fetch_update(Relaxed, Relaxed, |used| {
+            let others = used - self.bytes;
+            (others == 0 || others + bytes <= total_bytes_max).then_some(others + bytes)
+        });
+        if raised.is_ok() {
+            self.bytes = bytes;
         }
-        self.set(bytes);
-        true
+        raised.is_ok()
     }
 
     /// Changes the charge, even beyond the limit. This cannot fail, so that the results of writes are never
     /// lost.
     pub fn set(&mut self, bytes: usize) {
         let bytes = if bytes > UNCHARGED_BYTES_MAX { bytes } else { 0 };
-        self.budget.used.fetch_add(bytes, Relaxed);
-        self.budget.used.fetch_sub(self.bytes, Relaxed);
+        // A small body leaves the counter alone, which all threads share.
+        if bytes > self.bytes {
+            self.budget.used.fetch_add(bytes - self.bytes, Relaxed);
+        } else if bytes < self.bytes {
+            self.budget.used.fetch_sub(self.bytes - bytes, Relaxed);
+        }
         self.bytes = bytes;
     }
 
@@ -169,7 +177,7 @@ impl<C> AsRef<[u8]> for Charged<C> {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Relaxed);
+        self.set(0);
     }
 }
 

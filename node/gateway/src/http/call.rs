@@ -25,7 +25,7 @@ use bytes::Bytes;
 use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
 
-/// The state of the whole API.
+/// The API on one thread. Its buffers and its meter belong to the whole node.
 pub(super) struct HttpApi {
     pub config: ApiConfig,
     pub store: Store,

@@ -1,7 +1,7 @@
 //! Accepts and serves the API's connections.
 //!
-//! Invariant: connections are bounded in number, and every stage of one has a time limit: the TLS handshake,
-//! a request's head, its body, and each write of the response.
+//! Invariant (I-256): the connections of all threads share one limit. Every stage of a connection has a time
+//! limit: the TLS handshake, a request's head, its body, and each write of the response.
 
 use super::buffers::Buffers;
 use super::call::{HttpApi, HttpSession};
@@ -10,6 +10,8 @@ use super::handover::{API_PATH_PREFIX, Handover};
 use super::meter::{ApiMeter, UsageGuard};
 use super::problem::{MEDIA_TYPE, Problem};
 use super::{browsers, routes, stale_input, watches};
+use crate::config::Config;
+use crate::dealer::{Dealer, Dealt, ThreadLoad};
 use crate::stalls::{Accepted, InputWatch, ListenQueue};
 use crate::store::{OpenedConnection, Store};
 use anser_quic::LogLimiter;
@@ -26,6 +28,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -56,38 +59,82 @@ pub enum ConnectionSource {
     Console(mpsc::Receiver<Handover>),
 }
 
-struct Server {
+/// The state that the API's threads share.
+#[derive(Clone)]
+pub struct SharedHttp {
+    config: ApiConfig,
+    buffers: Buffers,
+    watched_keys: Buffers,
+    meter: ApiMeter,
+    dealer: Arc<Dealer<Admission>>,
+}
+
+/// A connection's place under the limit.
+struct Admission {
+    slot: UsageGuard,
+    console: Option<Routes>,
+}
+
+/// Accepts the connections of all threads.
+struct Acceptor {
     api: Rc<HttpApi>,
-    routes: Routes,
-    connections: JoinSet<()>,
+    dealer: Arc<Dealer<Admission>>,
     warnings: LogLimiter<()>,
 }
 
-/// Serves on the gateway's `LocalSet` until `stopping` is cancelled, and the running requests are answered.
-pub async fn serve(source: ConnectionSource, config: ApiConfig, store: Store, stopping: CancellationToken) {
-    let buffers = Buffers::new(store.config().buffer_bytes_max);
-    let watched_keys = Buffers::new(store.config().buffer_bytes_max);
-    let mut server = Server {
-        api: Rc::new(HttpApi {
+impl SharedHttp {
+    /// The state for `threads` threads, each of which must call [`serve`].
+    pub fn new(config: ApiConfig, gateway: &Config, threads: usize) -> SharedHttp {
+        SharedHttp {
             config,
-            store,
-            buffers,
+            buffers: Buffers::new(gateway.buffer_bytes_max),
+            watched_keys: Buffers::new(gateway.buffer_bytes_max),
             meter: ApiMeter::register(),
-            watched_keys,
-            stopping: stopping.clone(),
-        }),
-        routes: Routes::new(routes::router()),
-        connections: JoinSet::new(),
-        warnings: LogLimiter::default(),
-    };
-    if let Some(Err(error)) = stopping.run_until_cancelled(server.accept(source)).await {
-        tracing::error!(target: LOG_TARGET, "cannot serve the HTTP API: {error}");
+            dealer: Arc::new(Dealer::new(threads)),
+        }
     }
-    while server.connections.join_next().await.is_some() {}
 }
 
-impl Server {
-    async fn accept(&mut self, source: ConnectionSource) -> io::Result<()> {
+/// Serves one thread's connections on its `LocalSet` until `stopping` is cancelled, and the running requests
+/// are answered. The thread with the `source` accepts the connections of all threads.
+pub async fn serve(
+    shared: SharedHttp,
+    source: Option<ConnectionSource>,
+    store: Store,
+    stopping: CancellationToken,
+) {
+    let SharedHttp { config, buffers, watched_keys, meter, dealer } = shared;
+    let mut arrivals = dealer.arrivals(store.thread());
+    let api = Rc::new(HttpApi { config, store, buffers, meter, watched_keys, stopping: stopping.clone() });
+    let routes = Routes::new(routes::router());
+    let mut tasks = JoinSet::new();
+    if let Some(source) = source {
+        let acceptor = Acceptor { api: Rc::clone(&api), dealer, warnings: LogLimiter::default() };
+        tasks.spawn_local(acceptor.run(source));
+    }
+    while let Some(Dealt { accepted, ticket, load }) = stopping.run_until_cancelled(arrivals.next()).await {
+        while tasks.try_join_next().is_some() {}
+        let connection = Connection {
+            api: Rc::clone(&api),
+            routes: routes.clone(),
+            console: ticket.console,
+            _slot: ticket.slot,
+            _load: load,
+        };
+        tasks.spawn_local(connection.run(accepted));
+    }
+    drop(arrivals);
+    while tasks.join_next().await.is_some() {}
+}
+
+impl Acceptor {
+    async fn run(self, source: ConnectionSource) {
+        if let Some(Err(error)) = self.api.stopping.run_until_cancelled(self.accept(source)).await {
+            tracing::error!(target: LOG_TARGET, "cannot serve the HTTP API: {error}");
+        }
+    }
+
+    async fn accept(&self, source: ConnectionSource) -> io::Result<()> {
         match source {
             ConnectionSource::Listener(listener) => {
                 let listener = TcpListener::from_std(listener)?;
@@ -107,8 +154,7 @@ impl Server {
         }
     }
 
-    fn admit(&mut self, accepted: Accepted, console: Option<Routes>) {
-        while self.connections.try_join_next().is_some() {}
+    fn admit(&self, accepted: Accepted, console: Option<Routes>) {
         let limit = self.api.config.connections_max;
         let Some(slot) = self.api.meter.connections.take(limit) else {
             self.api.meter.rejected.increment(1);
@@ -126,9 +172,7 @@ impl Server {
             }
             return;
         };
-        let connection =
-            Connection { api: Rc::clone(&self.api), routes: self.routes.clone(), console, _slot: slot };
-        self.connections.spawn_local(connection.run(accepted));
+        self.dealer.deal(accepted, Admission { slot, console });
     }
 }
 
@@ -150,13 +194,15 @@ struct Connection {
     /// The other routes of a shared address, which a client may request on the same connection.
     console: Option<Routes>,
     _slot: UsageGuard,
+    _load: ThreadLoad,
 }
 
 impl Connection {
     /// Failures are not logged: anyone who reaches the port could fill the log.
     async fn run(self, accepted: Accepted) {
         let stopping = &self.api.stopping;
-        let departure = self.api.store.departure();
+        // Every poll locks a token, so connections on different threads must not share one.
+        let departure = self.api.store.departure().child_token();
         // If this fails, so does the first read.
         let _ = accepted.socket.set_nodelay(true);
         let handshake = timeout(HANDSHAKE_TIMEOUT, self.api.store.accept(accepted));
@@ -223,5 +269,56 @@ impl Connection {
         browsers::protect(response.headers_mut());
         self.api.meter.count_response(response.status());
         Ok(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::AllowedHosts;
+    use crate::store::fake::{self, FakeNode};
+    use tokio::io::AsyncReadExt;
+    use tokio::task::spawn_local;
+
+    async fn status(client: &mut TcpStream) -> [u8; 12] {
+        let mut start = [0; 12];
+        timeout(Duration::from_secs(60), client.read_exact(&mut start)).await.unwrap().unwrap();
+        start
+    }
+
+    async fn fill_two_threads(store: &Store, fake: &FakeNode) {
+        // Virtual time would skip ahead while the kernel delivers.
+        tokio::time::resume();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap().into_std().unwrap();
+        let address = listener.local_addr().unwrap();
+        let config = ApiConfig {
+            address,
+            shares_console: false,
+            connections_max: 2,
+            hosts: AllowedHosts::new(address, &address.to_string().parse().unwrap(), None),
+            idle_timeout: Duration::from_secs(60),
+        };
+        let shared = SharedHttp::new(config, store.config(), 2);
+        let stopping = CancellationToken::new();
+        let source = Some(ConnectionSource::Listener(listener));
+        let first = spawn_local(serve(shared.clone(), source, store.clone(), stopping.clone()));
+        let second = spawn_local(serve(shared, None, fake.second_store(), stopping.clone()));
+        let mut admitted = Vec::new();
+        for _ in 0..2 {
+            let mut client = TcpStream::connect(address).await.unwrap();
+            client.write_all(b"GET /v1/none HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+            assert_eq!(&status(&mut client).await, b"HTTP/1.1 404");
+            admitted.push(client);
+        }
+        let mut excess = TcpStream::connect(address).await.unwrap();
+        assert_eq!(&status(&mut excess).await, b"HTTP/1.1 503");
+        stopping.cancel();
+        first.await.unwrap();
+        second.await.unwrap();
+    }
+
+    #[test]
+    fn threads_share_the_limit_on_connections() {
+        fake::run(|_| fake::done(), async |store, _, fake| fill_two_threads(store, fake).await);
     }
 }

@@ -1,7 +1,7 @@
 //! The routes, and their OpenAPI description.
 //!
-//! axum requires handlers that are `Send`, whereas the store belongs to the gateway's thread. All connections
-//! run on that thread, so sessions and handlers are only wrapped.
+//! axum requires handlers that are `Send`, whereas the store belongs to one thread. A connection never leaves
+//! its store's thread, so sessions and handlers are only wrapped.
 
 use super::call::{ApiCall, HttpSession};
 use super::documents::ChangeJson;
