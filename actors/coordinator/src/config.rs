@@ -1,5 +1,6 @@
 //! The coordinator's settings, and its bounds on time, retries and hedged reads.
 
+use crate::group::CoordinatorPool;
 use anser_model::NodeId;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::DcName;
@@ -71,8 +72,8 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Most concurrent operations. The host's admission control bounds their bytes.
     pub inflight_max: usize,
-    /// The number of the node's coordinators, which share its limits on tickets and cached pages.
-    pub coordinators: usize,
+    /// The node's coordinators, which divide its keys, and share its limits on tickets and cached pages.
+    pub pool: CoordinatorPool,
     /// The limits of pub/sub.
     pub channels: ChannelLimits,
     /// Most bytes of cached pages of large collections.
@@ -104,7 +105,7 @@ impl Config {
             generation,
             value_bytes_max: VALUE_BYTES_MAX,
             inflight_max: 16 * 1024,
-            coordinators: 1,
+            pool: CoordinatorPool::ONE,
             channels: ChannelLimits::default(),
             page_cache_bytes: 64 << 20,
             read_bytes_max: 256 << 20,

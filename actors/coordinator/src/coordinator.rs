@@ -169,6 +169,10 @@ impl Coordinator {
             permit: None,
             is_detour: matches!(body, Body::Detour(_)),
         };
+        if self.view.is_misrouted(&body) {
+            // The next attempt is routed by a newer ring record, or finds one here.
+            return requester.refuse(Refusal::Busy, &self.view, out);
+        }
         let is_ahead = ring_version > self.view.ring_version() && self.view.ring.is_some();
         match (from.role, body) {
             (Role::Session, Body::Client(request)) => self.on_client_request(requester, request, now, out),

@@ -138,7 +138,7 @@ impl Tickets {
         if following.is_some() && !plan.need.as_ref().is_ok_and(|need| need.met_by(&replicas)) {
             return client.reply(Outcome::Failed(cx.view.unavailable(&plan)), cx.view, cx.out);
         }
-        let shares = cx.view.config.coordinators;
+        let shares = cx.view.config.pool.size() as usize;
         let selection_bytes = self.selection_bytes + request.selection.payload_bytes();
         if self.armed.len() >= TICKETS_MAX / shares || selection_bytes > SELECTION_BYTES_MAX / shares {
             cx.out.count(Count::Ticket(TicketEnd::Refused));
@@ -196,7 +196,7 @@ impl Tickets {
             if let Some(excerpts) = excerpts
                 && awaited.contains(&from)
             {
-                let has_room = self.excerpt_bytes < EXCERPT_BYTES_MAX / cx.view.config.coordinators;
+                let has_room = self.excerpt_bytes < EXCERPT_BYTES_MAX / cx.view.config.pool.size() as usize;
                 match body {
                     Body::Replicated(ReplicaReply::Journal(excerpt)) if has_room => {
                         self.excerpt_bytes += excerpt.payload_bytes();

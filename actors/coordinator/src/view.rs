@@ -65,7 +65,7 @@ impl View {
             probes: PeerProbes::default(),
             shedder: Shedder::new(config.shedding_limit_min),
             random: Random::new(config.seed),
-            page_cache: PageCache::new(config.page_cache_bytes / config.coordinators.max(1)),
+            page_cache: PageCache::new(config.page_cache_bytes / config.pool.size() as usize),
             read_budget: ReadBudget::new(config.read_bytes_max),
             mailbox_us: 0,
             local_writes: 0,
@@ -80,6 +80,11 @@ impl View {
 
     pub fn address(&self) -> Address {
         Address { node: self.config.me, role: Role::Coordinator, slot: 0 }
+    }
+
+    /// Whether a request's key belongs to another coordinator of this node.
+    pub fn is_misrouted(&self, body: &Body) -> bool {
+        self.config.pool.is_misrouted(body, self.config.generation, self.ring.as_ref().map(Ring::record))
     }
 
     /// A number that no operation has had.

@@ -1,7 +1,7 @@
 //! Connects the [callers](crate::callers) to their nodes: starts random calls, and passes on requests,
 //! replies and timers.
 
-use crate::actor::{Mail, coordinator_actor};
+use crate::actor::Mail;
 use crate::callers::{CallProgram, Process};
 use crate::cluster::Cluster;
 use crate::job::Job;
@@ -87,7 +87,7 @@ pub(crate) fn run(cluster: &mut Cluster, n: usize, event: impl FnOnce(&mut Proce
             deadline,
             body: Body::Client(request),
         };
-        let receiver = coordinator_actor(node.coordinators.receiver(&envelope));
+        let receiver = node.coordinator_of(&envelope);
         cluster.post(n, receiver, Mail::Message(Box::new(envelope)));
     }
     cluster.callers.processes.insert(n, process);

@@ -131,7 +131,8 @@ impl Cluster {
             }
             let mut node =
                 Node::new(number, entry.clone(), bounds, SimRng::new(seed, &format!("node-{number}")), disk);
-            node.coordinators = options.coordinators.unwrap_or(node.coordinators);
+            let coordinators = options.coordinators.unwrap_or(node.coordinators);
+            node.coordinators = coordinators.with_shard_affinity(number.is_multiple_of(2));
             if profile.has_exact_clocks {
                 node.repair_clock();
             }

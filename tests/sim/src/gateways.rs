@@ -3,7 +3,7 @@
 //!
 //! Deliberately absent: the Redis protocol, patterns and grants, which the cluster tests cover.
 
-use crate::actor::{Mail, coordinator_actor};
+use crate::actor::Mail;
 use crate::cluster::Cluster;
 use crate::invariants::{backlogs_are_bounded, messages_are_consecutive};
 use crate::job::Job;
@@ -115,7 +115,7 @@ fn send(cluster: &mut Cluster, n: usize, request: ChannelRequest) -> u64 {
         deadline: node.tick(cluster.now()).plus_us(TIMEOUT_US),
         body: Body::Channel(request),
     };
-    let receiver = coordinator_actor(node.coordinators.receiver(&envelope));
+    let receiver = node.coordinator_of(&envelope);
     cluster.post(n, receiver, Mail::Message(Box::new(envelope)));
     seq
 }

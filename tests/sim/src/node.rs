@@ -15,7 +15,7 @@ use anser_machine::{ClockOffsets, Now, Peers, ReplicaSummary};
 use anser_membership::{Membership, Probing, RemoveAfter};
 use anser_model::ring::{Record, RosterEntry};
 use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
-use anser_proto::{Tick, Version};
+use anser_proto::{Envelope, Tick, Version};
 use anser_replica::{Replica, ReplicaConfig, ShardLimits};
 use anser_storage::LOG_PER_MEMTABLE;
 use anser_syncer::{GcSchedule, Syncer, SyncerConfig};
@@ -248,6 +248,11 @@ impl Node {
         limits
     }
 
+    /// The index of the coordinator that receives a message.
+    pub fn coordinator_of(&self, envelope: &Envelope) -> usize {
+        coordinator_actor(self.coordinators.receiver(envelope, self.enforced.as_deref()))
+    }
+
     /// The index of the actor that runs pub/sub.
     pub fn channel_actor(&self) -> usize {
         coordinator_actor(self.coordinators.size() - 1)
@@ -324,7 +329,7 @@ impl Node {
                     page_cache_bytes: self.bounds.page_cache_bytes,
                     sweep_delay_ms: self.bounds.sweep_delay_ms,
                     channels: self.channel_limits(),
-                    coordinators: self.coordinators.size() as usize,
+                    pool: self.coordinators,
                     ..usual
                 };
                 Actor::Coordinator(Box::new(Coordinator::new(config)))

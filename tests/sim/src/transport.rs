@@ -8,7 +8,7 @@ mod slow_link;
 mod tests;
 pub(crate) mod wan;
 
-use crate::actor::{HINTS, MEMBERSHIP, Mail, SYNCER, coordinator_actor, replica_actor};
+use crate::actor::{HINTS, MEMBERSHIP, Mail, SYNCER, replica_actor};
 use crate::calls::{self, CALLS};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
@@ -30,7 +30,7 @@ const NOTICE_US: u64 = PAGE_NOTICE_INTERVAL_MS * MS;
 fn actor_of(node: &Node, envelope: &Envelope) -> Option<usize> {
     match envelope.to.role {
         Role::Membership => Some(MEMBERSHIP),
-        Role::Coordinator => Some(coordinator_actor(node.coordinators.receiver(envelope))),
+        Role::Coordinator => Some(node.coordinator_of(envelope)),
         Role::Replica => u16::try_from(envelope.to.slot).ok().map(replica_actor),
         Role::Syncer => Some(SYNCER),
         Role::Hints => Some(HINTS),

@@ -2,6 +2,7 @@
 //! coordinators with fake replicas and injected faults.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "tests")]
 
+mod affinity;
 mod channels;
 mod cluster;
 mod copies;
