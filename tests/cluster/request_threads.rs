@@ -1,5 +1,6 @@
 //! Nodes with several request threads: every kind of request stays correct, and all threads get a share.
 
+use crate::redis::{AVAILABLE, Gateways};
 use anser_client::keyspaces::Properties;
 use anser_client::{Client, ErrorKind, KeyspaceName};
 use anser_testkit::ledger::{Load, Plan};
@@ -133,4 +134,19 @@ fn threads_share_connections_and_keys_evenly() {
     let slots = coordinators.filter(|actor| actor["state"] == "up").map(|actor| actor["slot"].clone());
     assert_eq!(Vec::from_iter(slots), Vec::from_iter(0..THREADS), "{actors}");
     assert!(cluster.stop().0.success());
+}
+
+#[test]
+fn threads_share_redis_connections_evenly() {
+    const READS: usize = 20;
+    let mut gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], ..SETUP });
+    let mut connections: Vec<_> = (0..CLIENTS).map(|_| gateways.connect(0, AVAILABLE)).collect();
+    for (nth, connection) in connections.iter_mut().enumerate() {
+        connection.expect(&format!("SET key{nth} value"), "OK");
+        for _ in 0..READS {
+            connection.expect(&format!("EXISTS key{nth}"), "1");
+        }
+    }
+    assert_even(&gateways.cluster.nodes[0], "received", READS * CLIENTS);
+    assert!(gateways.cluster.stop().0.success());
 }

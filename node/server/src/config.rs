@@ -12,7 +12,7 @@ mod redis;
 mod required_mount;
 mod sentinel;
 mod size;
-mod threads;
+pub(crate) mod threads;
 mod timers;
 
 pub use anser_gateway::config::{Conditional, Config as GatewayConfig};
@@ -259,7 +259,7 @@ impl NodeConfig {
             memory_bytes,
             max_value_bytes,
             max_inflight: raw.limits.max_inflight.map_or(INFLIGHT_DEFAULT, |count| count.get()),
-            request_threads: threads::request_threads(raw.limits.request_threads)?,
+            request_threads: threads::request_threads(raw.limits.request_threads, memory_bytes)?,
             disk_reserve_bytes: raw.limits.disk_reserve.map_or(256 << 20, |size| size.0),
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
             wan_bytes_per_second: raw.limits.wan_bandwidth.map(check_wan_bandwidth).transpose()?,

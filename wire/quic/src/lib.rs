@@ -61,7 +61,7 @@ pub use server::{
     network::{NetworkHandle, NodeNetwork},
     peer_bytes::{ByteCounts, PeerBytes},
     placeholder::Placeholder,
-    shared::sessions::LOCAL_SESSION,
+    shared::sessions::{GATEWAY_THREADS_MAX, LOCAL_SESSION, session_of_thread, thread_of_session},
     stats::{Direction, NetworkStats, Traffic},
 };
 #[cfg(feature = "server")]

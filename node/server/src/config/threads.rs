@@ -1,24 +1,53 @@
-//! The number of request threads: as configured, or derived from the CPUs available to the process.
+//! The numbers of request threads and shards, which follow the CPUs and memory available to the process.
 
 use anser_coordinator::CoordinatorPool;
 use std::num::NonZeroUsize;
 
-/// The default's upper bound. With more threads, the one that receives all packets is the bottleneck.
-const DEFAULT_MAX: u32 = 8;
+/// With fewer CPUs, the network thread is the sole request thread by default.
+const PROCESSORS_FOR_THREADS_MIN: usize = 4;
+/// The most request threads that run beside the shards' own threads by default. With more, the thread that
+/// receives all packets is the bottleneck.
+const SEPARATE_THREADS_MAX: u32 = 8;
+/// Maximum number of shards in a new data directory.
+const SHARDS_MAX: u32 = CoordinatorPool::SIZE_MAX;
+/// The minimum memory per shard.
+const SHARD_BYTES_MIN: u64 = 128 << 20;
+
+/// The number of CPUs that the process may use.
+pub(crate) fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZeroUsize::get)
+}
+
+/// The number of shards that use all CPUs except the network thread's.
+pub(crate) fn shards_for(processors: usize) -> u32 {
+    u32::try_from(processors.saturating_sub(1)).unwrap_or(SHARDS_MAX).clamp(1, SHARDS_MAX)
+}
+
+/// The most shards that `memory` bytes can support.
+pub(crate) fn shards_max(memory: u64) -> u32 {
+    u32::try_from(memory / SHARD_BYTES_MIN).unwrap_or(u32::MAX).max(1)
+}
 
 /// Validates `[limits] request_threads`, or applies its default.
-pub(super) fn request_threads(configured: Option<u32>) -> Result<CoordinatorPool, String> {
-    let processors = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let threads = configured.unwrap_or_else(|| default_for(processors()));
+pub(super) fn request_threads(configured: Option<u32>, memory: u64) -> Result<CoordinatorPool, String> {
+    let threads = configured.unwrap_or_else(|| default_for(processors(), memory));
     CoordinatorPool::new(threads).ok_or_else(|| {
         let max = CoordinatorPool::SIZE_MAX;
         format!("[limits] request_threads: must be between 1 and {max}; remove it to follow the CPU count")
     })
 }
 
-/// Half of the CPUs, since the shards, the disk and the receiving thread need the rest.
-fn default_for(processors: usize) -> u32 {
-    u32::try_from(processors / 2).unwrap_or(u32::MAX).clamp(1, DEFAULT_MAX)
+/// One thread for each shard of a new data directory, so that they can run in pairs.
+fn default_for(processors: usize, memory: u64) -> u32 {
+    if processors < PROCESSORS_FOR_THREADS_MIN {
+        return 1;
+    }
+    let shards = shards_for(processors);
+    if shards <= shards_max(memory) {
+        return shards;
+    }
+    // Too few shards fit to use all CPUs in pairs. They get threads of their own, which need the other half.
+    u32::try_from(processors / 2).unwrap_or(u32::MAX).min(SEPARATE_THREADS_MAX)
 }
 
 #[cfg(test)]
@@ -26,7 +55,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_is_one_thread_on_small_machines_and_bounded_on_large_ones() {
-        assert_eq!([1, 2, 3, 4, 8, 16, 192].map(default_for), [1, 1, 1, 2, 4, 8, 8]);
+    fn default_follows_the_shards_unless_cpus_or_memory_are_scarce() {
+        let defaults = |memory| [1, 2, 3, 4, 8, 16, 192].map(|processors| default_for(processors, memory));
+        assert_eq!(defaults(2 << 30), [1, 1, 1, 3, 7, 15, 16]);
+        assert_eq!(defaults(256 << 20), [1, 1, 1, 2, 4, 8, 8]);
     }
 }

@@ -20,7 +20,7 @@ use super::actors::registry::ActorRegistry;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::{NodeMeter, TimelineMeter};
 use anser_gateway::stalls::StallDetector;
-use anser_gateway::store::Mailbox;
+use anser_gateway::store::Mailboxes;
 use anser_host::EffectSink;
 use anser_machine::{Count, DirectoryTrust, DiskClient, DiskRequest, Fact, Feedback, Now};
 use anser_model::ring::MemberState;
@@ -31,7 +31,7 @@ use anser_proto::certificate::CertificateReport;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
-use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink, LOCAL_SESSION, Rejection};
+use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink, Rejection, thread_of_session};
 use authorizer::Authorizer;
 use certificate_state::CertificateState;
 use peers::NetworkFacts;
@@ -62,7 +62,7 @@ pub(crate) struct Switchboard {
     meter: NodeMeter,
     timelines: TimelineMeter,
     /// `None` if the Redis gateway is off.
-    gateway: Option<Arc<Mailbox>>,
+    gateway: Option<Arc<Mailboxes>>,
 }
 
 impl Switchboard {
@@ -72,9 +72,9 @@ impl Switchboard {
         me: NodeId,
         clock: NodeClock,
         stalls: Arc<StallDetector>,
-        gateway: Option<Arc<Mailbox>>,
+        gateway: Option<Arc<Mailboxes>>,
     ) -> Switchboard {
-        let tls = gateway.as_ref().map(|mailbox| Arc::clone(&mailbox.tls)).unwrap_or_default();
+        let tls = gateway.as_ref().map(|mailboxes| Arc::clone(&mailboxes.tls)).unwrap_or_default();
         Switchboard {
             me,
             clock,
@@ -208,14 +208,18 @@ impl Switchboard {
         envelope.body = Body::AdminReply(AdminReply::Certificate(Box::new(report)));
     }
 
-    /// Moves the replies to the Redis gateway from `batch` into its mailbox.
+    /// Moves the replies to the gateway from `batch` into its mailboxes, with one wake-up per thread.
     fn deliver_to_gateway(&self, batch: &mut Vec<Envelope>) {
         let Some(gateway) = &self.gateway else { return };
-        let is_reply = |Envelope { to, .. }: &Envelope| {
-            to.slot == LOCAL_SESSION && to.role == Role::Session && to.node == self.me
+        let thread_of = |Envelope { to, .. }: &Envelope| {
+            thread_of_session(to.slot).filter(|_| to.role == Role::Session && to.node == self.me)
         };
-        if batch.iter().any(is_reply) {
-            gateway.push(batch.extract_if(.., |envelope| is_reply(envelope)));
+        while let Some(thread) = batch.iter().find_map(thread_of) {
+            let replies = batch.extract_if(.., |envelope| thread_of(envelope) == Some(thread));
+            match gateway.get(thread) {
+                Some(mailbox) => mailbox.push(replies),
+                None => replies.for_each(drop),
+            }
         }
     }
 
@@ -293,6 +297,9 @@ impl EffectSink for Switchboard {
             self.clock.correct(clocks.correction);
         }
         self.authorizer.on_fact(&fact);
+        if let Fact::RingAdopted(record) = &fact {
+            self.actors.wait().coordinators.set_record(Arc::clone(record));
+        }
         if let (Some(gateway), Fact::RingAdopted(record)) = (&self.gateway, &fact) {
             gateway.set_record(Arc::clone(record));
             let own_entry = record.entry(&self.me());
@@ -375,9 +382,8 @@ impl InboundSink for Switchboard {
             self.refuse(batch.extract_if(.., is_refused).collect());
         }
         // The gateway finds its own stale input.
-        if from != InboundOrigin::Session(LOCAL_SESSION)
-            && self.stalls.has_ended_within_ms(REFUSAL_AFTER_STALL_MS)
-        {
+        let is_gateway = matches!(from, InboundOrigin::Session(slot) if thread_of_session(slot).is_some());
+        if !is_gateway && self.stalls.has_ended_within_ms(REFUSAL_AFTER_STALL_MS) {
             self.refuse(batch.extract_if(.., |envelope| starts_a_write(&envelope.body)).collect());
         }
         if matches!(from, InboundOrigin::Node(_)) {

@@ -23,9 +23,6 @@ const VOLUME_BYTES_MAX: u64 = 64 << 20;
 /// Enough for the largest value and some smaller requests.
 const REQUESTS_BYTES_MIN: u64 = 20 << 20;
 
-/// The minimum memory per shard.
-const SHARD_BYTES_MIN: u64 = 128 << 20;
-
 /// A stream of large writes needs this many times the size of a value. Each stage holds at least one: the
 /// network, the mailboxes, every memtable with its log segment, the flush and compaction.
 const MEMORY_PER_VALUE_BYTE: u64 = 32;
@@ -64,11 +61,6 @@ pub(crate) struct MemoryBudget {
 /// The number of volumes that can be written at a time.
 fn volumes_written(shards: u64) -> u64 {
     1 + compactions_max(shards as usize) as u64
-}
-
-/// The most shards that `memory` bytes can support.
-pub(crate) fn shards_max(memory: u64) -> u32 {
-    u32::try_from(memory / SHARD_BYTES_MIN).unwrap_or(u32::MAX)
 }
 
 /// The bound on asynchronous replication that waits for links to other data centres.
@@ -140,6 +132,7 @@ impl MemoryBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::threads::shards_max;
 
     #[test]
     fn either_setting_in_the_value_size_warning_silences_it() {

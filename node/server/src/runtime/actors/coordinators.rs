@@ -4,9 +4,11 @@
 
 use anser_coordinator::CoordinatorPool;
 use anser_host::ActorHandle;
+use anser_model::ring::Record;
 use anser_proto::{Envelope, Role};
 use metrics::Counter;
 use std::cell::OnceCell;
+use std::sync::{Arc, PoisonError, RwLock};
 
 thread_local! {
     /// Set on the request threads, if there are several.
@@ -16,6 +18,8 @@ thread_local! {
 /// Handles to all coordinators. They share one limit on requests.
 pub(crate) struct Coordinators {
     group: CoordinatorPool,
+    /// The newest ring record, which maps keys to shards.
+    record: RwLock<Option<Arc<Record>>>,
     first: ActorHandle,
     others: Vec<ActorHandle>,
     coordinated: Vec<Counter>,
@@ -26,7 +30,7 @@ impl Coordinators {
     pub(crate) fn new(group: CoordinatorPool, first: ActorHandle, others: Vec<ActorHandle>) -> Coordinators {
         let threads = if others.is_empty() { 0 } else { group.size() };
         let coordinated = (0..threads).map(|thread| requests(thread, "coordinated")).collect();
-        Coordinators { group, first, others, coordinated }
+        Coordinators { group, record: RwLock::default(), first, others, coordinated }
     }
 
     /// The coordinator that stands for all in routing, and in the count of requests.
@@ -40,6 +44,12 @@ impl Coordinators {
         std::iter::once(&self.first).chain(&self.others)
     }
 
+    /// Routes by this record from now on. The coordinators must adopt it later, or they would refuse the
+    /// requests for a new keyspace meanwhile.
+    pub(crate) fn set_record(&self, record: Arc<Record>) {
+        *self.record.write().unwrap_or_else(PoisonError::into_inner) = Some(record);
+    }
+
     /// Delivers messages in order, in one batch per coordinator.
     pub(crate) fn deliver(&self, batch: Vec<Envelope>) {
         if self.others.is_empty() { self.first.deliver(batch) } else { self.distribute(batch) }
@@ -47,16 +57,21 @@ impl Coordinators {
 
     fn distribute(&self, batch: Vec<Envelope>) {
         let mut shares: [Vec<Envelope>; CoordinatorPool::SIZE_MAX as usize] = Default::default();
+        let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
         for envelope in batch {
-            if let Some(share) = shares.get_mut(self.group.receiver(&envelope) as usize) {
+            if let Some(share) = shares.get_mut(self.group.receiver(&envelope, record.as_deref()) as usize) {
                 share.push(envelope);
             }
         }
+        // A refusal during a delivery may lead back to this function.
+        drop(record);
         let mut received = 0;
         for ((share, coordinator), coordinated) in shares.into_iter().zip(self.all()).zip(&self.coordinated) {
             if !share.is_empty() {
                 let requests = share.iter().filter(|envelope| envelope.from.role == Role::Session).count();
-                coordinated.increment(requests as u64);
+                if requests > 0 {
+                    coordinated.increment(requests as u64);
+                }
                 received += requests as u64;
                 coordinator.deliver(share);
             }

@@ -1,20 +1,18 @@
 //! Opens the data directory with settings derived from the configuration, and computes the disk reserve.
 
 use super::{open_files, sinks};
+use crate::config::threads::{processors, shards_for, shards_max};
 use crate::config::{ByteSize, NodeConfig};
 use crate::disk::{self, Disk, DiskConfig, FeedbackSink, OpenProgress, OpenedDirectory, Space};
-use crate::runtime::actors::budget::{self, MemoryBudget};
+use crate::runtime::actors::budget::MemoryBudget;
 use crate::runtime::monitors::{disk_space, quarantine};
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anyhow::{Context, Result, bail};
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 /// Startup writes some data, and is refused with less free space than this.
 const START_BYTES_MIN: u64 = 16 << 20;
-/// Maximum number of shards in a new data directory.
-const SHARDS_MAX: u32 = 16;
 
 /// Opens the data directory. A new one gets a shard for each CPU except the network thread's, as far as
 /// memory allows.
@@ -24,10 +22,7 @@ pub(super) fn open(
     switchboard: &Arc<Switchboard>,
     progress: Arc<OpenProgress>,
 ) -> Result<OpenedDirectory> {
-    let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let shards =
-        u32::try_from(processors - 1).unwrap_or(SHARDS_MAX).min(budget::shards_max(config.memory_bytes));
-    let shards = shards.clamp(1, SHARDS_MAX);
+    let shards = shards_for(processors()).min(shards_max(config.memory_bytes));
     let budget = MemoryBudget::of(config.memory_bytes, shards);
     let wanted = DiskConfig {
         cache_bytes: budget.sled,

@@ -1,7 +1,8 @@
 //! Starts and stops the gateway, which serves Redis clients and the HTTP API, and connects it to the
-//! switchboard as one client session.
+//! switchboard as one client session per request thread.
 //!
-//! The gateway runs on the network thread, next to the coordinator unless there are several request threads.
+//! The gateway runs on every request thread, and the first of them accepts the connections.
+//!
 //! It starts before the store is open, and tells Redis clients `LOADING` until the node serves. The API's own
 //! port refuses connections until the actors have started.
 
@@ -12,15 +13,17 @@ use crate::http::{SharedApi, StatusSource};
 use crate::runtime::actors::threads::run_on;
 use crate::runtime::status::view::NodeView;
 use crate::runtime::switchboard::Switchboard;
+use anser_coordinator::CoordinatorPool;
 use anser_gateway::auth::Secrets;
-use anser_gateway::http::{self as api, Handover};
+use anser_gateway::http::{self as api, Handover, SharedHttp};
+use anser_gateway::redis::{self, SharedRedis};
 use anser_gateway::stalls::{ListenQueue, StallDetector};
-use anser_gateway::store::{self, Mailbox, NodeHealth, Store};
+use anser_gateway::store::{self, Mailboxes, NodeHealth, SharedStore, Store};
 use anser_gateway::tls::AdoptedTls;
 use anser_host::runtime::Arbiter;
 use anser_model::NodeId;
 use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
-use anser_quic::{InboundOrigin, InboundSink, LOCAL_SESSION};
+use anser_quic::{GATEWAY_THREADS_MAX, InboundOrigin, InboundSink, session_of_thread};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use socket2::{Domain, Socket, Type};
@@ -29,13 +32,15 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_local};
 use tokio_util::sync::CancellationToken;
 
 /// The connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
 /// The time for running commands to finish at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_millis(2200);
+
+const _: () = assert!(CoordinatorPool::SIZE_MAX <= GATEWAY_THREADS_MAX);
 
 /// A gateway whose files are loaded and whose ports are open.
 pub(super) struct BoundGateway {
@@ -45,7 +50,7 @@ pub(super) struct BoundGateway {
     api: Option<(ApiPort, ApiConfig)>,
     /// Receives the API's connections from the console's listener, if they share an address.
     handovers: Option<mpsc::Sender<Handover>>,
-    mailbox: Arc<Mailbox>,
+    mailboxes: Arc<Mailboxes>,
 }
 
 /// Where the HTTP API will get its connections.
@@ -59,8 +64,8 @@ enum ApiPort {
 pub(super) struct Loading {
     gateway: Gateway,
     view: Arc<OnceLock<Arc<NodeView>>>,
-    api: Option<(ApiPort, ApiConfig)>,
-    start_api: oneshot::Sender<(api::ConnectionSource, ApiConfig)>,
+    api: Option<ApiPort>,
+    start_api: oneshot::Sender<api::ConnectionSource>,
     /// For the console's listener, if the API shares its address.
     pub(super) shared_api: Option<SharedApi>,
 }
@@ -69,6 +74,19 @@ pub(super) struct Loading {
 pub(super) struct Gateway {
     stopping: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
+}
+
+/// The gateway's part for one thread.
+struct GatewayThread {
+    session: Session,
+    store: SharedStore,
+    redis: Option<SharedRedis>,
+    http: Option<SharedHttp>,
+    /// Only the first thread has this.
+    redis_listener: Option<TcpListener>,
+    /// Only the first thread has this, with the API's address. It yields once the actors have started.
+    api_source: Option<(oneshot::Receiver<api::ConnectionSource>, SocketAddr)>,
+    stopping: CancellationToken,
 }
 
 impl BoundGateway {
@@ -84,6 +102,7 @@ impl BoundGateway {
         // The owner of an embedded node would otherwise send its commands to whatever has taken the port.
         let requires_redis = config.is_embedded;
         let mut api = config.api.clone();
+        let mailboxes = Arc::new(Mailboxes::new(config.request_threads.size() as usize));
         let Some(mut config) = config.gateway.clone() else { return Ok(None) };
         let secrets = Secrets::resume(&config, cluster, adopted)?;
         let redis = match config
@@ -112,17 +131,17 @@ impl BoundGateway {
             Some(api) => Some((ApiPort::Reserved(bind("api", api.address)?, api.address), api)),
             None => None,
         };
-        Ok(Some(BoundGateway { config, secrets, redis, api, handovers, mailbox: Arc::default() }))
+        Ok(Some(BoundGateway { config, secrets, redis, api, handovers, mailboxes }))
     }
 
     /// The destination of the gateway's replies and ring records.
-    pub(super) fn mailbox(&self) -> Arc<Mailbox> {
-        Arc::clone(&self.mailbox)
+    pub(super) fn mailboxes(&self) -> Arc<Mailboxes> {
+        Arc::clone(&self.mailboxes)
     }
 
-    /// Starts to accept Redis clients on the network thread.
-    pub(super) async fn start(self, switchboard: Arc<Switchboard>, network: &Arbiter) -> Result<Loading> {
-        let BoundGateway { config, secrets, redis, api, handovers, mailbox } = self;
+    /// Starts to serve Redis clients on the request threads.
+    pub(super) async fn start(self, switchboard: Arc<Switchboard>, threads: &[Arbiter]) -> Result<Loading> {
+        let BoundGateway { config, secrets, redis: mut redis_listener, api, handovers, mailboxes } = self;
         let tls = config.tls.is_some();
         let login = config.requires_login();
         if let Some(address) = config.redis_address {
@@ -131,31 +150,60 @@ impl BoundGateway {
         let queue = ListenQueue::new(switchboard.stalls().clone());
         let shared_api = handovers.map(|handovers| SharedApi { handovers, queue });
         let view = Arc::new(OnceLock::new());
-        let session = Session { switchboard, view: view.clone(), mailbox: mailbox.clone() };
-        let (start_api, api_started) = oneshot::channel::<(api::ConnectionSource, ApiConfig)>();
-        let start = async move {
-            let writer = u128::from(random_u64()) << 64 | u128::from(random_u64());
-            let store = Store::start(config, secrets, Box::new(session), mailbox, writer);
-            let stopping = CancellationToken::new();
-            let mut tasks = Vec::new();
-            if let Some(listener) = redis {
-                let stopped = stopping.clone().cancelled_owned();
-                tasks.push(tokio::task::spawn_local(anser_gateway::redis::serve(
-                    listener,
-                    store.clone(),
-                    stopped,
-                )));
-            }
-            let api_stopping = stopping.clone();
-            tasks.push(tokio::task::spawn_local(async move {
-                let Ok((source, config)) = api_started.await else { return };
-                tracing::info!(address = %config.address, tls, login, "HTTP API started");
-                api::serve(source, config, store, api_stopping).await;
-            }));
-            Gateway { stopping, tasks }
-        };
-        let gateway = run_on(network, start).await?;
+        let (api, api_config) = api.unzip();
+        let (start_api, api_started) = oneshot::channel();
+        let mut api_source = api_config.as_ref().map(|api| (api_started, api.address));
+        let http = api_config.map(|api| SharedHttp::new(api, &config, threads.len()));
+        let store = SharedStore::new(config, secrets, mailboxes.clone());
+        let redis = redis_listener.is_some().then(|| SharedRedis::new(&store, threads.len()));
+        let mut gateway = Gateway { stopping: CancellationToken::new(), tasks: Vec::new() };
+        for (thread, arbiter) in threads.iter().enumerate() {
+            let part = GatewayThread {
+                session: Session {
+                    switchboard: switchboard.clone(),
+                    view: view.clone(),
+                    mailboxes: mailboxes.clone(),
+                    thread,
+                },
+                store: store.clone(),
+                redis: redis.clone(),
+                http: http.clone(),
+                redis_listener: redis_listener.take(),
+                api_source: api_source.take(),
+                // Every poll locks a token, so threads must not share one.
+                stopping: gateway.stopping.child_token(),
+            };
+            gateway.tasks.extend(run_on(arbiter, async move { part.spawn() }).await?);
+        }
         Ok(Loading { gateway, view, api, start_api, shared_api })
+    }
+}
+
+impl GatewayThread {
+    /// Starts the store and both protocols on the calling thread. The tasks end once they have drained.
+    fn spawn(self) -> Vec<JoinHandle<()>> {
+        let GatewayThread { session, store, redis, http, redis_listener, api_source, stopping } = self;
+        let tls = store.config().tls.is_some();
+        let login = store.config().requires_login();
+        let writer = u128::from(random_u64()) << 64 | u128::from(random_u64());
+        let store = Store::start(store, session.thread, Box::new(session), writer);
+        let mut tasks = Vec::new();
+        if let Some(shared) = redis {
+            let stopped = stopping.clone().cancelled_owned();
+            tasks.push(spawn_local(redis::serve(shared, redis_listener, store.clone(), stopped)));
+        }
+        if let Some(shared) = http {
+            tasks.push(spawn_local(async move {
+                let mut source = None;
+                if let Some((started, address)) = api_source {
+                    let Ok(opened) = started.await else { return };
+                    tracing::info!(%address, tls, login, "HTTP API started");
+                    source = Some(opened);
+                }
+                api::serve(shared, source, store, stopping).await;
+            }));
+        }
+        tasks
     }
 }
 
@@ -163,17 +211,14 @@ impl Loading {
     /// Connects the gateway to the node, whose actors must be running, and starts the HTTP API.
     pub(super) fn serve(self, view: Arc<NodeView>) -> Result<Gateway> {
         self.view.get_or_init(|| view);
-        if let Some((port, config)) = self.api {
+        if let Some(port) = self.api {
             let source = match port {
                 ApiPort::Reserved(socket, address) => {
                     api::ConnectionSource::Listener(listen("api", address, socket)?)
                 }
                 ApiPort::Console(handovers) => api::ConnectionSource::Console(handovers),
             };
-            self.start_api
-                .send((source, config))
-                .ok()
-                .context("the network thread has exited during startup")?;
+            self.start_api.send(source).ok().context("a request thread has exited during startup")?;
         }
         Ok(self.gateway)
     }
@@ -189,25 +234,29 @@ impl Gateway {
     }
 }
 
-/// The node, as the gateway sees it.
+/// The node, as one thread of the gateway sees it.
 struct Session {
     switchboard: Arc<Switchboard>,
     /// Empty until the actors have started.
     view: Arc<OnceLock<Arc<NodeView>>>,
-    mailbox: Arc<Mailbox>,
+    mailboxes: Arc<Mailboxes>,
+    thread: usize,
 }
 
 impl store::GatewayHost for Session {
     fn address(&self) -> Address {
-        Address { node: self.switchboard.me(), role: Role::Session, slot: LOCAL_SESSION }
+        Address { node: self.switchboard.me(), role: Role::Session, slot: session_of_thread(self.thread) }
     }
 
     fn deliver(&self, batch: Vec<Envelope>) {
         if self.switchboard.actors().is_none() {
-            // The switchboard would block the network thread until they start.
-            return self.mailbox.push(batch.iter().map(|request| request.refusal(Refusal::NotServing)));
+            // The switchboard would block this thread until they start.
+            if let Some(mailbox) = self.mailboxes.get(self.thread) {
+                mailbox.push(batch.iter().map(|request| request.refusal(Refusal::NotServing)));
+            }
+            return;
         }
-        self.switchboard.deliver(InboundOrigin::Session(LOCAL_SESSION), batch);
+        self.switchboard.deliver(InboundOrigin::Session(session_of_thread(self.thread)), batch);
     }
 
     fn is_serving(&self) -> bool {

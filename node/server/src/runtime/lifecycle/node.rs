@@ -63,7 +63,7 @@ impl Node {
             own,
             page,
             switchboard,
-            network_thread,
+            threads,
             mut gateway,
             probes,
             directory,
@@ -75,7 +75,7 @@ impl Node {
         let member = Member { node: identity.node, folder: directory.directory };
         switchboard.meter().set_shards(directory.shards);
         switchboard.set_disk(disk.handle());
-        let arbiters = Arbiters::start(network_thread, directory.shards, config.request_threads);
+        let arbiters = Arbiters::start(threads, directory.shards);
         let network = start_network(&config, &credentials, member, clock, &switchboard, &arbiters).await?;
         switchboard.peers().set_network(network.handle());
         switchboard.set_actors(spawn::start(

@@ -12,12 +12,11 @@ use crate::disk::{OpenProgress, OpenStage, OpenedDirectory};
 use crate::http::{self, NotStarted};
 use crate::metrics;
 use crate::runtime::actors::clock::NodeClock;
-use crate::runtime::actors::threads::Arbiters;
+use crate::runtime::actors::threads::ServingThreads;
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::network::certificates::check_name;
 use crate::runtime::switchboard::Switchboard;
 use anser_gateway::tls::AdoptedTls;
-use anser_host::runtime::Arbiter;
 use anser_quic::{CredentialFiles, Credentials, Placeholder};
 use anyhow::{Context, Result};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -40,7 +39,7 @@ pub(super) struct OpenedNode {
     pub(super) own: Arc<Advertised>,
     pub(super) page: PrometheusHandle,
     pub(super) switchboard: Arc<Switchboard>,
-    pub(super) network_thread: Arbiter,
+    pub(super) threads: ServingThreads,
     pub(super) gateway: Option<Loading>,
     pub(super) probes: StartupProbes,
     pub(super) directory: OpenedDirectory,
@@ -64,27 +63,17 @@ pub(super) async fn open(
     let page = if config.is_embedded { metrics::empty_page() } else { metrics::install(commit)? };
     let adopted = AdoptedTls { roots: Some(credentials.roots()), listener_files };
     let gateway = BoundGateway::open(config, &identity.cluster, adopted)?;
-    let mailbox = gateway.as_ref().map(BoundGateway::mailbox);
+    let mailboxes = gateway.as_ref().map(BoundGateway::mailboxes);
     let clock = NodeClock::new();
     let stalls = clock.watch_for_stalls().context("cannot start the heartbeat thread")?;
-    let switchboard = Arc::new(Switchboard::new(identity.node, clock, stalls, mailbox));
-    let network_thread = Arbiters::start_network();
+    let switchboard = Arc::new(Switchboard::new(identity.node, clock, stalls, mailboxes));
+    let threads = ServingThreads::start(config.request_threads);
     let gateway = match gateway {
-        Some(gateway) => Some(gateway.start(switchboard.clone(), &network_thread).await?),
+        Some(gateway) => Some(gateway.start(switchboard.clone(), threads.requests()).await?),
         None => None,
     };
     let directory = open_store(config, &credentials, switchboard.clone(), progress).await?;
-    Ok(OpenedNode {
-        certificates,
-        credentials,
-        own,
-        page,
-        switchboard,
-        network_thread,
-        gateway,
-        probes,
-        directory,
-    })
+    Ok(OpenedNode { certificates, credentials, own, page, switchboard, threads, gateway, probes, directory })
 }
 
 /// Opens the store on a thread of its own. Not `spawn_blocking`, since the runtime would wait for it at exit.

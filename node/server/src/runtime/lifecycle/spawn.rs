@@ -10,7 +10,7 @@ use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::switchboard::Switchboard;
 use anser_compactor::Compactor;
-use anser_coordinator::Coordinator;
+use anser_coordinator::{Coordinator, CoordinatorPool};
 use anser_hints::HintStore;
 use anser_host::runtime::Arbiter;
 use anser_host::{EffectSink, Factory, HostConfig, spawn, spawn_sibling};
@@ -50,7 +50,7 @@ pub(crate) fn start(
     arbiters: &Arbiters,
     switchboard: &Arc<Switchboard>,
 ) -> ActorRegistry {
-    let shards = u32::try_from(arbiters.shards().count()).unwrap_or(u32::MAX);
+    let shards = u32::try_from(arbiters.shards().len()).unwrap_or(u32::MAX);
     let budget = MemoryBudget::of(config.memory_bytes, shards);
     let sink: Arc<dyn EffectSink> = sinks::of(config, switchboard);
     let host = |arbiter: &Arbiter, role, slot, requests_max, factory: Factory| {
@@ -72,7 +72,7 @@ pub(crate) fn start(
         Arc::new(move |generation| Box::new(HintStore::new(member.node, shards, generation)));
     // Every operation of the local and remote coordinators may queue at a replica.
     let replica_requests_max = config.max_inflight.saturating_mul(4);
-    let replicas = arbiters.shards().zip(0..).map(|(arbiter, shard)| {
+    let replicas = arbiters.shards().iter().zip(0..).map(|(arbiter, shard)| {
         host(
             arbiter,
             Role::Replica,
@@ -81,20 +81,21 @@ pub(crate) fn start(
             replica(config, member, shard, shards, budget),
         )
     });
+    let pool = config.request_threads.with_shard_affinity(arbiters.shards_share_threads());
     let first = host(
         arbiters.first_request(),
         Role::Coordinator,
         0,
         config.max_inflight,
-        coordinator(config, member, 0),
+        coordinator(config, member, pool, 0),
     );
-    let others = arbiters.requests.iter().zip(0..).skip(1).map(|(arbiter, number)| {
-        spawn_sibling(&arbiter.handle(), &first, number, coordinator(config, member, number))
+    let others = arbiters.requests().iter().zip(0..).skip(1).map(|(arbiter, number)| {
+        spawn_sibling(&arbiter.handle(), &first, number, coordinator(config, member, pool, number))
     });
     let others = others.collect();
     ActorRegistry {
         membership: host(control, Role::Membership, 0, 1024, membership),
-        coordinators: Coordinators::new(config.request_threads, first, others),
+        coordinators: Coordinators::new(pool, first, others),
         compactor: host(control, Role::Compactor, 0, COMPACTOR_REQUESTS_MAX, compactor),
         syncer: host(control, Role::Syncer, 0, SYNCER_REQUESTS_MAX, syncer),
         hints: host(control, Role::Hints, 0, HINTS_REQUESTS_MAX, hints),
@@ -140,24 +141,23 @@ fn membership(
     })
 }
 
-fn coordinator(config: &NodeConfig, member: Member, number: u32) -> Factory {
+fn coordinator(config: &NodeConfig, member: Member, pool: CoordinatorPool, number: u32) -> Factory {
     let dc = config.dc.clone();
     let value_bytes_max = config.max_value_bytes;
     let inflight_max = config.max_inflight;
     let page_cache_bytes = page_cache_bytes(config.memory_bytes);
     let memory_bytes = config.memory_bytes;
-    let group = config.request_threads;
     let slow_request_us = config.slow_request.map(|slow| millis(slow).saturating_mul(1000));
     Arc::new(move |generation| {
-        let generation = group.generation(number, generation);
+        let generation = pool.generation(number, generation);
         let usual = anser_coordinator::Config::new(member.node, dc.clone(), generation, random_u64());
-        let coordinators = group.size() as usize;
+        let coordinators = pool.size() as usize;
         Box::new(Coordinator::new(anser_coordinator::Config {
             value_bytes_max,
             inflight_max,
             page_cache_bytes,
             read_bytes_max: read_bytes_max(memory_bytes, coordinators),
-            coordinators,
+            pool,
             slow_request_us,
             ..usual
         }))

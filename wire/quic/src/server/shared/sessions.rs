@@ -26,8 +26,22 @@ const IDLE: Duration = Duration::from_millis(CLIENT_ACK_DELAY_MS_MAX as u64 + 10
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETIRES_WITHIN: Duration = Duration::from_secs(60);
 
-/// The session number that no connection gets. The node uses it for a client within its own process.
+/// The session number of the gateway's first thread.
 pub const LOCAL_SESSION: u32 = anser_proto::gateway::GATEWAY_SESSION;
+/// Most threads of the gateway. Each has a session number that no connection gets (I-257).
+pub const GATEWAY_THREADS_MAX: u32 = 16;
+
+/// The session number of one of the gateway's threads. Other nodes can address only that of thread 0.
+pub fn session_of_thread(thread: usize) -> u32 {
+    assert!(thread < GATEWAY_THREADS_MAX as usize, "no session number is reserved for thread {thread}");
+    LOCAL_SESSION - thread as u32
+}
+
+/// The thread of the gateway for which a session number is reserved, if any.
+pub fn thread_of_session(session: u32) -> Option<usize> {
+    let thread = LOCAL_SESSION - session;
+    (thread < GATEWAY_THREADS_MAX).then_some(thread as usize)
+}
 
 /// A node's open sessions, by number.
 #[derive(Default)]
@@ -65,10 +79,7 @@ impl Sessions {
         if table.len() >= limits.sessions_max {
             return None;
         }
-        // Numbers wrap around after four billion sessions; those still in use are skipped.
-        let free = (0..=table.len() + 1).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
-        let number =
-            free.into_iter().find(|number| *number != LOCAL_SESSION && !table.contains_key(number))?;
+        let number = self.free_number(&table)?;
         let queue = || SendQueue::new(limits.lane_messages_max, limits.session_bytes_max);
         let session = Arc::new(ClientSession {
             number,
@@ -80,6 +91,13 @@ impl Sessions {
         });
         table.insert(number, Arc::clone(&session));
         Some(session)
+    }
+
+    /// Numbers wrap around after four billion sessions; those in use or reserved are skipped.
+    fn free_number(&self, table: &HashMap<u32, Arc<ClientSession>>) -> Option<u32> {
+        let taken = table.len() + GATEWAY_THREADS_MAX as usize;
+        let mut numbers = (0..=taken).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
+        numbers.find(|number| thread_of_session(*number).is_none() && !table.contains_key(number))
     }
 
     pub fn remove(&self, number: u32) {
@@ -148,5 +166,21 @@ impl ClientSession {
     pub fn drain(&self) {
         self.outbox.writer_state.drain();
         self.outbox.wake_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_connection_gets_the_number_of_a_gateway_thread() {
+        assert_eq!(session_of_thread(0), LOCAL_SESSION);
+        for thread in 0..GATEWAY_THREADS_MAX as usize {
+            let reserved = session_of_thread(thread);
+            assert_eq!(thread_of_session(reserved), Some(thread));
+            let sessions = Sessions { next: AtomicU32::new(reserved), ..Sessions::default() };
+            assert_eq!(sessions.free_number(&HashMap::default()), Some(0));
+        }
     }
 }
