@@ -1,5 +1,6 @@
 //! Settings for opening a data directory.
 
+use super::cpu_load::CpuCounters;
 use super::progress::OpenProgress;
 use anser_model::NodeId;
 use anser_storage::store::log;
@@ -47,6 +48,8 @@ pub struct DiskConfig {
     pub surplus_check_interval: Duration,
     /// Receives the progress of the opening.
     pub progress: Arc<OpenProgress>,
+    /// Shows whether the CPUs are saturated. Without counters, concurrent commits always wait for a group.
+    pub read_cpu_counters: fn() -> Option<CpuCounters>,
 }
 
 impl DiskConfig {
@@ -65,6 +68,7 @@ impl DiskConfig {
             reserve_bytes: 0,
             surplus_check_interval: Duration::from_secs(10),
             progress: Arc::default(),
+            read_cpu_counters: || None,
         }
     }
 }

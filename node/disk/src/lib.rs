@@ -42,6 +42,7 @@ mod background;
 mod catalogue;
 mod commit_times;
 mod config;
+mod cpu_load;
 mod directory;
 mod durable;
 mod handle;
@@ -77,6 +78,7 @@ mod tests;
 
 pub use commit_times::CommitSpan;
 pub use config::{CommitLog, DiskConfig};
+pub use cpu_load::CpuCounters;
 pub use directory::{FORMAT, OpenError, quarantine, quarantined_directories};
 pub use handle::DiskHandle;
 pub use port::FeedbackSink;

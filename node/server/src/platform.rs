@@ -2,6 +2,8 @@
 //!
 //! Invariant: `linux` and `portable` have the same items, and the tests run the fallbacks on Linux too.
 
+mod cgroups;
+mod cpu;
 #[cfg(target_os = "linux")]
 mod linux;
 mod memory;
@@ -11,6 +13,7 @@ mod portable;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use cpu::cpu_counters;
 #[cfg(target_os = "linux")]
 pub use linux::*;
 pub(crate) use memory::available_memory_bytes;

@@ -4,6 +4,7 @@
 mod pacing;
 mod transactions;
 
+use crate::cpu_load::CpuLoad;
 use crate::jobs::{CommitJob, Origin, TableJob, TailJob, TreeDrop, shard_of};
 use crate::sled_trees::garbage;
 use crate::store::Store;
@@ -68,6 +69,8 @@ pub(super) fn run(store: &Store) {
     let mut pause = Duration::ZERO;
     let mut enough = BATCH_JOBS;
     let mut transactions = RecentTransactions::default();
+    let read_cpu_counters = store.config.read_cpu_counters;
+    let mut cpus = CpuLoad::new(Instant::now(), read_cpu_counters());
     loop {
         let backlog = backlog_pause(store.port.tables.len());
         if !backlog.is_zero() {
@@ -93,6 +96,10 @@ pub(super) fn run(store: &Store) {
             }
         }
         pause = if skips_wait { Duration::ZERO } else { load.wait_limit(began.elapsed()) };
+        // A wait only saves CPU time.
+        if !pause.is_zero() && !cpus.is_saturated(Instant::now(), read_cpu_counters) {
+            pause = Duration::ZERO;
+        }
         enough = load.target_jobs(store.port.commit.len());
     }
 }

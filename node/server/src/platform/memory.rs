@@ -1,14 +1,13 @@
 //! Finds the memory available to this process: the lowest cgroup limit, or the machine's total.
-//!
-//! A cgroup's limit also applies to its descendants, so every level up to the root is checked, for cgroup v1
-//! and v2.
 
+use super::cgroups;
 use std::fs::read_to_string;
-use std::iter::successors;
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 /// Assumed on a system without `/proc`.
 const UNKNOWN_BYTES: u64 = 4 << 30;
+/// The files with a limit: two of cgroup v2, and one of v1.
+const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
 /// The memory available to this process.
 pub(crate) fn available_memory_bytes() -> u64 {
@@ -28,53 +27,21 @@ fn machine_bytes(meminfo: &str) -> Option<u64> {
 
 /// The limits of all cgroups of this process. An unlimited one reports `max` or a huge number.
 fn limits(root: &Path) -> Vec<u64> {
-    let mounted = root.join("sys/fs/cgroup");
-    let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let mut limits = Vec::new();
-    for line in groups.lines() {
-        // The format is `ID:CONTROLLERS:PATH`; cgroup v2 lists no controllers.
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-        let (hierarchy, files): (PathBuf, &[&str]) = match controllers {
-            "" => (mounted.clone(), &["memory.max", "memory.high"]),
-            _ if controllers.split(',').any(|controller| controller == "memory") => {
-                (mounted.join("memory"), &["memory.limit_in_bytes"])
-            }
-            _ => continue,
-        };
-        for level in levels(path) {
-            let read = |file: &&str| read_to_string(hierarchy.join(&level).join(file)).ok();
-            limits.extend(files.iter().filter_map(read).filter_map(|text| text.trim().parse::<u64>().ok()));
-        }
-    }
-    limits
-}
-
-/// A cgroup and its ancestors, relative to the root. In a container the path may be the host's, and not
-/// exist.
-fn levels(path: &str) -> Vec<PathBuf> {
-    let normal = |part: &Component<'_>| matches!(part, Component::Normal(_));
-    let group: PathBuf = Path::new(path).components().filter(normal).collect();
-    successors(Some(group.as_path()), |level| level.parent()).map(Path::to_path_buf).collect()
+    let directories = cgroups::directories(root, "memory");
+    let files = directories.iter().flat_map(|directory| LIMIT_FILES.map(|file| directory.join(file)));
+    files.filter_map(|file| read_to_string(file).ok()?.trim().parse().ok()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::fs::{create_dir_all, write};
 
     const MACHINE: u64 = 64 << 30;
 
     /// The available memory on a system with these files.
     fn available(files: &[(&str, &str)]) -> u64 {
-        let root = tempfile::tempdir().unwrap();
-        for (path, text) in [("proc/meminfo", "MemFree: 1 kB\nMemTotal:   67108864 kB\n")].iter().chain(files)
-        {
-            let path = root.path().join(path);
-            create_dir_all(path.parent().unwrap()).unwrap();
-            write(path, text).unwrap();
-        }
-        available_bytes(root.path())
+        let meminfo = [("proc/meminfo", "MemFree: 1 kB\nMemTotal:   67108864 kB\n")];
+        available_bytes(cgroups::root_with(meminfo.iter().chain(files)).path())
     }
 
     #[test]

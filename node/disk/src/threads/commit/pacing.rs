@@ -1,9 +1,8 @@
 //! Decides how long the commit thread waits to batch more appends.
 //!
-//! A sync costs the same CPU time, here and in the threads it wakes, for any group size. So under load, and
-//! only then, the thread waits until the group is large, all writers have joined it, or the time of several
-//! syncs has passed. This also helps latency: many small syncs delay each other, which triples the slowest
-//! puts.
+//! A sync costs the same CPU time, here and in the threads it wakes, for any group size. So while the
+//! [CPUs are saturated](crate::cpu_load), and only then, the thread waits until the group is large, all
+//! writers have joined it, or the time of several syncs has passed.
 
 use std::time::Duration;
 

@@ -34,6 +34,7 @@ pub(super) fn open(
         compaction_free_bytes_min: disk_space::compaction_free_bytes_min(reserve(config, shards)),
         reserve_bytes: reserve(config, shards),
         progress,
+        read_cpu_counters: crate::platform::cpu_counters,
         ..DiskConfig::new(node, shards)
     };
     std::fs::create_dir_all(&config.data_dir)
