@@ -84,6 +84,7 @@ impl Machine for Coordinator {
             Event::Message(envelope) => self.on_message(now, envelope, out),
             Event::Fact(Fact::RingAdopted(record)) => self.on_ring(now, record, out),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
+            Event::Fact(Fact::ClusterProtocol(version)) => self.view.protocol = version,
             Event::Fact(Fact::StutteringChanged(nodes)) => self.view.stuttering = nodes,
             Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)) => self.view.ring = None,
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => self.on_summary(now, shard, &copies, out),

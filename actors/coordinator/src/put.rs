@@ -2,9 +2,11 @@
 //!
 //! One replica mints the version ([`mint`]), or a fallback node if no replica answers. The minter's
 //! coordinator then replicates the key state by a [`QuorumWrite`]. [`outcome`] builds the reply.
+//! A `Set` may instead have a [`remote`] replica mint, and is then replicated from here.
 
 mod mint;
 mod outcome;
+mod remote;
 
 use crate::config::MARGIN_US_MAX;
 use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
@@ -23,6 +25,8 @@ use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Refusal, Tick};
 use mint::{MintStep, Minting};
+use remote::RemoteMint;
+pub(crate) use remote::RemoteMinter;
 
 /// The nodes that may mint a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +38,8 @@ pub(crate) enum Minters {
     OwnFirst,
     /// The same, but the key's executor first, and then the other replicas in the order of executors.
     ExecutorFirst(NodeId),
+    /// The same, but the first attempt is a [`remote`] mint.
+    Remote(RemoteMinter),
     /// Only this node, for a put that another coordinator forwarded.
     Own,
 }
@@ -47,6 +53,7 @@ pub(crate) struct PutOperation {
     seen: Supersedes,
     minters: Minters,
     minting: Minting,
+    remote: Option<Box<RemoteMint>>,
     /// The most acknowledgements that a remote coordinator reported.
     remote_acks: u32,
     /// Begins once the local replica has minted.
@@ -78,6 +85,7 @@ impl PutOperation {
             seen,
             minters,
             minting: Minting::new(Vec::new(), answer_by.since_us(cx.now.tick)),
+            remote: None,
             remote_acks: 0,
             times: None,
         };
@@ -103,6 +111,11 @@ impl OpMachine for PutOperation {
         let is_minting = !self.is_minted();
         self.note_time(&input, cx);
         let progress = match input {
+            Input::Answer(from, attempt, body)
+                if self.remote.as_ref().is_some_and(|remote| remote.is_answered_by(from.node, attempt)) =>
+            {
+                return self.on_remote_answer(from, body, cx);
+            }
             Input::Answer(from, attempt, Body::ForwardPutReply(reply)) => {
                 return self.on_forwarded(from.node, attempt, reply, cx);
             }
@@ -112,7 +125,7 @@ impl OpMachine for PutOperation {
             Input::Answer(from, attempt, Body::Replicated(ReplicaReply::Minted { state, gc_generation }))
                 if is_minting && from.node == cx.view.config.me && self.minting.has(from.node, attempt) =>
             {
-                self.write.begin(state, gc_generation, cx)
+                self.begin_write(attempt, state, gc_generation, cx)
             }
             Input::Timeout if is_minting => return self.on_minting_timeout(cx),
             Input::Deaths if is_minting && self.minting.waits_for(|node| cx.view.is_dead(node)) => {
@@ -228,6 +241,12 @@ impl PutOperation {
 
     /// Asks the next minter, or waits or fails if there is none.
     fn advance(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if let Some(remote) = &mut self.remote
+            && remote.is_unread
+        {
+            remote.is_stalled = true;
+            return Progress::Wait;
+        }
         // Another minter could not answer in time, and the outcome is already *unknown*.
         if self.minting.may_have_minted() && self.answer_by.since_us(cx.now.tick) < MARGIN_US_MAX {
             return Progress::Wait;
@@ -246,29 +265,34 @@ impl PutOperation {
         }
     }
 
+    fn write_to_mint(&self, retry: bool) -> Box<Write> {
+        Box::new(Write {
+            rid: self.request.rid,
+            issued: self.request.issued,
+            // Cleared only here, or a forwarded put would get the keyspace's TTL.
+            expires: self.request.expires.filter(|at_ms| *at_ms != EXPIRES_NEVER),
+            body: self.request.body.clone(),
+            seen: self.seen.clone(),
+            retry,
+        })
+    }
+
     fn ask_minter(&mut self, node: NodeId, cx: &mut Cx<'_>) {
         let retry = self.request.retry || self.minting.may_have_minted();
         let header = self.write.next_header();
         self.minting.asked(node, header.attempt, cx.now.tick);
         if node == cx.view.config.me {
             self.times = Some(WriteTimes { asked: cx.now.tick, minted: None, synced: None });
-            let write = Write {
-                rid: self.request.rid,
-                issued: self.request.issued,
-                // Cleared only here, or a forwarded put would get the keyspace's TTL.
-                expires: self.request.expires.filter(|at_ms| *at_ms != EXPIRES_NEVER),
-                body: self.request.body.clone(),
-                seen: self.seen.clone(),
-                retry,
-            };
+            let write = self.write_to_mint(retry);
             let place = self.write.place(cx.view);
             let key = self.request.key.clone();
-            cx.view.ask(
-                node,
-                header,
-                ReplicaRequest::MintVersion { place, key, write: Box::new(write) },
-                cx.out,
-            );
+            cx.view.ask(node, header, ReplicaRequest::MintVersion { place, key, write }, cx.out);
+        } else if let Minters::Remote(minter) = self.minters
+            && node == minter.executor
+            && self.remote.is_none()
+            && !retry
+        {
+            self.ask_remote(minter, header, cx);
         } else {
             // Explicit, so that the other coordinator cannot apply a different default.
             let level = Some(self.write.plan().level);

@@ -6,6 +6,7 @@
 //! Invariant: [`ReadAnswers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
 
 mod answers;
+mod confirmation;
 mod copy;
 mod finish;
 mod repair;
@@ -249,6 +250,9 @@ impl QuorumRead {
         if self.is_strict() && self.scope != Scope::Stamp {
             // A strict read needs these replicas in any case, so asking them now saves a round trip.
             count = count.max(plan.durable.as_ref().map_or(0, Requirement::total)).min(self.candidates.len());
+        }
+        if self.is_confirming() {
+            count = self.candidates.len();
         }
         self.next = count;
         for at in 0..count {

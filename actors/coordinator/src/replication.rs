@@ -49,6 +49,11 @@ impl Acks {
         }
     }
 
+    /// Whether the attempt was made in the key's current epoch.
+    pub fn is_in_epoch(&self, attempt: Attempt) -> bool {
+        self.floor <= attempt
+    }
+
     pub fn count(&self) -> usize {
         self.acks.len()
     }

@@ -16,7 +16,7 @@ use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeI
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
 
 /// The low bits of a request's sequence number, which hold its attempt.
 const ATTEMPT_BITS: u32 = 8;
@@ -30,6 +30,8 @@ pub(crate) struct Attempt(pub u8);
 pub(crate) struct View {
     pub config: Config,
     pub ring: Option<Ring>,
+    /// The protocol version that every member supports.
+    pub protocol: Version,
     pub peers: Arc<Peers>,
     /// The members that are paused most of the time, which may include this node.
     pub stuttering: Arc<BTreeSet<NodeId>>,
@@ -58,6 +60,7 @@ impl View {
     pub fn new(config: Config) -> View {
         View {
             ring: None,
+            protocol: Version::OLDEST,
             peers: Arc::new(Peers::new()),
             stuttering: Arc::default(),
             latency: Latency::default(),
@@ -277,6 +280,8 @@ impl Attempt {
     pub const PRESENCE: Attempt = Attempt(u8::MAX - 2);
     /// Marks the requests that arm a ticket.
     pub const ARMING: Attempt = Attempt(u8::MAX - 3);
+    /// The first attempt of the read that confirms an unread put. The put's own attempts stay below it.
+    pub const CONFIRMING: Attempt = Attempt(224);
 
     /// Never saturates in practice, since mint attempts, retries and restarts are bounded.
     pub fn next(self) -> Attempt {

@@ -59,6 +59,8 @@ pub(crate) struct QuorumWrite {
     /// The node that must store the state first after an epoch change, because a replica that loses the state
     /// rebuilds it from there.
     anchor: Option<NodeId>,
+    /// Another replica that has minted the state, and is left out of the first round of copies.
+    remote_minter: Option<NodeId>,
     relays: Relays,
     /// Whether fallback nodes may substitute for replicas.
     is_sloppy: bool,
@@ -90,6 +92,7 @@ impl QuorumWrite {
             acks: Acks::default(),
             replication: None,
             anchor: None,
+            remote_minter: None,
             relays: Relays::default(),
             is_sloppy: false,
             fallbacks: FallbackNodes::default(),
@@ -122,6 +125,11 @@ impl QuorumWrite {
     pub fn next_header(&mut self) -> RequestHeader {
         self.attempt = self.attempt.next();
         self.header()
+    }
+
+    /// Sends no copy to a replica that has minted in `attempt`, unless the epoch has changed since (I-252).
+    pub fn expect_ack(&mut self, minter: NodeId, attempt: Attempt) {
+        self.remote_minter = self.acks.is_in_epoch(attempt).then_some(minter);
     }
 
     /// Replicates a state that the local replica has minted, and acknowledges separately.
@@ -354,13 +362,14 @@ impl QuorumWrite {
     /// Sends the state to the anchor if there is one, or else to every live replica that lacks it, except
     /// `holder`.
     fn replicate(&mut self, holder: Option<NodeId>, cx: &mut Cx<'_>) {
+        let minter = self.remote_minter.take();
         if let Some(anchor) = self.anchor {
             return self.store(anchor, cx);
         }
         // Relays return only the acknowledgements that the write level needs.
         let uses_relays = !self.plan.remote_dcs.is_empty() && self.read_need.is_none();
         for RoutedReplica { node, local, .. } in &self.plan.replicas {
-            let holds = Some(*node) == holder || self.acks.has(node);
+            let holds = Some(*node) == holder || Some(*node) == minter || self.acks.has(node);
             if !holds && (*local || !uses_relays) && !cx.view.is_dead(node) {
                 self.store(*node, cx);
             }

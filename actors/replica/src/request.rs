@@ -22,6 +22,7 @@ mod merkle_nodes;
 mod mint;
 mod operation;
 mod page;
+mod peer_reads;
 mod pinned_pages;
 mod pins;
 mod register;
@@ -47,6 +48,7 @@ use operation::OperationError;
 pub(crate) use operation::{KeyAction, KeyOperation};
 pub(crate) use page::partition_end;
 use page::{PageFilter, PageRequest};
+use peer_reads::PeerReads;
 use pinned_pages::{PagesRequest, PinnedLookups};
 pub(crate) use scans::Scans;
 
@@ -62,6 +64,7 @@ pub(crate) struct ShardRequests {
     pub hints: Hints,
     fetches: Fetches,
     held: HeldOperations,
+    peer_reads: PeerReads,
     pinned_pages: PinnedLookups,
 }
 
@@ -118,6 +121,7 @@ pub(crate) fn prefetch(shard: &Shard, messages: &[Envelope]) {
         if let Body::Replicate(
             ReplicaRequest::ReadState { place, key, .. }
             | ReplicaRequest::StoreState { place, key, .. }
+            | ReplicaRequest::MintRemote { place, key, .. }
             | ReplicaRequest::MintVersion { place, key, .. },
         ) = &message.body
         {
@@ -138,9 +142,14 @@ impl ShardRequests {
         request: ReplicaRequest,
         out: &mut Outbox,
     ) {
+        self.peer_reads.on_request(&requester, now.tick);
         // A request that needs the state of one key becomes an operation. All others return from their arm.
         let (place, key, action) = match request {
             ReplicaRequest::MintVersion { place, key, write } => (place, key, KeyAction::Mint(write)),
+            ReplicaRequest::MintRemote { place, key, write, is_unread } => {
+                (place, key, KeyAction::MintRemote { write, is_unread })
+            }
+            ReplicaRequest::AdoptMint(adopt) => (adopt.place, adopt.key.clone(), KeyAction::Adopt(adopt)),
             ReplicaRequest::StoreState { place, key, state } => (place, key, KeyAction::Store(state)),
             ReplicaRequest::ReadState { place, key, want } => (place, key, KeyAction::Read(want)),
             ReplicaRequest::PurgeState { place, key, state } => (place, key, KeyAction::Erase(state)),
@@ -322,6 +331,7 @@ impl ShardRequests {
     fn admit(&self, shard: &Shard, now: Now, operation: &KeyOperation, out: &mut Outbox) -> bool {
         !operation.requester.has_expired(now)
             && admission::admit_operation(shard, &self.hints, operation)
+                .and_then(|()| admission::admit_adoption(&self.peer_reads, operation))
                 .inspect_err(|refusal| shard.refuse(&operation.requester, *refusal, out))
                 .is_ok()
     }

@@ -51,9 +51,12 @@ fn may_duplicate(body: &Body) -> bool {
         | Body::Indirect(_)
         | Body::Channel(_)
         | Body::ChannelReply(_) => true,
-        Body::Replicate(request) => {
-            !matches!(request, ReplicaRequest::MintVersion { .. } | ReplicaRequest::ApplyCommands(_))
-        }
+        Body::Replicate(request) => !matches!(
+            request,
+            ReplicaRequest::MintVersion { .. }
+                | ReplicaRequest::MintRemote { .. }
+                | ReplicaRequest::ApplyCommands(_)
+        ),
         _ => false,
     }
 }

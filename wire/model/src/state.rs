@@ -124,7 +124,7 @@ pub enum Supersedes {
         context: Context,
         /// The hashes of the request IDs that the token covers, both live and superseded.
         rids: Vec<u64>,
-        /// The token's timestamps. Not serialized: mint requests never leave the coordinator's node.
+        /// The token's timestamps. Not serialized: only the coordinator's own replica mints with a token.
         #[serde(skip)]
         clocks: TokenClocks,
     },
@@ -162,7 +162,7 @@ pub struct Write {
     pub body: VersionBody,
     /// The versions that the write supersedes.
     pub seen: Supersedes,
-    /// Whether an earlier attempt may have been minted. Not serialized: mint requests never leave the node.
+    /// Whether an earlier attempt may have been minted. Not serialized: a remote mint is never a retry.
     #[serde(skip)]
     pub retry: bool,
 }

@@ -13,7 +13,7 @@ use crate::range::{ListRange, RangeListing};
 use crate::register::{RegisterReply, RegisterRequest};
 use crate::scan::{KeyListing, ListKeys};
 use crate::sync::KeyRange;
-use crate::update::{Applied, ApplyCommands};
+use crate::update::{AdoptMint, Applied, ApplyCommands};
 use crate::watch::{Arm, Follow, JournalExcerpt};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -124,6 +124,22 @@ pub enum ReplicaRequest {
     Follow(Box<Follow>),
     /// Like `ReadSpan`, from protocol 6. Sent by a replica with a hole. Reply: `HolePage`.
     ReadHole(Box<ReadHole>),
+    /// Like `MintVersion`, for the first attempt of a `Set` from another node's coordinator. It is never sent
+    /// twice. Needs [`crate::Capability::RemoteMint`].
+    MintRemote {
+        /// The key's location.
+        place: KeyLocation,
+        /// The key to write.
+        key: Key,
+        /// The write to mint, which must be [ordered](anser_model::state::Supersedes::Ordered).
+        write: Box<Write>,
+        /// Whether the coordinator has not read this replica. If the key then has cells, or a timestamp that
+        /// is not older, nothing is minted, and the reply is `Stamp`.
+        is_unread: bool,
+    },
+    /// Merges the state of a remote mint. Sent only to a replica on the coordinator's own node. Replies: as
+    /// to `MintVersion`.
+    AdoptMint(Box<AdoptMint>),
 }
 
 /// A request for the next page of the keys that a replica has lost.
@@ -307,6 +323,7 @@ impl ReplicaRequest {
     pub fn partition(&self) -> PartitionId {
         match self {
             ReplicaRequest::MintVersion { place, .. }
+            | ReplicaRequest::MintRemote { place, .. }
             | ReplicaRequest::StoreState { place, .. }
             | ReplicaRequest::PurgeState { place, .. }
             | ReplicaRequest::ReadState { place, .. } => place.partition,
@@ -322,13 +339,15 @@ impl ReplicaRequest {
             ReplicaRequest::Pin(request) => request.partition,
             ReplicaRequest::Register(request) => request.place.partition,
             ReplicaRequest::ApplyCommands(request) => request.place.partition,
+            ReplicaRequest::AdoptMint(request) => request.place.partition,
         }
     }
 
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            ReplicaRequest::MintVersion { key, write, .. } => key.as_bytes().len() + body_bytes(&write.body),
+            ReplicaRequest::MintVersion { key, write, .. }
+            | ReplicaRequest::MintRemote { key, write, .. } => key.as_bytes().len() + body_bytes(&write.body),
             ReplicaRequest::StoreState { key, state, .. } | ReplicaRequest::PurgeState { key, state, .. } => {
                 key.as_bytes().len() + state.len()
             }
@@ -345,6 +364,7 @@ impl ReplicaRequest {
             ReplicaRequest::Pin(request) => request.action.payload_bytes(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
             ReplicaRequest::ApplyCommands(request) => request.payload_bytes(),
+            ReplicaRequest::AdoptMint(request) => request.key.as_bytes().len() + request.state.len(),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
             ReplicaRequest::ReadRange { range, except, .. } => range.bytes() + size_of_val(except.as_slice()),
         }

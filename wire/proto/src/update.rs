@@ -48,6 +48,20 @@ pub struct EarlyRead {
     pub answered: u8,
 }
 
+/// Asks a replica on the coordinator's own node to take over a state that the key's executor has minted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdoptMint {
+    /// The key's location, with the GC generation in which the state was minted.
+    pub place: KeyLocation,
+    /// The key.
+    pub key: Key,
+    /// The encoded state.
+    pub state: Bytes,
+    /// The node's [`Tick`](crate::Tick) at which the `Set` began. The replica refuses if another one
+    /// has read the partition since (I-251).
+    pub asked_at_us: u64,
+}
+
 /// Asks a replica on the coordinator's own node to merge a state and execute a batch, in one step.
 ///
 /// Every refusal except `Crashed` and `DiskFailed` means that the batch was not and will not be executed.

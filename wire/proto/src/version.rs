@@ -62,6 +62,8 @@ pub enum Capability {
     SiteReturn,
     /// [`GatewayRequest::DescribeSentinel`](crate::gateway::GatewayRequest::DescribeSentinel).
     SentinelPort,
+    /// [`ReplicaRequest::MintRemote`](crate::replicate::ReplicaRequest::MintRemote).
+    RemoteMint,
 }
 
 impl Capability {
@@ -74,6 +76,7 @@ impl Capability {
             | Capability::DamageRecovery
             | Capability::Operations
             | Capability::SiteReturn
+            | Capability::RemoteMint
             | Capability::SentinelPort => Version::SIX,
         }
     }

@@ -3,7 +3,7 @@
 //! Invariant (I-7): a put is *failed* only if no attempt may have minted.
 
 use super::mint::{MintOrder, minters};
-use super::{Minters, PutOperation};
+use super::{Minters, PutOperation, RemoteMinter};
 use crate::failure::is_definite_for_retries;
 use crate::operation::Progress;
 use crate::view::View;
@@ -65,7 +65,7 @@ impl PutOperation {
                 order.replicas.sort_by_key(|node| *node != me);
                 order
             }
-            Minters::ExecutorFirst(executor) => {
+            Minters::ExecutorFirst(executor) | Minters::Remote(RemoteMinter { executor, .. }) => {
                 let mut order = minters(view, plan, self.request.rid, is_sloppy);
                 let rank = executor_rank(&self.request.key);
                 order.replicas.sort_by_key(|node| (*node != executor, view.peer_state(node), rank(node)));

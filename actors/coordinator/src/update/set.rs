@@ -9,12 +9,16 @@
 //! crashes: all attempts are then one write, and a late one cannot undo a later command. The writes of a busy
 //! key do not wait for each other. The read waits for no sync, moves no value and repairs nothing. A key with
 //! cells takes the path of other updates, which keeps its causal context from growing.
+//!
+//! A coordinator that forms a read quorum with the executor saves the read's round trip by an [`unread`] put.
+
+mod unread;
 
 use super::presence::Presence;
 use super::request::{RoutedUpdate, unexecuted};
 use crate::commands::executed;
 use crate::operation::{Cx, Input, OpMachine, Progress};
-use crate::put::{Minters, PutOperation, ValidatedPut};
+use crate::put::{Minters, PutOperation, RemoteMinter, ValidatedPut};
 use crate::read::{QuorumRead, ReadResult, Scope};
 use crate::timers::OpNumber;
 use crate::validate::expiry;
@@ -30,6 +34,7 @@ use anser_proto::replace::{EXPIRES_NEVER, ordered_context};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Refusal, Tick};
 use bytes::Bytes;
+use unread::{UnreadPut, is_confirmation, is_eligible};
 
 /// Most puts of one `Set`. If commands overtake them all, it joins their batch.
 const PUTS_MAX: u8 = 4;
@@ -50,7 +55,7 @@ pub(super) enum SetEnd {
     Silent(NodeId),
     /// The executor is running, but has not answered the read.
     Slow(NodeId),
-    /// The executor has refused the read.
+    /// The executor has refused the read, or an unread put.
     Refused(NodeId, Refusal),
 }
 
@@ -58,6 +63,7 @@ pub(super) enum SetEnd {
 pub(super) struct BlindSet {
     /// The operation number of the awaited answers. Any step may change it.
     pub op: OpNumber,
+    began: Tick,
     answer_by: Tick,
     executor: Option<NodeId>,
     /// Set until the executor has answered the read.
@@ -66,6 +72,9 @@ pub(super) struct BlindSet {
     newest: Hlc,
     has_cells: bool,
     puts: u8,
+    /// Whether the puts go to the executor's replica, and not to its coordinator.
+    mints_remotely: bool,
+    unread: Option<UnreadPut>,
     stage: Stage,
 }
 
@@ -79,6 +88,8 @@ struct Awaited {
 
 #[derive(Debug)]
 enum Stage {
+    /// Only the local replica is read, until this time.
+    ReadingOwn(Tick),
     Reading(Box<QuorumRead>),
     /// The read has met its level.
     Read,
@@ -114,37 +125,50 @@ impl BlindSet {
         presence: &Presence,
         cx: &mut Cx<'_>,
     ) -> (BlindSet, SetProgress) {
-        let now = cx.now.tick;
-        let op = cx.view.next_number();
-        let mut read = Box::new(update.quorum_read(op, answer_by, Scope::Stamp, now).starting_with(executor));
-        let progress = read.begin(cx);
         let mut set = BlindSet {
-            op,
+            op: cx.view.next_number(),
+            began: cx.now.tick,
             answer_by,
             executor,
-            awaited: executor.map(|executor| Awaited { executor, asked_at: now, check_at: now }),
+            awaited: None,
             newest: Hlc::default(),
             has_cells: false,
             puts: 0,
-            stage: Stage::Reading(read),
+            mints_remotely: executor.is_some_and(|executor| is_eligible(update, executor, cx.view)),
+            unread: None,
+            stage: Stage::Read,
         };
-        let progress = set.after_read(progress, update, presence, cx);
+        let progress =
+            if set.mints_remotely { set.read_own(update, cx) } else { set.read(update, presence, cx) };
         (set, progress)
+    }
+
+    /// Reads a quorum that includes the executor.
+    fn read(&mut self, update: &mut RoutedUpdate, presence: &Presence, cx: &mut Cx<'_>) -> SetProgress {
+        let now = cx.now.tick;
+        let read = update.quorum_read(self.op, self.answer_by, Scope::Stamp, now);
+        let mut read = Box::new(read.starting_with(self.executor));
+        let progress = read.begin(cx);
+        self.awaited = self.executor.map(|executor| Awaited { executor, asked_at: now, check_at: now });
+        self.stage = Stage::Reading(read);
+        self.after_read(progress, update, presence, cx)
     }
 
     pub fn wakes_at(&self) -> Tick {
         let stage = match &self.stage {
+            Stage::ReadingOwn(until) => *until,
             Stage::Reading(read) => read.wakes_at(),
             Stage::Read => self.answer_by,
             Stage::Putting(put, _) => put.wakes_at(),
         };
+        let stage = self.unread.as_ref().map_or(stage, |unread| stage.min(unread.wakes_at()));
         self.awaited.map_or(stage, |awaited| stage.min(awaited.check_at))
     }
 
     pub fn write_times(&self) -> Option<WriteTimes> {
         match &self.stage {
             Stage::Putting(put, _) => put.write_times(),
-            Stage::Reading(_) | Stage::Read => None,
+            Stage::ReadingOwn(_) | Stage::Reading(_) | Stage::Read => None,
         }
     }
 
@@ -155,6 +179,12 @@ impl BlindSet {
         presence: &mut Presence,
         cx: &mut Cx<'_>,
     ) -> SetProgress {
+        if self.unread.is_some() {
+            return self.on_unread(input, update, presence, cx);
+        }
+        if is_confirmation(&input) {
+            return Progress::Wait;
+        }
         if let Input::Answer(from, _, body) = &input
             && self.awaited.is_some_and(|awaited| awaited.executor == from.node)
         {
@@ -163,13 +193,11 @@ impl BlindSet {
                 self.awaited = None;
                 self.learn(newest, has_cells);
             } else if let Body::Refused(refusal) = *body {
-                if let Refusal::StaleGcGeneration(gc_generation) = refusal {
-                    cx.view.learn_gc_generation(gc_generation);
-                }
-                return Progress::Done(SetEnd::Refused(from.node, refusal));
+                return refused(from.node, refusal, cx);
             }
         }
         let progress = match &mut self.stage {
+            Stage::ReadingOwn(_) => return self.on_own_read(&input, update, presence, cx),
             Stage::Reading(read) => read.on(input, cx),
             Stage::Read => Progress::Wait,
             Stage::Putting(put, _) => {
@@ -202,10 +230,13 @@ impl BlindSet {
         }
         match (&mut self.awaited, &self.stage) {
             (Some(awaited), _) => awaited.check(self.answer_by, presence, cx),
-            (None, Stage::Read) if self.has_cells => Progress::Done(SetEnd::NeedsBatch),
-            (None, Stage::Read) => self.put(update, cx),
-            (None, Stage::Reading(_) | Stage::Putting(..)) => Progress::Wait,
+            (None, Stage::Read) => self.put_unless_cells(update, cx),
+            (None, Stage::ReadingOwn(_) | Stage::Reading(_) | Stage::Putting(..)) => Progress::Wait,
         }
+    }
+
+    fn put_unless_cells(&mut self, update: &mut RoutedUpdate, cx: &mut Cx<'_>) -> SetProgress {
+        if self.has_cells { Progress::Done(SetEnd::NeedsBatch) } else { self.put(update, cx) }
     }
 
     /// Starts a put with a stamp above `newest`.
@@ -217,6 +248,14 @@ impl BlindSet {
             return Progress::Done(SetEnd::NeedsBatch);
         };
         let (context, seen, minters) = match self.executor {
+            Some(executor) if self.mints_remotely => {
+                let is_unread = matches!(self.stage, Stage::ReadingOwn(_));
+                if is_unread {
+                    self.await_check(executor, issued, cx.now.tick);
+                }
+                let minter = RemoteMinter { executor, is_unread, asked_at: self.began };
+                (ordered_context(), Supersedes::Ordered, Minters::Remote(minter))
+            }
             Some(executor) => (ordered_context(), Supersedes::Ordered, Minters::ExecutorFirst(executor)),
             None => (ContextArg::Blind, Supersedes::Older, Minters::OwnFirst),
         };
@@ -237,7 +276,10 @@ impl BlindSet {
             retry: false,
         };
         request.expires = expiry(&update.keyspace_info, &request, cx.now.wall_ms);
-        self.op = cx.view.next_number();
+        // No answer is outstanding before an unread put, so the call can keep its number and its timer.
+        if self.unread.is_none() {
+            self.op = cx.view.next_number();
+        }
         if self.puts == 0 {
             cx.out.count(Count::Update(UpdateCount::BlindSet));
         }
@@ -278,6 +320,14 @@ impl BlindSet {
             }),
         }
     }
+}
+
+/// Ends a set that its executor has refused without effect.
+fn refused(executor: NodeId, refusal: Refusal, cx: &mut Cx<'_>) -> SetProgress {
+    if let Refusal::StaleGcGeneration(gc_generation) = refusal {
+        cx.view.learn_gc_generation(gc_generation);
+    }
+    Progress::Done(SetEnd::Refused(executor, refusal))
 }
 
 impl Awaited {

@@ -8,6 +8,7 @@ mod overlap;
 mod reading;
 mod setting;
 mod slow;
+mod unread;
 
 use crate::rig::*;
 use anser_machine::{Count, UpdateCount};
@@ -159,7 +160,19 @@ impl Store {
                 state.merge(&KeyState::decode(sent).unwrap());
                 ReplicaReply::Durable
             }
-            ReplicaRequest::MintVersion { write, .. } => {
+            ReplicaRequest::MintRemote { write, is_unread: true, .. }
+                if state.has_cells() || write.issued <= state.newest() =>
+            {
+                ReplicaReply::Stamp { newest: state.newest(), has_cells: state.has_cells(), gc_generation }
+            }
+            ReplicaRequest::AdoptMint(adopt) => {
+                state.merge(&KeyState::decode(&adopt.state).unwrap());
+                return vec![
+                    ReplicaReply::Minted { state: state.encode(), gc_generation },
+                    ReplicaReply::Durable,
+                ];
+            }
+            ReplicaRequest::MintVersion { write, .. } | ReplicaRequest::MintRemote { write, .. } => {
                 self.counter += 1;
                 state.mint(author(n), self.counter, write).unwrap();
                 return vec![
@@ -249,6 +262,9 @@ fn bytes(text: &'static str) -> Reply {
 fn label(message: &Envelope) -> Label {
     let kind = match &message.body {
         Body::Replicate(ReplicaRequest::ApplyCommands(_)) => "apply",
+        Body::Replicate(ReplicaRequest::MintRemote { is_unread: true, .. }) => "unread",
+        Body::Replicate(ReplicaRequest::MintRemote { .. }) => "remote",
+        Body::Replicate(ReplicaRequest::AdoptMint(_)) => "adopt",
         Body::Replicate(ReplicaRequest::ReadState { want: ReadMode::Stamp, .. }) => "stamp",
         Body::ForwardExecute(execute) if execute.is_probe() => "probe",
         _ => return brief(std::slice::from_ref(message))[0],

@@ -6,14 +6,16 @@
 
 use super::hints::Hints;
 use super::operation::{KeyAction, KeyOperation};
+use super::peer_reads::PeerReads;
 use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::shard::assignment::ShardAssignment;
 use anser_model::merkle::TreeId;
+use anser_model::state::Supersedes;
 use anser_model::{GcGeneration, KeyspaceId, PartitionId, RingVersion};
 use anser_proto::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::KeyLocation;
-use anser_proto::{Refusal, Role};
+use anser_proto::{Refusal, Role, Tick};
 use core::cmp::Ordering;
 
 /// Checks an operation on a key. A lost replica accepts replicated writes only, and so does a hole.
@@ -30,8 +32,21 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &KeyOpera
     let is_fallback = || shard.config.owns(partition) && ring.accepts_hints(keyspace, partition);
     let is_local = || operation.requester.from.node == shard.node();
     let is_responsible = match &operation.action {
-        KeyAction::Mint(_) | KeyAction::Update(_) if !is_local() || ring.is_linearizable(keyspace) => {
+        KeyAction::Mint(_) | KeyAction::Adopt(_) | KeyAction::Update(_)
+            if !is_local() || ring.is_linearizable(keyspace) =>
+        {
             return Err(Refusal::NotAllowed);
+        }
+        KeyAction::MintRemote { write, .. }
+            if write.seen != Supersedes::Ordered
+                || operation.requester.from.role != Role::Coordinator
+                || ring.is_linearizable(keyspace) =>
+        {
+            return Err(Refusal::NotAllowed);
+        }
+        // A fallback node can neither complete a read quorum nor serve a rebuild.
+        KeyAction::MintRemote { .. } | KeyAction::Adopt(_) => {
+            ring.is_current_replica(keyspace, partition) && is_intact()
         }
         KeyAction::Register(request) => takes_part(shard, ring, &operation.requester, request)?,
         KeyAction::Mint(_) | KeyAction::Update(_) => {
@@ -52,6 +67,16 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &KeyOpera
     check_gc_generation(shard, gc_generation)
 }
 
+/// Refuses the state of a remote mint whose minter may have been rebuilt from this replica since (I-251).
+pub(super) fn admit_adoption(reads: &PeerReads, operation: &KeyOperation) -> Result<(), Refusal> {
+    if let KeyAction::Adopt(adopt) = &operation.action
+        && reads.may_have_read(adopt.place.partition, Tick(adopt.asked_at_us))
+    {
+        return Err(Refusal::NotServing);
+    }
+    Ok(())
+}
+
 /// Refuses an operation that depends on the stored state of a key in a hole (I-140).
 fn check_holes(shard: &Shard, ring: &ShardAssignment, operation: &KeyOperation) -> Result<(), Refusal> {
     let KeyLocation { partition, keyspace, .. } = operation.place;
@@ -63,6 +88,7 @@ fn check_holes(shard: &Shard, ring: &ShardAssignment, operation: &KeyOperation) 
         KeyAction::Store(_) | KeyAction::Erase(_) => Ok(()),
         KeyAction::Register(_) => Err(Refusal::Lost),
         KeyAction::Mint(_) | KeyAction::Update(_) => Err(Refusal::NotServing),
+        KeyAction::MintRemote { .. } | KeyAction::Adopt(_) => Err(Refusal::NotServing),
         KeyAction::Read(_) => Err(refusal_of_lost_key(shard)),
     }
 }

@@ -8,7 +8,7 @@
 
 use super::footprint;
 use super::merge::merge;
-use super::mint::mint;
+use super::mint::{is_outdated, mint};
 use super::operation::{KeyAction, KeyOperation, OperationError, complete, decode_metadata, encoded};
 use super::register::RegisterStep;
 use super::update::UpdateStep;
@@ -34,31 +34,18 @@ impl KeyOperation {
     ) -> Result<(), OperationError> {
         let gc_generation = shard.gc_generation();
         match &self.action {
-            KeyAction::Mint(write) => {
+            KeyAction::MintRemote { write, is_unread: true } if is_outdated(stored, write)? => {
+                return self.read(shard, now, ReadMode::Stamp, stored, out);
+            }
+            KeyAction::Mint(write) | KeyAction::MintRemote { write, .. } => {
                 shard.check_capacity(|| write.body == VersionBody::Tombstone)?;
                 match mint(shard, now, stored, write)? {
                     Some(state) => shard.append(key, &state, &state.encode(), stored, out),
                     None => out.count(Count::RetryKnown),
                 }
-                let minted = ReplicaReply::Minted { state: encoded(shard, stored)?, gc_generation };
-                if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
-                    shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
-                    return Ok(());
-                }
-                // Sent before the sync, so that replication runs in parallel with it.
-                self.requester.reply(minted, out);
             }
-            KeyAction::Store(sent) => {
-                // The footprint is computed only while space is low.
-                let needs_stored = !shard.disk_space.is_enough() && !footprint::has_only_stubs(sent);
-                let known = if needs_stored { complete(stored)? } else { None };
-                shard.check_capacity_for(|| self.footprint(known, sent, now))?;
-                let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
-                let merged = merge(stored, sent, shard.minter, is_linearizable, shard.due_by_ms(now), out)?;
-                if let Some((state, bytes)) = merged {
-                    shard.append(key, &state, &bytes, stored, out);
-                }
-            }
+            KeyAction::Store(sent) => self.store(shard, now, sent, key, stored, out)?,
+            KeyAction::Adopt(adopt) => self.store(shard, now, &adopt.state, key, stored, out)?,
             // A purge needs memory like any write. It skips `check_capacity`, to work on a full disk too.
             KeyAction::Erase(_) if shard.are_memtables_full() || !shard.log.budget.admits(0) => {
                 return Err(Refusal::Busy.into());
@@ -73,10 +60,41 @@ impl KeyOperation {
             }
             KeyAction::Read(want) => return self.read(shard, now, *want, stored, out),
         }
+        if matches!(self.action, KeyAction::Mint(_) | KeyAction::MintRemote { .. } | KeyAction::Adopt(_)) {
+            let minted = ReplicaReply::Minted { state: encoded(shard, stored)?, gc_generation };
+            if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
+                shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
+                return Ok(());
+            }
+            // Sent before the sync, so that replication runs in parallel with it.
+            self.requester.reply(minted, out);
+        }
         if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
             self.requester.reply(ReplicaReply::InMemory, out);
         } else {
             shard.log.reply_when_synced(&self.requester, ReplicaReply::Durable, stored.lsn, out);
+        }
+        Ok(())
+    }
+
+    /// Merges a state from another replica.
+    fn store(
+        &self,
+        shard: &mut Shard,
+        now: Now,
+        sent: &Bytes,
+        key: &StoreKey,
+        stored: &mut StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        // The footprint is computed only while space is low.
+        let needs_stored = !shard.disk_space.is_enough() && !footprint::has_only_stubs(sent);
+        let known = if needs_stored { complete(stored)? } else { None };
+        shard.check_capacity_for(|| self.footprint(known, sent, now))?;
+        let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
+        let merged = merge(stored, sent, shard.minter, is_linearizable, shard.due_by_ms(now), out)?;
+        if let Some((state, bytes)) = merged {
+            shard.append(key, &state, &bytes, stored, out);
         }
         Ok(())
     }

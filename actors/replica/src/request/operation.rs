@@ -9,7 +9,7 @@ use anser_model::{Key, KeyState};
 use anser_proto::Refusal;
 use anser_proto::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::{KeyLocation, ReadMode};
-use anser_proto::update::ApplyCommands;
+use anser_proto::update::{AdoptMint, ApplyCommands};
 use anser_storage::Stored;
 use bytes::Bytes;
 
@@ -30,6 +30,10 @@ pub(crate) struct KeyOperation {
 pub(crate) enum KeyAction {
     /// Mint a version, unless the write is a retry of a known one.
     Mint(Box<Write>),
+    /// Mint a `Set` for another node's coordinator.
+    MintRemote { write: Box<Write>, is_unread: bool },
+    /// Merge the state of a remote mint, and reply as to a mint.
+    Adopt(Box<AdoptMint>),
     /// Merge an encoded state from another replica.
     Store(Bytes),
     /// Return the state or its digest.
@@ -70,14 +74,22 @@ impl KeyOperation {
         match &self.action {
             KeyAction::Read(_) => false,
             KeyAction::Register(request) => !matches!(request.action, RegisterAction::Read),
-            KeyAction::Mint(_) | KeyAction::Store(_) | KeyAction::Erase(_) | KeyAction::Update(_) => true,
+            KeyAction::Mint(_)
+            | KeyAction::MintRemote { .. }
+            | KeyAction::Adopt(_)
+            | KeyAction::Store(_)
+            | KeyAction::Erase(_)
+            | KeyAction::Update(_) => true,
         }
     }
 
     /// The approximate memory that the operation occupies while it waits.
     pub(super) fn payload_bytes(&self) -> usize {
         let action = match &self.action {
-            KeyAction::Mint(write) => anser_proto::client::body_bytes(&write.body),
+            KeyAction::Adopt(adopt) => adopt.state.len(),
+            KeyAction::Mint(write) | KeyAction::MintRemote { write, .. } => {
+                anser_proto::client::body_bytes(&write.body)
+            }
             KeyAction::Store(state) | KeyAction::Erase(state) => state.len(),
             KeyAction::Read(_) => 0,
             KeyAction::Register(request) => return request.payload_bytes(),

@@ -2,6 +2,7 @@
 
 mod durability;
 mod execution;
+mod remote_mints;
 mod tombstone_gc;
 mod writers;
 

@@ -30,6 +30,7 @@ use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::certificate::CertificateReport;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
+use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
 use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink, Rejection, thread_of_session};
 use authorizer::Authorizer;
@@ -250,6 +251,7 @@ impl Switchboard {
 fn starts_a_write(body: &Body) -> bool {
     match body {
         Body::Client(ClientRequest::Put(_)) | Body::ForwardPut(_) | Body::ForwardUpdate(_) => true,
+        Body::Replicate(ReplicaRequest::MintRemote { .. }) => true,
         Body::Client(ClientRequest::Execute(execute))
         | Body::ForwardExecute(execute)
         | Body::Detour(execute) => !execute.request.is_read(),

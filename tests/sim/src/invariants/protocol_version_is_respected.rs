@@ -16,6 +16,7 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::ReadHole(_)) | Body::Replicated(ReplicaReply::HolePage(_)) => {
             Version::SIX
         }
+        Body::Replicate(ReplicaRequest::MintRemote { .. }) => Version::SIX,
         Body::Synced(SyncReply::Damage(_) | SyncReply::ExpiringClients(_)) => Version::SIX,
         Body::Client(ClientRequest::CatchUp(_) | ClientRequest::CopyKey(_)) => Version::SIX,
         Body::Gateway(GatewayRequest::DescribeSentinel) => Version::SIX,

@@ -144,10 +144,15 @@ impl Holes {
             {
                 None
             }
-            ReplicaRequest::ReadState { place, key, .. } | ReplicaRequest::MintVersion { place, key, .. } => {
+            ReplicaRequest::ReadState { place, key, .. }
+            | ReplicaRequest::MintVersion { place, key, .. }
+            | ReplicaRequest::MintRemote { place, key, .. } => {
                 view.oracle.find_slot(place.keyspace, key).map(Asked::Key)
             }
             ReplicaRequest::Register(request) => {
+                view.oracle.find_slot(request.place.keyspace, &request.key).map(Asked::Key)
+            }
+            ReplicaRequest::AdoptMint(request) => {
                 view.oracle.find_slot(request.place.keyspace, &request.key).map(Asked::Key)
             }
             ReplicaRequest::ApplyCommands(request) => {

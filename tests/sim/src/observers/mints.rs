@@ -25,7 +25,9 @@ impl Mints {
     pub(super) fn observe_coordinator(&mut self, view: &mut View<'_>, n: usize, envelope: &Envelope) {
         let rid = match &envelope.body {
             Body::ForwardPut(put) => put.rid,
-            Body::Replicate(ReplicaRequest::MintVersion { write, .. }) => write.rid,
+            Body::Replicate(
+                ReplicaRequest::MintVersion { write, .. } | ReplicaRequest::MintRemote { write, .. },
+            ) => write.rid,
             Body::ClientReply(reply) if envelope.to.role == Role::Session => {
                 return self.observe_client_answered(view, n, envelope, reply);
             }

@@ -147,7 +147,12 @@ impl Names {
 
     fn replicate(&mut self, request: &ReplicaRequest) -> String {
         match request {
-            ReplicaRequest::MintVersion { key, write, .. } => {
+            ReplicaRequest::MintRemote { key, write, is_unread: true, .. } => {
+                format!("{key} {} ({}, unread)", value(&write.body), self.request(&write.rid))
+            }
+            ReplicaRequest::AdoptMint(adopt) => format!("{} {}", adopt.key, self.encoded(&adopt.state)),
+            ReplicaRequest::MintVersion { key, write, .. }
+            | ReplicaRequest::MintRemote { key, write, .. } => {
                 format!("{key} {} ({})", value(&write.body), self.request(&write.rid))
             }
             ReplicaRequest::StoreState { key, state, .. } | ReplicaRequest::PurgeState { key, state, .. } => {

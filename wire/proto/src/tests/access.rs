@@ -108,6 +108,8 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadSpan { .. }
             | ReplicaRequest::ReadHole(_)
+            | ReplicaRequest::MintRemote { .. }
+            | ReplicaRequest::AdoptMint(_)
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. }
             | ReplicaRequest::ListKeys(_)

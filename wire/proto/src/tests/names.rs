@@ -50,6 +50,8 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaRequest::ListRange(_) => "replicate list range".into(),
             ReplicaRequest::ReadSpan { .. } => "replicate read span".into(),
             ReplicaRequest::ReadHole(_) => "replicate read hole".into(),
+            ReplicaRequest::MintRemote { .. } => "replicate mint remote".into(),
+            ReplicaRequest::AdoptMint(_) => "replicate adopt mint".into(),
             ReplicaRequest::Arm(_) => "replicate arm".into(),
             ReplicaRequest::Pin(request) => format!("replicate pin {}", pin_action_name(&request.action)),
             ReplicaRequest::Follow(_) => "replicate follow".into(),

@@ -81,7 +81,7 @@ pub(super) fn rumours() -> Vec<Rumour> {
     states.into_iter().zip(4..).map(rumour).collect()
 }
 
-fn write(body: anser_model::VersionBody, seen: Supersedes) -> Write {
+pub(super) fn write(body: anser_model::VersionBody, seen: Supersedes) -> Write {
     Write { rid: rid(), issued: Hlc::from_ms(1), expires: Some(99), body, seen, retry: false }
 }
 

@@ -1,14 +1,15 @@
 //! Samples of the messages of updates.
 
-use super::samples::{key, place};
+use super::samples::{key, place, write};
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
 use crate::mismatch::Mismatch;
 use crate::register::ExecuteRequest;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
-use crate::update::{Applied, ApplyCommands, Batch};
+use crate::update::{AdoptMint, Applied, ApplyCommands, Batch};
 use anser_model::operation::{Command, Reply, SetCommand, StringCommand};
-use anser_model::{GcGeneration, Hlc, KeyspaceName};
+use anser_model::state::Supersedes;
+use anser_model::{GcGeneration, Hlc, KeyspaceName, VersionBody};
 use bytes::Bytes;
 
 const STATE: Bytes = Bytes::from_static(b"state");
@@ -37,6 +38,8 @@ pub(super) fn samples() -> Vec<Body> {
     let gc_generation = GcGeneration(2);
     let replies = vec![vec![Reply::Integer(-1)], vec![]];
     let applied = Applied { state: STATE, is_edited: true, replies, newest, gc_generation };
+    let write = Box::new(write(VersionBody::Value(Bytes::from_static(b"value")), Supersedes::Ordered));
+    let adopt = AdoptMint { place: place(), key: key(), state: STATE, asked_at_us: 10 };
     vec![
         execute(vec![members.clone()]),
         execute(vec![members, add.clone()]),
@@ -53,5 +56,7 @@ pub(super) fn samples() -> Vec<Body> {
                 anser_model::operation::Revision(7),
             )))),
         }),
+        Body::Replicate(ReplicaRequest::MintRemote { place: place(), key: key(), write, is_unread: true }),
+        Body::Replicate(ReplicaRequest::AdoptMint(Box::new(adopt))),
     ]
 }

@@ -97,15 +97,17 @@ impl TypedKeys {
         }
         let Body::Replicate(request) = &envelope.body else { return };
         let (place, key) = match request {
-            ReplicaRequest::MintVersion { place, key, .. } | ReplicaRequest::ReadState { place, key, .. } => {
-                (place, key)
-            }
+            ReplicaRequest::MintVersion { place, key, .. }
+            | ReplicaRequest::MintRemote { place, key, .. }
+            | ReplicaRequest::ReadState { place, key, .. } => (place, key),
             ReplicaRequest::ApplyCommands(apply) => (&apply.place, &apply.key),
+            ReplicaRequest::AdoptMint(adopt) => (&adopt.place, &adopt.key),
             _ => return,
         };
         let Some(slot) = view.oracle.typed_slot(place.keyspace, key) else { return };
         self.slots.insert((n, envelope.from, envelope.op), slot);
-        if let ReplicaRequest::MintVersion { write, .. } = request {
+        if let ReplicaRequest::MintVersion { write, .. } | ReplicaRequest::MintRemote { write, .. } = request
+        {
             self.observe_blind_write(view, slot, write);
         }
         let ReplicaRequest::ApplyCommands(apply) = request else { return };
