@@ -57,7 +57,7 @@ pub struct AdoptMint {
     pub key: Key,
     /// The encoded state.
     pub state: Bytes,
-    /// The node's [`Tick`](crate::Tick) at which the `Set` began. The replica refuses if another one
+    /// The node's [`Tick`](crate::Tick) at which the mint was requested. The replica refuses if another one
     /// has read the partition since (I-251).
     pub asked_at_us: u64,
 }

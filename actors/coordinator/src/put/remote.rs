@@ -24,9 +24,6 @@ use bytes::Bytes;
 pub(crate) struct RemoteMinter {
     pub executor: NodeId,
     pub is_unread: bool,
-    /// When the local replica was asked for its stamp. Not the time of the mint: a replica reads the clock
-    /// before it takes its messages, and so could date a rebuild's read before that.
-    pub asked_at: Tick,
 }
 
 /// A mint request to another node's replica.
@@ -72,12 +69,12 @@ impl PutOperation {
     }
 
     pub(super) fn ask_remote(&mut self, minter: RemoteMinter, header: RequestHeader, cx: &mut Cx<'_>) {
-        let RemoteMinter { executor: minter, is_unread, asked_at } = minter;
+        let RemoteMinter { executor: minter, is_unread } = minter;
         self.times = Some(WriteTimes { asked: cx.now.tick, minted: None, synced: None });
         self.remote = Some(Box::new(RemoteMint {
             minter,
             attempt: header.attempt,
-            asked_at,
+            asked_at: cx.now.tick,
             adoption: None,
             is_adopted: false,
             sync_result: None,

@@ -63,7 +63,6 @@ pub(super) enum SetEnd {
 pub(super) struct BlindSet {
     /// The operation number of the awaited answers. Any step may change it.
     pub op: OpNumber,
-    began: Tick,
     answer_by: Tick,
     executor: Option<NodeId>,
     /// Set until the executor has answered the read.
@@ -127,7 +126,6 @@ impl BlindSet {
     ) -> (BlindSet, SetProgress) {
         let mut set = BlindSet {
             op: cx.view.next_number(),
-            began: cx.now.tick,
             answer_by,
             executor,
             awaited: None,
@@ -253,7 +251,7 @@ impl BlindSet {
                 if is_unread {
                     self.await_check(executor, issued, cx.now.tick);
                 }
-                let minter = RemoteMinter { executor, is_unread, asked_at: self.began };
+                let minter = RemoteMinter { executor, is_unread };
                 (ordered_context(), Supersedes::Ordered, Minters::Remote(minter))
             }
             Some(executor) => (ordered_context(), Supersedes::Ordered, Minters::ExecutorFirst(executor)),

@@ -1,7 +1,7 @@
 //! Remembers when other replicas have last read each partition.
 //!
-//! Invariant (I-251): a remote mint is adopted only if no replica has read its partition since the `Set`
-//! began. The minter may otherwise have acknowledged the write, lost it, and been rebuilt without it.
+//! Invariant (I-251): a remote mint is adopted only if no replica has read its partition since the mint was
+//! requested. The minter may otherwise have acknowledged the write, lost it, and been rebuilt without it.
 
 use crate::requester::Requester;
 use alloc::collections::BTreeMap;
