@@ -20,6 +20,10 @@ use core::cmp::Ordering;
 
 /// Checks an operation on a key. A lost replica accepts replicated writes only, and so does a hole.
 pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &KeyOperation) -> Result<(), Refusal> {
+    // `DiskFailed` would leave every unread put in doubt, for as long as the shard stays stopped.
+    if matches!(operation.action, KeyAction::MintRemote { .. }) && shard.serving().is_err() {
+        return Err(Refusal::NotServing);
+    }
     let ring = shard.serving()?;
     let KeyLocation { partition, keyspace, gc_generation } = operation.place;
     let tree = TreeId { partition, keyspace };

@@ -67,3 +67,11 @@ fn adoption_is_refused_if_a_rebuild_may_have_missed_the_write() {
     bench.now.tick = after_read;
     assert_eq!(values(&minted_state(&adopt(&mut bench, 1, after_read.0).1)), ["v"]);
 }
+
+#[test]
+fn stopped_shard_refuses_new_remote_mints_without_doubt() {
+    let mut bench = empty();
+    let (unsynced, _) = mint_unread(&mut bench, write(1, "v", Supersedes::Ordered));
+    assert_eq!(bench.own(Feedback::DiskFailed), [(unsynced, Body::Refused(Refusal::DiskFailed))]);
+    assert_refused(mint_unread(&mut bench, write(2, "w", Supersedes::Ordered)), Refusal::NotServing);
+}
