@@ -124,14 +124,15 @@ impl PutOperation {
         }
     }
 
-    /// Passes the minted state to the local replica. If that refuses, the next minter gets a retry.
+    /// Passes the minted state to the local replica. If that refuses, the executor gets a forwarded retry:
+    /// it has just answered, and needs no second dot.
     fn adopt(&mut self, state: Bytes, gc_generation: GcGeneration, cx: &mut Cx<'_>) {
         let Some(remote) = &mut self.remote else { return };
         let me = cx.view.config.me;
         let header = self.write.next_header();
         remote.is_unread = false;
         remote.adoption = Some(header.attempt);
-        self.minting.answered(remote.minter, remote.attempt, Setback::Open);
+        self.minting.abandon();
         self.minting.asked(me, header.attempt, cx.now.tick);
         // The state carries the generation in which it was minted (I-252).
         let place = KeyLocation { gc_generation, ..self.write.place(cx.view) };

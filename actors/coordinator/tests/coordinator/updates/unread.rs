@@ -156,7 +156,8 @@ fn set_survives_a_crash_before_the_sync_and_a_repeated_reply() {
 fn minter_does_not_count_after_a_refused_adoption() {
     let mut store = store();
     let adopt = store.start_until(set_v(), "adopt");
-    let mint = store.rig.refuse(&adopt[0], Refusal::NotServing);
+    let forward = store.rig.refuse(&adopt[0], Refusal::NotServing);
+    let mint = store.rig.refuse(&forward[0], Refusal::NotSent);
     assert!(write_of(&mint[0]).retry);
     let stores = store.run(mint, |(_, kind)| kind == "store");
     assert_eq!(sorted(&stores), [(2, "store"), (3, "store")]);
@@ -183,4 +184,15 @@ fn adoption_keeps_the_gc_generation_of_its_mint() {
     let sent = store.run(vec![put], |(_, kind)| kind == "adopt");
     let Body::Replicate(ReplicaRequest::AdoptMint(adopt)) = &sent[0].body else { panic!("{sent:?}") };
     assert_eq!(adopt.place.gc_generation, GcGeneration(0));
+}
+
+#[test]
+fn refused_adoption_is_forwarded_to_the_executor() {
+    for refusal in [Refusal::NotServing, Refusal::Busy, Refusal::DiskFull, Refusal::DiskFailed] {
+        let mut store = store();
+        let adopt = store.start_until(set_v(), "adopt");
+        let sent = store.rig.refuse(&adopt[0], refusal);
+        assert_eq!(labels(&sent), [(3, "forward_put")]);
+        assert!(matches!(&sent[0].body, Body::ForwardPut(put) if put.retry));
+    }
 }
