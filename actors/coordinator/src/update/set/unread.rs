@@ -12,6 +12,7 @@ use super::{Awaited, BlindSet, SetEnd, SetProgress, Stage, lone_set, refused};
 use crate::failure::{Setback, classify_mint_refusal};
 use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::read::{QuorumRead, ReadResult, Scope};
+use crate::route::Plan;
 use crate::table::NEVER;
 use crate::update::presence::Presence;
 use crate::update::request::RoutedUpdate;
@@ -51,14 +52,17 @@ enum Confirmation {
     Failed,
 }
 
-/// Whether this node and the executor are two replicas in one data centre, and form a read quorum.
+/// Whether this node and the executor are two replicas in one data centre, and meet both levels.
+/// A write that needs a third replica is forwarded, since only the executor may be able to reach that.
 pub(super) fn is_eligible(update: &RoutedUpdate, executor: NodeId, view: &View) -> bool {
     let me = view.config.me;
+    let is_met = |plan: &Plan| plan.need.as_ref().is_ok_and(|need| need.met_by(&[me, executor]));
     executor != me
         && view.protocol.supports(Capability::RemoteMint)
         && update.write.is_current_replica(&me)
         && update.write.is_local(&executor)
-        && update.read.need.as_ref().is_ok_and(|need| need.met_by(&[me, executor]))
+        && is_met(&update.read)
+        && is_met(&update.write)
         && lone_set(update).is_some_and(|(value, _)| value.len() <= VALUE_BYTES_MAX)
 }
 

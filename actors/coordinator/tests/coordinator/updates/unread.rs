@@ -196,3 +196,13 @@ fn refused_adoption_is_forwarded_to_the_executor() {
         assert!(matches!(&sent[0].body, Body::ForwardPut(put) if put.retry));
     }
 }
+
+#[test]
+fn write_level_beyond_two_replicas_is_forwarded() {
+    let mut store = store();
+    let mut request = store.request(vec![set_v()]);
+    request.read_level = Some(Level::Quorum);
+    request.write_level = Some(Level::All);
+    let read = store.send(request);
+    assert_eq!(labels(&store.finish(read)), [(3, "forward_put")]);
+}
