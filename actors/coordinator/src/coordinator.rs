@@ -178,7 +178,8 @@ impl Coordinator {
         match (from.role, body) {
             (Role::Session, Body::Client(request)) => self.on_client_request(requester, request, now, out),
             (Role::Coordinator, Body::ForwardExecute(probe)) if probe.is_probe() => {
-                self.answer_probe(requester, out)
+                self.answer_probe(requester, out);
+                self.updates.on_probe(&requester, *probe, &mut Cx { view: &mut self.view, now, out });
             }
             (Role::Coordinator | Role::Replica, body) if is_forward(&body) && is_ahead => {
                 let own = self.view.ring_version();

@@ -20,6 +20,14 @@ use anser_proto::replicate::ReadMode;
 const PATIENCE_PARTS: u64 = 2;
 
 impl QuorumRead {
+    /// Lets a read that began [without fallback nodes](Self::without_fallbacks) ask them from now on.
+    pub fn allow_fallbacks(&mut self, now: Tick) {
+        self.allows_fallbacks = true;
+        if self.is_sloppy() {
+            self.fallback_at = Some(self.fallback_time(now));
+        }
+    }
+
     pub(super) fn is_sloppy(&self) -> bool {
         self.allows_fallbacks && self.keyspace_info.is_sloppy() && !self.is_quorum_lost()
     }

@@ -5,6 +5,7 @@
 //! [blind set](super::set) has its own retries.
 
 use super::overlap::Overlap;
+use super::prefetch::PrefetchedRead;
 use super::presence::Presence;
 use super::request::RoutedUpdate;
 use super::set::{BlindSet, SetEnd, SetProgress, is_lone_set};
@@ -45,10 +46,13 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct UpdateCall {
     /// The operation number of the awaited answer. Each stage has its own, so late answers find no call.
+    /// Only a forward that claims a prefetch keeps the number of its probe.
     op: OpNumber,
     requester: Requester,
     pub answer_by: Tick,
     pub update: RoutedUpdate,
+    /// The read that the sender's probe began. The executor takes it in the step in which the call arrives.
+    pub prefetched: Option<PrefetchedRead>,
     stage: Stage,
     overlap: Overlap,
     /// Whether the update runs as a [`BlindSet`], and not in a batch.
@@ -126,6 +130,7 @@ impl UpdateCall {
             is_blind: requester.is_client() && is_lone_set(&update),
             handed_at: requester.since,
             update,
+            prefetched: None,
             stage: Stage::Local,
             overlap: Overlap::Nothing,
             tried: Vec::new(),
@@ -164,7 +169,10 @@ impl UpdateCall {
             (&mut Stage::AwaitingRead(node, _), _) if is_due || !self.overlap.is_reading() => {
                 self.forward(node, presence, cx)
             }
-            (&mut Stage::Forwarded(node), Input::Answer(from, _, body)) if from.node == node => {
+            // A late answer to the probe says nothing about the update.
+            (&mut Stage::Forwarded(node), Input::Answer(from, attempt, body))
+                if from.node == node && attempt != Attempt::PRESENCE =>
+            {
                 presence.end_forward(&node);
                 let result = self.result_of(node, body, presence, cx);
                 self.on_result(node, result, presence, cx)
@@ -267,8 +275,14 @@ impl UpdateCall {
             return self.forward(node, presence, cx);
         }
         self.op = cx.view.next_number();
-        self.stage = Stage::Probing(node, presence.probe(node, self.op, &self.update, cx));
-        self.overlap = Overlap::begin(&self.update, &node, self.op, self.answer_by, cx);
+        let asks_prefetch = self.update.read.is_local(&node);
+        let read_by = asks_prefetch.then_some(self.answer_by);
+        self.stage = Stage::Probing(node, presence.probe(node, self.op, &self.update, read_by, cx));
+        self.overlap = if asks_prefetch {
+            Overlap::AtExecutor
+        } else {
+            Overlap::begin(&self.update, &node, self.op, self.answer_by, cx)
+        };
         Next::Wait
     }
 
@@ -352,7 +366,10 @@ impl UpdateCall {
     }
 
     fn forward(&mut self, node: NodeId, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
-        self.op = cx.view.next_number();
+        // The executor recognizes the update of a prefetch by the number of its probe.
+        if !matches!(self.overlap, Overlap::AtExecutor) {
+            self.op = cx.view.next_number();
+        }
         self.stage = Stage::Forwarded(node);
         self.handed_at = cx.now.tick;
         presence.begin_forward(node);

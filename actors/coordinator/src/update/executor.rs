@@ -5,7 +5,8 @@
 //!                                        \--- no edits ----/
 //! ```
 //!
-//! The read is skipped if every call [brings one](super::overlap).
+//! The read is skipped if every call [brings one](super::overlap). The first call of an idle key may find it
+//! [already begun](super::prefetch).
 //!
 //! Invariant (I-43): a batch goes to the local replica again only if the replica refused it without effect.
 //! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only
@@ -13,6 +14,7 @@
 
 use super::call::UpdateCall;
 use super::overlap::take_merged;
+use super::prefetch::PrefetchedRead;
 use super::presence::Presence;
 use super::request::unexecuted;
 use crate::commands::{COSTLY_PER_BATCH_MAX, Receipt, executed, stores_value};
@@ -131,6 +133,12 @@ impl Worker<UpdateCall> for KeyExecutor {
                 self.give_up(&Setback::Elsewhere(Failure::NotReady));
                 continue;
             }
+            // No other call joins this batch, since it may have arrived after the read began.
+            if let Some(prefetched) = leader.prefetched.take() {
+                let allows_fallbacks = leader.update.class.allows_fallbacks;
+                self.adopt(prefetched, allows_fallbacks, cx);
+                continue;
+            }
             // A fallback node must know of each request whether it made edits.
             if leader.update.write.is_current_replica(&me) {
                 // Not after the read, which has to see every write acknowledged before a call arrived.
@@ -189,6 +197,20 @@ impl KeyExecutor {
             (Stage::Idle | Stage::BackingOff(_), _) => {}
         }
         self.resume(cx);
+    }
+
+    /// Makes a prefetched read that of the batch.
+    fn adopt(&mut self, prefetched: PrefetchedRead, allows_fallbacks: bool, cx: &mut Cx<'_>) {
+        match prefetched {
+            PrefetchedRead::Running(op, mut read) => {
+                if allows_fallbacks {
+                    read.allow_fallbacks(cx.now.tick);
+                }
+                self.op = op;
+                self.stage = Stage::Reading(read);
+            }
+            PrefetchedRead::Done(result) => self.after_read(Progress::Done(*result), cx),
+        }
     }
 
     fn after_read(&mut self, progress: Progress<ReadResult>, cx: &mut Cx<'_>) {

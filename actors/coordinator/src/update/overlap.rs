@@ -27,6 +27,8 @@ const GRACE_PARTS: u64 = 4;
 pub(super) enum Overlap {
     #[default]
     Nothing,
+    /// The probe has asked the executor for a [prefetch](super::prefetch).
+    AtExecutor,
     Reading {
         read: Box<QuorumRead>,
         began: Tick,

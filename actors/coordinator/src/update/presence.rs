@@ -71,15 +71,27 @@ impl Presence {
     }
 
     /// Sends a probe as operation `op`. Returns the time at which the node counts as silent.
-    pub fn probe(&mut self, node: NodeId, op: OpNumber, update: &RoutedUpdate, cx: &mut Cx<'_>) -> Tick {
+    ///
+    /// With `read_by`, the probe asks for a [prefetch](super::prefetch) that has this deadline.
+    pub fn probe(
+        &mut self,
+        node: NodeId,
+        op: OpNumber,
+        update: &RoutedUpdate,
+        read_by: Option<Tick>,
+        cx: &mut Cx<'_>,
+    ) -> Tick {
         let now = cx.now.tick;
         let peer = self.tracker.peer_mut(node);
         peer.forget_expired_probe(now);
         peer.probed(op, now);
         let epoch = cx.view.ring_version();
-        let deadline = now.plus_us(ROUND_TRIP_US_MAX);
+        let deadline = read_by.unwrap_or(now.plus_us(ROUND_TRIP_US_MAX));
         let header = RequestHeader { op, attempt: Attempt::PRESENCE, epoch, deadline };
-        let probe = ExecuteRequest::probe(update.keyspace.clone(), update.key.clone());
+        let mut probe = ExecuteRequest::probe(update.keyspace.clone(), update.key.clone());
+        if read_by.is_some() {
+            probe.read_level = Some(update.class.read);
+        }
         cx.view.forward(node, header, Body::ForwardExecute(Box::new(probe)), cx.out);
         cx.out.count(Count::Update(UpdateCount::Probe));
         now.plus_us(self.patience_us(&node))
@@ -104,7 +116,7 @@ impl Presence {
             let is_due = self.tracker.peer(node).probed_at.plus_ms(REPROBE_MS) <= now;
             if is_due && self.tracker.is_avoided(node, now) && !cx.view.is_dead(node) {
                 self.tracker.avoid(*node, now);
-                self.probe(*node, cx.view.next_number(), update, cx);
+                self.probe(*node, cx.view.next_number(), update, None, cx);
             }
         }
     }

@@ -5,6 +5,7 @@ mod executing;
 mod forwarding;
 mod ordering;
 mod overlap;
+mod prefetch;
 mod reading;
 mod setting;
 mod slow;

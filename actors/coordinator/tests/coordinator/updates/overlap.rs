@@ -61,7 +61,7 @@ fn slow_read_delays_the_update_by_a_quarter_of_the_probe() {
 }
 
 #[test]
-fn only_a_read_across_the_wan_overlaps() {
+fn sender_reads_only_if_the_executor_would_cross_the_wan() {
     let one_site = Store::with_executors("default", 3, [2, 1, 3]);
     let table = [(three_sites(), Level::Count(1)), (one_site, Level::Quorum)];
     for (mut store, level) in table {
