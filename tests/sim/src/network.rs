@@ -12,8 +12,6 @@ use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Role, Tick, TrafficClass};
 use bytes::{Buf, Bytes, BytesMut};
 
-/// The latency of every message in a steady network.
-const STEADY_US: u64 = 100;
 /// Nearly all frames are smaller than this.
 const FRAME_BYTES_MOSTLY: usize = 512;
 /// The size of the buffer from which frames are split. Allocating each frame would take longer than encoding
@@ -53,8 +51,8 @@ pub(crate) struct Network {
     pub late: u64,
     /// Probability, per million, that the sender of an undeliverable request is notified.
     pub not_sent: u64,
-    /// Whether all messages have the same latency.
-    pub steady: bool,
+    /// If set, the latency of every message.
+    pub steady_us: Option<u64>,
     buffer: BytesMut,
 }
 
@@ -72,7 +70,7 @@ impl Network {
             loss,
             late,
             not_sent: 500_000,
-            steady: false,
+            steady_us: None,
             buffer: BytesMut::new(),
         }
     }
@@ -127,8 +125,8 @@ impl Network {
     }
 
     fn delay_us(&mut self, from: usize, to: usize, late: bool) -> u64 {
-        if self.steady {
-            return STEADY_US;
+        if let Some(us) = self.steady_us {
+            return us;
         }
         let far = if self.in_same_dc(from, to) { 0 } else { self.distance_us };
         let tail = if late { self.rng.wait(60 * MS).min(1500 * MS) } else { 0 };

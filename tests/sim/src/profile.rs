@@ -55,6 +55,8 @@ pub struct Profile {
     pub(crate) has_transactions: bool,
     /// Whether the cluster has keyspaces for typed commands, on which all clients but the first work.
     pub(crate) has_types: bool,
+    /// Whether those clients mostly send lone `Set`s, through any node, to keys without cells.
+    pub(crate) has_lone_sets: bool,
     /// Whether the cluster has grouped keyspaces, which additional clients query and watch. With
     /// `has_registers`, they are the linearizable ones.
     pub(crate) has_groups: bool,

@@ -43,6 +43,8 @@ use std::sync::Arc;
 
 /// Virtual time that a command takes.
 const COMMAND_US: u64 = 2 * MS;
+/// The latency of every message.
+const LINK_US: u64 = 100;
 /// Number of scripted clients.
 const CLIENTS: usize = 4;
 /// Maximum number of keys in a scenario.
@@ -131,6 +133,7 @@ fn quiet_profile(options: &ClusterOptions) -> Profile {
         has_registers: false,
         has_transactions: false,
         has_types: false,
+        has_lone_sets: false,
         has_groups: false,
         has_collections: false,
         has_snapshots: false,
@@ -147,7 +150,7 @@ impl Scenario {
     fn new(options: &ClusterOptions) -> Scenario {
         let ClusterOptions { memtable_bytes, linearizable, has_types, .. } = *options;
         let mut world = World::new(SEED, quiet_profile(options), Options::default());
-        world.cluster.network.steady = true;
+        world.cluster.network.steady_us = Some(LINK_US);
         world.cluster.network.not_sent = 0;
         let usual = EngineLimits::default();
         let engine = EngineLimits { memtable_bytes: memtable_bytes.unwrap_or(usual.memtable_bytes), ..usual };

@@ -66,6 +66,7 @@ fn situation_of(body: &Body) -> Option<Situation> {
     match body {
         Body::ForwardPut(_) => Some(Situation::Forwarded),
         Body::ForwardUpdate(_) => Some(Situation::UpdateReadEarly),
+        Body::Replicated(ReplicaReply::Minted { .. }) => Some(Situation::SetMintedRemotely),
         Body::Blocked => Some(Situation::LockReported),
         Body::Detour(_) => Some(Situation::Detoured),
         Body::Indirect(message) if matches!(message.content, Content::Received(_)) => {
@@ -179,7 +180,9 @@ pub(crate) fn propagate(
     wan::count_wan_bytes(cluster, from, to, &envelope.body, bytes.len());
     let boot = cluster.nodes[to].boot;
     let round_us = faults.round.delay(cluster, from, to, &envelope.body);
-    let extra_us = send_us + slow_us + round_us + faults.hold.delay(cluster, from, to, &envelope.body);
+    let hold_us = faults.hold.delay(cluster, from, to, &envelope.body);
+    let mint_us = faults.update.delay(cluster, from, &envelope.body);
+    let extra_us = send_us + slow_us + round_us + hold_us + mint_us;
     if let Some(us) = again_us {
         cluster.recorder.count_fault(Injected::Duplicated);
         cluster.schedule.after(us + extra_us, Job::Frame { from, to, boot, bytes: bytes.clone() });

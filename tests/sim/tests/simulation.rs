@@ -96,7 +96,9 @@ fn every_profile_is_deterministic_and_ignores_extra_timeouts() {
 #[ignore = "takes a minute unless it is optimized"]
 fn nodes_with_several_coordinators_keep_every_invariant() {
     let options = Options { coordinators: anser_coordinator::CoordinatorPool::new(3), ..Options::default() };
-    for name in ["faults", "linearizable", "types", "groups_linearizable", "collections", "transactions"] {
+    for name in
+        ["faults", "linearizable", "types", "sets", "groups_linearizable", "collections", "transactions"]
+    {
         passes(&run(3000, &profile(name).expect("a known profile").lasting_ms(FAULTS_MS / 2), &options));
     }
 }

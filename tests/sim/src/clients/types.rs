@@ -7,6 +7,7 @@
 use super::{Client, ContextKind, Intent, OpKind, all_or_nothing};
 use crate::kernel::MS;
 use crate::kernel::true_wall_ms;
+use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::Level;
 use anser_model::operation::{
@@ -57,6 +58,8 @@ enum Use {
     Anything,
     /// Almost only commands that leave a key without cells.
     Strings,
+    /// Lone `Set`s, and the commands that reveal their order. Many such keys never get cells.
+    LoneSets,
 }
 
 /// A request that a client intends to send.
@@ -68,6 +71,8 @@ pub(crate) struct TypedIntent {
     pub is_get: bool,
     pub read_level: Option<Level>,
     pub write_level: Option<Level>,
+    /// The only node to ask, instead of the client's usual choice.
+    pub coordinator: Option<usize>,
     pub timeout_us: u64,
     /// Extra latency of the first attempt.
     pub delay_us: u64,
@@ -115,6 +120,7 @@ impl TypedIntent {
             is_get: false,
             read_level: None,
             write_level: None,
+            coordinator: None,
             timeout_us,
             delay_us: 0,
             is_sequential: false,
@@ -176,9 +182,10 @@ impl Client {
         &mut self,
         number: usize,
         now: u64,
-        dcs: usize,
+        profile: &Profile,
         is_known: impl Fn(usize) -> bool,
     ) -> Option<TypedIntent> {
+        let dcs = profile.dcs;
         let single = if dcs > 1 { Level::LocalOne } else { Level::Count(1) };
         let read_level = if self.rng.chance(SINGLE_REPLICA) { Some(single) } else { self.level(dcs) };
         let write_level = if self.rng.below(4) == 0 { self.level(dcs) } else { read_level };
@@ -199,7 +206,13 @@ impl Client {
         let slot = typed.slots[index];
         let is_sequential = typed.is_sequential;
         let timeout_us = rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1) * MS;
-        let used_for = if is_sequential { Use::Anything } else { USES[index % USES.len()] };
+        let used_for = if profile.has_lone_sets {
+            Use::LoneSets
+        } else if is_sequential {
+            Use::Anything
+        } else {
+            USES[index % USES.len()]
+        };
         if !is_sequential && rng.below(100) < 5 {
             let is_delete = rng.below(4) < if used_for == Use::Usually(Kind::String) { 1 } else { 3 };
             self.script.push_back(Intent {
@@ -249,6 +262,7 @@ impl Draw<'_> {
                 let seen = if choice >= 5 { self.client.kinds.get(&slot).copied().flatten() } else { None };
                 seen.unwrap_or(KINDS[self.rng.index(KINDS.len())])
             }
+            (Use::LoneSets, _) => return vec![self.set_or_rival()],
             (Use::Strings, 0) => Kind::String,
             (Use::Strings, 1..22) => return vec![self.set(true)],
             (Use::Strings, 22..27) => return vec![self.set(false)],
@@ -256,6 +270,19 @@ impl Draw<'_> {
             (Use::Strings, _) => return vec![Command::Key(KeyCommand::Read)],
         };
         self.request(slot, kind)
+    }
+
+    /// Increments are rare, since a key's `Set`s join batches from then on, until tombstone GC erases it.
+    fn set_or_rival(&mut self) -> Command {
+        match self.rng.below(300) {
+            0 => Command::String(StringCommand::Increment(self.amount())),
+            1..150 => self.set(true),
+            150..175 => self.set(false),
+            175..190 => Command::String(StringCommand::Append(self.text())),
+            190..210 => Command::String(StringCommand::GetAndDelete),
+            210..235 => Command::Key(KeyCommand::Delete),
+            _ => Command::Key(KeyCommand::Read),
+        }
     }
 
     fn request(&mut self, slot: usize, kind: Kind) -> Vec<Command> {

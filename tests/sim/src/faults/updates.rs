@@ -1,7 +1,8 @@
 //! Faults in the middle of an update of a typed key.
 //!
 //! A batch takes a millisecond or two from its execution to its replies, which random faults rarely hit. This
-//! fault waits for the next batch that changes a key, and strikes its executor.
+//! fault waits for the next batch that changes a key, and strikes its executor. In the profiles of lone
+//! `Set`s, the mint of one counts as a batch.
 
 use super::cuts;
 use crate::cluster::{Cluster, SYNC_US};
@@ -14,22 +15,36 @@ use crate::recorder::Injected;
 use crate::rng::SimRng;
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, Properties, QuorumKind};
+use anser_proto::Body;
+use anser_proto::replicate::ReplicaReply;
 
 /// The mean time for which an executor is isolated, or its disk slow.
 const LASTS_US: u64 = 400 * MS;
 /// The time for which all replicas of a key are unreachable.
 const FALLBACK_US: u64 = 2500 * MS;
+/// The mean delay of a minted state on its way to a remote coordinator.
+const MINTED_DELAY_US: u64 = 150 * MS;
 
 /// The fault that waits for a batch of updates.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateFault {
     pending: Option<SimRng>,
+    /// The node whose next minted state is delayed, and the delay.
+    late_mint: Option<(usize, u64)>,
 }
 
 impl UpdateFault {
     /// Makes the next batch fail, in a way that `rng` decides.
     pub(super) fn arm(&mut self, rng: &SimRng) {
         self.pending = Some(rng.clone());
+    }
+
+    /// The extra latency of a message from node `from`.
+    pub fn delay(&mut self, cluster: &Cluster, from: usize, body: &Body) -> u64 {
+        if cluster.is_healed || !matches!(body, Body::Replicated(ReplicaReply::Minted { .. })) {
+            return 0;
+        }
+        self.late_mint.take_if(|(node, _)| *node == from).map_or(0, |(_, us)| us)
     }
 
     /// Strikes node `n`, which has just appended a batch for a key, if a fault is pending.
@@ -43,6 +58,10 @@ impl UpdateFault {
         cluster.recorder.log(|| format!("a batch of node {n} meets fault {choice}"));
         let us = rng.below(3 * SYNC_US);
         let seed = rng.u64();
+        // The state may then arrive after its minter's restart or rebuild, or in a new epoch.
+        if cluster.profile.has_lone_sets && rng.below(2) == 0 {
+            self.late_mint = Some((n, rng.wait(MINTED_DELAY_US)));
+        }
         let kind = match choice {
             0..3 => {
                 return cluster.schedule.after(us, Job::Stop { node: n, us: 10 * MS + rng.wait(100 * MS) });

@@ -1,9 +1,11 @@
 //! Observes typed keys in available keyspaces.
 //!
 //! [`batches`] observes the replicas that execute commands, [`states`] checks every state that is stored or
-//! sent, [`stubs`] checks shrinking, and [`writers`] follows syncs and writer IDs.
+//! sent, [`stubs`] checks shrinking, and [`writers`] follows syncs and writer IDs. [`prefetches`] matches
+//! updates with their probes.
 
 mod batches;
+mod prefetches;
 pub(crate) mod states;
 mod stubs;
 pub(crate) mod writers;
@@ -32,6 +34,7 @@ pub(crate) struct TypedKeys {
     executed: Option<usize>,
     /// The number of reads that coordinators have sent, by node and slot.
     reads: HashMap<(usize, usize), u64>,
+    probes: prefetches::SentProbes,
     /// The slot of each unanswered request whose reply has a state, by node, sender and operation.
     slots: HashMap<(usize, Address, OpId), usize>,
 }
@@ -145,6 +148,7 @@ impl TypedKeys {
                 self.observe_early_read(view, n, executor, update);
             }
             Body::ForwardExecute(execute) if envelope.from.role == Role::Coordinator => {
+                self.observe_forward(view, envelope, execute);
                 let is_probe = execute.is_probe();
                 view.recorder.sometimes(if is_probe {
                     Situation::ExecutorProbed

@@ -11,6 +11,7 @@ use crate::rng::SimRng;
 use crate::world::World;
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, Durability, Properties, QuorumKind};
+use anser_proto::Version;
 
 /// Time limit for creating a keyspace.
 const CREATION_US: u64 = 10 * SECOND;
@@ -50,6 +51,11 @@ pub(crate) fn init_cluster(world: &mut World) {
     }
     if world.cluster.profile.has_calls() {
         create_ledgers(world);
+    }
+    // The races should take the newest path of a `Set`, unless the run begins with mixed versions.
+    let is_uniform = world.cluster.nodes.iter().all(|node| node.protocol == Version::NEWEST);
+    if world.cluster.profile.has_lone_sets && is_uniform {
+        world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
     }
     if world.cluster.profile.has_types {
         create_typed_keyspaces(world);

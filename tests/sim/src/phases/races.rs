@@ -9,8 +9,9 @@ use crate::rng::SimRng;
 use crate::world::World;
 use anser_model::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
 
-/// The number of races in a run.
+/// The number of races in a run, and in a run of a profile of lone `Set`s.
 const RACES: usize = 12;
+const LONE_SET_RACES: usize = 36;
 /// The longest head start of a racer: about the duration of an update's read.
 const HEAD_START_US: u64 = MS;
 
@@ -43,7 +44,8 @@ pub(super) fn race_commands(world: &mut World) {
     let mut rng = SimRng::new(world.cluster.seed, "races");
     let reset = || vec![Command::Key(KeyCommand::Read), Command::Key(KeyCommand::Delete)];
     let mut before = run_together(world, &mut rng, vec![(first, reset())]);
-    for race in 0..RACES {
+    let races = if world.cluster.profile.has_lone_sets { LONE_SET_RACES } else { RACES };
+    for race in 0..races {
         let plain = set(format!("plain{race}"), Presence::Any, false);
         let rival = rival(&mut rng, format!("rival{race}"));
         let raced = run_together(world, &mut rng, vec![(first, vec![plain]), (second, vec![rival])]);

@@ -24,6 +24,7 @@ const FAULTS: Profile = Profile {
     has_registers: false,
     has_transactions: false,
     has_types: false,
+    has_lone_sets: false,
     has_groups: false,
     has_collections: false,
     has_snapshots: false,
@@ -66,6 +67,33 @@ const TYPED: Profile = Profile {
     has_types: true,
     faults: mixes::TYPES,
     ..FAULTS
+};
+/// Few nodes, so that most coordinators are replicas. One-way cuts and losses leave those replicas stale.
+const SETS_WITH_UPGRADES: Profile = Profile {
+    name: "sets_upgrades",
+    nodes_per_dc: (3, 4),
+    loss: 30_000,
+    late: 15_000,
+    has_lone_sets: true,
+    faults: &[
+        (Kind::Upgrade, 700),
+        (Kind::UpdateFailure, 600),
+        (Kind::ClockJump, 1_500),
+        (Kind::OneWay, 2_000),
+        (Kind::Partition, 8_000),
+        (Kind::LossBurst, 5_000),
+        (Kind::Crash, 6_000),
+        (Kind::PowerLoss, 25_000),
+        (Kind::Pause, 5_000),
+        (Kind::Panic, 2_000),
+        (Kind::SlowDisk, 5_000),
+        (Kind::CorruptTable, 5_000),
+        (Kind::LostDirectory, 12_000),
+        (Kind::DiskFailure, 25_000),
+        (Kind::ChangeMembers, 5_000),
+        (Kind::ChangeReplication, 4_000),
+    ],
+    ..TYPED
 };
 const GROUPS: Profile = Profile {
     name: "groups",
@@ -221,7 +249,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 56] = [
+pub const PROFILES: [Profile; 58] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -349,6 +377,8 @@ pub const PROFILES: [Profile; 56] = [
     TYPED,
     // Each data centre executes its own updates at the local levels.
     Profile { name: "types_dcs", dcs: 2, nodes_per_dc: (2, 4), local_levels: 750_000, ..TYPED },
+    Profile { name: "sets", faults: SETS_WITH_UPGRADES.faults.split_at(1).1, ..SETS_WITH_UPGRADES },
+    SETS_WITH_UPGRADES,
     GROUPS,
     Profile { name: "groups_linearizable", has_registers: true, faults: mixes::GROUPED_REGISTERS, ..GROUPS },
     TRANSACTIONS,

@@ -36,7 +36,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let at = env.recorder.now();
     let types = &env.oracle.types;
     let is_known = |slot| types.sequential.contains_key(&slot);
-    let mut intent = env.client.next_typed_intent(types.requests.len(), at, env.profile.dcs, is_known)?;
+    let mut intent = env.client.next_typed_intent(types.requests.len(), at, env.profile, is_known)?;
     if env.profile.has_slowdowns() && !intent.must_succeed {
         let usual = TypedIntent::new(intent.slot, intent.commands, DEFAULT_TIMEOUT_US);
         intent = TypedIntent { is_get: intent.is_get, is_sequential: intent.is_sequential, ..usual };
@@ -86,13 +86,16 @@ fn acknowledged_by_majority(oracle: &Oracle, intent: &TypedIntent) -> Vec<usize>
 
 /// The coordinators to try: usually the replicas in the order of executors, then the other members.
 fn executors(env: &mut Env<'_>, intent: &TypedIntent) -> Vec<usize> {
+    if let Some(coordinator) = intent.coordinator {
+        return vec![coordinator];
+    }
     let known = &env.oracle.slots[intent.slot];
     let mut order = env.oracle.members();
     let is_local =
         stays_local(intent.read_level.unwrap_or(known.read), intent.write_level.unwrap_or(known.write));
     let rank = executor_rank(&known.key);
     order.sort_by_key(|n| (!known.nodes.contains(n), rank(&env.oracle.ids[*n])));
-    if env.client.rng.chance(RANDOM_ORDER) {
+    if env.profile.has_lone_sets || env.client.rng.chance(RANDOM_ORDER) {
         env.client.rng.shuffle(&mut order);
     }
     order.sort_by_key(|n| is_local && env.network.dc_of(*n) != env.client.dc);

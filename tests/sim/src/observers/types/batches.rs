@@ -187,8 +187,10 @@ impl TypedKeys {
     fn observe_blind_write(&mut self, view: &mut View<'_>, slot: usize, write: &Write) {
         let known = self.mints.insert(write.rid, write.clone());
         let VersionBody::Value(value) = &write.body else { return };
+        let is_resent = known.is_some();
         let is_new = known.is_none_or(|known| known.issued != write.issued);
         if is_new && let Some(request) = view.oracle.types.lone_set(value) {
+            view.recorder.sometimes_if(Situation::SetRestamped, is_resent);
             let number = view.oracle.begin(write.rid, slot, write.issued, false, Vec::new());
             view.oracle.types.requests[request].write = Some(number);
         }
@@ -218,7 +220,11 @@ impl TypedKeys {
         }
     }
 
-    fn observe_typed_mint(&self, view: &mut View<'_>, Append { node, slot, before, after, .. }: Append<'_>) {
+    fn observe_typed_mint(
+        &mut self,
+        view: &mut View<'_>,
+        Append { node, slot, before, after, .. }: Append<'_>,
+    ) {
         let Some(stamp) = after.watermark().copied() else { return };
         let Some(write) = self.mints.get(&stamp.rid).cloned() else { return };
         let shard = view.oracle.slots[slot].shard(SHARDS);
@@ -249,6 +255,10 @@ impl TypedKeys {
         view.recorder.log(|| format!("node {node} changes key {slot} at {:?}: blind {step:?}", stamp.issued));
         let number = view.oracle.types.key_mut(slot).record(change, before, &[step]);
         view.recorder.sometimes_if(Situation::BlindWriteOverCells, before.has_cells());
+        view.recorder.sometimes_if(Situation::SetMintedAgain, is_repeated && request.is_some());
+        if view.profile.has_lone_sets && request.is_some() {
+            self.executed = Some(slot);
+        }
         if !is_repeated && let Some(request) = request {
             view.recorder.sometimes(Situation::SetAsBlindPut);
             record_edits(view, slot, request, number);
