@@ -13,6 +13,8 @@ mod recovery;
 mod site_failover;
 mod site_outages;
 mod snapshots;
+#[cfg(test)]
+mod tests;
 mod unattended;
 mod watches;
 
