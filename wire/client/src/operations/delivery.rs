@@ -149,7 +149,7 @@ impl<'a> Subject<'a> {
                 (Some(kind), peers)
             }
             Subject::Put(keyspace, key, _) => {
-                let (chosen, peers) = route::put_order(site, keyspace, key, run(), *rid);
+                let (chosen, peers) = route::put_order(site, keyspace, key, run(), *rid, random);
                 *rid = chosen;
                 (Some(OpKind::Write), peers)
             }

@@ -2,6 +2,7 @@
 
 use crate::events::EventSender;
 use crate::transport::addresses::NodeAddresses;
+use crate::transport::distance::{Distance, PutCost};
 use crate::transport::redial::Redial;
 use crate::transport::throttle::NodeThrottle;
 use anser_model::NodeId;
@@ -49,6 +50,7 @@ pub(crate) struct Peer {
     events: EventSender,
     /// The round-trip time when the latest connection opened.
     round_trip_us: AtomicU64,
+    distance: Distance,
     link: RwLock<Option<ClientConnection>>,
     dialling: Arc<tokio::sync::Mutex<()>>,
     redial: Mutex<Redial>,
@@ -98,6 +100,7 @@ impl Peer {
             name,
             events: context.events.clone(),
             round_trip_us: AtomicU64::new(micros(context.round_trip)),
+            distance: Distance::default(),
             link: RwLock::new(None),
             dialling: Arc::default(),
             redial: Mutex::default(),
@@ -157,6 +160,14 @@ impl Peer {
     /// The moving average of the latency; zero if there is no sample yet.
     pub fn latency(&self, kind: OpKind) -> Duration {
         Duration::from_micros(self.cell(kind).load(Ordering::Relaxed))
+    }
+
+    pub fn put_cost(&self) -> PutCost {
+        PutCost {
+            distance_us: self.distance.micros(),
+            latency_us: self.cell(OpKind::Write).load(Ordering::Relaxed),
+            is_throttled: self.throttle(OpKind::Write).is_in_force(),
+        }
     }
 
     fn cell(&self, kind: OpKind) -> &AtomicU64 {
@@ -297,7 +308,10 @@ impl Peer {
         }
         let result = link.call_while_progressing(to, body, left, limit).await;
         match result {
-            Ok(_) => self.note_reply(),
+            Ok(_) => {
+                self.note_reply();
+                self.distance.on_reply(|| link.least_round_trip());
+            }
             Err(CallError::Busy) => {}
             Err(CallError::NotSent | CallError::Lost | CallError::TimedOut) => self.note_failure(),
         }

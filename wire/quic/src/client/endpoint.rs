@@ -270,6 +270,11 @@ impl ClientConnection {
         self.0.connection.rtt()
     }
 
+    /// The least round-trip time on the current path. Unlike the estimate, it does not grow with the load.
+    pub fn least_round_trip(&self) -> Duration {
+        self.0.connection.min_rtt()
+    }
+
     /// Returns the reason once the connection has closed. The future does not keep the connection open.
     pub fn closed(&self) -> impl Future<Output = String> + Send + use<> {
         let connection = self.0.connection.clone();

@@ -6,9 +6,11 @@
 //! comes last only within its data centre.
 //!
 //! Nodes of equal rank are used in [rotation](super::rotation); for gets, only those with similar
-//! latency. The replica that mints a put follows from its request ID, so that a retry reaches the replica
-//! that knows the write. A put therefore picks a request ID that maps to the current replica in the rotation.
+//! latency, and for puts only the [nearest](crate::transport::distance). The replica that mints a put follows
+//! from its request ID, so that a retry reaches the replica that knows the write. A put therefore picks a
+//! request ID that maps to the current replica in the rotation. Distance affects only that choice.
 
+use crate::transport::distance::PutCost;
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::routing::rotation::RotationRun;
 use crate::transport::routing::view::View;
@@ -30,6 +32,8 @@ const SLOWER_HALVES: u64 = 3;
 const SLOWER_US: u64 = 1000;
 /// One get in this many tries a slow replica, to detect its recovery.
 const TRIAL_ONE_IN: u32 = 1024;
+/// One put in this many ignores the distances, so that the far replicas are still measured.
+const PUT_TRIAL_ONE_IN: u32 = 128;
 
 /// A view, and the data centre whose nodes come first.
 #[derive(Clone, Copy)]
@@ -64,6 +68,7 @@ struct Candidate {
     /// Whether the node is overloaded.
     is_paused: bool,
     latency_us: u64,
+    put_cost: PutCost,
 }
 
 /// Returns a put's request ID, one of the [`REQUEST_IDS_MAX`] that start at `first`, and its candidates, best
@@ -74,9 +79,11 @@ pub(crate) fn put_order(
     key: &Key,
     run: RotationRun,
     first: RequestId,
+    random: &mut Rng,
 ) -> (RequestId, Vec<Arc<Peer>>) {
     let mut candidates = candidates(site, replicas(site.view, keyspace, key), run);
-    let rid = order_puts(&mut candidates, run, first);
+    let is_trial = random.u32(..PUT_TRIAL_ONE_IN) == 0;
+    let rid = order_puts(&mut candidates, run, first, is_trial);
     (rid, peers(site.view, &candidates))
 }
 
@@ -180,6 +187,7 @@ fn candidates(
         is_overdue: peer.is_overdue(),
         is_paused: peer.is_paused(),
         latency_us: u64::try_from(peer.latency(OpKind::Read).as_micros()).unwrap_or(u64::MAX),
+        put_cost: peer.put_cost(),
     };
     let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
     all.extend(replicas.filter_map(|node| view.peer(&node)).map(|peer| candidate(peer, true)));
@@ -219,9 +227,13 @@ fn sort_and_rotate<R: Ord>(candidates: &mut [Candidate], run: RotationRun, rank:
 }
 
 /// Picks a request ID that the current replica in the rotation would mint, or else `first`. Sorts the
-/// candidates by rank, and then by that ID's minting order.
-fn order_puts(candidates: &mut [Candidate], run: RotationRun, first: RequestId) -> RequestId {
-    sort_and_rotate(candidates, run, Candidate::rank);
+/// candidates by rank, and then by that ID's minting order. Only a trial rotates over far replicas too.
+fn order_puts(candidates: &mut [Candidate], run: RotationRun, first: RequestId, is_trial: bool) -> RequestId {
+    let nearest =
+        candidates.iter().min_by_key(|candidate| (candidate.rank(), candidate.put_cost.distance_us));
+    let Some(nearest) = nearest.map(|candidate| candidate.put_cost) else { return first };
+    let is_far = |candidate: &Candidate| !is_trial && nearest.is_preferred_to(&candidate.put_cost);
+    sort_and_rotate(candidates, run, |candidate| (candidate.rank(), is_far(candidate)));
     let Some(wanted) = candidates.first().filter(|best| best.replica) else { return first };
     let rid = find_id(candidates, wanted, first).unwrap_or(first);
     let minter_rank = minter_rank(rid);

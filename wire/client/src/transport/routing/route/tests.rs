@@ -14,6 +14,7 @@ fn candidate(id: u8, replica: bool, failures: u32, latency_us: u64) -> Candidate
         is_overdue: false,
         is_paused: false,
         latency_us,
+        put_cost: PutCost::default(),
     }
 }
 
@@ -28,7 +29,7 @@ fn firsts(all: &[Candidate], run: usize) -> (u8, u8) {
 
 fn put(all: &[Candidate], run: usize, writer: u128) -> (RequestId, Vec<u8>) {
     let mut all = all.to_vec();
-    let rid = order_puts(&mut all, RotationRun(run), RequestId { writer, seq: 0 });
+    let rid = order_puts(&mut all, RotationRun(run), RequestId { writer, seq: 0 }, false);
     (rid, ids(&all))
 }
 
@@ -171,4 +172,56 @@ fn trial_picks_only_healthy_slow_replicas() {
 fn replica_without_latency_samples_is_tried() {
     assert_eq!(get(&[candidate(3, true, 0, 500), candidate(2, true, 0, 0)], 1), [3, 2]);
     assert_eq!(get(&[candidate(3, true, 0, 50_000), candidate(2, true, 0, 0)], 1), [2, 3]);
+}
+
+/// A healthy replica whose writes take 2 ms more than its distance.
+fn replica_at(id: u8, distance_us: u64) -> Candidate {
+    let put_cost = PutCost { distance_us, latency_us: distance_us + 2_000, is_throttled: false };
+    Candidate { put_cost, ..candidate(id, true, 0, 100) }
+}
+
+#[test]
+fn puts_rotate_over_the_nearest_replicas() {
+    for (distances_us, expected) in [
+        ([1_100, 100, 1_100], [2, 2, 2]),
+        ([1_100, 150, 100], [2, 3, 2]),
+        ([100, 200, 150], [1, 2, 3]),
+        ([1_100, 1_400, 1_000], [1, 2, 3]),
+    ] {
+        let all: Vec<Candidate> = (1..=3).zip(distances_us).map(|(id, us)| replica_at(id, us)).collect();
+        assert_eq!([0, 1, 2].map(|run| firsts(&all, run).0), expected, "{distances_us:?}");
+    }
+}
+
+#[test]
+fn puts_are_spread_if_the_near_replica_is_slow_overloaded_or_failing() {
+    let near = replica_at(2, 100);
+    for (near, expected) in [
+        (Candidate { put_cost: PutCost { latency_us: 5_000, ..near.put_cost }, ..near }, [1, 2, 3]),
+        (Candidate { put_cost: PutCost { is_throttled: true, ..near.put_cost }, ..near }, [1, 2, 3]),
+        (Candidate { is_paused: true, ..near }, [1, 3, 1]),
+        (Candidate { failures: 1, ..near }, [1, 3, 1]),
+        (Candidate { replica: false, ..near }, [1, 3, 1]),
+    ] {
+        let all = [replica_at(1, 1_100), near, replica_at(3, 1_100)];
+        assert_eq!([0, 1, 2].map(|run| firsts(&all, run).0), expected, "{near:?}");
+    }
+}
+
+#[test]
+fn retries_of_a_near_put_follow_the_minting_order() {
+    let all = [replica_at(1, 1_100), replica_at(2, 100), replica_at(3, 100)];
+    for writer in 0..50 {
+        let (rid, order) = put(&all, 0, writer);
+        let minters = anser_model::minter_order(rid, &all.map(|candidate| candidate.node));
+        assert_eq!(order[0], 2);
+        assert_eq!(order, minters.iter().map(|node| node.0[0]).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn trial_put_reaches_a_far_replica() {
+    let mut all = [replica_at(1, 1_100), replica_at(2, 100)];
+    order_puts(&mut all, RotationRun(0), RequestId { writer: 0, seq: 0 }, true);
+    assert_eq!(ids(&all), [1, 2]);
 }
