@@ -1,5 +1,7 @@
 //! Nodes with several request threads: every kind of request stays correct, and all threads get a share.
 
+mod gateway;
+
 use crate::redis::{AVAILABLE, Gateways};
 use anser_client::keyspaces::Properties;
 use anser_client::{Client, ErrorKind, KeyspaceName};
