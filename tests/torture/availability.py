@@ -17,7 +17,7 @@ SUCCESS_SHARE_MIN = 0.9
 # A busy machine can fail requests too, but not each time.
 ATTEMPTS_MAX = 3
 # Requests of other workloads may fail for contention.
-WORKLOADS = {"values", "counters", "collections"}
+WORKLOADS = {"values", "redis_strings", "counters", "collections"}
 
 
 def isolate(cluster: Cluster, victim: Machine) -> Task:

@@ -1,6 +1,7 @@
 """Checks plain values, with and without an expiry time. Every written value is unique."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import combinations
 
 from history import Key, Operation, Rule, Source, Violation
@@ -10,6 +11,8 @@ from linearizability import unexplained_operation
 EXPIRY_ERROR_MAX_S = 1.5
 # The reply of `PTTL` for a key without an expiry time.
 NO_EXPIRY = -1
+# Numbers are set to multiples of this, which exceeds the increments of any key.
+NUMBER_SPACING = 1000
 
 
 def check_value(key: Key) -> Iterator[Violation]:
@@ -58,6 +61,36 @@ def check_reports(key: Key) -> Iterator[Violation]:
         older = origins[second.result[0]]
         if first.client == second.client and older.precedes(newer):
             yield Violation(Rule.REORDERED, key, second, (older, newer))
+
+
+def check_number(key: Key) -> Iterator[Violation]:
+    """A number is the value of a put, which is checked like any other, plus the increments since."""
+    for read in key.acknowledged("get"):
+        if not all(value.isdigit() for value in read.result):
+            yield Violation(Rule.INVENTED, key, read)
+            continue
+        numbers = [int(value) for value in read.result]
+        # A smaller number has been counted up from an absent key.
+        bases = [str(number - number % NUMBER_SPACING) for number in numbers if number >= NUMBER_SPACING]
+        for violation in check_read(key, replace(read, result=bases)):
+            yield replace(violation, read=read)
+        yield from check_increments(key, read, sum(number % NUMBER_SPACING for number in numbers))
+
+
+def check_increments(key: Key, read: Operation, count: int) -> Iterator[Violation]:
+    increments = [write for write in key.having("increment") if write.may_affect(read)]
+    resets = [write for write in key.having("put", "delete") if write.may_affect(read)]
+    if count > len(increments):
+        yield Violation(Rule.DUPLICATED, key, read, tuple(increments))
+    elif key.is_fresh(read):
+        latest = [one for one in increments if all(reset.precedes(one) for reset in resets)]
+        due = [one for one in latest if one.precedes(read)]
+        if count < len(due):
+            yield Violation(Rule.LOST, key, read, (*resets, *due))
+        # A later increment may keep earlier ones alive (node/docs/reference/types.md#merge-rules).
+        final = [reset for reset in resets if all(one.precedes(reset) for one in increments)]
+        if count and any(reset.precedes(read) for reset in final):
+            yield Violation(Rule.OVERWRITTEN, key, read, (*increments, *final))
 
 
 def check_expiring(key: Key) -> Iterator[Violation]:

@@ -26,7 +26,7 @@ def has_wrong_clock(operations: tuple[Operation, ...], events: list[Event]) -> b
 
 def is_ordered_by_wrong_clock(violation: Violation, events: list[Event]) -> bool:
     key = violation.key
-    is_blind = key.kind in ("value", "expiring") and not key.keyspace.is_linearizable
+    is_blind = key.kind in ("value", "number", "expiring") and not key.keyspace.is_linearizable
     # It takes two writes to get their order wrong.
     is_conflict = violation.rule in (Rule.OVERWRITTEN, Rule.LOST) and len(violation.writes) > 1
     return is_blind and is_conflict and has_wrong_clock(violation.writes, events)

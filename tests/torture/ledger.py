@@ -5,12 +5,13 @@ from collections.abc import Callable, Iterable, Iterator
 
 from check_bank import check_bank
 from check_types import check_collection, check_counter, check_queue
-from check_values import check_expiring, check_limiter, check_value
+from check_values import check_expiring, check_limiter, check_number, check_value
 from exemptions import exemption_for
 from history import Event, Key, Outcome, Source, Violation
 
 CHECKERS: dict[str, Callable[[Key], Iterator[Violation]]] = {
     "value": check_value,
+    "number": check_number,
     "expiring": check_expiring,
     "limiter": check_limiter,
     "counter": check_counter,

@@ -47,6 +47,30 @@ class Checker(unittest.TestCase):
             self.assertEqual(rules, set(), key)
 
 
+class Numbers(Checker):
+    kind = "number"
+
+    def test_increments_hide_no_wrong_put(self) -> None:
+        history = [write("put", 0, "1000"), write("put", 1, "2000"), write("increment", 2)]
+        self.expect(None, STRICT, *history, get(3, "2001"))
+        self.expect(None, SLOPPY, *history, get(3, "1000"))
+        self.expect(Rule.OVERWRITTEN, STRICT, *history, get(3, "1001"))
+        self.expect(Rule.LOST, STRICT, *history, get(3, "1"))
+        self.expect(Rule.INVENTED, STRICT, *history, get(3, "x"))
+        self.expect(Rule.REFUSED, SLOPPY, write("put", 0, "1000", REFUSED), get(1, "1000"))
+
+    def test_later_increment_counts_once(self) -> None:
+        history = [write("put", 0, "1000"), write("increment", 1)]
+        self.expect(Rule.LOST, STRICT, *history, get(2, "1000"))
+        self.expect(Rule.DUPLICATED, STRICT, *history, get(2, "1002"))
+        self.expect(None, STRICT, write("put", 0, "1000", UNKNOWN), write("increment", 1), get(2, "1000"))
+
+    def test_put_and_delete_remove_earlier_increments(self) -> None:
+        self.expect(Rule.OVERWRITTEN, STRICT, write("increment", 0), write("put", 1, "1000"), get(2, "1001"))
+        self.expect(Rule.OVERWRITTEN, STRICT, write("increment", 0), write("delete", 1), get(2, "1"))
+        self.expect(None, STRICT, write("increment", 0.8), write("put", 1, "1000"), get(2, "1001"))
+
+
 class Values(Checker):
     kind = "value"
 

@@ -15,7 +15,8 @@ from machine import Machine
 
 LOG = "store/log/db"
 # A log record has its key verbatim. These workloads write one key at a time.
-KEY_PATTERNS = [re.compile(name + rb"-\d+") for name in (b"values", b"counters", b"collections", b"queues")]
+WORKLOADS = (b"values", b"redis_strings", b"counters", b"collections", b"queues")
+KEY_PATTERNS = [re.compile(name + rb"-\d+") for name in WORKLOADS]
 RECENT_RECORDS = 40
 RECORD_BITS_MAX = 3
 LOG_SHARE = 0.7

@@ -8,15 +8,18 @@ import itertools
 import random
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from calls import Request
 from check_bank import BASE, TRANSFERS_MAX
+from check_values import NUMBER_SPACING
 from clients import Clients
 from history import LINEARIZABLE, SLOPPY, Key, Keyspace, Operation
 
 STEPS_PER_KEY = 20
 BURST = (2, 6)
+NUMBER_WRITES_MAX = 4
 SHAPES = ["set", "list", "map", "sorted_set"]
 ACCOUNTS = 5
 # Large values fill the memtables, so that the nodes flush and compact.
@@ -107,6 +110,24 @@ def values(worker: Worker) -> None:
     worker.send(key, "get")
 
 
+def write_number(worker: Worker, key: Key) -> None:
+    if worker.happens(0.7):
+        worker.send(key, "put", "redis", value=str(next(Keys.numbers) * NUMBER_SPACING))
+    else:
+        worker.send(key, "increment" if worker.happens(0.7) else "delete", "redis")
+
+
+def redis_strings(worker: Worker) -> None:
+    """Plain `SET`s among `INCR`s and `DEL`s in an available keyspace, each through a random gateway."""
+    available = [keyspace for keyspace in worker.clients.cluster.keyspaces if not keyspace.is_linearizable]
+    key, _ = worker.keys.take("redis_strings", worker.chance.choice(available), "number")
+    writes = worker.chance.randint(1, NUMBER_WRITES_MAX)
+    # The writes either race, or follow each other so closely that a replica may still lack the previous one.
+    with ThreadPoolExecutor(writes if worker.happens(0.3) else 1) as threads:
+        list(threads.map(lambda _: write_number(worker, key), range(writes)))
+    worker.send(key, "get", "redis")
+
+
 def counters(worker: Worker) -> None:
     key, _ = worker.keys.take("counters", worker.keyspace(), "counter", worker.chance.choice(["", "map"]))
     if worker.happens(0.1):
@@ -184,11 +205,23 @@ def watches(worker: Worker) -> None:
 
 STEPS: dict[str, Callable[[Worker], None]] = {
     step.__name__: step
-    for step in (values, counters, collections, expiry, limiters, transactions, blocks, queues, watches)
+    for step in (
+        values,
+        redis_strings,
+        counters,
+        collections,
+        expiry,
+        limiters,
+        transactions,
+        blocks,
+        queues,
+        watches,
+    )
 }
 # `backups.py` runs the last one, once in each episode.
 WEIGHTS = {
     "values": 5,
+    "redis_strings": 3,
     "counters": 4,
     "collections": 6,
     "expiry": 2,
