@@ -17,7 +17,7 @@ from typing import NamedTuple
 import processes
 
 from history import LINEARIZABLE, LOCAL, SLOPPY, STRICT, Event, Failure, now, say
-from machine import QUIC_PORT, SEEDS, SEEDS_NAME, Machine
+from machine import QUIC_PORT, SEEDS, SEEDS_NAME, SHARDS_VARIABLE, Machine
 from network import Host, Network
 
 # The site and zone of each machine.
@@ -50,6 +50,12 @@ class Plan(NamedTuple):
     certificate_s: int
     # The shortened timers, as environment variables.
     timers: dict[str, str]
+    request_threads: int | None = None
+    shards: int | None = None
+
+    def settings(self) -> dict[str, str]:
+        counts = {"ANSER_LIMITS_REQUEST_THREADS": self.request_threads, SHARDS_VARIABLE: self.shards}
+        return self.timers | {name: str(count) for name, count in counts.items() if count}
 
 
 class Cluster:
@@ -105,6 +111,8 @@ class Cluster:
         self.operate(f"init --seeds {seeds} --partitions {PARTITIONS}")
         while not all(machine.has_joined for machine in self.machines):
             yield TICK_S
+        if self.plan.shards and not all(machine.has_shards(self.plan.shards) for machine in self.machines):
+            raise Failure(f"the nodes lack {self.plan.shards} shards; lift any CPU quota, or omit --shards")
         if self.replicas:
             self.operate(f"keyspace alter default {self.replicas} --fewer-replicas")
         for keyspace in self.keyspaces[1:]:
@@ -145,7 +153,7 @@ class Cluster:
         name = f"m{len(self.launched) + 1}"
         host = self.network.add_host(name, site, zone)
         machine = Machine(
-            self.anser, host, self.directory / name, self.logs / f"{name}.log", self.plan.timers
+            self.anser, host, self.directory / name, self.logs / f"{name}.log", self.plan.settings()
         )
         shutil.copy(self.certs / "token", machine.token)
         machine.note(f"{host.address} in {site}/{zone}")

@@ -8,7 +8,8 @@ import subprocess
 import time
 from pathlib import Path
 
-# The image is sparse. A node takes a quarter of this size as its default memory target.
+# The image is sparse. A node takes a quarter of this size as its default memory target, which suffices
+# for one shard.
 SIZE_BYTES = 768 << 20
 EXT4_IOC_SHUTDOWN = 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH = 2
@@ -27,13 +28,13 @@ def run_patiently(*command: str | Path) -> None:
 
 
 class Disk:
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, shards: int = 1) -> None:
         self.root = root
         self.image = root.with_suffix(".image")
         self.filler = root / "filler"
         root.mkdir()
         with self.image.open("wb") as image:
-            image.truncate(SIZE_BYTES)
+            image.truncate(SIZE_BYTES * shards)
         subprocess.run(["mkfs.ext4", "-q", "-m", "0", "-b", "4096", "-N", "8192", self.image], check=True)
         self.mount()
 

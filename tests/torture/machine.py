@@ -24,10 +24,12 @@ RESTART_PAUSE_S = 2
 STOPS_WITHIN_S = 90
 LATE_SHUTDOWN = "shutdown did not finish within"
 LOG_LINES_SHOWN = 8
+# `preload.c` reads it, since a node has no setting for its shards.
+SHARDS_VARIABLE = "TORTURE_SHARDS"
 
 
 class Machine:
-    def __init__(self, anser: Path, host: Host, directory: Path, log: Path, timers: dict[str, str]) -> None:
+    def __init__(self, anser: Path, host: Host, directory: Path, log: Path, settings: dict[str, str]) -> None:
         self.anser = anser
         self.host = host
         self.name = host.name
@@ -39,9 +41,9 @@ class Machine:
         self.config = directory / "node.toml"
         self.tls = directory / "tls"
         self.bad_file: Substitution | None = None
-        self.disk = Disk(directory / "disk")
+        self.disk = Disk(directory / "disk", int(settings.get(SHARDS_VARIABLE, 1)))
         self.data = self.disk.root / "data"
-        self.settings = timers | {
+        self.settings = settings | {
             "ANSER_NODE_DATA_DIR": str(self.data),
             "ANSER_LISTEN_HTTP": f"127.0.0.1:{HEALTH_PORT}",
             "ANSER_LISTEN_API": f"127.0.0.1:{API_PORT}",
@@ -78,6 +80,9 @@ class Machine:
     @property
     def has_quarantined(self) -> bool:
         return any(self.disk.root.glob("data.aside-*"))
+
+    def has_shards(self, count: int) -> bool:
+        return f"shards {count}" in (self.data / "identity").read_text().splitlines()
 
     def supervise(self) -> None:
         if self.readiness.status == 200:

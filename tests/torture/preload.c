@@ -7,6 +7,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <sched.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -50,6 +51,20 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
         time->tv_nsec = ns % NS_PER_S;
     }
     return result;
+}
+
+/* A new node has one shard fewer than CPUs. With TORTURE_SHARDS, this adds or hides CPUs until their number fits. */
+int sched_getaffinity(pid_t thread, size_t bytes, cpu_set_t *mask) {
+    int (*real)(pid_t, size_t, cpu_set_t *) = dlsym(RTLD_NEXT, "sched_getaffinity");
+    int result = real(thread, bytes, mask);
+    const char *shards = getenv("TORTURE_SHARDS");
+    if (result != 0 || !shards) return result;
+    int wanted = atoi(shards) + 1;
+    for (size_t cpu = 0; cpu < 8 * bytes; cpu++) {
+        if (CPU_COUNT_S(bytes, mask) < wanted) CPU_SET_S(cpu, bytes, mask);
+        if (CPU_COUNT_S(bytes, mask) > wanted) CPU_CLR_S(cpu, bytes, mask);
+    }
+    return 0;
 }
 
 static int sync_slowly(const char *call, int file) {

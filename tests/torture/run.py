@@ -55,6 +55,8 @@ def parse_options() -> argparse.Namespace:
     add("--only", nargs="+", default=[], metavar="NAME", help="turns off the others of the same kind")
     add("--scenario", choices=["storms", "availability", "autoscaling"], default="storms")
     add("--largest", type=int, choices=range(4, 9), default=8, help="the size to which autoscaling grows")
+    add("--request-threads", type=int, choices=range(1, 17), metavar="N", help="of each node, up to 16")
+    add("--shards", type=int, choices=range(1, 9), metavar="N", help="of each node, up to 8")
     options = parser.parse_args()
     try:
         options.weights = choose_weights(options)
@@ -108,6 +110,7 @@ class Run:
         logs = self.logs / str(self.seed)
         directory.mkdir()
         logs.mkdir()
+        plan = plan._replace(request_threads=self.options.request_threads, shards=self.options.shards)
         cluster = Cluster(self.work / "anser", plan, self.seed, directory, logs)
         load = Load(self.work / "client", self.options.weights, self.options.rate)
         self.trial = Trial(cluster, load, self.seed)
