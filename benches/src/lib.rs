@@ -3,6 +3,8 @@
 pub mod commit_log;
 pub mod cpu;
 pub mod disk;
+pub mod link;
 pub mod load;
 pub mod mode;
+pub mod namespace;
 pub mod servers;

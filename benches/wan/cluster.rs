@@ -2,8 +2,8 @@
 //!
 //! Nodes are numbered from 0 and sites from 0; their names count from 1.
 
-use crate::link::Link;
-use crate::namespace::Namespace;
+use anser_benches::link::Link;
+use anser_benches::namespace::Namespace;
 use anser_client::Profile;
 use anser_testkit::{Running, Sample, Signal, http_get, memory, samples, signal};
 use std::collections::BTreeMap;

@@ -35,9 +35,7 @@
 
 mod cluster;
 mod ledger;
-mod link;
 mod load;
-mod namespace;
 mod scenarios;
 
 use anser_benches::mode::Mode;

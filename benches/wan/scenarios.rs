@@ -4,8 +4,8 @@
 
 use crate::cluster::{Cluster, NODES, SITES};
 use crate::ledger::Ledger;
-use crate::link::MBIT_DEFAULT;
 use crate::load::Load;
+use anser_benches::link::MBIT_DEFAULT;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
