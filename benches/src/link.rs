@@ -1,17 +1,18 @@
-//! Two data centres and the link between them: a TUN device in each namespace, and threads that carry IP
+//! Several sites and the link between them: a TUN device in each namespace, and threads that carry IP
 //! packets across with a delay, a bandwidth limit and a drop-tail queue.
 //!
 //! Not `tc netem`, since many kernels of virtual machines are built without it.
 
 use crate::namespace::Namespace;
+use std::collections::BTreeMap;
 use std::io;
+use std::net::Ipv4Addr;
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use tun_tap::{Iface, Mode};
 
-/// The round-trip time of the idle link.
-const ROUND_TRIP: Duration = Duration::from_millis(80);
 /// The initial bandwidth in each direction.
 pub const MBIT_DEFAULT: u64 = 20;
 /// The queue holds the bytes that the link sends in this time, and at least [`QUEUE_BYTES_MIN`].
@@ -23,10 +24,15 @@ const MTU: usize = 1400;
 /// modelled queue drops packets.
 const PACKETS_MAX: usize = 16_384;
 const DEVICE: &str = "wan";
+/// The offset of the destination address in an IPv4 header.
+const DESTINATION_OFFSET: usize = 16;
 
-/// The two namespaces, and the controls of the link.
+/// The device that leads to each host.
+type Routes = BTreeMap<Ipv4Addr, Arc<Iface>>;
+
+/// The namespaces, and the controls of the link.
 pub struct Link {
-    pub sites: [Namespace; 2],
+    pub sites: Vec<Namespace>,
     state: Arc<State>,
 }
 
@@ -39,20 +45,25 @@ struct State {
 
 impl Link {
     /// Creates the namespaces and connects them. `hosts` has the addresses of each, all in one /16 network.
-    pub fn create(hosts: [Vec<String>; 2]) -> io::Result<Link> {
-        let link = Link { sites: [Namespace::create()?, Namespace::create()?], state: Arc::default() };
+    /// `round_trip` is the delay between any two sites while the link is idle.
+    pub fn create(hosts: &[Vec<String>], round_trip: Duration) -> io::Result<Link> {
+        let sites = hosts.iter().map(|_| Namespace::create()).collect::<io::Result<Vec<_>>>()?;
+        let link = Link { sites, state: Arc::default() };
         link.set_mbit(MBIT_DEFAULT);
         let mut devices = Vec::new();
+        let mut routes = Routes::new();
         for (site, hosts) in link.sites.iter().zip(hosts) {
-            devices.push(Arc::new(site.run(|| Iface::without_packet_info(DEVICE, Mode::Tun))?));
+            let device = Arc::new(site.run(|| Iface::without_packet_info(DEVICE, Mode::Tun))?);
             site.ip("link set lo up")?;
             site.ip(&format!("link set {DEVICE} mtu {MTU} txqueuelen {PACKETS_MAX} up"))?;
             for host in hosts {
                 site.ip(&format!("address add {host}/16 dev {DEVICE}"))?;
+                routes.insert(host.parse().unwrap(), device.clone());
             }
+            devices.push(device);
         }
-        for (from, to) in [(0, 1), (1, 0)] {
-            carry(devices[from].clone(), devices[to].clone(), link.state.clone());
+        for device in devices {
+            carry(device, routes.clone(), round_trip / 2, link.state.clone());
         }
         Ok(link)
     }
@@ -67,7 +78,7 @@ impl Link {
         self.state.is_cut.store(is_cut, Relaxed);
     }
 
-    /// The total size of the IP packets carried in both directions.
+    /// The total size of the IP packets carried in all directions.
     pub fn carried_bytes(&self) -> u64 {
         self.state.carried_bytes.load(Relaxed)
     }
@@ -82,8 +93,8 @@ impl Drop for Link {
     }
 }
 
-/// Starts the two threads of one direction: the first schedules packets, and the second delivers them.
-fn carry(from: Arc<Iface>, to: Arc<Iface>, state: Arc<State>) {
+/// Starts the two threads of one site: the first schedules its packets, and the second delivers them.
+fn carry(from: Arc<Iface>, routes: Routes, delay: Duration, state: Arc<State>) {
     let (schedule, in_transit) = mpsc::sync_channel::<(Instant, Vec<u8>)>(PACKETS_MAX);
     std::thread::spawn(move || {
         let mut buffer = [0; MTU];
@@ -97,16 +108,27 @@ fn carry(from: Arc<Iface>, to: Arc<Iface>, state: Arc<State>) {
                 continue;
             }
             busy_until = busy_until.max(now) + time_to_send(bytes);
-            if schedule.try_send((busy_until + ROUND_TRIP / 2, buffer[..bytes].to_vec())).is_ok() {
+            if schedule.try_send((busy_until + delay, buffer[..bytes].to_vec())).is_ok() {
                 state.carried_bytes.fetch_add(bytes as u64, Relaxed);
             }
         }
     });
     std::thread::spawn(move || {
+        // The default slack would add 50 microseconds to each sleep.
+        rustix::thread::set_current_timer_slack(Some(NonZeroU64::MIN)).unwrap();
         for (arrival, packet) in in_transit {
+            let Some(to) = destination(&packet).and_then(|host| routes.get(&host)) else { continue };
             std::thread::sleep(arrival.saturating_duration_since(Instant::now()));
             // Fails only once the device is deleted.
             let _ = to.send(&packet);
         }
     });
+}
+
+/// The destination of an IPv4 packet. The kernel also sends IPv6 router solicitations.
+fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
+    if *packet.first()? >> 4 != 4 {
+        return None;
+    }
+    Some(Ipv4Addr::from(*packet.get(DESTINATION_OFFSET..)?.first_chunk::<4>()?))
 }

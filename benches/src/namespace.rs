@@ -1,4 +1,4 @@
-//! A network namespace that stands for one data centre.
+//! A network namespace that stands for one data centre or zone.
 //!
 //! Invariant: it has no name and no route to the host. It disappears with its last process, so even a killed
 //! benchmark leaves no network configuration behind.
@@ -11,6 +11,16 @@ use std::process::{Command, Stdio};
 
 /// An open handle, which keeps the namespace alive.
 pub struct Namespace(File);
+
+/// Returns the thread to its previous namespace on drop.
+#[must_use]
+pub struct Entered(Namespace);
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        self.0.move_thread();
+    }
+}
 
 impl Namespace {
     /// Creates an empty namespace through `unshare(1)`, since the system call has no safe binding.
@@ -34,11 +44,22 @@ impl Namespace {
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let thread = scope.spawn(|| {
-                move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+                self.move_thread();
                 work()
             });
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
+    }
+
+    /// Moves the calling thread, with all its tasks, into this namespace until the result is dropped.
+    pub fn enter(&self) -> Entered {
+        let previous = Namespace(File::open("/proc/thread-self/ns/net").unwrap());
+        self.move_thread();
+        Entered(previous)
+    }
+
+    fn move_thread(&self) {
+        move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     }
 
     /// Runs asynchronous `work` in this namespace.

@@ -19,6 +19,8 @@ use tempfile::TempDir;
 /// The nodes of each site.
 pub const SITES: [Range<usize>; 2] = [0..3, 3..6];
 pub const NODES: Range<usize> = 0..6;
+/// The round-trip time of the idle link.
+const ROUND_TRIP: Duration = Duration::from_millis(80);
 const QUIC_PORT: u16 = 7400;
 const HTTP_PORT: u16 = 7401;
 /// The deadline of every wait. Release 0.2.0 needs half of it to join a data centre.
@@ -35,7 +37,7 @@ pub struct Cluster {
 impl Cluster {
     /// Creates the network, certificates and configuration. Fails if this machine cannot provide the network.
     pub fn prepare() -> io::Result<Cluster> {
-        let link = Link::create(SITES.map(|nodes| nodes.map(host).collect()))?;
+        let link = Link::create(&SITES.map(|nodes| nodes.map(host).collect::<Vec<_>>()), ROUND_TRIP)?;
         // The system's temporary directory may be in memory.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let cluster = Cluster { link, processes: Mutex::default(), dir };
