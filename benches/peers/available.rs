@@ -6,8 +6,8 @@
 //! hours for four builds of Anser, most of it to load the data. The YCSB rows need 10 GB of memory for Redis
 //! and Dynomite, and 8 GB of disk space per cluster.
 //!
-//! `BENCH_STORES` chooses the stores; the default is `anser,redis,dynomite,kvrocks`. `BENCH_KEYS` limits the
-//! loaded keys. `BENCH_SECONDS` sets the duration of a turn in every row.
+//! `BENCH_STORES` chooses the stores; the default is `anser,redis,dynomite,kvrocks,etcd`. `BENCH_KEYS` limits
+//! the loaded keys. `BENCH_SECONDS` sets the duration of a turn in every row.
 //!
 //! # Method
 //!
@@ -35,11 +35,12 @@
 pub mod compaction;
 mod report;
 mod rows;
-mod settings;
+pub mod settings;
 mod subject;
 
 use crate::cluster::Cluster;
 use crate::ledger;
+use crate::network::Network;
 use crate::redis_benchmark::RedisBenchmark;
 use anser_benches::mode::Mode;
 use anser_benches::servers::{NODES, Servers};
@@ -103,10 +104,10 @@ async fn load(data: &DataSet, with_in_memory: bool, settings: &Settings) -> Vec<
         clusters.push((variant.name.as_str(), Cluster::Anser(servers)));
     }
     if with_in_memory && settings.has_redis {
-        clusters.extend(Cluster::redis().await.map(|cluster| (cluster.name(), cluster)));
+        clusters.extend(Cluster::redis(&Network::Loopback).await.map(|cluster| (cluster.name(), cluster)));
     }
     if with_in_memory && settings.has_dynomite {
-        clusters.extend(Cluster::dynomite().await.map(|cluster| (cluster.name(), cluster)));
+        clusters.extend(Cluster::dynomite(&Network::Loopback).await.map(|cluster| (cluster.name(), cluster)));
     }
     if let (true, (_, Cluster::Anser(anser))) = (settings.has_kvrocks, &clusters[0]) {
         let [targets] = anser.metrics(["anser_memory_target_bytes"]);

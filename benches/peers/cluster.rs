@@ -2,6 +2,7 @@
 
 use crate::dynomite::{Dynomite, DynomiteClient};
 use crate::kvrocks;
+use crate::network::Network;
 use crate::redis::{self, Redis, RedisClient};
 use crate::resp::Connection;
 use anser_benches::cpu::Cpu;
@@ -30,27 +31,30 @@ impl Cluster {
     /// Starts Anser and every installed in-memory peer.
     pub async fn all() -> Vec<Cluster> {
         let anser = Cluster::Anser(Servers::start());
-        [Some(anser), Cluster::redis().await, Cluster::dynomite().await].into_iter().flatten().collect()
+        [Some(anser), Cluster::redis(&Network::Loopback).await, Cluster::dynomite(&Network::Loopback).await]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Starts Redis, or prints a note if it is not installed.
-    pub async fn redis() -> Option<Cluster> {
+    pub async fn redis(network: &Network) -> Option<Cluster> {
         let Some(program) = Redis::program() else {
             eprintln!("skipping Redis: run `apt-get install redis-server`, or set BENCH_REDIS to its path");
             return None;
         };
-        Some(Cluster::Redis(Redis::start(&program).await))
+        Some(Cluster::Redis(Redis::start(&program, network).await))
     }
 
     /// Starts Dynomite, or prints a note if it or Redis is not installed.
-    pub async fn dynomite() -> Option<Cluster> {
+    pub async fn dynomite(network: &Network) -> Option<Cluster> {
         let Some((program, redis)) = Dynomite::program().zip(Redis::program()) else {
             eprintln!(
                 "skipping Dynomite: install Redis, build it (see benches/methods.md) and set BENCH_DYNOMITE"
             );
             return None;
         };
-        Some(Cluster::Dynomite(Dynomite::start(&program, &redis).await))
+        Some(Cluster::Dynomite(Dynomite::start(&program, &redis, network).await))
     }
 
     /// Starts Kvrocks with this much memory per server, or prints a note if it is not installed.
@@ -75,6 +79,7 @@ impl Cluster {
     pub fn name(&self) -> &'static str {
         match self {
             Cluster::Anser(_) => "Anser",
+            Cluster::Redis(redis) if redis.is_valkey => "Valkey",
             Cluster::Redis(_) => "Redis",
             Cluster::Dynomite(_) => "Dynomite",
             Cluster::Kvrocks(_) => "Kvrocks",

@@ -3,6 +3,7 @@
 //! With `DC_SAFE_QUORUM`, a put succeeds once two of the three Redis servers have it, and a get once two
 //! agree. This matches Anser's consistency level 2. Traffic between the nodes is not encrypted.
 
+use crate::network::Network;
 use crate::program;
 use crate::redis::{connect, server, stored, until};
 use crate::resp::{Connection, Reply};
@@ -41,25 +42,29 @@ impl Dynomite {
     }
 
     /// Starts the nodes, and waits until each reaches a quorum.
-    pub async fn start(program: &Path, redis: &Path) -> Dynomite {
+    pub async fn start(program: &Path, redis: &Path, network: &Network) -> Dynomite {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_port(NODES * PORTS_EACH);
         let mut servers = Vec::new();
         for node in 0..NODES {
+            let _zone = network.enter(node);
             servers.push(server(redis, directory.path(), port + node * PORTS_EACH, &[]));
         }
         let mut monitors = Vec::new();
         for node in 0..NODES {
+            let _zone = network.enter(node);
             // Wait for Redis first: a Dynomite node that cannot reach it backs off for a while.
             monitors.push(connect(port + node * PORTS_EACH).await);
         }
         for node in 0..NODES {
+            let _zone = network.enter(node);
             let home = directory.path().join(format!("rack{node}"));
             std::fs::create_dir(&home).unwrap();
-            std::fs::write(home.join("dynomite.yml"), settings(port, node)).unwrap();
+            std::fs::write(home.join("dynomite.yml"), settings(port, node, network)).unwrap();
             servers.push(program::start(program, &["--conf-file", "dynomite.yml"], &home));
         }
         for node in 0..NODES {
+            let _zone = network.enter(node);
             let connection = connect(port + node * PORTS_EACH + 2).await;
             until("a Dynomite node reaches a quorum", async || {
                 connection.ask(&[b"SET", b"ready", b"yes"]).await.is_ok()
@@ -104,11 +109,11 @@ impl DynomiteClient {
 }
 
 /// The YAML configuration of a node. `first` is the first port of node 0.
-fn settings(first: u16, node: u16) -> String {
+fn settings(first: u16, node: u16, network: &Network) -> String {
     let port = |node: u16, what: u16| first + node * PORTS_EACH + what;
+    let peer = |node: u16| format!("{}:{}", network.host(node), port(node, 1));
     let others = (0..NODES).filter(|other| *other != node);
-    let seeds: String =
-        others.map(|other| format!("  - 127.0.0.1:{}:rack{other}:dc:{TOKEN}\n", port(other, 1))).collect();
+    let seeds: String = others.map(|other| format!("  - {}:rack{other}:dc:{TOKEN}\n", peer(other))).collect();
     format!(
         "dyn_o_mite:
   datacenter: dc
@@ -116,7 +121,7 @@ fn settings(first: u16, node: u16) -> String {
   tokens: '{TOKEN}'
   servers:
   - 127.0.0.1:{}:1
-  dyn_listen: 127.0.0.1:{}
+  dyn_listen: {}
   dyn_seeds:
 {seeds}  listen: 127.0.0.1:{}
   stats_listen: 127.0.0.1:{}
@@ -127,7 +132,7 @@ fn settings(first: u16, node: u16) -> String {
   secure_server_option: none
 ",
         port(node, 0),
-        port(node, 1),
+        peer(node),
         port(node, 2),
         port(node, 3),
         crate::REQUEST_TIMEOUT.as_millis(),

@@ -4,6 +4,7 @@
 //! leader, which saves etcd the forwarding.
 
 use crate::grpc::{Channel, field, message};
+use crate::network::Network;
 use crate::program;
 use crate::redis::until;
 use anser_benches::load::{key, value};
@@ -20,6 +21,8 @@ const PUT: &str = "http://etcd/etcdserverpb.KV/Put";
 const RANGE: &str = "http://etcd/etcdserverpb.KV/Range";
 const RANGE_ENTRY: u64 = 2;
 const ENTRY_VALUE: u64 = 5;
+const DELETE: &str = "http://etcd/etcdserverpb.KV/DeleteRange";
+const DELETE_COUNT: u64 = 2;
 const TXN: &str = "http://etcd/etcdserverpb.KV/Txn";
 const TXN_SUCCESS: u64 = 2;
 const TXN_RESPONSES: u64 = 3;
@@ -51,13 +54,15 @@ impl Etcd {
     }
 
     /// Starts the members and waits until they have a leader.
-    pub async fn start(program: &Path) -> Etcd {
+    pub async fn start(program: &Path, network: &Network) -> Etcd {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let first = free_port(2 * NODES);
-        let processes: Vec<_> = (0..NODES).map(|at| member(program, directory.path(), first, at)).collect();
+        let processes: Vec<_> =
+            (0..NODES).map(|at| member(program, directory.path(), first, at, network)).collect();
         let mut members = Vec::new();
-        for (port, process) in (first..).zip(processes) {
-            members.push((process, connect(port).await));
+        for (at, process) in (0..NODES).zip(processes) {
+            let _zone = network.enter(at);
+            members.push((process, connect(first + at).await));
         }
         let (target, version) = leader(&members).await;
         Etcd {
@@ -114,19 +119,32 @@ impl Etcd {
         }
     }
 
+    /// Deletes key `n`, which must exist.
+    pub async fn delete(&self, n: u64) -> Result<(), String> {
+        let reply =
+            self.channel().call(DELETE, &[key(n).as_bytes()]).await.map_err(|error| error.to_string())?;
+        field(&reply, DELETE_COUNT).map(drop).ok_or_else(|| format!("key {n} did not exist"))
+    }
+
+    /// Sends later requests to the next member.
+    pub fn rotate(&self) {
+        self.target.set((self.target.get() + 1) % self.members.len());
+    }
+
     fn channel(&self) -> &Channel {
         &self.members[self.target.get()].1
     }
 }
 
 /// Starts member `at`. The client ports start at `first`, and the peer ports follow them.
-fn member(program: &Path, directory: &Path, first: u16, at: u16) -> Running {
-    let url = |offset: u16| format!("http://127.0.0.1:{}", first + offset);
-    let cluster: Vec<String> = (0..NODES).map(|at| format!("m{at}={}", url(NODES + at))).collect();
+fn member(program: &Path, directory: &Path, first: u16, at: u16, network: &Network) -> Running {
+    let _zone = network.enter(at);
+    let peer_url = |at: u16| format!("http://{}:{}", network.host(at), first + NODES + at);
+    let cluster: Vec<String> = (0..NODES).map(|at| format!("m{at}={}", peer_url(at))).collect();
     let name = format!("m{at}");
     let cluster = cluster.join(",");
-    let clients = url(at);
-    let peers = url(NODES + at);
+    let clients = format!("http://127.0.0.1:{}", first + at);
+    let peers = peer_url(at);
     let directory = directory.join(&name);
     std::fs::create_dir(&directory).unwrap();
     let mut args = vec!["--name", &name, "--data-dir", "data", "--initial-cluster", &cluster];

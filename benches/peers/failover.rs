@@ -9,6 +9,7 @@
 
 use crate::etcd::Etcd;
 use crate::linearizable::Linearizable;
+use crate::network::Network;
 use crate::store::Store;
 use crate::{LINEARIZABLE_OUTSTANDING as OUTSTANDING, REPLY_TIMEOUT};
 use anser_benches::load;
@@ -48,7 +49,13 @@ pub async fn compare(schedule: Schedule) {
         let store = Store::Linearizable(Linearizable::start().await);
         measure(&format!("Anser, node {}", node + 1), store, node, schedule).await;
         if let Some(program) = Etcd::program() {
-            measure("etcd, leader", Store::Etcd(Etcd::start(&program).await), node, schedule).await;
+            measure(
+                "etcd, leader",
+                Store::Etcd(Etcd::start(&program, &Network::Loopback).await),
+                node,
+                schedule,
+            )
+            .await;
         }
     }
 }

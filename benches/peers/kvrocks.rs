@@ -19,6 +19,7 @@
 //!   in a pipeline, its reply can overtake theirs. Kvrocks runs both with one pipelined connection and with a
 //!   connection for each request in flight.
 
+use crate::network::Network;
 use crate::program;
 use crate::redis::{Redis, Wait};
 use anser_testkit::{Running, free_port};
@@ -45,7 +46,7 @@ pub async fn start(program: &Path, memory_bytes: u64) -> Redis {
     let primary = free_port(3);
     let start = |port| server(program, directory.path(), port, primary, memory_bytes >> 20);
     let servers = (primary..primary + 3).map(start).collect();
-    Redis::once_replicating(servers, primary, directory, Wait::AfterReplies).await
+    Redis::once_replicating(servers, primary, directory, Wait::AfterReplies, &Network::Loopback).await
 }
 
 fn server(program: &Path, directory: &Path, port: u16, primary: u16, memory_mib: u64) -> Running {

@@ -3,9 +3,9 @@
 //!
 //! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its rows,
 //! `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `compaction`, `overload`,
-//! `idle` or `stutter`. Each part's module describes its method. Each store has three servers that sync their
-//! logs before replying, and acknowledges a put once two servers have it. Compare only ratios within one run;
-//! targets are printed but not enforced.
+//! `idle`, `stutter`, `spread`, `poisson`, `zones` or `sync`. Each part's module describes its method. Except
+//! in `sync`, each store has three servers that sync their logs before replying, and acknowledges a put once
+//! two servers have it. Compare only ratios within one run; targets are printed but not enforced.
 
 mod available;
 mod cluster;
@@ -15,8 +15,10 @@ mod failover;
 mod gateway;
 mod grpc;
 mod kvrocks;
+mod latency;
 mod ledger;
 mod linearizable;
+mod network;
 mod overload;
 mod program;
 mod redis;
@@ -95,6 +97,7 @@ struct Subject {
 fn main() {
     anser_testkit::block_on(async {
         available::compare().await;
+        latency::compare().await;
         available::compaction::run().await;
         // A turn spans many of etcd's backend commits, which are 100 ms apart.
         if let Some(sizes) = Sizes::of("peers/linearizable/throughput", Duration::from_millis(1_500)) {

@@ -1,10 +1,13 @@
-//! Runs Redis with a primary and two replicas, each of which syncs its append-only file before replying.
+//! Runs Redis or Valkey with a primary and two replicas. Each syncs its append-only file before replying.
 //!
 //! A client pipelines its waiting puts as `SET`s on the primary, followed by one `WAIT` for one replica.
-//! `WAIT` does not guarantee that the replica has synced the writes; that needs `WAITAOF` (Redis 7.2). The
-//! replica's sync starts after the primary's, whereas the other stores sync on all replicas in parallel. Gets
-//! read only the primary.
+//! `WAIT` promises no sync, but with `appendfsync always` a replica syncs before it acknowledges. Not
+//! `WAITAOF`, which does promise one, since in Valkey 9.1 it takes up to a second for a lone write.
+//!
+//! The replica's sync starts after the primary's, whereas the other stores sync on all replicas in parallel.
+//! Gets read only the primary.
 
+use crate::network::Network;
 use crate::program;
 use crate::resp::{Connection, Reply};
 use anser_testkit::{Running, free_port};
@@ -30,6 +33,8 @@ pub struct Redis {
     pub monitors: Vec<Connection>,
     /// The port of the primary.
     pub port: u16,
+    /// Valkey also installs itself as `redis-server`.
+    pub is_valkey: bool,
     wait: Wait,
     directory: TempDir,
 }
@@ -60,27 +65,47 @@ impl Redis {
     }
 
     /// Starts the servers and waits until both replicas are online.
-    pub async fn start(program: &Path) -> Redis {
+    pub async fn start(program: &Path, network: &Network) -> Redis {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_port(3);
-        let primary = format!("127.0.0.1 {port}");
-        let servers = vec![
-            server(program, directory.path(), port, &[]),
-            server(program, directory.path(), port + 1, &["--replicaof", &primary]),
-            server(program, directory.path(), port + 2, &["--replicaof", &primary]),
-        ];
-        Redis::once_replicating(servers, port, directory, Wait::Pipelined).await
+        let primary = format!("{} {port}", network.host(0));
+        let mut servers = Vec::new();
+        for node in 0..3 {
+            let _zone = network.enter(node);
+            let host = network.host(node).to_string();
+            let mut options: Vec<&str> = Vec::new();
+            if node > 0 {
+                options.extend(["--replicaof", primary.as_str()]);
+            } else if network.has_zones() {
+                // Only the other zones can reach this address.
+                options.extend(["--bind", "127.0.0.1", host.as_str(), "--protected-mode", "no"]);
+            }
+            servers.push(server(program, directory.path(), port + node, &options));
+        }
+        Redis::once_replicating(servers, port, directory, Wait::Pipelined, network).await
     }
 
     /// Waits until a write to the primary at `port` reaches the replicas at the next two ports.
-    pub async fn once_replicating(servers: Vec<Running>, port: u16, directory: TempDir, wait: Wait) -> Redis {
-        let monitors = vec![connect(port).await, connect(port + 1).await, connect(port + 2).await];
+    pub async fn once_replicating(
+        servers: Vec<Running>,
+        port: u16,
+        directory: TempDir,
+        wait: Wait,
+        network: &Network,
+    ) -> Redis {
+        let mut monitors: Vec<Connection> = Vec::new();
+        for node in 0..3 {
+            let _zone = network.enter(node);
+            monitors.push(connect(port + node).await);
+        }
         until("both replicas are online", async || {
             stored(monitors[0].ask(&[b"SET", b"probe", b""]).await).unwrap();
             monitors[0].ask(&[b"WAIT", b"2", b"100"]).await == Ok(Some("2".into()))
         })
         .await;
-        Redis { servers, monitors, port, wait, directory }
+        let about = monitors[0].ask(&[b"INFO", b"server"]).await.unwrap().unwrap();
+        let is_valkey = String::from_utf8_lossy(&about).contains("valkey_version:");
+        Redis { servers, monitors, port, is_valkey, wait, directory }
     }
 
     /// The directory that holds the files of all servers.
@@ -125,10 +150,7 @@ async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedRecei
         {
             replies.push(Either::Right(ready(last.await)));
         }
-        let replicated = match connection.ask(&[b"WAIT", b"1", b"0"]).await {
-            Ok(Some(replicas)) if *replicas != *b"0" => Ok(()),
-            other => Err(format!("unexpected reply to WAIT: {other:?}")),
-        };
+        let replicated = wait_for_replica(&connection).await;
         // Tokio would otherwise interrupt this loop, and split the next batch.
         tokio::task::unconstrained(async {
             for (put, reply) in batch.drain(..).zip(replies) {
@@ -137,6 +159,14 @@ async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedRecei
             }
         })
         .await;
+    }
+}
+
+/// Waits until one replica has the connection's earlier writes.
+pub async fn wait_for_replica(connection: &Connection) -> Result<(), String> {
+    match connection.ask(&[b"WAIT", b"1", b"0"]).await {
+        Ok(Some(replicas)) if *replicas != *b"0" => Ok(()),
+        other => Err(format!("unexpected reply to WAIT: {other:?}")),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::etcd::Etcd;
 use crate::linearizable::Linearizable;
+use crate::network::Network;
 use anser_benches::cpu::Cpu;
 
 /// A running store, whose servers are stopped on drop.
@@ -18,7 +19,7 @@ impl Store {
             println!("skipping etcd: run `apt-get install etcd-server`, or set BENCH_ETCD to its path");
             return stores;
         };
-        let etcd = Etcd::start(&program).await;
+        let etcd = Etcd::start(&program, &Network::Loopback).await;
         println!("etcd {}", etcd.version);
         stores.push(Store::Etcd(etcd));
         stores

@@ -73,12 +73,22 @@ pub fn of_threads(pids: &[u32], prefix: &str) -> Duration {
     Duration::from_nanos(nanoseconds.sum())
 }
 
+/// The CPU time of the calling thread.
+pub fn of_this_thread() -> Duration {
+    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime)).unwrap()
+}
+
 /// Waits until the CPU time that `spent` reports has almost stopped growing. Returns the time waited.
 pub async fn settle(spent: impl Fn() -> Cpu) -> Duration {
+    settle_polling(POLL_INTERVAL, spent).await
+}
+
+/// The same with another interval. A shorter one tolerates more background work.
+pub async fn settle_polling(interval: Duration, spent: impl Fn() -> Cpu) -> Duration {
     let started = Instant::now();
     let mut before = spent();
     while started.elapsed() < SETTLE_TIMEOUT {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(interval).await;
         let now = spent();
         if now.since(&before).total_us() <= QUIET_US {
             break;

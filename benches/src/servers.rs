@@ -33,10 +33,19 @@ impl Servers {
 
     /// The same with another binary or environment.
     pub fn start_with(command: Command) -> Servers {
+        // A restart would hide a node crash.
+        Servers::launch(command, &["--no-restart"])
+    }
+
+    /// Starts a cluster of one node.
+    pub fn start_single(command: Command) -> Servers {
+        Servers::launch(command, &["--no-restart", "--nodes", "1"])
+    }
+
+    fn launch(command: Command, words: &'static [&'static str]) -> Servers {
         // The system's temporary directory may be in memory.
         let dir = tempfile::tempdir_in(built_binary().parent().unwrap()).unwrap();
-        // A restart would hide a node crash.
-        let setup = Setup { words: &["--no-restart"], ..Setup::default() };
+        let setup = Setup { words, ..Setup::default() };
         let cluster = Box::new(TestCluster::launch(command, dir, setup));
         Servers { pids: cluster.pids(), cluster }
     }
@@ -70,12 +79,12 @@ impl Servers {
 
     /// The port of a node's HTTP API. Any number selects a node.
     pub fn http_port(&self, node: usize) -> u16 {
-        self.cluster.nodes[node % usize::from(NODES)].http.port()
+        self.cluster.nodes[node % self.pids.len()].http.port()
     }
 
     /// The port of a node's Redis gateway. Any number selects a node.
     pub fn redis_port(&self, node: usize) -> u16 {
-        self.cluster.nodes[node % usize::from(NODES)].quic.port()
+        self.cluster.nodes[node % self.pids.len()].quic.port()
     }
 
     /// The total CPU time of all nodes. Panics if one has exited.

@@ -36,7 +36,7 @@ pub struct Background {
 /// The turns of one store with one client strategy.
 pub struct Line {
     pub name: String,
-    /// `Anser`, `Redis`, `Dynomite` or `Kvrocks`.
+    /// `Anser`, `Redis`, `Valkey`, `Dynomite` or `Kvrocks`.
     pub store: &'static str,
     pub turns: Vec<Turn>,
 }
@@ -127,17 +127,19 @@ pub fn print(row: &WorkloadRow, lines: &[Line]) {
 /// Prints the throughput of each line of Anser relative to each peer's best line, for the rows that have
 /// peers. Each turn gives one ratio.
 pub fn print_ratios(results: &[(WorkloadRow, Vec<Line>)]) {
+    let has_valkey = results.iter().flat_map(|(_, lines)| lines).any(|line| line.store == "Valkey");
+    let redis = if has_valkey { "Valkey" } else { "Redis" };
     let at_full_speed = results.iter().filter(|(row, _)| row.capacity_share.is_none());
     let mut compared =
         at_full_speed.filter(|(_, lines)| lines.iter().any(|line| line.store != "Anser")).peekable();
     if compared.peek().is_some() {
         println!(
-            "\n| row | store | relative to Dynomite's best | target | to Redis's best | to Kvrocks's best |\n\
+            "\n| row | store | relative to Dynomite's best | target | to {redis}'s best | to Kvrocks's best |\n\
              |---|---|---|---|---|---|"
         );
     }
     for (row, lines) in compared {
-        let peers = ["Dynomite", "Redis", "Kvrocks"].map(|store| {
+        let peers = ["Dynomite", redis, "Kvrocks"].map(|store| {
             let own = lines.iter().filter(|line| line.store == store);
             own.max_by(|a, b| a.per_second().total_cmp(&b.per_second()))
         });
