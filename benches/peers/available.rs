@@ -17,9 +17,8 @@
 //!   connection. Dynomite's sends each key to a fixed node, and runs both with one pipelined connection per
 //!   node and with a connection for each request in flight. For 1 MB values, Redis's client also runs with
 //!   both strategies.
-//! - An outside client. In the rows of 100-byte values, `redis-benchmark` also drives every store, through
-//!   one node per turn. It does not check values, and does not make Redis wait for a replica. Ratios refer to
-//!   each peer's best client, and their range is that of the turns.
+//! - Ratios refer to each peer's best client, and their range is that of the turns. Anser's client is the
+//!   SDK; the [`spread`](crate::latency) rows use its Redis gateway.
 //! - Turns. After a warm-up, the stores take five turns each. Throughput and p99 are medians. CPU time and
 //!   disk reads are per operation over all turns, so that a compaction in one turn counts. Memory is the
 //!   highest sum of the servers' peak resident sizes, without the processes that Redis forks.
@@ -41,7 +40,6 @@ mod subject;
 use crate::cluster::Cluster;
 use crate::ledger;
 use crate::network::Network;
-use crate::redis_benchmark::RedisBenchmark;
 use anser_benches::mode::Mode;
 use anser_benches::servers::{NODES, Servers};
 use anser_testkit::memory;
@@ -49,13 +47,10 @@ use report::Line;
 use rows::{DATA_SETS, DataSet, WorkloadRow};
 use settings::Settings;
 use std::time::Duration;
-use subject::{Clients, Driver, Length, Subject};
+use subject::{Clients, Length, Subject};
 
 /// The unmeasured start of a row, which opens the connections.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// The requests of the same warm-up for `redis-benchmark`, for each request in flight and in addition.
-const WARM_UP_REQUESTS_EACH: u64 = 100;
-const WARM_UP_REQUESTS: u64 = 500;
 /// The warm-up of a row that runs at a share of each store's capacity, which it measures.
 const CAPACITY_PROBE: Duration = Duration::from_secs(3);
 /// From this size, a Redis without pipelines can be the faster one, since it overlaps transfers and syncs.
@@ -75,7 +70,6 @@ pub async fn compare() {
         ledger::test();
     }
     report::print_head();
-    let outside = RedisBenchmark::find();
     let mut results = Vec::new();
     for data in &DATA_SETS {
         let rows: Vec<WorkloadRow> =
@@ -85,7 +79,7 @@ pub async fn compare() {
         }
         let subjects = load(data, rows.iter().any(|row| !row.is_evicted), &settings).await;
         for row in rows {
-            let lines = measure(data, &row, &subjects, outside.as_ref(), &settings).await;
+            let lines = measure(data, &row, &subjects, &settings).await;
             report::print(&row, &lines);
             results.push((row, lines));
         }
@@ -159,41 +153,25 @@ fn strategies(cluster: &Cluster, data: &DataSet, row: &WorkloadRow) -> &'static 
     }
 }
 
-/// Runs the turns of one row. Each store has a line for each of its drivers.
-async fn measure(
-    data: &DataSet,
-    row: &WorkloadRow,
-    subjects: &[Subject],
-    outside: Option<&RedisBenchmark>,
-    settings: &Settings,
-) -> Vec<Line> {
+/// Runs the turns of one row. Each store has a line for each of its client strategies.
+async fn measure(data: &DataSet, row: &WorkloadRow, subjects: &[Subject], settings: &Settings) -> Vec<Line> {
     let time = settings.turn.unwrap_or(Duration::from_secs_f64(row.seconds));
     let length = Length::at_full_speed(time, if settings.is_test { TEST_SIZE } else { u64::MAX });
     let in_flight = row.in_flight.min(length.requests);
     let mut contenders = Vec::new();
     for subject in subjects {
-        let mut drivers = Vec::new();
         for (suffix, is_shared) in strategies(&subject.cluster, data, row) {
-            drivers.push((
-                *suffix,
-                Driver::Own(Clients::connect(&subject.cluster, in_flight, *is_shared).await),
-            ));
-        }
-        if let Some(program) = outside
-            && data.suits_outside_client()
-        {
-            drivers.push((", redis-benchmark", Driver::Outside(program)));
-        }
-        for (suffix, driver) in drivers {
-            let length = if settings.is_test { length } else { warm_up(subject, &driver, length, row).await };
+            let clients = Clients::connect(&subject.cluster, in_flight, *is_shared).await;
+            let length =
+                if settings.is_test { length } else { warm_up(subject, &clients, length, row).await };
             let name = format!("{}{suffix}", subject.name);
             let line = Line { name, store: subject.cluster.name(), turns: Vec::new() };
-            contenders.push((subject, driver, length, line));
+            contenders.push((subject, clients, length, line));
         }
     }
     for round in 1..=settings.turns {
-        for (subject, driver, length, line) in &mut contenders {
-            let turn = subject.turn(driver, *length, row, !settings.is_test).await;
+        for (subject, clients, length, line) in &mut contenders {
+            let turn = subject.turn(clients, *length, row, !settings.is_test).await;
             let name = &line.name;
             let turns = settings.turns;
             eprintln!("{}, turn {round} of {turns}, {name}: {:.0} operations/s", row.name, turn.per_second());
@@ -201,32 +179,19 @@ async fn measure(
         }
     }
     let mut lines = Vec::new();
-    for (_, driver, _, line) in contenders {
-        if let Driver::Own(clients) = driver {
-            clients.close().await;
-        }
+    for (_, clients, _, line) in contenders {
+        clients.close().await;
         lines.push(line);
     }
     lines
 }
 
 /// Runs the unmeasured start of a line. Returns the length of its turns, which may depend on the throughput.
-async fn warm_up(subject: &Subject, driver: &Driver<'_>, length: Length, row: &WorkloadRow) -> Length {
-    let is_outside = matches!(driver, Driver::Outside(_));
+async fn warm_up(subject: &Subject, clients: &Clients, length: Length, row: &WorkloadRow) -> Length {
     let time = if row.capacity_share.is_some() { CAPACITY_PROBE } else { WARM_UP };
-    let requests =
-        if is_outside { WARM_UP_REQUESTS + WARM_UP_REQUESTS_EACH * row.in_flight } else { u64::MAX };
-    let run = subject.drive(driver, Length::at_full_speed(time, requests), row).await;
+    let run = subject.drive(clients, Length::at_full_speed(time, u64::MAX), row).await;
     assert_eq!(run.failed, 0, "{}: the warm-up failed: {:?}", subject.name, run.failure);
     subject.settle().await;
     let capacity = run.succeeded as f64 / run.elapsed.as_secs_f64();
-    Length {
-        time: length.time,
-        requests: if is_outside {
-            (capacity * length.time.as_secs_f64()) as u64 + 1
-        } else {
-            length.requests
-        },
-        per_second: row.capacity_share.map(|share| share * capacity),
-    }
+    Length { per_second: row.capacity_share.map(|share| share * capacity), ..length }
 }

@@ -26,10 +26,6 @@ impl Ledger {
         Ledger { value_bytes, pool, history: RefCell::default() }
     }
 
-    pub fn value_bytes(&self) -> usize {
-        self.value_bytes
-    }
-
     /// The number of keys, which is also the next unused key.
     pub fn keys(&self) -> u64 {
         self.history.borrow().keys()

@@ -134,7 +134,8 @@ pub fn print_ratios(results: &[(WorkloadRow, Vec<Line>)]) {
         at_full_speed.filter(|(_, lines)| lines.iter().any(|line| line.store != "Anser")).peekable();
     if compared.peek().is_some() {
         println!(
-            "\n| row | store | relative to Dynomite's best | target | to {redis}'s best | to Kvrocks's best |\n\
+            "\n| row | store | relative to Dynomite's best | target | to {redis}'s best | \
+             to Kvrocks's best |\n\
              |---|---|---|---|---|---|"
         );
     }

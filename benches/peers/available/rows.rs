@@ -137,11 +137,6 @@ pub const DATA_SETS: [DataSet; 7] = [
 ];
 
 impl DataSet {
-    /// Whether `redis-benchmark` drives the stores too. It cannot overwrite in turn, or mix its commands.
-    pub fn suits_outside_client(&self) -> bool {
-        self.rows.iter().all(|row| matches!(row.mix, Mix::Get | Mix::Insert))
-    }
-
     /// Five times as much data as the smallest memory limit.
     const fn on_disk(value_bytes: usize, load_in_flight: u64, rows: &'static [WorkloadRow]) -> DataSet {
         let keys = (5 * MEMORY_BYTES_MIN).div_ceil(value_bytes as u64);

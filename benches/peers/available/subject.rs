@@ -1,13 +1,11 @@
 //! A store under comparison: its servers and its data, and the measurement of one turn.
 //!
-//! Invariant: every get of the benchmark's own clients is checked against the ledger, and the last writes of
-//! their turns are read back.
+//! Invariant: every get is checked against the ledger, and the last writes of each turn are read back.
 
 use super::report::{Background, Turn};
-use super::rows::{Mix, Request, WorkloadRow};
+use super::rows::{Request, WorkloadRow};
 use crate::cluster::{Client, Cluster};
 use crate::ledger::Ledger;
-use crate::redis_benchmark::RedisBenchmark;
 use crate::{REPLY_TIMEOUT, redis};
 use anser_benches::cpu::Cpu;
 use anser_benches::disk;
@@ -35,9 +33,6 @@ const TRICKLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Enough keys to reach every shard, far above those of the ledger.
 const TRICKLE_KEYS: std::ops::Range<u64> = 90_000_000_000..90_000_000_064;
 
-/// The number of keys that the puts of `redis-benchmark` choose from, so that nearly all are new.
-const NEW_KEYS: u64 = 2_000_000_000;
-
 /// A running store.
 pub struct Subject {
     pub name: String,
@@ -47,8 +42,6 @@ pub struct Subject {
     keys: u64,
     /// The position in the sequence of requests, so that a turn does not repeat the previous one.
     position: Cell<u64>,
-    /// The node that `redis-benchmark` connects to next.
-    next_node: Cell<usize>,
     _trickle: JoinSet<()>,
 }
 
@@ -67,14 +60,7 @@ impl Length {
     }
 }
 
-/// The source of a line's requests.
-pub enum Driver<'a> {
-    Own(Clients),
-    /// `redis-benchmark`, whose turns are limited only by their number of requests.
-    Outside(&'a RedisBenchmark),
-}
-
-/// What a driver has done in one turn.
+/// The outcome of one turn's requests.
 pub struct Driven {
     pub succeeded: u64,
     pub elapsed: Duration,
@@ -121,15 +107,8 @@ impl Subject {
             tasks.spawn_local(trickle(cluster.client().await));
         }
         let ledger = Rc::new(Ledger::new(value_bytes));
-        let subject = Subject {
-            name: name.into(),
-            cluster,
-            ledger,
-            keys,
-            position: Cell::new(0),
-            next_node: Cell::new(0),
-            _trickle: tasks,
-        };
+        let subject =
+            Subject { name: name.into(), cluster, ledger, keys, position: Cell::new(0), _trickle: tasks };
         let clients = match &subject.cluster {
             Cluster::Kvrocks(_) => {
                 Clients::connect(&subject.cluster, in_flight.min(KVROCKS_LOADERS_MAX), false).await
@@ -149,16 +128,9 @@ impl Subject {
     }
 
     /// Runs the next requests of a row.
-    pub async fn drive(&self, driver: &Driver<'_>, length: Length, row: &WorkloadRow) -> Driven {
-        match driver {
-            Driver::Own(clients) => self.run_mix(clients, length, row.mix).await,
-            Driver::Outside(program) => self.run_outside(program, length.requests, row),
-        }
-    }
-
-    async fn run_mix(&self, clients: &Clients, length: Length, mix: Mix) -> Driven {
+    pub async fn drive(&self, clients: &Clients, length: Length, row: &WorkloadRow) -> Driven {
         let first = self.position.get();
-        let requests = mix.requests(self.keys);
+        let requests = row.mix.requests(self.keys);
         let (run, written) = self.run(clients, length, move |n| requests(first + n)).await;
         self.position.set(first + run.latency_us.len());
         let succeeded = run.latency_us.len() - run.failed;
@@ -166,31 +138,8 @@ impl Subject {
         Driven { succeeded, elapsed: run.elapsed, p99_us, failed: run.failed, failure: run.failure, written }
     }
 
-    /// Its gets read the loaded keys, and its puts leave them alone.
-    fn run_outside(&self, program: &RedisBenchmark, requests: u64, row: &WorkloadRow) -> Driven {
-        let value = "v".repeat(self.ledger.value_bytes());
-        let (keys, command) = match row.mix {
-            Mix::Get => (self.keys, &["GET", "key:__rand_int__"][..]),
-            _ => (NEW_KEYS, &["SET", "new:__rand_int__", &value][..]),
-        };
-        let in_flight = row.in_flight.min(requests);
-        let (connections, pipeline) = if row.has_many_clients { (in_flight, 1) } else { (1, in_flight) };
-        let [keys, connections, pipeline] = [keys, connections, pipeline].map(|number| number.to_string());
-        let options = [&["-r", &keys, "-c", &connections, "-P", &pipeline], command].concat();
-        let node = self.next_node.replace(self.next_node.get() + 1);
-        let figures = program.run(&self.cluster, node, requests, &options);
-        Driven {
-            succeeded: requests,
-            elapsed: Duration::from_secs_f64(requests as f64 / figures.per_second),
-            p99_us: figures.p99_us as u64,
-            failed: 0,
-            failure: None,
-            written: Vec::new(),
-        }
-    }
-
     /// Measures one turn. With `settles`, its CPU time includes the background work after the last reply.
-    pub async fn turn(&self, driver: &Driver<'_>, length: Length, row: &WorkloadRow, settles: bool) -> Turn {
+    pub async fn turn(&self, clients: &Clients, length: Length, row: &WorkloadRow, settles: bool) -> Turn {
         if let Some(directory) = self.cluster.data_directory()
             && row.is_evicted
         {
@@ -200,21 +149,18 @@ impl Subject {
         pids.iter().copied().for_each(memory::reset_peak);
         let background = self.background().await;
         let before = self.cluster.cpu();
-        let client_cpu = || Cpu::of_this_process().plus(&Cpu::of_exited_children());
-        let client_before = client_cpu();
-        let mut run = self.drive(driver, length, row).await;
-        let client = client_cpu().since(&client_before);
+        let client_before = Cpu::of_this_process();
+        let mut run = self.drive(clients, length, row).await;
+        let client = Cpu::of_this_process().since(&client_before);
         if settles {
             self.settle().await;
         }
         let servers = self.cluster.cpu().since(&before);
         let background = self.background().await.since(&background);
         let peaks: Vec<u64> = pids.into_iter().map(memory::peak_bytes).collect();
-        if let Driver::Own(clients) = driver {
-            let read_back = self.read_back(clients, run.written).await;
-            run.failed += read_back.failed;
-            run.failure = run.failure.or(read_back.failure);
-        }
+        let read_back = self.read_back(clients, run.written).await;
+        run.failed += read_back.failed;
+        run.failure = run.failure.or(read_back.failure);
         Turn {
             succeeded: run.succeeded,
             elapsed: run.elapsed,
