@@ -128,9 +128,19 @@ impl PubSub {
     }
 }
 
+/// Ends all waits for delivery when it is dropped. The first thread may stop while others still publish.
+struct DeliveryGuard<'a>(&'a PubSub);
+
+impl Drop for DeliveryGuard<'_> {
+    fn drop(&mut self) {
+        self.0.delivered.send_replace(None);
+    }
+}
+
 /// Delivers messages from the first subscription until the gateway stops. Runs on the first thread.
 pub(crate) async fn collect(service: Rc<RedisService>) {
     let RedisService { store, clients, pubsub, .. } = &*service;
+    let _guard = DeliveryGuard(pubsub);
     pubsub.demand.notified().await;
     while !clients.is_stopping() {
         let from = *pubsub.delivered.borrow();
@@ -179,7 +189,26 @@ fn replace_inbox(service: &RedisService, first: Option<Position>) {
 mod tests {
     use super::*;
     use crate::store::fake;
+    use futures_util::FutureExt;
     use std::collections::BTreeSet;
+
+    #[test]
+    fn publisher_stops_waiting_when_the_first_thread_stops() {
+        fake::run(
+            |_| None,
+            async |store, _, _| {
+                let service = Rc::new(RedisService::new(store.clone()));
+                let mut collector = Box::pin(collect(service.clone()));
+                assert!(collector.as_mut().now_or_never().is_none());
+                let position = |number| Position { incarnation: 1, number };
+                replace_inbox(&service, Some(position(0)));
+                let mut delivery = Box::pin(service.pubsub.await_delivery(position(1)));
+                assert!(delivery.as_mut().now_or_never().is_none());
+                drop(collector);
+                assert!(delivery.now_or_never().is_some());
+            },
+        );
+    }
 
     #[test]
     fn subscriber_takes_the_copies_for_its_patterns_while_they_are_made() {
