@@ -130,6 +130,11 @@ impl Store {
         self.0.thread
     }
 
+    /// Sends this thread's queued requests now, so that they precede the later ones of any thread.
+    pub(crate) fn send_queued_requests(&self) {
+        self.0.exchange.send();
+    }
+
     /// Whether this thread runs the listeners, and the tasks that a node has only once.
     pub fn is_first(&self) -> bool {
         self.0.thread == 0

@@ -4,13 +4,16 @@
 //! pop, in their order of arrival. A client has one turn at a time, also if it waits for several keys.
 //! All threads share the queues. A watch runs on the thread of the client that has created its queue.
 //!
-//! Invariant: while a counted element has not been offered, no client of its queue is idle. Deliberately
-//! absent: fairness between nodes, which would need state at the key's replicas.
+//! One thread runs its clients in the order of their turns. A client of another thread could overtake them,
+//! so it gets its turn once they have sent their pops. It does not wait for their replies.
+//!
+//! Invariant: apart from that wait, no client of a queue is idle while a counted element is unoffered.
+//! Deliberately absent: fairness between nodes, which would need state at the key's replicas.
 
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::lock::lock;
-use crate::store::{Keyspace, Scope, StoreError, WatchLoop};
+use crate::store::{Keyspace, Scope, Store, StoreError, WatchLoop};
 use anser_model::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::watch::{WatchSelection, Watcher};
@@ -62,6 +65,10 @@ struct Queue {
     /// The read that counts the elements.
     probe: Command,
     clients: BTreeSet<Arrival>,
+    /// The clients that have a turn, and have not sent its pop yet.
+    starting: BTreeSet<Arrival>,
+    /// The thread of all those clients.
+    starting_thread: usize,
     /// The elements of the last count for which no turn was given.
     unoffered: u64,
     /// When a client last left.
@@ -73,6 +80,7 @@ struct Queue {
 struct Client {
     caller: Caller,
     keyspace: Keyspace,
+    thread: usize,
     state: State,
     woken: Arc<Notify>,
 }
@@ -122,6 +130,7 @@ impl Blocked {
         let client = Client {
             caller: scope.caller.clone(),
             keyspace: scope.keyspace.clone(),
+            thread: scope.store.thread(),
             // It is idle at once, or a later client of another thread could overtake it.
             state: State::Idle,
             woken: Arc::clone(&woken),
@@ -207,6 +216,8 @@ impl QueueTable {
             key: key.clone(),
             probe: probe.clone(),
             clients: BTreeSet::new(),
+            starting: BTreeSet::new(),
+            starting_thread: 0,
             unoffered: 0,
             used_at: Instant::now(),
             failing_since: None,
@@ -279,8 +290,23 @@ impl QueueTable {
             if let Some(client) = self.clients.get_mut(arrival)
                 && client.is_idle()
             {
+                if !queue.starting.is_empty() && queue.starting_thread != client.thread {
+                    break;
+                }
+                queue.starting.insert(*arrival);
+                queue.starting_thread = client.thread;
                 queue.unoffered -= 1;
                 client.wake(State::Turn(queue.key.clone()));
+            }
+        }
+    }
+
+    /// Stops holding back the clients of other threads for this one.
+    fn end_start(&mut self, queues: &[QueueId], arrival: Arrival) {
+        for id in queues {
+            let starting = &mut self.queue(*id).starting;
+            if starting.remove(&arrival) && starting.is_empty() {
+                self.give_turns(*id);
             }
         }
     }
@@ -319,6 +345,18 @@ impl Places {
         }
     }
 
+    /// Lets the clients of other threads follow. Must be called after the first poll of each turn's pop.
+    pub(crate) fn note_pop_started(&self, store: &Store) {
+        let mut table = lock(&self.blocked.0);
+        let is_last = self.queues.iter().any(|id| table.queue(*id).starting.iter().eq([&self.arrival]));
+        drop(table);
+        // The pops of one thread still form one batch.
+        if is_last {
+            store.send_queued_requests();
+        }
+        lock(&self.blocked.0).end_start(&self.queues, self.arrival);
+    }
+
     fn end_previous_turn(&self) {
         let mut table = lock(&self.blocked.0);
         let client = table.client(self.arrival);
@@ -347,6 +385,7 @@ impl Drop for Places {
         if let Some(Client { state: State::Turn(unused), .. }) = table.clients.remove(&self.arrival) {
             table.pass_on(&self.queues, &unused);
         }
+        table.end_start(&self.queues, self.arrival);
     }
 }
 
@@ -356,6 +395,32 @@ mod tests {
     use crate::store::fake;
     use anser_model::operation::ListCommand;
     use futures_util::FutureExt;
+
+    #[test]
+    fn turn_waits_until_the_earlier_clients_of_another_thread_have_started_or_left() {
+        fake::run(
+            |_| None,
+            async |store, caller, fake| {
+                let blocked = Arc::<Blocked>::default();
+                let keys = [Key::new("jobs").unwrap()];
+                let other = fake.second_store();
+                let [first, second, third, fourth] = [store, store, &other, store].map(|store| {
+                    let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+                    blocked.join(scope, &keys, &Command::List(ListCommand::Length)).unwrap()
+                });
+                let has_turn = |places: &Places| !lock(&blocked.0).client(places.arrival).is_idle();
+                lock(&blocked.0).record_count(first.queues[0], 4);
+                assert!(has_turn(&second));
+                first.note_pop_started(store);
+                assert!(!has_turn(&third));
+                second.note_pop_started(store);
+                assert!(has_turn(&third));
+                assert!(!has_turn(&fourth));
+                drop(third);
+                assert!(has_turn(&fourth));
+            },
+        );
+    }
 
     #[test]
     fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {

@@ -147,7 +147,8 @@ async fn take_within(
             () = sleep(remaining) => break,
         };
         // Blocking is not a delay: the client has asked for it.
-        let popped = outwait(session, &key, Instant::now(), &attempt).await;
+        let popping = outwait(session, &key, Instant::now(), &attempt);
+        let (popped, ()) = tokio::join!(biased; popping, async { places.note_pop_started(session.store()) });
         if let Some(frame) = popped.inspect_err(|_| places.pass_on(&key))? {
             if frame.is_error() {
                 places.pass_on(&key);

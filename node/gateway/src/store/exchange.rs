@@ -158,7 +158,7 @@ impl Exchange {
         }
     }
 
-    fn send(&self) {
+    pub(super) fn send(&self) {
         let count = self.unsent.borrow().len();
         if count > 0 {
             self.node.deliver(self.unsent.replace(Vec::with_capacity(count)));
