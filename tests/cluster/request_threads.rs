@@ -1,6 +1,9 @@
 //! Nodes with several request threads: every kind of request stays correct, and all threads get a share.
 
 mod gateway;
+// It reads the names of threads in `/proc`.
+#[cfg(target_os = "linux")]
+mod shards;
 
 use crate::redis::{AVAILABLE, Gateways};
 use anser_client::keyspaces::Properties;
@@ -54,17 +57,20 @@ async fn compete(client: &Client, rounds: std::ops::Range<usize>, before_round: 
 
 #[test]
 fn requests_of_every_kind_stay_correct_while_a_node_is_killed() {
-    let cluster = TestCluster::start_as(SETUP);
+    compete_while_a_node_is_killed(&TestCluster::start_as(SETUP));
+}
+
+fn compete_while_a_node_is_killed(cluster: &TestCluster) {
     cluster.wait_healthy();
     block_on(async {
-        let operator = connect(&cluster, "operator.toml").await;
+        let operator = connect(cluster, "operator.toml").await;
         let bank = KeyspaceName::new("bank").unwrap();
         operator.create_linearizable_keyspace(&bank, Properties::default()).await.unwrap();
         wait_for("every node knows the keyspace", SOON, || {
             let versions = cluster.nodes.iter().map(|node| node.metric("anser_ring_step", &[]) as u64);
             versions.collect::<BTreeSet<_>>().len() == 1
         });
-        let clients = join_all((0..CLIENTS).map(|_| connect(&cluster, "client.toml"))).await;
+        let clients = join_all((0..CLIENTS).map(|_| connect(cluster, "client.toml"))).await;
         let load = Load::start(cluster.profile(), "threads", Plan::default());
         load.await_writes(100);
         let victim = &cluster.nodes[1];
