@@ -55,13 +55,11 @@ use anser_proto::{Body, Role};
 pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
 use catalogue::KeyspaceCache;
 use exchange::Exchange;
-use identities::Identities;
 use large_reads::KeyReads;
 use request::StoreDelivery;
 use shared::NodeWide;
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -85,7 +83,6 @@ struct PerThread {
     sockets: Rc<Sockets>,
     exchange: Rc<Exchange>,
     catalogue: RefCell<KeyspaceCache>,
-    identities: Arc<Identities>,
     random: RefCell<fastrand::Rng>,
 }
 
@@ -101,22 +98,20 @@ pub struct Executed {
 }
 
 impl Store {
-    /// Starts the store of a request thread on the current `LocalSet`. `writer` must be random, since it
-    /// makes request IDs unique. All stores use the writer of the one that starts first.
+    /// Starts the store of a request thread on the current `LocalSet`. `seed` must be random.
     ///
     /// # Panics
     ///
     /// If `thread` has no mailbox.
-    pub fn start(shared: SharedStore, thread: usize, node: Box<dyn GatewayHost>, writer: u128) -> Store {
-        let NodeWide { config, mailboxes, metrics, identities, .. } = &*shared.0;
+    pub fn start(shared: SharedStore, thread: usize, node: Box<dyn GatewayHost>, seed: u64) -> Store {
+        let NodeWide { config, mailboxes, metrics, .. } = &*shared.0;
         let store = Store(Rc::new(PerThread {
             thread,
             metrics: metrics.for_new_thread(),
             sockets: Sockets::start(node.stalls()),
             exchange: Exchange::start(node, mailboxes, thread),
             catalogue: RefCell::new(KeyspaceCache::new(config)),
-            identities: Arc::clone(identities.get_or_init(|| Arc::new(Identities::new(writer)))),
-            random: RefCell::new(fastrand::Rng::with_seed(writer as u64 ^ thread as u64)),
+            random: RefCell::new(fastrand::Rng::with_seed(seed)),
             shared,
         }));
         if store.is_first() {

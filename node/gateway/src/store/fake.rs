@@ -64,7 +64,7 @@ impl FakeNode {
 
     fn start_store(&self, thread: u32) -> Store {
         let session = FakeSession { node: self.this.upgrade().unwrap(), thread };
-        Store::start(self.shared.clone(), thread as usize, Box::new(session), 7 + u128::from(thread))
+        Store::start(self.shared.clone(), thread as usize, Box::new(session), 7 + u64::from(thread))
     }
 
     /// Adopts a ring record, and starts to serve.
@@ -248,7 +248,7 @@ pub(crate) fn run_with(
             held: RefCell::default(),
             started: Instant::now(),
             coordinator: RefCell::new(Box::new(coordinator)),
-            shared: SharedStore::new(config, secrets, mailboxes.clone()),
+            shared: SharedStore::new(config, secrets, mailboxes.clone(), 7),
             mailboxes,
             this: this.clone(),
             second_store: OnceCell::new(),

@@ -92,7 +92,7 @@ impl Store {
             None => None,
         };
         let node = &self.0.exchange.node;
-        let identities = &self.0.identities;
+        let identities = &self.node_wide().identities;
         let started = node.tick();
         let timeout_ms =
             delivery.timeout.map_or(DEADLINE_MS + transfer_ms(bytes), |timeout| timeout.as_millis() as u64);
@@ -246,7 +246,7 @@ impl Store {
         };
         let (attempt, clock) = reply.await.map_or((Attempt::TIMED_OUT, None), Attempt::of_reply);
         if let Some(clock) = clock {
-            self.0.identities.follow(clock);
+            self.node_wide().identities.follow(clock);
         }
         // The gateway learns of a new keyspace just before the coordinator does.
         Ok(if matches!(attempt, Attempt::Denied(Failure::UnknownKeyspace)) {

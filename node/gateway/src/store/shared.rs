@@ -11,8 +11,8 @@ use crate::auth::{Authenticator, Secrets};
 use crate::config::Config;
 use crate::metrics::Metrics;
 use anser_quic::LogLimiter;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, Semaphore};
 
 /// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
@@ -27,8 +27,7 @@ pub(super) struct NodeWide {
     pub mailboxes: Arc<Mailboxes>,
     pub metrics: Metrics,
     pub authenticator: Authenticator,
-    /// Set by the store that starts first.
-    pub identities: OnceLock<Arc<Identities>>,
+    pub identities: Identities,
     pub admission: RequestPermits,
     pub large_reads: LargeReads,
     pub bulk_writes: BulkWrites,
@@ -48,12 +47,13 @@ pub(super) struct RequestPermits {
 }
 
 impl SharedStore {
-    /// Creates the state. It starts no task, and so needs no runtime.
-    pub fn new(config: Config, secrets: Secrets, mailboxes: Arc<Mailboxes>) -> SharedStore {
+    /// Creates the state. It starts no task, and so needs no runtime. `writer` must be random, since it makes
+    /// request IDs unique.
+    pub fn new(config: Config, secrets: Secrets, mailboxes: Arc<Mailboxes>, writer: u128) -> SharedStore {
         SharedStore(Arc::new(NodeWide {
             metrics: Metrics::register(),
             authenticator: Authenticator::new(&config, secrets, Arc::clone(&mailboxes.tls)),
-            identities: OnceLock::new(),
+            identities: Identities::new(writer),
             admission: RequestPermits { free: Semaphore::new(config.requests_max) },
             large_reads: LargeReads::new(),
             bulk_writes: BulkWrites::default(),

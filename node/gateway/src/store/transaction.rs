@@ -92,7 +92,7 @@ impl Store {
 
     /// A timestamp after all earlier ones of this gateway.
     pub(crate) fn stamp(&self) -> Hlc {
-        self.0.identities.issue(|| self.now_ms()).1
+        self.node_wide().identities.issue(|| self.now_ms()).1
     }
 
     /// A random number from 0 to 1.
@@ -114,7 +114,7 @@ impl Store {
 
     /// The driver of a new transaction with this priority.
     pub(crate) fn driver(&self, began: Hlc) -> TransactionDriver<StoreError> {
-        let (origin, _) = self.0.identities.issue(|| self.now_ms());
+        let (origin, _) = self.node_wide().identities.issue(|| self.now_ms());
         TransactionDriver::new(origin, began, self.config().value_bytes_max)
     }
 

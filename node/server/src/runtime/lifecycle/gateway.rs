@@ -154,7 +154,8 @@ impl BoundGateway {
         let (start_api, api_started) = oneshot::channel();
         let mut api_source = api_config.as_ref().map(|api| (api_started, api.address));
         let http = api_config.map(|api| SharedHttp::new(api, &config, threads.len()));
-        let store = SharedStore::new(config, secrets, mailboxes.clone());
+        let writer = u128::from(random_u64()) << 64 | u128::from(random_u64());
+        let store = SharedStore::new(config, secrets, mailboxes.clone(), writer);
         let redis = redis_listener.is_some().then(|| SharedRedis::new(&store, threads.len()));
         let mut gateway = Gateway { stopping: CancellationToken::new(), tasks: Vec::new() };
         for (thread, arbiter) in threads.iter().enumerate() {
@@ -185,8 +186,7 @@ impl GatewayThread {
         let GatewayThread { session, store, redis, http, redis_listener, api_source, stopping } = self;
         let tls = store.config().tls.is_some();
         let login = store.config().requires_login();
-        let writer = u128::from(random_u64()) << 64 | u128::from(random_u64());
-        let store = Store::start(store, session.thread, Box::new(session), writer);
+        let store = Store::start(store, session.thread, Box::new(session), random_u64());
         let mut tasks = Vec::new();
         if let Some(shared) = redis {
             let stopped = stopping.clone().cancelled_owned();
