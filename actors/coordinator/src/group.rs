@@ -9,7 +9,7 @@
 //! With *shard affinity*, a key's coordinator follows from its partition, which never changes while its
 //! keyspace exists. A request names its keyspace, though, and may have been routed by a ring record in which
 //! that name is unknown, or belongs to a dropped keyspace. Each coordinator therefore checks the choice by
-//! its own record (I-258).
+//! its own record (I-258). Watches are exempt, and always go by the hash of their key.
 //!
 //! Replies are routed by generation, not by the address's slot, since a relay does not pass the slot on.
 //! Replicas of all releases batch their acknowledgements by generation.
@@ -86,7 +86,9 @@ impl CoordinatorPool {
 
     /// The shard of a request's key. `None` without shard affinity, a key, or a known keyspace.
     fn shard_of(self, body: &Body, record: Option<&Record>) -> Option<u32> {
-        if !self.has_shard_affinity {
+        // Tickets need none of the key's other state, and those of a key group would exceed one share.
+        let is_watch = matches!(body, Body::Client(ClientRequest::Wait(_) | ClientRequest::Follow(_)));
+        if !self.has_shard_affinity || is_watch {
             return None;
         }
         Some(u32::from(partition_of(body, record)?.0) % self.size)

@@ -6,6 +6,7 @@ use anser_model::ring::Record;
 use anser_model::{Key, KeyspaceId, RingVersion};
 use anser_proto::client::{ClientRequest, GetRequest, PutRequest};
 use anser_proto::register::ExecuteRequest;
+use anser_proto::watch::{WaitRequest, WatchSelection};
 use anser_proto::{Body, Envelope, OpId, Refusal, Tick};
 use std::collections::BTreeSet;
 
@@ -68,4 +69,22 @@ fn coordinator_refuses_a_key_that_was_routed_by_another_record() {
         }
     }
     assert!(owners.len() > 1);
+}
+
+#[test]
+fn watches_of_one_key_group_use_all_coordinators() {
+    let mut record = record(3);
+    record.grouped.insert(record.keyspaces[0].id);
+    let receivers = (0..30).map(|number| {
+        let selection = WatchSelection::Key(Key::new(format!("{{group}}{number}")).unwrap());
+        let wait = WaitRequest {
+            keyspace: get().keyspace,
+            selection,
+            level: None,
+            ticket: None,
+            expires_at_ms: None,
+        };
+        receiver(Body::Client(ClientRequest::Wait(Box::new(wait))), &record)
+    });
+    assert_eq!(receivers.collect::<BTreeSet<_>>(), (0..SHARDS).collect());
 }
