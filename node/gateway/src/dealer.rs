@@ -1,6 +1,7 @@
 //! Distributes the connections of one listener among the gateway's threads.
 //!
-//! Invariant (I-255): a new connection goes to a thread with the fewest connections, and stays there.
+//! Invariant (I-255): a new connection goes to a thread with the least load, and stays there. The load is the
+//! number of its connections, plus its share of the traffic that all connections cause between the nodes.
 //!
 //! Not a listener per thread with `SO_REUSEPORT`, since the kernel's hash spreads a small pool of connections
 //! unevenly, and a second process could bind the same port unnoticed.
@@ -13,6 +14,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
+
+/// The CPU time of a small request on the connections to peers, in percent of that on its client's connection.
+const PEER_COST_PERCENT: usize = 50;
 
 /// The queues from a listener to all threads.
 ///
@@ -72,9 +76,10 @@ impl<T> Dealer<T> {
     }
 
     /// Passes a connection to a thread. If all threads have stopped, it drops the connection and its ticket.
-    pub(crate) fn deal(&self, accepted: Accepted, ticket: T) {
+    /// `peers` has the number of each thread's connections to peers.
+    pub(crate) fn deal(&self, accepted: Accepted, ticket: T, peers: &[usize]) {
         let Accepted { socket, address, newer_than } = accepted;
-        let Some(queue) = self.least_loaded() else { return };
+        let Some(queue) = self.least_loaded(peers) else { return };
         // Otherwise the listener's thread would keep polling the socket for the other thread.
         let Ok(socket) = socket.into_std() else { return };
         let load = ThreadLoad { _reference: Arc::clone(&queue.load) };
@@ -82,13 +87,24 @@ impl<T> Dealer<T> {
         let _ = queue.sender.send(InTransit { socket, address, newer_than, ticket, load });
     }
 
-    fn least_loaded(&self) -> Option<&ThreadQueue<T>> {
+    fn least_loaded(&self, peers: &[usize]) -> Option<&ThreadQueue<T>> {
         let count = self.threads.len();
         let first = self.turn.fetch_add(1, Relaxed).checked_rem(count)?;
-        let candidates = self.threads.iter().cycle().skip(first).take(count);
-        candidates
-            .filter(|queue| !queue.sender.is_closed())
-            .min_by_key(|queue| Arc::strong_count(&queue.load))
+        let connections: usize = self.threads.iter().map(ThreadQueue::connections).sum();
+        let cost_per_peer = (connections * PEER_COST_PERCENT).checked_div(peers.iter().sum()).unwrap_or(0);
+        let load = |(thread, queue): &(usize, &ThreadQueue<T>)| {
+            100 * queue.connections() + cost_per_peer * peers.get(*thread).unwrap_or(&0)
+        };
+        let candidates = self.threads.iter().enumerate().cycle().skip(first).take(count);
+        let (_, queue) = candidates.filter(|(_, queue)| !queue.sender.is_closed()).min_by_key(load)?;
+        Some(queue)
+    }
+}
+
+impl<T> ThreadQueue<T> {
+    fn connections(&self) -> usize {
+        // One reference is this queue's own.
+        Arc::strong_count(&self.load) - 1
     }
 }
 
@@ -113,11 +129,11 @@ mod tests {
     use futures_util::FutureExt;
     use tokio::net::TcpListener;
 
-    async fn deal<T>(dealer: &Dealer<T>, ticket: T) {
+    async fn deal<T>(dealer: &Dealer<T>, ticket: T, peers: &[usize]) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let socket = TcpStream::connect(address).await.unwrap();
-        dealer.deal(Accepted { socket, address, newer_than: Tick(7) }, ticket);
+        dealer.deal(Accepted { socket, address, newer_than: Tick(7) }, ticket, peers);
     }
 
     fn waiting<T>(arrivals: &mut Arrivals<T>) -> Vec<Dealt<T>> {
@@ -128,7 +144,7 @@ mod tests {
     async fn connection_goes_to_the_thread_with_the_fewest() {
         let dealer = Dealer::new(3);
         for _ in 0..6 {
-            deal(&dealer, ()).await;
+            deal(&dealer, (), &[]).await;
         }
         let mut threads = [0, 1, 2].map(|thread| dealer.arrivals(thread));
         let mut open = threads.each_mut().map(waiting);
@@ -137,20 +153,31 @@ mod tests {
 
         open[2].clear();
         for _ in 0..2 {
-            deal(&dealer, ()).await;
+            deal(&dealer, (), &[]).await;
         }
         assert_eq!(threads.each_mut().map(|arrivals| waiting(arrivals).len()), [0, 0, 2]);
+    }
+
+    #[tokio::test]
+    async fn thread_that_serves_a_peer_gets_fewer_clients() {
+        for (peers, expected) in [([1, 0, 1], [6, 12, 6]), ([5, 5, 5], [8, 8, 8])] {
+            let dealer = Dealer::new(3);
+            for _ in 0..24 {
+                deal(&dealer, (), &peers).await;
+            }
+            assert_eq!([0, 1, 2].map(|thread| waiting(&mut dealer.arrivals(thread)).len()), expected);
+        }
     }
 
     #[tokio::test]
     async fn stopped_thread_releases_its_tickets_and_gets_no_more() {
         let dealer = Dealer::new(2);
         let ticket = Arc::new(());
-        deal(&dealer, ticket.clone()).await;
+        deal(&dealer, ticket.clone(), &[]).await;
         drop(dealer.arrivals(0));
         assert_eq!(Arc::strong_count(&ticket), 1);
         for _ in 0..2 {
-            deal(&dealer, ticket.clone()).await;
+            deal(&dealer, ticket.clone(), &[]).await;
         }
         assert_eq!(waiting(&mut dealer.arrivals(1)).len(), 2);
     }

@@ -172,7 +172,7 @@ impl Acceptor {
             }
             return;
         };
-        self.dealer.deal(accepted, Admission { slot, console });
+        self.dealer.deal(accepted, Admission { slot, console }, &self.api.store.peer_connections());
     }
 }
 

@@ -140,7 +140,7 @@ async fn listen(
         let limit = service.store.config().connections_max;
         if service.clients.count() < limit {
             let registration = Registration::new(service, metrics.clone(), accepted.address, port);
-            dealer.deal(accepted, registration);
+            dealer.deal(accepted, registration, &service.store.peer_connections());
             continue;
         }
         service.store.metrics().connection_rejected();

@@ -154,6 +154,10 @@ impl GatewayHost for FakeSession {
         Vec::new()
     }
 
+    fn peer_connections(&self) -> Vec<usize> {
+        Vec::new()
+    }
+
     fn cluster_version(&self) -> Version {
         Version::NEWEST
     }

@@ -38,6 +38,8 @@ pub trait GatewayHost {
     fn standing(&self) -> NodeHealth;
     /// The other members that are not dead, nor behind a partial cut.
     fn reachable_members(&self) -> Vec<NodeId>;
+    /// The number of data connections to peers that each thread serves. May be empty.
+    fn peer_connections(&self) -> Vec<usize>;
     /// The protocol version that every member is known to support.
     fn cluster_version(&self) -> Version;
     /// The monotonic clock of deadlines.

@@ -8,6 +8,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 impl Store {
+    /// The number of data connections to peers that each thread serves. May be empty.
+    pub(crate) fn peer_connections(&self) -> Vec<usize> {
+        self.0.exchange.node.peer_connections()
+    }
+
     /// How well this node can serve its clients. Too slow for every command.
     pub(crate) fn standing(&self) -> NodeHealth {
         self.0.exchange.node.standing()

@@ -72,7 +72,9 @@ fn begin_handshake(
     runtime.spawn(async move {
         let admitted = admit(&shared, connecting, address, bulk);
         match tokio::time::timeout(shared.handshake_timeouts.accept(), admitted).await {
-            Ok(Ok((connection, Purpose::Session | Purpose::Data))) => assignment.keep_while_open(connection),
+            Ok(Ok((connection, purpose @ (Purpose::Session | Purpose::Data)))) => {
+                assignment.keep_while_open(connection, purpose);
+            }
             // These are no load on a worker.
             Ok(Ok((_, Purpose::Control | Purpose::Bulk | Purpose::Backlog))) => {}
             Ok(Err(why)) => report_rejection(&shared, address, why),

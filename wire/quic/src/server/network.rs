@@ -16,6 +16,7 @@ use crate::server::workers::Workers;
 use crate::tls::credentials::Credentials;
 use anser_model::NodeId;
 use anser_proto::Envelope;
+use anser_proto::hello::Purpose;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,6 +103,11 @@ impl NetworkHandle {
     /// [`anser_proto::Body::Refused`] through [`InboundSink::deliver`], from [`crate::InboundOrigin::Own`].
     pub fn send(&self, batch: Vec<Envelope>) {
         self.0.send(batch);
+    }
+
+    /// The number of data connections to peers that each worker serves. Empty without workers.
+    pub fn peer_connections(&self) -> Vec<usize> {
+        self.0.endpoint_for(Purpose::Data).workers.peer_connections()
     }
 
     /// Sets a peer's address. The peer is not dialled until there is a message for it.

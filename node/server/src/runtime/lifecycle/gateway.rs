@@ -277,6 +277,11 @@ impl store::GatewayHost for Session {
         facts.peers.keys().copied().filter(|node| facts.is_reachable(node)).collect()
     }
 
+    fn peer_connections(&self) -> Vec<usize> {
+        let Some(network) = self.switchboard.peers().network() else { return Vec::new() };
+        network.peer_connections()
+    }
+
     fn cluster_version(&self) -> Version {
         self.switchboard.peers().cluster().protocol_version()
     }

@@ -47,7 +47,7 @@ fn spawn_dial(
     assignment.runtime().spawn(async move {
         dial.await;
         if let Some(active) = link.active().filter(|active| active.dialled_by == me) {
-            assignment.keep_while_open(active.connection);
+            assignment.keep_while_open(active.connection, Purpose::Data);
         }
     })
 }
