@@ -51,7 +51,7 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::access::Sender;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Role};
+use anser_proto::{Body, Envelope, Role};
 pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
 use catalogue::KeyspaceCache;
 use exchange::Exchange;
@@ -125,9 +125,16 @@ impl Store {
         self.0.thread
     }
 
-    /// Sends this thread's queued requests now, so that they precede the later ones of any thread.
-    pub(crate) fn send_queued_requests(&self) {
-        self.0.exchange.send();
+    /// Moves this thread's unsent commands on a key to `taken`, for a later [`Store::send_taken`].
+    pub(crate) fn take_unsent(&self, key: &Key, taken: &mut Vec<Envelope>) {
+        self.0.exchange.take_unsent(key, taken);
+    }
+
+    /// Sends requests of any threads as one batch. Each reply returns to the thread of its request.
+    pub(crate) fn send_taken(&self, taken: Vec<Envelope>) {
+        if !taken.is_empty() {
+            self.0.exchange.node.deliver(taken);
+        }
     }
 
     /// Whether this thread runs the listeners, and the tasks that a node has only once.

@@ -5,7 +5,8 @@
 //! All threads share the queues. A watch runs on the thread of the client that has created its queue.
 //!
 //! One thread runs its clients in the order of their turns. A client of another thread could overtake them,
-//! so it gets its turn once they have sent their pops. It does not wait for their replies.
+//! so it gets its turn once they have started their pops. The last client sends all those pops as one batch,
+//! since the coordinator may reorder separate requests.
 //!
 //! Invariant: apart from that wait, no client of a queue is idle while a counted element is unoffered.
 //! Deliberately absent: fairness between nodes, which would need state at the key's replicas.
@@ -16,6 +17,7 @@ use crate::lock::lock;
 use crate::store::{Keyspace, Scope, Store, StoreError, WatchLoop};
 use anser_model::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
+use anser_proto::Envelope;
 use anser_proto::watch::{WatchSelection, Watcher};
 use foldhash::HashMap;
 use std::collections::BTreeSet;
@@ -36,6 +38,8 @@ const BYTES_MAX: usize = 128 << 20;
 const QUEUE_BYTES: usize = 2048;
 /// The memory of a client's place in one queue.
 const PLACE_BYTES: usize = 64;
+/// This many collected pops are sent without waiting for the clients of another thread.
+const COLLECTED_MAX: usize = 64;
 
 /// The queues of a node.
 #[derive(Default)]
@@ -65,10 +69,12 @@ struct Queue {
     /// The read that counts the elements.
     probe: Command,
     clients: BTreeSet<Arrival>,
-    /// The clients that have a turn, and have not sent its pop yet.
+    /// The clients that have a turn, and have not started its pop yet.
     starting: BTreeSet<Arrival>,
     /// The thread of all those clients.
     starting_thread: usize,
+    /// The requests of earlier turns, which wait for those clients.
+    collected: Vec<Envelope>,
     /// The elements of the last count for which no turn was given.
     unoffered: u64,
     /// When a client last left.
@@ -96,6 +102,7 @@ enum State {
 /// A client's places in the queues of its keys, until it is dropped.
 pub(crate) struct Places {
     blocked: Arc<Blocked>,
+    store: Store,
     arrival: Arrival,
     woken: Arc<Notify>,
     queues: Vec<QueueId>,
@@ -154,7 +161,7 @@ impl Blocked {
         for (id, key) in unwatched {
             tokio::task::spawn_local(Arc::clone(self).watch(id, key, probe.clone(), scope.clone()));
         }
-        Ok(Places { blocked: Arc::clone(self), arrival, woken, queues })
+        Ok(Places { blocked: Arc::clone(self), store: scope.store, arrival, woken, queues })
     }
 
     async fn watch(self: Arc<Self>, id: QueueId, key: Key, probe: Command, mut scope: Scope) {
@@ -218,6 +225,7 @@ impl QueueTable {
             clients: BTreeSet::new(),
             starting: BTreeSet::new(),
             starting_thread: 0,
+            collected: Vec::new(),
             unoffered: 0,
             used_at: Instant::now(),
             failing_since: None,
@@ -301,14 +309,25 @@ impl QueueTable {
         }
     }
 
-    /// Stops holding back the clients of other threads for this one.
-    fn end_start(&mut self, queues: &[QueueId], arrival: Arrival) {
-        for id in queues {
-            let starting = &mut self.queue(*id).starting;
-            if starting.remove(&arrival) && starting.is_empty() {
-                self.give_turns(*id);
+    /// Stops holding back the clients of other threads for this one. Returns the requests to send now.
+    fn end_start(&mut self, places: &Places) -> Vec<Envelope> {
+        let mut requests = Vec::new();
+        for id in &places.queues {
+            let queue = self.queue(*id);
+            if !queue.starting.remove(&places.arrival) {
+                continue;
+            }
+            places.store.take_unsent(&queue.key, &mut queue.collected);
+            if !queue.starting.is_empty() {
+                continue;
+            }
+            self.give_turns(*id);
+            let queue = self.queue(*id);
+            if queue.starting.is_empty() || queue.collected.len() >= COLLECTED_MAX {
+                requests.extend(std::mem::take(&mut queue.collected));
             }
         }
+        requests
     }
 
     /// Offers an element of a key again. `queues` are those of the client that had the turn.
@@ -346,15 +365,9 @@ impl Places {
     }
 
     /// Lets the clients of other threads follow. Must be called after the first poll of each turn's pop.
-    pub(crate) fn note_pop_started(&self, store: &Store) {
-        let mut table = lock(&self.blocked.0);
-        let is_last = self.queues.iter().any(|id| table.queue(*id).starting.iter().eq([&self.arrival]));
-        drop(table);
-        // The pops of one thread still form one batch.
-        if is_last {
-            store.send_queued_requests();
-        }
-        lock(&self.blocked.0).end_start(&self.queues, self.arrival);
+    pub(crate) fn note_pop_started(&self) {
+        let requests = lock(&self.blocked.0).end_start(self);
+        self.store.send_taken(requests);
     }
 
     fn end_previous_turn(&self) {
@@ -385,71 +398,11 @@ impl Drop for Places {
         if let Some(Client { state: State::Turn(unused), .. }) = table.clients.remove(&self.arrival) {
             table.pass_on(&self.queues, &unused);
         }
-        table.end_start(&self.queues, self.arrival);
+        let requests = table.end_start(self);
+        drop(table);
+        self.store.send_taken(requests);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::store::fake;
-    use anser_model::operation::ListCommand;
-    use futures_util::FutureExt;
-
-    #[test]
-    fn turn_waits_until_the_earlier_clients_of_another_thread_have_started_or_left() {
-        fake::run(
-            |_| None,
-            async |store, caller, fake| {
-                let blocked = Arc::<Blocked>::default();
-                let keys = [Key::new("jobs").unwrap()];
-                let other = fake.second_store();
-                let [first, second, third, fourth] = [store, store, &other, store].map(|store| {
-                    let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
-                    blocked.join(scope, &keys, &Command::List(ListCommand::Length)).unwrap()
-                });
-                let has_turn = |places: &Places| !lock(&blocked.0).client(places.arrival).is_idle();
-                lock(&blocked.0).record_count(first.queues[0], 4);
-                assert!(has_turn(&second));
-                first.note_pop_started(store);
-                assert!(!has_turn(&third));
-                second.note_pop_started(store);
-                assert!(has_turn(&third));
-                assert!(!has_turn(&fourth));
-                drop(third);
-                assert!(has_turn(&fourth));
-            },
-        );
-    }
-
-    #[test]
-    fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
-        fake::run(
-            |_| None,
-            async |store, caller, _| {
-                let blocked = Arc::<Blocked>::default();
-                let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
-                let keys = [Key::new("jobs").unwrap()];
-                let join =
-                    || blocked.join(scope.clone(), &keys, &Command::List(ListCommand::Length)).unwrap();
-                let leaving = join();
-                let second = join();
-                let third = join();
-                assert_eq!(lock(&blocked.0).queues.len(), 1);
-                // Only the last client has begun to wait.
-                let mut third_turn = std::pin::pin!(third.turn());
-                assert!(third_turn.as_mut().now_or_never().is_none());
-                std::thread::scope(|threads| {
-                    threads.spawn(|| {
-                        lock(&blocked.0).record_count(leaving.queues[0], 1);
-                        drop(leaving);
-                    });
-                });
-                assert!(third_turn.as_mut().now_or_never().is_none());
-                assert_eq!(second.turn().now_or_never(), Some(Ok(keys[0].clone())));
-                second.pass_on(&keys[0]);
-                assert_eq!(third_turn.now_or_never(), Some(Ok(keys[0].clone())));
-            },
-        );
-    }
-}
+mod tests;

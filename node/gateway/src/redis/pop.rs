@@ -148,7 +148,7 @@ async fn take_within(
         };
         // Blocking is not a delay: the client has asked for it.
         let popping = outwait(session, &key, Instant::now(), &attempt);
-        let (popped, ()) = tokio::join!(biased; popping, async { places.note_pop_started(session.store()) });
+        let (popped, ()) = tokio::join!(biased; popping, async { places.note_pop_started() });
         if let Some(frame) = popped.inspect_err(|_| places.pass_on(&key))? {
             if frame.is_error() {
                 places.pass_on(&key);

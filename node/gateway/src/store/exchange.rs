@@ -7,7 +7,8 @@
 //! call; one periodic sweep finds the lost ones.
 
 use super::mailbox::{GatewayHost, Mailbox, Mailboxes};
-use anser_model::{NodeId, RingVersion};
+use anser_model::{Key, NodeId, RingVersion};
+use anser_proto::client::ClientRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use foldhash::HashMap;
 use std::cell::{Cell, RefCell};
@@ -158,7 +159,15 @@ impl Exchange {
         }
     }
 
-    pub(super) fn send(&self) {
+    pub(super) fn take_unsent(&self, key: &Key, taken: &mut Vec<Envelope>) {
+        let is_for_key = |request: &mut Envelope| match &request.body {
+            Body::Client(ClientRequest::Execute(execute)) => execute.key == *key,
+            _ => false,
+        };
+        taken.extend(self.unsent.borrow_mut().extract_if(.., is_for_key));
+    }
+
+    fn send(&self) {
         let count = self.unsent.borrow().len();
         if count > 0 {
             self.node.deliver(self.unsent.replace(Vec::with_capacity(count)));

@@ -1,0 +1,87 @@
+//! The order of turns and pops across threads.
+
+use super::*;
+use crate::store::fake;
+use anser_model::operation::ListCommand;
+use futures_util::FutureExt;
+
+#[test]
+fn turn_waits_until_the_earlier_clients_of_another_thread_have_started_or_left() {
+    fake::run(
+        |_| None,
+        async |store, caller, fake| {
+            let blocked = Arc::<Blocked>::default();
+            let keys = [Key::new("jobs").unwrap()];
+            let other = fake.second_store();
+            let [first, second, third, fourth] = [store, store, &other, store].map(|store| {
+                let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+                blocked.join(scope, &keys, &Command::List(ListCommand::Length)).unwrap()
+            });
+            let has_turn = |places: &Places| !lock(&blocked.0).client(places.arrival).is_idle();
+            lock(&blocked.0).record_count(first.queues[0], 4);
+            assert!(has_turn(&second));
+            first.note_pop_started();
+            assert!(!has_turn(&third));
+            second.note_pop_started();
+            assert!(has_turn(&third));
+            assert!(!has_turn(&fourth));
+            drop(third);
+            assert!(has_turn(&fourth));
+        },
+    );
+}
+
+#[test]
+fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
+    fake::run(
+        |_| None,
+        async |store, caller, _| {
+            let blocked = Arc::<Blocked>::default();
+            let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+            let keys = [Key::new("jobs").unwrap()];
+            let join = || blocked.join(scope.clone(), &keys, &Command::List(ListCommand::Length)).unwrap();
+            let leaving = join();
+            let second = join();
+            let third = join();
+            assert_eq!(lock(&blocked.0).queues.len(), 1);
+            // Only the last client has begun to wait.
+            let mut third_turn = std::pin::pin!(third.turn());
+            assert!(third_turn.as_mut().now_or_never().is_none());
+            let queue = leaving.queues[0];
+            std::thread::scope(|threads| {
+                threads.spawn(|| lock(&blocked.0).record_count(queue, 1));
+            });
+            drop(leaving);
+            assert!(third_turn.as_mut().now_or_never().is_none());
+            assert_eq!(second.turn().now_or_never(), Some(Ok(keys[0].clone())));
+            second.pass_on(&keys[0]);
+            assert_eq!(third_turn.now_or_never(), Some(Ok(keys[0].clone())));
+        },
+    );
+}
+
+#[test]
+fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
+    fake::run(
+        |_| None,
+        async |store, caller, fake| {
+            let blocked = Arc::<Blocked>::default();
+            let keys = [Key::new("jobs").unwrap()];
+            let keyspace = store.keyspace(0).unwrap();
+            let probe = Command::List(ListCommand::Length);
+            let other = fake.second_store();
+            let [first, second, leaving] = [store, &other, store]
+                .map(|store| blocked.join(Scope::new(store, caller, &keyspace), &keys, &probe).unwrap());
+            lock(&blocked.0).record_count(first.queues[0], 3);
+            for places in [&first, &second] {
+                // Any request for the key stands for the pop.
+                let scope = Scope::new(&places.store, caller, &keyspace);
+                assert!(count(&scope, &keys[0], &probe).now_or_never().is_none());
+                places.note_pop_started();
+            }
+            assert!(fake.batches.borrow().is_empty());
+            drop(leaving);
+            assert_eq!(fake.batches.borrow().iter().map(Vec::len).collect::<Vec<_>>(), [2]);
+        },
+    );
+}
