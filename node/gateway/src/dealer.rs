@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-/// The CPU time of a small request on the connections to peers, in percent of that on its client's connection.
+/// A small request's CPU time on the connections to peers, in percent of that on its client's connection.
 const PEER_COST_PERCENT: usize = 50;
 
 /// The queues from a listener to all threads.
