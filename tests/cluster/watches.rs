@@ -180,12 +180,12 @@ fn blocked_clients_share_one_watch_and_are_served_in_order() {
     let gateways = Gateways::start();
     let node = &gateways.cluster.nodes[0];
     let requests = |op| node.metric("anser_requests_total", &[("op", op)]);
-    let block = |_| {
-        let pops = || requests("put") + requests("delete");
-        let before = pops();
+    let mut observer = gateways.connect(0, LINEARIZABLE);
+    let block = |earlier: usize| {
         let mut client = gateways.connect(0, LINEARIZABLE);
         client.send(&["BLPOP urgent jobs 0"]);
-        wait_for("the client has found both keys empty", SOON, || pops() >= before + 2.0);
+        let line = format!("blocked_clients:{}\r", earlier + 1);
+        wait_for("the client is blocked", SOON, || observer.run("INFO").to_string().contains(&line));
         client
     };
     let mut clients: Vec<Connection> = (0..CLIENTS).map(block).collect();

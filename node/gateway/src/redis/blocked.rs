@@ -62,7 +62,7 @@ struct QueueId(u64);
 
 /// Identifies a client, and orders it among the others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Arrival(u64);
+pub(crate) struct Arrival(u64);
 
 struct Queue {
     key: Key,
@@ -114,9 +114,31 @@ impl Blocked {
         lock(&self.0).clients.len()
     }
 
-    /// Queues a client for each of its keys, which it has just found empty.
+    /// Ranks a command before its first request. The replies to those reach the threads in any order.
+    pub(crate) fn arrive(&self) -> Arrival {
+        let mut table = lock(&self.0);
+        table.arrivals += 1;
+        Arrival(table.arrivals)
+    }
+
+    /// Whether at least `count` clients that came before `arrival` wait for a key.
+    pub(crate) fn has_earlier(
+        &self,
+        arrival: Arrival,
+        keyspace: KeyspaceId,
+        key: &Key,
+        probe: &Command,
+        count: usize,
+    ) -> bool {
+        let table = lock(&self.0);
+        let queue = table.find(keyspace, key, probe).and_then(|id| table.queues.get(&id));
+        queue.map_or(0, |queue| queue.clients.range(..arrival).take(count).count()) == count
+    }
+
+    /// Queues a client for each of its keys, in which it has just found nothing to take.
     pub(crate) fn join(
         self: &Arc<Self>,
+        arrival: Arrival,
         scope: Scope,
         keys: &[Key],
         probe: &Command,
@@ -131,8 +153,6 @@ impl Blocked {
             ));
         }
         table.bytes += keys.len() * PLACE_BYTES;
-        table.arrivals += 1;
-        let arrival = Arrival(table.arrivals);
         let woken = Arc::new(Notify::new());
         let client = Client {
             caller: scope.caller.clone(),
@@ -379,7 +399,7 @@ impl Places {
         }
     }
 
-    /// Gives the turn for a key to the next client, after a pop that failed.
+    /// Gives the turn for a key to the next client, after a pop that failed or took from another key.
     pub(crate) fn pass_on(&self, key: &Key) {
         lock(&self.blocked.0).pass_on(&self.queues, key);
     }

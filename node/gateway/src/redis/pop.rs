@@ -1,13 +1,14 @@
 //! Pops from several keys, blocking pops, and the commands that move data between keys.
 //!
 //! Invariants: a timeout or a closed input never ends an attempt of a pop that has been sent. A blocking
-//! command answers nil only after it has seen each of its keys empty.
+//! command answers nil only after it has seen each of its keys empty, or with no more elements than the
+//! node has earlier clients waiting for it (I-267).
 
-use crate::redis::blocked::OUTAGE_MAX;
+use crate::redis::blocked::{Arrival, OUTAGE_MAX};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
-use anser_model::operation::{Command, ListCommand};
+use anser_model::operation::{Command, ListCommand, Reply};
 use anser_model::{Key, backoff};
 use anser_resp::{Blocking, Compound, Frame, Pop};
 use std::time::Duration;
@@ -128,13 +129,20 @@ async fn take_within(
     attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
     let started = Instant::now();
+    let rank = session.service.blocked.arrive();
+    let attempt_unless_owed = async |key: &Key, timing: Timing<'_>| {
+        if is_owed_to_others(session, rank, key, sources.probe, timing.start_by).await? {
+            return Ok(None);
+        }
+        attempt(key, timing).await
+    };
     for key in sources.keys {
-        if let Some(frame) = outwait(session, key, arrival, &attempt).await? {
+        if let Some(frame) = outwait(session, key, arrival, &attempt_unless_owed).await? {
             return Ok(Some(frame));
         }
     }
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
-    let places = session.service.blocked.join(scope, sources.keys, sources.probe)?;
+    let places = session.service.blocked.join(rank, scope, sources.keys, sources.probe)?;
     while let Some(remaining) = limit.checked_sub(started.elapsed()) {
         let key = tokio::select! {
             biased;
@@ -147,7 +155,18 @@ async fn take_within(
             () = sleep(remaining) => break,
         };
         // Blocking is not a delay: the client has asked for it.
-        let popping = outwait(session, &key, Instant::now(), &attempt);
+        let popping = async {
+            // The watch of a preferred key may be slower, although its element came first.
+            for preferred in sources.keys.iter().take_while(|other| **other != key) {
+                let popped = outwait(session, preferred, Instant::now(), &attempt_unless_owed).await?;
+                // As in Redis, a key that gets another type does not end the wait.
+                if popped.as_ref().is_some_and(|frame| !frame.is_error()) {
+                    places.pass_on(&key);
+                    return Ok(popped);
+                }
+            }
+            outwait(session, &key, Instant::now(), &attempt).await
+        };
         let (popped, ()) = tokio::join!(biased; popping, async { places.note_pop_started() });
         if let Some(frame) = popped.inspect_err(|_| places.pass_on(&key))? {
             if frame.is_error() {
@@ -159,6 +178,27 @@ async fn take_within(
     // The commands behind it have not been delayed either.
     session.waits.restart();
     Ok(None)
+}
+
+/// Whether earlier clients wait for all elements of a key. Any surplus is free, or every pop of a long list
+/// would have to pass through the queue.
+async fn is_owed_to_others(
+    session: &Session,
+    rank: Arrival,
+    key: &Key,
+    probe: &Command,
+    start_by: Instant,
+) -> Result<bool, StoreError> {
+    let keyspace = session.keyspace()?.id;
+    let are_waiting = |clients| session.service.blocked.has_earlier(rank, keyspace, key, probe, clients);
+    if !are_waiting(1) {
+        return Ok(false);
+    }
+    Ok(match session.execute_one(key, probe.clone(), start_by).await? {
+        Reply::Integer(elements) => usize::try_from(elements).is_ok_and(are_waiting),
+        // The attempt reports the error.
+        _ => false,
+    })
 }
 
 /// Repeats an attempt that was due at `due` while it fails temporarily, for [`OUTAGE_MAX`] or until the input

@@ -15,7 +15,7 @@ fn turn_waits_until_the_earlier_clients_of_another_thread_have_started_or_left()
             let other = fake.second_store();
             let [first, second, third, fourth] = [store, store, &other, store].map(|store| {
                 let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
-                blocked.join(scope, &keys, &Command::List(ListCommand::Length)).unwrap()
+                blocked.join(blocked.arrive(), scope, &keys, &Command::List(ListCommand::Length)).unwrap()
             });
             let has_turn = |places: &Places| !lock(&blocked.0).client(places.arrival).is_idle();
             lock(&blocked.0).record_count(first.queues[0], 4);
@@ -39,7 +39,11 @@ fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
             let blocked = Arc::<Blocked>::default();
             let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
             let keys = [Key::new("jobs").unwrap()];
-            let join = || blocked.join(scope.clone(), &keys, &Command::List(ListCommand::Length)).unwrap();
+            let join = || {
+                blocked
+                    .join(blocked.arrive(), scope.clone(), &keys, &Command::List(ListCommand::Length))
+                    .unwrap()
+            };
             let leaving = join();
             let second = join();
             let third = join();
@@ -70,8 +74,9 @@ fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
             let keyspace = store.keyspace(0).unwrap();
             let probe = Command::List(ListCommand::Length);
             let other = fake.second_store();
-            let [first, second, leaving] = [store, &other, store]
-                .map(|store| blocked.join(Scope::new(store, caller, &keyspace), &keys, &probe).unwrap());
+            let [first, second, leaving] = [store, &other, store].map(|store| {
+                blocked.join(blocked.arrive(), Scope::new(store, caller, &keyspace), &keys, &probe).unwrap()
+            });
             lock(&blocked.0).record_count(first.queues[0], 3);
             for places in [&first, &second] {
                 // Any request for the key stands for the pop.
@@ -82,6 +87,27 @@ fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
             assert!(fake.batches.borrow().is_empty());
             drop(leaving);
             assert_eq!(fake.batches.borrow().iter().map(Vec::len).collect::<Vec<_>>(), [2]);
+        },
+    );
+}
+
+#[test]
+fn client_keeps_its_rank_although_a_later_one_joins_first() {
+    fake::run(
+        |_| None,
+        async |store, caller, _| {
+            let blocked = Arc::<Blocked>::default();
+            let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+            let keys = [Key::new("jobs").unwrap()];
+            let join = |arrival| {
+                blocked.join(arrival, scope.clone(), &keys, &Command::List(ListCommand::Length)).unwrap()
+            };
+            let earlier = blocked.arrive();
+            let second = join(blocked.arrive());
+            let first = join(earlier);
+            lock(&blocked.0).record_count(first.queues[0], 1);
+            assert!(second.turn().now_or_never().is_none());
+            assert!(first.turn().now_or_never().is_some());
         },
     );
 }

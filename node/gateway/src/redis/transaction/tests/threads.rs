@@ -41,18 +41,56 @@ fn run(test: impl AsyncFnOnce([Client<'_>; 4], &Blocked)) {
     });
 }
 
+/// Sends a command, and waits until it has blocked.
+pub(super) async fn block(client: &mut Client<'_>, line: &str, blocked: &Blocked) {
+    let earlier = blocked.clients();
+    client.stream.write_all(format!("{line}\r\n").as_bytes()).await.unwrap();
+    while blocked.clients() == earlier {
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn popped(key: &'static str, item: &'static str) -> Frame {
+    Frame::Array(vec![Frame::bulk(key), Frame::bulk(item)])
+}
+
+#[test]
+fn newcomer_takes_only_what_the_waiting_clients_leave() {
+    run(async |[mut newcomer, mut waiting, ..], blocked| {
+        block(&mut waiting, "BLPOP jobs 0", blocked).await;
+        newcomer.run("RPUSH jobs a").await;
+        assert_eq!(newcomer.run("BLPOP jobs 1").await, Frame::Null);
+        assert_eq!(waiting.read().await, popped("jobs", "a"));
+        block(&mut waiting, "BLPOP jobs 0", blocked).await;
+        newcomer.run("RPUSH jobs b b").await;
+        assert_eq!(newcomer.run("BLPOP jobs 0.001").await, popped("jobs", "b"));
+        assert_eq!(waiting.read().await, popped("jobs", "b"));
+    });
+}
+
+#[test]
+fn woken_pop_prefers_its_first_key() {
+    run(async |[mut producer, mut first, mut second, _], blocked| {
+        // The watches poll here. That of `bulk` starts first, and so is the first to read again.
+        producer.run("BLPOP bulk 0.03").await;
+        block(&mut first, "BLPOP urgent bulk 0", blocked).await;
+        block(&mut second, "BLPOP bulk 0", blocked).await;
+        producer.run("RPUSH urgent u").await;
+        producer.run("RPUSH bulk b").await;
+        assert_eq!(first.read().await, popped("urgent", "u"));
+        assert_eq!(second.read().await, popped("bulk", "b"));
+    });
+}
+
 #[test]
 fn blocked_clients_of_all_threads_are_served_in_order_of_arrival() {
     run(async |[mut producer, mut workers @ ..], blocked| {
-        for (earlier, worker) in workers.iter_mut().enumerate() {
-            worker.stream.write_all(b"BLPOP jobs 0\r\n").await.unwrap();
-            while blocked.clients() == earlier {
-                sleep(Duration::from_millis(1)).await;
-            }
+        for worker in &mut workers {
+            block(worker, "BLPOP jobs 0", blocked).await;
         }
         for (worker, job) in workers.iter_mut().zip(["a", "b", "c"]) {
             producer.run(&format!("RPUSH jobs {job}")).await;
-            assert_eq!(worker.read().await, Frame::Array(vec![Frame::bulk("jobs"), Frame::bulk(job)]));
+            assert_eq!(worker.read().await, popped("jobs", job));
         }
         assert_eq!(blocked.clients(), 0);
     });
