@@ -19,6 +19,7 @@ mod kind;
 mod paged;
 mod position;
 mod score;
+mod stream;
 mod value;
 mod value_codec;
 
@@ -28,10 +29,11 @@ pub use collection::{
     READ_BYTES_MAX,
 };
 pub use command::{
-    Age, BitField, BitRange, Bookmark, Bound, Claim, Comparison, End, FieldAction, KeyCommand,
-    LEASE_MS_FIRST, LEASE_MS_MAX, ListCommand, MapCommand, MemberRange, Overflow, PageCommand, Piece,
-    PieceCommand, Presence, SetCommand, SortedSetCommand, StringCommand, Summary, TransactionCommand,
-    TransactionId,
+    Age, BitField, BitRange, Bookmark, Bound, Claim, ClaimOptions, Claimant, Comparison, DELIVERY_BYTES_MAX,
+    DeliveryTime, End, FieldAction, GroupCommand, KeyCommand, LEASE_MS_FIRST, LEASE_MS_MAX, ListCommand,
+    MapCommand, MemberRange, NewStreamId, Overflow, PageCommand, Piece, PieceCommand, Presence,
+    STREAM_STEP_BYTES_MAX, SetCommand, SortedSetCommand, StreamCommand, StreamTrim, StringCommand, Summary,
+    TransactionCommand, TransactionId, TrimThreshold,
 };
 pub use content::DecodedImage;
 pub use edit::{Edit, Edits};
@@ -42,6 +44,10 @@ pub use image::{Image, ImageDigest};
 pub use kind::Kind;
 pub use paged::{PAGED_BYTES_MAX, Paged};
 pub use score::Score;
+pub use stream::{
+    ConsumerInfo, ConsumerTimes, GroupInfo, GroupPosition, PendingEntry, STREAM_NAME_BYTES_MAX, StreamEntry,
+    StreamHeader, StreamId, StreamInfo, StreamRecord, StreamRejection, StreamReply,
+};
 pub use value::Value;
 pub(crate) use value_codec::{put_value, read_value};
 
@@ -186,6 +192,14 @@ pub enum Command {
     Piece(PieceCommand),
     /// A step in the maintenance of a paged collection. Only nodes send it.
     Page(Box<PageCommand>),
+    /// A command on a stream, in a linearizable keyspace.
+    Stream {
+        /// The command.
+        command: Box<StreamCommand>,
+        /// The Unix time in milliseconds that replaces the proposer's clock, so that a command that was
+        /// evaluated elsewhere makes the same choices again. It does not affect the key's expiry.
+        at_ms: Option<u64>,
+    },
 }
 
 /// The result of a command.
@@ -266,6 +280,14 @@ pub enum Reply {
     Image(Box<Image>),
     /// Pages of a collection. They are shared in memory, and never encoded.
     Pages(#[serde(skip)] PageMap),
+    /// A result that only streams have.
+    Stream(Box<StreamReply>),
+}
+
+impl From<StreamReply> for Reply {
+    fn from(reply: StreamReply) -> Reply {
+        Reply::Stream(Box::new(reply))
+    }
 }
 
 impl Reply {
@@ -279,6 +301,7 @@ impl Reply {
             Reply::Pairs(pairs) => 2 * pairs.len(),
             Reply::Scored(members) => 2 * members.len(),
             Reply::Scanned { elements, .. } => 2 * elements.len(),
+            Reply::Stream(reply) => reply.size().items,
             _ => 0,
         };
         REPLY_MEMORY_BYTES + items * ITEM_MEMORY_BYTES + self.payload_bytes()
@@ -293,6 +316,7 @@ impl Reply {
             Reply::Scanned { elements, .. } => elements.payload_bytes(),
             Reply::Piece(piece) => piece.elements.payload_bytes(),
             Reply::Image(image) => image.bytes(),
+            Reply::Stream(reply) => reply.size().bytes,
             Reply::Integers(numbers) => numbers.len() * ELEMENT_OVERHEAD_BYTES,
             Reply::OptionalScores(scores) => scores.len() * ELEMENT_OVERHEAD_BYTES,
             Reply::Items(items) => items_bytes(items),
@@ -385,12 +409,16 @@ pub enum Rejection {
     /// The collection would grow past [`PAGED_BYTES_MAX`].
     #[error("the collection would exceed {} GiB; split it over several keys", PAGED_BYTES_MAX >> 30)]
     PagedTooLarge,
+    /// A reason that only streams have.
+    #[error(transparent)]
+    Stream(#[from] StreamRejection),
 }
 
 impl Rejection {
     /// Whether a correct command exceeds a limit of the store. Otherwise it does not suit the key's value.
     pub fn is_limit(self) -> bool {
         match self {
+            Rejection::Stream(why) => why == StreamRejection::NameTooLong,
             Rejection::CollectionTooLarge
             | Rejection::ValueTooLarge { .. }
             | Rejection::ReplyTooLarge

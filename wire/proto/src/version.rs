@@ -64,6 +64,8 @@ pub enum Capability {
     SentinelPort,
     /// [`ReplicaRequest::MintRemote`](crate::replicate::ReplicaRequest::MintRemote).
     RemoteMint,
+    /// [Streams](anser_model::operation::StreamCommand): their type, commands, replies and stored form.
+    Streams,
 }
 
 impl Capability {
@@ -77,6 +79,7 @@ impl Capability {
             | Capability::Operations
             | Capability::SiteReturn
             | Capability::RemoteMint
+            | Capability::Streams
             | Capability::SentinelPort => Version::SIX,
         }
     }

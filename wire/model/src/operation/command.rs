@@ -8,6 +8,7 @@ mod page;
 mod piece;
 mod set;
 mod sorted_set;
+mod stream;
 mod string;
 mod transaction;
 
@@ -19,10 +20,14 @@ pub use page::PageCommand;
 pub use piece::{Bookmark, Piece, PieceCommand, Summary};
 pub use set::SetCommand;
 pub use sorted_set::{Bound, MemberRange, SortedSetCommand};
+pub use stream::{
+    ClaimOptions, Claimant, DELIVERY_BYTES_MAX, DeliveryTime, GroupCommand, NewStreamId,
+    STREAM_STEP_BYTES_MAX, StreamCommand, StreamTrim, TrimThreshold,
+};
 pub use string::{BitRange, StringCommand};
 pub use transaction::{Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TransactionCommand, TransactionId};
 
-use super::{Command, Condition, ELEMENT_OVERHEAD_BYTES};
+use super::{Command, Condition, ELEMENT_OVERHEAD_BYTES, Kind};
 use alloc::boxed::Box;
 use bytes::Bytes;
 
@@ -47,6 +52,12 @@ impl From<PageCommand> for Command {
     }
 }
 
+impl From<StreamCommand> for Command {
+    fn from(command: StreamCommand) -> Command {
+        Command::Stream { command: Box::new(command), at_ms: None }
+    }
+}
+
 impl Command {
     /// Whether the command never changes the key.
     pub fn is_read(&self) -> bool {
@@ -61,18 +72,18 @@ impl Command {
 
     /// Whether the command may change single elements of a collection.
     pub fn edits_elements(&self) -> bool {
-        matches!(self, Command::Map(_) | Command::Set(_) | Command::SortedSet(_) | Command::List(_))
-            && !self.is_read()
+        use Command::{List, Map, Set, SortedSet, Stream};
+        matches!(self, Map(_) | Set(_) | SortedSet(_) | List(_) | Stream { .. }) && !self.is_read()
     }
 
-    /// Whether the command removes elements and returns them.
+    /// Whether the command removes elements and returns them, or delivers entries of a stream.
     pub fn is_pop(&self) -> bool {
         matches!(
             self,
             Command::List(ListCommand::Pop { .. })
                 | Command::Set(SetCommand::Pop(_))
                 | Command::SortedSet(SortedSetCommand::Pop { .. })
-        )
+        ) || matches!(self, Command::Stream { command, .. } if command.is_delivery())
     }
 
     /// Whether the command is meaningful only if one node executes all commands of the key, as for a pop.
@@ -87,7 +98,7 @@ impl Command {
             Command::SortedSet(command) => command.is_conditional(),
             Command::List(command) => matches!(command, ListCommand::Pop { .. }),
             Command::Piece(_) => false,
-            Command::Transaction(_) | Command::Page(_) => true,
+            Command::Transaction(_) | Command::Page(_) | Command::Stream { .. } => true,
         }
     }
 
@@ -105,7 +116,21 @@ impl Command {
                 | Command::Piece(
                     PieceCommand::Read(_) | PieceCommand::Image | PieceCommand::Peek | PieceCommand::Load(_)
                 )
-        )
+        ) || self.uses_stream()
+    }
+
+    /// Whether the command names the type of streams, which releases before 0.6.0 cannot decode.
+    pub fn uses_stream(&self) -> bool {
+        match self {
+            Command::Stream { .. } => true,
+            Command::Put { value, .. }
+            | Command::Restore { value, .. }
+            | Command::Key(KeyCommand::Write { value, .. }) => value.kind() == Kind::Stream,
+            Command::Piece(
+                PieceCommand::Scan { kind, .. } | PieceCommand::Read(Some(Bookmark { kind, .. })),
+            ) => *kind == Kind::Stream,
+            _ => false,
+        }
     }
 
     /// Whether the command reads a single replica, and so may not come from a client.
@@ -131,6 +156,7 @@ impl Command {
             Command::Set(command) => command.payload_bytes(),
             Command::SortedSet(command) => command.payload_bytes(),
             Command::List(command) => command.payload_bytes(),
+            Command::Stream { command, .. } => command.payload_bytes(),
             Command::Transaction(command) => command.payload_bytes(),
             Command::Piece(command) => command.payload_bytes(),
             Command::Page(command) => command.payload_bytes(),
@@ -150,6 +176,7 @@ impl Command {
             Command::Set(command) => command.effect(),
             Command::SortedSet(command) => command.effect(),
             Command::List(command) => command.effect(),
+            Command::Stream { command, .. } => command.effect(),
         }
     }
 }

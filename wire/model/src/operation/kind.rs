@@ -15,6 +15,8 @@ pub enum Kind {
     List,
     /// Arbitrary bytes. A counter is a string that holds a decimal number.
     String,
+    /// Entries in the order of their IDs, with consumer groups. Only linearizable keyspaces have streams.
+    Stream,
 }
 
 impl Kind {
@@ -26,12 +28,13 @@ impl Kind {
             Kind::Set => "set",
             Kind::List => "list",
             Kind::String => "string",
+            Kind::Stream => "stream",
         }
     }
 
     /// The inverse of [`Kind::name`].
     pub fn from_name(name: &str) -> Option<Kind> {
-        [Kind::Map, Kind::SortedSet, Kind::Set, Kind::List, Kind::String]
+        [Kind::Map, Kind::SortedSet, Kind::Set, Kind::List, Kind::String, Kind::Stream]
             .into_iter()
             .find(|kind| kind.name() == name)
     }
