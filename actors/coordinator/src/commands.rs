@@ -14,8 +14,9 @@ use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteReply;
 
-/// Most bytes of values in the replies to one request, which must fit a frame.
-const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+/// Most bytes of values in the replies to one request, which must fit a frame. It covers the image of a
+/// collection with two full layers of edits.
+const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 4 * 3;
 
 /// Most [costly](is_costly) requests in a batch. A replica executes a batch in one step, and all its replies
 /// are held until it is replicated.

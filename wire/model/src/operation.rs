@@ -25,8 +25,8 @@ mod value_codec;
 
 pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, apply_over, is_absent_delete};
 pub use collection::{
-    COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX,
-    READ_BYTES_MAX,
+    COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, ELEMENT_NAME_BYTES_MAX, ELEMENT_OVERHEAD_BYTES,
+    MERGED_BYTES_MAX, READ_BYTES_MAX,
 };
 pub use command::{
     Age, BitField, BitRange, Bookmark, Bound, Claim, ClaimOptions, Claimant, Comparison, DELIVERY_BYTES_MAX,
@@ -398,12 +398,14 @@ pub enum Rejection {
     /// The reply would exceed [`REPLY_BYTES_MAX`], or earlier ones exceed [`REQUEST_REPLY_BYTES_MAX`].
     #[error("the reply would be too large; request fewer elements")]
     ReplyTooLarge,
-    /// The command, or its request or transaction, exceeds [`COMMAND_BYTES_MAX`] or [`READ_BYTES_MAX`].
+    /// The command, or its request or transaction, handles too much of a collection, or too large an element.
     #[error(
-        "at most {} MiB of a collection can be added or copied at once, and at most {} MiB read or removed; \
-         use smaller ranges or batches, a scan of its elements, or `anser export`",
+        "at most {} MiB of a collection can be copied at once, and at most {} MiB added, read or removed \
+         ({} MiB for a field, a member, or changes of a sorted set); use smaller ranges or batches, a scan of \
+         its elements, or `anser export`",
         COMMAND_BYTES_MAX >> 20,
-        READ_BYTES_MAX >> 20
+        READ_BYTES_MAX >> 20,
+        ELEMENT_NAME_BYTES_MAX >> 20
     )]
     TooManyElements,
     /// The collection would grow past [`PAGED_BYTES_MAX`].

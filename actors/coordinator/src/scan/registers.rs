@@ -117,7 +117,7 @@ impl RegisterPage {
 
     /// The content of a decided key; `None` if it needs the pages of a collection.
     fn listed_content(&self, entry: &Entry) -> Option<KeyContent> {
-        if !entry.value.is_paged() {
+        if !entry.value.is_paged() && !entry.value.is_too_large_to_copy() {
             return Some(self.form.of_entry(entry.clone()));
         }
         (entry.value.payload_bytes() > self.paged_bytes_max())

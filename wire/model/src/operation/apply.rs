@@ -24,7 +24,7 @@ use crate::pages::BaseLayers;
 use source::EvaluatedKey;
 use view::PagedView;
 
-/// Largest [reply](Reply::payload_bytes) of a command that can repeat elements of an unpaged collection.
+/// Largest [reply](Reply::payload_bytes) of a command that repeats elements of a smaller, unpaged collection.
 pub const REPLY_BYTES_MAX: usize = MERGED_BYTES_MAX;
 
 type Outcome = Result<(Reply, Edits), Rejection>;
@@ -97,6 +97,9 @@ fn evaluate(command: &Command, source: EvaluatedKey<'_>, environment: &Environme
         Ok((Reply::Written { revision }, key::write(value, environment.expiry_time(expiry), environment)?))
     };
     match command {
+        Command::Get if current.is_some_and(|entry| entry.value.is_too_large_to_copy()) => {
+            Err(Rejection::TooManyElements)
+        }
         Command::Get => unchanged(Reply::Value(source.whole())),
         Command::Put { condition, .. } | Command::Delete { condition } if !holds(*condition, revision) => {
             unchanged(Reply::ConditionFailed { current: revision })

@@ -9,7 +9,8 @@
 //! | set | member | empty |
 //! | list | position | item |
 
-use super::{Kind, Score, position};
+use super::{Kind, Rejection, Score, position};
+use crate::key::VALUE_BYTES_MAX;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -22,11 +23,16 @@ pub const COLLECTION_BYTES_MAX: usize = 1 << 20;
 /// Largest collection that may be written as a whole. Merging concurrent updates can exceed
 /// [`COLLECTION_BYTES_MAX`], and a backup of the result must be restorable.
 pub const MERGED_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX;
-/// Most bytes of elements that a command adds to a paged collection, or copies. It covers any unpaged one.
+/// Most bytes of elements that a command copies from a linearizable keyspace as one value.
 pub const COMMAND_BYTES_MAX: usize = MERGED_BYTES_MAX;
-/// Most bytes of elements that a command reads or removes in a paged collection. Additions have a lower
-/// limit, since a sorted set has up to three edits per added element, and a register must fit a frame.
-pub const READ_BYTES_MAX: usize = 16 << 20;
+/// Most bytes of elements that a command reads in a paged collection, and so the largest element.
+pub const READ_BYTES_MAX: usize = VALUE_BYTES_MAX;
+/// Most bytes of elements that a command changes in a linearizable keyspace. Besides the largest request, it
+/// has room for list positions, and for the earlier elements of a collection that is not paged yet.
+pub(super) const ADDED_BYTES_MAX: usize = VALUE_BYTES_MAX + COLLECTION_BYTES_MAX;
+/// Longest field or member. A new score writes its member three times into one layer of edits, and a request
+/// for the next piece carries two names.
+pub const ELEMENT_NAME_BYTES_MAX: usize = 6 << 20;
 /// The bytes that each element counts towards [`COLLECTION_BYTES_MAX`], besides its name and content.
 pub const ELEMENT_OVERHEAD_BYTES: usize = 12;
 /// More changes than this rebuild the collection in one pass, since each may move half of its elements.
@@ -87,6 +93,24 @@ impl Collection {
             Kind::Set => content.is_empty(),
             Kind::String => false,
         }
+    }
+
+    /// Rejects an element that commands could not read, change, remove and write back (I-278).
+    pub fn check_element(kind: Kind, name: &[u8], content: &[u8]) -> Result<(), Rejection> {
+        // An item that is moved or restored may get a longer position.
+        let name_bytes =
+            if kind == Kind::List { name.len().max(position::STEP_BYTES_MAX) } else { name.len() };
+        let bytes = name_bytes + content.len() + ELEMENT_OVERHEAD_BYTES;
+        if name_bytes > ELEMENT_NAME_BYTES_MAX || bytes > READ_BYTES_MAX {
+            return Err(Rejection::TooManyElements);
+        }
+        Ok(())
+    }
+
+    /// The largest size of a collection that has yet to be paged, which turns it into one layer of edits.
+    pub(super) fn pageable_bytes_max(kind: Kind) -> usize {
+        let tuples_per_element = if kind == Kind::SortedSet { 2 } else { 1 };
+        ADDED_BYTES_MAX / tuples_per_element
     }
 
     /// The type.

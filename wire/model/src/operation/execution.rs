@@ -1,11 +1,11 @@
 //! Executes one command on a plain value, and the commands of a request in order.
 
-use super::collection::element_bytes;
+use super::collection::{ADDED_BYTES_MAX, element_bytes};
 use super::edit::Edit;
 use super::paged::{ElementChange, Paged, element_tuple};
 use super::{
-    COMMAND_BYTES_MAX, Command, Edits, Entry, Environment, KeyCommand, READ_BYTES_MAX, Rejection, Reply,
-    Revision, StringCommand, Value, apply, apply_over,
+    Command, Edits, Entry, Environment, KeyCommand, Rejection, Reply, Revision, StringCommand, Value, apply,
+    apply_over,
 };
 use crate::pages::{BaseLayers, VisibleTuples};
 use alloc::vec;
@@ -15,12 +15,10 @@ use alloc::vec::Vec;
 /// into one message.
 pub const REQUEST_REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// A paged value with more edits accepts no additions. Only one request or transaction can make so many,
-/// since the next waits for a flush. A sorted set has up to three edits per changed element.
-const EDITS_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
-/// The edits that a removal may leave, which are as many as an addition can leave. A register has up to three
-/// such layers, its frozen edits, its value and a draft, and must fit a frame of 64 MiB.
-const RESULTING_EDITS_BYTES_MAX: usize = EDITS_BYTES_MAX + 3 * COMMAND_BYTES_MAX;
+/// The edits that a command may leave. Only one request or transaction can make so many, since the next waits
+/// for a flush. A register has up to three such layers, its frozen edits, its value and a draft, and must fit
+/// a frame of 64 MiB.
+const EDITS_BYTES_MAX: usize = 20 << 20;
 
 /// Executes a command on a plain value. Returns its reply, and the revision of its change if it made one.
 pub fn execute(
@@ -74,38 +72,19 @@ fn edit_paged(paged: &mut Paged, edits: Edits, base: &BaseLayers<'_>) -> Result<
         bytes += element_bytes(&name, new.as_deref().unwrap_or_default());
         changes.push(ElementChange { old: tuples.get(&element_tuple(paged.kind, &name)), name, new });
     }
-    if changes.iter().all(|change| change.new.is_none()) {
-        return remove_paged(paged, changes, bytes, base);
-    }
-    if bytes > COMMAND_BYTES_MAX || paged.edits.bytes() > EDITS_BYTES_MAX {
-        return Err(Rejection::TooManyElements);
-    }
-    if !base.has_faults() {
-        paged.change(changes.into_iter());
-    }
-    Ok(())
-}
-
-/// Removes elements whose names have the size `bytes`.
-fn remove_paged(
-    paged: &mut Paged,
-    removals: Vec<ElementChange>,
-    bytes: usize,
-    base: &BaseLayers<'_>,
-) -> Result<(), Rejection> {
-    if bytes > READ_BYTES_MAX {
+    if bytes > ADDED_BYTES_MAX {
         return Err(Rejection::TooManyElements);
     }
     if base.has_faults() {
         return Ok(());
     }
-    let mut reduced = paged.clone();
-    reduced.change(removals.into_iter());
+    let mut edited = paged.clone();
+    edited.change(changes.into_iter());
     // An empty collection is deleted with its edits.
-    if reduced.length > 0 && reduced.edits.bytes() > RESULTING_EDITS_BYTES_MAX {
+    if edited.length > 0 && edited.edits.bytes() > EDITS_BYTES_MAX {
         return Err(Rejection::TooManyElements);
     }
-    *paged = reduced;
+    *paged = edited;
     Ok(())
 }
 

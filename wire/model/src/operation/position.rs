@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 /// The distance between consecutive indices below the top level, which later insertions halve.
 const NESTED_SPACING: i64 = 1 << 24;
-const STEP_BYTES_MAX: usize = 1 + 8 + 8;
+pub(super) const STEP_BYTES_MAX: usize = 1 + 8 + 8;
 
 /// A position of one step.
 pub(super) fn top_level(index: i64, tag: u64) -> Bytes {

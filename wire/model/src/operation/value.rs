@@ -1,8 +1,8 @@
 //! Typed values.
 
-use super::Collection;
 use super::kind::Kind;
 use super::paged::Paged;
+use super::{COMMAND_BYTES_MAX, Collection};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,12 @@ impl Value {
     /// Whether the value needs its register and pages to be read.
     pub fn is_paged(&self) -> bool {
         matches!(self, Value::Paged(_))
+    }
+
+    /// Whether the value is a collection that a linearizable keyspace returns only in parts. It may not be
+    /// paged yet: in a transaction's draft, or during the flush of a value that it has replaced.
+    pub fn is_too_large_to_copy(&self) -> bool {
+        self.kind() != Kind::String && self.payload_bytes() > COMMAND_BYTES_MAX
     }
 
     /// The approximate size without the layers below a paged value.

@@ -3,7 +3,7 @@
 use super::source::Elements;
 use super::{Environment, Outcome, integer, signed, size};
 use crate::operation::collection::element_bytes;
-use crate::operation::{ELEMENT_OVERHEAD_BYTES, Edit, Edits, Rejection};
+use crate::operation::{Collection, ELEMENT_OVERHEAD_BYTES, Edit, Edits, Rejection};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -41,6 +41,7 @@ impl<'a> Writes<'a> {
     pub(super) fn into_edits(self) -> Result<Edits, Rejection> {
         self.collection.check_growth(self.payload_bytes)?;
         let kind = self.collection.kind();
+        self.written.iter().try_for_each(|(name, content)| Collection::check_element(kind, name, content))?;
         Ok(self.written.into_iter().map(|(name, content)| Edit::Put { kind, name, content }).collect())
     }
 }
@@ -63,6 +64,7 @@ pub(super) fn count(collection: Elements<'_>, name: &Bytes, content: Bytes) -> R
     let old_bytes = collection.get(name).map_or(0, |old| element_bytes(name, &old));
     collection
         .check_growth(collection.payload_bytes().saturating_sub(old_bytes) + element_bytes(name, &content))?;
+    Collection::check_element(collection.kind(), name, &content)?;
     Ok(smallvec![Edit::Count { kind: collection.kind(), name: name.clone(), content }])
 }
 

@@ -2,7 +2,9 @@
 
 use super::source::EvaluatedKey;
 use super::{Environment, Outcome, integer, unchanged};
-use crate::operation::{Edit, Edits, KeyCommand, Kind, MERGED_BYTES_MAX, Rejection, Reply, Value, position};
+use crate::operation::{
+    Collection, Edit, Edits, KeyCommand, Kind, MERGED_BYTES_MAX, Rejection, Reply, Value, position,
+};
 use smallvec::smallvec;
 
 pub(super) fn apply(command: &KeyCommand, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
@@ -69,9 +71,7 @@ pub(super) fn write(
         Value::Collection(collection) => collection,
         Value::Paged(_) => unreachable!("no command carries a paged value"),
     };
-    if collection.payload_bytes() > MERGED_BYTES_MAX {
-        return Err(Rejection::CollectionTooLarge);
-    }
+    check_whole(collection, environment)?;
     let kind = collection.kind();
     let tag = environment.tag();
     let mut edits = delete();
@@ -84,6 +84,23 @@ pub(super) fn write(
         edits.push(Edit::Expire(expires_at_ms));
     }
     Ok(edits)
+}
+
+/// Checks the size of a collection that is about to be written as a whole.
+fn check_whole(collection: &Collection, environment: &Environment) -> Result<(), Rejection> {
+    if collection.payload_bytes() <= MERGED_BYTES_MAX {
+        return Ok(());
+    }
+    if !environment.can_page {
+        return Err(Rejection::CollectionTooLarge);
+    }
+    let kind = collection.kind();
+    // A client's positions may be shorter than those that replace them.
+    let position_bytes = if kind == Kind::List { collection.len() * position::STEP_BYTES_MAX } else { 0 };
+    if collection.payload_bytes() + position_bytes > Collection::pageable_bytes_max(kind) {
+        return Err(Rejection::TooManyElements);
+    }
+    collection.iter().try_for_each(|(name, content)| Collection::check_element(kind, name, content))
 }
 
 /// Checks the length of a string that is about to be written.

@@ -19,8 +19,9 @@ const PIECE_BYTES: usize = 512 << 10;
 
 pub(super) fn apply(command: &PieceCommand, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {
     match (command, source.entry, source.view) {
-        (PieceCommand::ReadUpTo(bytes_max), Some(entry), Some(view))
-            if view.paged.payload_bytes > size(*bytes_max) =>
+        (PieceCommand::ReadUpTo(bytes_max), Some(entry), view)
+            if (view.is_some() || entry.value.is_too_large_to_copy())
+                && entry.value.payload_bytes() > size(*bytes_max) =>
         {
             unchanged(Reply::Summary(Summary::of(entry)))
         }
@@ -71,6 +72,10 @@ fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Out
         Some(bookmark) if bookmark.kind == kind => rank_after(&bookmark.after)..rank_after(&bookmark.through),
         Some(_) => return Err(Rejection::WrongType),
     };
+    // Ranks that lack their pages are wrong. The leaves at them may be huge, and would be loaded in vain.
+    if view.tuples.base().has_faults() {
+        return unchanged(Reply::Nil);
+    }
     let mut elements = view.leading(unread.clone(), PIECE_BYTES);
     // A huge element gets a piece of its own, so that one command can write any piece.
     if elements.len() > 1 {

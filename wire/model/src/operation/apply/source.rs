@@ -3,8 +3,7 @@
 use super::REPLY_BYTES_MAX;
 use super::view::PagedView;
 use crate::operation::{
-    COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, Entry, Kind, PAGED_BYTES_MAX, READ_BYTES_MAX,
-    Rejection, Value,
+    COLLECTION_BYTES_MAX, Collection, Entry, Kind, PAGED_BYTES_MAX, READ_BYTES_MAX, Rejection, Value,
 };
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -84,7 +83,7 @@ impl<'a> Elements<'a> {
     /// The limit on a reply that can repeat elements.
     pub fn reply_bytes_max(self) -> usize {
         match self {
-            Elements::Unpaged { .. } => REPLY_BYTES_MAX,
+            Elements::Unpaged { collection, .. } => REPLY_BYTES_MAX.max(collection.payload_bytes()),
             Elements::Paged(_) => READ_BYTES_MAX,
         }
     }
@@ -96,7 +95,9 @@ impl<'a> Elements<'a> {
             Elements::Unpaged { can_page: false, .. } => {
                 (COLLECTION_BYTES_MAX, Rejection::CollectionTooLarge)
             }
-            Elements::Unpaged { can_page: true, .. } => (COMMAND_BYTES_MAX, Rejection::TooManyElements),
+            Elements::Unpaged { can_page: true, .. } => {
+                (Collection::pageable_bytes_max(self.kind()), Rejection::TooManyElements)
+            }
             Elements::Paged(_) => (PAGED_BYTES_MAX, Rejection::PagedTooLarge),
         };
         if new_bytes > limit.max(self.payload_bytes()) { Err(rejection) } else { Ok(()) }

@@ -76,8 +76,7 @@ impl<'a> PagedView<'a> {
         self.collect(self.range(0..self.paged.length))
     }
 
-    /// The collection as a value. It has the limit of additions, since its reader may write it back, or
-    /// expand it to JSON.
+    /// The collection as a value. It has a lower limit, since its reader may expand it to JSON.
     pub fn copy(&self) -> Collection {
         self.bytes_left.update(|left| left.map(|left| left.min(COMMAND_BYTES_MAX)));
         self.whole()

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 /// A read of a key that may hold a paged collection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PieceCommand {
-    /// Reads the whole value, unless it is paged and has more than this many bytes. Reply: `Value` or
-    /// `Summary`.
+    /// Reads the whole value, unless it has more than this many bytes, and is paged or
+    /// [too large to copy](Value::is_too_large_to_copy). Reply: `Value` or `Summary`.
     ReadUpTo(u64),
     /// Continues a scan of a map, set or sorted set. Reply: `Scanned` if the collection is paged, and
     /// otherwise that of [`PieceCommand::unpaged`].
