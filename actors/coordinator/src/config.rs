@@ -76,7 +76,7 @@ pub struct Config {
     pub pool: CoordinatorPool,
     /// The limits of pub/sub.
     pub channels: ChannelLimits,
-    /// Most bytes of cached pages of large collections.
+    /// The limit on cached pages, in bytes, of which this coordinator has a [share](CoordinatorPool::share).
     pub page_cache_bytes: usize,
     /// Most bytes of large states that this coordinator's reads hold while they wait for replicas.
     pub read_bytes_max: usize,

@@ -52,6 +52,15 @@ impl CoordinatorPool {
         self.size
     }
 
+    /// The part of a node's limit that each coordinator may use. All parts together are at most twice the
+    /// limit (I-279).
+    ///
+    /// Not an equal split, since a key can use only one part, and few keys often have most of the load. Not a
+    /// shared counter, since one coordinator cannot evict another's pages.
+    pub fn share(self, limit: usize) -> usize {
+        limit / self.size.div_ceil(2) as usize
+    }
+
     /// The [`Config::generation`](crate::Config::generation) of coordinator `number`, given the generation of
     /// its actor. It changes with each restart, and never equals that of another coordinator.
     pub fn generation(self, number: u32, of_actor: u32) -> u32 {

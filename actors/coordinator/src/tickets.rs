@@ -43,7 +43,7 @@ const ROUND_TRIP_US_MAX: u64 = 400_000;
 const JITTER_MS_MAX: u64 = 400;
 /// Tickets expire at multiples of this time, so that the messages of idle watches share packets.
 const EXPIRY_GRID_US: u64 = 50_000;
-/// The limit on the excerpts that the new tickets of a node hold. A further one counts as no answer.
+/// The limit on the excerpts of new tickets, which the coordinators share. A further one counts as no answer.
 const EXCERPT_BYTES_MAX: usize = 32 << 20;
 
 /// A ticket that has not fired, or whose client has not received it yet.
@@ -138,9 +138,9 @@ impl Tickets {
         if following.is_some() && !plan.need.as_ref().is_ok_and(|need| need.met_by(&replicas)) {
             return client.reply(Outcome::Failed(cx.view.unavailable(&plan)), cx.view, cx.out);
         }
-        let shares = cx.view.config.pool.size() as usize;
+        let pool = cx.view.config.pool;
         let selection_bytes = self.selection_bytes + request.selection.payload_bytes();
-        if self.armed.len() >= TICKETS_MAX / shares || selection_bytes > SELECTION_BYTES_MAX / shares {
+        if self.armed.len() >= pool.share(TICKETS_MAX) || selection_bytes > pool.share(SELECTION_BYTES_MAX) {
             cx.out.count(Count::Ticket(TicketEnd::Refused));
             return client.reply(Outcome::Ticket(None), cx.view, cx.out);
         }
@@ -196,7 +196,7 @@ impl Tickets {
             if let Some(excerpts) = excerpts
                 && awaited.contains(&from)
             {
-                let has_room = self.excerpt_bytes < EXCERPT_BYTES_MAX / cx.view.config.pool.size() as usize;
+                let has_room = self.excerpt_bytes < cx.view.config.pool.share(EXCERPT_BYTES_MAX);
                 match body {
                     Body::Replicated(ReplicaReply::Journal(excerpt)) if has_room => {
                         self.excerpt_bytes += excerpt.payload_bytes();

@@ -68,7 +68,7 @@ impl View {
             probes: PeerProbes::default(),
             shedder: Shedder::new(config.shedding_limit_min),
             random: Random::new(config.seed),
-            page_cache: PageCache::new(config.page_cache_bytes / config.pool.size() as usize),
+            page_cache: PageCache::new(config.pool.share(config.page_cache_bytes)),
             read_budget: ReadBudget::new(config.read_bytes_max),
             mailbox_us: 0,
             local_writes: 0,

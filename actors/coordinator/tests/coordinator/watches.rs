@@ -178,14 +178,14 @@ fn waits_take_no_capacity_from_other_requests() {
 
 #[test]
 fn tickets_are_bounded_in_number_and_size() {
-    // This coordinator's share is 4,096 tickets and 1 MiB.
+    // This coordinator's share is 8,192 tickets and 2 MiB.
     let pool = CoordinatorPool::new(16).unwrap();
     let config = Config { pool, ..Config::new(node(1), dc(), 4, 1) };
     let mut rig = Rig::without_ring();
     rig.machine = Coordinator::new(config);
     rig.adopt(record(3));
     rig.peers(&[(2, PeerState::Alive), (3, PeerState::Alive)]);
-    for (key_bytes, admitted) in [(1, TICKETS_MAX / 16), (512, TICKETS_MAX / 32)] {
+    for (key_bytes, admitted) in [(1, TICKETS_MAX / 8), (512, TICKETS_MAX / 16)] {
         let selection = WatchSelection::Key(Key::new(vec![b'k'; key_bytes]).unwrap());
         let request = WaitRequest { selection, ..request(None) };
         for _ in 0..admitted {

@@ -60,4 +60,17 @@ mod tests {
         assert_eq!(defaults(2 << 30), [1, 1, 1, 3, 7, 15, 16]);
         assert_eq!(defaults(256 << 20), [1, 1, 1, 2, 4, 8, 8]);
     }
+
+    #[test]
+    fn default_shares_are_bounded_and_at_least_those_of_release_0_5() {
+        const LIMIT: usize = 65_536;
+        for memory in [128 << 20, 1 << 30, 64 << 30] {
+            for processors in 1..=64 {
+                let pool = CoordinatorPool::new(default_for(processors, memory)).unwrap();
+                let released_threads = (processors / 2).clamp(1, 8);
+                assert!(pool.share(LIMIT) >= LIMIT / released_threads, "{processors} CPUs");
+                assert!(pool.share(LIMIT) * pool.size() as usize <= 2 * LIMIT, "{processors} CPUs");
+            }
+        }
+    }
 }

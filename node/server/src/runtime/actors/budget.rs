@@ -74,7 +74,8 @@ pub(crate) fn bulk_bytes_max(memory: u64) -> usize {
     usize::try_from(memory / 8).unwrap_or(usize::MAX).clamp(FRAME_BYTES_MAX, BULK_BYTES_MAX)
 }
 
-/// The bound on the cached pages of large collections. It adds to the target, since most nodes have none.
+/// The limit on the cached pages of large collections. The shares of several coordinators add up to twice as
+/// much. It adds to the target, since most nodes have no such pages.
 pub(crate) fn page_cache_bytes(memory: u64) -> usize {
     usize::try_from(memory / 8).unwrap_or(usize::MAX).min(PAGE_CACHE_BYTES_MAX)
 }
