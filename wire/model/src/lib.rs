@@ -21,6 +21,7 @@ mod name;
 pub mod operation;
 pub mod pages;
 pub mod ring;
+pub mod sketch;
 pub mod state;
 pub mod token;
 

@@ -414,6 +414,12 @@ pub enum Rejection {
     /// A reason that only streams have.
     #[error(transparent)]
     Stream(#[from] StreamRejection),
+    /// A command on a sketch found a string without the header or the size of one.
+    #[error("the key's value is not a HyperLogLog sketch")]
+    NotASketch,
+    /// The string has the header of a sketch, but invalid contents.
+    #[error("the HyperLogLog sketch is corrupt; replace or delete the key")]
+    CorruptSketch,
 }
 
 impl Rejection {
@@ -435,6 +441,8 @@ impl Rejection {
             | Rejection::FieldNotADecimal
             | Rejection::DecimalOverflow
             | Rejection::ScoreNotANumber
+            | Rejection::NotASketch
+            | Rejection::CorruptSketch
             | Rejection::NoSuchKey
             | Rejection::IndexOutOfRange => false,
         }

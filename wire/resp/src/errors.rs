@@ -49,6 +49,8 @@ impl From<Rejection> for Frame {
             Rejection::FieldNotADecimal => error("hash value is not a float"),
             Rejection::DecimalOverflow => error("increment would produce NaN or Infinity"),
             Rejection::ScoreNotANumber => error("resulting score is not a number (NaN)"),
+            Rejection::NotASketch => Frame::error("WRONGTYPE Key is not a valid HyperLogLog string value."),
+            Rejection::CorruptSketch => Frame::error("INVALIDOBJ Corrupted HLL object detected"),
             Rejection::NoSuchKey => error("no such key"),
             Rejection::IndexOutOfRange => error("index out of range"),
             Rejection::RevisionTooLarge

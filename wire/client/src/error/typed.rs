@@ -29,6 +29,7 @@ impl Error {
             R::WrongType | R::NotAnInteger | R::NotADecimal | R::FieldNotAnInteger | R::FieldNotADecimal => {
                 (ErrorKind::WrongType, false)
             }
+            R::NotASketch | R::CorruptSketch => (ErrorKind::WrongType, false),
             R::CollectionTooLarge
             | R::PagedTooLarge
             | R::TooManyElements

@@ -1,7 +1,7 @@
 //! The semantics of every command, independent of replication. Typed commands behave as in Redis 7.2.
 //!
 //! Invariant: a rejected command has no edits. A write has its edits even if the content is unchanged, so
-//! that it prevails over a concurrent removal.
+//! that it prevails over a concurrent removal. An addition to a sketch does not, since most change nothing.
 
 mod bit_fields;
 mod bits;
@@ -12,6 +12,7 @@ mod map;
 mod piece;
 mod ranking;
 mod set;
+mod sketch;
 mod sorted_set;
 mod source;
 mod string;

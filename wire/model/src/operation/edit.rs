@@ -18,11 +18,11 @@ pub enum Edit {
         /// The expiry time, as Unix time in milliseconds.
         expires_at_ms: Option<u64>,
     },
-    /// Writes an element of a collection.
+    /// Writes an element of a collection, or a sketch. Concurrent sketches merge into their union.
     Put {
-        /// The collection's type.
+        /// The collection's type; a string for a sketch.
         kind: Kind,
-        /// The element's name.
+        /// The element's name; empty for a sketch.
         name: Bytes,
         /// Its content.
         content: Bytes,
@@ -70,7 +70,8 @@ impl Edit {
                     changes.clear();
                     continue;
                 }
-                Edit::Count { kind: Kind::String, content, .. } => {
+                Edit::Put { kind: Kind::String, content, .. }
+                | Edit::Count { kind: Kind::String, content, .. } => {
                     value = Some(Value::Bytes(content));
                     continue;
                 }

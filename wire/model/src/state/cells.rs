@@ -1,9 +1,9 @@
-//! The replicated state of counters, maps, sets, sorted sets and lists in available keyspaces.
+//! The replicated state of counters, sketches, maps, sets, sorted sets and lists in available keyspaces.
 //!
 //! A key's cells form an observed-remove set (Bieniusa et al., "An optimized conflict-free replicated set",
 //! 2012) with its own context. There are three kinds of cell:
 //!
-//! - an *entry* is the content of an element of a collection;
+//! - an *entry* is the content of an element of a collection, or a whole sketch;
 //! - a *share* is one writer's running total of the increments of an element;
 //! - a *deadline* sets or removes the key's expiry time.
 //!

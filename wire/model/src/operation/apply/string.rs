@@ -1,6 +1,6 @@
 //! Commands on strings and counters.
 
-use super::{Environment, Outcome, bit_fields, bits, integer, key, size, unchanged};
+use super::{Environment, Outcome, bit_fields, bits, integer, key, size, sketch, unchanged};
 use crate::operation::{Edit, Edits, Entry, Expiry, Kind, Rejection, Reply, StringCommand, Value, decimal};
 use alloc::string::ToString;
 use bytes::Bytes;
@@ -70,10 +70,9 @@ pub(super) fn apply(command: &StringCommand, current: Option<&Entry>, environmen
         StringCommand::Increment(by) => {
             increment(string, *by).map(|(sum, edits)| (Reply::Integer(sum), edits))
         }
-        StringCommand::IncrementDecimal(by) => {
-            let sum = decimal::add(string.map_or(b"0", |string| string), by)?;
-            Ok((Reply::Bytes(sum.clone()), count(sum)))
-        }
+        StringCommand::IncrementDecimal(by) => increment_decimal(string, by),
+        StringCommand::AddToSketch(elements) => sketch::add(string, elements, environment),
+        StringCommand::MergeSketch(other) => sketch::merge(string, other, environment),
     }
 }
 
@@ -90,6 +89,11 @@ pub(super) fn increment(string: Option<&Bytes>, by: i64) -> Result<(i64, Edits),
     let number = string.map_or(Some(0), |string| decimal::integer(string)).ok_or(Rejection::NotAnInteger)?;
     let sum = number.checked_add(by).ok_or(Rejection::Overflow)?;
     Ok((sum, count(sum.to_string().into())))
+}
+
+fn increment_decimal(string: Option<&Bytes>, by: &Bytes) -> Outcome {
+    let sum = decimal::add(string.map_or(b"0", |string| string), by)?;
+    Ok((Reply::Bytes(sum.clone()), count(sum)))
 }
 
 fn count(content: Bytes) -> Edits {

@@ -1,6 +1,6 @@
 //! Commands on strings and counters. Negative offsets count from the end, and ranges include both ends.
 
-use super::{BitField, Effect, Presence};
+use super::{BitField, Effect, Presence, items_bytes};
 use crate::operation::Expiry;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -68,6 +68,10 @@ pub enum StringCommand {
     IncrementDecimal(Bytes),
     /// Reads and writes bit fields, in order. Reply: `OptionalItems`, with a decimal number for each field.
     BitFields(Vec<BitField>),
+    /// Adds elements to a [sketch](crate::sketch). Reply: `Integer`, whether it was created or changed.
+    AddToSketch(Vec<Bytes>),
+    /// Adds all elements of another sketch, given as its string. Reply: `Done`.
+    MergeSketch(Bytes),
 }
 
 impl StringCommand {
@@ -87,6 +91,8 @@ impl StringCommand {
             | Self::SetRange { .. }
             | Self::SetBit { .. }
             | Self::Increment(_)
+            | Self::AddToSketch(_)
+            | Self::MergeSketch(_)
             | Self::IncrementDecimal(_) => Effect::Stores,
         }
     }
@@ -106,7 +112,9 @@ impl StringCommand {
             Self::Set { value, .. }
             | Self::Append(value)
             | Self::SetRange { value, .. }
+            | Self::MergeSketch(value)
             | Self::IncrementDecimal(value) => value.len(),
+            Self::AddToSketch(elements) => items_bytes(elements),
             Self::BitFields(fields) => size_of_val(fields.as_slice()),
             Self::Get
             | Self::GetAndDelete

@@ -9,7 +9,7 @@
 //!        | deadlines: count, (2 * writer index + has time, age, age of since, time?)*
 //!        | cells, to the end: (tag, (length, name)?, age, entry or share)*
 //! tag   = 32 * writer index + 16 * has the previous cell's name + 8 * is a share + type
-//! entry = length, content; nothing in a set
+//! entry = length, content; nothing in a set. That of a string is a sketch, from data format 12 on
 //! share = age of added, total, then 0 if never reset, or 1 + age of reset and, unless that age is 0, total
 //! ```
 //!
@@ -23,6 +23,7 @@ use super::{Cell, CellDot, Cells, Content, Deadline, KINDS, Seen, Share, Summary
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::operation::{Kind, Score};
+use crate::sketch::Sketch;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
@@ -138,7 +139,10 @@ fn validate(mut cells: CellReader<'_>, swept: Hlc) -> Option<Summary> {
             }
             (Content::Share(_), Kind::Map | Kind::SortedSet) => true,
             (Content::Share(_), Kind::String) => cell.name.is_empty(),
-            (Content::Entry(_), Kind::String) | (Content::Share(_), Kind::Set | Kind::List) => false,
+            (Content::Entry(sketch), Kind::String) => {
+                cell.dot.stamp >= swept && cell.name.is_empty() && Sketch::is_valid(sketch)
+            }
+            (Content::Share(_), Kind::Set | Kind::List) => false,
         };
         if !ascends || !fits {
             return None;

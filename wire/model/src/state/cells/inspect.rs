@@ -10,7 +10,7 @@ use crate::state::KeyState;
 pub struct CellInfo<'a> {
     /// The element's type; `None` for a deadline.
     pub kind: Option<Kind>,
-    /// The element's name; empty for a counter and for a deadline.
+    /// The element's name; empty for a counter, a sketch and a deadline.
     pub name: &'a [u8],
     /// The writer that created the cell.
     pub writer: u64,

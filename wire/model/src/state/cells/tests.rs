@@ -5,6 +5,7 @@ mod encoding;
 mod future_stamps;
 mod random;
 mod sequential;
+mod sketches;
 mod stories;
 mod strings;
 mod stubs;
@@ -189,6 +190,7 @@ fn command(line: &str) -> Command {
         ["HINCRBYFLOAT", field, by] => {
             Command::Map(MapCommand::IncrementDecimal { field: bytes(field), by: bytes(by) })
         }
+        ["PFADD", ref elements @ ..] => Command::String(StringCommand::AddToSketch(all(elements))),
         ["HVALS"] => Command::Map(MapCommand::Values),
         ["SADD", ref members @ ..] => Command::Set(SetCommand::Add(all(members))),
         ["SREM", ref members @ ..] => Command::Set(SetCommand::Remove(all(members))),

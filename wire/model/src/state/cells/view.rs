@@ -2,6 +2,8 @@
 //!
 //! An element is its newest entry plus its unspent shares. The entries of a string are the key's versions.
 //! Types that were created concurrently are all kept: commands see the first, and a plain get sees all.
+//!
+//! Invariant (I-271): a sketch is the union of all its entries, and of the newest version if that is one.
 
 use super::{Cell, CellDot, Cells, Content, Share, number};
 use crate::hlc::Hlc;
@@ -9,6 +11,7 @@ use crate::id::{Dot, DotAuthor, InstanceId, NodeId};
 use crate::operation::{
     Collection, Command, Entry, Environment, Kind, Reply, Revision, Value, apply, run_request,
 };
+use crate::sketch::Sketch;
 use crate::state::{KeyState, Version};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -78,6 +81,16 @@ impl Cells {
                 element.add(&cell);
             }
             Some((first.name, element))
+        })
+    }
+
+    /// The entries of the key's string. There are several only after concurrent updates.
+    fn sketches(&self, swept: Hlc) -> impl Iterator<Item = &[u8]> {
+        // The summary spares a collection the pass over its cells.
+        let has_string = self.summary.kinds(swept).any(|kind| kind == Kind::String);
+        has_string.then(|| self.iter()).into_iter().flatten().filter_map(move |cell| match cell.content {
+            Content::Entry(sketch) if cell.kind == Kind::String && cell.is_live(swept) => Some(sketch),
+            Content::Entry(_) | Content::Share(_) => None,
         })
     }
 
@@ -152,12 +165,15 @@ impl KeyState {
         let rendered = |value| ShownValue { value, dot, written_at_ms: stamp.ms(), expires_at_ms };
         let collections = cells.summary.kinds(swept).filter(|kind| *kind != Kind::String);
         let collections = collections.map(|kind| Value::Collection(cells.collection(kind, swept)).render());
-        let counter = self.counter(swept);
+        let merged = self.merged_string(swept);
         let mut versions: Vec<&Version> = self.strings(swept).map(|(version, _)| version).collect();
         versions.sort_by_key(|version| version.issued);
-        let strings = versions.into_iter().rev().skip(usize::from(counter.is_some()));
+        if merged.is_some() {
+            versions.pop_if(|newest| !self.is_sibling_of_sketch(newest, swept));
+        }
+        let strings = versions.into_iter().rev();
         let strings = strings.filter_map(|version| shown(version, expires_at_ms));
-        collections.chain(counter).map(rendered).chain(strings).collect()
+        collections.chain(merged).map(rendered).chain(strings).collect()
     }
 
     /// Whether an entry or a share survives the watermark `swept`.
@@ -168,7 +184,7 @@ impl KeyState {
     /// The view for the watermark `swept`, without a revision.
     pub(super) fn entry(&self, swept: Hlc) -> Option<Entry> {
         let value = match self.kinds(swept).next()? {
-            Kind::String => Value::Bytes(self.counter(swept).or_else(|| self.string(swept).cloned())?),
+            Kind::String => Value::Bytes(self.merged_string(swept).or_else(|| self.string(swept).cloned())?),
             kind @ (Kind::Map | Kind::SortedSet | Kind::Set | Kind::List) => {
                 Value::Collection(self.cells.as_ref()?.collection(kind, swept))
             }
@@ -191,6 +207,34 @@ impl KeyState {
     /// The newest of [`KeyState::strings`].
     pub(super) fn string(&self, swept: Hlc) -> Option<&Bytes> {
         self.strings(swept).max_by_key(|(version, _)| version.issued).map(|(_, value)| value)
+    }
+
+    /// The key's string, if cells contribute to it. A sketch is no number, and so ignores increments.
+    fn merged_string(&self, swept: Hlc) -> Option<Bytes> {
+        self.sketch(swept).or_else(|| self.counter(swept))
+    }
+
+    /// The key's string, if it has entries.
+    fn sketch(&self, swept: Hlc) -> Option<Bytes> {
+        let cells = self.cells.as_ref()?;
+        let mut entries = cells.sketches(swept);
+        let first = entries.next()?;
+        let others = entries.chain(self.string(swept).map(Bytes::as_ref));
+        let mut others = others.filter_map(|string| Sketch::decode(string).ok()).peekable();
+        if others.peek().is_none() {
+            return Some(cells.elements.slice_ref(first));
+        }
+        let mut union = Sketch::decode(first).ok()?;
+        others.for_each(|other| union.merge(&other));
+        Some(union.encode())
+    }
+
+    /// Whether the key has a sketch that neither includes its newest version nor wins over it as the later
+    /// write. Only a blind write, which has set the watermark, accepts that rule.
+    fn is_sibling_of_sketch(&self, newest: &Version, swept: Hlc) -> bool {
+        newest.issued > swept
+            && self.cells.as_ref().is_some_and(|cells| cells.sketches(swept).next().is_some())
+            && newest.value().is_some_and(|string| !Sketch::is_valid(string))
     }
 
     /// The key's string, if shares contribute to it.

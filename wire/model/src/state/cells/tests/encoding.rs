@@ -57,7 +57,7 @@ fn cells_that_break_an_invariant_are_malformed() {
         (&[0, 2, 0, 0], &[0, 18, 0], "no previous name"),
         (&[0, 2, 1, 1, 0, 2, 1, 2, 0], &[0, 2, 1, 2, 0, 2, 1, 1, 0], "unsorted names"),
         (&[0, 0, 0, 0, 1, 7], &[0, 1, 0, 0, 1, 7], "a short score"),
-        (&[0, 3, 0, 0, 0], &[0, 4, 0, 0, 0], "a string as an entry"),
+        (&[0, 3, 0, 0, 0], &[0, 4, 0, 0, 0], "an entry of a string that is no sketch"),
         (&[0, 12, 0, 0, 0, 2, 0], &[0, 12, 1, 7, 0, 0, 2, 0], "a counter with a name"),
         (&[0, 8, 0, 0, 0, 2, 0], &[0, 10, 0, 0, 0, 2, 0], "a share in a set"),
         (&[0, 8, 0, 8, 0, 2, 0], &[0, 8, 0, 9, 0, 2, 0], "the timestamp 0"),

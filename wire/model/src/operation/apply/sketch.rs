@@ -1,0 +1,41 @@
+//! Commands on strings that hold a [`Sketch`].
+//!
+//! They write an element and not the whole key, since a replacement would drop concurrent additions (I-271).
+
+use super::{Environment, Outcome, key, unchanged};
+use crate::operation::{Edit, Kind, Rejection, Reply};
+use crate::sketch::Sketch;
+use bytes::Bytes;
+use smallvec::smallvec;
+
+pub(super) fn add(string: Option<&Bytes>, elements: &[Bytes], environment: &Environment) -> Outcome {
+    let mut sketch = match decode(string) {
+        // Without an element, Redis checks only the header.
+        Err(Rejection::CorruptSketch) if elements.is_empty() => return unchanged(Reply::Integer(0)),
+        result => result?,
+    };
+    let mut is_changed = string.is_none();
+    for element in elements {
+        is_changed |= sketch.insert(element);
+    }
+    if is_changed { write(&sketch, Reply::Integer(1), environment) } else { unchanged(Reply::Integer(0)) }
+}
+
+pub(super) fn merge(string: Option<&Bytes>, other: &[u8], environment: &Environment) -> Outcome {
+    let mut sketch = decode(string)?;
+    sketch.merge(&Sketch::decode(other)?);
+    write(&sketch, Reply::Done, environment)
+}
+
+fn decode(string: Option<&Bytes>) -> Result<Sketch, Rejection> {
+    match string {
+        Some(string) => Sketch::decode(string),
+        None => Ok(Sketch::default()),
+    }
+}
+
+fn write(sketch: &Sketch, reply: Reply, environment: &Environment) -> Outcome {
+    let content = sketch.encode();
+    key::check_length(content.len(), environment)?;
+    Ok((reply, smallvec![Edit::Put { kind: Kind::String, name: Bytes::new(), content }]))
+}
