@@ -23,12 +23,15 @@ pub struct Invocation {
     pub is_read_only: bool,
     /// The client's grant for the keyspace, for `redis.acl_check_cmd`. The caller enforces it.
     pub permission: Permission,
-    /// Answers `INFO` and `PUBLISH`.
+    /// Answers `INFO`, `SELECT` and `PUBLISH`.
     pub server: Arc<dyn ServerInfo>,
 }
 
 /// The state of the server at the start of a run. Not its text, since few scripts ask for it.
 pub trait ServerInfo: Debug + Send + Sync {
+    /// The database that the client has selected.
+    fn database(&self) -> u32;
+
     /// The reply of `INFO`, for section names in lower case.
     fn info(&self, sections: &[Bytes]) -> Frame;
 

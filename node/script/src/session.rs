@@ -13,6 +13,8 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const OTHER_DATABASE: &str =
+    "ERR SELECT of another database is not supported in scripts; send it before the script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const UNKNOWN_COMMAND: &str = "ERR Unknown Redis command called from script";
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
@@ -95,6 +97,7 @@ impl ScriptSession {
     pub(crate) fn call(&mut self, arguments: &[Bytes]) -> Result<Called, Stop> {
         let called = match anser_resp::lookup(arguments) {
             Ok(spec) if spec.is_missing_in_script() => Called::Missing(missing_in_script(spec)),
+            Ok(spec) if spec.name() == "select" => self.select(spec, arguments),
             Ok(spec) => Called::Replied(self.execute(spec, arguments)?),
             Err(Frame::Error(error)) => lookup_failed(error),
             Err(other) => Called::Replied(other),
@@ -110,11 +113,27 @@ impl ScriptSession {
         }
     }
 
+    fn parse(&self, spec: &Spec, arguments: &[Bytes]) -> Result<Action, Frame> {
+        spec.parse(arguments, self.workspace.now_ms(), self.server.database())
+    }
+
+    /// A script cannot leave its keyspace.
+    fn select(&self, spec: &Spec, arguments: &[Bytes]) -> Called {
+        let current = Action::Connection(ConnectionAction::Select(self.server.database()));
+        match self.parse(spec, arguments) {
+            Ok(action) if action == current => Called::Replied(Frame::OK),
+            Ok(_) => {
+                Called::Missing(ErrorReply { text: OTHER_DATABASE.into(), class: ErrorClass::Unsupported })
+            }
+            Err(error) => Called::Replied(error),
+        }
+    }
+
     fn execute(&mut self, spec: &Spec, arguments: &[Bytes]) -> Result<Frame, Stop> {
         if self.is_read_only && spec.needs_write_grant() {
             return Ok(Frame::error(READ_ONLY));
         }
-        let reply = match spec.parse(arguments, self.workspace.now_ms()).map(KeyStep::try_from) {
+        let reply = match self.parse(spec, arguments).map(KeyStep::try_from) {
             Ok(Err(Action::Keyspace(_))) => return Err(Stop::AllKeys),
             _ if !spec.is_allowed_in_script() => Frame::error(NOT_ALLOWED),
             Ok(Ok(step)) => self.workspace.call(&step).map_err(Stop::Halted)?,

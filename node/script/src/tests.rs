@@ -46,6 +46,10 @@ fn text(frame: &Frame, protocol: Protocol) -> String {
 struct Standalone;
 
 impl ServerInfo for Standalone {
+    fn database(&self) -> u32 {
+        2
+    }
+
     fn receivers(&self, _channel: &Bytes) -> Frame {
         Frame::Integer(0)
     }

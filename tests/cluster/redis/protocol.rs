@@ -44,7 +44,7 @@ fn requests_may_be_inline_or_split(gateways: &Gateways) {
     assert_eq!(connection.reply(), "\"a b\"");
     connection.run("NOSUCH x").is_error("ERR", "unknown command");
     connection.run("GET").is_error("ERR", "wrong number of arguments");
-    connection.call(&["GET", ""]).is_error("ERR", "key");
+    connection.call(&["INCR", ""]).is_error("ERR", "key");
 }
 
 fn malformed_input_is_answered_after_the_commands_before_it(gateways: &Gateways) {

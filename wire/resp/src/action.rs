@@ -15,7 +15,7 @@ use std::fmt;
 /// A parsed request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// A request whose reply depends on no state: `PING`, `ECHO`, `TIME` and `COMMAND`.
+    /// A request whose reply depends on no state: `PING`, `TIME` or a read of the empty key, for example.
     Reply(Frame),
     /// One command on one key.
     Key {
@@ -142,7 +142,7 @@ pub enum TransactionAction {
     Exec,
     /// `DISCARD`.
     Discard,
-    /// `WATCH`, with at least one key.
+    /// `WATCH`. The empty key is left out, since it never changes.
     Watch(Vec<Key>),
     /// `UNWATCH`.
     Unwatch,
@@ -220,6 +220,8 @@ pub enum ConnectionAction {
         /// The time limit; 0 for none.
         timeout_ms: u64,
     },
+    /// `WAITAOF`. Its arguments are valid, and have no effect.
+    WaitForSync,
 }
 
 /// A subcommand of `CLIENT`. Names and versions have only the characters `!` to `~`, and may be empty.

@@ -28,6 +28,27 @@ pub(crate) enum Combination {
     Algebra(Box<Algebra>),
     /// A bad argument, which Redis reports only if all keys have the right type.
     Error(Frame),
+    Omitting(Box<OmittedParts>),
+}
+
+/// The keys of a request that need no part, since their reply is known.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct OmittedParts {
+    /// Combines the replies of all keys.
+    pub whole: Combine,
+    /// One flag for each key of the request.
+    pub is_omitted: Vec<bool>,
+    /// The reply for each omitted key.
+    pub reply: Reply,
+}
+
+impl OmittedParts {
+    /// One item for each key, given one for each part.
+    fn fill<T: Clone>(&self, items: Vec<T>, filler: &T) -> Vec<T> {
+        let mut items = items.into_iter();
+        let item = |is_omitted: &bool| if *is_omitted { Some(filler.clone()) } else { items.next() };
+        self.is_omitted.iter().filter_map(item).collect()
+    }
 }
 
 /// An operation on sets or sorted sets.
@@ -70,6 +91,7 @@ impl Combine {
     pub fn frame(&self, replies: Vec<Reply>) -> Frame {
         let rejection = replies.iter().find(|reply| matches!(reply, Reply::Rejected(_)));
         match (&self.0, rejection) {
+            (Combination::Omitting(omitted), _) => omitted.whole.frame(omitted.fill(replies, &omitted.reply)),
             (Combination::Strings, _) => Frame::Array(replies.into_iter().map(Combine::element).collect()),
             // Other keys were written, so the error must not suggest that nothing changed.
             (Combination::Ok, Some(Reply::Rejected(rejection))) if replies.contains(&Reply::Done) => {
@@ -96,7 +118,23 @@ impl Combine {
 
     /// Whether the request's reply is an array with one [element](Combine::element) per part, as for `MGET`.
     pub fn is_per_key(&self) -> bool {
-        self.0 == Combination::Strings
+        *self.combination() == Combination::Strings
+    }
+
+    /// That array, given the element of each part.
+    pub fn array(&self, elements: Vec<Frame>) -> Frame {
+        match &self.0 {
+            Combination::Omitting(omitted) => Frame::Array(omitted.fill(elements, &Frame::Null)),
+            _ => Frame::Array(elements),
+        }
+    }
+
+    /// The combination of all keys, including omitted ones.
+    fn combination(&self) -> &Combination {
+        match &self.0 {
+            Combination::Omitting(omitted) => &omitted.whole.0,
+            combination => combination,
+        }
     }
 
     /// The element for the reply of one such part.
@@ -106,7 +144,7 @@ impl Combine {
 
     /// Whether the request is a union, an intersection or a difference.
     pub fn is_set_operation(&self) -> bool {
-        matches!(self.0, Combination::Algebra(_))
+        matches!(self.combination(), Combination::Algebra(_))
     }
 
     /// Whether the replies so far exceed the limit of a set operation. The elements of further replies cannot
@@ -121,6 +159,7 @@ impl Combine {
             Combination::Algebra(algebra) if count_members(&replies) <= MEMBERS_MAX => {
                 algebra.collection(replies).ok_or_else(unexpected)
             }
+            Combination::Omitting(omitted) => omitted.whole.collection(omitted.fill(replies, &omitted.reply)),
             _ => Err(self.frame(replies)),
         }
     }

@@ -7,6 +7,7 @@ pub(crate) mod algebra;
 pub(crate) mod bit_fields;
 pub(crate) mod compound;
 pub(crate) mod connection;
+mod empty_key;
 pub(crate) mod expiry;
 pub(crate) mod hash;
 pub(crate) mod key;
@@ -43,6 +44,8 @@ pub(crate) struct Request<'a> {
     /// The command's name as sent, and its arguments. Positions count from the name.
     pub arguments: &'a [Bytes],
     pub now_ms: u64,
+    /// The selected database.
+    pub database: u32,
 }
 
 impl<'a> Request<'a> {
@@ -78,7 +81,11 @@ impl<'a> Request<'a> {
 
     /// A command on the key at position 1.
     fn on_key(&self, command: Command, shape: Shape) -> Parsed {
-        Ok(Action::Key { key: key(self.at(1)?)?, command, render: Render(shape) })
+        let name = self.at(1)?;
+        if name.is_empty() {
+            return Ok(Action::Reply(Render(shape).frame(empty_key::reply(&command)?)));
+        }
+        Ok(Action::Key { key: key(name)?, command, render: Render(shape) })
     }
 
     pub fn any_type(&self, command: KeyCommand, shape: Shape) -> Parsed {
@@ -117,6 +124,9 @@ impl<'a> Request<'a> {
 
 /// The same command on each key.
 fn on_keys(names: &[Bytes], command: Command, combination: Combination) -> Parsed {
+    if names.iter().any(Bytes::is_empty) {
+        return empty_key::on_other_keys(names, &command, Combine(combination));
+    }
     let parts = names.iter().map(|name| Ok((key(name)?, command.clone()))).collect::<Result<_, Frame>>()?;
     Ok(Action::Keys { parts, combine: Combine(combination) })
 }

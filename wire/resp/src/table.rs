@@ -102,7 +102,7 @@ pub fn lookup(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
     if spec.accepts(arguments.len()) { Ok(spec) } else { Err(errors::arity(spec.name)) }
 }
 
-/// [`lookup`], then [`Spec::parse`].
+/// [`lookup`], then [`Spec::parse`] in database 0.
 pub fn parse(arguments: &[Bytes], now_ms: u64) -> Result<Action, Frame> {
-    lookup(arguments)?.parse(arguments, now_ms)
+    lookup(arguments)?.parse(arguments, now_ms, 0)
 }

@@ -9,6 +9,7 @@ mod tests;
 
 use crate::auth::Caller;
 use crate::cause::Cause;
+use crate::redis::outcome::COMMAND_KEYS_MAX;
 use crate::store::{Keyspace, Scope, Store, StoreError, Walk, Walked};
 use crate::time_slice::TimeSlice;
 use anser_model::Key;
@@ -21,7 +22,7 @@ use futures_util::future::join_all;
 use slices::{SliceCursor, Slices};
 use std::cell::Cell;
 
-/// `KEYS` fails beyond this number of matches, and `DBSIZE` estimates beyond this number of keys.
+/// `SCAN` returns, and `DBSIZE` estimates, once it has examined this number of keys.
 const KEYS_MAX: usize = 10_000;
 /// `KEYS` fails, and `SCAN` returns early, beyond this size of the matches.
 const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -149,15 +150,15 @@ impl Scope {
                 slice.yield_if_spent().await;
                 if pattern.matches(key) {
                     bytes += key.len();
-                    listed_bytes.set(bytes);
+                    listed_bytes.set(bytes + size_of_val(found.as_slice()));
                     found.push(Frame::Bulk(detached(key)));
                 }
             }
-            if found.len() > KEYS_MAX || bytes > REPLY_BYTES_MAX {
+            if found.len() > COMMAND_KEYS_MAX || bytes > REPLY_BYTES_MAX {
                 return Err(StoreError::Refused(
                     Cause::Limit,
                     format!(
-                        "more than {KEYS_MAX} keys, or {} MiB of them, match the pattern; use SCAN",
+                        "more than {COMMAND_KEYS_MAX} keys, or {} MiB of them, match the pattern; use SCAN",
                         REPLY_BYTES_MAX >> 20
                     ),
                 ));

@@ -11,6 +11,9 @@ use anser_resp::{ErrorClass, Frame};
 /// A connection closes beyond this size of unread output, if it is a subscriber or has stopped reading.
 pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;
 
+/// The most keys of one command, and of the reply of `KEYS`, so that one `DEL` can delete them all.
+pub(crate) const COMMAND_KEYS_MAX: usize = 100_000;
+
 /// The joint result of a command or transaction that takes several requests.
 #[derive(Debug, Default)]
 pub(crate) struct JointResult {

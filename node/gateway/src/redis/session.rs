@@ -166,9 +166,9 @@ pub(crate) struct Session {
     pub(crate) waits: Waits,
     /// The number of writes that are running, or may have been applied.
     writes: Cell<u64>,
-    /// The least number of replicas that confirmed a write since the last `WAIT`.
+    /// The least number of replicas that synced a write since the last `WAIT` or `WAITAOF`.
     durable: Cell<Option<u8>>,
-    /// The reply of the last `WAIT`.
+    /// That number at the last such command. Before any write it is 1, since nothing is left to sync.
     confirmed: Cell<u8>,
     /// Cancelled when the client ends its input, or the node stops. Blocking pops then stop waiting.
     pub(crate) ending: CancellationToken,
@@ -202,7 +202,7 @@ impl Session {
             has_patient_block: Cell::new(false),
             writes: Cell::new(0),
             durable: Cell::new(None),
-            confirmed: Cell::new(0),
+            confirmed: Cell::new(1),
             ending: CancellationToken::new(),
             has_quit: Cell::new(false),
             writes_before_outage: Cell::new(None),

@@ -58,7 +58,7 @@ const QUEUED_OVERHEAD_BYTES: usize = 256;
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
 const NO_KEYSPACE_COMMAND: &str = "a command on all keys cannot be atomic; send it outside the transaction";
 const NO_SESSION_COMMAND: &str =
-    "SELECT, AUTH and HELLO are not allowed in a transaction; send them before MULTI";
+    "AUTH, HELLO and SELECT of another database are not allowed in a transaction; send them before MULTI";
 const NO_SUBSCRIPTION: &str = "changing subscriptions is not supported in a transaction; do so before MULTI";
 
 /// Whether an action waits for `EXEC` if it follows `MULTI`.
@@ -96,6 +96,9 @@ async fn add_watch(session: &Session, keys: &[Key], start_by: Instant) -> Result
             return refuse(Cause::InvalidRequest, format!("{why}; send UNWATCH first"));
         }
     };
+    if keys.is_empty() {
+        return Ok(());
+    }
     let added: BTreeSet<&Key> = keys.iter().filter(|key| !watched.contains_key(key)).collect();
     match watched.len() + added.len() {
         ..=1 => {}
@@ -208,6 +211,7 @@ impl MultiBlock {
                 self.stage += 1;
                 check_keyspace_command(session, action)
             }
+            Action::Connection(ConnectionAction::Select(index)) if *index == session.database() => Ok(()),
             Action::Connection(
                 ConnectionAction::Select(_) | ConnectionAction::Auth(_) | ConnectionAction::Hello { .. },
             ) => refuse(Cause::InvalidRequest, NO_SESSION_COMMAND),

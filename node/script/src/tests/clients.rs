@@ -73,7 +73,7 @@ fn limit_stops_the_script_even_inside_pcall() {
         "redis.pcall('get', 'other')",
         "redis.pcall('del', KEYS[1], 'other')",
         "redis.pcall('keys', '*')",
-        "redis.pcall('get', '')",
+        "redis.pcall('incr', '')",
         "redis.pcall('setrange', KEYS[1], 2e6, 'x')",
         "redis.pcall('rpush', KEYS[1], ('x'):rep(2e6))",
         "redis.pcall('publish', 'news', ('x'):rep(2e6))",
@@ -162,4 +162,10 @@ fn acl_check_follows_the_grant() {
 fn writes_are_replicated_whatever_set_repl_says() {
     let source = "redis.set_repl(redis.REPL_NONE) return redis.call('incr', KEYS[1])";
     assert_eq!(Client::new(patient()).run(source, &[]).unwrap().writes.len(), 1);
+}
+
+#[test]
+fn script_may_select_its_own_database_and_read_the_empty_key() {
+    let source = "return {redis.call('incr', KEYS[1]), redis.call('select', 2), redis.call('exists', '')}";
+    assert_eq!(Client::new(patient()).eval(source, &[]), "*3 :1 +OK :0");
 }

@@ -1,6 +1,6 @@
 //! The commands that are atomic across several keys.
 
-use super::{Parsed, Request, is, key, keyword, pop, string};
+use super::{Parsed, Request, connection, is, key, keyword, pop, string};
 use crate::action::{Action, Blocking};
 use crate::combine::{Algebra, Combination, Combine, CombineOutput, Operator};
 use crate::compound::{Compound, MoveKeys, Operation};
@@ -50,17 +50,27 @@ pub(crate) fn renamenx(request: &Request) -> Parsed {
 }
 
 pub(crate) fn copy(request: &Request) -> Parsed {
-    let options = request.rest(3);
-    let replacing = options.iter().take_while(|option| is(option, "replace")).count();
-    match request.rest(3 + replacing) {
-        [] if request.at(1)? == request.at(2)? => Err(error("source and destination objects are the same")),
-        [] => action(Operation::Copy { route: route(request)?, replaces: replacing > 0 }),
-        [option, _, ..] if is(option, "db") => {
-            let text = "COPY with DB is not supported: a transaction stays within one keyspace; omit DB";
-            Err(errors::error_of(ErrorClass::Unsupported, text))
+    let mut options = request.rest(3).iter();
+    let mut replaces = false;
+    let mut database = request.database;
+    while let Some(option) = options.next() {
+        if is(option, "replace") {
+            replaces = true;
+        } else if is(option, "db") {
+            database = connection::database(options.next().ok_or_else(errors::syntax)?)?;
+        } else {
+            return Err(errors::syntax());
         }
-        _ => Err(errors::syntax()),
     }
+    if database != request.database {
+        let text = "COPY to another database is not supported: a transaction stays within one keyspace; \
+                    read the value, and write it there";
+        return Err(errors::error_of(ErrorClass::Unsupported, text));
+    }
+    if request.at(1)? == request.at(2)? {
+        return Err(error("source and destination objects are the same"));
+    }
+    action(Operation::Copy { route: route(request)?, replaces })
 }
 
 pub(crate) fn msetnx(request: &Request) -> Parsed {
@@ -72,13 +82,15 @@ pub(crate) fn msetnx(request: &Request) -> Parsed {
 
 /// A `STORE` command: a destination, followed by the arguments of the read that `parse` takes.
 pub(crate) fn store(request: &Request, parse: fn(&Request) -> Parsed) -> Parsed {
+    let union = Algebra::new(Operator::Union, CombineOutput::Members);
+    let union = Combine(Combination::Algebra(Box::new(union)));
     let (reads, combine) = match parse(&Request { arguments: request.rest(1), ..*request })? {
         Action::Keys { parts, combine } => (parts, combine),
         // A range is the union of one operand.
-        Action::Key { key, command, .. } => {
-            let union = Algebra::new(Operator::Union, CombineOutput::Members);
-            (vec![(key, command)], Combine(Combination::Algebra(Box::new(union))))
-        }
+        Action::Key { key, command, .. } => (vec![(key, command)], union),
+        Action::Reply(error @ Frame::Error(_)) => return Err(error),
+        // Only the empty key is read, so the result has no members.
+        Action::Reply(_) => (Vec::new(), union),
         _ => return Err(errors::syntax()),
     };
     action(Operation::Store { destination: key(request.at(1)?)?, reads, combine })

@@ -1,6 +1,6 @@
 //! Commands on the connection and the server.
 
-use super::{Parsed, Request, integer_between, is};
+use super::{Parsed, Request, at_least, integer_between, is};
 use crate::action::{Action, ClientAction, ConnectionAction, Credentials};
 use crate::errors::{self, error, excerpt};
 use crate::frame::{Frame, Protocol};
@@ -72,9 +72,12 @@ pub(crate) fn auth(request: &Request) -> Parsed {
 }
 
 pub(crate) fn select(request: &Request) -> Parsed {
-    let index = integer_between(request.at(1)?, i32::MIN.into(), i32::MAX.into())?;
-    let index = u32::try_from(index).map_err(|_| error("DB index is out of range"))?;
-    Ok(Action::Connection(ConnectionAction::Select(index)))
+    Ok(Action::Connection(ConnectionAction::Select(database(request.at(1)?)?)))
+}
+
+pub(super) fn database(text: &[u8]) -> Result<u32, Frame> {
+    let index = integer_between(text, i32::MIN.into(), i32::MAX.into())?;
+    u32::try_from(index).map_err(|_| error("DB index is out of range"))
 }
 
 /// A name or version that cannot break the lines and fields of `CLIENT LIST`.
@@ -135,11 +138,23 @@ pub(crate) fn config_get(request: &Request) -> Parsed {
 
 pub(crate) fn wait(request: &Request) -> Parsed {
     let replicas = request.integer(1)?;
-    let ms =
-        number::integer(request.at(2)?).ok_or_else(|| error("timeout is not an integer or out of range"))?;
+    let timeout_ms = wait_timeout(request, 2)?;
+    Ok(Action::Connection(ConnectionAction::Wait { replicas, timeout_ms }))
+}
+
+pub(crate) fn waitaof(request: &Request) -> Parsed {
+    integer_between(request.at(1)?, 0, 1)?;
+    at_least(0, request.at(2)?, "value is out of range, must be positive")?;
+    wait_timeout(request, 3)?;
+    Ok(Action::Connection(ConnectionAction::WaitForSync))
+}
+
+fn wait_timeout(request: &Request, position: usize) -> Result<u64, Frame> {
+    let ms = number::integer(request.at(position)?)
+        .ok_or_else(|| error("timeout is not an integer or out of range"))?;
     let timeout_ms = u64::try_from(ms).map_err(|_| error("timeout is negative"))?;
     if ms.checked_add_unsigned(request.now_ms).is_none() {
         return Err(error("timeout is out of range"));
     }
-    Ok(Action::Connection(ConnectionAction::Wait { replicas, timeout_ms }))
+    Ok(timeout_ms)
 }

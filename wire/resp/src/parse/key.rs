@@ -13,7 +13,8 @@ pub(crate) fn count(request: &Request, command: KeyCommand) -> Parsed {
 }
 
 pub(crate) fn watch(request: &Request) -> Parsed {
-    Ok(Action::Transaction(TransactionAction::Watch(keys(request.rest(1))?)))
+    let names: Vec<Bytes> = request.rest(1).iter().filter(|name| !name.is_empty()).cloned().collect();
+    Ok(Action::Transaction(TransactionAction::Watch(keys(&names)?)))
 }
 
 pub(crate) fn flush(request: &Request, action: KeyspaceAction) -> Parsed {

@@ -128,7 +128,7 @@ pub(super) static REFUSALS: &[RefusedCommands] = &[
         class: Probe,
     },
     RefusedCommands {
-        names: "replicaof slaveof replconf sync psync failover waitaof shutdown swapdb module",
+        names: "replicaof slaveof replconf sync psync failover shutdown swapdb module",
         reason: "it administers a Redis server",
         remedy: "use the `anser` command line",
         class: Unsupported,

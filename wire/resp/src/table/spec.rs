@@ -207,12 +207,12 @@ impl Spec {
     /// Whether only Redis lets a script call the command.
     pub fn is_missing_in_script(&self) -> bool {
         let name = self.container().unwrap_or(self.name);
-        matches!(name, "select" | "wait" | "command" | "pubsub") || self.name.ends_with("|help")
+        matches!(name, "wait" | "command" | "pubsub") || self.name.ends_with("|help")
     }
 
     /// Parses the arguments that [`lookup`](super::lookup) accepted. In a transaction, an error is the
-    /// command's reply.
-    pub fn parse(&self, arguments: &[Bytes], now_ms: u64) -> Result<Action, Frame> {
-        (self.parser)(&Request { name: self.name, arguments, now_ms })
+    /// command's reply. `database` is the selected one.
+    pub fn parse(&self, arguments: &[Bytes], now_ms: u64, database: u32) -> Result<Action, Frame> {
+        (self.parser)(&Request { name: self.name, arguments, now_ms, database })
     }
 }

@@ -109,7 +109,9 @@ fn check_entry(arguments: &[Bytes]) {
         }
     }
     let getkeys = Server::default().run(&[&words("command getkeys"), arguments].concat());
-    assert_eq!(getkeys, Frame::Array(keys.into_iter().map(Frame::bulk).collect()), "{arguments:?}");
+    let Frame::Array(mut names) = getkeys else { panic!("{arguments:?}") };
+    names.retain(|name| *name != Frame::bulk(""));
+    assert_eq!(names, Vec::from_iter(keys.into_iter().map(Frame::bulk)), "{arguments:?}");
 }
 
 #[test]

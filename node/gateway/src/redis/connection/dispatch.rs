@@ -18,8 +18,7 @@ use tokio::time::Instant;
 
 /// The memory of a parsed argument, besides its content.
 const ARGUMENT_OVERHEAD_BYTES: usize = 64;
-/// The greatest number of keys in one command, and in a pop, which polls each of them.
-const KEYS_MAX: usize = 100_000;
+/// The greatest number of keys in a pop, which polls each of them.
 const POP_KEYS_MAX: usize = 1024;
 const EXEC_REJECTED: &str = "EXECABORT Transaction discarded because of: ";
 
@@ -133,7 +132,8 @@ impl CommandDispatcher {
         let spec = anser_resp::lookup(arguments)?;
         let store = self.session.store();
         let parse = || {
-            let action = spec.parse(arguments, store.now_ms()).unwrap_or_else(Action::Reply);
+            let action =
+                spec.parse(arguments, store.now_ms(), self.session.database()).unwrap_or_else(Action::Reply);
             let is_restricted =
                 self.session.client.is_subscribed() && self.session.protocol() == Protocol::Resp2;
             if is_restricted { pubsub::commands::restrict(spec, action) } else { action }
@@ -157,9 +157,9 @@ impl CommandDispatcher {
             }
         }
         let (keys, keys_max) = match &action {
-            Action::Keys { parts, .. } => (parts.len(), KEYS_MAX),
+            Action::Keys { parts, .. } => (parts.len(), outcome::COMMAND_KEYS_MAX),
             Action::Pop(pop) => (pop.keys.len(), POP_KEYS_MAX),
-            Action::Compound { compound, .. } => (compound.keys().len(), KEYS_MAX),
+            Action::Compound { compound, .. } => (compound.keys().len(), outcome::COMMAND_KEYS_MAX),
             Action::Reply(_)
             | Action::Key { .. }
             | Action::Keyspace(_)

@@ -425,11 +425,25 @@ impl Pipeline {
                     let frame = result.map_or_else(|error| error.frame(), |reply| render.frame(reply));
                     self.replies.fill(ticket, frame, protocol);
                 }
-                Form::Part(part) => self.replies.fill_part(ticket, part, is_write, result, protocol),
+                Form::Part(part) => {
+                    self.replies.fill_part(ticket, part, is_write, result, protocol);
+                    if is_write {
+                        self.prolong(ticket);
+                    }
+                }
             }
         }
         // Only after the repeated commands are back, since a lane without work is removed.
         self.lanes.finish(key);
+    }
+
+    /// A write with more keys than the window continues while it advances, however slowly, since it would
+    /// otherwise end half done. Not if its client may have given up.
+    fn prolong(&mut self, ticket: ReplyNumber) {
+        if self.lanes.has_ready() && self.replies.is_advancing(ticket) && !self.session.ending.is_cancelled()
+        {
+            self.session.waits.restart();
+        }
     }
 
     fn make_room(&self, reply_bytes: usize) -> bool {

@@ -233,3 +233,27 @@ fn connection_without_a_valid_login_closes_at_its_deadline() {
         },
     );
 }
+
+#[test]
+fn transaction_may_select_only_its_own_database() {
+    let served = serve(true, "MULTI\nSELECT 0\nINCR a\nEXEC\nMULTI\nSELECT 1\nEXEC\n", |_, _| None);
+    assert_eq!(served.words(), "+OK +QUEUED +QUEUED *2 +OK :1 +OK -ERR -EXECABORT");
+}
+
+#[test]
+fn empty_key_is_absent_in_a_transaction() {
+    let served = serve(true, "WATCH ''\nMULTI\nINCR a\nMGET '' a\nDEL ''\nEXEC\n", |_, _| None);
+    assert_eq!(served.words(), "+OK +OK +QUEUED +QUEUED +QUEUED *3 :1 *2 $-1 $1 1 :0");
+}
+
+#[test]
+fn waitaof_counts_only_synced_replicas() {
+    let fault: Fault = |key, _| (key == b"lost").then_some(Failure::Unknown { acked: 1, needed: 2 });
+    for (input, words) in [
+        ("WAIT 0 0\nWAITAOF 0 0 0\n", ":0 *2 :1 :0"),
+        ("INCR a\nWAIT 2 0\nWAITAOF 1 2 0\n", ":1 :1 *2 :1 :1"),
+        ("INCR lost\nINCR a\nWAITAOF 1 2 0\n", "-UNKNOWN :1 *2 :0 :0"),
+    ] {
+        assert_eq!(serve(true, input, fault).words(), words, "{input:?}");
+    }
+}

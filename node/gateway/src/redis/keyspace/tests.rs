@@ -87,11 +87,21 @@ fn matches_are_charged_while_the_next_page_is_read() {
 }
 
 #[test]
-fn large_keyspace_is_estimated_and_not_listed() {
+fn large_keyspace_is_estimated() {
     fake::run(keyspace([4000; 8]), async |store, caller, fake| {
         let Frame::Integer(size) = command(store, caller, "DBSIZE").await else { panic!() };
         assert!((31_900..32_100).contains(&size), "{size}");
         assert!(fake.batches.borrow().iter().flatten().count() <= KEYS_MAX / PAGE_KEYS + 1);
+    });
+}
+
+#[test]
+fn keys_lists_as_many_as_one_command_takes() {
+    fake::run(keyspace([12_500; 8]), async |store, caller, _| {
+        let Frame::Array(all) = command(store, caller, "KEYS *").await else { panic!() };
+        assert_eq!(all.len(), 100_000);
+    });
+    fake::run(keyspace([12_501; 8]), async |store, caller, _| {
         let Frame::Error(error) = command(store, caller, "KEYS *").await else { panic!() };
         assert!(error.ends_with(b"use SCAN"), "{error:?}");
     });

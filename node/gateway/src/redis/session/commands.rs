@@ -1,4 +1,4 @@
-//! The commands on the connection: `HELLO`, `AUTH`, `QUIT`, `RESET`, `SELECT`, `CLIENT` and `WAIT`.
+//! The commands on the connection: `HELLO`, `AUTH`, `QUIT`, `RESET`, `SELECT`, `CLIENT`, `WAIT` and `WAITAOF`.
 
 use super::{PortKind, Session, WatchState, info};
 use crate::cause::Cause;
@@ -54,7 +54,12 @@ impl Session {
             ConnectionAction::Role => Ok(self.role()),
             ConnectionAction::Info(sections) => Ok(info::reply(&self.info(), &sections)),
             ConnectionAction::ConfigGet(patterns) => Ok(info::settings(self.store().config(), &patterns)),
-            ConnectionAction::Wait { .. } => Ok(self.wait()),
+            ConnectionAction::Wait { .. } => Ok(Frame::count(self.synced_replicas().saturating_sub(1))),
+            ConnectionAction::WaitForSync => {
+                // The first replica stands for the master.
+                let synced = self.synced_replicas();
+                Ok(Frame::Array(vec![Frame::count(synced.min(1)), Frame::count(synced.saturating_sub(1))]))
+            }
         };
         result.unwrap_or_else(|error| error)
     }
@@ -114,13 +119,13 @@ impl Session {
         reply
     }
 
-    /// The replicas, besides the first, that confirmed every write since the last `WAIT`. It never waits,
+    /// The number of replicas that synced every write since the last `WAIT` or `WAITAOF`. It never waits,
     /// since confirmations that arrive after a reply are not reported to the gateway.
-    fn wait(&self) -> Frame {
+    fn synced_replicas(&self) -> u8 {
         if let Some(durable) = self.durable.take() {
-            self.confirmed.set(durable.saturating_sub(1));
+            self.confirmed.set(durable);
         }
-        Frame::count(self.confirmed.get())
+        self.confirmed.get()
     }
 
     fn client_command(&self, action: ClientAction) -> Result<Frame, Frame> {

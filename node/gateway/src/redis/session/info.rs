@@ -71,6 +71,7 @@ impl RedisService {
 /// The server as one run of a script sees it.
 #[derive(Debug)]
 pub(crate) struct ScriptServer {
+    database: u32,
     info: InfoValues,
     audience: Result<Audience, StoreError>,
 }
@@ -95,7 +96,11 @@ impl Session {
     }
 
     pub(crate) fn script_server(&self) -> ScriptServer {
-        ScriptServer { info: self.service.info(), audience: self.script_audience() }
+        ScriptServer {
+            info: self.service.info(),
+            database: self.database(),
+            audience: self.script_audience(),
+        }
     }
 
     /// Counts no denial, since most scripts never publish.
@@ -115,6 +120,10 @@ impl Session {
 }
 
 impl ServerInfo for ScriptServer {
+    fn database(&self) -> u32 {
+        self.database
+    }
+
     fn info(&self, sections: &[Bytes]) -> Frame {
         reply(&self.info, sections)
     }

@@ -308,7 +308,7 @@ impl<'a> Shares<'a> {
                 Ok(reply) => Combine::element(reply),
                 Err(refusal) => refusal.frame(),
             };
-            return Frame::Array(results.map(|(_, result)| element(result)).collect());
+            return combine.array(results.map(|(_, result)| element(result)).collect());
         }
         // Every part is consumed even after an error, or later items would get the wrong answers.
         let mut parts = JointResult::default();

@@ -394,3 +394,21 @@ fn fast_writer_of_a_collection_is_slowed_and_other_writes_keep_their_time_limit(
         assert_eq!(writer.words(3).await, [":1"; 3]);
     });
 }
+
+#[test]
+fn slow_delete_of_many_keys_continues_while_its_client_is_connected() {
+    for (has_left, expected) in [(false, ":0"), (true, "-UNKNOWN")] {
+        start_with(Config::default(), HEALTHY, async |connect, fake| {
+            fake.join(fake::record());
+            fake.delay.set(SLOW);
+            let keys: String = (0..1500).map(|key| format!(" {key}")).collect();
+            let mut client = connect();
+            client.send(&format!("DEL{keys}\n")).await;
+            if has_left {
+                client.stream.shutdown().await.unwrap();
+            }
+            sleep(CLIENT_TIMEOUT).await;
+            assert_eq!(client.words(1).await, [expected]);
+        });
+    }
+}

@@ -179,12 +179,12 @@ fn script_writes_as_much_as_a_block() {
 }
 
 #[test]
-fn script_may_declare_an_empty_key_but_not_use_it() {
+fn script_may_declare_an_empty_key_but_not_write_it() {
     for is_linearizable in [false, true] {
         Setup::real(is_linearizable).run(async |client| {
             let unused = eval("return redis.call('INCR', KEYS[1] .. KEYS[2])", "2  n");
             assert_eq!(client.call(unused).await, Frame::Integer(1));
-            let used = eval("redis.call('INCR', KEYS[2]) redis.pcall('GET', KEYS[1])", "2  n");
+            let used = eval("redis.call('INCR', KEYS[2]) redis.pcall('INCR', KEYS[1])", "2  n");
             assert!(is_error(&client.call(used).await, "ERR the key is empty"));
             assert_eq!(client.run("GET n").await, Frame::bulk("1"));
         });

@@ -171,7 +171,7 @@ pub(super) enum Element {
     Operation(Operation),
     /// A script with the key that it declares.
     Script(Option<Name>, Vec<Statement>),
-    /// A command whose key is empty, which only Redis accepts.
+    /// A write whose key is empty, which only Redis accepts.
     EmptyKey,
 }
 
@@ -191,7 +191,7 @@ impl Element {
                 let keys = key.map_or("0".to_owned(), |key| format!("1 {key}"));
                 ["EVAL".into(), source.into()].into_iter().chain(request(&keys)).collect()
             }
-            Element::EmptyKey => request("GET "),
+            Element::EmptyKey => request("INCR "),
         }
     }
 }
