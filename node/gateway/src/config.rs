@@ -30,6 +30,8 @@ pub struct Config {
     pub conditional: Conditional,
     /// Which `MULTI` blocks are atomic across keys.
     pub multi: Multi,
+    /// Whose messages the subscribers of this node get.
+    pub channels: ChannelScope,
     /// Whether `FLUSHDB` and `FLUSHALL` are allowed.
     pub flush: bool,
     /// The file with the password hashes for `AUTH`.
@@ -98,6 +100,15 @@ pub enum Multi {
     Atomic,
 }
 
+/// Whose messages a subscriber gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChannelScope {
+    /// Those of the keyspace in which it has subscribed.
+    Keyspace,
+    /// Those of every keyspace that it may read.
+    Shared,
+}
+
 /// The PEM files of a TLS listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -119,6 +130,7 @@ impl Default for Config {
             is_development: false,
             conditional: Conditional::Refuse,
             multi: Multi::Auto,
+            channels: ChannelScope::Keyspace,
             flush: false,
             password_file: None,
             tls: None,

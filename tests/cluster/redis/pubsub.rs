@@ -28,6 +28,7 @@ fn messages_reach_the_subscribers_of_every_node() {
     }
     messages_keep_their_order_and_keyspace(&gateways);
     each_protocol_has_its_frames(&gateways);
+    own_message_follows_its_reply(&gateways);
     subscribers_are_counted_on_every_node(&gateways);
     messages_follow_successful_writes(&gateways);
     repeated_scripts_publish_once(&gateways);
@@ -63,6 +64,23 @@ fn each_protocol_has_its_frames(gateways: &Gateways) {
     old.expect_pipeline(&[("RESET", "RESET"), ("PUBSUB NUMSUB news", r#"["news", 0]"#)]);
     drop(new);
     wait_for("the subscription ends with its connection", SOON, || old.run("PUBSUB NUMPAT") == "0");
+}
+
+fn own_message_follows_its_reply(gateways: &Gateways) {
+    let message = r#">["message", "own", "x"]"#;
+    for database in [AVAILABLE, LINEARIZABLE] {
+        let mut client = gateways.connect(0, database);
+        client.run("HELLO 3");
+        client.run("SUBSCRIBE own");
+        client.expect_pipeline(&[("MULTI", "OK"), ("PUBLISH own x", "QUEUED"), ("EXEC", "[1]")]);
+        assert_eq!(client.reply(), message);
+        // A cached script takes another path.
+        for _ in 0..2 {
+            client.expect("EVAL return(redis.call('PUBLISH','own','x')) 1 k", "1");
+            assert_eq!(client.reply(), message);
+        }
+        client.expect("RESET", "RESET");
+    }
 }
 
 fn subscribers_are_counted_on_every_node(gateways: &Gateways) {

@@ -203,6 +203,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         self.encode_new_messages()?;
         has_advanced |= self.encode_replies(cx);
+        has_advanced |= self.release_messages()?;
         has_advanced |= self.write(cx);
         self.detect_end_of_pipeline();
         Ok(has_advanced)
@@ -231,6 +232,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.needs_input = false;
             if self.session.has_quit.get() {
                 self.closing = Some(CloseReason::Client);
+                break;
+            }
+            if self.holds_messages() {
                 break;
             }
             match self.dispatcher.next(&mut self.socket.input, self.socket.arrival, &mut self.pipeline) {

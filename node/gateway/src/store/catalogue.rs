@@ -92,6 +92,10 @@ impl KeyspaceCache {
         self.record.as_deref().ok_or(StoreError::NotReady)
     }
 
+    pub(super) fn shared_record(&self) -> Option<Arc<Record>> {
+        self.record.clone()
+    }
+
     /// The name that an index stands for, whether or not that keyspace exists.
     pub(super) fn name_of(&self, index: u32) -> KeyspaceName {
         let listed = usize::try_from(index).ok().and_then(|index| self.listed.get(index));

@@ -4,9 +4,10 @@ use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
 use anser_model::KeyspaceId;
-use anser_model::ring::Permission;
+use anser_model::ring::{Permission, Record};
 use anser_proto::channel::{self, ChannelReply, ChannelRequest};
 use anser_proto::{Body, Refusal, Role};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The time limit of a request, including its attempts while the coordinator is busy.
@@ -24,6 +25,20 @@ impl Store {
         self.authorize(caller, &keyspace.name, needed)?;
         channel::check_cluster(self.catalogue().record()?)
             .map_err(|why| StoreError::Refused(Cause::Unsupported, why.to_string()))
+    }
+
+    /// The newest ring record, for checking the grants of other connections.
+    pub(crate) fn shared_record(&self) -> Option<Arc<Record>> {
+        self.catalogue().shared_record()
+    }
+
+    /// Any keyspace for which the caller has a read grant. Reports no denial.
+    pub(crate) fn any_readable_keyspace(&self, caller: &Caller) -> Option<Keyspace> {
+        let catalogue = self.catalogue();
+        let record = catalogue.record().ok()?;
+        let mut names = record.keyspaces.iter().map(|keyspace| &keyspace.name);
+        let name = names.find(|name| record.access.permission(caller.name(), name) >= Permission::Read)?;
+        Keyspace::of(record, name)
     }
 
     /// Whether a keyspace still exists, and the caller may read it. Counts and logs a denial, since the

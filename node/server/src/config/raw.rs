@@ -66,6 +66,7 @@ section!(Redis {
     keyspaces: Vec<KeyspaceName>,
     conditional: Conditional,
     multi: Multi,
+    channels: ChannelsSetting,
     flush: bool,
     password_file: PathBuf,
     cert: PathBuf,
@@ -189,6 +190,14 @@ impl<'de> Deserialize<'de> for ApiListener {
 pub(super) enum Conditional {
     Refuse,
     BestEffort,
+}
+
+/// The value of `[redis] channels`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ChannelsSetting {
+    Keyspace,
+    Shared,
 }
 
 /// The value of `[redis] multi`.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a listener beyond loopback has TLS, and therefore requires a login.
 
-use super::raw::{Conditional, Multi};
+use super::raw::{ChannelsSetting, Conditional, Multi};
 use super::{NodeConfig, locate, raw, sentinel};
 use crate::duration::{self, OrOff};
 use anser_gateway::config::{self as gateway, TlsFiles};
@@ -16,6 +16,13 @@ const BUFFER_BYTES_MAX: u64 = 4 << 30;
 /// The bounds on `[redis] max_wait`. Below the minimum, commands would fail on a healthy cluster.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(600);
+
+fn channel_scope(setting: ChannelsSetting) -> gateway::ChannelScope {
+    match setting {
+        ChannelsSetting::Keyspace => gateway::ChannelScope::Keyspace,
+        ChannelsSetting::Shared => gateway::ChannelScope::Shared,
+    }
+}
 
 /// Validates the settings of a gateway. Its limits follow from those of the `node`.
 pub(super) fn validate(
@@ -67,6 +74,7 @@ pub(super) fn validate(
             Conditional::Refuse => gateway::Conditional::Refuse,
             Conditional::BestEffort => gateway::Conditional::BestEffort,
         }),
+        channels: raw.channels.map_or(usual.channels, channel_scope),
         flush: raw.flush.unwrap_or(usual.flush),
         password_file: located("password_file", raw.password_file)?,
         tls,

@@ -2,7 +2,7 @@
 
 use super::{CommitLog, Conditional, LogFormat, NodeConfig};
 use crate::duration::OrOff;
-use anser_gateway::config::Multi;
+use anser_gateway::config::{ChannelScope, Multi};
 use std::path::Path;
 use std::time::Duration;
 
@@ -151,6 +151,7 @@ fn redis_gateway_is_off_and_strict_unless_configured() {
         ("ANSER_REDIS_KEYSPACES", "sessions, locks"),
         ("ANSER_REDIS_CONDITIONAL", "best_effort"),
         ("ANSER_REDIS_MULTI", "atomic"),
+        ("ANSER_REDIS_CHANNELS", "shared"),
         ("ANSER_REDIS_FLUSH", "true"),
         ("ANSER_REDIS_PASSWORD_FILE", "passwords"),
         ("ANSER_REDIS_MAX_CONNECTIONS", "7"),
@@ -160,6 +161,7 @@ fn redis_gateway_is_off_and_strict_unless_configured() {
     let redis = parse(GOOD, &environment).unwrap().gateway.unwrap();
     assert_eq!(redis.keyspaces.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["sessions", "locks"]);
     assert_eq!((redis.conditional, redis.flush), (Conditional::BestEffort, true));
+    assert_eq!((usual.channels, redis.channels), (ChannelScope::Keyspace, ChannelScope::Shared));
     assert_eq!((usual.multi, redis.multi), (Multi::Auto, Multi::Atomic));
     for (name, multi) in [("auto", Multi::Auto), ("per_key", Multi::PerKey)] {
         assert_eq!(parse(&on, &[("ANSER_REDIS_MULTI", name)]).unwrap().gateway.unwrap().multi, multi);

@@ -1,7 +1,7 @@
 //! Answers the requests of other members' gateways.
 
 use super::RedisService;
-use super::pubsub::census;
+use super::pubsub::{Audience, census};
 use crate::store::NodeHealth;
 use anser_proto::gateway::{GatewayReply, GatewayRequest};
 use anser_proto::{Body, Refusal};
@@ -20,7 +20,6 @@ pub(crate) async fn serve(service: Rc<RedisService>) {
 }
 
 async fn answer(service: &RedisService, request: &GatewayRequest) -> Option<GatewayReply> {
-    let topics = &service.pubsub.topics;
     match request {
         GatewayRequest::Describe => describe(service),
         GatewayRequest::DescribeSentinel => {
@@ -32,10 +31,11 @@ async fn answer(service: &RedisService, request: &GatewayRequest) -> Option<Gate
             describe(service)
         }
         GatewayRequest::CountSubscribers { keyspace, channels } => {
-            Some(GatewayReply::Subscribers(census::count_locally(topics, *keyspace, channels)))
+            let counts = census::count_locally(&Audience::new(service, *keyspace), channels).await;
+            Some(GatewayReply::Subscribers(counts))
         }
         GatewayRequest::ListChannels { keyspace, pattern } => {
-            Some(census::list_locally(topics, *keyspace, pattern.as_ref()).await)
+            Some(census::list_locally(&Audience::new(service, *keyspace), pattern.as_ref()).await)
         }
     }
 }

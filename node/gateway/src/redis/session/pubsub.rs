@@ -6,6 +6,7 @@
 //!
 //! One task on the first thread delivers to the subscribers of all threads, so they all see the same order.
 
+mod audience;
 pub(crate) mod broadcast;
 pub(crate) mod census;
 pub(crate) mod commands;
@@ -14,13 +15,13 @@ mod publishing;
 pub(super) mod subscriber;
 mod topics;
 
-pub(crate) use publishing::{Audience, HeldMessages, Outgoing, publish_pipelined};
+pub(crate) use audience::Audience;
+pub(crate) use publishing::{HeldMessages, Outgoing, publish_pipelined};
 
 use crate::metrics::CloseReason;
 use crate::redis::session::RedisService;
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_model::KeyspaceId;
 use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_resp::{Protocol, Publication, TopicKind};
 use broadcast::SharedMessage;
@@ -54,14 +55,15 @@ impl PubSub {
     pub(crate) fn awaits_switches(&self) -> bool {
         [SWITCH_MASTER, MASTER_DOWN]
             .into_iter()
-            .any(|event| !self.matching(EVENTS, &Bytes::from(event)).is_empty())
+            .any(|event| self.topics.read().matching(EVENTS, &Bytes::from(event)).next().is_some())
     }
 
     /// Sends an event to those clients.
     pub(crate) fn announce(&self, event: &'static str, payload: String, service: &RedisService) {
         let publication = Publication { channel: event.into(), payload: payload.into() };
-        for topic in self.matching(EVENTS, &publication.channel) {
-            self.deliver_to(&topic, &publication, service);
+        let audience = Audience::within(service, EVENTS);
+        for topic in audience.matching(&publication.channel) {
+            self.deliver_to(&audience, &topic, &publication, service);
         }
     }
 
@@ -88,30 +90,26 @@ impl PubSub {
     async fn deliver(&self, message: ChannelMessage, service: &RedisService, slice: &mut TimeSlice) {
         let ChannelMessage { keyspace, channel, payload } = message;
         let publication = Publication { channel, payload };
-        for topic in self.matching(keyspace, &publication.channel) {
-            self.deliver_to(&topic, &publication, service);
+        for topic in Audience::new(service, keyspace).matching(&publication.channel) {
+            // The grants may have changed since the previous copy.
+            self.deliver_to(&Audience::new(service, keyspace), &topic, &publication, service);
             slice.yield_if_spent().await;
         }
     }
 
-    fn matching(&self, keyspace: KeyspaceId, channel: &Bytes) -> Vec<Topic> {
-        let topic = |pattern: Option<&Bytes>| match pattern {
-            Some(pattern) => Topic { keyspace, kind: TopicKind::Pattern, name: pattern.clone() },
-            None => Topic { keyspace, kind: TopicKind::Channel, name: channel.clone() },
-        };
-        self.topics.read().matching(keyspace, channel).map(|(pattern, _)| topic(pattern)).collect()
-    }
-
     /// Queues a message for the current subscribers of one topic.
-    fn deliver_to(&self, topic: &Topic, publication: &Publication, service: &RedisService) {
+    fn deliver_to(
+        &self,
+        audience: &Audience,
+        topic: &Topic,
+        publication: &Publication,
+        service: &RedisService,
+    ) {
         let clients = &service.clients;
-        // The topics are unlocked again before any subscriber is locked.
-        let receivers = self.topics.read().subscribers_of(topic).map(|ids| clients.find(ids));
-        let Some(receivers) = receivers else { return };
         let frame = publication.frame((topic.kind == TopicKind::Pattern).then_some(&topic.name));
         let mut resp2 = None;
         let mut resp3 = None;
-        for client in receivers {
+        for client in audience.subscribers(topic) {
             // Its subscriptions and its protocol change only under this lock.
             let mut subscriber = client.subscriber();
             if !subscriber.has(topic) {
@@ -188,9 +186,78 @@ fn replace_inbox(service: &RedisService, first: Option<Position>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{ChannelScope, Config};
+    use crate::redis::session::Session;
     use crate::store::fake;
+    use anser_model::ring::{
+        AccessAction, AccessChange, CertificateName, Change, ChangeId, Permission, Properties, Record,
+    };
+    use anser_model::{KeyspaceId, KeyspaceName};
+    use anser_proto::gateway::GatewayReply;
+    use anser_resp::{Frame, SubscriptionAction};
     use futures_util::FutureExt;
     use std::collections::BTreeSet;
+
+    /// A record with a second keyspace, to which a permission restricts the name `default`.
+    fn record_with_grant(permission: Option<Permission>) -> Record {
+        let keyspace = KeyspaceName::new("db2").unwrap();
+        let create = Change::CreateKeyspace { name: keyspace.clone(), properties: Properties::default() };
+        let record = fake::record().next(ChangeId(1), &create).unwrap().unwrap();
+        let Some(permission) = permission else { return record };
+        let [operator, name] = ["admin", "default"].map(|name| CertificateName::new(name).unwrap());
+        let action = AccessAction::Grant(keyspace, permission);
+        let grant = Change::Access(Box::new(AccessChange { operator, name, action }));
+        record.next(ChangeId(2), &grant).unwrap().unwrap()
+    }
+
+    /// Asserts how often the session gets a message of a keyspace, and that all counts agree.
+    async fn assert_reach(session: &Session, keyspace: KeyspaceId, expected: usize) {
+        let service = &session.service;
+        let channel = Bytes::from("news");
+        let message = ChannelMessage { keyspace, channel: channel.clone(), payload: Bytes::new() };
+        service.pubsub.deliver(message, service, &mut TimeSlice::start()).await;
+        assert_eq!(commands::take_messages(session).unwrap().len(), expected, "{keyspace:?}");
+        let audience = Audience::new(service, keyspace);
+        assert_eq!(audience.receivers(&channel), Frame::count(expected));
+        assert_eq!(census::count_locally(&audience, std::slice::from_ref(&channel)).await, [expected as u64]);
+        assert_eq!(
+            census::list_locally(&audience, None).await,
+            GatewayReply::Channels(vec![channel; expected])
+        );
+    }
+
+    #[test]
+    fn shared_subscriber_gets_only_the_keyspaces_that_it_may_read() {
+        let config = Config { channels: ChannelScope::Shared, ..fake::config() };
+        fake::run_with(
+            config,
+            |_| None,
+            async |store, caller, fake| {
+                // The subscriber stays in database 0, for which it has no grant.
+                fake.join(record_with_grant(Some(Permission::Read)));
+                let service = Rc::new(RedisService::new(store.clone()));
+                replace_inbox(&service, Some(Position { incarnation: 1, number: 0 }));
+                let client = service.clients.add(store.config().reported_address());
+                let session = Session::new(service, client, Some(caller.clone()));
+                let subscribe = || SubscriptionAction::Add(TopicKind::Channel, vec!["news".into()]);
+                commands::change(&session, subscribe()).await.unwrap();
+                assert!(commands::take_messages(&session).unwrap().is_empty());
+                // The third keyspace is not known here yet.
+                for (permission, counts) in [(None, [1, 1, 1]), (Some(Permission::Read), [0, 1, 0])] {
+                    fake.join(record_with_grant(permission));
+                    for (id, expected) in (1..).zip(counts) {
+                        assert_reach(&session, KeyspaceId(id), expected).await;
+                    }
+                }
+                fake.join(record_with_grant(Some(Permission::None)));
+                assert_eq!(commands::take_messages(&session).err(), Some(CloseReason::Access));
+                let unsubscribe = SubscriptionAction::Remove(TopicKind::Channel, vec!["news".into()]);
+                commands::change(&session, unsubscribe).await.unwrap();
+                assert!(!session.client.is_subscribed());
+                assert!(commands::change(&session, subscribe()).await.is_err());
+            },
+        );
+    }
 
     #[test]
     fn publisher_stops_waiting_when_the_first_thread_stops() {

@@ -13,6 +13,7 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader, ReadBuf};
 
 const BUDGET_BYTES: usize = 4 << 20;
@@ -164,6 +165,25 @@ fn message_that_arrives_during_a_turn_precedes_the_next_reply() {
                 words.contains(&format!(":1 *3 $7 message $14 +switch-master $4 news {reply}")),
                 "{words}"
             );
+        });
+    }
+}
+
+#[test]
+fn message_follows_the_reply_of_the_command_that_publishes() {
+    for (input, replies) in
+        [("PUBLISH c m\nPING\n", ":0"), ("MULTI\nPUBLISH c m\nEXEC\nPING\n", "+OK +QUEUED *1 :0")]
+    {
+        with_threads(async |[first, second], fake| {
+            let mut client = second.connect();
+            client.session.client.set_protocol(Protocol::Resp3);
+            client.expect("SUBSCRIBE +switch-master\n", ">3 $9 subscribe $14 +switch-master :1").await;
+            fake.delay.set(Duration::from_millis(200));
+            client.send(input).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            // Like the client's own message, this one arrives while the command waits for the coordinator.
+            first.announce("m");
+            client.expect("", &format!("{replies} >3 $7 message $14 +switch-master $1 m +PONG")).await;
         });
     }
 }

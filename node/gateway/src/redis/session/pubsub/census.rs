@@ -3,11 +3,10 @@
 //! A member that is down, behind a partial cut or late counts as having no subscribers. Not an error, since
 //! applications count each other precisely in order to carry on without those that have failed.
 
-use super::topics::SharedTopics;
+use super::Audience;
 use crate::cause::Cause;
 use crate::store::Store;
 use crate::time_slice::TimeSlice;
-use anser_model::KeyspaceId;
 use anser_proto::gateway::{GatewayReply, GatewayRequest, names_bytes};
 use anser_resp::{Frame, Pattern, TopicKind};
 use bytes::Bytes;
@@ -20,29 +19,38 @@ const TIMEOUT_MS: u64 = 1000;
 const NAMES_BYTES_MAX: usize = 16 << 20;
 
 /// The number of this gateway's subscribers of each channel.
-pub(crate) fn count_locally(topics: &SharedTopics, keyspace: KeyspaceId, channels: &[Bytes]) -> Vec<u64> {
-    let topics = topics.read();
-    let count = |channel| topics.subscribers(keyspace, channel).map_or(0, |ids| ids.len() as u64);
-    channels.iter().map(count).collect()
-}
-
-/// The matching channels that have subscribers at this gateway.
-pub(crate) async fn list_locally(
-    topics: &SharedTopics,
-    keyspace: KeyspaceId,
-    pattern: Option<&Bytes>,
-) -> GatewayReply {
-    // The gateway that parsed the command has refused an invalid pattern.
-    let pattern = pattern.and_then(|text| Pattern::new(text).ok());
-    let channels: Vec<Bytes> = topics.read().names(keyspace, TopicKind::Channel).cloned().collect();
-    let mut matching = Vec::new();
+pub(crate) async fn count_locally(audience: &Audience, channels: &[Bytes]) -> Vec<u64> {
+    let mut counts = Vec::with_capacity(channels.len());
     let mut slice = TimeSlice::start();
     for channel in channels {
-        if pattern.as_ref().is_none_or(|pattern| pattern.matches(&channel)) {
-            matching.push(channel);
+        counts.push(audience.count(&audience.topic(TopicKind::Channel, channel)) as u64);
+        slice.yield_if_spent().await;
+    }
+    counts
+}
+
+/// The matching names of the topics that have subscribers at this gateway.
+pub(super) async fn local_names(
+    audience: &Audience,
+    kind: TopicKind,
+    pattern: Option<&Pattern>,
+) -> Vec<Bytes> {
+    let mut names = Vec::new();
+    let mut slice = TimeSlice::start();
+    for topic in audience.topics(kind) {
+        if pattern.is_none_or(|pattern| pattern.matches(&topic.name)) && audience.count(&topic) > 0 {
+            names.push(topic.name);
         }
         slice.yield_if_spent().await;
     }
+    names
+}
+
+/// The matching channels that have subscribers at this gateway.
+pub(crate) async fn list_locally(audience: &Audience, pattern: Option<&Bytes>) -> GatewayReply {
+    // The gateway that parsed the command has refused an invalid pattern.
+    let pattern = pattern.and_then(|text| Pattern::new(text).ok());
+    let matching = local_names(audience, TopicKind::Channel, pattern.as_ref()).await;
     if names_bytes(&matching) > NAMES_BYTES_MAX {
         return GatewayReply::TooManyChannels;
     }
@@ -50,16 +58,12 @@ pub(crate) async fn list_locally(
 }
 
 /// `PUBSUB NUMSUB`.
-pub(super) async fn count(
-    store: &Store,
-    topics: &SharedTopics,
-    keyspace: KeyspaceId,
-    channels: Vec<Bytes>,
-) -> Frame {
+pub(super) async fn count(store: &Store, audience: &Audience, channels: Vec<Bytes>) -> Frame {
     if names_bytes(&channels) > NAMES_BYTES_MAX {
         return too_many_channels();
     }
-    let mut totals = count_locally(topics, keyspace, &channels);
+    let mut totals = count_locally(audience, &channels).await;
+    let keyspace = audience.keyspace;
     let mut replies =
         ask_all(store, &GatewayRequest::CountSubscribers { keyspace, channels: channels.clone() });
     while let Some(reply) = replies.next().await {
@@ -72,14 +76,9 @@ pub(super) async fn count(
 }
 
 /// `PUBSUB CHANNELS`.
-pub(super) async fn list(
-    store: &Store,
-    topics: &SharedTopics,
-    keyspace: KeyspaceId,
-    pattern: Option<Bytes>,
-) -> Frame {
-    let own = list_locally(topics, keyspace, pattern.as_ref()).await;
-    let others = ask_all(store, &GatewayRequest::ListChannels { keyspace, pattern });
+pub(super) async fn list(store: &Store, audience: &Audience, pattern: Option<Bytes>) -> Frame {
+    let own = list_locally(audience, pattern.as_ref()).await;
+    let others = ask_all(store, &GatewayRequest::ListChannels { keyspace: audience.keyspace, pattern });
     let mut replies = futures_util::stream::iter([Some(own)]).chain(others);
     let mut all = BTreeSet::new();
     let mut bytes = 0;

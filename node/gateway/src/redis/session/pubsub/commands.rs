@@ -3,11 +3,13 @@
 //! Invariant: a subscription is in effect before its confirmation, and its connection gets messages only
 //! while it has a read grant.
 
+use super::audience::{Audience, SHARED};
 use super::broadcast::SharedMessage;
 use super::census;
 use super::events::{EVENTS, are_events, is_event, may_be_event};
 use super::topics::Topic;
 use crate::cause::Cause;
+use crate::config::ChannelScope;
 use crate::metrics::CloseReason;
 use crate::redis::session::{PortKind, Session};
 use crate::store::StoreError;
@@ -29,7 +31,7 @@ pub(crate) async fn change(session: &Session, action: SubscriptionAction) -> Res
             subscribe(session, named(port, EVENTS, kind, names))?
         }
         SubscriptionAction::Add(kind, names) => {
-            let keyspace = readable_keyspace(session).map_err(|error| error.frame())?;
+            let keyspace = subscription_keyspace(session).map_err(|error| error.frame())?;
             session.service.pubsub.open_inbox().await.map_err(|error| error.frame())?;
             subscribe(session, named(port, keyspace, kind, names))?
         }
@@ -68,7 +70,11 @@ fn topic_to_remove(session: &Session, kind: TopicKind, name: Bytes) -> Result<To
     if is_event(session.port, kind, &event.name) || session.client.subscriber().has(&event) {
         return Ok(event);
     }
-    Ok(Topic { keyspace: session.keyspace()?.id, ..event })
+    let keyspace = match session.store().config().channels {
+        ChannelScope::Keyspace => session.keyspace()?.id,
+        ChannelScope::Shared => SHARED,
+    };
+    Ok(Topic { keyspace, ..event })
 }
 
 fn named(port: PortKind, keyspace: KeyspaceId, kind: TopicKind, names: Vec<Bytes>) -> Vec<Topic> {
@@ -83,6 +89,20 @@ fn readable_keyspace(session: &Session) -> Result<KeyspaceId, StoreError> {
     let keyspace = session.keyspace()?;
     session.store().check_channels(&session.caller()?, &keyspace, Permission::Read)?;
     Ok(keyspace.id)
+}
+
+/// Checks that the client may subscribe, and returns the keyspace of its topics. For a shared subscription
+/// any read grant suffices, since some libraries select no database for it.
+fn subscription_keyspace(session: &Session) -> Result<KeyspaceId, StoreError> {
+    let store = session.store();
+    if store.config().channels == ChannelScope::Keyspace {
+        return readable_keyspace(session);
+    }
+    let caller = session.caller()?;
+    // Without any grant, the denial names the selected keyspace.
+    let keyspace = store.any_readable_keyspace(&caller).map_or_else(|| session.keyspace(), Ok)?;
+    store.check_channels(&caller, &keyspace, Permission::Read)?;
+    Ok(SHARED)
 }
 
 fn subscribe(session: &Session, topics: Vec<Topic>) -> Result<Vec<Frame>, Frame> {
@@ -122,10 +142,14 @@ pub(crate) fn take_messages(session: &Session) -> Result<Vec<Arc<SharedMessage>>
         return subscriber.take_messages();
     }
     let caller = session.caller().map_err(|_| CloseReason::Access)?;
-    if !subscriber
-        .keyspaces()
-        .all(|keyspace| keyspace == EVENTS || session.store().may_read(&caller, keyspace))
-    {
+    let store = session.store();
+    let is_allowed = |keyspace: KeyspaceId| match keyspace {
+        EVENTS => true,
+        // The grant for each message was checked when it was queued.
+        SHARED => store.check_caller(&caller).is_ok() && store.any_readable_keyspace(&caller).is_some(),
+        keyspace => store.may_read(&caller, keyspace),
+    };
+    if !subscriber.keyspaces().all(is_allowed) {
         return Err(CloseReason::Access);
     }
     subscriber.take_messages()
@@ -133,14 +157,13 @@ pub(crate) fn take_messages(session: &Session) -> Result<Vec<Arc<SharedMessage>>
 
 /// `PUBSUB`, for the selected keyspace. Only `NUMPAT` is limited to this node.
 pub(crate) async fn describe(session: &Session, query: PubSubQuery) -> Result<Frame, StoreError> {
-    let keyspace = readable_keyspace(session)?;
-    let topics = &session.service.pubsub.topics;
+    let audience = Audience::new(&session.service, readable_keyspace(session)?);
     Ok(match query {
-        PubSubQuery::Patterns => Frame::count(topics.read().names(keyspace, TopicKind::Pattern).count()),
-        PubSubQuery::Subscribers(channels) => {
-            census::count(session.store(), topics, keyspace, channels).await
+        PubSubQuery::Patterns => {
+            Frame::count(census::local_names(&audience, TopicKind::Pattern, None).await.len())
         }
-        PubSubQuery::Channels(pattern) => census::list(session.store(), topics, keyspace, pattern).await,
+        PubSubQuery::Subscribers(channels) => census::count(session.store(), &audience, channels).await,
+        PubSubQuery::Channels(pattern) => census::list(session.store(), &audience, pattern).await,
     })
 }
 

@@ -2,41 +2,18 @@
 //!
 //! Invariant: a message is published at most once, and only after the writes that precede or accompany it.
 
-use super::topics::SharedTopics;
+use super::Audience;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
-use anser_model::KeyspaceId;
-use anser_model::ring::Permission;
+use crate::time_slice::TimeSlice;
 use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest};
 use anser_resp::{Frame, Publication};
-use bytes::Bytes;
 use std::cell::RefCell;
 use std::rc::Rc;
 use tokio::time::Instant;
 
 /// A request to the coordinator ends with the message that exceeds this size.
 const REQUEST_BYTES: usize = 256 << 10;
-
-/// The local subscribers of a keyspace in which a connection may publish.
-#[derive(Debug)]
-pub(crate) struct Audience {
-    topics: SharedTopics,
-    keyspace: KeyspaceId,
-}
-
-impl Audience {
-    pub fn of(session: &Session) -> Result<Audience, StoreError> {
-        let keyspace = session.keyspace()?;
-        session.store().check_channels(&session.caller()?, &keyspace, Permission::Write)?;
-        Ok(Audience { topics: session.service.pubsub.topics.clone(), keyspace: keyspace.id })
-    }
-
-    /// The reply of `PUBLISH`.
-    pub fn receivers(&self, channel: &Bytes) -> Frame {
-        let topics = self.topics.read();
-        Frame::count(topics.matching(self.keyspace, channel).map(|(_, ids)| ids.len()).sum::<usize>())
-    }
-}
 
 /// The messages of one command. Each run of a script replaces those of the run before it.
 pub(crate) type HeldMessages = Rc<RefCell<Vec<Publication>>>;
@@ -86,7 +63,12 @@ pub(crate) async fn publish_pipelined(
         return Err(StoreError::WaitedTooLong);
     }
     let audience = Audience::of(session)?;
-    let replies = publications.iter().map(|publication| audience.receivers(&publication.channel)).collect();
+    let mut replies = Vec::with_capacity(publications.len());
+    let mut slice = TimeSlice::start();
+    for publication in &publications {
+        replies.push(audience.receivers(&publication.channel));
+        slice.yield_if_spent().await;
+    }
     publish(session, publications).await?;
     session.waits.record_success(started, 0);
     Ok(replies)
@@ -103,6 +85,9 @@ async fn publish(session: &Session, publications: Vec<Publication>) -> Result<()
     let mut messages = messages.peekable();
     let mut has_published = false;
     session.record_publication();
+    if session.client.is_subscribed() {
+        session.client.subscriber().hold_until_released();
+    }
     while messages.peek().is_some() {
         match session.store().call_channels(next_request(&mut messages)).await {
             Ok(ChannelReply::Published(Some(end))) => session.service.pubsub.await_delivery(end).await,

@@ -22,6 +22,8 @@ pub(crate) struct Subscriber {
     message_bytes: usize,
     /// The messages from this index on must follow the reply of the running command.
     held_from: Option<usize>,
+    /// Whether the hold lasts until it is released.
+    awaits_release: bool,
     /// Set once it has missed a message, so that its connection must close.
     ended: Option<CloseReason>,
 }
@@ -89,6 +91,22 @@ impl Subscriber {
         self.held_from.get_or_insert(self.messages.len());
     }
 
+    /// Holds the messages that arrive from now on, until [`Subscriber::release`].
+    pub fn hold_until_released(&mut self) {
+        self.hold_later_messages();
+        self.awaits_release = true;
+    }
+
+    pub fn awaits_release(&self) -> bool {
+        self.awaits_release
+    }
+
+    /// Ends any hold.
+    pub fn release(&mut self) {
+        self.awaits_release = false;
+        self.held_from = None;
+    }
+
     /// Whether [`Subscriber::take_messages`] would have an effect.
     pub fn has_news(&self) -> bool {
         !self.messages.is_empty() || self.held_from.is_some() || self.ended.is_some()
@@ -114,12 +132,19 @@ impl Subscriber {
         self.message_bytes = 0;
     }
 
-    /// Removes the queued messages that are not held, and ends the hold, unless the connection must close.
+    /// Removes the queued messages that are not held, unless the connection must close. Ends a hold that
+    /// needs no release.
     pub fn take_messages(&mut self) -> Result<Vec<Arc<SharedMessage>>, CloseReason> {
         if let Some(reason) = self.ended {
             return Err(reason);
         }
         let due = self.held_from.take().unwrap_or(self.messages.len());
+        if self.awaits_release {
+            self.held_from = Some(0);
+        }
+        if due == 0 {
+            return Ok(Vec::new());
+        }
         let held = self.messages.split_off(due);
         self.message_bytes = held.iter().map(|message| message.bytes().len()).sum();
         Ok(std::mem::replace(&mut self.messages, held))

@@ -102,7 +102,7 @@ impl Topics {
     }
 
     /// The subscribers of a channel, without those of patterns.
-    pub fn subscribers(&self, keyspace: KeyspaceId, channel: &Bytes) -> Option<&Subscribers> {
+    fn subscribers(&self, keyspace: KeyspaceId, channel: &Bytes) -> Option<&Subscribers> {
         self.subscribers_of(&Topic { keyspace, kind: TopicKind::Channel, name: channel.clone() })
     }
 
@@ -110,19 +110,15 @@ impl Topics {
         self.entries.get(topic).map(|entry| &entry.subscribers)
     }
 
-    /// The receivers of a message: first those of its channel, then those of each matching pattern.
-    pub fn matching(
-        &self,
-        keyspace: KeyspaceId,
-        channel: &Bytes,
-    ) -> impl Iterator<Item = (Option<&Bytes>, &Subscribers)> {
+    /// The topics of a message: first `None` for its channel, then each matching pattern.
+    pub fn matching(&self, keyspace: KeyspaceId, channel: &Bytes) -> impl Iterator<Item = Option<&Bytes>> {
         let of_patterns = self
             .of_kind(keyspace, TopicKind::Pattern)
             // As in Redis, no wildcard matches the channel with the empty name.
             .filter(|(topic, _)| !channel.is_empty() || topic.name.is_empty())
             .filter(|(_, entry)| entry.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel)))
-            .map(|(topic, entry)| (Some(&topic.name), &entry.subscribers));
-        self.subscribers(keyspace, channel).map(|ids| (None, ids)).into_iter().chain(of_patterns)
+            .map(|(topic, _)| Some(&topic.name));
+        self.subscribers(keyspace, channel).map(|_| None).into_iter().chain(of_patterns)
     }
 
     fn of_kind(&self, keyspace: KeyspaceId, kind: TopicKind) -> impl Iterator<Item = (&Topic, &Entry)> {
