@@ -89,7 +89,7 @@ def script_cases(is_linearizable: bool) -> Iterator[Case]:
         ("an error", "error('late')", False),
         ("an unknown command", "redis.call('NOSUCH')", False),
         ("an unknown library", "nosuch.f()", False),
-        ("a missing library", "pcall(function() return cmsgpack.pack(1) end)", True),
+        ("a missing library", "pcall(function() return coroutine.running() end)", True),
         ("a command on all keys", "redis.pcall('KEYS', '*')", True),
         ("7,000 results", "return select('#', unpack({}, 1, 7000))", False),
         ("7,001 results", "pcall(unpack, {}, 1, 7001)", True),

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 /// The number of Lua instructions between checks. It is small because one instruction can compare or
 /// concatenate megabytes.
 pub(crate) const HOOK_INSTRUCTIONS: u32 = 32;
+/// The memory of an element of a Lua array.
+const ELEMENT_BYTES: usize = 16;
 
 /// The resources that one run may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,6 +165,13 @@ pub(crate) fn make_room(lua: &Lua, bytes: usize) -> mlua::Result<()> {
         budget.collect_at_bytes.set(next_collection_bytes(lua.used_memory(), budget.limits.memory_bytes_max));
     }
     Ok(())
+}
+
+/// Like [`make_room`], before an array grows by one element to `length`.
+pub(crate) fn make_room_for_element(lua: &Lua, length: usize) -> mlua::Result<()> {
+    // Lua doubles an array's storage when it is full.
+    let is_full = usize::is_power_of_two(length - 1);
+    make_room(lua, if is_full { length * ELEMENT_BYTES } else { 0 })
 }
 
 /// Three quarters of the way to the limit. The least step keeps a full heap from being collected for every

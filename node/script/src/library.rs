@@ -4,9 +4,12 @@
 
 mod bit;
 mod json;
+mod message_pack;
+mod packing;
 mod pattern;
 mod redis;
 mod string;
+mod structure;
 
 use crate::budget::{self, Stop};
 use crate::session::{MissingFeature, ScriptSession};
@@ -19,6 +22,8 @@ pub(crate) fn create(lua: &Lua) -> mlua::Result<Table> {
         ("string", string::create(lua)?),
         ("math", math(lua)?),
         ("cjson", json::create(lua)?),
+        ("cmsgpack", message_pack::create(lua)?),
+        ("struct", structure::create(lua)?),
         ("bit", bit::create(lua)?),
         ("refuse", refusals(lua)?),
     ])

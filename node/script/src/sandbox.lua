@@ -153,10 +153,11 @@ globals.math = view(pick(math, [[
   rad sin sinh sqrt tan tanh
 ]], native.math))
 globals.redis, globals.cjson, globals.bit = view(native.redis), view(native.cjson), view(native.bit)
+globals.cmsgpack, globals.struct = view(native.cmsgpack), view(native.struct)
 globals._G = view(globals)
 
 -- The globals that only Redis has.
-local is_missing = { cmsgpack = true, coroutine = true, gcinfo = true, load = true, loadstring = true, struct = true }
+local is_missing = { coroutine = true, gcinfo = true, load = true, loadstring = true }
 
 setmetatable(globals, {
   __index = function(_, name)

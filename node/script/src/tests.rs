@@ -3,6 +3,7 @@
 mod clients;
 mod json;
 mod limits;
+mod packing;
 mod patterns;
 mod transcript;
 

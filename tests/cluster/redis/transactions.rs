@@ -77,7 +77,7 @@ fn refused_command_aborts_the_transaction(connection: &mut Connection) {
         &["SELECT 1"],
         &["DBSIZE", "GET aborted"],
         &["SETRANGE aborted 20000000 x"],
-        &["EVAL return(cmsgpack) 1 other"],
+        &["EVAL return(coroutine) 1 other"],
     ];
     for lines in refused {
         exec(connection, &[&["INCR aborted"], lines].concat()).is_error("EXECABORT", "");

@@ -9,9 +9,6 @@ use crate::budget;
 use mlua::{Error, Lua, Table, Value};
 use tokens::{JsonToken, Tokens};
 
-/// The memory of an element of a Lua array.
-const ELEMENT_BYTES: usize = 16;
-
 pub(crate) fn decode(lua: &Lua, settings: &JsonSettings, text: &[u8]) -> mlua::Result<Value> {
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
         return Err(Error::runtime("JSON parser does not support UTF-16 or UTF-32"));
@@ -72,9 +69,7 @@ impl Decoder<'_> {
         loop {
             let element = self.value(token, depth)?;
             length += 1;
-            // Lua doubles an array's storage when it is full.
-            let is_full = usize::is_power_of_two(length - 1);
-            budget::make_room(self.lua, if is_full { length * ELEMENT_BYTES } else { 0 })?;
+            budget::make_room_for_element(self.lua, length)?;
             table.raw_seti(length, element)?;
             token = match self.tokens.read() {
                 JsonToken::Comma => self.tokens.read(),

@@ -93,8 +93,8 @@ fn missing_command_or_library_can_be_caught_only_before_the_first_write() {
     for body in [
         "redis.call('xlen', 'stream')",
         "redis.call('select', 1)",
-        "cmsgpack.pack(1)",
-        "struct.pack('b', 1)",
+        "coroutine.running()",
+        "loadstring('')",
         "string.dump(error)",
     ] {
         let caught = format!("local is_success = pcall(function() {body} end)");

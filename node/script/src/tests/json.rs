@@ -11,7 +11,7 @@ const FRAGMENTS: [&str; 24] = [
     "0x", "inf", "null", " ", "\0", "é",
 ];
 
-fn run(client: &Client, source: &str, argument: Vec<u8>) -> Frame {
+pub(super) fn run(client: &Client, source: &str, argument: Vec<u8>) -> Frame {
     let invocation =
         Invocation { arguments: vec![argument.into()], ..client.invocation(source, &[]).unwrap() };
     block_on(client.scripts.run(invocation)).unwrap().reply

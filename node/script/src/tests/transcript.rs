@@ -16,6 +16,16 @@ fn cjson_gives_the_results_of_redis() {
     compare(include_str!("transcript_cjson.txt"));
 }
 
+#[test]
+fn cmsgpack_gives_the_results_of_redis() {
+    compare(include_str!("transcript_cmsgpack.txt"));
+}
+
+#[test]
+fn struct_gives_the_results_of_redis() {
+    compare(include_str!("transcript_struct.txt"));
+}
+
 fn compare(transcript: &str) {
     let mut client = Client::new(patient());
     let lines: Vec<_> = transcript.lines().collect();

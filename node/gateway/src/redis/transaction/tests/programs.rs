@@ -156,7 +156,7 @@ impl Statement {
             }
             Statement::Raise => "error({err = 'RAISED by the script'})".to_owned(),
             Statement::MissingCommand(protection) => protected("redis.call('XLEN', 'stream')", protection),
-            Statement::MissingLibrary(protection) => protected("cmsgpack.pack(1)", protection),
+            Statement::MissingLibrary(protection) => protected("coroutine.running()", protection),
             Statement::Spin => {
                 protected(&format!("for _ = 1, {SPIN_INSTRUCTIONS} do end"), Protection::Caught)
             }
