@@ -1,4 +1,4 @@
-//! The keys and pages that the evaluation of one call has needed.
+//! The keys, pages and listings that the evaluation of one call has needed.
 //!
 //! All forks of the call share one footprint. It therefore survives a script that is stopped, whose fork is
 //! lost: the stop is a result too, and depends on those keys.
@@ -7,12 +7,15 @@ use crate::halt::{Halt, Refusal};
 use anser_model::Key;
 use anser_model::pages::PageRef;
 use anser_proto::transaction::check_keys;
+use anser_resp::Pattern;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A script continues for this many commands after a fault, to find further missing pages. Not for longer,
 /// since it gets arbitrary replies, and may loop forever on them.
 const CALLS_AFTER_FAULT_MAX: usize = 1024;
+/// A script continues until it lacks the listings of this many patterns, so that one scan serves them all.
+const UNLISTED_MAX: usize = 256;
 
 /// The pages that commands have lacked, by collection.
 pub(crate) type PageFaults = BTreeMap<Key, BTreeSet<PageRef>>;
@@ -25,6 +28,8 @@ pub(crate) struct CallFootprint(Arc<Mutex<CallUsage>>);
 pub(crate) struct CallUsage {
     pub keys: BTreeSet<Key>,
     pub faults: PageFaults,
+    /// The patterns without a listing, in the order of their first use.
+    unlisted: Vec<Pattern>,
     key_bytes: usize,
     calls_after_fault: usize,
 }
@@ -56,6 +61,27 @@ impl CallFootprint {
         }
         usage.calls_after_fault += 1;
         if usage.calls_after_fault > CALLS_AFTER_FAULT_MAX { Err(Halt::Missing) } else { Ok(()) }
+    }
+
+    pub(crate) fn add_unlisted(&self, pattern: &Pattern) -> Result<(), Halt> {
+        let mut usage = self.usage();
+        if usage.unlisted.contains(pattern) {
+            return Ok(());
+        }
+        if usage.unlisted.len() >= UNLISTED_MAX {
+            return Err(Halt::Missing);
+        }
+        usage.unlisted.push(pattern.clone());
+        Ok(())
+    }
+
+    pub(crate) fn unlisted(&self) -> Vec<Pattern> {
+        self.usage().unlisted.clone()
+    }
+
+    /// The used keys that match a pattern.
+    pub(crate) fn keys_matching(&self, pattern: &Pattern) -> Vec<Key> {
+        self.usage().keys.iter().filter(|key| pattern.matches(key.as_bytes())).cloned().collect()
     }
 
     /// A used key that is not among `known`.

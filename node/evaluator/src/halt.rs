@@ -12,7 +12,7 @@ pub const WRITTEN_BYTES_MAX: usize = 64 << 20;
 /// Why an evaluation has no changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It needs a key or a page that its snapshot lacks.
+    /// It needs a key, a page or a listing that it lacks.
     Missing,
     /// It cannot succeed on these values.
     Refused(Refusal),

@@ -17,6 +17,7 @@ mod changes;
 mod footprint;
 mod halt;
 mod key_map;
+mod listing;
 mod snapshot;
 mod step;
 #[cfg(test)]
@@ -25,6 +26,7 @@ mod workspace;
 
 pub use changes::WorkspaceChanges;
 pub use halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
+pub use listing::KeyListing;
 pub use snapshot::LoadedKeys;
 pub use step::KeyStep;
 pub use workspace::{Workspace, WorkspaceLimits};

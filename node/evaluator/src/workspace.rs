@@ -5,11 +5,14 @@
 use crate::changes::{CommandEffect, DELETE, WorkspaceChanges, overwrite, postpone_expiry, replayable};
 use crate::footprint::CallFootprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
+use crate::listing::KeyListing;
 use crate::snapshot::LoadedKeys;
 use crate::step::KeyStep;
 use anser_model::Key;
-use anser_model::operation::{COMMANDS_MAX, Command, Environment, Reply, is_absent_delete};
-use anser_resp::{Frame, Pop};
+use anser_model::key::KEY_BYTES_MAX;
+use anser_model::operation::{COMMANDS_MAX, Command, Environment, Kind, Reply, is_absent_delete};
+use anser_resp::{Frame, Pattern, Pop};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
@@ -44,6 +47,7 @@ pub struct Workspace {
     environment: Environment,
     limits: WorkspaceLimits,
     footprint: CallFootprint,
+    listing: Arc<KeyListing>,
     /// The used keys that were loaded with an expired value.
     expired: Vec<Key>,
     writes: BTreeMap<Key, Vec<Command>>,
@@ -59,6 +63,7 @@ impl Workspace {
             environment,
             limits,
             footprint: CallFootprint::default(),
+            listing: Arc::default(),
             expired: Vec::new(),
             writes: BTreeMap::new(),
             reply_bytes: 0,
@@ -137,6 +142,40 @@ impl Workspace {
         }
     }
 
+    /// Sets the scanned keys for this workspace and its later forks.
+    pub fn set_listing(&mut self, listing: Arc<KeyListing>) {
+        self.listing = listing;
+    }
+
+    /// The keys that match a pattern, with their types. The result is incomplete if the listing lacks the
+    /// pattern, so the caller must check [`Workspace::unlisted`] before it commits.
+    pub fn list(&self, pattern: &Pattern) -> Result<BTreeMap<Bytes, Kind>, Halt> {
+        if !self.state.is_open {
+            return Err(Halt::Missing);
+        }
+        self.footprint.count_call()?;
+        // A longer prefix matches no key, and would make the patterns take unbounded memory.
+        if pattern.prefix().len() <= KEY_BYTES_MAX && !self.listing.covers(pattern) {
+            self.footprint.add_unlisted(pattern)?;
+        }
+        let mut matches = self.listing.matches(pattern);
+        // The used keys have the call's own writes. Not the other copies, which may never be confirmed.
+        for key in self.footprint.keys_matching(pattern) {
+            matches.remove(key.as_bytes());
+            if let Some(entry) = self.state.entry(&key)
+                && !entry.is_expired(self.now_ms())
+            {
+                matches.insert(key.as_bytes().clone(), entry.value.kind());
+            }
+        }
+        Ok(matches)
+    }
+
+    /// The patterns that this call has lacked in its listing. If there are any, it must have no effect.
+    pub fn unlisted(&self) -> Vec<Pattern> {
+        self.footprint.unlisted()
+    }
+
     /// A key that the steps of this call have used, and that is not among `known`.
     pub fn key_besides(&self, known: &[Key]) -> Option<Key> {
         self.footprint.key_besides(known)
@@ -165,6 +204,7 @@ impl Workspace {
         Workspace {
             state: self.state.clone(),
             footprint: self.footprint.clone(),
+            listing: Arc::clone(&self.listing),
             expired: Vec::new(),
             writes: BTreeMap::new(),
             ..*self

@@ -75,8 +75,8 @@ pub enum Stop {
     /// The script needs a command of Redis that is missing here, and whose error this is.
     #[error("{0}")]
     MissingCommand(ErrorReply),
-    /// The script has called a command such as `KEYS`.
-    #[error("a script cannot run a command on all keys; pass the keys as arguments")]
+    /// The script has called a command such as `DBSIZE`.
+    #[error("a script cannot run a command on all keys, except KEYS and SCAN; send it outside the script")]
     AllKeys,
     /// The workspace has halted.
     #[error("a command of the script cannot run")]

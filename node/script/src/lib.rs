@@ -5,7 +5,7 @@
 //! stopped or repeated at any point.
 //!
 //! Invariant: every run ends within its [`ScriptLimits`], and leaves nothing that another run can observe.
-//! Deliberately absent: commands on all keys, coroutines, and any way to load code.
+//! Deliberately absent: coroutines, and any way to load code.
 
 mod budget;
 mod cache;

@@ -8,7 +8,10 @@ use crate::invocation::{Invocation, ScriptOutcome, ServerInfo};
 use crate::json;
 use anser_evaluator::{KeyStep, Refusal, Workspace};
 use anser_model::ring::Permission;
-use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, Protocol, Publication, Spec};
+use anser_resp::{
+    Action, ConnectionAction, ErrorClass, ErrorReply, Frame, KeyspaceAction, Pattern, Protocol, Publication,
+    Scan, Spec,
+};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -134,7 +137,7 @@ impl ScriptSession {
             return Ok(Frame::error(READ_ONLY));
         }
         let reply = match self.parse(spec, arguments).map(KeyStep::try_from) {
-            Ok(Err(Action::Keyspace(_))) => return Err(Stop::AllKeys),
+            Ok(Err(Action::Keyspace(action))) => self.list(&action)?,
             _ if !spec.is_allowed_in_script() => Frame::error(NOT_ALLOWED),
             Ok(Ok(step)) => self.workspace.call(&step).map_err(Stop::Halted)?,
             Ok(Err(Action::Reply(frame))) | Err(frame) => frame,
@@ -149,6 +152,23 @@ impl ScriptSession {
                 Err(Stop::Halted(Refusal::Request(error).into()))
             }
             reply => Ok(reply),
+        }
+    }
+
+    /// `KEYS`, or a `SCAN` that returns all matches at once, whatever its cursor.
+    fn list(&self, action: &KeyspaceAction) -> Result<Frame, Stop> {
+        match action {
+            KeyspaceAction::Keys(pattern) => {
+                let matches = self.workspace.list(pattern).map_err(Stop::Halted)?;
+                Ok(Frame::Array(matches.into_keys().map(Frame::Bulk).collect()))
+            }
+            KeyspaceAction::Scan(scan) => {
+                let pattern = scan.pattern.clone().unwrap_or_else(Pattern::any);
+                let mut matches = self.workspace.list(&pattern).map_err(Stop::Halted)?;
+                matches.retain(|key, kind| scan.accepts(key, *kind));
+                Ok(Scan::frame(0, matches.into_keys()))
+            }
+            _ => Err(Stop::AllKeys),
         }
     }
 

@@ -97,7 +97,7 @@ fn scripts_stage_their_commands(connection: &mut Connection) {
         "for i = 1, 100 do redis.call('hincrby', KEYS[1], 0, 1) end return redis.call('hget', KEYS[1], 0)";
     assert_eq!(connection.call(&["EVAL", many, "1", "users"]), bulk("100"));
     connection.expect("HGET users 0", r#""100""#);
-    let stopped = "redis.call('lpop', 'jobs') redis.call('keys', '*')";
+    let stopped = "redis.call('lpop', 'jobs') redis.call('DBSIZE')";
     connection.call(&["EVAL", stopped, "0"]).is_error("ERR", "wrote nothing");
     connection.expect("LLEN jobs", &(LARGE - 1).to_string());
 }

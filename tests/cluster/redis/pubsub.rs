@@ -103,7 +103,7 @@ fn messages_follow_successful_writes(gateways: &Gateways) {
         reader.expect("SET result 0", "OK");
         assert_eq!(writer.pipeline(&["MULTI", "PUBLISH done aborted", "INCR result", "EXEC"])[3], "nil");
     }
-    let stopped = "redis.call('PUBLISH','done','stopped');redis.call('KEYS','*')";
+    let stopped = "redis.call('PUBLISH','done','stopped');redis.call('DBSIZE')";
     assert!(matches!(writer.call(&["EVAL", stopped, "0"]), Reply::Error(_)));
     let forms: [&[&str]; 5] = [
         &["INCR result", "PUBLISH done x"],

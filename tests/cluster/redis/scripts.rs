@@ -101,8 +101,7 @@ fn scripts_keep_their_place_in_pipelines_and_transactions(connection: &mut Conne
 
 fn refused_script_writes_nothing(connection: &mut Connection, database: u32) {
     let two_keys = "redis.call('SET', KEYS[1], 1); redis.call('SET', KEYS[2], 1)";
-    let script =
-        if database == AVAILABLE { two_keys } else { &format!("{two_keys}; redis.call('KEYS', '*')") };
+    let script = if database == AVAILABLE { two_keys } else { &format!("{two_keys}; redis.call('DBSIZE')") };
     connection.call(&["EVAL", script, "2", "x", "y"]).is_error("ERR", "key");
     connection.call(&["EVAL_RO", INCREMENT, "1", "x"]).is_error("ERR", "");
     connection.expect("EXISTS x y", "0");

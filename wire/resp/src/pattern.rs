@@ -47,6 +47,11 @@ impl Pattern {
         Ok(Pattern { prefix: prefix.into(), wildcards, automaton: OnceLock::new() })
     }
 
+    /// The pattern `*`.
+    pub fn any() -> Pattern {
+        Pattern { prefix: Bytes::new(), wildcards: Bytes::from_static(b"*"), automaton: OnceLock::new() }
+    }
+
     /// The bytes that every match starts with.
     pub fn prefix(&self) -> Bytes {
         self.prefix.clone()

@@ -23,9 +23,9 @@ use slices::{SliceCursor, Slices};
 use std::cell::Cell;
 
 /// `SCAN` returns, and `DBSIZE` estimates, once it has examined this number of keys.
-const KEYS_MAX: usize = 10_000;
+pub(super) const KEYS_MAX: usize = 10_000;
 /// `KEYS` fails, and `SCAN` returns early, beyond this size of the matches.
-const REPLY_BYTES_MAX: usize = 16 << 20;
+pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
 /// `SCAN` returns after this many pages. One call thus covers a small keyspace of 1,024 partitions, as in
 /// Redis.
 const SCAN_PAGES_MAX: usize = 2048;

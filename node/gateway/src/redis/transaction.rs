@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `block`, `per_key`, `pace` | `EXEC`, its division by key, and the keys that run at once |
 //! | `auto` | the default: a transaction, or else the reason to run per key |
-//! | `call` | scripts and their cache |
+//! | `call`, `listing` | scripts, their cache, and the scans for their `KEYS` and `SCAN` |
 //! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
 //! | `commit` | the choice between one `request`, a `combined` call and a `revision` |
 
@@ -20,6 +20,7 @@ mod call;
 mod combined;
 mod commit;
 mod failure;
+mod listing;
 mod pace;
 mod per_key;
 mod plan;

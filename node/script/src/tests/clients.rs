@@ -73,6 +73,7 @@ fn limit_stops_the_script_even_inside_pcall() {
         "redis.pcall('get', 'other')",
         "redis.pcall('del', KEYS[1], 'other')",
         "redis.pcall('keys', '*')",
+        "redis.pcall('dbsize')",
         "redis.pcall('incr', '')",
         "redis.pcall('setrange', KEYS[1], 2e6, 'x')",
         "redis.pcall('rpush', KEYS[1], ('x'):rep(2e6))",

@@ -146,7 +146,7 @@ impl Spec {
         Spec { is_blocking: true, keys, ..self.conditional() }
     }
 
-    /// A command on all keys, which a script cannot call.
+    /// A command on all keys, which by default a script cannot call.
     pub(super) const fn on_keyspace(self) -> Spec {
         Spec { keys: KeyPositions::None, is_allowed_in_script: false, ..self }
     }

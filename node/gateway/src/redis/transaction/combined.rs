@@ -4,33 +4,75 @@
 //! and keeps the result until it learns the outcome.
 //!
 //! Invariant (I-65): a call that has been evaluated ends only with the outcome of its batch.
+//!
+//! Invariant (I-274): an evaluation that has lacked a listing is undone. Its call scans, and is queued again.
 
 use super::failure::Failure;
+use super::listing::CallListing;
+use super::pace::Deadline;
 use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
-use anser_evaluator::{KeyStep, Workspace};
+use anser_evaluator::{KeyListing, KeyStep, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_proto::transaction::{TransactionLimit, check_keys};
+use anser_resp::Pattern;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// After its deadline, a batch may need this long to release its keys and to find out why it has failed.
 const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
 
+/// The result of an evaluation that has not failed.
+enum CallEnding {
+    Complete(Verdict),
+    /// It has no effect, since it needs the listings of these patterns.
+    Unlisted(Vec<Pattern>),
+}
+
 /// Commits a plan. No other command of the connection may be running on its keys.
 pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let session = plan.session;
+    let mut listing = CallListing::new(session);
+    let mut deadline = Deadline::new(session, plan.start_by);
+    // The listing limits the number of its extensions.
+    loop {
+        // The batch confirms the undone evaluation too. A pattern from a wrong guess could match every key.
+        let patterns = match submit(plan, &listing.keys, deadline.start_by()).await? {
+            CallEnding::Complete(verdict) => return Ok(verdict),
+            CallEnding::Unlisted(patterns) => patterns,
+        };
+        // A scan takes time in proportion to the keyspace. That counts as a wait only if the client may have
+        // given up, which the connection must therefore notice.
+        let was_patient = session.has_patient_block.replace(true);
+        let scanned = Box::pin(listing.extend(&patterns)).await;
+        session.has_patient_block.set(was_patient);
+        scanned?;
+        deadline.extend();
+        if deadline.is_awaited() {
+            session.waits.restart();
+        }
+    }
+}
+
+/// Runs a plan in one batch.
+async fn submit(
+    plan: &Plan<'_>,
+    listing: &Arc<KeyListing>,
+    start_by: Instant,
+) -> Result<CallEnding, Failure> {
+    let session = plan.session;
     let started = Instant::now();
-    if started >= plan.start_by {
+    if started >= start_by {
         return Err(StoreError::WaitedTooLong.into());
     }
     check_named_keys(plan).map_err(Failure::TooLarge)?;
-    let deadline = plan.start_by + plan.lock_wait;
+    let deadline = start_by + plan.lock_wait;
     let needs_locks = needs_locks(plan);
     let submission = Submission {
         caller: session.caller()?,
@@ -62,7 +104,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let mut result = None;
     loop {
         match message {
-            Some(BatchMessage::Evaluate { fork, mut reply }) => {
+            Some(BatchMessage::Evaluate { mut fork, mut reply }) => {
+                fork.set_listing(Arc::clone(listing));
                 let evaluated = tokio::select! {
                     biased;
                     // The batch has stopped waiting for a slow call, which will run alone.
@@ -110,9 +153,16 @@ fn needs_locks(plan: &Plan<'_>) -> bool {
     keys.any(|key| Some(key) != first)
 }
 
-async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Verdict, Failure>) {
-    match run(plan, &mut fork).await {
-        Ok(verdict) => (Evaluated::Completed(Box::new(fork)), Ok(verdict)),
+async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<CallEnding, Failure>) {
+    let result = run(plan, &mut fork).await;
+    let unlisted = fork.unlisted();
+    // Even a failure may follow from an incomplete listing.
+    if !unlisted.is_empty() {
+        let ending = plan.check_added_key().map(|()| CallEnding::Unlisted(unlisted));
+        return (Evaluated::Undone, ending.map_err(Failure::from));
+    }
+    match result {
+        Ok(verdict) => (Evaluated::Completed(Box::new(fork)), Ok(CallEnding::Complete(verdict))),
         Err(failure) => (Evaluated::Undone, Err(failure)),
     }
 }
@@ -162,19 +212,19 @@ fn conclude(
     plan: &Plan<'_>,
     outcome: CallOutcome<StoreError>,
     durable: u8,
-    result: Option<Result<Verdict, Failure>>,
+    result: Option<Result<CallEnding, Failure>>,
     started: Instant,
-) -> Result<Verdict, Failure> {
+) -> Result<CallEnding, Failure> {
     let session = plan.session;
     match outcome {
         CallOutcome::Confirmed => {
             // An error of the evaluation leaves only now too, since a wrong guess could have caused it.
-            let verdict = result.ok_or_else(unexpected_reply)??;
-            if matches!(verdict, Verdict::Committed { has_written: true, .. }) {
+            let ending = result.ok_or_else(unexpected_reply)??;
+            if matches!(ending, CallEnding::Complete(Verdict::Committed { has_written: true, .. })) {
                 session.record_transaction(durable);
             }
             session.waits.record_success(started, 0);
-            Ok(verdict)
+            Ok(ending)
         }
         CallOutcome::Failed(failure) => Err(failure_of_batch(failure)),
         CallOutcome::Unknown(error) => {

@@ -50,8 +50,8 @@ impl<'a> Deadline<'a> {
         self.start_by
     }
 
-    /// Starts the wait again, after a plan of a block that has written. Not if the client may have given up,
-    /// since its library then sends the block a second time.
+    /// Starts the wait again, after a scan, or a plan of a block that has written. Not if the client may have
+    /// given up, since its library then sends the block a second time.
     pub(super) fn extend(&mut self) {
         if self.is_awaited() {
             self.start_by = self.start_by.max(Instant::now() + self.session.store().config().wait_max);

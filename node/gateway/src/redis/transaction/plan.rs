@@ -176,7 +176,8 @@ impl<'a> Plan<'a> {
             (true, false) => (Cause::InvalidRequest, ONLY_PER_KEY),
             (false, _) => (Cause::NotLinearizable, ONLY_AVAILABLE),
         };
-        let text = format!("a script that uses a key besides KEYS[1] {why} (the script wrote nothing)");
+        let subject = "a script that lists keys or uses a key besides KEYS[1]";
+        let text = format!("{subject} {why} (the script wrote nothing)");
         Err(StoreError::Refused(cause, text))
     }
 
