@@ -29,7 +29,7 @@ const ARMING_TIMEOUT: Duration = Duration::from_secs(1);
 pub const TICKET_LIFE_MS: u64 = 5_000;
 /// The interval between the reads of a watch that gets no notices.
 pub const POLL_INTERVAL_MS: u64 = 1_000;
-/// Most tickets of a node, and most waiters of a shard.
+/// Most waiters of a shard, and the limit on tickets of which each coordinator has a share.
 pub const TICKETS_MAX: usize = 65_536;
 /// The limit on the size of their selections.
 pub const SELECTION_BYTES_MAX: usize = 16 << 20;
