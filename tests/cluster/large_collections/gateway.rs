@@ -36,6 +36,27 @@ fn large_collections_serve_commands_scripts_and_transactions() {
     ]);
     anser_testkit::wait_for("the set expires", anser_testkit::SOON, || connection.run("EXISTS tags") == "0");
     await_no_pages(&gateways.cluster, "db2");
+    huge_item_is_moved_copied_and_popped(&gateways, connection, other);
+}
+
+fn huge_item_is_moved_copied_and_popped(
+    gateways: &Gateways,
+    connection: &mut Connection,
+    other: &mut Connection,
+) {
+    let cluster = &gateways.cluster;
+    let item = "x".repeat(5_000_000);
+    assert_eq!(connection.call(&["LPUSH", "inbox", item.as_str()]), "1");
+    assert!(other.run("RPOPLPUSH inbox working") == bulk(item.as_str()));
+    let file = cluster.scratch().join("huge.anser").display().to_string();
+    cluster.cli(&format!("backup {file} --keyspace db2")).exits(0);
+    cluster.cli(&format!("restore {file} --keyspace db2 --into restored")).exits(0);
+    let rows = cluster.cli("export restored").exits(0).text();
+    connection.expect("DEL working", "1");
+    cluster
+        .anser_with_input(&["load", "-", "--timeout", "30s", "--keyspace", "db2"], rows.as_bytes())
+        .exits(0);
+    assert!(other.run("BRPOP working 30") == Reply::Array(vec![bulk("working"), bulk(item)]));
 }
 
 fn queue_grows_beyond_one_copy(connection: &mut Connection, other: &mut Connection) {

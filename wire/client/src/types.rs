@@ -18,8 +18,8 @@
 //! A missing key behaves like an empty collection, and removing the last element deletes the key. Each call
 //! returns an [`Operation`](crate::request::Operation): set its options, then `.await` it.
 //!
-//! A collection holds up to 1 MiB, or 1 GiB in a linearizable keyspace. One call adds at most 4 MiB to it,
-//! and reads or removes at most 16 MiB; each handle's `scan` reads any number of [`Elements`].
+//! A collection holds up to 1 MiB, or 1 GiB in a linearizable keyspace. One call adds, reads or removes at
+//! most 16 MiB, and changes less of a sorted set; each handle's `scan` reads any number of [`Elements`].
 //!
 //! # Errors
 //!

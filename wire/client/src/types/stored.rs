@@ -102,8 +102,8 @@ impl KeyspaceHandle {
         })
     }
 
-    /// Replaces a key's whole value, whatever its type, with a collection of up to 4 MiB. It is safe to
-    /// repeat.
+    /// Replaces a key's whole value, whatever its type, with a collection of up to 4 MiB, or with any one
+    /// [piece](Self::collection_pieces) in a linearizable keyspace. It is safe to repeat.
     ///
     /// The keyspace's TTL does not apply; the [handle's](Self::with_ttl) applies to a collection without an
     /// expiry time.

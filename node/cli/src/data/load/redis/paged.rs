@@ -66,7 +66,7 @@ impl PagedRead<'_> {
             next = page.next;
             for element in commands::elements(kind, page.strings)? {
                 elements_read += 1;
-                self.size.add(&element)?;
+                self.size.add(kind, &element)?;
                 spool.push(&element).map_err(cannot_spool)?;
             }
         }

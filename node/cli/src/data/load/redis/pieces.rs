@@ -7,7 +7,8 @@ use crate::data::saved::{Piece, SavedKey};
 use anser_client::Key;
 use anser_client::types::StoredCollection;
 use anser_model::operation::{
-    COLLECTION_BYTES_MAX, ELEMENT_OVERHEAD_BYTES, Kind, MERGED_BYTES_MAX, PAGED_BYTES_MAX,
+    COLLECTION_BYTES_MAX, Collection, ELEMENT_NAME_BYTES_MAX, ELEMENT_OVERHEAD_BYTES, Kind, MERGED_BYTES_MAX,
+    PAGED_BYTES_MAX, READ_BYTES_MAX,
 };
 use std::mem;
 
@@ -25,11 +26,16 @@ impl Size {
         Size { is_linearizable, bytes: 0 }
     }
 
-    pub fn add(&mut self, element: &SpooledElement) -> Result<(), ReadError> {
+    pub fn add(&mut self, kind: Kind, element: &SpooledElement) -> Result<(), ReadError> {
         let bytes = element_bytes(element);
         self.bytes += bytes;
-        if bytes > MERGED_BYTES_MAX {
-            return Err(ReadError::Refused(format!("an element exceeds {} MiB", MERGED_BYTES_MAX >> 20)));
+        let (name, content) = element;
+        if Collection::check_element(kind, name, content).is_err() {
+            return Err(ReadError::Refused(format!(
+                "an element exceeds {} MiB, or a field or member exceeds {} MiB",
+                READ_BYTES_MAX >> 20,
+                ELEMENT_NAME_BYTES_MAX >> 20
+            )));
         }
         // This only bounds the memory. The exact size is known once repeated elements are removed.
         if !self.is_linearizable && self.bytes > MERGED_BYTES_MAX {
