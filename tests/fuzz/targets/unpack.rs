@@ -26,6 +26,10 @@ static SCRIPTS: LazyLock<Scripts> = LazyLock::new(|| Scripts::new(ScriptLimits::
 struct SilentServer;
 
 impl ServerInfo for SilentServer {
+    fn database(&self) -> u32 {
+        0
+    }
+
     fn info(&self, _sections: &[Bytes]) -> Frame {
         Frame::Null
     }

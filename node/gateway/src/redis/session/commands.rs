@@ -1,4 +1,4 @@
-//! The commands on the connection: `HELLO`, `AUTH`, `QUIT`, `RESET`, `SELECT`, `CLIENT`, `WAIT` and `WAITAOF`.
+//! The commands on the connection, such as `HELLO`, `AUTH`, `RESET`, `SELECT`, `CLIENT` and `WAIT`.
 
 use super::{PortKind, Session, WatchState, info};
 use crate::cause::Cause;
