@@ -26,6 +26,8 @@ pub(crate) enum Combination {
     /// The number of keys that exist, or that were deleted.
     Count,
     Algebra(Box<Algebra>),
+    /// The estimated size of the union of sketches.
+    SketchCount,
     /// A bad argument, which Redis reports only if all keys have the right type.
     Error(Frame),
     Omitting(Box<OmittedParts>),
@@ -93,6 +95,7 @@ impl Combine {
         match (&self.0, rejection) {
             (Combination::Omitting(omitted), _) => omitted.whole.frame(omitted.fill(replies, &omitted.reply)),
             (Combination::Strings, _) => Frame::Array(replies.into_iter().map(Combine::element).collect()),
+            (Combination::SketchCount, _) => crate::sketch::count(replies),
             // Other keys were written, so the error must not suggest that nothing changed.
             (Combination::Ok, Some(Reply::Rejected(rejection))) if replies.contains(&Reply::Done) => {
                 let class = Frame::from(*rejection).error_class().unwrap_or(ErrorClass::Ordinary);

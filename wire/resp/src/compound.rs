@@ -6,13 +6,14 @@
 use crate::combine::Combine;
 use crate::frame::Frame;
 use crate::render::plain;
+use crate::sketch::{SketchMerge, SketchUnion};
 use anser_model::Key;
 use anser_model::operation::{
     COMMAND_BYTES_MAX, Command, End, Expiry, KeyCommand, ListCommand, Rejection, Reply, SetCommand, Value,
 };
 use bytes::Bytes;
 
-/// A request on several keys, which needs a transaction.
+/// A request on several keys, which needs a transaction unless it [merges sketches](Compound::sketch_merge).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compound(pub(crate) Box<Operation>);
 
@@ -28,6 +29,8 @@ pub(crate) enum Operation {
     Copy { route: MoveKeys, replaces: bool },
     /// `MSETNX`, with its writes.
     SetIfAllAbsent(Vec<(Key, Command)>),
+    /// `PFMERGE`.
+    MergeSketches(SketchMerge),
     /// Stores the combined result of some reads.
     Store { destination: Key, reads: Vec<(Key, Command)>, combine: Combine },
 }
@@ -57,6 +60,9 @@ impl Compound {
             | Operation::Rename { route, .. }
             | Operation::Copy { route, .. } => vec![&route.source, &route.destination],
             Operation::SetIfAllAbsent(writes) => writes.iter().map(|(key, _)| key).collect(),
+            Operation::MergeSketches(merge) => {
+                [&merge.destination].into_iter().chain(&merge.named_sources).collect()
+            }
             Operation::Store { destination, reads, .. } => {
                 [destination].into_iter().chain(reads.iter().map(|(key, _)| key)).collect()
             }
@@ -67,6 +73,14 @@ impl Compound {
     pub fn source_list(&self) -> Option<&Key> {
         match &*self.0 {
             Operation::MoveItem { route, .. } => Some(&route.source),
+            _ => None,
+        }
+    }
+
+    /// The keys of a `PFMERGE`.
+    pub fn sketch_merge(&self) -> Option<&SketchMerge> {
+        match &*self.0 {
+            Operation::MergeSketches(merge) => Some(merge),
             _ => None,
         }
     }
@@ -84,6 +98,7 @@ impl Compound {
             Operation::Rename { route, replaces: false } => route.rename(false, execute).map(flag),
             Operation::Copy { route, replaces } => route.copy(*replaces, execute).map(flag),
             Operation::SetIfAllAbsent(writes) => set_if_all_absent(writes, execute).map(flag),
+            Operation::MergeSketches(merge) => merge_sketches(merge, execute),
             Operation::Store { destination, reads, combine } => store(destination, reads, combine, execute),
         };
         match result {
@@ -179,6 +194,19 @@ fn store<E>(
     let write = KeyCommand::Write { value: Value::Collection(collection), expiry: Expiry::KeyspaceDefault };
     execute(destination, Command::Key(write))?;
     Ok(length)
+}
+
+fn merge_sketches<E>(merge: &SketchMerge, execute: Execute<'_, E>) -> Result<Frame, Halt<E>> {
+    let mut union = SketchUnion::default();
+    for source in merge.sources() {
+        match execute(source, SketchUnion::READ) {
+            // It must not end the request, since the error of an earlier key takes precedence.
+            Err(Halt::Rejected(why)) => union.include(Reply::Rejected(why)),
+            result => union.include(result?),
+        }
+    }
+    let (command, render) = union.into_merge();
+    Ok(render.frame(execute(&merge.destination, command)?))
 }
 
 fn exists<E>(key: &Key, execute: Execute<'_, E>) -> Result<bool, Halt<E>> {

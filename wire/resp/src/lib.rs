@@ -23,6 +23,7 @@ mod pattern;
 mod pubsub;
 mod render;
 mod sentinel;
+mod sketch;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -40,4 +41,5 @@ pub use pattern::Pattern;
 pub use pubsub::{PubSubQuery, Publication, SubscriptionAction, TopicKind};
 pub use render::{Render, type_name};
 pub use sentinel::SentinelQuery;
+pub use sketch::{SketchMerge, SketchUnion};
 pub use table::{Spec, find, lookup, parse};

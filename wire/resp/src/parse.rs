@@ -18,6 +18,7 @@ pub(crate) mod range;
 pub(crate) mod scan;
 pub(crate) mod script;
 pub(crate) mod set;
+pub(crate) mod sketch;
 pub(crate) mod sorted_set;
 pub(crate) mod string;
 

@@ -48,6 +48,8 @@ pub(crate) enum Shape {
     Page(Option<Box<Pattern>>),
     /// The error of a bad argument, given the key's `Kind`.
     Deferred(Box<Deferred>),
+    /// The error of a source of `PFMERGE`, unless the read of the destination has one too.
+    BadSource(Box<Frame>),
 }
 
 /// A bad argument that Redis only reports for an existing key of the right type.
@@ -67,6 +69,9 @@ impl Render {
                 Some(kind) if *kind == deferred.kind => deferred.error.clone(),
                 Some(_) => Rejection::WrongType.into(),
             };
+        }
+        if let Shape::BadSource(error) = &self.0 {
+            return crate::sketch::decode(reply).err().unwrap_or_else(|| Frame::clone(error));
         }
         let cursor = if let Reply::Scanned { cursor, .. } = reply { cursor } else { 0 };
         match (&self.0, plain(reply)) {

@@ -45,13 +45,16 @@ pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Resul
     Ok(take(session, sources, arrival, attempt).await?.unwrap_or(Pop::NOTHING))
 }
 
-/// Like [`run`], for a command that is a transaction of its own.
+/// Like [`run`], for a command that is a transaction of its own, or `PFMERGE`.
 pub(crate) async fn run_compound(
     session: &Session,
     compound: Compound,
     blocking: Blocking,
     arrival: Instant,
 ) -> Result<Frame, StoreError> {
+    if let Some(merge) = compound.sketch_merge() {
+        return transaction::run_sketch_merge(session, merge, arrival).await;
+    }
     session.check_transaction()?;
     let Some(source) = compound.source_list().cloned() else {
         return transaction::run_compound(session, compound, session.waits.start_by(arrival)).await;

@@ -11,6 +11,7 @@
 //! | `block`, `per_key`, `pace` | `EXEC`, its division by key, and the keys that run at once |
 //! | `auto` | the default: a transaction, or else the reason to run per key |
 //! | `call`, `listing` | scripts, their cache, and the scans for their `KEYS` and `SCAN` |
+//! | `sketches` | `PFMERGE`, which can run without a transaction |
 //! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
 //! | `commit` | the choice between one `request`, a `combined` call and a `revision` |
 
@@ -26,11 +27,13 @@ mod per_key;
 mod plan;
 mod request;
 mod revision;
+mod sketches;
 #[cfg(test)]
 mod tests;
 
 pub(super) use call::{ScriptCall, cached_call};
 pub(super) use commit::{run_compound, run_script, run_script_action};
+pub(super) use sketches::run_sketch_merge;
 
 use crate::cause::Cause;
 use crate::config::Multi;
@@ -194,7 +197,7 @@ impl MultiBlock {
                 [key] => self.admit_command(session, key, &pop.command),
                 _ => self.admit_spanning(session),
             },
-            Action::Compound { .. } => self.admit_spanning(session),
+            Action::Compound { compound, .. } => self.admit_compound(session, compound),
             Action::Script(ScriptAction::Eval { keys, .. }) => {
                 let mut keys = call::valid_keys(keys);
                 let first = keys.next();

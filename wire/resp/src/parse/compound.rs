@@ -11,7 +11,7 @@ use anser_model::operation::End;
 
 const ENDS: [(&str, End); 2] = [("left", End::Front), ("right", End::Back)];
 
-fn action(operation: Operation) -> Parsed {
+pub(super) fn action(operation: Operation) -> Parsed {
     Ok(Action::Compound { compound: Compound(Box::new(operation)), blocking: Blocking::No })
 }
 

@@ -13,7 +13,7 @@ use crate::parse::pop::PopType;
 use crate::parse::range::By;
 use crate::parse::{
     algebra, bit_fields, compound, connection, hash, key, list, pop, pubsub, range, scan, script, set,
-    sorted_set, string,
+    sketch, sorted_set, string,
 };
 use crate::pubsub::{PubSubQuery, TopicKind};
 use crate::render::Shape::{self, Plain};
@@ -26,6 +26,7 @@ use anser_model::operation::{
 pub(super) static GROUPS: &[CommandFamily] = &[
     CommandFamily { name: "string", category: "@string", specs: STRINGS },
     CommandFamily { name: "bitmap", category: "@bitmap", specs: BITS },
+    CommandFamily { name: "hyperloglog", category: "@hyperloglog", specs: SKETCHES },
     CommandFamily { name: "generic", category: "@keyspace", specs: KEYS },
     CommandFamily { name: "hash", category: "@hash", specs: HASHES },
     CommandFamily { name: "set", category: "@set", specs: SETS },
@@ -70,6 +71,12 @@ static BITS: &[Spec] = &[
     write("setbit", 4, string::setbit).conditional(),
     write("bitfield", -2, bit_fields::bitfield).conditional_if("with `SET` or `INCRBY`"),
     read("bitfield_ro", -2, bit_fields::bitfield),
+];
+
+static SKETCHES: &[Spec] = &[
+    write("pfadd", -2, |r| r.string(StringCommand::AddToSketch(r.rest(2).to_vec()), Plain)),
+    read("pfcount", -2, sketch::pfcount).keys(KeyPositions::ALL),
+    write("pfmerge", -2, sketch::pfmerge).keys(KeyPositions::ALL),
 ];
 
 static KEYS: &[Spec] = &[

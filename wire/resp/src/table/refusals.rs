@@ -66,9 +66,9 @@ pub(super) static REFUSALS: &[RefusedCommands] = &[
         class: Unsupported,
     },
     RefusedCommands {
-        names: "pfadd pfcount pfmerge pfdebug pfselftest",
-        reason: "Anser has no HyperLogLog",
-        remedy: "use a set or a counter",
+        names: "pfdebug pfselftest",
+        reason: "they test the internals of Redis",
+        remedy: "read a sketch with GET",
         class: Unsupported,
     },
     RefusedCommands {

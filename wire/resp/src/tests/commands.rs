@@ -43,6 +43,7 @@ fn limits_give_errors() {
     let cases = [
         (format!("get {}", "k".repeat(16_385)), "the key has 16385 bytes; the limit is 16384"),
         (format!("sunion{}", " k".repeat(257)), "at most 256"),
+        (format!("pfcount{}", " k".repeat(4097)), "at most 4096"),
         (format!("keys {}", "*".repeat(1025)), "the pattern is too long"),
         (format!("config get{}", " a".repeat(65)), "the limit is 64"),
         (format!("command info{}", " a".repeat(1025)), "the limit is 1024"),
@@ -96,7 +97,8 @@ fn check_entry(arguments: &[Bytes]) {
         Ok(Action::Keys { parts, .. }) => parts.into_iter().unzip(),
         Ok(Action::Pop(pop)) => (pop.keys, vec![pop.command]),
         Ok(Action::Compound { compound, .. }) => {
-            assert_eq!(lookup(arguments).unwrap().class, CommandClass::Transactional);
+            let is_transactional = lookup(arguments).unwrap().class == CommandClass::Transactional;
+            assert_eq!(is_transactional, compound.sketch_merge().is_none());
             (compound.keys().into_iter().cloned().collect(), Vec::new())
         }
         _ => return,

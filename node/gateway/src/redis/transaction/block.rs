@@ -10,6 +10,7 @@ use super::failure::Failure;
 use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::Obstacle;
+use super::sketches;
 use crate::config::Multi;
 use crate::fallbacks::Fallback;
 use crate::redis::keyspace;
@@ -101,6 +102,9 @@ impl<'a> Block<'a> {
             // A long block must not hold up the other connections of this thread.
             tokio::task::coop::consume_budget().await;
             let item = match KeyStep::try_from(action) {
+                Ok(step @ KeyStep::Compound(_)) if !block.queued.is_across_keys => {
+                    Item::Step(Box::pin(sketches::resolve(session, step, block.queued.arrival)).await?)
+                }
                 Ok(step) => Item::Step(step),
                 Err(Action::Reply(frame)) => Item::Reply(frame),
                 // The message is only collected here. It leaves after the commit.

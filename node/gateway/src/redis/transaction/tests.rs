@@ -9,6 +9,7 @@ mod outages;
 mod programs;
 mod properties;
 mod replicas;
+mod sketches;
 mod threads;
 
 use crate::config::{Conditional, Config, Multi};

@@ -72,3 +72,13 @@ fn reader_is_refused_whatever_needs_a_write_or_a_lock() {
         }
     });
 }
+
+#[test]
+fn reader_counts_sketches_and_changes_none() {
+    run_as_reader(async |client| {
+        assert_eq!(client.run("PFCOUNT a b").await, Frame::Integer(0));
+        for line in ["PFADD a x", "PFMERGE a b", "PFMERGE a text"] {
+            assert!(super::is_error(&client.run(line).await, "NOPERM"), "{line}");
+        }
+    });
+}
