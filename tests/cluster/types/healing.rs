@@ -133,6 +133,34 @@ fn updates_at_fallback_nodes_add_up_over_several_handoffs() {
     assert_rounds(&gateways, 3);
 }
 
+#[test]
+fn sketches_of_replicas_and_fallback_nodes_converge_to_their_union() {
+    let mut gateways = start(&["--nodes", "5", "--no-restart"]);
+    let mut connection = gateways.connect(0, AVAILABLE);
+    connection.expect("PFADD expected before during", "1");
+    let Reply::Bulk(expected) = connection.run("GET expected") else { panic!("a sketch is a string") };
+    run_all(&mut connection, &["PFADD sketch# before"]);
+    // The fallback nodes add to the keys without a live replica, and have never seen the first element.
+    gateways.cluster.take_down(&[1, 2, 3]);
+    run_all(&mut connection, &["PFADD sketch# during"]);
+    restart(&mut gateways, |_| ());
+
+    wait_for("a plain get returns each union as one string", SOON, || {
+        block_on(async {
+            let client = gateways.cluster.client().await;
+            for key in 0..KEYS {
+                let options = GetOptions { level: Some(Level::All), timeout: SOON };
+                let found = client.get(&keyspace(), &name(&format!("sketch{key}")), options).await.unwrap();
+                assert_eq!(found.versions.len(), 1);
+                if found.value().unwrap()[..] != expected[..] {
+                    return false;
+                }
+            }
+            true
+        })
+    });
+}
+
 /// An expired collection waits twice: until GC purges it, and until the purge is old enough.
 const COLLECTED_WITHIN: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

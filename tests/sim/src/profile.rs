@@ -57,6 +57,8 @@ pub struct Profile {
     pub(crate) has_types: bool,
     /// Whether those clients mostly send lone `Set`s, through any node, to keys without cells.
     pub(crate) has_lone_sets: bool,
+    /// Whether they work on HyperLogLog sketches instead.
+    pub(crate) has_sketches: bool,
     /// Whether the cluster has grouped keyspaces, which additional clients query and watch. With
     /// `has_registers`, they are the linearizable ones.
     pub(crate) has_groups: bool,

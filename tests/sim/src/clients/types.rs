@@ -14,6 +14,7 @@ use anser_model::operation::{
     Command, Comparison, End, Expiry, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, Revision,
     Score, SetCommand, SortedSetCommand, StringCommand,
 };
+use anser_model::sketch::Sketch;
 use anser_proto::client::ClientRequest;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -60,6 +61,8 @@ enum Use {
     Strings,
     /// Lone `Set`s, and the commands that reveal their order. Many such keys never get cells.
     LoneSets,
+    /// Commands on sketches, among writes of the whole key and rare increments.
+    Sketches,
 }
 
 /// A request that a client intends to send.
@@ -206,13 +209,7 @@ impl Client {
         let slot = typed.slots[index];
         let is_sequential = typed.is_sequential;
         let timeout_us = rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1) * MS;
-        let used_for = if profile.has_lone_sets {
-            Use::LoneSets
-        } else if is_sequential {
-            Use::Anything
-        } else {
-            USES[index % USES.len()]
-        };
+        let used_for = use_of(index, is_sequential, profile);
         if !is_sequential && rng.below(100) < 5 {
             let is_delete = rng.below(4) < if used_for == Use::Usually(Kind::String) { 1 } else { 3 };
             self.script.push_back(Intent {
@@ -244,6 +241,19 @@ impl Client {
     }
 }
 
+/// The use of a client's key with this index.
+fn use_of(index: usize, is_sequential: bool, profile: &Profile) -> Use {
+    if profile.has_lone_sets {
+        Use::LoneSets
+    } else if profile.has_sketches {
+        Use::Sketches
+    } else if is_sequential {
+        Use::Anything
+    } else {
+        USES[index % USES.len()]
+    }
+}
+
 /// Draws the commands of one request.
 struct Draw<'a> {
     rng: &'a mut SimRng,
@@ -263,7 +273,8 @@ impl Draw<'_> {
                 seen.unwrap_or(KINDS[self.rng.index(KINDS.len())])
             }
             (Use::LoneSets, _) => return vec![self.set_or_rival()],
-            (Use::Strings, 0) => Kind::String,
+            (Use::Strings | Use::Sketches, 0) => Kind::String,
+            (Use::Sketches, _) => return vec![self.sketch_command()],
             (Use::Strings, 1..22) => return vec![self.set(true)],
             (Use::Strings, 22..27) => return vec![self.set(false)],
             (Use::Strings, 27..31) => return vec![Command::Key(KeyCommand::Delete)],
@@ -283,6 +294,35 @@ impl Draw<'_> {
             210..235 => Command::Key(KeyCommand::Delete),
             _ => Command::Key(KeyCommand::Read),
         }
+    }
+
+    fn sketch_command(&mut self) -> Command {
+        let presence = Presence::Any;
+        match self.rng.below(40) {
+            0 => Command::Key(KeyCommand::Delete),
+            1 | 2 => {
+                let value = self.sketch();
+                let expiry = Some(Expiry::KeyspaceDefault);
+                Command::String(StringCommand::Set { value, expiry, presence, returns_old: false })
+            }
+            3 | 4 => {
+                let expiry = self.deadline();
+                Command::Key(KeyCommand::Expire { expiry, presence, comparison: Comparison::Any })
+            }
+            5..9 => Command::String(StringCommand::MergeSketch(self.sketch())),
+            9..13 => Command::String(StringCommand::AddToSketch(self.names())),
+            13..32 => Command::String(StringCommand::AddToSketch(vec![self.text()])),
+            _ => Command::Key(KeyCommand::Read),
+        }
+    }
+
+    /// A sketch with enough new elements that no other value equals it.
+    fn sketch(&mut self) -> Bytes {
+        let mut sketch = Sketch::default();
+        for _ in 0..4 {
+            sketch.insert(&self.text());
+        }
+        sketch.encode()
     }
 
     fn request(&mut self, slot: usize, kind: Kind) -> Vec<Command> {

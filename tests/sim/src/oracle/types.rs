@@ -7,6 +7,7 @@
 mod effects;
 mod expectation;
 mod replay;
+mod sketches;
 
 use super::Oracle;
 use anser_model::operation::{Command, Entry, Reply, StringCommand};

@@ -25,6 +25,7 @@ const FAULTS: Profile = Profile {
     has_transactions: false,
     has_types: false,
     has_lone_sets: false,
+    has_sketches: false,
     has_groups: false,
     has_collections: false,
     has_snapshots: false,
@@ -92,6 +93,27 @@ const SETS_WITH_UPGRADES: Profile = Profile {
         (Kind::DiskFailure, 25_000),
         (Kind::ChangeMembers, 5_000),
         (Kind::ChangeReplication, 4_000),
+    ],
+    ..TYPED
+};
+/// Two data centres at local levels, so that most updates are concurrent. All nodes run the newest release.
+const SKETCHES: Profile = Profile {
+    name: "sketches",
+    dcs: 2,
+    nodes_per_dc: (2, 3),
+    local_levels: 750_000,
+    faults_ms: 4_000,
+    has_sketches: true,
+    faults: &[
+        (Kind::UpdateFailure, 700),
+        (Kind::Partition, 2_000),
+        (Kind::OneWay, 4_000),
+        (Kind::ReplicasDown, 10_000),
+        (Kind::Crash, 7_000),
+        (Kind::ClockJump, 5_000),
+        (Kind::LostDirectory, 15_000),
+        (Kind::FullDisk, 15_000),
+        (Kind::ChangeMembers, 5_000),
     ],
     ..TYPED
 };
@@ -249,7 +271,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 58] = [
+pub const PROFILES: [Profile; 59] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -379,6 +401,7 @@ pub const PROFILES: [Profile; 58] = [
     Profile { name: "types_dcs", dcs: 2, nodes_per_dc: (2, 4), local_levels: 750_000, ..TYPED },
     Profile { name: "sets", faults: SETS_WITH_UPGRADES.faults.split_at(1).1, ..SETS_WITH_UPGRADES },
     SETS_WITH_UPGRADES,
+    SKETCHES,
     GROUPS,
     Profile { name: "groups_linearizable", has_registers: true, faults: mixes::GROUPED_REGISTERS, ..GROUPS },
     TRANSACTIONS,

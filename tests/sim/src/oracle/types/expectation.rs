@@ -6,6 +6,7 @@
 
 use super::effects::{Change, Effect, EffectContent, Horizon, TypedHistory};
 use super::replay::number_in;
+use super::sketches::{is_sketch, is_union};
 use super::{Likelihood, WatermarkBounds};
 use anser_model::Hlc;
 use anser_model::operation::{Kind, Value};
@@ -19,9 +20,11 @@ const SUBSET_INCREMENTS_MAX: usize = 10;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExpectedElement {
     pub likelihood: Likelihood,
-    /// The entries that may be the newest, and whether there must be one.
+    /// The entries that may be the newest or part of a sketch, and whether there must be one.
     entries: Vec<Bytes>,
     has_entry: bool,
+    /// The sketches that the content must include.
+    sketches: Vec<Bytes>,
     /// The sum of the certain increments, and the possible ones.
     certain: f64,
     possible: Vec<f64>,
@@ -133,6 +136,9 @@ impl TypedHistory {
                 is_exact && stamp.issued >= expected.swept.high && !self.may_be_stub(stamp, lower, upper);
             element.likelihood = element.likelihood.max(likelihood(false, element.has_entry));
             element.entries.push(string.clone());
+            if element.has_entry && is_sketch(string) {
+                element.sketches.push(string.clone());
+            }
         }
         expected
     }
@@ -185,7 +191,10 @@ impl TypedHistory {
                 }
                 (EffectContent::Entry(content), Likelihood::Possible | Likelihood::Certain) => {
                     *cells += 1;
-                    if Some(self.changes[effect.change].last) >= newest {
+                    if likelihood == Likelihood::Certain && is_sketch(content) {
+                        element.sketches.push(content.clone());
+                    }
+                    if Some(self.changes[effect.change].last) >= newest || is_sketch(content) {
                         element.entries.push(content.clone());
                     }
                 }
@@ -218,6 +227,9 @@ impl TypedHistory {
 impl ExpectedElement {
     /// Whether the element may have this content.
     pub fn allows(&self, kind: Kind, content: &Bytes) -> bool {
+        if !self.sketches.is_empty() || is_sketch(content) {
+            return is_union(content, &self.sketches, &self.entries);
+        }
         let number = number_in(kind, content);
         let adds_up =
             |base: f64| number.is_some_and(|number| is_sum(number - base - self.certain, &self.possible));
