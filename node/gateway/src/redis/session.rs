@@ -161,7 +161,7 @@ pub(crate) struct Session {
     /// Whether a `WATCH` has failed, and the next command may have been sent without seeing that error. A
     /// transaction is then aborted. Later ones are not, since libraries send no `UNWATCH` after the error.
     pub(crate) has_failed_watch: Cell<bool>,
-    /// Whether a block is running that tries again for as long as its client is connected.
+    /// Whether a block or a script is running that tries again for as long as its client is connected.
     pub(crate) has_patient_block: Cell<bool>,
     pub(crate) waits: Waits,
     /// The number of writes that are running, or may have been applied.

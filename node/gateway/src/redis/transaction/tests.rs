@@ -4,6 +4,7 @@ mod auto;
 mod clocks;
 mod examples;
 mod grants;
+mod listings;
 mod oracle;
 mod outages;
 mod programs;

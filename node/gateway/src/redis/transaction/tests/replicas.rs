@@ -16,6 +16,7 @@ use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RequestId, 
 use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteReply;
+use anser_proto::scan::{KeyContent, KeySelection, ScanReply, ScannedKey};
 use std::collections::HashMap;
 
 pub(super) struct Replicas {
@@ -41,8 +42,13 @@ impl Replicas {
         }
     }
 
-    /// The coordinator's reply. It fails all scans.
+    /// The coordinator's reply. It fails the scans without types.
     pub(super) fn answer(&mut self, request: &ClientRequest) -> Option<Body> {
+        if let ClientRequest::Scan(scan) = request
+            && scan.is_typed
+        {
+            return reply(Outcome::Scan(self.scan(&scan.keys)));
+        }
         let ClientRequest::Execute(execute) = request else {
             return reply(Outcome::Failed(Failure::NotAllowed));
         };
@@ -71,6 +77,22 @@ impl Replicas {
             fallbacks: 0,
             ring_version,
         }))
+    }
+
+    /// The first partition has all registers.
+    fn scan(&self, selection: &KeySelection) -> ScanReply {
+        let mut entries = Vec::new();
+        for (key, register) in &self.registers {
+            assert!(!register.guess().is_locked, "the scan would wait for {key:?}");
+            if selection.partition.0 == 0
+                && key.as_bytes().starts_with(&selection.prefix)
+                && let Some(entry) = register.entry()
+            {
+                let content = KeyContent::Kind(entry.value.kind());
+                entries.push(ScannedKey { position: 1, key: key.clone(), content });
+            }
+        }
+        ScanReply { entries, next: None, unread: Vec::new() }
     }
 
     fn update(&mut self, key: &Key, request: &Request) -> Vec<Reply> {
