@@ -23,7 +23,7 @@ use slices::{SliceCursor, Slices};
 use std::cell::Cell;
 
 /// `SCAN` returns, and `DBSIZE` estimates, once it has examined this number of keys.
-pub(super) const KEYS_MAX: usize = 10_000;
+const KEYS_MAX: usize = 10_000;
 /// `KEYS` fails, and `SCAN` returns early, beyond this size of the matches.
 pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
 /// `SCAN` returns after this many pages. One call thus covers a small keyspace of 1,024 partitions, as in

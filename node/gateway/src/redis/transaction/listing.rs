@@ -4,7 +4,8 @@
 //! for the call's own batch.
 
 use crate::cause::Cause;
-use crate::redis::keyspace::{KEYS_MAX, REPLY_BYTES_MAX};
+use crate::redis::keyspace::REPLY_BYTES_MAX;
+use crate::redis::outcome::COMMAND_KEYS_MAX;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{Scope, StoreError, Walk, Walked};
 use crate::time_slice::TimeSlice;
@@ -46,7 +47,8 @@ impl<'a> CallListing<'a> {
         }
         let Some(extended) = extended else {
             let mib = REPLY_BYTES_MAX >> 20;
-            let why = format!("lists more than {KEYS_MAX} keys, or {mib} MiB of them; use SCAN outside it");
+            let why =
+                format!("lists more than {COMMAND_KEYS_MAX} keys, or {mib} MiB of them; use SCAN outside it");
             return Err(refusal(&why));
         };
         self.keys = Arc::new(extended);
@@ -74,7 +76,7 @@ impl<'a> CallListing<'a> {
                 }
             }
             session.listed_bytes.set(listing.key_bytes());
-            if listing.key_count() > KEYS_MAX || listing.key_bytes() > REPLY_BYTES_MAX {
+            if listing.key_count() > COMMAND_KEYS_MAX || listing.key_bytes() > REPLY_BYTES_MAX {
                 return Ok(None);
             }
         }
