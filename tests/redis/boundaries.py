@@ -72,7 +72,7 @@ def command_cases(is_linearizable: bool) -> Iterator[Case]:
     yield from forms("1,000 writes", [["RPUSH", KEY, str(item)] for item in range(1000)], False)
     yield from forms("an error of Redis", [write, ["LPOP", KEY], ["APPEND", KEY, "again"]], False)
     yield from forms("a string too long for Redis", [write, ["SETRANGE", KEY, str(512 * MIB), "x"]], False)
-    yield from forms("a missing command", [write, ["PFADD", OTHER, "a"]], True)
+    yield from forms("a missing command", [write, ["GEOADD", OTHER, "1", "1", "a"]], True)
     push: Command = ["RPUSH", KEY, LARGE_ITEM]
     if is_linearizable:
         for count, is_refused in ((BELOW_COMMAND_LIMIT, False), (ABOVE_COMMAND_LIMIT, True)):

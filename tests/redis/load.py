@@ -265,7 +265,8 @@ def check_unusable_data(cluster: servers.Cluster, port: int) -> None:
     library = "#!lua name=shop\nredis.register_function('one', function() return 1 end)"
     has_functions = not source.call("FUNCTION", "LOAD", library).is_error
     run = load(cluster, f"redis://127.0.0.1:{port}/6", "--keyspace", "db2")
-    run.expect(0, '"visitors", are HyperLogLogs', '"places", may be geospatial')
+    run.expect(0, '"places", may be geospatial')
+    assert "visitors" not in run.errors, run
     assert ("has functions" in run.errors) == has_functions, run
 
 

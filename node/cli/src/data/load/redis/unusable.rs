@@ -1,6 +1,6 @@
 //! Recognizes the keys that are copied faithfully, but whose commands Anser lacks or limits. Performs no I/O.
 //!
-//! Redis has no types for HyperLogLogs and geospatial indexes, so they are recognized by their content.
+//! Redis has no type for geospatial indexes, so they are recognized by their content.
 
 use crate::data::bulk::{Content, ImportRow};
 use anser_client::Key;
@@ -10,15 +10,12 @@ use std::ops::Range;
 
 /// Most keys that a warning names.
 const EXAMPLES_MAX: usize = 3;
-const HYPERLOGLOG_MAGIC: &[u8] = b"HYLL";
-const HYPERLOGLOG_HEADER_BYTES: usize = 16;
 /// Geohashes have 52 bits. The few below 2^44 are left out, since Unix times in milliseconds are there.
 const GEOHASHES: Range<f64> = (1_u64 << 44) as f64..(1_u64 << 52) as f64;
 
 /// Why an application may be unable to use a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reason {
-    HyperLogLog,
     Geospatial,
     Large,
 }
@@ -41,9 +38,6 @@ impl Unusable {
     /// Inspects a key, or the next piece of one.
     pub fn inspect(&mut self, row: &ImportRow) {
         match &row.content {
-            Content::Versions(versions, _) if versions.iter().any(|it| is_hyperloglog(&it.value)) => {
-                self.add(Reason::HyperLogLog, &row.key);
-            }
             Content::Collection { collection, piece, .. } => {
                 if !row.is_continuation() {
                     self.collection_bytes = 0;
@@ -80,9 +74,6 @@ impl Unusable {
 impl Reason {
     fn explanation(self) -> String {
         match self {
-            Reason::HyperLogLog => {
-                "are HyperLogLogs; they arrive as strings, and Anser has no PFADD or PFCOUNT".to_owned()
-            }
             Reason::Geospatial => {
                 "may be geospatial indexes; they arrive as sorted sets, and Anser has no GEO commands"
                     .to_owned()
@@ -94,12 +85,6 @@ impl Reason {
             ),
         }
     }
-}
-
-/// The header has the magic, an encoding of 0 or 1, three zeros and a cached count.
-fn is_hyperloglog(value: &[u8]) -> bool {
-    value.len() > HYPERLOGLOG_HEADER_BYTES
-        && matches!(value.strip_prefix(HYPERLOGLOG_MAGIC), Some([0 | 1, 0, 0, 0, ..]))
 }
 
 fn has_geohashes(elements: &Collection) -> bool {
@@ -140,7 +125,6 @@ mod tests {
         let mut unusable = Unusable::default();
         for (key, content) in [
             ("visitors", string(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xff")),
-            ("text", string(b"HYLL is how a HyperLogLog starts")),
             ("places", scores(&[3_479_099_956_230_698.0, 1_367_859_919_124_626.0])),
             ("times", scores(&[1_800_000_000_000.0])),
             ("mixed", scores(&[3_479_099_956_230_698.0, 1.0])),
@@ -152,7 +136,7 @@ mod tests {
             unusable.inspect(&ImportRow { key: Key::new(key).unwrap(), content });
         }
         let warnings: Vec<_> = unusable.warnings(|key| key.escape_ascii().to_string()).collect();
-        let expected = ["visitors, are HyperLogLogs", "places, may be geospatial", "large, are collections"];
+        let expected = ["places, may be geospatial", "large, are collections"];
         assert_eq!(warnings.len(), expected.len());
         for (warning, expected) in warnings.iter().zip(expected) {
             assert!(warning.contains(&format!("1 keys, such as {expected}")), "{warning}");
