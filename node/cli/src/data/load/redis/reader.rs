@@ -236,7 +236,7 @@ impl Reader<'_> {
         }
         let elements = commands::elements(*kind, strings?)?;
         let mut size = Size::new(self.is_linearizable);
-        elements.iter().try_for_each(|element| size.add(kind, element))?;
+        elements.iter().try_for_each(|element| size.add(*kind, element))?;
         let mut pieces = PieceCutter::new(key.clone(), *kind, expires_at_ms, self.is_linearizable);
         for element in elements {
             self.pass_on(pieces.push(element)?)?;
