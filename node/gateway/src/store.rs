@@ -59,6 +59,7 @@ use large_reads::KeyReads;
 use request::StoreDelivery;
 use shared::NodeWide;
 use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -215,6 +216,11 @@ impl Store {
     /// Every keyspace that some `SELECT` index stands for.
     pub(crate) fn keyspaces(&self) -> Result<Vec<Keyspace>, StoreError> {
         self.catalogue().all()
+    }
+
+    /// Every `SELECT` index that has a keyspace.
+    pub(crate) fn databases(&self) -> Result<BTreeMap<u32, Keyspace>, StoreError> {
+        self.catalogue().by_index()
     }
 
     /// The keyspace for `SELECT`, which a development cluster creates if necessary. Selecting needs no grant.

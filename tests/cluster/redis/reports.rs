@@ -10,6 +10,7 @@ fn operator_learns_of_errors_that_clients_swallow() {
     refusals_are_counted_logged_and_shown(node);
     large_collection_is_reported_before_it_is_full(node);
     info_follows_the_traffic(node);
+    tools_see_the_sizes_of_keys_and_databases(node);
 }
 
 fn refusals_are_counted_logged_and_shown(node: &TestNode) {
@@ -65,4 +66,19 @@ fn info_follows_the_traffic(node: &TestNode) {
     wait_for("a client is blocked", SOON, || field("blocked_clients:") == 1);
     drop(worker);
     wait_for("no client is blocked", SOON, || field("blocked_clients:") == 0);
+}
+
+fn tools_see_the_sizes_of_keys_and_databases(node: &TestNode) {
+    let mut redis = Connection::open(node.quic);
+    for database in [0, 2] {
+        redis.expect(&format!("SELECT {database}"), "OK");
+        redis.expect(&format!("HSET sized f {}", "x".repeat(40_000)), "1");
+        redis.expect("MEMORY USAGE sized", "40018");
+        assert_eq!(
+            redis.call(&["EVAL", "return redis.call('MEMORY', 'USAGE', KEYS[1])", "1", "sized"]),
+            "40018"
+        );
+    }
+    let line = format!("db2:keys={},", redis.run("DBSIZE"));
+    wait_for("the keys are counted", SOON, || redis.run("INFO keyspace").to_string().contains(&line));
 }

@@ -3,6 +3,7 @@
 //! None of them is atomic: a key that is written or deleted meanwhile may or may not be seen. Each page has
 //! its own deadline.
 
+pub(crate) mod counts;
 mod slices;
 #[cfg(test)]
 mod tests;
@@ -51,7 +52,7 @@ pub async fn run(
         match action {
             KeyspaceAction::Scan(scan) => scope.scan(&scan, listed_bytes).await,
             KeyspaceAction::Keys(pattern) => scope.keys(&pattern, listed_bytes).await,
-            KeyspaceAction::Size => scope.size().await,
+            KeyspaceAction::Size => scope.size().await.map(Frame::count),
             KeyspaceAction::RandomKey => scope.random_key().await,
             KeyspaceAction::Flush => flush(store, caller, std::slice::from_ref(&scope.keyspace)).await,
             KeyspaceAction::FlushAll => flush(store, caller, &store.keyspaces()?).await,
@@ -169,7 +170,7 @@ impl Scope {
 
     /// Counts the keys. Hashes are uniform, so a part of the hash space is a fair sample if it has enough
     /// groups.
-    async fn size(&self) -> Result<Frame, StoreError> {
+    async fn size(&self) -> Result<u64, StoreError> {
         let mut walk = self.walk(0);
         let mut count = 0;
         let mut groups = 0;
@@ -181,10 +182,10 @@ impl Scope {
             {
                 let estimate =
                     count as u128 * u128::from(Walk::end(&self.keyspace)) / u128::from(covered.max(1));
-                return Ok(Frame::count(estimate));
+                return Ok(u64::try_from(estimate).unwrap_or(u64::MAX));
             }
         }
-        Ok(Frame::count(count))
+        Ok(count as u64)
     }
 
     /// Picks one of the first keys after a random position, wrapping around at the end.

@@ -21,6 +21,7 @@ use crate::fallbacks::{Fallback, FallbackLog};
 use crate::redis::batches::CallBatches;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
+use crate::redis::keyspace::counts::KeyCounts;
 use crate::refusals::Refusals;
 use crate::store::{Keyspace, Persistence, Store, StoreError};
 use anser_model::Key;
@@ -51,6 +52,7 @@ pub(crate) struct SharedService {
     blocked: Arc<Blocked>,
     pubsub: Arc<PubSub>,
     sentinel: Arc<Sentinel>,
+    key_counts: Arc<KeyCounts>,
     refusals: Arc<Refusals>,
     fallbacks: Arc<FallbackLog>,
     warnings: Arc<LogLimiter<&'static str>>,
@@ -67,6 +69,7 @@ impl SharedService {
             blocked: Arc::default(),
             pubsub: Arc::default(),
             sentinel: Arc::default(),
+            key_counts: Arc::default(),
             refusals: Arc::default(),
             fallbacks: Arc::default(),
             warnings: Arc::default(),
@@ -86,6 +89,7 @@ impl SharedService {
             blocked: self.blocked,
             pubsub: self.pubsub,
             sentinel: self.sentinel,
+            key_counts: self.key_counts,
             refusals: self.refusals,
             fallbacks: self.fallbacks,
             warnings: self.warnings,
@@ -105,6 +109,7 @@ pub(crate) struct RedisService {
     pub(crate) blocked: Arc<Blocked>,
     pub(crate) pubsub: Arc<PubSub>,
     sentinel: Arc<Sentinel>,
+    key_counts: Arc<KeyCounts>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) fallbacks: Arc<FallbackLog>,
     /// Keyed by the message.

@@ -6,6 +6,7 @@ use crate::config::Config;
 use anser_model::ring::{Conflicts, Record};
 use anser_model::{KeyspaceId, KeyspaceName};
 use foldhash::HashMap;
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -120,12 +121,17 @@ impl KeyspaceCache {
         Ok(keyspace)
     }
 
-    /// Every keyspace that some index selects, once.
-    pub(super) fn all(&mut self) -> Result<Vec<Keyspace>, StoreError> {
+    /// Every index that selects a keyspace.
+    pub(super) fn by_index(&mut self) -> Result<BTreeMap<u32, Keyspace>, StoreError> {
         let names = self.record()?.keyspaces.iter().map(|keyspace| keyspace.name.as_str());
         let numbered = names.filter_map(|name| name.strip_prefix("db")?.parse().ok());
         let indexes: Vec<u32> = (0..).take(self.listed.len()).chain(numbered).collect();
-        let mut all: Vec<Keyspace> = indexes.into_iter().filter_map(|index| self.find(index).ok()).collect();
+        Ok(indexes.into_iter().filter_map(|index| Some((index, self.find(index).ok()?))).collect())
+    }
+
+    /// Every keyspace that some index selects, once.
+    pub(super) fn all(&mut self) -> Result<Vec<Keyspace>, StoreError> {
+        let mut all: Vec<Keyspace> = self.by_index()?.into_values().collect();
         all.sort_by_key(|keyspace| keyspace.id);
         all.dedup();
         Ok(all)

@@ -1,9 +1,11 @@
 //! Tests of the commands on large keyspaces, whose partitions have several pages.
 
+use super::counts::{KeyCounts, PAUSE_MIN};
 use super::{KEYS_MAX, run};
 use crate::auth::Caller;
 use crate::store::Store;
 use crate::store::fake::{self, reply};
+use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, ChangeId, Permission};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -14,6 +16,8 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
+use tokio::time::sleep;
 
 const PAGE_KEYS: usize = 100;
 
@@ -173,5 +177,39 @@ fn wide_group_does_not_stop_a_scan_that_deletes_its_keys() {
         }
         found.sort();
         assert!(found.iter().eq(&all), "{} of {} keys", found.len(), all.len());
+    });
+}
+
+#[test]
+fn key_counts_are_cached_survive_failures_and_follow_grants() {
+    let is_failing = Rc::new(Cell::new(false));
+    let fails = Rc::clone(&is_failing);
+    let mut pages = keyspace([2; 8]);
+    let coordinator = move |request: &ClientRequest| {
+        if fails.get() { reply(Outcome::Failed(Failure::NotAllowed)) } else { pages(request) }
+    };
+    fake::run(coordinator, async |store, caller, fake| {
+        let counts = Arc::<KeyCounts>::default();
+        // The estimates, and whether asking for them has caused a scan.
+        let ask = async |starts_counting: bool| {
+            let shown = counts.get(store, caller, starts_counting);
+            sleep(PAUSE_MIN / 10).await;
+            (shown, !fake.batches.take().is_empty())
+        };
+        assert_eq!(ask(false).await, (vec![], false));
+        assert_eq!(ask(true).await, (vec![], true));
+        assert_eq!(ask(true).await, (vec![(0, 16)], false));
+        is_failing.set(true);
+        sleep(PAUSE_MIN).await;
+        assert_eq!(ask(false).await, (vec![(0, 16)], true));
+        assert_eq!(ask(true).await, (vec![(0, 16)], false));
+        let denial = Change::Access(Box::new(AccessChange {
+            operator: CertificateName::new("admin").unwrap(),
+            name: CertificateName::new(caller.name()).unwrap(),
+            action: AccessAction::Grant(store.keyspace(0).unwrap().name.clone(), Permission::None),
+        }));
+        fake.join(fake::record().next(ChangeId(2), &denial).unwrap().unwrap());
+        sleep(PAUSE_MIN).await;
+        assert_eq!(ask(true).await, (vec![], false));
     });
 }

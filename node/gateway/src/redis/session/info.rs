@@ -1,7 +1,8 @@
 //! The replies of `INFO` and `CONFIG GET`: the fields that client libraries and tools check.
 //!
 //! Invariant: every statistic is true for this node. Deliberately absent: those that it does not measure as
-//! Redis does, such as the numbers of keys and hits.
+//! Redis does, such as the number of hits. The section `Keyspace` is the exception: it estimates the keys
+//! of the cluster, and has zeros for the expiry times, since tools cannot parse it without them.
 
 use super::{PortKind, RedisService, Session};
 use crate::config::{Config, SentinelConfig};
@@ -34,6 +35,8 @@ pub(crate) struct InfoValues {
     statistics: [(&'static str, u64); 9],
     errors: [u64; CODES.len()],
     buffer_bytes: usize,
+    /// The index and the number of keys of each database. A script sees none.
+    databases: Vec<(u32, u64)>,
     /// The fields of the section `Sentinel`, which only the Sentinel port has.
     sentinel: Option<String>,
 }
@@ -63,6 +66,7 @@ impl RedisService {
             ],
             errors: metrics.errors_by_code(),
             buffer_bytes: self.clients.bytes(),
+            databases: Vec::new(),
             sentinel: None,
         }
     }
@@ -77,8 +81,8 @@ pub(crate) struct ScriptServer {
 }
 
 impl Session {
-    /// The values for the connection's port.
-    pub(super) fn info(&self) -> InfoValues {
+    /// The values for the connection's port and caller.
+    pub(super) fn info(&self, requested: &[Bytes]) -> InfoValues {
         let mut info = self.service.info();
         if self.port == PortKind::Sentinel {
             let store = self.store();
@@ -91,6 +95,12 @@ impl Session {
                  master0:name={name},status={status},address={}:{},slaves=0,sentinels={sentinels}",
                 address.host, address.port
             ));
+        } else if selects(requested, "Keyspace")
+            && let Ok(caller) = self.caller()
+        {
+            // Many libraries send a plain `INFO` when they connect, which must not cause scans.
+            let starts_counting = !requested.is_empty();
+            info.databases = self.service.key_counts.get(self.store(), &caller, starts_counting);
         }
         info
     }
@@ -151,6 +161,7 @@ pub(super) fn reply(info: &InfoValues, requested: &[Bytes]) -> Frame {
     let memory = usage.as_ref().map(ProcessUsage::memory_fields).unwrap_or_default();
     let errors = CODES.iter().zip(info.errors).filter(|(_, count)| *count > 0);
     let errors: Vec<String> = errors.map(|(code, count)| format!("errorstat_{code}:count={count}")).collect();
+    let database = |(index, keys): &(u32, u64)| format!("db{index}:keys={keys},expires=0,avg_ttl=0");
     let mut sections = vec![
         ("Server", server),
         (
@@ -167,20 +178,23 @@ pub(super) fn reply(info: &InfoValues, requested: &[Bytes]) -> Frame {
         ("CPU", usage.as_ref().map(ProcessUsage::cpu_fields).unwrap_or_default()),
         ("Errorstats", errors.join(" ")),
         ("Cluster", "cluster_enabled:0".to_owned()),
-        ("Keyspace", String::new()),
+        ("Keyspace", info.databases.iter().map(database).collect::<Vec<_>>().join(" ")),
     ];
     if let Some(fields) = &info.sentinel {
         sections.retain(|(name, _)| COMMON_SECTIONS.contains(name));
         sections.push(("Sentinel", fields.clone()));
     }
-    let is_requested = |name: &str| requested.iter().any(|other| other.eq_ignore_ascii_case(name.as_bytes()));
-    let wants_all = requested.is_empty() || ALL_SECTIONS.into_iter().any(is_requested);
     let text = |(name, fields): &(&str, String)| {
         fields.split_whitespace().fold(format!("# {name}\r\n"), |text, field| text + field + "\r\n")
     };
-    let texts: Vec<_> =
-        sections.iter().filter(|(name, _)| wants_all || is_requested(name)).map(text).collect();
+    let texts: Vec<_> = sections.iter().filter(|(name, _)| selects(requested, name)).map(text).collect();
     Frame::Verbatim(texts.join("\r\n").into())
+}
+
+/// Whether the arguments of `INFO` include a section.
+fn selects(requested: &[Bytes], section: &str) -> bool {
+    let is_requested = |name: &str| requested.iter().any(|other| other.eq_ignore_ascii_case(name.as_bytes()));
+    requested.is_empty() || is_requested(section) || ALL_SECTIONS.into_iter().any(is_requested)
 }
 
 /// `CONFIG GET`.
