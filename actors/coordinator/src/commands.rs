@@ -98,7 +98,7 @@ pub(crate) fn is_costly(request: &Request) -> bool {
                     SortedSetCommand::Range { .. } | SortedSetCommand::Random(_) | SortedSetCommand::Operand
                 )
                 | Command::List(ListCommand::Range(..) | ListCommand::Find { .. })
-        )
+        ) || matches!(command, Command::Stream { command, .. } if command.is_listing())
     };
     // A lone `Get` is a plain get. Its one reply is bounded by the limit on collections.
     let commands = &request.commands;

@@ -3,12 +3,13 @@
 //! Invariant (I-163): the writes turn each loaded value into its final copy, whatever the replica's clock
 //! shows. If that copy has expired by then, they leave the key absent. Three rules ensure this:
 //!
-//! 1. A write contains no random choice, and no time that is relative or already past ([`replayable`]).
+//! 1. A write contains no random choice, and no expiry time that is relative or already past ([`replayable`]).
 //! 2. Only the last write of a key sets an expiry time ([`postpone_expiry`]).
 //! 3. The caller's condition, a guess or a revision, fails if the loaded value has expired at the replica.
 //!
-//! Not the evaluation's time in the request, since replicas of earlier releases could not use it. Not a write
-//! of the final copy, since that would cost as much as the whole collection.
+//! Not the evaluation's time in the request, since replicas of earlier releases could not use it; only the
+//! commands on streams carry it. Not a write of the final copy, since that would cost as much as the whole
+//! collection.
 
 use anser_model::Key;
 use anser_model::operation::{
@@ -29,6 +30,8 @@ pub struct WorkspaceChanges {
 /// What a command has done to the copy of its key.
 pub(crate) struct CommandEffect<'a> {
     pub reply: &'a Reply,
+    /// The time of the evaluation.
+    pub now_ms: u64,
     /// The key's expiry time before the command, if it had one.
     pub old_expiry_ms: Option<u64>,
     /// The key's content after the command.
@@ -47,6 +50,10 @@ pub(crate) fn replayable(
         }
         // Its condition has held here. At the replica, it would see a key whose expiry time is postponed.
         (Command::Key(KeyCommand::Expire { expiry, .. }), _) => expire(expiry),
+        // The stream and the time determine every ID, delivery, claim and trim (I-263).
+        (Command::Stream { command, at_ms: None }, _) => {
+            Command::Stream { command, at_ms: Some(effect.now_ms) }
+        }
         (command, _) => command,
     };
     let mut default_expiry = None;

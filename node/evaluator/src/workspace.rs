@@ -129,7 +129,12 @@ impl Workspace {
             self.footprint.add_faults(key, faults);
             let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&DELETE);
             if has_changed {
-                let effect = CommandEffect { reply: &reply, old_expiry_ms, entry: content.entry.as_ref() };
+                let effect = CommandEffect {
+                    reply: &reply,
+                    now_ms: self.environment.now_ms,
+                    old_expiry_ms,
+                    entry: content.entry.as_ref(),
+                };
                 replayable(command, &effect).try_for_each(|write| self.add_write(key, write))?;
             } else if needs_tombstone && !is_repeated {
                 self.add_write(key, DELETE)?;

@@ -15,6 +15,7 @@ mod set;
 mod sketch;
 mod sorted_set;
 mod source;
+mod stream;
 mod string;
 mod view;
 
@@ -123,6 +124,9 @@ fn evaluate(command: &Command, source: EvaluatedKey<'_>, environment: &Environme
         Command::Set(command) => set::apply(command, source, environment),
         Command::SortedSet(command) => sorted_set::apply(command, source, environment),
         Command::List(command) => list::apply(command, source, environment),
+        Command::Stream { command, at_ms } => {
+            stream::apply(command, source, at_ms.unwrap_or(environment.now_ms))
+        }
         Command::Piece(command) => piece::apply(command, source, environment),
         // They act on a register and not on its value, and only as the first command of a request.
         Command::Transaction(_) | Command::Page(_) => unchanged(Reply::Skipped),

@@ -8,6 +8,7 @@
 //! | sorted set | member | [`Score::to_bytes`] |
 //! | set | member | empty |
 //! | list | position | item |
+//! | stream | see `stream/tuple.rs` | |
 
 use super::{Kind, Rejection, Score, position};
 use crate::key::VALUE_BYTES_MAX;
@@ -38,7 +39,7 @@ pub const ELEMENT_OVERHEAD_BYTES: usize = 12;
 /// More changes than this rebuild the collection in one pass, since each may move half of its elements.
 const IN_PLACE_CHANGES_MAX: usize = 16;
 
-/// The elements of a map, sorted set, set or list.
+/// The elements of a map, sorted set, set, list or stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Collection {
     kind: Kind,
@@ -89,6 +90,8 @@ impl Collection {
     pub fn accepts(kind: Kind, content: &[u8]) -> bool {
         match kind {
             Kind::Map | Kind::List => true,
+            // The form depends on the name. A write checks it, so that decoding a state need not.
+            Kind::Stream => true,
             Kind::SortedSet => Score::from_bytes(content).is_some(),
             Kind::Set => content.is_empty(),
             Kind::String => false,
@@ -211,6 +214,11 @@ impl Collection {
         }
         merged.extend(old);
         *self = Collection::from_valid(self.kind, merged);
+    }
+
+    /// The number of elements before a name.
+    pub(super) fn rank(&self, name: &[u8]) -> usize {
+        self.find(name).unwrap_or_else(|index| index)
     }
 
     fn find(&self, name: &[u8]) -> Result<usize, usize> {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// The edits of one command, in order. Empty if the key is unchanged. They name each element at most
-/// once, and never both write and remove elements.
+/// once. Only those of a stream both write and remove elements.
 pub type Edits = SmallVec<[Edit; 2]>;
 
 /// One change of a key. An edit that creates the key also gives it the keyspace's TTL, except for `Replace`.

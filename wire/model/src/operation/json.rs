@@ -3,6 +3,8 @@
 //! The parser knows only this format. Not `serde_json`, since its default number parser may change the last
 //! bit of a score.
 
+mod stream;
+
 use super::{Collection, Kind, Score};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -11,8 +13,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-/// The nesting of the format: document, items, pair, base64 object, string.
-const DEPTH_MAX: usize = 5;
+/// The nesting of the format: document, items, a stream's entry, its fields, pair, base64 object, string.
+const DEPTH_MAX: usize = 7;
 
 impl Collection {
     /// The collection as a JSON object.
@@ -22,14 +24,17 @@ impl Collection {
     /// {"type":"map","items":[["field","value"]]}
     /// {"type":"set","items":["a",{"base64":"/w=="}]}
     /// {"type":"sorted_set","items":[["a",1.5],["b","inf"]]}
+    /// {"type":"stream","items":[{"id":"1-0","fields":[["field","value"]]}]}
     /// ```
     ///
-    /// Bytes that are not UTF-8 become a `base64` object, and infinite scores become strings.
+    /// Bytes that are not UTF-8 become a `base64` object, and infinite scores become strings. A stream has one
+    /// item for each of its [records](Collection::stream_records).
     pub fn to_json(&self) -> String {
         let mut out = format!(r#"{{"type":"{}","items":["#, self.kind().name());
         match self.kind() {
             Kind::Set => put_all(&mut out, self.names(), |out, member| put_bytes(out, member)),
             Kind::List | Kind::String => put_all(&mut out, self.contents(), |out, item| put_bytes(out, item)),
+            Kind::Stream => put_all(&mut out, self.stream_records(), stream::put_record),
             Kind::Map => put_all(&mut out, self.iter(), |out, (field, value)| {
                 put_pair(out, field, |out| put_bytes(out, value));
             }),
@@ -63,6 +68,13 @@ impl Collection {
             Kind::List => Collection::list(items.map(Json::into_bytes).collect::<Option<Vec<_>>>()?),
             Kind::Map => Collection::map(pairs(items, Json::into_bytes)?),
             Kind::SortedSet => Collection::sorted_set(pairs(items, Json::into_score)?),
+            Kind::Stream => {
+                let stream = Collection::stream(items.map(stream::parse_record).collect::<Option<Vec<_>>>()?);
+                if !stream.iter().all(Collection::is_stream_element) {
+                    return None;
+                }
+                stream
+            }
             Kind::String => return None,
         })
     }

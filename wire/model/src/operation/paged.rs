@@ -3,6 +3,7 @@
 //! | type | tuple name | content |
 //! |---|---|---|
 //! | list | position | item |
+//! | stream | as in a [`Collection`] | as in a [`Collection`] |
 //! | map, set, sorted set | 0, hash of the name 6, name | as in a [`Collection`] |
 //! | sorted set, also | 1, score in an order-preserving form 8, member | empty |
 //!
@@ -114,11 +115,17 @@ pub(super) fn hash_prefix(hash: u64) -> [u8; HASH_PREFIX_BYTES] {
     prefix
 }
 
+/// Whether the tuples have the names of the elements, and so their order.
+pub(super) fn keeps_names(kind: Kind) -> bool {
+    matches!(kind, Kind::List | Kind::Stream)
+}
+
 /// The name of the tuple that has an element's content.
 pub(super) fn element_tuple(kind: Kind, name: &[u8]) -> Bytes {
-    match kind {
-        Kind::List => Bytes::copy_from_slice(name),
-        _ => [&hash_prefix(name_hash(name)), name].concat().into(),
+    if keeps_names(kind) {
+        Bytes::copy_from_slice(name)
+    } else {
+        [&hash_prefix(name_hash(name)), name].concat().into()
     }
 }
 
@@ -135,7 +142,7 @@ pub(super) fn score_tuple(order: u64, member: &[u8]) -> Bytes {
 
 /// The name and content of the element that a tuple of either form stands for.
 pub(super) fn element_of(kind: Kind, (tuple, content): (Bytes, Bytes)) -> (Bytes, Bytes) {
-    if kind == Kind::List {
+    if keeps_names(kind) {
         return (tuple, content);
     }
     let Some((order, member)) = tuple.strip_prefix(&[BY_SCORE]).and_then(<[u8]>::split_first_chunk) else {

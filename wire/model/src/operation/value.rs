@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub enum Value {
     /// Arbitrary bytes.
     Bytes(Bytes),
-    /// A map, sorted set, set or list. A key never holds an empty collection.
+    /// A map, sorted set, set, list or stream. A key never holds an empty collection.
     Collection(Collection),
     /// A large collection in a register. It is never part of a command or a reply.
     #[serde(skip)]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! type 1 | length | type 0, string: bytes
-//!                 | types 1 to 4, map, sorted set, set and list: (length, name, length, content)*
+//!                 | types 1 to 5, map, sorted set, set, list and stream: (length, name, length, content)*
 //! 16 + type 1 | elements | their size | replaced size | length | edits        a paged collection
 //! ```
 //!
@@ -25,6 +25,7 @@ pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value) {
         Kind::SortedSet => 2,
         Kind::Set => 3,
         Kind::List => 4,
+        Kind::Stream => 5,
     };
     out.push(if value.is_paged() { PAGED | kind } else { kind });
     match value {
@@ -45,7 +46,7 @@ pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value) {
 
 /// `keep` returns its argument, whose buffer all elements then share, or nothing to strip the value.
 pub(crate) fn read_value(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Value> {
-    let kinds = [Kind::String, Kind::Map, Kind::SortedSet, Kind::Set, Kind::List];
+    let kinds = [Kind::String, Kind::Map, Kind::SortedSet, Kind::Set, Kind::List, Kind::Stream];
     let tag = reader.byte()?;
     let kind = *kinds.get(usize::from(tag & !PAGED))?;
     if tag & PAGED != 0 {

@@ -48,6 +48,11 @@ impl<'a> BaseLayers<'a> {
         !self.faults.borrow().is_empty()
     }
 
+    /// The size of the pages that were missing.
+    pub(crate) fn missing_bytes(&self) -> usize {
+        self.faults.borrow().iter().map(|page| page.bytes as usize).sum()
+    }
+
     fn page(&self, reference: PageRef) -> Option<&'a Page> {
         let page = self.pages.get(&reference.id);
         if page.is_none() && self.faults.borrow().len() < FAULTS_MAX {

@@ -1,7 +1,7 @@
 //! Commands on a key of any type, and the edits that replace, delete or expire a whole key.
 
 use super::source::EvaluatedKey;
-use super::{Environment, Outcome, integer, unchanged};
+use super::{Environment, Outcome, integer, stream, unchanged};
 use crate::operation::{
     Collection, Edit, Edits, KeyCommand, Kind, MERGED_BYTES_MAX, Rejection, Reply, Value, position,
 };
@@ -75,11 +75,15 @@ pub(super) fn write(
     let kind = collection.kind();
     let tag = environment.tag();
     let mut edits = delete();
-    edits.extend(collection.iter().zip(0..).map(|((name, content), index)| {
-        // A client's positions may be malformed, or equal to those of a concurrent write.
-        let name = if kind == Kind::List { position::top_level(index, tag) } else { name.clone() };
-        Edit::Put { kind, name, content: content.clone() }
-    }));
+    if kind == Kind::Stream {
+        edits.extend(stream::rebuild(collection, environment.can_page)?);
+    } else {
+        edits.extend(collection.iter().zip(0..).map(|((name, content), index)| {
+            // A client's positions may be malformed, or equal to those of a concurrent write.
+            let name = if kind == Kind::List { position::top_level(index, tag) } else { name.clone() };
+            Edit::Put { kind, name, content: content.clone() }
+        }));
+    }
     if expires_at_ms.is_some() || environment.default_ttl_ms.is_some() {
         edits.push(Edit::Expire(expires_at_ms));
     }

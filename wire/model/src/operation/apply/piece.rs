@@ -3,11 +3,11 @@
 //! Invariant: cursors and bookmarks name tuples and not indices. An element that exists throughout a read is
 //! therefore returned exactly once, whatever else changes.
 
-use super::source::EvaluatedKey;
+use super::source::{Elements, EvaluatedKey};
 use super::view::PagedView;
-use super::{Environment, Outcome, evaluate, size, unchanged};
+use super::{Environment, Outcome, evaluate, size, stream, unchanged};
 use crate::group::successor;
-use crate::operation::paged::{element_tuple, hash_prefix, name_hash};
+use crate::operation::paged::{element_tuple, hash_prefix, keeps_names, name_hash};
 use crate::operation::{
     Bookmark, Entry, Image, Kind, Paged, Piece, PieceCommand, Rejection, Reply, Summary, Value,
 };
@@ -25,7 +25,7 @@ pub(super) fn apply(command: &PieceCommand, source: EvaluatedKey<'_>, environmen
         {
             unchanged(Reply::Summary(Summary::of(entry)))
         }
-        (PieceCommand::Scan { kind, cursor, count }, _, Some(view)) if *kind != Kind::List => {
+        (PieceCommand::Scan { kind, cursor, count }, _, Some(view)) if !keeps_names(*kind) => {
             source.elements(*kind)?;
             unchanged(scan(view, *cursor, size(*count)))
         }
@@ -67,7 +67,7 @@ fn scan(view: &PagedView<'_>, cursor: u64, count: usize) -> Reply {
 fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Outcome {
     let Paged { kind, length, .. } = *view.paged;
     let rank_after = |name| view.tuples.rank(&successor(&element_tuple(kind, name)));
-    let unread = match bookmark {
+    let mut unread = match bookmark {
         None => 0..length,
         Some(bookmark) if bookmark.kind == kind => rank_after(&bookmark.after)..rank_after(&bookmark.through),
         Some(_) => return Err(Rejection::WrongType),
@@ -75,6 +75,10 @@ fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Out
     // Ranks that lack their pages are wrong. The leaves at them may be huge, and would be loaded in vain.
     if view.tuples.base().has_faults() {
         return unchanged(Reply::Nil);
+    }
+    // The header of a stream follows all future entries, so a read up to it might never end.
+    if kind == Kind::Stream {
+        unread.end = unread.end.min(length.saturating_sub(1));
     }
     let mut elements = view.leading(unread.clone(), PIECE_BYTES);
     // A huge element gets a piece of its own, so that one command can write any piece.
@@ -87,6 +91,9 @@ fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Out
         }
         _ => None,
     };
+    if kind == Kind::Stream && next.is_none() {
+        elements.push(stream::closing_header(Elements::Paged(view), unread.end));
+    }
     unchanged(Reply::Piece(Box::new(Piece {
         elements: view.collect(elements),
         summary: Summary::of(entry),

@@ -20,7 +20,7 @@ pub(super) struct EvaluatedKey<'a> {
     pub can_page: bool,
 }
 
-/// The elements of a collection. Their indices have the order of a list, and otherwise an arbitrary one.
+/// The elements of a collection. Their indices have the order of a list or a stream, and otherwise any.
 #[derive(Clone, Copy)]
 pub(super) enum Elements<'a> {
     Unpaged { collection: &'a Collection, can_page: bool },
@@ -30,11 +30,12 @@ pub(super) enum Elements<'a> {
 impl<'a> EvaluatedKey<'a> {
     /// The key's collection, which is empty if the key is absent.
     pub fn elements(self, kind: Kind) -> Result<Elements<'a>, Rejection> {
-        static EMPTY: [Collection; 4] = [
+        static EMPTY: [Collection; 5] = [
             Collection::new(Kind::Map),
             Collection::new(Kind::SortedSet),
             Collection::new(Kind::Set),
             Collection::new(Kind::List),
+            Collection::new(Kind::Stream),
         ];
         let unpaged = |collection| Elements::Unpaged { collection, can_page: self.can_page };
         let elements = match self.entry.map(|entry| &entry.value) {

@@ -65,7 +65,7 @@ pub struct Piece {
 pub struct Summary {
     /// The type.
     pub kind: Kind,
-    /// The number of elements.
+    /// The number of elements. Those of a stream include its header, its groups and its index.
     pub length: u64,
     /// Their size, as in [`Collection::payload_bytes`].
     pub bytes: u64,
@@ -94,7 +94,9 @@ impl Summary {
 
     /// The type and the length as JSON, such as `{"type":"list","length":500000}`.
     pub fn to_json(&self) -> String {
-        format!(r#"{{"type":"{}","length":{}}}"#, self.kind.name(), self.length)
+        // The length of a stream would be its number of entries, which only its header has.
+        let label = if self.kind == Kind::Stream { "elements" } else { "length" };
+        format!(r#"{{"type":"{}","{label}":{}}}"#, self.kind.name(), self.length)
     }
 }
 

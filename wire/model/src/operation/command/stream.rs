@@ -82,8 +82,8 @@ pub enum StreamCommand {
         /// The command.
         command: GroupCommand,
     },
-    /// Adds the [records](Collection::stream_records) of a piece, and is safe to repeat. It needs the key: the
-    /// first piece is written like any whole value, with the same rules. Reply: `Done`.
+    /// Adds the [records](Collection::stream_records) of a piece, and is safe to repeat. It needs the key:
+    /// the first piece is written like any whole value, with the same rules. Reply: `Done`.
     ///
     /// The index and the length are rebuilt, and the header's numbers only grow. A pending entry creates its
     /// consumer. The records of a group that does not exist are dropped.
@@ -171,7 +171,8 @@ pub enum GroupCommand {
         claimant: Claimant,
         /// The least ID.
         first: StreamId,
-        /// The most entries to transfer or drop. At most ten times as many are examined.
+        /// The most entries to transfer or drop. At most ten times as many are examined, and at most 4,096
+        /// or [`STREAM_STEP_BYTES_MAX`].
         count: u64,
     },
     /// Reply: `Consumers`.

@@ -143,6 +143,10 @@ impl ReplySize {
 }
 
 impl StreamEntry {
+    pub(in crate::operation) fn id_only(id: StreamId) -> StreamEntry {
+        StreamEntry { id, fields: Vec::new() }
+    }
+
     /// The size that the entry has in a reply.
     pub(in crate::operation) fn reply_bytes(&self) -> usize {
         let fields =

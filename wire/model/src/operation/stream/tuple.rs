@@ -15,7 +15,7 @@
 use super::id::StreamId;
 use super::record::{ConsumerTimes, GroupPosition, PendingEntry, StreamEntry, StreamHeader, StreamRecord};
 use crate::encoding::{ByteReader, put_length_prefixed, put_varint};
-use crate::operation::collection::Collection;
+use crate::operation::collection::{Collection, ELEMENT_OVERHEAD_BYTES, READ_BYTES_MAX};
 use crate::operation::kind::Kind;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -29,6 +29,8 @@ const ENTRY: u8 = 4;
 const HEADER: u8 = 5;
 /// Holds most names and contents, except for the fields of entries.
 const USUAL_BYTES: usize = 64;
+/// As many fields as the largest request can add. It bounds the memory of a decoded entry.
+pub(in crate::operation) const FIELDS_MAX: usize = READ_BYTES_MAX / ELEMENT_OVERHEAD_BYTES;
 
 /// The name and content of an element.
 pub(in crate::operation) type StreamTuple = (Bytes, Bytes);
@@ -85,7 +87,7 @@ impl TupleName {
 impl Collection {
     /// A stream, or a piece of one. Of records with one identity, the last counts.
     pub fn stream(records: impl IntoIterator<Item = StreamRecord>) -> Collection {
-        let mut tuples = BTreeMap::new();
+        let mut tuples: BTreeMap<Bytes, Bytes> = BTreeMap::new();
         let mut header = None;
         for record in records {
             match record {
@@ -98,7 +100,7 @@ impl Collection {
                 StreamRecord::Header(last) => header = Some(last),
             }
         }
-        let length = tuples.keys().filter(|name: &&Bytes| name.first() == Some(&ENTRY)).count();
+        let length = tuples.keys().filter(|name| name.first() == Some(&ENTRY)).count();
         tuples.extend(header.map(|header| encode_header(header, length)));
         Collection::from_valid(Kind::Stream, tuples.into_iter().collect())
     }
@@ -172,6 +174,14 @@ pub(in crate::operation) fn decode_header(content: &Bytes) -> Option<(StreamHead
     PartReader::new(content).header()
 }
 
+pub(in crate::operation) fn decode_entry(tuple: &StreamTuple) -> Option<StreamEntry> {
+    if let StreamRecord::Entry(entry) = decode_record(tuple)? { Some(entry) } else { None }
+}
+
+pub(in crate::operation) fn decode_pending(tuple: &StreamTuple) -> Option<PendingEntry> {
+    if let StreamRecord::Pending { pending, .. } = decode_record(tuple)? { Some(pending) } else { None }
+}
+
 /// `None` for an element of the index, or a malformed one.
 pub(in crate::operation) fn decode_record((name, content): &StreamTuple) -> Option<StreamRecord> {
     let mut name = PartReader::new(name);
@@ -241,10 +251,13 @@ impl<'a> PartReader<'a> {
 
     fn fields(&mut self) -> Option<Vec<(Bytes, Bytes)>> {
         let mut fields = Vec::with_capacity(1);
-        while fields.is_empty() || !self.is_at_end() {
+        while fields.len() < FIELDS_MAX {
             fields.push((self.string()?, self.string()?));
+            if self.is_at_end() {
+                return Some(fields);
+            }
         }
-        Some(fields)
+        None
     }
 
     fn header(&mut self) -> Option<(StreamHeader, usize)> {

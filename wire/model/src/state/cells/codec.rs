@@ -142,7 +142,7 @@ fn validate(mut cells: CellReader<'_>, swept: Hlc) -> Option<Summary> {
             (Content::Entry(sketch), Kind::String) => {
                 cell.dot.stamp >= swept && cell.name.is_empty() && Sketch::is_valid(sketch)
             }
-            (Content::Share(_), Kind::Set | Kind::List) => false,
+            (Content::Share(_), Kind::Set | Kind::List) | (_, Kind::Stream) => false,
         };
         if !ascends || !fits {
             return None;

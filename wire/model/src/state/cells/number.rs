@@ -23,7 +23,7 @@ pub(super) fn parse(kind: Kind, content: &[u8]) -> Option<i128> {
             let score = Score::from_bytes(content)?.get();
             (-SCORE_MAX..=SCORE_MAX).contains(&score).then_some((score * SCORE_ONE) as i128)
         }
-        Kind::Set | Kind::List => None,
+        Kind::Set | Kind::List | Kind::Stream => None,
     }
 }
 
@@ -31,7 +31,7 @@ pub(super) fn parse(kind: Kind, content: &[u8]) -> Option<i128> {
 pub(super) fn format(kind: Kind, units: i128) -> Bytes {
     match kind {
         Kind::SortedSet => Score::new(units as f64 / SCORE_ONE).map(Score::to_bytes).unwrap_or_default(),
-        Kind::Map | Kind::String | Kind::Set | Kind::List => decimal::format(units),
+        Kind::Map | Kind::String | Kind::Set | Kind::List | Kind::Stream => decimal::format(units),
     }
 }
 

@@ -185,7 +185,7 @@ impl KeyState {
     pub(super) fn entry(&self, swept: Hlc) -> Option<Entry> {
         let value = match self.kinds(swept).next()? {
             Kind::String => Value::Bytes(self.merged_string(swept).or_else(|| self.string(swept).cloned())?),
-            kind @ (Kind::Map | Kind::SortedSet | Kind::Set | Kind::List) => {
+            kind @ (Kind::Map | Kind::SortedSet | Kind::Set | Kind::List | Kind::Stream) => {
                 Value::Collection(self.cells.as_ref()?.collection(kind, swept))
             }
         };

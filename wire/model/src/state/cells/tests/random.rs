@@ -58,6 +58,7 @@ impl Random {
                     "DEL".into(),
                 ]
             }
+            (_, Kind::Stream) => unreachable!("cells hold no streams"),
             (_, Kind::String) => {
                 vec![format!("INCRBY {by}"), "INCRBY 1".into(), format!("INCRBYFLOAT {decimal}")]
             }
