@@ -3,6 +3,7 @@
 //! Each connection uses the newest version that both ends support. A version adds enum variants, at the end,
 //! and new encodings of states. Neither is ever sent to a peer with an older version.
 
+use anser_model::operation::Command;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +70,11 @@ pub enum Capability {
 }
 
 impl Capability {
+    /// The capability that every member must have before a command may run, if some may lack it.
+    pub fn needed_by(command: &Command) -> Option<Capability> {
+        command.uses_stream().then_some(Capability::Streams)
+    }
+
     /// The first protocol version with this capability.
     pub const fn since(self) -> Version {
         match self {

@@ -4,7 +4,7 @@
 //! context token makes the write conditional on the revision that it holds.
 
 use super::target::Target;
-use crate::commands::check_limits;
+use crate::commands::{check_capabilities, check_limits};
 use crate::route::{KeyspaceInfo, Ring};
 use crate::view::View;
 use alloc::string::ToString;
@@ -46,6 +46,10 @@ impl Validated {
         from: Role,
     ) -> Result<Validated, Failure> {
         check_transaction(&execute.request)?;
+        // A forwarding coordinator has checked them, and may have learned of the upgrade before this one.
+        if from != Role::Coordinator {
+            check_capabilities(&execute.request.commands, view.protocol)?;
+        }
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
         let form = if from == Role::Replica { RequestForm::GcRead } else { RequestForm::Execute };
         Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }

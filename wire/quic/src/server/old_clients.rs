@@ -3,6 +3,8 @@
 //! Requests need no translation, since a version only appends variants, and a client receives a new kind of
 //! reply only to a new kind of request. This module holds the exceptions.
 
+mod streams;
+
 use crate::rejection::Rejection;
 use anser_model::operation::{self, Reply};
 use anser_proto::client::{ClientReply, Failure, Outcome};
@@ -33,6 +35,9 @@ pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
         && !client.supports(Capability::Objections)
     {
         failure.replace_objection_with_text();
+    }
+    if !client.supports(Capability::Streams) {
+        streams::translate(outcome);
     }
     if !client.supports(Capability::Pages) {
         translate_paged(outcome);
@@ -67,11 +72,16 @@ fn translate_paged(outcome: &mut Outcome) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::operation::{Kind, Revision, Summary};
+    use anser_model::operation::{
+        Collection, Entry, Image, Kind, Revision, StreamHeader, StreamRecord, Summary, Value,
+    };
+    use anser_model::pages::Pages;
+    use anser_model::state::register::Register;
     use anser_model::{Hlc, Key, RingVersion};
     use anser_proto::objection::Objection;
     use anser_proto::register::ExecuteReply;
     use anser_proto::scan::{ScanReply, ScannedKey};
+    use anser_proto::snapshot::{KeyPage, PinnedKey, SnapshotReply};
 
     fn translated(client: Version, outcome: Outcome) -> Outcome {
         let mut body = Body::ClientReply(ClientReply { clock: Hlc(1), outcome });
@@ -109,5 +119,43 @@ mod tests {
         let page = Outcome::Scan(ScanReply { entries: vec![large], next: None, unread: Vec::new() });
         assert_eq!(translated(Version::FOUR, page.clone()), page);
         assert!(matches!(translated(Version::THREE, page), Outcome::Failed(Failure::BadContext(_))));
+    }
+
+    #[test]
+    fn old_clients_never_get_the_type_of_streams() {
+        let key = || Key::new("events").unwrap();
+        let executed = |replies| {
+            Outcome::Executed(ExecuteReply {
+                replies,
+                replicas: 1,
+                durable: 1,
+                fallbacks: 0,
+                ring_version: RingVersion(1),
+            })
+        };
+        let scan = |content| ScanReply {
+            entries: vec![ScannedKey { position: 0, key: key(), content }],
+            next: None,
+            unread: Vec::new(),
+        };
+        let value = Value::Collection(Collection::stream([StreamRecord::Header(StreamHeader::default())]));
+        let entry = Entry { value, revision: Revision(1), expires_at_ms: None };
+        let content = Image::of(Some(&entry), &Register::default().base(&Pages::default()));
+        let pinned = PinnedKey { position: 0, key: key(), content, draft: None, commits: Vec::new() };
+        for outcome in [
+            executed(vec![Reply::Value(Some(entry.clone()))]),
+            Outcome::Scan(scan(KeyContent::Large(Summary::of(&entry)))),
+            Outcome::Range(Box::new(scan(KeyContent::Collection(entry)).into())),
+            Outcome::Snapshot(Box::new(SnapshotReply::Keys(KeyPage { entries: vec![pinned], next: None }))),
+        ] {
+            assert_eq!(translated(Version::SIX, outcome.clone()), outcome);
+            let old = translated(Version::FIVE, outcome);
+            assert!(matches!(old, Outcome::Failed(Failure::BadContext(why)) if why.contains("a stream")));
+        }
+        let listing = Outcome::Scan(scan(KeyContent::Kind(Kind::Stream)));
+        assert_eq!(translated(Version::FIVE, listing), Outcome::Scan(scan(KeyContent::Omitted)));
+        let with_write = executed(vec![Reply::Kind(Some(Kind::Stream)), Reply::Integer(1)]);
+        let rejected = Reply::Rejected(operation::Rejection::WrongType);
+        assert_eq!(translated(Version::FIVE, with_write), executed(vec![rejected, Reply::Integer(1)]));
     }
 }

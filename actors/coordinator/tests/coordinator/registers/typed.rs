@@ -1,8 +1,11 @@
 //! Typed commands in a linearizable keyspace.
 
 use super::*;
-use anser_machine::Op;
-use anser_model::operation::{KeyCommand, Kind, SetCommand};
+use anser_machine::{Event, Fact, Op};
+use anser_model::operation::{
+    Collection, Expiry, Image, KeyCommand, Kind, SetCommand, StreamCommand, StreamHeader, StreamRecord,
+    TransactionCommand, Value,
+};
 use anser_model::token::RevisionToken;
 use anser_proto::client::{ContextArg, GetRequest, PutRequest};
 use anser_proto::replace;
@@ -73,4 +76,27 @@ fn context_of_a_collection_has_its_revision_but_is_read_only() {
     assert!(matches!(outcome(&sent), Outcome::Failed(Failure::BadContext(why)) if why.contains("read-only")));
     let sent = bank.rig.put(with(replace::context(Some(&got.context))));
     assert!(matches!(outcome(&bank.finish(sent)), Outcome::Put(_)));
+}
+
+#[test]
+fn streams_need_an_upgraded_cluster_and_a_linearizable_keyspace() {
+    let value = Value::Collection(Collection::stream([StreamRecord::Header(StreamHeader::default())]));
+    let copy = Command::Key(KeyCommand::Write { value, expiry: Expiry::Never });
+    let step = Command::from(TransactionCommand::Apply { guess: Image::default().digest() });
+    let refusal = |bank: &mut Bank, request| {
+        let sent = bank.send(request);
+        let (1, Outcome::Failed(failure)) = (sent.len(), outcome(&sent)) else { panic!("{sent:?}") };
+        failure
+    };
+    for commands in [vec![StreamCommand::Length.into()], vec![copy.clone()], vec![step, copy]] {
+        let mut bank = Bank::new();
+        let mut request = bank.request(Command::Get);
+        request.request.commands = commands;
+        let early = refusal(&mut bank, request.clone());
+        assert!(matches!(early, Failure::BadContext(why) if why.contains("finish the upgrade")));
+        bank.rig.handle(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SIX)));
+        let available = ExecuteRequest { keyspace: name_of("default"), ..request.clone() };
+        assert_eq!(refusal(&mut bank, available), Failure::NotLinearizable);
+        assert!(matches!(outcome(&bank.run_request(request)), Outcome::Executed(_)));
+    }
 }
