@@ -2,7 +2,7 @@
 
 use anser_model::Key;
 use anser_model::operation::Command;
-use anser_resp::{Action, Combine, Compound, Pop, Render};
+use anser_resp::{Action, Combine, Compound, Pop, Render, StreamRead};
 
 /// A request on keys, inside a block or a script. It never blocks.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,6 +25,8 @@ pub enum KeyStep {
     },
     /// See [`Action::Pop`].
     Pop(Pop),
+    /// See [`Action::StreamRead`].
+    StreamRead(Box<StreamRead>),
     /// See [`Action::Compound`].
     Compound(Compound),
 }
@@ -35,6 +37,7 @@ impl KeyStep {
         match self {
             KeyStep::Key { key, .. } => vec![key],
             KeyStep::Keys { parts, .. } => parts.iter().map(|(key, _)| key).collect(),
+            KeyStep::StreamRead(read) => read.parts.iter().map(|(key, _)| key).collect(),
             KeyStep::Pop(pop) => pop.keys.iter().collect(),
             KeyStep::Compound(compound) => compound.keys(),
         }
@@ -49,6 +52,7 @@ impl TryFrom<Action> for KeyStep {
         match action {
             Action::Key { key, command, render } => Ok(KeyStep::Key { key, command, render }),
             Action::Keys { parts, combine } => Ok(KeyStep::Keys { parts, combine }),
+            Action::StreamRead(read) => Ok(KeyStep::StreamRead(read)),
             Action::Pop(pop) => Ok(KeyStep::Pop(pop)),
             Action::Compound { compound, .. } => Ok(KeyStep::Compound(compound)),
             other => Err(other),

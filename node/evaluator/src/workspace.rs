@@ -100,6 +100,10 @@ impl Workspace {
                 combine.frame(replies)
             }
             KeyStep::Pop(pop) => self.pop(pop)?,
+            KeyStep::StreamRead(read) => {
+                let mut read_bytes = 0;
+                read.run(|key, command| self.execute_part(key, command.clone(), &mut read_bytes))?
+            }
             KeyStep::Compound(compound) => {
                 let mut read_bytes = 0;
                 compound.run(|key, command| self.execute_part(key, command, &mut read_bytes))?
@@ -189,6 +193,11 @@ impl Workspace {
     /// Whether a step of this workspace or fork has written.
     pub fn has_written(&self) -> bool {
         !self.writes.is_empty()
+    }
+
+    /// The writes of this workspace or fork.
+    pub fn writes(&self) -> impl Iterator<Item = &Command> {
+        self.writes.values().flatten()
     }
 
     /// Sets the room for the replies of this workspace or fork.

@@ -6,7 +6,7 @@
 //! | `connection` | reading, pipelining and writing |
 //! | `session` | the state of connections, the commands on it, pub/sub and Sentinel |
 //! | `transaction` | `MULTI` blocks, scripts, and transactions across keys |
-//! | `pop`, `blocked` | pops from several keys, and the queues of blocked pops |
+//! | `pop`, `stream_read`, `blocked` | pops and stream reads on several keys, and their blocked clients |
 //! | [`keyspace`] | the commands on all keys |
 //! | `outcome`, `retry_codes` | the errors and sizes of replies |
 //!
@@ -23,6 +23,7 @@ mod pop;
 mod retry_codes;
 mod sentinel_listener;
 mod session;
+mod stream_read;
 mod transaction;
 
 pub use listener::{SharedRedis, serve};

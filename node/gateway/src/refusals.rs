@@ -135,7 +135,7 @@ mod tests {
         for command in ["CLIENT MAINT_NOTIFICATIONS", "CLUSTER INFO", "SLOWLOG LEN", "CLIENT NO-TOUCH on"] {
             assert_eq!(reason(error_of(command)), Some("probe"), "{command}");
         }
-        for command in ["XADD s", "JSON.GET k", "FUNCTION LOAD f"] {
+        for command in ["GEOADD s", "JSON.GET k", "FUNCTION LOAD f"] {
             assert_eq!(reason(error_of(command)), Some("unsupported"), "{command}");
         }
         for error in [

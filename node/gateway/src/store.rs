@@ -51,7 +51,7 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::access::Sender;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Envelope, Role};
+use anser_proto::{Body, Capability, Envelope, Role};
 pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
 use catalogue::KeyspaceCache;
 use exchange::Exchange;
@@ -269,7 +269,25 @@ impl Store {
         if command.payload_bytes() > limit {
             return Err(StoreError::too_large(limit as u64));
         }
+        if command.uses_stream() && !keyspace.is_linearizable {
+            let why = format!(
+                "the available keyspace {} cannot hold streams; create a keyspace with `anser keyspace \
+                 create NAME --mode linearizable`",
+                keyspace.name
+            );
+            return Err(StoreError::Refused(Cause::NotLinearizable, why));
+        }
+        self.check_release(command)?;
         if command.is_conditional() { self.check_conditional(keyspace) } else { Ok(()) }
+    }
+
+    /// Checks that every member runs a release that knows a command.
+    pub(crate) fn check_release(&self, command: &Command) -> Result<(), StoreError> {
+        if command.uses_stream() && !self.peers_support(Capability::Streams) {
+            let why = "streams start once every member runs 0.6.0; finish the upgrade";
+            return Err(StoreError::refused(Cause::Unsupported, why));
+        }
+        Ok(())
     }
 
     /// Checks that a keyspace allows conditional commands, `WATCH`, and scripts that write.

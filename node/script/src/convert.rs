@@ -45,7 +45,9 @@ pub(crate) fn to_lua(lua: &Lua, frame: Frame, protocol: Protocol) -> mlua::Resul
         Frame::Array(items) | Frame::Push(items) | Frame::Several(items) => array(items),
         Frame::Null | Frame::NullArray if protocol == Protocol::Resp2 => Ok(Value::Boolean(false)),
         Frame::Null | Frame::NullArray => Ok(Value::Nil),
-        Frame::Double(_) | Frame::Set(_) | Frame::Map(_) | Frame::Pairs(_) if protocol == Protocol::Resp2 => {
+        Frame::Double(_) | Frame::Set(_) | Frame::Map(_) | Frame::Pairs(_) | Frame::NestedMap(_)
+            if protocol == Protocol::Resp2 =>
+        {
             convert(frame.into_resp2())
         }
         Frame::Scripted(_) => unreachable!("no command has such a reply"),
@@ -58,7 +60,7 @@ pub(crate) fn to_lua(lua: &Lua, frame: Frame, protocol: Protocol) -> mlua::Resul
             "set",
             dictionary(lua, members.into_iter().map(|it| Ok((convert(it)?, Value::Boolean(true)))))?,
         ),
-        Frame::Map(pairs) => tagged(
+        Frame::Map(pairs) | Frame::NestedMap(pairs) => tagged(
             lua,
             "map",
             dictionary(lua, pairs.into_iter().map(|(key, it)| Ok((convert(key)?, convert(it)?))))?,

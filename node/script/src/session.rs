@@ -9,8 +9,8 @@ use crate::json;
 use anser_evaluator::{KeyStep, Refusal, Workspace};
 use anser_model::ring::Permission;
 use anser_resp::{
-    Action, ConnectionAction, ErrorClass, ErrorReply, Frame, KeyspaceAction, Pattern, Protocol, Publication,
-    Scan, Spec,
+    Action, Blocking, ConnectionAction, ErrorClass, ErrorReply, Frame, KeyspaceAction, Pattern, Protocol,
+    Publication, Scan, Spec,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -139,6 +139,10 @@ impl ScriptSession {
         let reply = match self.parse(spec, arguments).map(KeyStep::try_from) {
             Ok(Err(Action::Keyspace(action))) => self.list(&action)?,
             _ if !spec.is_allowed_in_script() => Frame::error(NOT_ALLOWED),
+            Ok(Ok(KeyStep::StreamRead(read))) if read.blocking != Blocking::No => {
+                let name = spec.name();
+                Frame::error(format!("ERR {name} command is not allowed with BLOCK option from scripts"))
+            }
             Ok(Ok(step)) => self.workspace.call(&step).map_err(Stop::Halted)?,
             Ok(Err(Action::Reply(frame))) | Err(frame) => frame,
             Ok(Err(Action::Publish(publication))) => self.publish(publication)?,

@@ -19,7 +19,7 @@ fn refusals_are_counted_logged_and_shown(node: &TestNode) {
     redis.pipeline(&["SET k v", "LPOP k", "INCR k", "GET"]);
     redis.call(&["EVAL", "return redis.error_reply('ERR rate limit exceeded; retry later')", "0"]);
     assert_eq!(node.metric("anser_redis_refusals_total", &[]), 0.0, "Redis has these errors too");
-    redis.pipeline(&["AUHT\u{1b}[2J hunter2", "XADD s * a b", "EVAL redis.pcall('XLEN','s') 0"]);
+    redis.pipeline(&["AUHT\u{1b}[2J hunter2", "GEOADD s 1 2 a", "EVAL redis.pcall('GEOPOS','s') 0"]);
     redis.pipeline(&["MULTI", "EVAL redis.call('DBSIZE') 0", "EXEC"]);
     assert_eq!(refusals("unsupported"), 4.0);
     redis.pipeline(&["RENAME k other", "EVAL redis.call('GET','other') 1 k", "SLOWLOG LEN"]);

@@ -38,7 +38,9 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             now_ms: NOW_MS + revision,
             default_ttl_ms: None,
             writer: 1,
-            value_bytes_max: 1 << 16, can_page: false };
+            value_bytes_max: 1 << 16,
+            can_page: false,
+        };
         execute(command, entries.entry(key.clone()).or_default(), &environment).0
     };
     for request in decoded.0 {
@@ -48,6 +50,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             Ok(Action::Keys { parts, combine }) => {
                 combine.frame(parts.iter().map(|(key, command)| run(key, command)).collect())
             }
+            Ok(Action::StreamRead(read)) => read.run(|key, command| Ok::<_, ()>(run(key, command))).unwrap(),
             Ok(Action::Pop(pop)) => {
                 pop.keys.iter().find_map(|key| pop.frame(key, run(key, &pop.command))).unwrap_or(Pop::NOTHING)
             }

@@ -1,5 +1,9 @@
 //! Parsed requests: the work that a command asks for, with its arguments checked.
 
+mod stream_read;
+
+pub use stream_read::StreamRead;
+
 use crate::combine::Combine;
 use crate::compound::Compound;
 use crate::frame::{Frame, Protocol};
@@ -35,6 +39,8 @@ pub enum Action {
     },
     /// A pop from the first of several keys that exists.
     Pop(Pop),
+    /// `XREAD` or `XREADGROUP`.
+    StreamRead(Box<StreamRead>),
     /// A request that is atomic across several keys.
     Compound {
         /// The request.
@@ -79,7 +85,7 @@ impl Pop {
     }
 }
 
-/// The time that a pop waits for an element.
+/// The time that a pop waits for an element, or a read of streams for an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blocking {
     /// It does not wait.

@@ -2,7 +2,7 @@
 
 use crate::error_reply::ErrorClass;
 use crate::frame::Frame;
-use anser_model::operation::Rejection;
+use anser_model::operation::{Rejection, StreamRejection};
 use std::fmt::Display;
 
 /// The most bytes of a client's input that an error repeats.
@@ -51,6 +51,7 @@ impl From<Rejection> for Frame {
             Rejection::ScoreNotANumber => error("resulting score is not a number (NaN)"),
             Rejection::NotASketch => Frame::error("WRONGTYPE Key is not a valid HyperLogLog string value."),
             Rejection::CorruptSketch => Frame::error("INVALIDOBJ Corrupted HLL object detected"),
+            Rejection::Stream(rejection) => of_stream(rejection),
             Rejection::NoSuchKey => error("no such key"),
             Rejection::IndexOutOfRange => error("index out of range"),
             Rejection::RevisionTooLarge
@@ -61,4 +62,30 @@ impl From<Rejection> for Frame {
             | Rejection::ReplyTooLarge => limit(rejection),
         }
     }
+}
+
+fn of_stream(rejection: StreamRejection) -> Frame {
+    let text = match rejection {
+        // Each command on a group has its own text, which names the group.
+        StreamRejection::NoGroup => return Frame::error(format!("NOGROUP {rejection}")),
+        StreamRejection::GroupExists => return Frame::error("BUSYGROUP Consumer Group name already exists"),
+        StreamRejection::NameTooLong => return limit(rejection),
+        StreamRejection::Malformed => return error_of(ErrorClass::Other, rejection),
+        StreamRejection::IdTooSmall => {
+            "The ID specified in XADD is equal or smaller than the target stream top item"
+        }
+        StreamRejection::IdsExhausted => {
+            "The stream has exhausted the last possible ID, unable to add more items"
+        }
+        StreamRejection::LastIdBelowEntry => {
+            "The ID specified in XSETID is smaller than the target stream top item"
+        }
+        StreamRejection::LastIdBelowDeleted => {
+            "The ID specified in XSETID is smaller than current max_deleted_entry_id"
+        }
+        StreamRejection::AddedBelowLength => {
+            "The entries_added specified in XSETID is smaller than the target stream length"
+        }
+    };
+    error(text)
 }

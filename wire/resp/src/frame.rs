@@ -53,6 +53,8 @@ pub enum Frame {
     Map(Vec<(Frame, Frame)>),
     /// An array of two-element arrays. RESP2: a flat array.
     Pairs(Vec<(Frame, Frame)>),
+    /// Keys with values. RESP2: an array of two-element arrays.
+    NestedMap(Vec<(Frame, Frame)>),
     /// A message or confirmation of pub/sub. RESP2: an array.
     Push(Vec<Frame>),
     /// Several frames that answer one command. It is never part of another frame.
@@ -145,6 +147,11 @@ impl Frame {
         Frame::Integer(count.try_into().unwrap_or(i64::MAX))
     }
 
+    /// A map with fixed names.
+    pub(crate) fn fields(fields: impl IntoIterator<Item = (&'static str, Frame)>) -> Frame {
+        Frame::Map(fields.into_iter().map(|(name, value)| (Frame::bulk(name), value)).collect())
+    }
+
     /// Whether the frame is an error.
     pub fn is_error(&self) -> bool {
         matches!(self, Frame::Error(_))
@@ -176,6 +183,9 @@ impl Frame {
             Frame::Map(pairs) | Frame::Pairs(pairs) => {
                 Frame::Array(pairs.into_iter().flat_map(|(a, b)| [a.into_resp2(), b.into_resp2()]).collect())
             }
+            Frame::NestedMap(pairs) => {
+                Frame::Array(pairs.into_iter().map(|(a, b)| Frame::Array(vec![a, b]).into_resp2()).collect())
+            }
             Frame::Simple(_)
             | Frame::Error(_)
             | Frame::Integer(_)
@@ -205,7 +215,7 @@ impl Frame {
                 self.encode_head(protocol, out);
                 items.iter().for_each(|item| item.encode(protocol, out));
             }
-            Frame::Map(pairs) | Frame::Pairs(pairs) => {
+            Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::NestedMap(pairs) => {
                 self.encode_head(protocol, out);
                 for (first, second) in pairs {
                     if self.nests_pairs(protocol) {
@@ -225,7 +235,8 @@ impl Frame {
             Frame::Set(items) if is_resp3 => length(b'~', items.len(), out),
             Frame::Push(items) if is_resp3 => length(b'>', items.len(), out),
             Frame::Array(items) | Frame::Set(items) | Frame::Push(items) => length(b'*', items.len(), out),
-            Frame::Map(pairs) if is_resp3 => length(b'%', pairs.len(), out),
+            Frame::Map(pairs) | Frame::NestedMap(pairs) if is_resp3 => length(b'%', pairs.len(), out),
+            Frame::NestedMap(pairs) => length(b'*', pairs.len(), out),
             Frame::Pairs(pairs) if is_resp3 => length(b'*', pairs.len(), out),
             Frame::Map(pairs) | Frame::Pairs(pairs) => length(b'*', 2 * pairs.len(), out),
             _ => {}
@@ -234,7 +245,10 @@ impl Frame {
 
     /// Whether each of the frame's pairs is an array of its own.
     fn nests_pairs(&self, protocol: Protocol) -> bool {
-        protocol == Protocol::Resp3 && matches!(self, Frame::Pairs(_))
+        matches!(
+            (self, protocol),
+            (Frame::Pairs(_), Protocol::Resp3) | (Frame::NestedMap(_), Protocol::Resp2)
+        )
     }
 }
 

@@ -30,7 +30,7 @@ mod tests;
 
 pub use action::{
     Action, Blocking, ClientAction, ConnectionAction, Credentials, KeyspaceAction, Pop, Scan, ScriptAction,
-    ScriptSource, TransactionAction,
+    ScriptSource, StreamRead, TransactionAction,
 };
 pub use combine::Combine;
 pub use compound::Compound;

@@ -20,6 +20,10 @@ pub(crate) mod script;
 pub(crate) mod set;
 pub(crate) mod sketch;
 pub(crate) mod sorted_set;
+pub(crate) mod stream;
+pub(crate) mod stream_group;
+mod stream_id;
+pub(crate) mod stream_read;
 pub(crate) mod string;
 
 use crate::action::Action;

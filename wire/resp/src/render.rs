@@ -5,6 +5,8 @@
 //!
 //! [`Command`]: anser_model::operation::Command
 
+pub(crate) mod stream;
+
 use crate::error_reply::ErrorClass;
 use crate::errors::error_of;
 use crate::frame::Frame;
@@ -13,6 +15,7 @@ use crate::pattern::Pattern;
 use anser_model::Key;
 use anser_model::operation::{Kind, Rejection, Reply, Score};
 use bytes::Bytes;
+use stream::{StreamForm, StreamShape};
 
 /// Turns the reply of a command, which may be a rejection, into the request's reply.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +49,8 @@ pub(crate) enum Shape {
     Flat,
     /// A page of a scan, with the names that match.
     Page(Option<Box<Pattern>>),
+    /// A reply about a stream's groups, whose errors name the key and the group.
+    Stream(Box<StreamShape>),
     /// The error of a bad argument, given the key's `Kind`.
     Deferred(Box<Deferred>),
     /// The error of a source of `PFMERGE`, unless the read of the destination has one too.
@@ -72,6 +77,9 @@ impl Render {
         }
         if let Shape::BadSource(error) = &self.0 {
             return crate::sketch::decode(reply).err().unwrap_or_else(|| Frame::clone(error));
+        }
+        if let Shape::Stream(shape) = &self.0 {
+            return shape.frame(reply);
         }
         let cursor = if let Reply::Scanned { cursor, .. } = reply { cursor } else { 0 };
         match (&self.0, plain(reply)) {
@@ -107,6 +115,7 @@ pub fn type_name(kind: Kind) -> &'static str {
         Kind::SortedSet => "zset",
         Kind::Set => "set",
         Kind::List => "list",
+        Kind::Stream => "stream",
         Kind::String => "string",
     }
 }
@@ -131,6 +140,7 @@ pub(crate) fn plain(reply: Reply) -> Frame {
             pairs.into_iter().map(|(field, value)| (Frame::Bulk(field), Frame::Bulk(value))).collect(),
         ),
         Reply::Scored(members) => Frame::Pairs(members.into_iter().map(scored).collect()),
+        Reply::Stream(reply) => stream::frame(*reply, &StreamForm::Plain),
         Reply::Kind(kind) => Frame::status(kind.map_or("none", type_name)),
         Reply::Scanned { elements, .. } => plain(match elements.kind() {
             Kind::Set => Reply::Items(elements.names().cloned().collect()),

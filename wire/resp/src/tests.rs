@@ -40,6 +40,9 @@ impl Server {
             Ok(Action::Keys { parts, combine }) => {
                 combine.frame(parts.iter().map(|(key, command)| self.execute(key, command)).collect())
             }
+            Ok(Action::StreamRead(read)) => {
+                read.run(|key, command| Ok::<_, ()>(self.execute(key, command))).unwrap()
+            }
             Ok(Action::Pop(pop)) => {
                 let popped = pop.keys.iter().find_map(|key| pop.frame(key, self.execute(key, &pop.command)));
                 popped.unwrap_or(Pop::NOTHING)

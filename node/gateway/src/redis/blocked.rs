@@ -1,8 +1,11 @@
-//! The queues of clients that are blocked in a pop.
+//! The queues of clients that are blocked in a pop, or in a read of streams.
 //!
 //! Each key has one watch, whose read counts the key's elements. It then gives as many clients a *turn* to
 //! pop, in their order of arrival. A client has one turn at a time, also if it waits for several keys.
 //! All threads share the queues. A watch runs on the thread of the client that has created its queue.
+//!
+//! A consumer group has its own queue, whose elements are its undelivered entries. The other readers of a
+//! stream take nothing away, so all whose position precedes its last entry get a turn at once.
 //!
 //! One thread runs its clients in the order of their turns. A client of another thread could overtake them,
 //! so it gets its turn once they have started their pops. The last client sends all those pops as one batch,
@@ -15,12 +18,12 @@ use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::lock::lock;
 use crate::store::{Keyspace, Scope, Store, StoreError, WatchLoop};
-use anser_model::operation::{Command, Reply};
+use anser_model::operation::{Command, Reply, StreamCommand, StreamId, StreamReply};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::Envelope;
 use anser_proto::watch::{WatchSelection, Watcher};
 use foldhash::HashMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -37,7 +40,7 @@ const BYTES_MAX: usize = 128 << 20;
 /// The memory of a queue and its task, beyond its key.
 const QUEUE_BYTES: usize = 2048;
 /// The memory of a client's place in one queue.
-const PLACE_BYTES: usize = 64;
+const PLACE_BYTES: usize = 128;
 /// This many collected pops are sent without waiting for the clients of another thread.
 const COLLECTED_MAX: usize = 64;
 
@@ -48,7 +51,7 @@ pub(crate) struct Blocked(Mutex<QueueTable>);
 /// One lock covers all queues, since a turn in one of them makes its client busy in the others.
 #[derive(Default)]
 struct QueueTable {
-    /// A key has one queue for each type of collection.
+    /// A key has one queue for each probe.
     by_key: HashMap<(KeyspaceId, Key), Vec<QueueId>>,
     queues: HashMap<QueueId, Queue>,
     clients: HashMap<Arrival, Client>,
@@ -64,11 +67,20 @@ struct QueueId(u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Arrival(u64);
 
+/// What a client waits for in one queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Demand {
+    /// Its turn uses up this many counted elements. If it takes fewer, that change leads to a new count.
+    Elements(u64),
+    /// A stream's entries with a greater ID.
+    EntriesAfter(StreamId),
+}
+
 struct Queue {
     key: Key,
-    /// The read that counts the elements.
+    /// The read that counts the elements, or finds a stream's last entry.
     probe: Command,
-    clients: BTreeSet<Arrival>,
+    clients: BTreeMap<Arrival, Demand>,
     /// The clients that have a turn, and have not started its pop yet.
     starting: BTreeSet<Arrival>,
     /// The thread of all those clients.
@@ -77,6 +89,8 @@ struct Queue {
     collected: Vec<Envelope>,
     /// The elements of the last count for which no turn was given.
     unoffered: u64,
+    /// The ID of a stream's last entry, if the last probe has found one.
+    last_entry: Option<StreamId>,
     /// When a client last left.
     used_at: Instant,
     /// The start of the first count that has failed since the key was last read.
@@ -140,10 +154,10 @@ impl Blocked {
         self: &Arc<Self>,
         arrival: Arrival,
         scope: Scope,
-        keys: &[Key],
+        keys: &[(&Key, Demand)],
         probe: &Command,
     ) -> Result<Places, StoreError> {
-        let needed: usize = keys.iter().map(|key| PLACE_BYTES + queue_bytes(key)).sum();
+        let needed: usize = keys.iter().map(|(key, _)| PLACE_BYTES + queue_bytes(key)).sum();
         let mut table = lock(&self.0);
         if table.bytes + needed > BYTES_MAX {
             return Err(StoreError::Refused(
@@ -165,16 +179,18 @@ impl Blocked {
         table.clients.insert(arrival, client);
         let mut queues = Vec::with_capacity(keys.len());
         let mut unwatched = Vec::new();
-        for key in keys {
+        for &(key, demand) in keys {
             let id = table.find(scope.keyspace.id, key, probe).unwrap_or_else(|| {
                 let id = table.create(scope.keyspace.id, key, probe);
                 unwatched.push((id, key.clone()));
                 id
             });
             let queue = table.queue(id);
-            queue.clients.insert(arrival);
+            // A command may name a stream twice, with different positions.
+            queue.clients.entry(arrival).and_modify(|other| *other = demand.min(*other)).or_insert(demand);
             queue.failing_since = None;
             table.give_turns(id);
+            table.wake_if_behind(id, arrival);
             queues.push(id);
         }
         drop(table);
@@ -194,10 +210,10 @@ impl Blocked {
             }
             let first = lock(&self.0).adopt_first_login(id, &mut scope);
             let started = Instant::now();
-            match Box::pin(count(&scope, &key, &probe)).await {
-                Ok(elements) => {
+            match Box::pin(run_probe(&scope, &key, &probe)).await {
+                Ok(reply) => {
                     watch.on_read(None);
-                    lock(&self.0).record_count(id, elements);
+                    lock(&self.0).record_probe(id, reply);
                 }
                 Err(error) => {
                     watch.on_read_failed();
@@ -212,14 +228,10 @@ fn queue_bytes(key: &Key) -> usize {
     QUEUE_BYTES + key.as_bytes().len()
 }
 
-async fn count(scope: &Scope, key: &Key, probe: &Command) -> Result<u64, StoreError> {
+async fn run_probe(scope: &Scope, key: &Key, probe: &Command) -> Result<Reply, StoreError> {
     let Scope { store, caller, keyspace, .. } = scope;
     let probe = store.execute(caller, keyspace, key.clone(), vec![probe.clone()], scope.start_by());
-    // As in Redis, a key that gets another type does not end the wait.
-    Ok(match probe.await?.replies.as_slice() {
-        [Reply::Integer(elements)] => u64::try_from(*elements).unwrap_or(0),
-        _ => 0,
-    })
+    Ok(probe.await?.replies.pop().unwrap_or(Reply::Nil))
 }
 
 impl QueueTable {
@@ -242,11 +254,12 @@ impl QueueTable {
         let queue = Queue {
             key: key.clone(),
             probe: probe.clone(),
-            clients: BTreeSet::new(),
+            clients: BTreeMap::new(),
             starting: BTreeSet::new(),
             starting_thread: 0,
             collected: Vec::new(),
             unoffered: 0,
+            last_entry: None,
             used_at: Instant::now(),
             failing_since: None,
         };
@@ -276,11 +289,45 @@ impl QueueTable {
 
     /// Lets a watch run under the grants of the client that has waited longest. Returns that client.
     fn adopt_first_login(&mut self, id: QueueId, scope: &mut Scope) -> Option<Arrival> {
-        let first = *self.queue(id).clients.first()?;
+        let first = *self.queue(id).clients.keys().next()?;
         let client = self.client(first);
         scope.caller = client.caller.clone();
         scope.keyspace = client.keyspace.clone();
         Some(first)
+    }
+
+    fn record_probe(&mut self, id: QueueId, reply: Reply) {
+        let queue = self.queue(id);
+        queue.last_entry = None;
+        let is_of_group = matches!(&queue.probe, Command::Stream { command, .. }
+            if matches!(**command, StreamCommand::Group { .. }));
+        let elements = match reply {
+            Reply::Integer(elements) => u64::try_from(elements).unwrap_or(0),
+            // Each consumer meets the error in its own read, and passes the turn on (I-268).
+            Reply::Rejected(_) if is_of_group => 1,
+            // As in Redis, a key that gets another type ends no other wait.
+            _ => 0,
+        };
+        if let Reply::Stream(reply) = reply
+            && let StreamReply::Id(last_entry) = *reply
+        {
+            queue.last_entry = Some(last_entry);
+            let readers: Vec<Arrival> = queue.clients.keys().copied().collect();
+            readers.into_iter().for_each(|reader| self.wake_if_behind(id, reader));
+        }
+        self.record_count(id, elements);
+    }
+
+    /// Gives a turn to an idle reader of a stream, if its position precedes the last entry.
+    fn wake_if_behind(&mut self, id: QueueId, reader: Arrival) {
+        if let Some(queue) = self.queues.get(&id)
+            && let Some(Demand::EntriesAfter(position)) = queue.clients.get(&reader)
+            && queue.last_entry > Some(*position)
+            && let Some(client) = self.clients.get_mut(&reader)
+            && client.is_idle()
+        {
+            client.wake(State::Turn(queue.key.clone()));
+        }
     }
 
     fn record_count(&mut self, id: QueueId, elements: u64) {
@@ -293,13 +340,19 @@ impl QueueTable {
     /// Records the failure of a count that began at `started`, under the login of `first`.
     fn record_failure(&mut self, id: QueueId, first: Option<Arrival>, started: Instant, error: &StoreError) {
         let queue = self.queue(id);
+        // The entry may be gone, and its readers would then be woken again and again.
+        queue.last_entry = None;
         if error.is_temporary() {
             let since = queue.failing_since.get_or_insert(started);
             if since.elapsed() < OUTAGE_MAX {
                 return;
             }
         }
-        let affected = if error.is_of_caller() { BTreeSet::from_iter(first) } else { queue.clients.clone() };
+        let affected = if error.is_of_caller() {
+            BTreeSet::from_iter(first)
+        } else {
+            queue.clients.keys().copied().collect()
+        };
         for arrival in affected {
             if let Some(client) = self.clients.get_mut(&arrival)
                 && client.is_idle()
@@ -311,7 +364,8 @@ impl QueueTable {
 
     fn give_turns(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        for arrival in &queue.clients {
+        for (arrival, demand) in &queue.clients {
+            let Demand::Elements(share) = *demand else { break };
             if queue.unoffered == 0 {
                 break;
             }
@@ -323,7 +377,7 @@ impl QueueTable {
                 }
                 queue.starting.insert(*arrival);
                 queue.starting_thread = client.thread;
-                queue.unoffered -= 1;
+                queue.unoffered = queue.unoffered.saturating_sub(share);
                 client.wake(State::Turn(queue.key.clone()));
             }
         }
@@ -395,7 +449,10 @@ impl Places {
         let client = table.client(self.arrival);
         if matches!(client.state, State::Busy) {
             client.state = State::Idle;
-            self.queues.iter().for_each(|id| table.give_turns(*id));
+            for id in &self.queues {
+                table.give_turns(*id);
+                table.wake_if_behind(*id, self.arrival);
+            }
         }
     }
 

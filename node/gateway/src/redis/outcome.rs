@@ -83,7 +83,7 @@ pub(crate) fn frame_bytes(frame: &Frame) -> usize {
         Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
             items.iter().map(frame_bytes).sum()
         }
-        Frame::Map(pairs) | Frame::Pairs(pairs) => {
+        Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::NestedMap(pairs) => {
             pairs.iter().map(|(first, second)| frame_bytes(first) + frame_bytes(second)).sum()
         }
     };
@@ -96,7 +96,7 @@ pub(crate) fn count_frames(frame: &Frame) -> usize {
         Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
             items.iter().map(count_frames).sum()
         }
-        Frame::Map(pairs) | Frame::Pairs(pairs) => {
+        Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::NestedMap(pairs) => {
             pairs.iter().map(|(first, second)| count_frames(first) + count_frames(second)).sum()
         }
         _ => 0,

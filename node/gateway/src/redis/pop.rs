@@ -4,7 +4,7 @@
 //! command answers nil only after it has seen each of its keys empty, or with no more elements than the
 //! node has earlier clients waiting for it (I-267).
 
-use crate::redis::blocked::{Arrival, OUTAGE_MAX};
+use crate::redis::blocked::{Arrival, Demand, OUTAGE_MAX, Places};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -28,7 +28,7 @@ struct Sources<'a> {
 
 /// The time limits of one attempt to take an element.
 #[derive(Clone, Copy)]
-struct Timing<'a> {
+pub(super) struct Timing<'a> {
     start_by: Instant,
     persistence: Persistence<'a>,
 }
@@ -36,13 +36,23 @@ struct Timing<'a> {
 /// Runs a pop that was read at `arrival`. No other command of the connection may be running.
 pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Result<Frame, StoreError> {
     session.check(&pop.command)?;
-    let attempt = async |key: &Key, Timing { start_by, persistence }: Timing<'_>| {
-        let commands = vec![pop.command.clone()];
-        let mut replies = session.execute_persistently(key.clone(), commands, start_by, persistence).await?;
-        Ok(pop.frame(key, replies.pop().ok_or_else(unexpected_reply)?))
+    let attempt = async |key: &Key, timing: Timing<'_>| {
+        Ok(pop.frame(key, execute(session, key, &pop.command, timing).await?))
     };
     let sources = Sources { keys: &pop.keys, probe: &pop.probe, blocking: pop.blocking };
     Ok(take(session, sources, arrival, attempt).await?.unwrap_or(Pop::NOTHING))
+}
+
+/// Executes a checked command within the limits of an attempt.
+pub(super) async fn execute(
+    session: &Session,
+    key: &Key,
+    command: &Command,
+    Timing { start_by, persistence }: Timing<'_>,
+) -> Result<Reply, StoreError> {
+    let commands = vec![command.clone()];
+    let mut replies = session.execute_persistently(key.clone(), commands, start_by, persistence).await?;
+    replies.pop().ok_or_else(unexpected_reply)
 }
 
 /// Like [`run`], for a command that is a transaction of its own, or `PFMERGE`.
@@ -92,13 +102,28 @@ async fn take(
     arrival: Instant,
     attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
-    let limit = match sources.blocking {
-        Blocking::No => return take_now(session, sources.keys, arrival, attempt).await,
-        Blocking::ForMs(ms) => Duration::from_millis(ms),
-        Blocking::Forever => Duration::MAX,
-    };
+    match time_limit(sources.blocking) {
+        Some(limit) => note_outage(session, take_within(session, sources, limit, arrival, attempt)).await,
+        None => take_now(session, sources.keys, arrival, attempt).await,
+    }
+}
+
+/// The longest wait of a command; `None` if it does not block.
+pub(super) fn time_limit(blocking: Blocking) -> Option<Duration> {
+    match blocking {
+        Blocking::No => None,
+        Blocking::ForMs(ms) => Some(Duration::from_millis(ms)),
+        Blocking::Forever => Some(Duration::MAX),
+    }
+}
+
+/// Runs a blocking command, and tells its connection if an outage has left it without a result.
+pub(super) async fn note_outage<T>(
+    session: &Session,
+    command: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
     let writes = session.writes();
-    let result = take_within(session, sources, limit, arrival, attempt).await;
+    let result = command.await;
     if result.as_ref().is_err_and(|error| error.is_temporary() || error.is_unknown()) {
         session.writes_before_outage.set(Some(writes));
         // As after a wait that the end of the input has cut short.
@@ -135,7 +160,7 @@ async fn take_within(
     let rank = session.service.blocked.arrive();
     let attempt_unless_owed = async |key: &Key, timing: Timing<'_>| {
         if is_owed_to_others(session, rank, key, sources.probe, timing.start_by).await? {
-            return Ok(None);
+            return Ok::<_, StoreError>(None);
         }
         attempt(key, timing).await
     };
@@ -145,18 +170,9 @@ async fn take_within(
         }
     }
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
-    let places = session.service.blocked.join(rank, scope, sources.keys, sources.probe)?;
-    while let Some(remaining) = limit.checked_sub(started.elapsed()) {
-        let key = tokio::select! {
-            biased;
-            () = session.ending.cancelled() => {
-                // Later commands may be pops too, whose elements nobody would receive.
-                session.has_quit.set(true);
-                break;
-            }
-            turn = places.turn() => turn?,
-            () = sleep(remaining) => break,
-        };
+    let demands: Vec<_> = sources.keys.iter().map(|key| (key, Demand::Elements(1))).collect();
+    let places = session.service.blocked.join(rank, scope, &demands, sources.probe)?;
+    while let Some(key) = next_turn(session, &places, started, limit).await? {
         // Blocking is not a delay: the client has asked for it.
         let popping = async {
             // The watch of a preferred key may be slower, although its element came first.
@@ -178,7 +194,26 @@ async fn take_within(
             return Ok(Some(frame));
         }
     }
-    // The commands behind it have not been delayed either.
+    Ok(None)
+}
+
+/// The key of a blocked client's next turn; `None` once `limit` has passed, or its input has ended.
+pub(super) async fn next_turn(
+    session: &Session,
+    places: &Places,
+    started: Instant,
+    limit: Duration,
+) -> Result<Option<Key>, StoreError> {
+    if let Some(remaining) = limit.checked_sub(started.elapsed()) {
+        tokio::select! {
+            biased;
+            // Later commands may be pops too, whose elements nobody would receive.
+            () = session.ending.cancelled() => session.has_quit.set(true),
+            turn = places.turn() => return turn.map(Some),
+            () = sleep(remaining) => {}
+        }
+    }
+    // The wait has not delayed the commands behind it: the client has asked for it.
     session.waits.restart();
     Ok(None)
 }
@@ -206,12 +241,12 @@ async fn is_owed_to_others(
 
 /// Repeats an attempt that was due at `due` while it fails temporarily, for [`OUTAGE_MAX`] or until the input
 /// ends.
-async fn outwait(
+pub(super) async fn outwait<T>(
     session: &Session,
     key: &Key,
     due: Instant,
-    attempt: &impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
-) -> Result<Option<Frame>, StoreError> {
+    attempt: &impl AsyncFn(&Key, Timing<'_>) -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
     let mut start_by = session.waits.start_by(due);
     let until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
     let persistence = Persistence { until, abandoned: Some(&session.ending) };

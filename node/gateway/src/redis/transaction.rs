@@ -74,6 +74,7 @@ pub(crate) fn is_queued(action: &Action) -> bool {
         | Action::Key { .. }
         | Action::Keys { .. }
         | Action::Pop(_)
+        | Action::StreamRead(_)
         | Action::Compound { .. }
         | Action::Keyspace(_)
         | Action::Publish(_)
@@ -192,6 +193,11 @@ impl MultiBlock {
             Action::Keys { parts, .. } => {
                 self.bytes += parts.len() * QUEUED_OVERHEAD_BYTES;
                 parts.iter().try_for_each(|(key, command)| self.admit_command(session, key, command))
+            }
+            Action::StreamRead(read) if read.needs_checks() => self.admit_spanning(session),
+            Action::StreamRead(read) => {
+                self.bytes += read.parts.len() * QUEUED_OVERHEAD_BYTES;
+                read.parts.iter().try_for_each(|(key, command)| self.admit_command(session, key, command))
             }
             Action::Pop(pop) => match pop.keys.as_slice() {
                 [key] => self.admit_command(session, key, &pop.command),

@@ -92,7 +92,7 @@ fn missing_command_or_library_can_be_caught_only_before_the_first_write() {
     let mut client = Client::new(patient());
     let write = "redis.call('incr', KEYS[1])";
     for body in [
-        "redis.call('xlen', 'stream')",
+        "redis.call('geopos', 'places')",
         "redis.call('select', 1)",
         "coroutine.running()",
         "loadstring('')",
@@ -107,9 +107,11 @@ fn missing_command_or_library_can_be_caught_only_before_the_first_write() {
         }
     }
     assert!(
-        client.eval("return redis.pcall('xlen', 'stream')", &[]).starts_with("-ERR XLEN is not supported")
+        client
+            .eval("return redis.pcall('geopos', 'places')", &[])
+            .starts_with("-ERR GEOPOS is not supported")
     );
-    assert!(client.run(&format!("{write} redis.pcall('xlen', 'stream')"), &[]).is_err());
+    assert!(client.run(&format!("{write} redis.pcall('geopos', 'places')"), &[]).is_err());
 }
 
 #[test]

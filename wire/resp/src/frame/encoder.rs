@@ -87,7 +87,7 @@ impl FrameEncoder {
             Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
                 self.stack.push(Remainder::Items(items.into_iter()));
             }
-            Frame::Map(pairs) | Frame::Pairs(pairs) => {
+            Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::NestedMap(pairs) => {
                 self.stack.push(Remainder::Pairs { pairs: pairs.into_iter(), is_nested });
             }
             Frame::Bulk(content) if content.len() > bytes_max => {
@@ -107,7 +107,12 @@ mod tests {
     fn steps_are_bounded_and_equal_the_whole_encoding() {
         let long = Frame::bulk(vec![b'v'; 5000]);
         let pairs = vec![(long.clone(), Frame::Null), (Frame::Integer(-1), Frame::Set(vec![Frame::OK; 900]))];
-        let elements = vec![Frame::Map(pairs.clone()), Frame::Pairs(pairs), Frame::Array(Vec::new())];
+        let elements = vec![
+            Frame::Map(pairs.clone()),
+            Frame::NestedMap(pairs.clone()),
+            Frame::Pairs(pairs),
+            Frame::Array(Vec::new()),
+        ];
         let frame = Frame::Several(vec![Frame::Push(elements), Frame::bulk(""), long]);
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             let mut expected = BytesMut::new();

@@ -13,14 +13,14 @@ use crate::parse::pop::PopType;
 use crate::parse::range::By;
 use crate::parse::{
     algebra, bit_fields, compound, connection, hash, key, list, pop, pubsub, range, scan, script, set,
-    sketch, sorted_set, string,
+    sketch, sorted_set, stream, stream_group, stream_read, string,
 };
 use crate::pubsub::{PubSubQuery, TopicKind};
 use crate::render::Shape::{self, Plain};
 use crate::sentinel::SentinelQuery;
 use anser_model::operation::End::{Back, Front};
 use anser_model::operation::{
-    KeyCommand, ListCommand, MapCommand, SetCommand, SortedSetCommand, StringCommand,
+    GroupCommand, KeyCommand, ListCommand, MapCommand, SetCommand, SortedSetCommand, StringCommand,
 };
 
 pub(super) static GROUPS: &[CommandFamily] = &[
@@ -32,6 +32,7 @@ pub(super) static GROUPS: &[CommandFamily] = &[
     CommandFamily { name: "set", category: "@set", specs: SETS },
     CommandFamily { name: "sorted-set", category: "@sortedset", specs: SORTED_SETS },
     CommandFamily { name: "list", category: "@list", specs: LISTS },
+    CommandFamily { name: "stream", category: "@stream", specs: STREAMS },
     CommandFamily { name: "pubsub", category: "@pubsub", specs: PUBSUB },
     CommandFamily { name: "transactions", category: "@transaction", specs: TRANSACTIONS },
     CommandFamily { name: "scripting", category: "@scripting", specs: SCRIPTS },
@@ -212,6 +213,36 @@ static LISTS: &[Spec] = &[
     write("blmove", 6, compound::lmove).blocking_move(),
     write("rpoplpush", 3, compound::rpoplpush).transactional(KeyPositions::TWO),
     write("brpoplpush", 4, compound::rpoplpush).blocking_move(),
+];
+
+static STREAMS: &[Spec] = &[
+    write("xadd", -5, stream::add).on_stream(),
+    write("xtrim", -4, stream::trim).on_stream(),
+    write("xdel", -3, stream::delete).on_stream(),
+    write("xsetid", -3, stream::set_id).on_stream(),
+    read("xlen", 2, stream::length).on_stream(),
+    read("xrange", -4, |r| stream::range(r, Front)).on_stream(),
+    read("xrevrange", -4, |r| stream::range(r, Back)).on_stream(),
+    read("xread", -4, stream_read::read).on_streams(1),
+    write("xreadgroup", -7, stream_read::read).on_streams(4),
+    write("xack", -4, stream_group::acknowledge).on_stream(),
+    read("xpending", -3, stream_group::pending).on_stream(),
+    write("xclaim", -6, stream_group::claim).on_stream(),
+    write("xautoclaim", -6, stream_group::auto_claim).on_stream(),
+    write("xgroup|create", -5, stream_group::create).on_stream_second(),
+    write("xgroup|setid", -5, stream_group::set_id).on_stream_second(),
+    write("xgroup|destroy", 4, |r| stream_group::on_group(r, GroupCommand::Destroy)).on_stream_second(),
+    write("xgroup|createconsumer", 5, |r| {
+        stream_group::on_group(r, GroupCommand::CreateConsumer(r.bytes(4)?))
+    })
+    .on_stream_second(),
+    write("xgroup|delconsumer", 5, |r| stream_group::on_group(r, GroupCommand::DeleteConsumer(r.bytes(4)?)))
+        .on_stream_second(),
+    control("xgroup|help", 2, introspection::help),
+    read("xinfo|stream", -3, stream_group::info).on_stream_second(),
+    read("xinfo|groups", 3, stream_group::groups).on_stream_second(),
+    read("xinfo|consumers", 4, |r| stream_group::on_group(r, GroupCommand::Consumers)).on_stream_second(),
+    control("xinfo|help", 2, introspection::help),
 ];
 
 static PUBSUB: &[Spec] = &[

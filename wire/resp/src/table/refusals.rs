@@ -52,13 +52,6 @@ pub(super) static REFUSALS: &[RefusedCommands] = &[
         class: Unsupported,
     },
     RefusedCommands {
-        names: "xadd xack xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
-                xrevrange xsetid xtrim",
-        reason: "Anser has no streams",
-        remedy: "use a list or a sorted set",
-        class: Unsupported,
-    },
-    RefusedCommands {
         names: "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
                 georadiusbymember_ro geosearch geosearchstore",
         reason: "Anser has no geospatial indexes",

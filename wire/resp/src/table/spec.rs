@@ -3,7 +3,7 @@
 use crate::action::Action;
 use crate::frame::Frame;
 use crate::number;
-use crate::parse::{Parsed, Request};
+use crate::parse::{Parsed, Request, is};
 use bytes::Bytes;
 
 type Parser = fn(&Request) -> Parsed;
@@ -46,7 +46,7 @@ pub(crate) enum CommandClass {
     Conditional,
     /// Conditional in the given case, and otherwise merged.
     ConditionalIf(&'static str),
-    /// A transaction, which only a linearizable keyspace has.
+    /// A transaction or a command on a stream, which only a linearizable keyspace has.
     Transactional,
 }
 
@@ -59,10 +59,14 @@ pub(super) enum KeyPositions {
         last: i8,
         step: u8,
     },
+    /// One at position 2, after a subcommand.
+    Second,
     /// After their number, which is at this position.
     Counted(u8),
     /// One at position 1, and the others after their number at position 2.
     OneThenCounted,
+    /// The first half of the arguments after `STREAMS`, which is sought from this position on.
+    AfterStreams(u8),
 }
 
 impl KeyPositions {
@@ -79,8 +83,15 @@ impl KeyPositions {
                 let last = usize::try_from(last).ok().or(arguments.len().checked_add_signed(last.into()))?;
                 Some(arguments.get(1..=last)?.iter().step_by(step.into()).cloned().collect())
             }
+            KeyPositions::Second => Some(vec![arguments.get(2)?.clone()]),
             KeyPositions::OneThenCounted => {
                 Some([KeyPositions::ONE.of(arguments)?, KeyPositions::Counted(2).of(arguments)?].concat())
+            }
+            KeyPositions::AfterStreams(start) => {
+                let mut rest = arguments.get(usize::from(start)..)?.iter();
+                rest.find(|argument| is(argument, "streams"))?;
+                let count = rest.len() / 2;
+                Some(rest.take(count).cloned().collect())
             }
             KeyPositions::Counted(position) => {
                 let (count, rest) = arguments.get(position.into()..)?.split_first()?;
@@ -139,6 +150,21 @@ impl Spec {
 
     pub(super) const fn blocking_move(self) -> Spec {
         Spec { is_blocking: true, ..self.transactional(KeyPositions::TWO) }
+    }
+
+    /// A command on the stream at position 1.
+    pub(super) const fn on_stream(self) -> Spec {
+        self.transactional(KeyPositions::ONE)
+    }
+
+    /// A subcommand on the stream at position 2.
+    pub(super) const fn on_stream_second(self) -> Spec {
+        self.transactional(KeyPositions::Second)
+    }
+
+    /// A read that may block, with `STREAMS` at position `start` or later.
+    pub(super) const fn on_streams(self, start: u8) -> Spec {
+        Spec { is_blocking: true, ..self.transactional(KeyPositions::AfterStreams(start)) }
     }
 
     /// A blocking pop.

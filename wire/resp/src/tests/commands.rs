@@ -34,6 +34,27 @@ fn replies_equal_those_of_redis() {
 }
 
 #[test]
+fn stream_replies_equal_those_of_redis() {
+    replay(include_str!("transcripts/streams.txt"));
+}
+
+#[test]
+fn error_of_one_stream_does_not_replace_the_deliveries_of_another() {
+    let mut server = Server::default();
+    server.run(&words("xadd a 1 f v"));
+    server.run(&words("xgroup create a g 0"));
+    let request = words("xreadgroup group g c streams gone a > >");
+    let Ok(Action::StreamRead(read)) = parse(&request, NOW_MS) else { panic!() };
+    // As if a key were deleted after its check.
+    let mut reply = || {
+        let replies = read.parts.iter().map(|(key, command)| server.execute(key, command)).collect();
+        shown(&read.frame(replies), Protocol::Resp3)
+    };
+    assert_eq!(reply(), "%1 $1 a *1 *2 $3 1-0 *2 $1 f $1 v");
+    assert!(reply().starts_with("-NOGROUP"));
+}
+
+#[test]
 fn other_requests_are_parsed_or_refused() {
     replay(include_str!("transcripts/anser.txt"));
 }
@@ -95,6 +116,7 @@ fn check_entry(arguments: &[Bytes]) {
     let (keys, commands): (Vec<_>, Vec<_>) = match parse(arguments, NOW_MS) {
         Ok(Action::Key { key, command, .. }) => (vec![key], vec![command]),
         Ok(Action::Keys { parts, .. }) => parts.into_iter().unzip(),
+        Ok(Action::StreamRead(read)) if read.fault.is_none() => read.parts.into_iter().unzip(),
         Ok(Action::Pop(pop)) => (pop.keys, vec![pop.command]),
         Ok(Action::Compound { compound, .. }) => {
             let is_transactional = lookup(arguments).unwrap().class == CommandClass::Transactional;
@@ -106,7 +128,8 @@ fn check_entry(arguments: &[Bytes]) {
     let spec = lookup(arguments).unwrap();
     for command in commands {
         assert!(spec.is_write() || command.is_read(), "{arguments:?}");
-        if !matches!(spec.class, CommandClass::ConditionalIf(_)) {
+        assert!(!command.uses_stream() || spec.class == CommandClass::Transactional, "{arguments:?}");
+        if matches!(spec.class, CommandClass::Merged | CommandClass::Conditional) {
             assert_eq!(command.is_conditional(), spec.class == CommandClass::Conditional, "{arguments:?}");
         }
     }
@@ -118,7 +141,12 @@ fn check_entry(arguments: &[Bytes]) {
 
 #[test]
 fn rows_agree_with_their_parsers() {
-    let lines = [include_str!("transcripts/redis.txt"), include_str!("transcripts/anser.txt")].concat();
+    let lines = [
+        include_str!("transcripts/streams.txt"),
+        include_str!("transcripts/redis.txt"),
+        include_str!("transcripts/anser.txt"),
+    ]
+    .concat();
     let requests: Vec<_> = lines.lines().filter_map(|line| Some(words(line.split_once(" => ")?.0))).collect();
     requests.iter().for_each(|request| check_entry(request));
     let tested: Vec<_> = requests.iter().filter_map(|request| lookup(request).ok()).collect();

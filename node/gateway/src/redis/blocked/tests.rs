@@ -11,7 +11,8 @@ fn turn_waits_until_the_earlier_clients_of_another_thread_have_started_or_left()
         |_| None,
         async |store, caller, fake| {
             let blocked = Arc::<Blocked>::default();
-            let keys = [Key::new("jobs").unwrap()];
+            let key = Key::new("jobs").unwrap();
+            let keys = [(&key, Demand::Elements(1))];
             let other = fake.second_store();
             let [first, second, third, fourth] = [store, store, &other, store].map(|store| {
                 let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
@@ -38,7 +39,8 @@ fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
         async |store, caller, _| {
             let blocked = Arc::<Blocked>::default();
             let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
-            let keys = [Key::new("jobs").unwrap()];
+            let key = Key::new("jobs").unwrap();
+            let keys = [(&key, Demand::Elements(1))];
             let join = || {
                 blocked
                     .join(blocked.arrive(), scope.clone(), &keys, &Command::List(ListCommand::Length))
@@ -57,9 +59,9 @@ fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
             });
             drop(leaving);
             assert!(third_turn.as_mut().now_or_never().is_none());
-            assert_eq!(second.turn().now_or_never(), Some(Ok(keys[0].clone())));
-            second.pass_on(&keys[0]);
-            assert_eq!(third_turn.now_or_never(), Some(Ok(keys[0].clone())));
+            assert_eq!(second.turn().now_or_never(), Some(Ok(key.clone())));
+            second.pass_on(&key);
+            assert_eq!(third_turn.now_or_never(), Some(Ok(key.clone())));
         },
     );
 }
@@ -70,7 +72,8 @@ fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
         |_| None,
         async |store, caller, fake| {
             let blocked = Arc::<Blocked>::default();
-            let keys = [Key::new("jobs").unwrap()];
+            let key = Key::new("jobs").unwrap();
+            let keys = [(&key, Demand::Elements(1))];
             let keyspace = store.keyspace(0).unwrap();
             let probe = Command::List(ListCommand::Length);
             let other = fake.second_store();
@@ -81,7 +84,7 @@ fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
             for places in [&first, &second] {
                 // Any request for the key stands for the pop.
                 let scope = Scope::new(&places.store, caller, &keyspace);
-                assert!(count(&scope, &keys[0], &probe).now_or_never().is_none());
+                assert!(run_probe(&scope, &key, &probe).now_or_never().is_none());
                 places.note_pop_started();
             }
             assert!(fake.batches.borrow().is_empty());
@@ -98,7 +101,8 @@ fn client_keeps_its_rank_although_a_later_one_joins_first() {
         async |store, caller, _| {
             let blocked = Arc::<Blocked>::default();
             let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
-            let keys = [Key::new("jobs").unwrap()];
+            let key = Key::new("jobs").unwrap();
+            let keys = [(&key, Demand::Elements(1))];
             let join = |arrival| {
                 blocked.join(arrival, scope.clone(), &keys, &Command::List(ListCommand::Length)).unwrap()
             };

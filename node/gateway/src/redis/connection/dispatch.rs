@@ -6,7 +6,7 @@ use super::pipeline::Pipeline;
 use crate::cause::Cause;
 use crate::redis::session::{Session, pubsub};
 use crate::redis::transaction::{self, MultiBlock};
-use crate::redis::{outcome, pop};
+use crate::redis::{outcome, pop, stream_read};
 use crate::store::StoreError;
 use anser_resp::{
     Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, Protocol, ScriptAction,
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// The memory of a parsed argument, besides its content.
 const ARGUMENT_OVERHEAD_BYTES: usize = 64;
-/// The greatest number of keys in a pop, which polls each of them.
+/// The greatest number of keys in a pop or a read of streams, which watches each of them.
 const POP_KEYS_MAX: usize = 1024;
 const EXEC_REJECTED: &str = "EXECABORT Transaction discarded because of: ";
 
@@ -49,7 +49,7 @@ pub(super) struct CommandDispatcher {
     held: Option<Received>,
     /// The commands since `MULTI`.
     transaction: Option<MultiBlock>,
-    /// Whether the newest command is a blocking pop.
+    /// Whether the newest command may block.
     is_blocking: bool,
 }
 
@@ -158,6 +158,7 @@ impl CommandDispatcher {
         }
         let (keys, keys_max) = match &action {
             Action::Keys { parts, .. } => (parts.len(), outcome::COMMAND_KEYS_MAX),
+            Action::StreamRead(read) => (read.parts.len(), POP_KEYS_MAX),
             Action::Pop(pop) => (pop.keys.len(), POP_KEYS_MAX),
             Action::Compound { compound, .. } => (compound.keys().len(), outcome::COMMAND_KEYS_MAX),
             Action::Reply(_)
@@ -194,6 +195,7 @@ impl CommandDispatcher {
             }
             Action::Reply(_)
             | Action::Pop(_)
+            | Action::StreamRead(_)
             | Action::Compound { .. }
             | Action::Script(_)
             | Action::Keyspace(_)
@@ -213,6 +215,12 @@ impl CommandDispatcher {
             Action::Reply(frame) => pipeline.reply(frame),
             Action::Key { .. } | Action::Keys { .. } | Action::Publish(_) => {
                 self.dispatch(Received { action, bytes, arrival }, pipeline)
+            }
+            Action::StreamRead(mut read) => {
+                self.is_blocking = read.blocking != Blocking::No;
+                pipeline.add_barrier(bytes, async move {
+                    stream_read::run(&session, &mut read, arrival).await.unwrap_or_else(|error| error.frame())
+                });
             }
             Action::Pop(pop) => {
                 self.is_blocking = pop.blocking != Blocking::No;

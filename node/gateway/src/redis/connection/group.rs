@@ -69,6 +69,7 @@ impl RequestSizes {
             {
                 COLLECTION_BYTES_MAX
             }
+            Command::Stream { command, .. } if command.is_listing() => self.value_bytes_max,
             _ if command.is_pop() => POPPED_BYTES,
             _ => 0,
         }

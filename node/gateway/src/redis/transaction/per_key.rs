@@ -90,6 +90,9 @@ impl<'a> Shares<'a> {
                 Item::Step(KeyStep::Keys { parts, .. }) => {
                     parts.iter().for_each(|(key, command)| all.add_command(key, command))
                 }
+                Item::Step(KeyStep::StreamRead(read)) => {
+                    read.parts.iter().for_each(|(key, command)| all.add_command(key, command))
+                }
                 Item::Step(KeyStep::Pop(pop)) => {
                     pop.keys.iter().for_each(|key| all.add_command(key, &pop.command))
                 }
@@ -295,6 +298,11 @@ impl<'a> Shares<'a> {
                 let key = pop.keys.first().ok_or_else(unexpected_reply)?;
                 Ok(pop.frame(key, self.next_reply(key, all)?).unwrap_or(Pop::NOTHING))
             }
+            Item::Step(KeyStep::StreamRead(read)) => {
+                // Every part is consumed before the first refusal is returned.
+                let results: Vec<_> = read.parts.iter().map(|(key, _)| self.next_reply(key, all)).collect();
+                Ok(read.frame(results.into_iter().collect::<Result<_, StoreError>>()?))
+            }
             Item::Script(call) => self.next_answer(call.key(), all).map(ItemAnswer::into_frame),
             Item::Command(..) | Item::Step(KeyStep::Compound(_)) => Err(unexpected_reply()),
         }
@@ -387,6 +395,7 @@ fn fixed_bytes(item: &Item) -> usize {
     match item {
         Item::Reply(frame) => frame_bytes(frame),
         Item::Step(KeyStep::Pop(pop)) => pop.keys.iter().map(|key| key.as_bytes().len()).sum(),
+        Item::Step(KeyStep::StreamRead(read)) => read.parts.iter().map(|(key, _)| key.as_bytes().len()).sum(),
         Item::Command(..) | Item::Step(_) | Item::Script(_) => 0,
     }
 }

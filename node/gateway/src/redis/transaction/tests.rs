@@ -11,6 +11,7 @@ mod programs;
 mod properties;
 mod replicas;
 mod sketches;
+mod streams;
 mod threads;
 
 use crate::config::{Conditional, Config, Multi};

@@ -110,10 +110,6 @@ pub(crate) fn display_name(name: &str) -> String {
     name.to_ascii_uppercase().replace('|', " ")
 }
 
-fn map(fields: impl IntoIterator<Item = (&'static str, Frame)>) -> Frame {
-    Frame::Map(fields.into_iter().map(|(name, value)| (Frame::bulk(name), value)).collect())
-}
-
 impl Described {
     fn subcommands(&self) -> impl Iterator<Item = &'static Described> {
         DESCRIBED.iter().filter(|other| other.spec.and_then(Spec::container) == Some(self.name))
@@ -139,12 +135,19 @@ impl Described {
             ("noscript", has(|spec| !spec.is_allowed_in_script())),
             ("blocking", has(|spec| spec.is_blocking)),
             ("no_auth", has(Spec::is_allowed_before_login)),
-            ("movablekeys", matches!(keys, KeyPositions::Counted(_) | KeyPositions::OneThenCounted)),
+            (
+                "movablekeys",
+                matches!(
+                    keys,
+                    KeyPositions::Counted(_) | KeyPositions::OneThenCounted | KeyPositions::AfterStreams(_)
+                ),
+            ),
         ];
         let (first, last, step) = match keys {
             KeyPositions::Range { last, step } => (1, last, step),
+            KeyPositions::Second => (2, 2, 1),
             KeyPositions::OneThenCounted => (1, 1, 1),
-            KeyPositions::None | KeyPositions::Counted(_) => (0, 0, 0),
+            KeyPositions::None | KeyPositions::Counted(_) | KeyPositions::AfterStreams(_) => (0, 0, 0),
         };
         let tips = Frame::Set(Vec::new());
         Frame::Array(vec![
@@ -173,15 +176,15 @@ impl Described {
         let subcommands: Vec<_> = self.subcommands().map(Described::docs).collect();
         let subcommands = (!subcommands.is_empty()).then_some(("subcommands", Frame::Map(subcommands)));
         let fields = [("summary", Frame::bulk(summary)), ("group", Frame::bulk(self.group.name))];
-        (Frame::bulk(self.name), map(fields.into_iter().chain(subcommands)))
+        (Frame::bulk(self.name), Frame::fields(fields.into_iter().chain(subcommands)))
     }
 }
 
 /// The positions of the keys in the notation of Redis 7.
 fn key_specifications(keys: KeyPositions, access: KeyAccess) -> Vec<Frame> {
     let step = |kind: &'static str, numbers: &[(&'static str, i64)]| {
-        let numbers = map(numbers.iter().map(|(name, number)| (*name, Frame::Integer(*number))));
-        map([("type", Frame::bulk(kind)), ("spec", numbers)])
+        let numbers = Frame::fields(numbers.iter().map(|(name, number)| (*name, Frame::Integer(*number))));
+        Frame::fields([("type", Frame::bulk(kind)), ("spec", numbers)])
     };
     let (index, find_keys) = match keys {
         KeyPositions::None => return Vec::new(),
@@ -197,14 +200,24 @@ fn key_specifications(keys: KeyPositions, access: KeyAccess) -> Vec<Frame> {
             let last = if last > 0 { last - 1 } else { last };
             (1, step("range", &[("lastkey", last.into()), ("keystep", stride.into()), ("limit", 0)]))
         }
+        KeyPositions::Second => (2, step("range", &[("lastkey", 0), ("keystep", 1), ("limit", 0)])),
+        KeyPositions::AfterStreams(start) => {
+            (start, step("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]))
+        }
         KeyPositions::Counted(position) => {
             (position, step("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
         }
     };
+    let begin_search = if matches!(keys, KeyPositions::AfterStreams(_)) {
+        let spec = Frame::fields([("keyword", Frame::bulk("STREAMS")), ("startfrom", Frame::count(index))]);
+        Frame::fields([("type", Frame::bulk("keyword")), ("spec", spec)])
+    } else {
+        step("index", &[("index", index.into())])
+    };
     let access = Frame::status(if access == KeyAccess::Read { "RO" } else { "RW" });
-    vec![map([
+    vec![Frame::fields([
         ("flags", Frame::Set(vec![access])),
-        ("begin_search", step("index", &[("index", index.into())])),
+        ("begin_search", begin_search),
         ("find_keys", find_keys),
     ])]
 }

@@ -155,7 +155,7 @@ impl Statement {
                 format!("all[#all + 1] = redis.{function}({})", operation.lua_arguments())
             }
             Statement::Raise => "error({err = 'RAISED by the script'})".to_owned(),
-            Statement::MissingCommand(protection) => protected("redis.call('XLEN', 'stream')", protection),
+            Statement::MissingCommand(protection) => protected("redis.call('GEOPOS', 'places')", protection),
             Statement::MissingLibrary(protection) => protected("coroutine.running()", protection),
             Statement::Spin => {
                 protected(&format!("for _ = 1, {SPIN_INSTRUCTIONS} do end"), Protection::Caught)

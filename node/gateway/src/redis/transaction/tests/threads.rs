@@ -17,7 +17,7 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::time::{sleep, timeout};
 
 /// Runs a test with four connections to a linearizable keyspace, which alternate between two services.
-fn run(test: impl AsyncFnOnce([Client<'_>; 4], &Blocked)) {
+pub(super) fn run(test: impl AsyncFnOnce([Client<'_>; 4], &Blocked)) {
     let mut replicas = Replicas::new(Setup::real(true));
     let config = Config { requests_max: 64, ..fake::config() };
     let coordinator = move |request: &ClientRequest| replicas.answer(request);
