@@ -3,8 +3,8 @@
 #![no_main]
 
 use anser_model::operation::{
-    Command, End, Environment, Image, ListCommand, MapCommand, PageCommand, PieceCommand, Reply, Revision,
-    SortedSetCommand,
+    Command, End, Environment, GroupCommand, Image, ListCommand, MapCommand, PageCommand, PieceCommand,
+    Reply, Revision, SortedSetCommand, StreamCommand,
 };
 use anser_model::pages::{Flush, FlushId, FlushStep, Page, Pages};
 use anser_model::state::register::{Paging, ProposingReplica, Register, Request};
@@ -54,6 +54,9 @@ fn exercise(mut register: Register) {
         Command::Map(MapCommand::Increment { field: "9".into(), by: 1 }),
         Command::SortedSet(SortedSetCommand::Rank { member: "9".into(), from: End::Back }),
         Command::SortedSet(SortedSetCommand::Pop { from: End::Front, count: 2 }),
+        StreamCommand::Info { full: Some(9) }.into(),
+        GroupCommand::ReadNew { consumer: "c".into(), count: 2, needs_ack: true }.on("g".into()).into(),
+        GroupCommand::Destroy.on("g".into()).into(),
     ];
     propose(&mut register.clone(), commands.clone(), &pages);
     propose(&mut register, vec![PageCommand::Install { flush: frozen.flush, tree }.into()], &pages);

@@ -2,7 +2,9 @@
 
 use crate::tests::{ENVIRONMENT, command, key, step};
 use crate::{LoadedKeys, Workspace, WorkspaceLimits};
-use anser_model::operation::{Command, Entry, Environment, Reply, execute};
+use anser_model::operation::{
+    Claimant, Command, Entry, Environment, GroupCommand, NewStreamId, Reply, StreamCommand, StreamId, execute,
+};
 use anser_model::state::ExecutingReplica;
 use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
 use bytes::Bytes;
@@ -159,4 +161,44 @@ fn only_the_last_write_sets_an_expiry_time_and_a_single_one_stays_single() {
     assert_eq!(writes(&["SET a 1 NX PX 10"]), commands(&["SET a 1 NX PXAT 1010"]));
     assert_eq!(writes(&["INCR a", "PEXPIRE a 10 NX"]), commands(&["INCR a", "PEXPIREAT a 1010"]));
     assert_eq!(writes(&["SET a 1 PX 10", "INCR a"])[1..], commands(&["INCR a", "PEXPIREAT a 1010"]));
+}
+
+#[test]
+fn stream_writes_repeat_their_ids_deliveries_and_claims() {
+    let fields = vec![("f".into(), "v".into())];
+    let add = Command::from(StreamCommand::Add {
+        id: NewStreamId::Generated,
+        fields,
+        creates_key: true,
+        trim: None,
+    });
+    let group = |command: GroupCommand| Command::from(command.on("g".into()));
+    let create = group(GroupCommand::Create { after: None, entries_read: None, creates_key: true });
+    let read = group(GroupCommand::ReadNew { consumer: "c".into(), count: 1, needs_ack: true });
+    let mut loaded = None;
+    for command in [&create, &add, &read] {
+        execute(command, &mut loaded, &Environment { now_ms: SETUP_MS, ..ENVIRONMENT });
+    }
+    // The delivery has been idle for 200 ms, but for less or more at the replicas. With a limit of one write,
+    // they get the whole stream.
+    for (idle_ms_min, key_writes_max) in [(150, 9), (210, 9), (150, 1)] {
+        let claimant = Claimant { consumer: "heir".into(), idle_ms_min, ids_only: false };
+        let claim = group(GroupCommand::AutoClaim { claimant, first: StreamId::MIN, count: 9 });
+        let limits = WorkspaceLimits { key_writes_max, ..WorkspaceLimits::default() };
+        let mut workspace = Workspace::new(&snapshot(loaded.clone()), ENVIRONMENT, limits);
+        for command in [&add, &add, &read, &claim] {
+            assert!(matches!(workspace.execute(&key("a"), command.clone()), Ok(Reply::Stream(_))));
+        }
+        let Ok(Reply::Value(evaluated)) = workspace.execute(&key("a"), Command::Get) else {
+            panic!("no value")
+        };
+        let writes = workspace.finish().writes;
+        for now_ms in REPLICA_TIMES_MS {
+            let mut committed = loaded.clone();
+            for (_, write) in &writes {
+                execute(write, &mut committed, &Environment { now_ms, ..ENVIRONMENT });
+            }
+            assert_eq!(visible(committed.as_ref(), now_ms), visible(evaluated.as_ref(), now_ms));
+        }
+    }
 }

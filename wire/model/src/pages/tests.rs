@@ -5,6 +5,7 @@ mod equivalence;
 mod formats;
 mod lifecycle;
 mod limits;
+mod streams;
 
 use super::*;
 use crate::operation::{Command, End, ListCommand, PageCommand, Reply};

@@ -46,6 +46,18 @@ fn commands_and_replies_have_their_golden_bytes() {
     text += &variants::<Command>(&[11], ALL);
     text += &variants::<FieldAction>(&[], ALL);
     text += &variants::<Overflow>(&[], ALL);
+    text += &variants::<Command>(&[14], ALL);
+    text.extend(
+        [
+            variants::<GroupCommand>,
+            variants::<NewStreamId>,
+            variants::<TrimThreshold>,
+            variants::<DeliveryTime>,
+            variants::<StreamReply>,
+            variants::<StreamRejection>,
+        ]
+        .map(|lines| lines(&[], ALL)),
+    );
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/operation/tests/golden.txt");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();

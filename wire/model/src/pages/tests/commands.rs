@@ -1,5 +1,7 @@
 //! Random commands of each type, over few enough names that they often meet.
 
+mod stream;
+
 use crate::operation::*;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -31,6 +33,9 @@ impl Random {
             (2..5, _) => Command::SortedSet(SortedSetCommand::Operand),
             (5, _) => Command::String(StringCommand::Get),
             (6..12, _) => Command::Get,
+            (_, Kind::Stream) => {
+                Command::Stream { command: Box::new(self.on_stream()), at_ms: Some(self.below(5)) }
+            }
             (_, Kind::List) => Command::List(self.on_list()),
             (_, Kind::Set) => Command::Set(self.on_set()),
             (_, Kind::SortedSet) => Command::SortedSet(self.on_sorted_set()),

@@ -43,15 +43,15 @@ fn add(numbers: std::ops::Range<u32>) -> Command {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 96,
+        cases: 120,
         max_shrink_iters: 0,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
 
     #[test]
-    fn paged_collection_equals_an_unpaged_one(seed: u64, kind in 0..4_usize, page_bytes in 1..400_usize) {
-        let kind = [Kind::List, Kind::Map, Kind::Set, Kind::SortedSet][kind];
+    fn paged_collection_equals_an_unpaged_one(seed: u64, kind in 0..5_usize, page_bytes in 1..400_usize) {
+        let kind = [Kind::List, Kind::Map, Kind::Set, Kind::SortedSet, Kind::Stream][kind];
         let mut random = Random::new(seed);
         let mut paged = Store::new(PageSizes { page_bytes, ..TINY });
         let mut plain = Store::new(None);

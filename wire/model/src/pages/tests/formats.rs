@@ -87,6 +87,13 @@ fn pages_and_their_registers_have_their_golden_bytes() {
         text += &line("image", &postcard::to_allocvec(&image).unwrap());
         text += &line("digest", &image.digest().0);
     }
+    for sizes in [None, Some(TINY)] {
+        let mut store = Store::new(sizes);
+        store.run(streams::write(streams::sample()));
+        text += &line("key_state", &KeyState::from(store.register).encode());
+    }
+    text += &line("stream", &postcard::to_allocvec(&streams::sample()).unwrap());
+    text += &line("stream", streams::sample().to_json().as_bytes());
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/pages/tests/golden.txt");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();
