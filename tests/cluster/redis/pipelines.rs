@@ -17,6 +17,7 @@ fn pipelines_keep_their_order_and_only_lone_failures_invite_a_retry() {
         blocking_pop_waits_for_a_push(&gateways, database);
     }
     select_and_keyspace_commands_are_barriers(&mut gateways.connect(1, AVAILABLE));
+    entry_wakes_readers_and_consumers_on_other_nodes(&gateways);
     disconnected_client_pops_nothing(&gateways);
     only_the_last_command_gets_a_retryable_error(&gateways);
 }
@@ -93,6 +94,31 @@ fn select_and_keyspace_commands_are_barriers(connection: &mut Connection) {
         ("SELECT 0", "OK"),
         ("GET bar", r#""0""#),
     ]);
+}
+
+fn entry_wakes_readers_and_consumers_on_other_nodes(gateways: &Gateways) {
+    let block = |node, line: &str| {
+        let mut client = gateways.connect(node, LINEARIZABLE);
+        let mut observer = gateways.connect(node, LINEARIZABLE);
+        client.send(&[line]);
+        wait_for("the client is blocked", SOON, || {
+            observer.run("INFO").to_string().contains("blocked_clients:1")
+        });
+        client
+    };
+    let consume = "XREADGROUP GROUP g c BLOCK 0 STREAMS events >";
+    let mut producer = gateways.connect(0, LINEARIZABLE);
+    producer.expect("XGROUP CREATE events g $ MKSTREAM", "OK");
+    let clients = [block(1, "XREAD BLOCK 0 STREAMS events $"), block(2, consume)];
+    let id = producer.run("XADD events * f v");
+    for mut client in clients {
+        assert_eq!(client.reply().to_string(), format!(r#"[["events", [[{id}, ["f", "v"]]]]]"#));
+    }
+    producer.expect("XAUTOCLAIM events g other 0 0 JUSTID", &format!(r#"["0-0", [{id}], []]"#));
+    producer.expect("SCAN 0 TYPE stream COUNT 10000", r#"["0", ["events"]]"#);
+    let mut consumer = block(2, consume);
+    producer.expect("DEL events", "1");
+    consumer.reply().is_error("NOGROUP", "'events'");
 }
 
 fn disconnected_client_pops_nothing(gateways: &Gateways) {

@@ -12,9 +12,9 @@ use bytes::Bytes;
 
 const NEW_WITHOUT_GROUP: &str =
     "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
-const LAST_IN_GROUP: &str = "The $ ID is meaningless in the context of XREADGROUP: you want to read the history \
-                             of this consumer by specifying a proper ID, or use the > ID to get new messages. \
-                             The $ ID would just return an empty result set.";
+const LAST_IN_GROUP: &str = "The $ ID is meaningless in the context of XREADGROUP: you want to read the \
+                             history of this consumer by specifying a proper ID, or use the > ID to get new \
+                             messages. The $ ID would just return an empty result set.";
 
 struct StreamReadOptions<'a> {
     /// The group and the consumer.

@@ -8,8 +8,8 @@ use anser_model::operation::{
 };
 use bytes::Bytes;
 
-const KEY_REQUIRED: &str = "The XGROUP subcommand requires the key to exist. Note that for CREATE you may want \
-                            to use the MKSTREAM option to create an empty stream automatically.";
+const KEY_REQUIRED: &str = "The XGROUP subcommand requires the key to exist. Note that for CREATE you may \
+                            want to use the MKSTREAM option to create an empty stream automatically.";
 
 /// The parts of a request that its reply depends on.
 #[derive(Clone, Debug, PartialEq)]
