@@ -54,7 +54,7 @@ struct QueueTable {
     /// A key has one queue for each probe.
     by_key: HashMap<(KeyspaceId, Key), Vec<QueueId>>,
     queues: HashMap<QueueId, Queue>,
-    clients: HashMap<Arrival, Client>,
+    clients: HashMap<ArrivalRank, Client>,
     created_queues: u64,
     arrivals: u64,
     bytes: usize,
@@ -65,11 +65,11 @@ struct QueueId(u64);
 
 /// Identifies a client, and orders it among the others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Arrival(u64);
+pub(crate) struct ArrivalRank(u64);
 
 /// What a client waits for in one queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Demand {
+pub(crate) enum QueueDemand {
     /// Its turn uses up this many counted elements. If it takes fewer, that change leads to a new count.
     Elements(u64),
     /// A stream's entries with a greater ID.
@@ -80,9 +80,9 @@ struct Queue {
     key: Key,
     /// The read that counts the elements, or finds a stream's last entry.
     probe: Command,
-    clients: BTreeMap<Arrival, Demand>,
+    clients: BTreeMap<ArrivalRank, QueueDemand>,
     /// The clients that have a turn, and have not started its pop yet.
-    starting: BTreeSet<Arrival>,
+    starting: BTreeSet<ArrivalRank>,
     /// The thread of all those clients.
     starting_thread: usize,
     /// The requests of earlier turns, which wait for those clients.
@@ -117,7 +117,7 @@ enum State {
 pub(crate) struct Places {
     blocked: Arc<Blocked>,
     store: Store,
-    arrival: Arrival,
+    arrival: ArrivalRank,
     woken: Arc<Notify>,
     queues: Vec<QueueId>,
 }
@@ -129,16 +129,16 @@ impl Blocked {
     }
 
     /// Ranks a command before its first request. The replies to those reach the threads in any order.
-    pub(crate) fn arrive(&self) -> Arrival {
+    pub(crate) fn arrive(&self) -> ArrivalRank {
         let mut table = lock(&self.0);
         table.arrivals += 1;
-        Arrival(table.arrivals)
+        ArrivalRank(table.arrivals)
     }
 
     /// Whether at least `count` clients that came before `arrival` wait for a key.
     pub(crate) fn has_earlier(
         &self,
-        arrival: Arrival,
+        arrival: ArrivalRank,
         keyspace: KeyspaceId,
         key: &Key,
         probe: &Command,
@@ -152,9 +152,9 @@ impl Blocked {
     /// Queues a client for each of its keys, in which it has just found nothing to take.
     pub(crate) fn join(
         self: &Arc<Self>,
-        arrival: Arrival,
+        arrival: ArrivalRank,
         scope: Scope,
-        keys: &[(&Key, Demand)],
+        keys: &[(&Key, QueueDemand)],
         probe: &Command,
     ) -> Result<Places, StoreError> {
         let needed: usize = keys.iter().map(|(key, _)| PLACE_BYTES + queue_bytes(key)).sum();
@@ -239,7 +239,7 @@ impl QueueTable {
         self.queues.get_mut(&id).unwrap_or_else(|| unreachable!("a queue outlives its clients"))
     }
 
-    fn client(&mut self, arrival: Arrival) -> &mut Client {
+    fn client(&mut self, arrival: ArrivalRank) -> &mut Client {
         self.clients.get_mut(&arrival).unwrap_or_else(|| unreachable!("a client exists while it has places"))
     }
 
@@ -288,7 +288,7 @@ impl QueueTable {
     }
 
     /// Lets a watch run under the grants of the client that has waited longest. Returns that client.
-    fn adopt_first_login(&mut self, id: QueueId, scope: &mut Scope) -> Option<Arrival> {
+    fn adopt_first_login(&mut self, id: QueueId, scope: &mut Scope) -> Option<ArrivalRank> {
         let first = *self.queue(id).clients.keys().next()?;
         let client = self.client(first);
         scope.caller = client.caller.clone();
@@ -312,16 +312,16 @@ impl QueueTable {
             && let StreamReply::Id(last_entry) = *reply
         {
             queue.last_entry = Some(last_entry);
-            let readers: Vec<Arrival> = queue.clients.keys().copied().collect();
+            let readers: Vec<ArrivalRank> = queue.clients.keys().copied().collect();
             readers.into_iter().for_each(|reader| self.wake_if_behind(id, reader));
         }
         self.record_count(id, elements);
     }
 
     /// Gives a turn to an idle reader of a stream, if its position precedes the last entry.
-    fn wake_if_behind(&mut self, id: QueueId, reader: Arrival) {
+    fn wake_if_behind(&mut self, id: QueueId, reader: ArrivalRank) {
         if let Some(queue) = self.queues.get(&id)
-            && let Some(Demand::EntriesAfter(position)) = queue.clients.get(&reader)
+            && let Some(QueueDemand::EntriesAfter(position)) = queue.clients.get(&reader)
             && queue.last_entry > Some(*position)
             && let Some(client) = self.clients.get_mut(&reader)
             && client.is_idle()
@@ -338,7 +338,13 @@ impl QueueTable {
     }
 
     /// Records the failure of a count that began at `started`, under the login of `first`.
-    fn record_failure(&mut self, id: QueueId, first: Option<Arrival>, started: Instant, error: &StoreError) {
+    fn record_failure(
+        &mut self,
+        id: QueueId,
+        first: Option<ArrivalRank>,
+        started: Instant,
+        error: &StoreError,
+    ) {
         let queue = self.queue(id);
         // The entry may be gone, and its readers would then be woken again and again.
         queue.last_entry = None;
@@ -365,7 +371,7 @@ impl QueueTable {
     fn give_turns(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         for (arrival, demand) in &queue.clients {
-            let Demand::Elements(share) = *demand else { break };
+            let QueueDemand::Elements(share) = *demand else { break };
             if queue.unoffered == 0 {
                 break;
             }

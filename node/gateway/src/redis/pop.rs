@@ -4,7 +4,7 @@
 //! command answers nil only after it has seen each of its keys empty, or with no more elements than the
 //! node has earlier clients waiting for it (I-267).
 
-use crate::redis::blocked::{Arrival, Demand, OUTAGE_MAX, Places};
+use crate::redis::blocked::{ArrivalRank, OUTAGE_MAX, Places, QueueDemand};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -28,7 +28,7 @@ struct Sources<'a> {
 
 /// The time limits of one attempt to take an element.
 #[derive(Clone, Copy)]
-pub(super) struct Timing<'a> {
+pub(super) struct AttemptTiming<'a> {
     start_by: Instant,
     persistence: Persistence<'a>,
 }
@@ -36,7 +36,7 @@ pub(super) struct Timing<'a> {
 /// Runs a pop that was read at `arrival`. No other command of the connection may be running.
 pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Result<Frame, StoreError> {
     session.check(&pop.command)?;
-    let attempt = async |key: &Key, timing: Timing<'_>| {
+    let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
         Ok(pop.frame(key, execute(session, key, &pop.command, timing).await?))
     };
     let sources = Sources { keys: &pop.keys, probe: &pop.probe, blocking: pop.blocking };
@@ -48,7 +48,7 @@ pub(super) async fn execute(
     session: &Session,
     key: &Key,
     command: &Command,
-    Timing { start_by, persistence }: Timing<'_>,
+    AttemptTiming { start_by, persistence }: AttemptTiming<'_>,
 ) -> Result<Reply, StoreError> {
     let commands = vec![command.clone()];
     let mut replies = session.execute_persistently(key.clone(), commands, start_by, persistence).await?;
@@ -70,7 +70,7 @@ pub(crate) async fn run_compound(
         return transaction::run_compound(session, compound, session.waits.start_by(arrival)).await;
     };
     let probe = Command::List(ListCommand::Length);
-    let attempt = async |_: &Key, timing: Timing<'_>| {
+    let attempt = async |_: &Key, timing: AttemptTiming<'_>| {
         Ok(Some(transact(session, compound.clone(), timing).await?).filter(|frame| *frame != Frame::Null))
     };
     let moved = take(session, Sources { keys: &[source], probe: &probe, blocking }, arrival, attempt).await?;
@@ -78,7 +78,11 @@ pub(crate) async fn run_compound(
 }
 
 /// Runs a move. Once it is abandoned, it gets the time to end in order, and is then dropped.
-async fn transact(session: &Session, compound: Compound, timing: Timing<'_>) -> Result<Frame, StoreError> {
+async fn transact(
+    session: &Session,
+    compound: Compound,
+    timing: AttemptTiming<'_>,
+) -> Result<Frame, StoreError> {
     let Persistence { until, abandoned } = timing.persistence;
     // A transaction derives its persistence from its latest start.
     let start_by = timing.start_by.max(until - PERSISTENCE);
@@ -100,7 +104,7 @@ async fn take(
     session: &Session,
     sources: Sources<'_>,
     arrival: Instant,
-    attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
+    attempt: impl AsyncFn(&Key, AttemptTiming<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
     match time_limit(sources.blocking) {
         Some(limit) => note_outage(session, take_within(session, sources, limit, arrival, attempt)).await,
@@ -136,11 +140,11 @@ async fn take_now(
     session: &Session,
     keys: &[Key],
     arrival: Instant,
-    attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
+    attempt: impl AsyncFn(&Key, AttemptTiming<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
     for key in keys {
         let start_by = session.waits.start_by(arrival);
-        let timing = Timing { start_by, persistence: Persistence::after(start_by) };
+        let timing = AttemptTiming { start_by, persistence: Persistence::after(start_by) };
         if let Some(frame) = attempt(key, timing).await? {
             return Ok(Some(frame));
         }
@@ -154,11 +158,11 @@ async fn take_within(
     sources: Sources<'_>,
     limit: Duration,
     arrival: Instant,
-    attempt: impl AsyncFn(&Key, Timing<'_>) -> Result<Option<Frame>, StoreError>,
+    attempt: impl AsyncFn(&Key, AttemptTiming<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
     let started = Instant::now();
     let rank = session.service.blocked.arrive();
-    let attempt_unless_owed = async |key: &Key, timing: Timing<'_>| {
+    let attempt_unless_owed = async |key: &Key, timing: AttemptTiming<'_>| {
         if is_owed_to_others(session, rank, key, sources.probe, timing.start_by).await? {
             return Ok::<_, StoreError>(None);
         }
@@ -170,7 +174,7 @@ async fn take_within(
         }
     }
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
-    let demands: Vec<_> = sources.keys.iter().map(|key| (key, Demand::Elements(1))).collect();
+    let demands: Vec<_> = sources.keys.iter().map(|key| (key, QueueDemand::Elements(1))).collect();
     let places = session.service.blocked.join(rank, scope, &demands, sources.probe)?;
     while let Some(key) = next_turn(session, &places, started, limit).await? {
         // Blocking is not a delay: the client has asked for it.
@@ -222,7 +226,7 @@ pub(super) async fn next_turn(
 /// would have to pass through the queue.
 async fn is_owed_to_others(
     session: &Session,
-    rank: Arrival,
+    rank: ArrivalRank,
     key: &Key,
     probe: &Command,
     start_by: Instant,
@@ -245,14 +249,14 @@ pub(super) async fn outwait<T>(
     session: &Session,
     key: &Key,
     due: Instant,
-    attempt: &impl AsyncFn(&Key, Timing<'_>) -> Result<T, StoreError>,
+    attempt: &impl AsyncFn(&Key, AttemptTiming<'_>) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
     let mut start_by = session.waits.start_by(due);
     let until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
     let persistence = Persistence { until, abandoned: Some(&session.ending) };
     let mut failures = 0;
     loop {
-        let error = match attempt(key, Timing { start_by, persistence }).await {
+        let error = match attempt(key, AttemptTiming { start_by, persistence }).await {
             Err(error) if error.is_temporary() => error,
             result => return result,
         };

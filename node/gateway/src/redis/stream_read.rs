@@ -4,9 +4,9 @@
 //! replaces entries that were delivered to a consumer (I-269). Deliberately absent: atomicity across streams,
 //! which would make each read a transaction.
 
-use crate::redis::blocked::Demand;
+use crate::redis::blocked::QueueDemand;
 use crate::redis::outcome::REPLY_BYTES_MAX;
-use crate::redis::pop::{self, Timing};
+use crate::redis::pop::{self, AttemptTiming};
 use crate::redis::session::Session;
 use crate::store::{Scope, StoreError};
 use anser_model::Key;
@@ -58,9 +58,9 @@ async fn read_within(
     if frame != StreamRead::NOTHING {
         return Ok(frame);
     }
-    let share = Demand::Elements(read.count);
+    let share = QueueDemand::Elements(read.count);
     let demands: Vec<_> =
-        read.positions().map(|(key, after)| (key, after.map_or(share, Demand::EntriesAfter))).collect();
+        read.positions().map(|(key, after)| (key, after.map_or(share, QueueDemand::EntriesAfter))).collect();
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
     let places = session.service.blocked.join(rank, scope, &demands, &read.probe)?;
     while let Some(key) = pop::next_turn(session, &places, started, limit).await? {
@@ -126,6 +126,7 @@ async fn execute(
     if blocking == Blocking::No {
         return session.execute_one(key, command.clone(), session.waits.start_by(due)).await;
     }
-    let attempt = async |key: &Key, timing: Timing<'_>| pop::execute(session, key, command, timing).await;
+    let attempt =
+        async |key: &Key, timing: AttemptTiming<'_>| pop::execute(session, key, command, timing).await;
     pop::outwait(session, key, due, &attempt).await
 }

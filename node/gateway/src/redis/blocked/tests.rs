@@ -12,7 +12,7 @@ fn turn_waits_until_the_earlier_clients_of_another_thread_have_started_or_left()
         async |store, caller, fake| {
             let blocked = Arc::<Blocked>::default();
             let key = Key::new("jobs").unwrap();
-            let keys = [(&key, Demand::Elements(1))];
+            let keys = [(&key, QueueDemand::Elements(1))];
             let other = fake.second_store();
             let [first, second, third, fourth] = [store, store, &other, store].map(|store| {
                 let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
@@ -40,7 +40,7 @@ fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
             let blocked = Arc::<Blocked>::default();
             let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
             let key = Key::new("jobs").unwrap();
-            let keys = [(&key, Demand::Elements(1))];
+            let keys = [(&key, QueueDemand::Elements(1))];
             let join = || {
                 blocked
                     .join(blocked.arrive(), scope.clone(), &keys, &Command::List(ListCommand::Length))
@@ -73,7 +73,7 @@ fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
         async |store, caller, fake| {
             let blocked = Arc::<Blocked>::default();
             let key = Key::new("jobs").unwrap();
-            let keys = [(&key, Demand::Elements(1))];
+            let keys = [(&key, QueueDemand::Elements(1))];
             let keyspace = store.keyspace(0).unwrap();
             let probe = Command::List(ListCommand::Length);
             let other = fake.second_store();
@@ -102,7 +102,7 @@ fn client_keeps_its_rank_although_a_later_one_joins_first() {
             let blocked = Arc::<Blocked>::default();
             let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
             let key = Key::new("jobs").unwrap();
-            let keys = [(&key, Demand::Elements(1))];
+            let keys = [(&key, QueueDemand::Elements(1))];
             let join = |arrival| {
                 blocked.join(arrival, scope.clone(), &keys, &Command::List(ListCommand::Length)).unwrap()
             };
