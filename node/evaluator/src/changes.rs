@@ -3,7 +3,7 @@
 //! Invariant (I-163): the writes turn each loaded value into its final copy, whatever the replica's clock
 //! shows. If that copy has expired by then, they leave the key absent. Three rules ensure this:
 //!
-//! 1. A write contains no random choice, and no expiry time that is relative or already past ([`replayable`]).
+//! 1. A write contains no random choice, and no expiry time that is relative or past ([`replayable`]).
 //! 2. Only the last write of a key sets an expiry time ([`postpone_expiry`]).
 //! 3. The caller's condition, a guess or a revision, fails if the loaded value has expired at the replica.
 //!

@@ -27,8 +27,8 @@ impl Collection {
     /// {"type":"stream","items":[{"id":"1-0","fields":[["field","value"]]}]}
     /// ```
     ///
-    /// Bytes that are not UTF-8 become a `base64` object, and infinite scores become strings. A stream has one
-    /// item for each of its [records](Collection::stream_records).
+    /// Bytes that are not UTF-8 become a `base64` object, and infinite scores become strings. A stream has
+    /// one item for each of its [records](Collection::stream_records).
     pub fn to_json(&self) -> String {
         let mut out = format!(r#"{{"type":"{}","items":["#, self.kind().name());
         match self.kind() {
