@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn only_errors_that_redis_lacks_have_a_reason() {
-        for command in ["CLIENT MAINT_NOTIFICATIONS", "CLUSTER INFO", "SLOWLOG LEN", "CLIENT NO-TOUCH on"] {
+        for command in ["CLIENT MAINT_NOTIFICATIONS", "CLUSTER INFO", "SLOWLOG LEN", "MEMORY STATS"] {
             assert_eq!(reason(error_of(command)), Some("probe"), "{command}");
         }
         for command in ["GEOADD s", "JSON.GET k", "FUNCTION LOAD f"] {

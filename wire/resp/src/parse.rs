@@ -86,7 +86,11 @@ impl<'a> Request<'a> {
 
     /// A command on the key at position 1.
     fn on_key(&self, command: Command, shape: Shape) -> Parsed {
-        let name = self.at(1)?;
+        self.on_key_at(1, command, shape)
+    }
+
+    fn on_key_at(&self, position: usize, command: Command, shape: Shape) -> Parsed {
+        let name = self.at(position)?;
         if name.is_empty() {
             return Ok(Action::Reply(Render(shape).frame(empty_key::reply(&command)?)));
         }

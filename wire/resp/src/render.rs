@@ -47,6 +47,10 @@ pub(crate) enum Shape {
     Names,
     /// Pairs as a flat array in both protocols.
     Flat,
+    /// The size of a key and its value, given the value or its summary.
+    Size {
+        key_bytes: usize,
+    },
     /// A page of a scan, with the names that match.
     Page(Option<Box<Pattern>>),
     /// A reply about a stream's groups, whose errors name the key and the group.
@@ -80,6 +84,14 @@ impl Render {
         }
         if let Shape::Stream(shape) = &self.0 {
             return shape.frame(reply);
+        }
+        if let Shape::Size { key_bytes } = self.0 {
+            return match reply {
+                Reply::Value(None) => Frame::Null,
+                Reply::Value(Some(entry)) => Frame::count(key_bytes + entry.value.payload_bytes()),
+                Reply::Summary(summary) => Frame::count(summary.bytes.saturating_add(key_bytes as u64)),
+                other => plain(other),
+            };
         }
         let cursor = if let Reply::Scanned { cursor, .. } = reply { cursor } else { 0 };
         match (&self.0, plain(reply)) {

@@ -1,15 +1,28 @@
 //! Commands on keys of any type, and on whole keyspaces.
 
-use super::{Parsed, Request, is, keys, on_keys};
+use super::{Parsed, Request, integer, is, keys, on_keys};
 use crate::action::{Action, KeyspaceAction, TransactionAction};
 use crate::combine::Combination;
 use crate::errors;
-use anser_model::operation::{Command, KeyCommand};
+use crate::render::Shape;
+use anser_model::operation::{Command, KeyCommand, PieceCommand};
 use bytes::Bytes;
 
 /// `DEL` and `EXISTS`.
 pub(crate) fn count(request: &Request, command: KeyCommand) -> Parsed {
     on_keys(request.rest(1), Command::Key(command), Combination::Count)
+}
+
+/// `MEMORY USAGE`. `SAMPLES` has no effect, since a paged collection records its size.
+pub(crate) fn memory_usage(request: &Request) -> Parsed {
+    for option in request.rest(3).chunks(2) {
+        let [name, count] = option else { return Err(errors::syntax()) };
+        if !is(name, "samples") || integer(count)? < 0 {
+            return Err(errors::syntax());
+        }
+    }
+    let shape = Shape::Size { key_bytes: request.at(2)?.len() };
+    request.on_key_at(2, Command::Piece(PieceCommand::ReadUpTo(0)), shape)
 }
 
 pub(crate) fn watch(request: &Request) -> Parsed {

@@ -297,6 +297,8 @@ static CONNECTION: &[Spec] = &[
     control("client|id", 2, |_| connection::client(ClientAction::Id)),
     control("client|info", 2, |_| connection::client(ClientAction::Info)),
     control("client|list", -2, connection::list_clients),
+    control("client|no-evict", 3, connection::ignored_switch),
+    control("client|no-touch", 3, connection::ignored_switch),
     control("client|help", 2, introspection::help),
 ];
 
@@ -306,6 +308,8 @@ static SERVER: &[Spec] = &[
     control("role", 1, |_| Ok(Action::Connection(ConnectionAction::Role))),
     control("config|get", -3, connection::config_get),
     control("config|help", 2, introspection::help),
+    read("memory|usage", -3, key::memory_usage).keys(KeyPositions::Second),
+    control("memory|help", 2, introspection::help),
     control("command", -1, introspection::info),
     control("command|count", 2, introspection::count),
     control("command|info", -2, introspection::info),

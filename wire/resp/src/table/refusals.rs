@@ -96,8 +96,7 @@ pub(super) static REFUSALS: &[RefusedCommands] = &[
         class: Unsupported,
     },
     RefusedCommands {
-        names: "client|kill client|pause client|unpause client|unblock client|reply client|no-evict \
-                client|no-touch",
+        names: "client|kill client|pause client|unpause client|unblock client|reply",
         reason: "the gateway has no such control over connections",
         remedy: "omit the command, or close the connection in the client",
         class: Probe,
@@ -115,7 +114,8 @@ pub(super) static REFUSALS: &[RefusedCommands] = &[
         class: Unsupported,
     },
     RefusedCommands {
-        names: "monitor slowlog latency memory object debug lolwut command|getkeysandflags",
+        names: "monitor slowlog latency memory|doctor memory|malloc-stats memory|purge memory|stats \
+                object debug lolwut command|getkeysandflags",
         reason: "it inspects the internals of Redis",
         remedy: "use `anser cluster status` and the node's metrics",
         class: Probe,
