@@ -1,12 +1,7 @@
 """Celery loses none of 10,000 tasks while the nodes that it does not connect to are killed in turn."""
 
-import os
-import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-
-import redis
 
 import harness
 import queues
@@ -17,20 +12,6 @@ WITHIN_S = 900
 KILL_PAUSE_S = 3
 
 
-def serves(node):
-    try:
-        return redis.from_url(harness.url(node)).exists("any") == 0
-    except redis.RedisError:
-        return False
-
-
-def kill_and_await(node):
-    pid_file = Path(os.environ["NODE_PID_FILES"].split()[node])
-    pid = pid_file.read_text()
-    os.kill(int(pid), signal.SIGKILL)
-    harness.wait_for("the node serves again", lambda: serves(node) and pid_file.read_text() != pid)
-
-
 def check():
     kills = 0
     done = 0
@@ -38,7 +19,7 @@ def check():
     with queues.workers(lambda count, _: pool(count, node=0)), ThreadPoolExecutor() as producer:
         ids = producer.submit(lambda: queues.produce(lambda job: square.delay(job).id, queues.BACKLOG))
         while done < TASKS and time.monotonic() < min(started + WITHIN_S, progressed + queues.STALL_S):
-            kill_and_await(1 + kills % 2)
+            harness.kill_and_await(1 + kills % 2)
             kills += 1
             time.sleep(KILL_PAUSE_S)
             if len(set(harness.completed())) > done:

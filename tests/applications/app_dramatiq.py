@@ -1,4 +1,4 @@
-"""Dramatiq: the full workload. Its maintenance is off, since that runs `KEYS` in a script."""
+"""Dramatiq: the full workload."""
 
 import math
 import time
@@ -10,7 +10,7 @@ from dramatiq.brokers.redis import RedisBroker
 import harness
 import queues
 
-broker = RedisBroker(url=harness.url(), maintenance_chance=0)
+broker = RedisBroker(url=harness.url())
 dramatiq.set_broker(broker)
 
 

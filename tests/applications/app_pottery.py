@@ -1,4 +1,4 @@
-"""Pottery: its containers, Bloom filter and ID generator."""
+"""Pottery: its containers, Bloom filter, HyperLogLog and ID generator."""
 
 import pottery
 import redis
@@ -19,3 +19,5 @@ def check():
     seen = pottery.BloomFilter(["ada"], num_elements=1000, false_positives=0.001, redis=first)
     assert "ada" in seen and "bob" not in seen
     assert [next(pottery.NextID(masters={client})) for client in (first, second)] == [1, 2]
+    visitors = pottery.HyperLogLog(["ada", "bob"], redis=first)
+    assert len(visitors.union(pottery.HyperLogLog(["bob", "eve"], redis=first), redis=first)) == 3

@@ -1,4 +1,4 @@
-"""Walrus: models with indexes, full-text search, a bit field and a lock."""
+"""Walrus: models with indexes, full-text search, a bit field, a lock and a consumer group."""
 
 import walrus
 
@@ -25,3 +25,8 @@ def check():
     assert database.bit_field("flags").set("u8", 0, 255).incrby("u4", 0, 2).execute() == [0, 1]
     with database.lock("report"):
         assert not database.lock("report").acquire(block=False)
+    entry = database.Stream("loans").add({"title": "volume 2000"})
+    group = database.consumer_group("clerks", ["loans"])
+    group.create()
+    assert group.loans.read() == [(entry, {b"title": b"volume 2000"})]
+    assert group.loans.ack(entry) == 1

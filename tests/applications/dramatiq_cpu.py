@@ -32,8 +32,6 @@ POLL_S = 0.2
 STALL_S = 20
 # The hash of the messages that are not acknowledged.
 MESSAGES = "dramatiq:default.msgs"
-# The positions of the user and system time in /proc/PID/stat, after the command name.
-TIMES = slice(11, 13)
 
 
 class Cost(NamedTuple):
@@ -42,12 +40,6 @@ class Cost(NamedTuple):
     enqueue: float
     work: float
     total: float
-
-
-def cpu_ms(cluster):
-    stats = (Path(f"/proc/{cluster.pid(node)}/stat").read_text() for node in range(len(cluster.names)))
-    ticks = sum(int(field) for stat in stats for field in stat.rpartition(")")[2].split()[TIMES])
-    return 1000 * ticks / os.sysconf("SC_CLK_TCK")
 
 
 def enqueue(broker, job):
@@ -61,7 +53,7 @@ def enqueue(broker, job):
 def work(cluster, client, backlog):
     """Runs the backlog. Returns the acknowledged jobs, and the nodes' CPU time at the last of them."""
     left = backlog
-    spent_ms = cpu_ms(cluster)
+    spent_ms = cluster.cpu_ms()
     progressed = time.monotonic()
     options = ["--processes", str(PROCESSES), "--threads", str(THREADS)]
     with harness.module("dramatiq", "app_dramatiq", *options):
@@ -70,7 +62,7 @@ def work(cluster, client, backlog):
             with contextlib.suppress(redis.ResponseError):
                 if (length := client.hlen(MESSAGES)) < left:
                     left = length
-                    spent_ms = cpu_ms(cluster)
+                    spent_ms = cluster.cpu_ms()
                     progressed = time.monotonic()
     if left == backlog:
         sys.exit(f"no job was acknowledged:\n{Path('workers.log').read_text()}")
@@ -80,14 +72,14 @@ def work(cluster, client, backlog):
 def measure(binary, jobs):
     with servers.anser(binary) as cluster, tempfile.TemporaryDirectory() as root, contextlib.chdir(root):
         os.environ.update(run.variables(cluster))
-        broker = RedisBroker(url=harness.url(0), maintenance_chance=0)
+        broker = RedisBroker(url=harness.url(0))
         started = time.monotonic()
-        before_ms = cpu_ms(cluster)
+        before_ms = cluster.cpu_ms()
         with ThreadPoolExecutor(PROCESSES * THREADS) as pool:
             list(pool.map(lambda job: enqueue(broker, job), range(jobs)))
         # An attempt with an unknown outcome may have added its job too.
         backlog = broker.client.hlen(MESSAGES)
-        enqueued_ms = cpu_ms(cluster)
+        enqueued_ms = cluster.cpu_ms()
         done, worked_ms = work(cluster, broker.client, backlog)
         enqueue_ms = (enqueued_ms - before_ms) / backlog
         work_ms = (worked_ms - enqueued_ms) / done

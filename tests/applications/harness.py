@@ -3,18 +3,27 @@
 The cluster's nodes have the numbers 0 to 2. Completions go to a file, so that they do not depend on Anser.
 """
 
+import asyncio
+import functools
 import os
+import signal
 import sys
+import threading
 import time
 import urllib.parse
 import urllib.request
-from contextlib import contextmanager
+from collections.abc import Coroutine
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from typing import Any
+
+import redis
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
 import processes
 
 WITHIN_S = 120
+LOOP_LOCK = threading.Lock()
 
 
 def url(node=None):
@@ -71,3 +80,35 @@ def program(*command, node=1):
 
 def module(name, *arguments, node=1):
     return program(sys.executable, "-m", name, *arguments, node=node)
+
+
+def python(source: str, *arguments: str, node: int = 1) -> AbstractContextManager[processes.Process]:
+    return program(sys.executable, "-c", source, *arguments, node=node)
+
+
+@functools.cache
+def event_loop() -> asyncio.AbstractEventLoop:
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    return loop
+
+
+def resolve(call: Coroutine[Any, Any, Any]) -> Any:
+    """Runs a call of an asynchronous library, on one event loop for all threads."""
+    with LOOP_LOCK:
+        loop = event_loop()
+    return asyncio.run_coroutine_threadsafe(call, loop).result(WITHIN_S)
+
+
+def serves(node: int) -> bool:
+    try:
+        return redis.from_url(url(node)).exists("any") == 0
+    except redis.RedisError:
+        return False
+
+
+def kill_and_await(node: int) -> None:
+    pid_file = Path(os.environ["NODE_PID_FILES"].split()[node])
+    pid = pid_file.read_text()
+    os.kill(int(pid), signal.SIGKILL)
+    wait_for("the node serves again", lambda: serves(node) and pid_file.read_text() != pid)

@@ -3,8 +3,9 @@
 import math
 import os
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import harness
 
@@ -15,12 +16,16 @@ DELAYED = range(BACKLOG.stop, BACKLOG.stop + math.ceil(1_000 * SCALE))
 WORKERS_BY_NODE = {1: 13, 2: 12}
 PRODUCERS = 8
 POLL_S = 0.2
-# A queue has failed if it completes no job for this long.
-STALL_S = 60
+# A queue has failed if it completes no job for this long. Some libraries recover or poll once a minute.
+STALL_S = 150
 # The time to schedule the delayed jobs, beyond that which as many jobs of the backlog took.
 LEAD_S = 3
 # Scheduling may be this many times slower than enqueueing, since the workers compete for the keys.
 LEAD_FACTOR = 6
+# The nodes that `produce_during_kills` kills, and the delay of its delayed jobs.
+VICTIMS = [0, 1, 2] * 2
+DELAY_S = 5
+RECOVERY_INTERVAL_S = 2
 
 
 def produce(send, jobs):
@@ -44,7 +49,8 @@ def wait_for_count(count):
         what = f"more than {done} of {count} jobs are complete"
         harness.wait_for(what, lambda done=done: len(set(harness.completed())) > done, STALL_S)
         done = len(set(harness.completed()))
-        time.sleep(POLL_S)
+        if done < count:
+            time.sleep(POLL_S)
 
 
 def exercise(enqueue, schedule, running_workers):
@@ -76,6 +82,55 @@ def exercise(enqueue, schedule, running_workers):
         )
     assert sorted(map(int, harness.completed())) == [*BACKLOG, *DELAYED], "a job ran twice"
     assert_no_failures()
+
+
+def produce_during_kills(
+    add: Callable[[int], object], add_at: Callable[[int, float], object], *errors: type[Exception]
+) -> None:
+    """Adds all jobs, while the nodes of the producers and the running workers are killed in turn.
+
+    A call that raises one of `errors` is repeated, so every job is enqueued at least once.
+    """
+
+    def is_added(job: int) -> bool:
+        with suppress(*errors):
+            if job in BACKLOG:
+                add(job)
+            else:
+                add_at(job, time.time() + DELAY_S)
+            return True
+        return False
+
+    def insist(job: int) -> None:
+        harness.wait_for(f"job {job} is enqueued", lambda: is_added(job))
+
+    # Each kill has its own share of the jobs, so that it interrupts work on a machine of any speed.
+    for turn, victim in enumerate(VICTIMS):
+        jobs = [*DELAYED, *BACKLOG][turn :: len(VICTIMS)]
+        done = len(set(harness.completed()))
+        with ThreadPoolExecutor(1) as producer:
+            produced = producer.submit(produce, insist, jobs)
+            wait_for_count(done + len(jobs) // 4)
+            harness.kill_and_await(victim)
+            produced.result()
+
+
+def missing() -> set[int]:
+    return {*BACKLOG, *DELAYED} - set(map(int, harness.completed()))
+
+
+def wait_recovered(outstanding: Callable[[], set[int]] = missing) -> None:
+    """Waits until no job is outstanding after the kills, as long as their number falls."""
+    fewest = math.inf
+    progressed = time.monotonic()
+    while jobs := outstanding():
+        if len(jobs) < fewest:
+            fewest = len(jobs)
+            progressed = time.monotonic()
+        assert time.monotonic() < progressed + STALL_S, f"{len(jobs)} jobs never ran, such as {min(jobs)}"
+        time.sleep(RECOVERY_INTERVAL_S)
+    runs = harness.completed()
+    print(f"{len(set(runs))} jobs ran {len(runs)} times, during {len(VICTIMS)} kills")
 
 
 def assert_no_failures():

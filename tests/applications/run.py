@@ -23,7 +23,7 @@ import servers
 
 HERE = Path(__file__).resolve().parent
 NAMES = sorted(path.stem.removeprefix("app_") for path in HERE.glob("app_*.py"))
-WITHIN_S = 1200
+WITHIN_S = 2400
 LOG_LINES = 30
 
 

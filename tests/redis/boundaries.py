@@ -29,10 +29,8 @@ def script(source: str, *keys: str) -> Command:
     return ["EVAL", source, str(len(keys)), *keys]
 
 
-def forms(
-    name: str, commands: Sequence[Command], is_refused: bool, before: Sequence[Command] = ()
-) -> list[Case]:
-    """The commands on `KEY` as a block, as a script that catches errors, and as that script in a block."""
+def as_script(commands: Sequence[Command], key: str) -> Command:
+    """A script that returns the replies and errors of the commands."""
     source = """local replies, at = {}, 1
         while ARGV[at] do
             local last = at + tonumber(ARGV[at])
@@ -41,7 +39,14 @@ def forms(
         end
         return replies"""
     arguments = [word for command in commands for word in (str(len(command)), *command)]
-    call = [*script(source, KEY), *arguments]
+    return [*script(source, key), *arguments]
+
+
+def forms(
+    name: str, commands: Sequence[Command], is_refused: bool, before: Sequence[Command] = ()
+) -> list[Case]:
+    """The commands on `KEY` as a block, as a script that catches errors, and as that script in a block."""
+    call = as_script(commands, KEY)
     return [
         Case(f"{name}, as a block", [["MULTI"], *commands, ["EXEC"]], is_refused, before),
         Case(f"{name}, as a script", [call], is_refused, before),
@@ -79,6 +84,7 @@ def command_cases(is_linearizable: bool) -> Iterator[Case]:
             drain = [["LRANGE", KEY, "0", "-1"], ["DEL", KEY]]
             yield from forms(f"a drain of {count} large items", drain, is_refused, [push] * count)
     else:
+        yield from forms("a stream", [write, ["DEL", KEY], ["XADD", KEY, "1", "f", "v"], write], True)
         for count, is_refused in ((3, False), (4, True)):
             yield from forms(f"{count} large items", [["DEL", KEY], *[push] * count], is_refused, [write])
 

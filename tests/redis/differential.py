@@ -3,14 +3,22 @@
 
 One of three nodes at a time is killed with SIGKILL between two commands, and restarts while the commands
 continue. The connection changes its node and its protocol version at each kill. Replies must be identical,
-including error texts, except for the order of unordered replies, random choices, remaining TTLs and three
-documented differences, which are counted: the rounding of decimal sums, increments of hexadecimal numbers,
-and a script's result of 2^63.
+including error texts, with these exemptions:
+
+- the order of unordered replies, random choices and remaining TTLs;
+- the rounding of decimal sums, increments of hexadecimal numbers and a script's result of 2^63, which are
+  documented and counted;
+- of streams: IDs from the clock, exact idle and delivery times, and the size of Redis' radix tree. No command
+  reaches a limit on a reply's size, and trims with `~` meet only full nodes of that tree;
+- of sketches: the encoding and the cached count. Registers and counts must be equal;
+- the numbers of `MEMORY USAGE` and `WAITAOF`, and the pages of `SCAN` in a script;
+- of `cmsgpack` and `struct`: the texts of errors, and the order of a map's keys.
 
 The mode `paged` uses a linearizable keyspace, and keeps its collections large enough to be paged.
 
-The other modes also run the cases of `boundaries.py`, which cross the gateway's limits. All modes compare the
-types of scripts' results.
+The other modes also run the cases of `boundaries.py`, which cross the gateway's limits, and those of
+`conversations.py`, `sketches.py` and `blocking.py` in both protocols. All modes compare the types of scripts'
+results, and packed bytes. Only linearizable keyspaces have streams.
 
 It needs Redis 7.2, such as conda-forge's `redis-server=7.2`.
 """
@@ -19,10 +27,16 @@ import math
 import sys
 import time
 from collections import Counter
+from functools import partial
 
+import blocking
 import boundaries
+import conversations
+import packing
 import results
 import servers
+import sketches
+import streams
 import subscriptions
 from grammar import ALONE, KEYS, Grammar
 from resp import Connection, Reply
@@ -41,6 +55,7 @@ SLACK = {"TTL": 5, "EXPIRETIME": 5, "PTTL": 5000, "PEXPIRETIME": 5000}
 WHOLE_VALUE = {
     b"none": ["GET"],
     b"string": ["GET"],
+    b"stream": ["XRANGE", "-", "+"],
     b"hash": ["HGETALL"],
     b"set": ["SMEMBERS"],
     b"zset": ["ZRANGE", "0", "-1", "WITHSCORES"],
@@ -63,6 +78,10 @@ def grouped(reply: Reply, size: int) -> list[tuple[Reply, ...]]:
 def is_same(name: str, ours: Reply, theirs: Reply) -> bool:
     if ours == theirs or ours.kind != theirs.kind or len(ours.items) != len(theirs.items):
         return ours == theirs
+    if name in ("XINFO", "XPENDING"):
+        return streams.masked(ours) == streams.masked(theirs)
+    if name == "GET":
+        return sketches.registers(ours) == sketches.registers(theirs)
     if name in SLACK and ours.kind == ":":
         mine, other = int(ours.text), int(theirs.text)
         return min(mine, other) > 0 and abs(mine - other) <= SLACK[name]
@@ -86,7 +105,7 @@ class Comparison:
     def step(self) -> None:
         """Runs one command, pipeline, transaction or script."""
         random = self.grammar.random
-        key, chance = random.choice(KEYS), random.random()
+        key, chance = random.choice(self.grammar.keys), random.random()
         if self.grammar.is_paged and random.random() < 0.05:
             return self.single(self.grammar.filling(key))
         if chance < 0.94:
@@ -96,6 +115,9 @@ class Comparison:
         commands = [
             c for c in commands if c[0] not in ALONE and c[0][0] != "B" and c[0] not in ("KEYS", "DBSIZE")
         ]
+        if not self.grammar.has_transactions and chance >= 0.96:
+            # Without a transaction, a block cannot read the sources of a merge in its turn.
+            commands = [c for c in commands if c[0] != "PFMERGE"]
         if chance < 0.96:
             self.batch(commands)
         elif chance < 0.98:
@@ -106,10 +128,20 @@ class Comparison:
             self.transaction(commands)
         else:
             is_scriptable = [c[0] not in UNORDERED | UNORDERED_PAIRS | set(SLACK) for c in commands]
-            source = f"redis.setresp({random.choice([2, 3])}) {SCRIPT}"
             for command, is_fit in zip(commands, is_scriptable, strict=True):
                 if is_fit:
-                    self.batch([["EVAL", source, "1", key, *command]])
+                    self.script(key, command)
+
+    def script(self, key: str, command: list[str]) -> None:
+        # A map with several keys loses its order in Lua.
+        has_map = command[0] == "XINFO" or "STREAMS" in command[:-3]
+        protocol = 2 if has_map else self.grammar.random.choice([2, 3])
+        call = ["EVAL", f"redis.setresp({protocol}) {SCRIPT}", "1", key, *command]
+        ours, theirs = self.anser.call(*call), self.redis.call(*call)
+        if (ours.items[:1], theirs.items[:1]) == ((GREATEST,), (LEAST,)):
+            self.counts["script overflows"] += 1
+            theirs = theirs._replace(items=(GREATEST, *theirs.items[1:]))
+        self.record(call, ours, theirs, is_same(command[0], ours, theirs))
 
     def single(self, command: list[str]) -> None:
         if command[0] in CANDIDATES and len(command) > 1:
@@ -152,9 +184,6 @@ class Comparison:
     def batch(self, commands: list[list[str]]) -> None:
         replies = zip(commands, self.anser.pipeline(commands), self.redis.pipeline(commands), strict=True)
         for command, ours, theirs in replies:
-            if command[0] == "EVAL" and (ours.items[:1], theirs.items[:1]) == ((GREATEST,), (LEAST,)):
-                self.counts["script overflows"] += 1
-                theirs = theirs._replace(items=(GREATEST, *theirs.items[1:]))
             self.record(command, ours, theirs, is_same(command[0], ours, theirs))
 
     def transaction(self, commands: list[list[str]]) -> None:
@@ -196,7 +225,27 @@ class Comparison:
 
     def script_results(self) -> None:
         for _ in range(RESULTS_PER_KILL):
-            self.batch([results.command(self.grammar.random)])
+            self.batch([results.command(self.grammar.random), packing.command(self.grammar.random)])
+
+    def reconnect(self, anser: Connection, redis: Connection) -> None:
+        self.anser.close()
+        self.redis.close()
+        self.anser, self.redis = anser, redis
+
+    def fixed_cases(self, ports: list[int], redis_port: int, database: int, protocol: int) -> None:
+        to_redis = partial(Connection, redis_port, database, protocol)
+        self.reconnect(Connection(ports[0], database, protocol), to_redis())
+        is_linearizable = self.grammar.has_transactions
+        suites = [
+            conversations.compare(self.anser, self.redis, database, is_linearizable),
+            sketches.compare(self.anser, self.redis, self.grammar.random),
+        ]
+        if is_linearizable:
+            to_other_node = partial(Connection, ports[1], database, protocol)
+            suites.append(blocking.compare(self.anser, self.redis, to_other_node, to_redis))
+        for suite in suites:
+            for command, ours, theirs in suite:
+                self.record(command, ours, theirs, ours == theirs)
 
     def cross_limits(self, is_linearizable: bool) -> None:
         for case in boundaries.cases(is_linearizable):
@@ -212,6 +261,8 @@ class Comparison:
         for key in KEYS:
             name, *options = WHOLE_VALUE[self.redis.call("TYPE", key).text]
             self.batch([[name, key, *options], ["PEXPIRETIME", key]])
+            if name == "XRANGE":
+                self.single(["XINFO", "STREAM", key, "FULL", "COUNT", "0"])
 
 
 def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every: int, seed: int) -> bool:
@@ -221,13 +272,15 @@ def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every:
     counts, random = comparison.counts, comparison.grammar.random
     if mode != "paged":
         comparison.cross_limits(is_linearizable=mode == "linearizable")
+        for protocol in (2, 3):
+            comparison.fixed_cases(cluster.ports, redis_port, database, protocol)
+        total += counts["commands"]
     while counts["commands"] < total and counts["mismatches"] < MISMATCHES_MAX:
         victim, node = random.sample(range(len(cluster.ports)), 2)
         protocol = random.choice([2, 3])
-        comparison.anser.close()
-        comparison.redis.close()
-        comparison.anser = Connection(cluster.ports[node], database, protocol)
-        comparison.redis = Connection(redis_port, database, protocol)
+        comparison.reconnect(
+            Connection(cluster.ports[node], database, protocol), Connection(redis_port, database, protocol)
+        )
         comparison.compare_values()
         comparison.script_results()
         pid = cluster.kill(victim)
@@ -261,6 +314,8 @@ def main() -> int:
         # Anser follows the small encoding of sorted sets, which has no negative zero, at any size.
         for limit in ("entries", "value"):
             Connection(port).call("CONFIG", "SET", f"zset-max-listpack-{limit}", "100000")
+        # Redis ends a blocked command only on a tick.
+        Connection(port).call("CONFIG", "SET", "hz", "100")
         modes = [options.mode] if options.mode else list(MODES)
         passed = [run(cluster, port, m, options.commands, options.kill_every, options.seed) for m in modes]
     return 0 if all(passed) else 1

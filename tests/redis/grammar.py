@@ -7,6 +7,7 @@ In a template, `<name>` is a random argument, `[a b]` is optional, `{a b}` is re
 import random
 import re
 import time
+from collections import Counter
 
 TEMPLATES = {
     "string": """
@@ -54,6 +55,29 @@ TEMPLATES = {
         LRANGE|LRANGE|LTRIM <key> <index> <index>; LRANGE <key> 0 -1; LINDEX <key> <index>
         LPOS <key> <name> [RANK <index>] [COUNT <count>] [MAXLEN <count>]; LPOP|RPOP <key> [<count>]
         LMPOP 2 <key> <key> LEFT|RIGHT [COUNT <count>]""",
+    # Commands on strings would show the encoding, so a sketch gets only these.
+    "sketch": """
+        PFADD <key> {<value> <ms>}; PFADD <key> {<name>}; PFADD|PFCOUNT|PFMERGE <key>; PFCOUNT {<key>}
+        PFMERGE <key> {<key>}""",
+    "stream": """
+        XADD <key> <next> {<value> <value>}; XADD <key> <next> f <value>; XADD <key> <next> f <value> f 2
+        XADD <key> [NOMKSTREAM] MAXLEN [=] 5|20|200 <next> f v; XADD <key> [MINID <id>] <id> f v [odd]
+        XLEN <key>; XDEL <key> {<id>}; XTRIM <key> MAXLEN [=] 0|5|20|200; XTRIM <key> MINID [=] <id>
+        XRANGE <key> -|<end> +|<end> [COUNT <count>]; XREVRANGE <key> +|<end> -|<end> [COUNT <count>]
+        XREAD [COUNT <count>] [BLOCK 1] STREAMS <key> $|<id>|<id>; XREAD STREAMS <key> <peer> <id> 0|$|>
+        XSETID <key> <id> [ENTRIESADDED 3|500] [MAXDELETEDID <id>]
+        XGROUP CREATE <key> <group> 0|$|<id> [MKSTREAM] [ENTRIESREAD <count>]
+        XGROUP SETID <key> <group> 0|$|<id> [ENTRIESREAD <count>]; XGROUP DESTROY <key> g|h|h|none
+        XGROUP CREATECONSUMER|DELCONSUMER <key> <group> ada|bob; XGROUP CREATE <key> g 0 MKSTREAM
+        XREADGROUP GROUP <group> ada|bob [COUNT <count>] STREAMS <key> >
+        XREADGROUP GROUP <group> ada|bob [COUNT <count>] [BLOCK 1] [NOACK] STREAMS <key> >|>|0|<id>|$
+        XREADGROUP GROUP <group> ada|bob [COUNT <count>] STREAMS <key> <peer> >|0 >
+        XACK <key> <group> {<id>}; XPENDING <key> <group>
+        XPENDING <key> <group> [IDLE <idle>] -|<end> +|<end> 10|<count> [ada|bob]
+        XCLAIM <key> <group> ada|bob <idle> {<id>} [IDLE 2000000000] [RETRYCOUNT <count>] [FORCE] [JUSTID]
+        XCLAIM <key> <group> ada|bob <idle> {<id>} [TIME 1000|<ms>] [LASTID <id>]
+        XAUTOCLAIM <key> <group> ada|bob <idle> -|<end> [COUNT <count>] [JUSTID]
+        XINFO STREAM|GROUPS <key>; XINFO STREAM <key> FULL [COUNT <count>]; XINFO CONSUMERS <key> <group>""",
     "any": """
         DEL|UNLINK <key> [<key>]; EXISTS|TOUCH {<key>}; TYPE|PERSIST <key>; TTL|PTTL <key>
         EXPIRETIME|PEXPIRETIME <key>; EXPIRE|PEXPIRE <key> <ttl> [NX|XX] [GT|LT]
@@ -73,7 +97,9 @@ TRANSACTIONAL = {
     "any": "RENAME|RENAMENX <key> <key>; COPY <key> <key> [REPLACE]",
     "slow": "BLMOVE <key> <key> LEFT|RIGHT LEFT|RIGHT 0.01; BRPOPLPUSH <key> <key> 0.01",
 }
-TYPES = ["string", "counter", "hash", "set", "sorted", "lexical", "list"]
+TYPES = ["string", "counter", "hash", "set", "sorted", "lexical", "list", "sketch", "stream"]
+# Their keys and commands are not mixed with those of other types.
+UNMIXED = ["lexical", "sketch"]
 KEYS_PER_TYPE = 3
 KEYS = [f"{kind}:{number}" for kind in TYPES for number in range(KEYS_PER_TYPE)]
 INTEGERS = "0 1 -1 2 7 -12 100 4000000000 9223372036854775807 -9223372036854775808".split()
@@ -86,6 +112,7 @@ INVALID = ["", "x", "1.5", "-1", "0", " 1", "nan", "99999999999999999999", "NX",
 LONG_NAMES = [name + "." * 9000 * (index % 2) for index, name in enumerate(NAMES)]
 # Together they are too large for a script to copy.
 FILLERS = [f"{'abcdefg'[number % 7]}{number:0500}" for number in range(140)]
+FILL_STREAM = "for i = 2, #ARGV do redis.pcall('XADD', KEYS[1], 'MAXLEN', 300, ARGV[1], 'f', ARGV[i]) end"
 # Replies that cannot be compared inside a transaction or a pipeline, or commands that a transaction refuses.
 ALONE = "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER INCRBYFLOAT HINCRBYFLOAT LMPOP ZMPOP".split()
 
@@ -110,23 +137,38 @@ class Grammar:
             for kind, text in TRANSACTIONAL.items():
                 self.templates[kind] += re.split(r"[;\n]", text)
         self.start_s = int(time.time())
+        self.types = [kind for kind in TYPES if has_transactions or kind != "stream"]
+        self.keys = [key for key in KEYS if key.split(":")[0] in self.types]
+        # The time in the latest entry ID of each key.
+        self.clocks: Counter[str | None] = Counter()
 
     def command(self, key: str | None = None) -> list[str]:
         """A command on `key`, or on random keys."""
         chance = self.random.random
-        owner = key.split(":")[0] if key else self.random.choice(TYPES)
+        owner = key.split(":")[0] if key else self.random.choice(self.types)
+        # The commands of groups need a long history to have any effect.
+        if not key and "stream" in self.types and chance() < 0.2:
+            owner = "stream"
         kind = "any" if chance() < 0.1 else owner
-        if chance() < 0.04 and owner != "lexical":
-            kind = self.random.choice([other for other in TYPES if other != "lexical"])
+        if chance() < 0.04 and owner not in UNMIXED:
+            kind = self.random.choice([other for other in self.types if other not in UNMIXED])
         if chance() < 0.002 and not key:
             kind = "slow"
         template = self.random.choice(self.templates[kind])
+        is_large_stream = kind == "stream" and self.is_paged
+        if is_large_stream and ("XREADGROUP" in template or "XAUTOCLAIM" in template):
+            # Anser cuts these replies at 32 KiB.
+            template = template.replace("[COUNT <count>]", "COUNT 1|3|40")
+        if kind == "stream":
+            # The IDs depend on the key, so it is chosen first.
+            template = template.replace("<peer>", self.word("<key>", owner, key))
+            key = self.word("<key>", owner, key)
         template = re.sub(r" \[([^]]*)\]", lambda m: " " + m[1] if chance() < 0.4 else "", template)
         template = re.sub(r"\{(.*?)\}", lambda m: " ".join([m[1]] * self.random.randint(1, 3)), template)
         words = [self.word(word, owner, key) for word in template.split()]
         if words[0] == "BITFIELD":
             avoid_wrong_saturation(words)
-        if chance() < 0.03 and kind not in ("slow", "lexical"):
+        if chance() < 0.03 and kind not in ("slow", "lexical") and not is_large_stream:
             self.corrupt(words)
         if self.is_paged and "SCAN" in words[0]:
             words += ["COUNT", "1000"]
@@ -138,6 +180,9 @@ class Grammar:
         if kind in ("sorted", "lexical"):
             scores = SCORES if kind == "sorted" else ["0"]
             return ["ZADD", key, *[word for name in FILLERS for word in (self.random.choice(scores), name)]]
+        if kind == "stream":
+            self.clocks[key] += 1
+            return ["EVAL", FILL_STREAM, "1", key, f"{self.clocks[key]}-*", *FILLERS]
         name = {"hash": "HSET", "set": "SADD", "list": "RPUSH"}.get(kind)
         return [name, key, *FILLERS] if name else ["TYPE", key]
 
@@ -155,7 +200,7 @@ class Grammar:
         choice, between = self.random.choice, self.random.randint
         # An expiry time is past or far away, so that no key expires between the two servers' replies.
         at_s = 1 if between(0, 9) == 0 else self.start_s + between(10**5, 10**8)
-        match template:
+        match template := choice(template.split("|")):
             case "<key>":
                 return key or f"{owner}:{between(0, KEYS_PER_TYPE - 1)}"
             case "<other>":
@@ -197,4 +242,22 @@ class Grammar:
                 return str(at_s)
             case "<ms>":
                 return str(at_s * 1000 + between(0, 999))
-        return choice(template.split("|"))
+        return self.stream_word(template, key)
+
+    def stream_word(self, template: str, key: str | None) -> str:
+        choice = self.random.choice
+        match template:
+            case "<next>":
+                self.clocks[key] += choice([0, 1, 1])
+                return f"{self.clocks[key]}{choice(['', '-1', '-*', '-*', '-*'])}"
+            case "<id>":
+                time_ms = max(0, self.clocks[key] - self.random.randint(0, 5))
+                return f"{time_ms}{choice(['', '-0', '-0', '-1', '-70'])}"
+            case "<end>":
+                return choice(["", "("]) + self.stream_word("<id>", key)
+            case "<group>":
+                return choice("gggh")
+            case "<idle>":
+                # Only a claim with `IDLE` or `TIME` makes an entry this old.
+                return choice(["0", "0", "1000000000"])
+        return template

@@ -33,6 +33,10 @@ class Reply(NamedTuple):
         return [] if self.is_null else [self]
 
 
+# A command, and the replies of Anser and Redis, which must be equal.
+Observation = tuple[list[str], Reply, Reply]
+
+
 class Connection:
     """A connection to a server on this machine."""
 
@@ -55,7 +59,18 @@ class Connection:
     def call(self, *command: str | bytes) -> Reply:
         return self.pipeline([command])[0]
 
+    def require(self, *command: str | bytes) -> Reply:
+        """Runs a command that must succeed."""
+        reply = self.call(*command)
+        if reply.is_error:
+            raise RuntimeError(f"{command!r:.200} has failed: {reply}")
+        return reply
+
     def pipeline(self, commands: Sequence[Command]) -> list[Reply]:
+        self.send(commands)
+        return [self.read() for _ in commands]
+
+    def send(self, commands: Sequence[Command]) -> None:
         parts = []
         for command in commands:
             parts.append(b"*%d\r\n" % len(command))
@@ -63,11 +78,10 @@ class Connection:
                 data = argument if isinstance(argument, bytes) else argument.encode()
                 parts.append(b"$%d\r\n%s\r\n" % (len(data), data))
         self.socket.sendall(b"".join(parts))
-        return [self.read() for _ in commands]
 
     def read(self) -> Reply:
         line = self.reader.readline()
-        if not line:
+        if not line.endswith(b"\r\n"):
             raise ConnectionError("the server closed the connection")
         kind, text = chr(line[0]), line[1:-2]
         if kind not in "$=*~%>":
@@ -76,5 +90,8 @@ class Connection:
         if length < 0:
             return Reply(kind + "-")
         if kind in "$=":
-            return Reply(kind, self.reader.read(length + 2)[:-2])
+            data = self.reader.read(length + 2)
+            if len(data) < length + 2:
+                raise ConnectionError("the server closed the connection")
+            return Reply(kind, data[:-2])
         return Reply(kind, items=tuple(self.read() for _ in range(length * (2 if kind == "%" else 1))))

@@ -22,6 +22,8 @@ import processes
 DATABASES = {"available": 0, "linearizable": 2}
 PORTS = range(30_000, 31_000, 20)
 READY_WITHIN_S = 90
+# The positions of the user and system time in /proc/PID/stat, after the command name.
+TIMES = slice(11, 13)
 INSIDE_NAMESPACE = "ANSER_TEST_NAMESPACE"
 
 
@@ -98,6 +100,12 @@ class Cluster:
 
     def pid(self, node: int) -> int:
         return int((self.directory / self.names[node] / "pid").read_text())
+
+    def cpu_ms(self) -> float:
+        """The CPU time of all nodes since their last start."""
+        stats = (Path(f"/proc/{self.pid(node)}/stat").read_text() for node in range(len(self.names)))
+        ticks = sum(int(field) for stat in stats for field in stat.rpartition(")")[2].split()[TIMES])
+        return 1000 * ticks / os.sysconf("SC_CLK_TCK")
 
     def kill(self, node: int) -> int:
         """Sends SIGKILL to a node, and returns its process ID."""

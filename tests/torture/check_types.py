@@ -1,4 +1,4 @@
-"""Checks counters, collections and queues. Every element is unique."""
+"""Checks counters, sketches, collections and queues. Every element is unique."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -7,11 +7,11 @@ from itertools import combinations
 from history import Key, Operation, Outcome, Rule, Source, Violation
 
 
-def check_counter(key: Key) -> Iterator[Violation]:
-    increments = key.having("increment")
+def check_counter(key: Key, writing: str = "increment", reading: str = "count") -> Iterator[Violation]:
+    increments = key.having(writing)
     # Only in a linearizable keyspace is the reply of an increment a read.
     reads = (
-        key.acknowledged("count", "increment") if key.keyspace.is_linearizable else key.acknowledged("count")
+        key.acknowledged(reading, "increment") if key.keyspace.is_linearizable else key.acknowledged(reading)
     )
     for read in reads:
         is_increment = read.action == "increment"
@@ -27,6 +27,11 @@ def check_counter(key: Key) -> Iterator[Violation]:
                 is_repeated = is_increment and other.action == "increment" and other.result == read.result
                 if other is not read and other.source is not Source.BACKUP and (went_back or is_repeated):
                     yield Violation(Rule.NOT_LINEARIZABLE, key, read, (other,))
+
+
+def check_sketch(key: Key) -> Iterator[Violation]:
+    """Each element has a register of its own, so that the estimate counts the additions exactly."""
+    return check_counter(key, "observe", "estimate")
 
 
 def check_origins(key: Key, read: Operation) -> Iterator[Violation]:

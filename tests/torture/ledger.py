@@ -4,7 +4,8 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 
 from check_bank import check_bank
-from check_types import check_collection, check_counter, check_queue
+from check_streams import check_stream
+from check_types import check_collection, check_counter, check_queue, check_sketch
 from check_values import check_expiring, check_limiter, check_number, check_value
 from exemptions import exemption_for
 from history import Event, Key, Outcome, Source, Violation
@@ -17,9 +18,13 @@ CHECKERS: dict[str, Callable[[Key], Iterator[Violation]]] = {
     "counter": check_counter,
     "collection": check_collection,
     "queue": check_queue,
+    "stream": check_stream,
+    "sketch": check_sketch,
     "bank": check_bank,
 }
-READS = {"get", "count", "elements", "audit", "ttl"}
+READS = {"get", "count", "elements", "audit", "ttl", "inspect", "estimate"}
+# These writes alone do not show that a workload works.
+PREPARATIONS = {"create_group"}
 EXEMPT_SHARE_MAX = 0.05
 # In a workload with fewer keys, a single one would decide. Its keys count only towards the share of the run.
 WORKLOAD_KEYS_MIN = 100
@@ -55,7 +60,7 @@ class Totals:
                 self.acknowledged["backups"] += bool(operation.result)
             elif operation.source is Source.WATCH:
                 self.acknowledged["watches"] += bool(operation.result)
-            elif operation.action not in READS:
+            elif operation.action not in READS | PREPARATIONS:
                 self.outcomes[key.workload][operation.outcome] += 1
                 if operation.is_ok and key.workload != "watches":
                     self.acknowledged[key.workload] += 1

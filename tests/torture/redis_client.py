@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from io import BufferedReader
 from typing import Any
 
-from calls import FIELD, Client, Refused, Request, Unknown, connect, is_readable
+from calls import FIELD, Client, Refused, Request, Unknown, connect, is_readable, label_of
+from check_streams import DELIVERED_MAX, Entry, StreamState, entry_id
 from network import Host
 
 PORT = 6379
@@ -16,6 +17,9 @@ TRANSFER = """
     redis.call('SET', KEYS[1], (redis.call('GET', KEYS[1]) or 0) - ARGV[2])
     return redis.call('INCRBY', ARGV[1], ARGV[2])"""
 AUDIT = "return redis.call('MGET', unpack(KEYS))"
+ONE_COMMAND = "return redis.call(unpack(ARGV))"
+GROUP = "group"
+STREAM_ACTIONS = frozenset("create_group append deliver claim acknowledge erase trim inspect".split())
 # Rate limiters whose window begins with the first hit, or at a multiple of its length.
 SLIDING_WINDOW = """
     local hits = redis.call('INCR', KEYS[1])
@@ -37,8 +41,9 @@ class ErrorReply(str):
 
 class RedisClient(Client):
     interface = "redis"
-    actions = frozenset(
-        "get put delete swap increment count add remove elements pop transfer audit hit ttl".split()
+    actions = STREAM_ACTIONS.union(
+        "get put delete swap increment count add remove elements pop transfer audit hit ttl".split(),
+        ["observe", "estimate"],
     )
 
     def __init__(self, host: Host, number: int) -> None:
@@ -81,7 +86,39 @@ class RedisClient(Client):
                 return self.hit(request)
             case "ttl", _:
                 return self.call("PTTL", key)
+            case "observe", _:
+                self.call("PFADD", key, value)
+            case "estimate", _:
+                return self.call("PFCOUNT", key)
+            case action, _ if action in STREAM_ACTIONS:
+                return self.use_stream(request)
         return None
+
+    def use_stream(self, request: Request) -> Any:
+        command = stream_command(request, self.name)
+        try:
+            if request.shape == "block":
+                reply = self.block(command)[0]
+            elif request.shape == "script":
+                reply = self.call("EVAL", ONE_COMMAND, 1, request.key, *command)
+            else:
+                reply = self.call(*command)
+        except Refused as error:
+            if str(error).startswith("BUSYGROUP"):
+                return None
+            if request.action == "inspect" and str(error).startswith("ERR no such key"):
+                return StreamState([], 0, (0, 0), [])
+            raise
+        match request.action:
+            case "append":
+                return entry_id(reply)
+            case "deliver":
+                return stream_entries(reply[0][1]) if reply else []
+            case "claim":
+                return stream_entries(reply[1])
+            case "inspect":
+                return stream_state(reply)
+        return reply
 
     def transfer(self, request: Request) -> None:
         sender, recipient = request.accounts
@@ -172,6 +209,52 @@ def collection_command(request: Request) -> Command:
         "sorted_set": [["ZADD", key, 1, value], ["ZREM", key, value], ["ZRANGE", key, 0, -1]],
     }
     return commands[request.shape][["add", "remove", "elements"].index(request.action)]
+
+
+def stream_command(request: Request, consumer: str) -> Command:
+    key = request.key
+    value = request.value
+    wait = ["BLOCK", 300] if request.shape == "blocking" else []
+    commands: dict[str, Command] = {
+        "create_group": ["XGROUP", "CREATE", key, GROUP, 0, "MKSTREAM"],
+        "append": ["XADD", key, "*", FIELD, value],
+        "deliver": [
+            "XREADGROUP",
+            "GROUP",
+            GROUP,
+            consumer,
+            "COUNT",
+            DELIVERED_MAX,
+            *wait,
+            "STREAMS",
+            key,
+            ">",
+        ],
+        "claim": ["XAUTOCLAIM", key, GROUP, consumer, 0, 0, "COUNT", DELIVERED_MAX],
+        "acknowledge": ["XACK", key, GROUP, value],
+        "erase": ["XDEL", key, value],
+        "trim": ["XTRIM", key, "MINID", value],
+        "inspect": ["XINFO", "STREAM", key, "FULL", "COUNT", 0],
+    }
+    return commands[request.action]
+
+
+def stream_entries(reply: list[Any]) -> list[Entry]:
+    return [(entry_id(entry), label_of(value)) for entry, (_, value) in reply]
+
+
+def stream_state(reply: list[Any]) -> StreamState:
+    def named(pairs: list[Any]) -> dict[str, Any]:
+        return dict(zip(pairs[::2], pairs[1::2], strict=True))
+
+    stream = named(reply)
+    group = named(stream["groups"][0]) if stream["groups"] else {}
+    return StreamState(
+        stream_entries(stream["entries"]),
+        stream["length"],
+        entry_id(group.get("last-delivered-id", "0-0")),
+        [entry_id(pending[0]) for pending in group.get("pending", [])],
+    )
 
 
 def listed(value: str | None) -> list[str]:

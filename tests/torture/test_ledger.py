@@ -71,6 +71,22 @@ class Numbers(Checker):
         self.expect(None, STRICT, write("increment", 0.8), write("put", 1, "1000"), get(2, "1001"))
 
 
+class Sketches(Checker):
+    kind = "sketch"
+
+    def test_concurrent_additions_converge_to_their_union(self) -> None:
+        history = [write("observe", 0, "e0"), write("observe", 0, "e1"), read("estimate", 1, 1)]
+        self.expect(None, SLOPPY, *history, read("estimate", 2, 2, source=Source.SETTLED))
+        self.expect(Rule.LOST, SLOPPY, *history, read("estimate", 2, 1, source=Source.SETTLED))
+        self.expect(Rule.LOST, STRICT, *history)
+
+    def test_only_an_unknown_addition_may_appear(self) -> None:
+        history = [write("observe", 0, "e0", UNKNOWN), read("estimate", 1, 0), read("estimate", 2, 1)]
+        self.expect(None, LINEARIZABLE, *history)
+        self.expect(Rule.NOT_LINEARIZABLE, LINEARIZABLE, *history, read("estimate", 3, 0))
+        self.expect(Rule.REFUSED, SLOPPY, write("observe", 0, "e0", REFUSED), read("estimate", 1, 1))
+
+
 class Values(Checker):
     kind = "value"
 

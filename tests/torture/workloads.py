@@ -22,6 +22,8 @@ BURST = (2, 6)
 NUMBER_WRITES_MAX = 4
 SHAPES = ["set", "list", "map", "sorted_set"]
 ACCOUNTS = 5
+# The elements e0 to e19 have different registers, and a sketch counts any subset of them exactly.
+SKETCH_ELEMENTS_MAX = 20
 # Large values fill the memtables, so that the nodes flush and compact.
 PADDING_BYTES = [0, 0, 0, 0, 100, 2000, 65536]
 TTL_MS = (50, 6000)
@@ -198,6 +200,39 @@ def queues(worker: Worker) -> None:
         worker.send(key, "pop", shape=worker.chance.choice(["list", "blocking"]))
 
 
+def streams(worker: Worker) -> None:
+    """Produces and consumes in one group. Each command goes alone, in a block or in a script."""
+    key, _ = worker.keys.take("streams", LINEARIZABLE, "stream")
+
+    def send(action: str, value: str = "") -> Operation:
+        forms = ["", "", "block", "script", "blocking" if action == "deliver" else ""]
+        return worker.send(key, action, value=value, shape=worker.chance.choice(forms))
+
+    if not key.acknowledged("create_group") and not worker.send(key, "create_group").is_ok:
+        return
+    appended = key.acknowledged("append")
+    if not appended or worker.happens(0.45):
+        send("append", worker.value())
+    elif worker.happens(0.15):
+        send(worker.chance.choice(["erase", "trim"]), "{}-{}".format(*worker.chance.choice(appended).result))
+    elif worker.happens(0.2):
+        send("inspect")
+    else:
+        received = send("claim" if worker.happens(0.25) else "deliver")
+        if received.is_ok and worker.happens(0.7):
+            for entry, _ in received.result:
+                send("acknowledge", "{}-{}".format(*entry))
+
+
+def sketches(worker: Worker) -> None:
+    key, steps = worker.keys.take("sketches", worker.keyspace(), "sketch")
+    assert steps < SKETCH_ELEMENTS_MAX
+    if worker.happens(0.7):
+        worker.send(key, "observe", value=f"e{steps}")
+    else:
+        worker.send(key, "estimate")
+
+
 def watches(worker: Worker) -> None:
     """Changes a key that `watchers.py` follows."""
     write_value(worker, worker.chance.choice(worker.keys.watched))
@@ -215,6 +250,8 @@ STEPS: dict[str, Callable[[Worker], None]] = {
         transactions,
         blocks,
         queues,
+        streams,
+        sketches,
         watches,
     )
 }
@@ -229,6 +266,8 @@ WEIGHTS = {
     "transactions": 2,
     "blocks": 1,
     "queues": 2,
+    "streams": 3,
+    "sketches": 1,
     "watches": 1,
     "backups": 1,
 }
@@ -240,6 +279,8 @@ def final_read(key: Key) -> Request:
         "counter": "count",
         "collection": "elements",
         "queue": "elements",
+        "stream": "inspect",
+        "sketch": "estimate",
         "bank": "audit",
         "limiter": "ttl",
     }
