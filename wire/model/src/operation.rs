@@ -401,8 +401,8 @@ pub enum Rejection {
     /// The command, or its request or transaction, handles too much of a collection, or too large an element.
     #[error(
         "at most {} MiB of a collection can be copied at once, and at most {} MiB added, read or removed \
-         ({} MiB for a field, a member, or changes of a sorted set); use smaller ranges or batches, a scan of \
-         its elements, or `anser export`",
+         ({} MiB for a field, a member, or changes of a sorted set); use smaller ranges or batches, a scan \
+         of its elements, or `anser export`",
         COMMAND_BYTES_MAX >> 20,
         READ_BYTES_MAX >> 20,
         ELEMENT_NAME_BYTES_MAX >> 20
