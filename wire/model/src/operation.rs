@@ -45,8 +45,8 @@ pub use kind::Kind;
 pub use paged::{PAGED_BYTES_MAX, Paged};
 pub use score::Score;
 pub use stream::{
-    ConsumerInfo, ConsumerTimes, GroupInfo, GroupPosition, PendingEntry, STREAM_NAME_BYTES_MAX, StreamEntry,
-    StreamHeader, StreamId, StreamInfo, StreamRecord, StreamRejection, StreamReply,
+    ConsumerInfo, ConsumerTimes, GroupInfo, GroupPosition, PendingEntry, STREAM_NAME_BYTES_MAX, StreamCopy,
+    StreamEntry, StreamHeader, StreamId, StreamInfo, StreamRecord, StreamRejection, StreamReply,
 };
 pub use value::Value;
 pub(crate) use value_codec::{put_value, read_value};

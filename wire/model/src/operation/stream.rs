@@ -5,12 +5,14 @@
 //! reader's position.
 
 mod id;
+mod pieces;
 mod record;
 mod rejection;
 mod reply;
 pub(super) mod tuple;
 
 pub use id::StreamId;
+pub use pieces::StreamCopy;
 pub use record::{
     ConsumerTimes, GroupPosition, PendingEntry, STREAM_NAME_BYTES_MAX, StreamEntry, StreamHeader,
     StreamRecord,

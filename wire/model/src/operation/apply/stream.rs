@@ -39,8 +39,9 @@ pub(super) fn apply(command: &StreamCommand, source: EvaluatedKey<'_>, now_ms: u
         StreamCommand::Delete(ids) => entries::delete(stream, ids),
         StreamCommand::Group { group, command } => groups::apply(command, stream, group, now_ms),
         StreamCommand::Contains(piece) => {
-            unchanged(integer(stream.exists() && copy::extend(stream, piece)?.is_empty()))
+            unchanged(integer(stream.exists() && copy::contains(stream, piece)?))
         }
+        StreamCommand::CountRecords => unchanged(integer(copy::count_records(stream))),
         _ if !stream.exists() => Err(Rejection::NoSuchKey),
         StreamCommand::SetId { last_id, entries_added, max_deleted_id } => {
             entries::set_id(stream, *last_id, *entries_added, *max_deleted_id)

@@ -88,8 +88,11 @@ pub enum StreamCommand {
     /// The index and the length are rebuilt, and the header's numbers only grow. A pending entry creates its
     /// consumer. The records of a group that does not exist are dropped.
     Extend(Collection),
-    /// Reply: `Integer`, 1 if the key exists and `Extend` would change nothing, and otherwise 0.
+    /// Reply: `Integer`, 1 if the key exists and `Extend` would change nothing, and otherwise 0. It ignores
+    /// the times of consumers and deliveries, since Redis reports them only as idle times.
     Contains(Collection),
+    /// Reply: `Integer`, the number of records besides the header. In a copy, that is the next piece's offset.
+    CountRecords,
 }
 
 /// A command on a consumer group. It needs the key, and a missing group is rejected with `NoGroup`, unless
@@ -277,6 +280,7 @@ impl StreamCommand {
             | Self::LastEntryId
             | Self::Info { .. }
             | Self::Groups
+            | Self::CountRecords
             | Self::Contains(_) => Effect::Reads,
             Self::Trim(_) | Self::Delete(_) | Self::SetId { .. } => Effect::Removes,
             Self::Add { .. } | Self::Extend(_) => Effect::Stores,

@@ -19,6 +19,15 @@ use bytes::Bytes;
 /// A greater number is written as a string, since a parser may round it.
 const EXACT_MAX: u64 = (1 << 53) - 1;
 
+impl StreamRecord {
+    /// The record as an item of its stream's JSON.
+    pub fn into_json(self) -> String {
+        let mut out = String::new();
+        put_record(&mut out, self);
+        out
+    }
+}
+
 pub(super) fn put_record(out: &mut String, record: StreamRecord) {
     out.push('{');
     match record {

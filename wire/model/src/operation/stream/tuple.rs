@@ -54,6 +54,10 @@ impl TupleName {
         TupleName::new(PENDING).and(group)
     }
 
+    pub fn index() -> TupleName {
+        TupleName::new(OWNED)
+    }
+
     pub fn owned(group: &[u8]) -> TupleName {
         TupleName::new(OWNED).and(group)
     }

@@ -6,8 +6,10 @@
 use super::draft::StreamDraft;
 use super::stored::StoredStream;
 use crate::operation::apply::source::{Elements, EvaluatedKey};
-use crate::operation::stream::tuple::{StreamTuple, decode_record, encode_header, is_index};
-use crate::operation::{Collection, Edits, Kind, Rejection, StreamHeader, StreamRecord, StreamRejection};
+use crate::operation::stream::tuple::{StreamTuple, TupleName, decode_record, encode_header, is_index};
+use crate::operation::{
+    Collection, Edit, Edits, Kind, PendingEntry, Rejection, StreamHeader, StreamRecord, StreamRejection,
+};
 
 /// The edits that make a stream of these elements in an absent key.
 pub(in crate::operation::apply) fn rebuild(
@@ -37,6 +39,27 @@ pub(super) fn extend(stream: &StoredStream<'_>, piece: &Collection) -> Result<Ed
     draft.header.entries_added = draft.header.entries_added.max(draft.length as u64);
     draft.put_header()?;
     draft.into_edits(0)
+}
+
+pub(super) fn count_records(stream: &StoredStream<'_>) -> usize {
+    stream.elements.len().saturating_sub(stream.under(TupleName::index()).len() + 1)
+}
+
+pub(super) fn contains(stream: &StoredStream<'_>, piece: &Collection) -> Result<bool, Rejection> {
+    Ok(extend(stream, piece)?.iter().all(|edit| changes_only_times(stream, edit)))
+}
+
+fn changes_only_times(stream: &StoredStream<'_>, edit: &Edit) -> bool {
+    let Edit::Put { name, content, .. } = edit else { return false };
+    let stored = stream.get(name.clone()).as_ref().and_then(decode_record);
+    match (stored, decode_record(&(name.clone(), content.clone()))) {
+        (Some(StreamRecord::Consumer { .. }), _) => true,
+        (
+            Some(StreamRecord::Pending { pending: old, .. }),
+            Some(StreamRecord::Pending { pending: new, .. }),
+        ) => new == PendingEntry { delivered_ms: new.delivered_ms, ..old },
+        _ => false,
+    }
 }
 
 fn add_element(draft: &mut StreamDraft<'_>, tuple: &StreamTuple) -> Result<(), Rejection> {
