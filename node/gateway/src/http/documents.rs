@@ -109,16 +109,17 @@ pub(super) struct VersionJson {
     dot: String,
 }
 
-/// A map, set, sorted set or list.
+/// A map, set, sorted set, list or stream.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Collection)]
 pub struct CollectionJson {
     r#type: String,
-    /// Omitted for a collection of over 4 MiB.
+    /// Omitted for a collection of over 4 MiB. A stream has an object for each group, consumer, pending entry
+    /// and entry, and one with its last ID.
     #[schema(value_type = Option<Vec<serde_json::Value>>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     items: Option<Box<RawValue>>,
-    /// The number of items, if they are omitted.
+    /// The number of items, if they are omitted. A stream counts each pending entry twice.
     #[serde(skip_serializing_if = "Option::is_none")]
     length: Option<u64>,
     /// Unix time in milliseconds.

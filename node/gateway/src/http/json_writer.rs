@@ -7,7 +7,7 @@ use super::buffers::{Buffers, Charge};
 use super::json_text::{JsonBody, JsonText, ValueJson};
 use super::problem::Problem;
 use crate::time_slice::TimeSlice;
-use anser_model::operation::{Collection, Kind};
+use anser_model::operation::{Collection, Kind, StreamRecord};
 use anser_proto::client::ShownVersion;
 use bytes::Bytes;
 
@@ -61,6 +61,11 @@ impl JsonWriter {
                 self.text.push_encoded(format!(",{quote}{score}{quote}]"));
                 self.end_item(0).await?;
             }
+        } else if collection.kind() == Kind::Stream {
+            for (index, record) in collection.stream_records().enumerate() {
+                self.text.push_encoded(if index == 0 { "" } else { "," });
+                self.write_record(record).await?;
+            }
         } else {
             for (index, (name, content)) in collection.iter().enumerate() {
                 self.text.push_encoded(if index == 0 { "" } else { "," });
@@ -77,9 +82,26 @@ impl JsonWriter {
         Ok(self.text.finish(self.charge))
     }
 
+    async fn write_record(&mut self, record: StreamRecord) -> Result<(), Problem> {
+        match record {
+            // Only an entry can be large.
+            StreamRecord::Entry(entry) => {
+                self.text.push_encoded(format!(r#"{{"id":"{}","fields":["#, entry.id));
+                for (index, (field, value)) in entry.fields.iter().enumerate() {
+                    self.text.push_encoded(if index == 0 { "" } else { "," });
+                    self.write_element(Kind::Stream, field, value);
+                    self.end_item(0).await?;
+                }
+                self.text.push_encoded("]}");
+            }
+            other => self.text.push_encoded(other.into_json()),
+        }
+        self.end_item(0).await
+    }
+
     fn write_element(&mut self, kind: Kind, name: &Bytes, content: &Bytes) {
         match kind {
-            Kind::Map => {
+            Kind::Map | Kind::Stream => {
                 self.text.push_encoded("[");
                 self.write_bytes(name);
                 self.text.push_encoded(",");

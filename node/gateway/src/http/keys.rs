@@ -38,7 +38,7 @@ enum Guard {
 
 /// Read a key
 ///
-/// A map, set, sorted set or list is returned as JSON text.
+/// A map, set, sorted set, list or stream is returned as JSON text.
 #[utoipa::path(
     get,
     path = "/v1/kv/{keyspace}/{key}",

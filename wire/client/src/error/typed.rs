@@ -38,6 +38,7 @@ impl Error {
             R::Overflow | R::DecimalOverflow | R::RevisionTooLarge | R::ScoreNotANumber => {
                 (ErrorKind::InvalidInput, false)
             }
+            R::Stream(_) => (ErrorKind::InvalidInput, why.is_limit()),
             R::NoSuchKey | R::IndexOutOfRange => (ErrorKind::InvalidInput, false),
         };
         let message = format!("{}: {why}; nothing was changed", path(keyspace, key));
@@ -49,7 +50,7 @@ impl Error {
         let name = match found {
             Kind::String => "string or counter",
             Kind::SortedSet => "sorted set",
-            Kind::Map | Kind::Set | Kind::List => found.name(),
+            Kind::Map | Kind::Set | Kind::List | Kind::Stream => found.name(),
         };
         let message = format!(
             "wrong type: {} holds a {name}; nothing was changed; use the operations of that type, or delete \

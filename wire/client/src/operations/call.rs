@@ -17,7 +17,7 @@ use anser_proto::overload::ConcurrencyLimit;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, AttemptLimits, RetryDriver};
 use anser_proto::update::needs_probe;
-use anser_proto::{Body, Role};
+use anser_proto::{Body, Capability, Role};
 use anser_quic::CallError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,6 +28,7 @@ const OVERDUE_LATENCIES: u32 = 4;
 const OVERDUE_MIN: Duration = Duration::from_millis(10);
 /// A request with more time than this keeps trying saturated nodes, since they may recover.
 const WAIT_OUT_MAX: Duration = Duration::from_secs(2);
+const STREAMS_NEED_UPGRADE: &str = "streams need release 0.6.0 on every member; finish the upgrade first";
 
 /// One attempt.
 #[derive(Clone, Copy)]
@@ -214,6 +215,16 @@ impl<'a> NodeAttempt<'a> {
         timeout: Duration,
     ) -> Attempt {
         let NodeAttempt { shared, peer, .. } = *self;
+        // An older node could not decode the request, which would leave its outcome unknown.
+        if let ClientRequest::Execute(execute) = &request
+            && execute.request.commands.iter().any(Command::uses_stream)
+        {
+            match peer.version_within(&shared.endpoint, self.slice).await {
+                Some(version) if version.supports(Capability::Streams) => {}
+                Some(_) => return Attempt::Denied(Failure::BadContext(STREAMS_NEED_UPGRADE.to_owned())),
+                None => return Attempt::NotSent,
+            }
+        }
         let sent = Instant::now();
         let left = self.left();
         let body = Body::Client(request);

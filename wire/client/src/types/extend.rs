@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::handle::KeyspaceHandle;
 use anser_model::operation::{
     Collection, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, Score,
-    SetCommand, SortedSetCommand,
+    SetCommand, SortedSetCommand, StreamCommand,
 };
 
 impl KeyspaceHandle {
@@ -34,7 +34,7 @@ impl KeyspaceHandle {
             && length.unsigned_abs() == offset
         {
             match place.run([Command::Key(KeyCommand::Require(revision)), addition(elements)]).await? {
-                [_, Reply::Integer(_)] => return Ok(()),
+                [_, Reply::Integer(_) | Reply::Done] => return Ok(()),
                 [_, Reply::Skipped] => {}
                 [_, other] => return Err(place.error_of(other, true)),
             }
@@ -58,9 +58,11 @@ impl KeyspaceHandle {
         piece: &StoredCollection,
         offset: u64,
     ) -> Result<Option<u64>> {
+        // A stream always has a header, but only the last piece counts it.
+        let header = u64::from(piece.elements().has_stream_header());
         let (read, expected) = lookup(piece.elements(), offset);
         match Place::new(&self.target, key).run([read, length(piece.elements().kind())]).await? {
-            [found, Reply::Integer(length)] if found == expected => Ok(Some(length.unsigned_abs())),
+            [found, Reply::Integer(length)] if found == expected => Ok(Some(length.unsigned_abs() + header)),
             _ => Ok(None),
         }
     }
@@ -71,6 +73,7 @@ fn length(kind: Kind) -> Command {
         Kind::List => Command::List(ListCommand::Length),
         Kind::Set => Command::Set(SetCommand::Length),
         Kind::SortedSet => Command::SortedSet(SortedSetCommand::Length),
+        Kind::Stream => StreamCommand::CountRecords.into(),
         Kind::Map | Kind::String => Command::Map(MapCommand::Length),
     }
 }
@@ -88,6 +91,7 @@ fn addition(elements: &Collection) -> Command {
             comparison: Comparison::Any,
             counts_changed: false,
         }),
+        Kind::Stream => StreamCommand::Extend(elements.clone()).into(),
         Kind::Map | Kind::String => Command::Map(MapCommand::Set(elements.iter().cloned().collect())),
     }
 }
@@ -107,6 +111,7 @@ fn lookup(elements: &Collection, offset: u64) -> (Command, Reply) {
             let scores = contents.map(|score| Score::from_bytes(&score)).collect();
             (Command::SortedSet(SortedSetCommand::Scores(names())), Reply::OptionalScores(scores))
         }
+        Kind::Stream => (StreamCommand::Contains(elements.clone()).into(), Reply::Integer(1)),
         Kind::Map | Kind::String => {
             (Command::Map(MapCommand::Get(names())), Reply::OptionalItems(contents.map(Some).collect()))
         }

@@ -11,7 +11,7 @@ use crate::request::operation::Unfit;
 use anser_model::Key;
 use anser_model::operation::{
     Bookmark, Command, Entry, KeyCommand, Kind, MERGED_BYTES_MAX, PieceCommand, Rejection, Reply, Revision,
-    Value,
+    StreamCopy, Value,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -21,6 +21,9 @@ use std::collections::VecDeque;
 /// A collection of up to 4 MiB is one piece. A larger one is **not a snapshot**: an element that exists
 /// throughout the read is returned exactly once, and the items of a list are in order. Other elements may or
 /// may not be returned. [`Pieces::has_changed`] tells whether that may have happened.
+///
+/// A stream's groups are read first and its last ID last. A copy therefore repeats deliveries at worst, and
+/// reuses no ID.
 #[derive(Debug)]
 #[must_use = "nothing is read until `next` is called"]
 pub struct Pieces {
@@ -29,6 +32,7 @@ pub struct Pieces {
     /// The revision of the first piece of a large collection.
     revision: Option<Revision>,
     has_changed: bool,
+    copy: StreamCopy,
 }
 
 #[derive(Debug)]
@@ -60,15 +64,21 @@ impl KeyspaceHandle {
     }
 
     /// Continues a read whose earlier pieces came from a snapshot, and so may be of another state.
-    pub(crate) fn remaining_pieces(&self, key: &Key, bookmark: Bookmark) -> Pieces {
+    pub(crate) fn remaining_pieces(&self, key: &Key, bookmark: Bookmark, copy: StreamCopy) -> Pieces {
         let pieces = self.collection_pieces(key);
-        Pieces { progress: Progress::Paged(Some(bookmark)), has_changed: true, ..pieces }
+        Pieces { progress: Progress::Paged(Some(bookmark)), has_changed: true, copy, ..pieces }
     }
 }
 
 impl Pieces {
     fn new(place: Place) -> Pieces {
-        Pieces { place, progress: Progress::Unread, revision: None, has_changed: false }
+        Pieces {
+            place,
+            progress: Progress::Unread,
+            revision: None,
+            has_changed: false,
+            copy: StreamCopy::default(),
+        }
     }
 
     /// Whether the collection was changed or deleted between the pieces read so far. Together they may then
@@ -83,12 +93,30 @@ impl Pieces {
         self.read().await.transpose()
     }
 
+    /// Skips the remaining elements, except for the header of a stream.
+    #[doc(hidden)]
+    pub fn skip_to_header(&mut self) {
+        if let Progress::Paged(Some(bookmark)) = &mut self.progress {
+            bookmark.after = bookmark.through.clone();
+        }
+    }
+
     async fn read(&mut self) -> Result<Option<StoredCollection>> {
         if matches!(self.progress, Progress::Unread)
             && let Some(whole) = self.read_whole().await?
         {
             return Ok(Some(whole));
         }
+        // Some pieces of a stream hold only its index. Each one advances the bookmark.
+        while matches!(self.progress, Progress::Paged(_)) {
+            if let Some(piece) = self.read_piece().await?.filter(|piece| !piece.is_empty()) {
+                return Ok(Some(piece));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_piece(&mut self) -> Result<Option<StoredCollection>> {
         let Progress::Paged(bookmark) = &self.progress else { return Ok(None) };
         let piece = match self.place.run([Command::Piece(PieceCommand::Read(bookmark.clone()))]).await? {
             [Reply::Piece(piece)] => Some(piece),
@@ -104,8 +132,8 @@ impl Pieces {
         }
         let next = piece.as_ref().and_then(|piece| piece.next.clone());
         self.progress = next.map_or(Progress::Ended, |next| Progress::Paged(Some(next)));
-        let piece = piece.filter(|piece| !piece.elements.is_empty());
-        Ok(piece.map(|piece| StoredCollection::new(piece.elements, piece.summary.expires_at_ms)))
+        Ok(piece
+            .map(|piece| StoredCollection::new(self.copy.admit(piece.elements), piece.summary.expires_at_ms)))
     }
 
     async fn read_whole(&mut self) -> Result<Option<StoredCollection>> {

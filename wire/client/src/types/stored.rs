@@ -11,7 +11,10 @@ use anser_model::operation::{
     Collection, Command, Entry, Expiry, KeyCommand, Kind, Rejection, Reply, Summary, Value,
 };
 
-/// The parts of a map, set, sorted set or list that a copy keeps.
+/// The parts of a map, set, sorted set, list or stream that a copy keeps.
+///
+/// The elements of a stream are its groups, consumers, pending entries and entries, and a header with its
+/// last ID. Only a linearizable keyspace takes a stream, and only the Redis gateway has its commands.
 ///
 /// ```no_run
 /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
@@ -35,7 +38,7 @@ impl StoredCollection {
             // Equal lists must compare equal, whatever the positions of their items were.
             elements = Collection::list(elements.contents().cloned());
         }
-        StoredCollection { elements, expires_at_ms }
+        StoredCollection { elements: elements.without_derived(), expires_at_ms }
     }
 
     /// The nodes' representation, which may change in any release.
@@ -44,7 +47,7 @@ impl StoredCollection {
         &self.elements
     }
 
-    /// The type: `map`, `set`, `sorted_set` or `list`.
+    /// The type: `map`, `set`, `sorted_set`, `list` or `stream`.
     pub fn type_name(&self) -> &'static str {
         self.elements.kind().name()
     }
@@ -66,7 +69,7 @@ impl StoredCollection {
 
     /// The inverse of [`to_json`](Self::to_json), without an expiry time. `None` for other text.
     pub fn from_json(text: &str) -> Option<StoredCollection> {
-        Collection::from_json(text).map(|elements| StoredCollection { elements, expires_at_ms: None })
+        Collection::from_json(text).map(|elements| StoredCollection::new(elements, None))
     }
 }
 
@@ -74,9 +77,9 @@ impl StoredCollection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LargeCollection {
-    /// The type: `map`, `set`, `sorted_set` or `list`.
+    /// The type: `map`, `set`, `sorted_set`, `list` or `stream`.
     pub type_name: &'static str,
-    /// The number of elements.
+    /// The number of elements. That of a stream also counts its header and the state of its groups.
     pub length: u64,
     /// The expiry time, as Unix time in milliseconds; `None` if the key does not expire.
     pub expires_at_ms: Option<u64>,

@@ -5,7 +5,7 @@ use crate::http::buffers::Buffers;
 use crate::http::documents::ChangeJson;
 use crate::http::json_writer::{JsonWriter, value_bytes};
 use crate::http::problem::Problem;
-use anser_model::operation::{Collection, Score};
+use anser_model::operation::{Collection, Score, StreamEntry, StreamHeader, StreamId, StreamRecord};
 use anser_model::{Dot, DotAuthor, InstanceId, Key, KeyspaceName, NodeId};
 use anser_proto::client::ShownVersion;
 use axum::body::to_bytes;
@@ -119,7 +119,10 @@ async fn items_equal_the_rendering_of_their_collection() {
     let bytes = bytes.map(Bytes::from);
     let scores = [1.5, f64::INFINITY, -1e300, 0.0].map(|score| Score::new(score).unwrap());
     let buffers = Buffers::new(MIB);
+    let fields = bytes.iter().cloned().zip(bytes.clone()).collect();
+    let entry = StreamRecord::Entry(StreamEntry { id: StreamId::MAX, fields });
     for collection in [
+        Collection::stream([entry, StreamRecord::Header(StreamHeader::default())]),
         Collection::list(bytes.clone()),
         Collection::set(bytes.clone()),
         Collection::map(bytes.clone().into_iter().zip(bytes.clone().into_iter().rev())),
