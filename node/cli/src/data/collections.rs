@@ -1,4 +1,4 @@
-//! Maps, sets, sorted sets and lists in bulk commands: the write that copies one.
+//! Maps, sets, sorted sets, lists and streams in bulk commands: the write that copies one.
 //!
 //! Types that were created concurrently are all saved. No series of writes can reproduce such a key, so a
 //! copy gets only the type that commands see, and the loss is reported.
@@ -9,6 +9,11 @@ use super::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
 use anser_client::types::StoredCollection;
 use anser_client::{Error, Key, KeyspaceHandle, Revision};
+use anser_model::operation::Kind;
+
+pub(super) fn is_stream(collection: &StoredCollection) -> bool {
+    collection.elements().kind() == Kind::Stream
+}
 
 /// Replaces a key's whole value with a collection. In a linearizable keyspace its revision exceeds `saved`.
 /// A piece other than the first is added to the value.
@@ -42,10 +47,10 @@ pub(super) fn hidden_left_out(values: usize) -> Failure {
     Failure::new(FailureKind::Conflict, line)
 }
 
-/// The failure for a collection in pieces, which an available keyspace cannot hold.
+/// The failure for a stream or a collection in pieces, which an available keyspace cannot hold.
 pub(super) fn needs_linearizable() -> Failure {
     Failure::usage(
-        "a collection of over 4 MiB needs a linearizable keyspace; create one with `anser keyspace create NAME \
-         --mode linearizable`",
+        "a stream or a collection of over 4 MiB needs a linearizable keyspace; create one with `anser \
+         keyspace create NAME --mode linearizable`",
     )
 }

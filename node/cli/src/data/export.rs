@@ -36,8 +36,8 @@ The second form is used for siblings, for expiry, and for every key of a keyspac
 does not let blind writes supersede. Keys of a linearizable keyspace have that form too, and their
 revision as a string. Binary data is given as key_base64 and value_base64.
 
-The third form is a map, set, sorted set or list. A counter is its decimal text. A collection of over
-4 MiB takes several consecutive lines, each with the offset of its items.
+The third form is a map, set, sorted set, list or stream. A counter is its decimal text. A collection
+of over 4 MiB takes several consecutive lines, each with the offset of its items.
 
 An export reads the cluster like `anser backup --no-snapshot`, but has no checksums: check the exit
 status.")]

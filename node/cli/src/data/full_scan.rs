@@ -10,6 +10,7 @@ mod snapshots;
 mod source;
 
 use super::backup_file::{BackupPart, SavedKeyspace, TornCollections};
+use super::collections::is_stream;
 use super::saved::{Piece, SavedKey};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
@@ -223,9 +224,9 @@ async fn read_pieces(
         next = match source.next_piece(&key).await? {
             Err(error) if error.kind() == ErrorKind::DataLost => {
                 args.check_lost_pages(keyspace, &key)?;
-                // Earlier pieces cannot be taken back, so this one becomes the last.
+                // Earlier pieces cannot be taken back, so the collection ends here.
                 end = PiecesEnd::LostPage;
-                None
+                if is_stream(&collection) { source.stream_header(&key).await? } else { None }
             }
             piece => piece?,
         };

@@ -125,7 +125,7 @@ Prints the value unchanged, adding a newline only on a terminal. Exits with stat
 not exist, and with 5 if it has siblings (conflicting versions). To resolve siblings, write the key
 with the context from `get --json`. In a linearizable keyspace, --json includes the key's revision.
 
-A map, set, sorted set or list is printed as JSON.")]
+A map, set, sorted set, list or stream is printed as JSON.")]
 pub struct GetArgs {
     /// Key to read, as KEY or KEYSPACE/KEY
     key: OsString,

@@ -57,11 +57,11 @@ Examples:
   anser load redis://127.0.0.1:6379/0 --keyspace sessions --mirror
 
 Redis and Valkey:
-  redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the strings, hashes, lists, sets and sorted
-  sets of a running server, with their expiry times. rediss:// uses TLS. REDISCLI_AUTH supplies the
-  password if the URL has none. The server is only read. Each key replaces its whole value, and each
-  key that cannot be copied is listed with the reason. Collections of over 1 MiB need a linearizable
-  keyspace. The copy is no snapshot, so stop the writers first.
+  redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the strings, hashes, lists, sets, sorted sets
+  and streams of a running server, with their expiry times. rediss:// uses TLS. REDISCLI_AUTH supplies
+  the password if the URL has none. The server is only read. Each key replaces its whole value, and each
+  key that cannot be copied is listed with the reason. Streams, and collections of over 1 MiB, need a
+  linearizable keyspace. The copy is no snapshot, so stop the writers first.
   --mirror keeps the keys that were written to the keyspace after the command began. It deletes nothing
   if a key failed, the source is empty, slots moved, or the login cannot see all keys.
 

@@ -47,7 +47,8 @@ Of a chain of incremental backups, name only the newest file. Its bases are read
 Missing keyspaces are created, which needs an operator's certificate. Their replication is adapted to
 this cluster's data centres and size. Modes, types, siblings and expiry times are kept. In a linearizable
 keyspace, each key gets a revision above the saved one; a backup with siblings is refused there.
-Maps, sets, sorted sets and lists need a keyspace where blind writes supersede.
+Maps, sets, sorted sets and lists need a keyspace where blind writes supersede. Streams need a
+linearizable keyspace.
 
 Saved grants and revocations are restored before the keys, with an operator's certificate. No name
 gains access, and the operator's own name is left alone. With --keyspace, that needs --access.
@@ -179,8 +180,8 @@ impl RestoreArgs {
         let keys = self.verify(&mut sources).await?;
         self.leave_out_dropped(&mut definitions, &sources);
         let siblings = self.saved_siblings(&sources);
-        targets::require_linearizable(client, &definitions, &self.receiving(&sources, |keys| keys.in_pieces))
-            .await?;
+        let demanding = self.receiving(&sources, |keys| keys.needing_linearizable);
+        targets::require_linearizable(client, &definitions, &demanding).await?;
         let typed = self.receiving(&sources, |keys| keys.with_collections);
         targets::require_supersede(client, &definitions, &typed).await?;
         let mut targets =

@@ -31,7 +31,7 @@ Examples:
 
 Prints one key per line, in hash order. A prefix is a filter, so the nodes still read the whole keyspace.
 Control characters are escaped on a terminal. In scripts, use --json if keys or values may contain
-line breaks or tabs. --values prints a map, set, sorted set or list as JSON; with --json it is in
+line breaks or tabs. --values prints a collection or a stream as JSON; with --json it is in
 `collections` instead of `versions`.
 
 In a linearizable keyspace, each key is read as by `anser get`, whatever the consistency level, and

@@ -1,6 +1,7 @@
 //! The description of a backup that `backup` and `backup --verify` print, and the check that produces it.
 
 use crate::data::backup_file::{BackupHeader, BackupPart, BackupSummary, BadBackup, Chain, SavedKeyspace};
+use crate::data::collections::is_stream;
 use crate::data::full_scan::Omissions;
 use crate::data::saved::SavedKey;
 use crate::failure::Failure;
@@ -34,7 +35,7 @@ pub struct KeyCounts {
     pub all: u64,
     pub with_siblings: u64,
     pub with_collections: u64,
-    pub in_pieces: u64,
+    pub needing_linearizable: u64,
 }
 
 impl KeyCounts {
@@ -42,7 +43,8 @@ impl KeyCounts {
         if saved.is_continuation() {
             return;
         }
-        self.in_pieces += u64::from(saved.piece.is_some());
+        self.needing_linearizable +=
+            u64::from(saved.piece.is_some() || saved.collections.iter().any(is_stream));
         self.all += 1;
         self.with_siblings += u64::from(saved.versions.len() > 1 && saved.collections.is_empty());
         self.with_collections += u64::from(!saved.collections.is_empty());

@@ -51,10 +51,13 @@ impl BackupEncoder {
         for collection in collections {
             let kind = collection.elements().kind();
             let expires_at_ms = collection.expires_at_ms;
-            self.append(&match (key.take(), piece) {
-                (Some(key), Some(piece)) => Record::Piece { key, kind, expires_at_ms, revision, piece },
-                (Some(key), None) => Record::Collection { key, kind, expires_at_ms, revision },
-                (None, _) => Record::HiddenCollection { kind, expires_at_ms },
+            self.append(&match (key.take(), piece, revision) {
+                (Some(key), _, Some(revision)) if kind == Kind::Stream => {
+                    Record::Stream { key, expires_at_ms, revision, piece }
+                }
+                (Some(key), Some(piece), _) => Record::Piece { key, kind, expires_at_ms, revision, piece },
+                (Some(key), None, _) => Record::Collection { key, kind, expires_at_ms, revision },
+                (None, ..) => Record::HiddenCollection { kind, expires_at_ms },
             });
             for (name, content) in collection.elements().iter().cloned() {
                 let name = if kind == Kind::List { Bytes::new() } else { name };

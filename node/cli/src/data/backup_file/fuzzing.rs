@@ -4,14 +4,16 @@ use super::blocks::BlockEncoder;
 use super::reader::BackupEntry;
 use super::records::Record;
 use super::{BackupEncoder, BackupHeader, BackupSummary, BadBackup, BaseId, CHAIN_FILES_MAX, Chain};
+use crate::data::collections::is_stream;
+use anser_client::types::StoredCollection;
 use std::path::{Path, PathBuf};
 
 /// The content of a backup file.
 pub(super) type DecodedBackup = (BackupHeader, Vec<BackupEntry>, BackupSummary);
 
 /// Reads `input` as a file, and again as the records of a block with correct checksums, which a fuzzer could
-/// not guess. Its two halves are also read as the records of a base and of an incremental backup. Returns
-/// whether any of these is a valid backup.
+/// not guess. Its two halves are also read as the records of a base and of an incremental backup, and
+/// its text as an exported collection. Returns whether any of these is valid.
 ///
 /// # Panics
 /// If the content of a valid backup does not survive encoding and reading it again.
@@ -22,7 +24,19 @@ pub fn read_backup(input: &[u8]) -> bool {
     for content in &valid {
         assert_eq!(decode(&encode(content)).ok().as_ref(), Some(content));
     }
-    !valid.is_empty()
+    let entries = valid.iter().flat_map(|(_, entries, _)| entries);
+    entries.flat_map(|entry| &entry.saved.collections).for_each(check_export);
+    let imported = std::str::from_utf8(input).ok().and_then(StoredCollection::from_json);
+    imported.iter().for_each(check_export);
+    !valid.is_empty() || imported.is_some()
+}
+
+/// Asserts that a stream survives an export and an import.
+fn check_export(collection: &StoredCollection) {
+    if is_stream(collection) {
+        let imported = StoredCollection::from_json(&collection.to_json());
+        assert_eq!(imported.as_ref().map(StoredCollection::elements), Some(collection.elements()));
+    }
 }
 
 fn decode_halves(input: &[u8]) -> Result<DecodedBackup, BadBackup> {

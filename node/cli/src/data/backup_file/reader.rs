@@ -62,6 +62,7 @@ impl OpenCollection {
             Kind::SortedSet => Collection::sorted_set(
                 elements.filter_map(|(member, score)| Some((member, Score::from_bytes(&score)?))),
             ),
+            Kind::Stream => Collection::of_stream_elements(elements)?.without_derived(),
             Kind::String => return None,
         };
         (count > 0 && collection.len() == count).then(|| StoredCollection::new(collection, expires_at_ms))
@@ -157,18 +158,10 @@ impl<R: Read> BackupReader<R> {
                 Record::Register { key, value, expires_at_ms, revision } => {
                     self.open_key(key, Some(StoredValue::new(value, expires_at_ms)), Some(revision))?
                 }
-                Record::Collection { key, kind, expires_at_ms, revision } => {
-                    self.open_collection = Some(OpenCollection { kind, expires_at_ms, elements: Vec::new() });
-                    self.open_key(key, None, revision)?
-                }
-                Record::Piece { key, kind, expires_at_ms, revision, piece } => {
-                    self.open_collection = Some(OpenCollection { kind, expires_at_ms, elements: Vec::new() });
-                    self.open_piece(key, revision, piece)?
-                }
-                Record::HiddenCollection { kind, expires_at_ms } => {
-                    self.open_hidden(OpenCollection { kind, expires_at_ms, elements: Vec::new() })?;
-                    None
-                }
+                Record::Collection { .. }
+                | Record::Piece { .. }
+                | Record::HiddenCollection { .. }
+                | Record::Stream { .. } => self.start_collection(record)?,
                 Record::Element { name, content } => {
                     self.add_element(name, content)?;
                     None
@@ -264,6 +257,32 @@ impl<R: Read> BackupReader<R> {
         Ok(self.open.replace(BackupEntry { keyspace, saved }))
     }
 
+    /// Starts a collection, and returns the previous key or piece if that is complete.
+    fn start_collection(&mut self, record: Record) -> Result<Option<BackupEntry>, BadBackup> {
+        let empty = |kind, expires_at_ms| OpenCollection { kind, expires_at_ms, elements: Vec::new() };
+        match record {
+            Record::Collection { key, kind, expires_at_ms, revision } if kind != Kind::Stream => {
+                self.open_collection = Some(empty(kind, expires_at_ms));
+                self.open_key(key, None, revision)
+            }
+            Record::Piece { key, kind, expires_at_ms, revision, piece } if kind != Kind::Stream => {
+                self.open_collection = Some(empty(kind, expires_at_ms));
+                self.open_piece(key, revision, piece)
+            }
+            Record::HiddenCollection { kind, expires_at_ms } if kind != Kind::Stream => {
+                self.open_hidden(empty(kind, expires_at_ms)).map(|()| None)
+            }
+            Record::Stream { key, expires_at_ms, revision, piece } => {
+                self.open_collection = Some(empty(Kind::Stream, expires_at_ms));
+                match piece {
+                    Some(piece) => self.open_piece(key, Some(revision), piece),
+                    None => self.open_key(key, None, Some(revision)),
+                }
+            }
+            _ => Err(self.corrupt("a stream is out of place")),
+        }
+    }
+
     /// Starts a piece, and returns the previous key or piece.
     fn open_piece(
         &mut self,
@@ -289,6 +308,9 @@ impl<R: Read> BackupReader<R> {
         });
         let found = match record {
             Record::Piece { key, kind, piece, .. } if piece.offset > 0 => Some((key, *kind, piece.offset)),
+            Record::Stream { key, piece: Some(piece), .. } if piece.offset > 0 => {
+                Some((key, Kind::Stream, piece.offset))
+            }
             Record::Keyspace(_) | Record::Dropped(_) => {
                 self.interrupted.extend(expected.and(self.keyspace));
                 return Ok(());

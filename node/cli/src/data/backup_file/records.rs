@@ -68,6 +68,9 @@ pub(super) enum Record {
     Torn(TornCollections),
     /// The collections with lost pages, if there are any.
     Lost(TornCollections),
+    /// A stream, or a piece of one. Each of its records follows as an element, encoded as the nodes store it.
+    /// The index is left out and the length is 0, since a restore rebuilds both.
+    Stream { key: Key, expires_at_ms: Option<u64>, revision: u64, piece: Option<Piece> },
 }
 
 /// The origin and scope of a backup.

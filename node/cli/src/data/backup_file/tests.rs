@@ -1,6 +1,7 @@
 //! Tests of the backup format: golden bytes, round trips, and every way to truncate or corrupt a file.
 
 mod incremental;
+mod streams;
 
 use super::blocks::{BLOCK_BYTES, BlockEncoder, BlockReader};
 use super::fuzzing::{DecodedBackup, decode, encode, read_backup};

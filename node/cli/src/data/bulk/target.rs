@@ -101,7 +101,7 @@ impl BulkKeyspace {
             Content::Versions(versions, revision) => self.store_versions(key, versions, *revision).await,
             Content::Collection { collection, hidden, revision, piece } => {
                 let model = self.model().await?;
-                if piece.is_some() && model != KeyModel::Register {
+                if (piece.is_some() || collections::is_stream(collection)) && model != KeyModel::Register {
                     return Err(collections::needs_linearizable().into());
                 }
                 let write =

@@ -2,6 +2,7 @@
 
 use super::row::Content;
 use crate::data::backup::contents::now_ms;
+use crate::data::collections::is_stream;
 use crate::data::saved::Piece;
 use crate::failure::{Failure, FailureKind};
 use anser_client::types::StoredCollection;
@@ -65,6 +66,10 @@ async fn check_exactly(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -> R
     }
     match keyspace.collection(key).await {
         Ok(Some(found)) if found == *expected => Ok(()),
+        // The nodes' comparison ignores idle times, which Redis reports only inexactly.
+        Ok(Some(found)) if is_stream(&found) && is_stream(expected) => {
+            check_piece(keyspace, key, expected, Piece { offset: 0, is_last: true }).await
+        }
         Ok(Some(_)) => differs("the key has a different collection or expiry time".to_owned()),
         Ok(None) if expected.expires_at_ms.is_some_and(|at| at <= now_ms()) => Ok(()),
         Ok(None) => Err(Failure::new(FailureKind::Missing, "the key does not exist")),

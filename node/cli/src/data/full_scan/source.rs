@@ -83,6 +83,20 @@ impl<'a> KeySource<'a> {
         }
     }
 
+    /// After a lost page, the header of the latest key, so that a copy of the stream reuses no ID. `None` if
+    /// that is lost too.
+    pub async fn stream_header(&mut self, key: &Key) -> Result<Option<StoredCollection>, Failure> {
+        match &mut self.pieces {
+            KeyPieces::Snapshot(pieces) => pieces.skip_to_header(),
+            KeyPieces::Current(pieces) => pieces.skip_to_header(),
+            KeyPieces::Unread => return Ok(None),
+        }
+        match self.next_piece(key).await? {
+            Err(error) if error.kind() == ErrorKind::DataLost => Ok(None),
+            header => Ok(header?),
+        }
+    }
+
     /// Whether the pieces of the latest key may be of several states.
     pub fn is_torn(&self) -> bool {
         matches!(&self.pieces, KeyPieces::Current(pieces) if pieces.has_changed())

@@ -18,6 +18,7 @@ mod paged;
 mod pieces;
 mod reader;
 mod spool;
+mod stream;
 mod survey;
 mod tls;
 mod unusable;

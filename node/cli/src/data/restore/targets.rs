@@ -86,17 +86,17 @@ pub(super) async fn require_supersede(
     Ok(())
 }
 
-/// Fails if one of the keyspaces that will receive `large` collections is available, or would be created so.
+/// Fails if one of the keyspaces `receiving` streams or large collections is available, or would be so.
 pub(super) async fn require_linearizable(
     client: &Client,
     definitions: &[SavedKeyspace],
-    large: &BTreeSet<&KeyspaceName>,
+    receiving: &BTreeSet<&KeyspaceName>,
 ) -> Result<(), Failure> {
-    if large.is_empty() {
+    if receiving.is_empty() {
         return Ok(());
     }
     let existing = preflight::definitions(client).await?;
-    for saved in definitions.iter().filter(|saved| large.contains(&saved.name)) {
+    for saved in definitions.iter().filter(|saved| receiving.contains(&saved.name)) {
         if !existing.iter().find(|known| known.name == saved.name).unwrap_or(saved).is_linearizable {
             let failure = collections::needs_linearizable().and("nothing changed");
             return Err(failure.at(format_args!("keyspace {}", saved.name)));

@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use anser_client::Revision;
 use anser_client::scan::ScanEntry;
 use anser_client::types::StoredCollection;
-use anser_model::operation::{DecodedImage, Image, Value};
+use anser_model::operation::{self, Bookmark, DecodedImage, Image, Kind, Value};
 use anser_model::pages::{PageKeys, is_page_key};
 use anser_model::{Key, KeyState, KeyspaceId, PartitionId};
 use anser_node::offline::typed_content;
@@ -200,13 +200,7 @@ impl<'a> SalvageWriter<'a> {
         let mut offset = 0;
         while let Some(piece) = next.take() {
             // Only the next piece tells whether this one is the last.
-            if let Some(bookmark) = &piece.next {
-                match self.read(section, key, &mut reader, |reader| reader.piece(Some(bookmark)))? {
-                    Some(following) if following.elements.is_empty() => {}
-                    Some(following) => next = Some(following),
-                    None => self.doubt(Doubt::Truncated, section, key),
-                }
-            }
+            next = self.following_piece(section, key, &mut reader, piece.next)?;
             let collection = StoredCollection::new(piece.elements, piece.summary.expires_at_ms);
             let place = Piece { offset, is_last: next.is_none() };
             offset += collection.len();
@@ -220,6 +214,34 @@ impl<'a> SalvageWriter<'a> {
             self.save(section, saved)?;
         }
         Ok(())
+    }
+
+    /// The next piece that has elements. After a missing page, only the header of a stream follows, so that a
+    /// restore reuses no ID.
+    fn following_piece(
+        &mut self,
+        section: Section,
+        key: &Key,
+        reader: &mut ContentReader,
+        mut unread: Option<Bookmark>,
+    ) -> Result<Option<operation::Piece>, Failure> {
+        while let Some(mut bookmark) = unread {
+            let Some(mut piece) = self.read(section, key, reader, |reader| reader.piece(Some(&bookmark)))?
+            else {
+                self.doubt(Doubt::Truncated, section, key);
+                if bookmark.kind != Kind::Stream {
+                    return Ok(None);
+                }
+                bookmark.after = bookmark.through.clone();
+                return self.read(section, key, reader, |reader| reader.piece(Some(&bookmark)));
+            };
+            piece.elements = piece.elements.without_derived();
+            if !piece.elements.is_empty() {
+                return Ok(Some(piece));
+            }
+            unread = piece.next;
+        }
+        Ok(None)
     }
 
     /// Repeats a read until it has all its pages. Returns `None` if one is missing or invalid.

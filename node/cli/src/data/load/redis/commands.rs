@@ -39,6 +39,7 @@ pub(super) fn kind(name: &str) -> Result<Option<Kind>, ReadError> {
         "set" => Kind::Set,
         "zset" => Kind::SortedSet,
         "list" => Kind::List,
+        "stream" => Kind::Stream,
         "none" => return Ok(None),
         other => {
             return Err(ReadError::Refused(format!("Anser does not have the type {}", printable(other))));
@@ -53,6 +54,7 @@ pub(super) fn length(key: &Key, kind: Kind) -> Cmd {
         Kind::Set => "SCARD",
         Kind::SortedSet => "ZCARD",
         Kind::List => "LLEN",
+        Kind::Stream => "XLEN",
     };
     on_key(name, key)
 }
@@ -64,6 +66,7 @@ pub(super) fn whole_value(key: &Key, kind: Kind) -> Cmd {
         Kind::Set => on_key("SMEMBERS", key),
         Kind::SortedSet => on_key("ZRANGE", key).arg(0).arg(-1).arg("WITHSCORES").take(),
         Kind::List => on_key("LRANGE", key).arg(0).arg(-1).take(),
+        Kind::Stream => unreachable!("a stream has its own reader"),
     }
 }
 
@@ -73,6 +76,7 @@ pub(super) fn page(key: &Key, kind: Kind, cursor: u64, count: u64) -> Cmd {
         Kind::Map => "HSCAN",
         Kind::Set => "SSCAN",
         Kind::SortedSet => "ZSCAN",
+        Kind::Stream => unreachable!("a stream has its own reader"),
         Kind::List | Kind::String => return on_key("LRANGE", key).arg(cursor).arg(cursor + count).take(),
     };
     on_key(name, key).arg(cursor).arg("COUNT").arg(count).take()
@@ -89,6 +93,7 @@ pub(super) fn elements(kind: Kind, reply: Strings) -> Result<Vec<SpooledElement>
         Kind::Map | Kind::SortedSet => strings.next().zip(strings.next()),
         Kind::Set => Some((strings.next()?, Bytes::new())),
         Kind::List | Kind::String => Some((Bytes::new(), strings.next()?)),
+        Kind::Stream => unreachable!("a stream has its own reader"),
     });
     if kind != Kind::SortedSet {
         return Ok(elements.collect());
@@ -104,6 +109,8 @@ pub(super) fn collection(kind: Kind, elements: Vec<SpooledElement>) -> Collectio
     let elements = elements.into_iter();
     match kind {
         Kind::Map => Collection::map(elements),
+        Kind::Stream => Collection::of_stream_elements(elements)
+            .unwrap_or_else(|| unreachable!("the reader checks each element")),
         Kind::Set => Collection::set(elements.map(|(member, _)| member)),
         Kind::List | Kind::String => Collection::list(elements.map(|(_, item)| item)),
         Kind::SortedSet => Collection::sorted_set(

@@ -174,7 +174,8 @@ pub(super) fn printable(text: &str) -> String {
     text.chars().filter(|char| char.is_ascii_graphic() || *char == ' ').take(QUOTED_CHARS_MAX).collect()
 }
 
-fn convert<T: FromRedisValue>(reply: Value) -> Result<T, ReadError> {
+/// Interprets a reply, or a part of one.
+pub(super) fn convert<T: FromRedisValue>(reply: Value) -> Result<T, ReadError> {
     if let Value::ServerError(error) = reply {
         let text = printable(&format!("{} {}", error.code(), error.details().unwrap_or_default()));
         let reason = format!("the source answered: {text}");

@@ -61,8 +61,7 @@ impl PagedRead<'_> {
                 }
                 page.strings.drain(..usize::from(overlap.is_some()));
             }
-            let is_small = page.strings.iter().map(Vec::len).sum::<usize>() < PAGE_BYTES;
-            count = if is_small { count * 2 } else { count / 2 }.clamp(1, PAGE_ELEMENTS_MAX as u64);
+            count = next_count(count, page.strings.iter().map(Vec::len).sum());
             next = page.next;
             for element in commands::elements(kind, page.strings)? {
                 elements_read += 1;
@@ -72,9 +71,7 @@ impl PagedRead<'_> {
         }
         let final_length: usize = link.call(commands::length(key, kind))?;
         if next.is_some() || elements_read < length || final_length != length {
-            let reason =
-                "it changed or expired while it was read; stop its writers, and run the command again";
-            return Err(ReadError::Refused(reason.to_owned()));
+            return Err(changed());
         }
         Ok(spool)
     }
@@ -96,6 +93,17 @@ impl PagedRead<'_> {
         }
         Ok(Page { strings, next: (next != 0).then_some(next) })
     }
+}
+
+/// The length of the next page, after one with this length and size.
+pub(super) fn next_count(count: u64, page_bytes: usize) -> u64 {
+    let wanted = if page_bytes < PAGE_BYTES { count * 2 } else { count / 2 };
+    wanted.clamp(1, PAGE_ELEMENTS_MAX as u64)
+}
+
+pub(super) fn changed() -> ReadError {
+    let reason = "it changed or expired while it was read; stop its writers, and run the command again";
+    ReadError::Refused(reason.to_owned())
 }
 
 pub(super) fn cannot_spool(error: io::Error) -> ReadError {

@@ -10,9 +10,11 @@ use super::database::{RedisDatabase, RedisShard};
 use super::link::RedisLink;
 use super::paged::{PAGE_ELEMENTS_MAX, PagedRead, cannot_spool};
 use super::pieces::{PieceCutter, Size};
+use super::stream;
 use super::survey::ServerSurvey;
 use crate::data::backup::contents::now_ms;
 use crate::data::bulk::queue;
+use crate::data::collections::needs_linearizable;
 use crate::data::saved::SavedKey;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
@@ -163,6 +165,7 @@ impl Reader<'_> {
         let (mut paged, mut unread): (VecDeque<_>, VecDeque<_>) =
             keys.into_iter().partition(|one| match one.kind {
                 Kind::String => false,
+                Kind::Stream => true,
                 Kind::Map if self.survey.may_expire_fields => true,
                 _ => one.length > PAGE_ELEMENTS_MAX,
             });
@@ -248,6 +251,9 @@ impl Reader<'_> {
         if kind == Kind::String {
             return Err(too_large());
         }
+        if kind == Kind::Stream && !self.is_linearizable {
+            return Err(ReadError::Refused(needs_linearizable().to_string()));
+        }
         let expiry = link.call(self.expiry_request(key))?;
         if expiry == NO_KEY {
             return Ok(());
@@ -256,7 +262,10 @@ impl Reader<'_> {
             PieceCutter::new(key.clone(), kind, self.expiry_time(expiry, now_ms()), self.is_linearizable);
         let size = Size::new(self.is_linearizable);
         let generation = link.generation;
-        let read = PagedRead { key, kind, may_expire_fields: self.survey.may_expire_fields, size }.run(link);
+        let read = match kind {
+            Kind::Stream => stream::read(key, size, &mut |command| link.call(command)),
+            _ => PagedRead { key, kind, may_expire_fields: self.survey.may_expire_fields, size }.run(link),
+        };
         let mut spool = match read {
             // The collection's cursor has become void too. The next scan reads it again.
             Ok(_) | Err(ReadError::Refused(_)) if link.generation != generation => return Ok(()),

@@ -5,7 +5,7 @@
 //! add pages, whereas each piece in the source's order would rewrite all pages.
 //!
 //! This is a distribution sort: the hash selects a bucket, buckets grow by chunks in one temporary file, and
-//! each is sorted in memory. The items of a list keep their order.
+//! each is sorted in memory. The elements of a list or a stream keep their order.
 
 use anser_model::ByteReader;
 use anser_model::encoding::put_length_prefixed;
@@ -27,7 +27,7 @@ pub(super) type SpooledElement = (Bytes, Bytes);
 
 /// The elements of one collection.
 pub(super) struct Spool {
-    kind: Kind,
+    keeps_order: bool,
     /// By the first byte of the hash. Of the largest collection, a bucket has about 4 MiB.
     buckets: BTreeMap<u8, Bucket>,
     file: SpooledTempFile,
@@ -50,13 +50,14 @@ struct Chunk {
 impl Spool {
     pub fn new(kind: Kind) -> Spool {
         let file = SpooledTempFile::new(MEMORY_FILE_BYTES_MAX);
-        Spool { kind, buckets: BTreeMap::new(), file, file_bytes: 0 }
+        let keeps_order = matches!(kind, Kind::List | Kind::Stream);
+        Spool { keeps_order, buckets: BTreeMap::new(), file, file_bytes: 0 }
     }
 
     /// Adds an element. Must not follow [`Self::next_run`].
     pub fn push(&mut self, (name, content): &SpooledElement) -> io::Result<()> {
         let [first_byte, ..] = xxh3_64(name).to_be_bytes();
-        let bucket = self.buckets.entry(if self.kind == Kind::List { 0 } else { first_byte }).or_default();
+        let bucket = self.buckets.entry(if self.keeps_order { 0 } else { first_byte }).or_default();
         put_length_prefixed(&mut bucket.tail, name);
         put_length_prefixed(&mut bucket.tail, content);
         if bucket.tail.len() >= CHUNK_BYTES {
@@ -73,7 +74,7 @@ impl Spool {
     pub fn next_run(&mut self) -> io::Result<Option<Vec<SpooledElement>>> {
         let Some(mut first) = self.buckets.first_entry() else { return Ok(None) };
         let mut encoded = Vec::new();
-        if self.kind == Kind::List
+        if self.keeps_order
             && let Some(chunk) = first.get_mut().chunks.pop_front()
         {
             chunk.append_to(&mut encoded, &mut self.file)?;
@@ -83,7 +84,7 @@ impl Spool {
         chunks.iter().try_for_each(|chunk| chunk.append_to(&mut encoded, &mut self.file))?;
         encoded.extend(tail);
         let mut elements = decode(&encoded.into());
-        if self.kind != Kind::List {
+        if !self.keeps_order {
             elements.sort_by_cached_key(|(name, _)| (xxh3_64(name), name.clone()));
             elements.dedup_by(|(one, _), (other, _)| one == other);
         }

@@ -38,6 +38,8 @@ impl Unusable {
     /// Inspects a key, or the next piece of one.
     pub fn inspect(&mut self, row: &ImportRow) {
         match &row.content {
+            // Applications read streams in ranges.
+            Content::Collection { collection, .. } if collection.elements().kind() == Kind::Stream => {}
             Content::Collection { collection, piece, .. } => {
                 if !row.is_continuation() {
                     self.collection_bytes = 0;

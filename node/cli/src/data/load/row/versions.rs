@@ -54,7 +54,10 @@ fn collection(object: &Object<'_>) -> Result<StoredCollection, String> {
         Some(Kind::Set | Kind::List) => "strings",
         Some(Kind::Map) => "[field, value] pairs of strings",
         Some(Kind::SortedSet) => "[member, score] pairs of a string and a number",
-        Some(Kind::String) | None => return Err("type must be map, set, sorted_set or list".to_owned()),
+        Some(Kind::Stream) => "objects as `anser export` writes them",
+        Some(Kind::String) | None => {
+            return Err("type must be map, set, sorted_set, list or stream".to_owned());
+        }
     };
     let items = object.get("items")?.ok_or("missing field \"items\"")?;
     let mut collection = StoredCollection::from_json(&format!(r#"{{"type":"{name}","items":{items}}}"#))
@@ -274,6 +277,7 @@ mod tests {
             (r#"[{"value":1},{}]"#, "version 2: missing field"),
             (r#"[{"type":"set","value":1}]"#, "unknown field \"value\""),
             (r#"[{"type":"hash","items":[]}]"#, "type must be map"),
+            (r#"[{"type":"stream","items":[{"id":"1-0","fields":[]}]}]"#, "array of objects"),
             (r#"[{"type":"set"}]"#, "missing field \"items\""),
             (r#"[{"type":"set","items":[]}]"#, "at least one item"),
             (r#"[{"type":"list","items":[1]}]"#, "array of strings"),
