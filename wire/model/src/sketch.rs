@@ -28,6 +28,17 @@ pub struct Sketch {
     is_dense: bool,
 }
 
+/// Why a string could not be decoded as a sketch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadSketch {
+    /// The header is missing or unknown, or does not fit the string's size.
+    #[error("not a sketch")]
+    Header,
+    /// The runs of a sparse string do not cover the buckets exactly.
+    #[error("corrupt sketch")]
+    Runs,
+}
+
 impl Default for Sketch {
     fn default() -> Sketch {
         Sketch { ranks: vec![0; BUCKETS], is_dense: false }

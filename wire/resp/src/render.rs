@@ -14,6 +14,7 @@ use crate::number;
 use crate::pattern::Pattern;
 use anser_model::Key;
 use anser_model::operation::{Kind, Rejection, Reply, Score};
+use anser_model::sketch::Sketch;
 use bytes::Bytes;
 use stream::{StreamForm, StreamShape};
 
@@ -80,7 +81,7 @@ impl Render {
             };
         }
         if let Shape::BadSource(error) = &self.0 {
-            return crate::sketch::decode(reply).err().unwrap_or_else(|| Frame::clone(error));
+            return sketch_in(reply).err().unwrap_or_else(|| Frame::clone(error));
         }
         if let Shape::Stream(shape) = &self.0 {
             return shape.frame(reply);
@@ -179,6 +180,16 @@ pub(crate) fn plain(reply: Reply) -> Frame {
 pub(crate) fn unexpected() -> Frame {
     let text = "the reply does not match the command; check that all nodes run the same version";
     error_of(ErrorClass::Other, text)
+}
+
+/// The sketch in the reply to a read of a string, or else the request's error. An absent key is empty.
+pub(crate) fn sketch_in(reply: Reply) -> Result<Sketch, Frame> {
+    match reply {
+        Reply::Nil => Ok(Sketch::default()),
+        Reply::Bytes(string) => Sketch::decode(&string).map_err(|why| Frame::from(Rejection::from(why))),
+        Reply::Rejected(why) => Err(why.into()),
+        _ => Err(unexpected()),
+    }
 }
 
 fn scored((member, score): (Bytes, Score)) -> (Frame, Frame) {

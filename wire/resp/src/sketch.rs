@@ -3,7 +3,7 @@
 //! Invariant: the error of a request is that of its first unsuitable key, as in Redis.
 
 use crate::frame::Frame;
-use crate::render::{Render, Shape, unexpected};
+use crate::render::{Render, Shape, sketch_in};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply, StringCommand};
 use anser_model::sketch::Sketch;
@@ -39,7 +39,7 @@ impl SketchUnion {
         if self.error.is_some() {
             return;
         }
-        match decode(reply) {
+        match sketch_in(reply) {
             Ok(sketch) => self.sketch.merge(&sketch),
             Err(error) => self.error = Some(error),
         }
@@ -66,14 +66,4 @@ pub(crate) fn count(replies: Vec<Reply>) -> Frame {
     replies.into_iter().for_each(|reply| union.include(reply));
     let SketchUnion { sketch, error } = union;
     error.unwrap_or_else(|| Frame::Integer(sketch.count()))
-}
-
-/// The sketch in a reply to [`SketchUnion::READ`]. An absent key is empty.
-pub(crate) fn decode(reply: Reply) -> Result<Sketch, Frame> {
-    match reply {
-        Reply::Nil => Ok(Sketch::default()),
-        Reply::Bytes(string) => Sketch::decode(&string).map_err(Frame::from),
-        Reply::Rejected(why) => Err(why.into()),
-        _ => Err(unexpected()),
-    }
 }

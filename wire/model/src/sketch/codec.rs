@@ -9,8 +9,7 @@
 //!
 //! A sketch has many strings, since runs can be split. The encoder always chooses the same one.
 
-use super::{BUCKETS, Sketch};
-use crate::operation::Rejection;
+use super::{BUCKETS, BadSketch, Sketch};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -40,9 +39,9 @@ impl Sketch {
     /// The size of a dense string, which is the largest that [`Sketch::encode`] returns.
     pub const BYTES_MAX: usize = HEADER_BYTES + BUCKETS / 4 * 3;
 
-    /// Fails with [`Rejection::NotASketch`] or [`Rejection::CorruptSketch`].
-    pub fn decode(string: &[u8]) -> Result<Sketch, Rejection> {
-        let SketchParts { is_dense, buckets, .. } = split(string).ok_or(Rejection::NotASketch)?;
+    /// Reads a string in either encoding.
+    pub fn decode(string: &[u8]) -> Result<Sketch, BadSketch> {
+        let SketchParts { is_dense, buckets, .. } = split(string).ok_or(BadSketch::Header)?;
         let mut ranks = Vec::with_capacity(BUCKETS);
         if is_dense {
             for &[low, middle, high] in buckets.as_chunks::<3>().0 {
@@ -50,7 +49,7 @@ impl Sketch {
                 ranks.extend(DENSE_SHIFTS.map(|shift| (bits >> shift) as u8 & 0x3f));
             }
         } else {
-            read_runs(buckets, |end, rank| ranks.resize(end, rank)).ok_or(Rejection::CorruptSketch)?;
+            read_runs(buckets, |end, rank| ranks.resize(end, rank)).ok_or(BadSketch::Runs)?;
         }
         Ok(Sketch { ranks, is_dense })
     }

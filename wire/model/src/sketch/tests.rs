@@ -1,7 +1,6 @@
 //! Sketches against values that were recorded from Redis 7.2.11 (I-270), and their lattice laws.
 
-use super::{BUCKETS, Sketch};
-use crate::operation::Rejection;
+use super::{BUCKETS, BadSketch, Sketch};
 use core::ops::Range;
 
 /// The elements have many lengths, and bytes with the high bit.
@@ -81,17 +80,17 @@ fn damaged_strings_are_rejected() {
         string[at] = byte;
         string
     };
-    for (string, rejection) in [
-        (empty[..15].to_vec(), Rejection::NotASketch),
-        (changed(0, b'h'), Rejection::NotASketch),
-        (changed(4, 0), Rejection::NotASketch),
-        (changed(4, 2), Rejection::NotASketch),
-        (empty[..16].to_vec(), Rejection::CorruptSketch),
-        (empty[..17].to_vec(), Rejection::CorruptSketch),
-        (changed(17, 0xfe), Rejection::CorruptSketch),
-        ([empty.clone(), vec![0x80]].concat(), Rejection::CorruptSketch),
+    for (string, error) in [
+        (empty[..15].to_vec(), BadSketch::Header),
+        (changed(0, b'h'), BadSketch::Header),
+        (changed(4, 0), BadSketch::Header),
+        (changed(4, 2), BadSketch::Header),
+        (empty[..16].to_vec(), BadSketch::Runs),
+        (empty[..17].to_vec(), BadSketch::Runs),
+        (changed(17, 0xfe), BadSketch::Runs),
+        ([empty.clone(), vec![0x80]].concat(), BadSketch::Runs),
     ] {
-        assert_eq!(Sketch::decode(&string), Err(rejection), "{string:?}");
+        assert_eq!(Sketch::decode(&string), Err(error), "{string:?}");
         assert!(!Sketch::is_valid(&string));
     }
 }

@@ -4,14 +4,23 @@
 
 use super::{Environment, Outcome, key, unchanged};
 use crate::operation::{Edit, Kind, Rejection, Reply};
-use crate::sketch::Sketch;
+use crate::sketch::{BadSketch, Sketch};
 use bytes::Bytes;
 use smallvec::smallvec;
+
+impl From<BadSketch> for Rejection {
+    fn from(error: BadSketch) -> Rejection {
+        match error {
+            BadSketch::Header => Rejection::NotASketch,
+            BadSketch::Runs => Rejection::CorruptSketch,
+        }
+    }
+}
 
 pub(super) fn add(string: Option<&Bytes>, elements: &[Bytes], environment: &Environment) -> Outcome {
     let mut sketch = match decode(string) {
         // Without an element, Redis checks only the header.
-        Err(Rejection::CorruptSketch) if elements.is_empty() => return unchanged(Reply::Integer(0)),
+        Err(BadSketch::Runs) if elements.is_empty() => return unchanged(Reply::Integer(0)),
         result => result?,
     };
     let mut is_changed = string.is_none();
@@ -27,7 +36,7 @@ pub(super) fn merge(string: Option<&Bytes>, other: &[u8], environment: &Environm
     write(&sketch, Reply::Done, environment)
 }
 
-fn decode(string: Option<&Bytes>) -> Result<Sketch, Rejection> {
+fn decode(string: Option<&Bytes>) -> Result<Sketch, BadSketch> {
     match string {
         Some(string) => Sketch::decode(string),
         None => Ok(Sketch::default()),
