@@ -59,7 +59,7 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
     Ok(())
 }
 
-/// Refuses commands that some member could not decode or store (I-265).
+/// Refuses commands that some member could not decode or store (I-265, I-272).
 pub(crate) fn check_capabilities(commands: &[Command], cluster: Version) -> Result<(), Failure> {
     if commands.iter().filter_map(Capability::needed_by).all(|needed| cluster.supports(needed)) {
         return Ok(());

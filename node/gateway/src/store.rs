@@ -283,8 +283,8 @@ impl Store {
 
     /// Checks that every member runs a release that knows a command.
     pub(crate) fn check_release(&self, command: &Command) -> Result<(), StoreError> {
-        if command.uses_stream() && !self.peers_support(Capability::Streams) {
-            let why = "streams start once every member runs 0.6.0; finish the upgrade";
+        if Capability::needed_by(command).is_some_and(|needed| !self.peers_support(needed)) {
+            let why = "the command needs release 0.6.0 on every member; finish the upgrade of the cluster";
             return Err(StoreError::refused(Cause::Unsupported, why));
         }
         Ok(())

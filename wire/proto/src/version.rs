@@ -3,7 +3,7 @@
 //! Each connection uses the newest version that both ends support. A version adds enum variants, at the end,
 //! and new encodings of states. Neither is ever sent to a peer with an older version.
 
-use anser_model::operation::Command;
+use anser_model::operation::{Command, StringCommand};
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -67,11 +67,16 @@ pub enum Capability {
     RemoteMint,
     /// [Streams](anser_model::operation::StreamCommand): their type, commands, replies and stored form.
     Streams,
+    /// The commands that update [sketches](anser_model::sketch), their rejections, and their cells.
+    Sketches,
 }
 
 impl Capability {
     /// The capability that every member must have before a command may run, if some may lack it.
     pub fn needed_by(command: &Command) -> Option<Capability> {
+        if matches!(command, Command::String(StringCommand::AddToSketch(_) | StringCommand::MergeSketch(_))) {
+            return Some(Capability::Sketches);
+        }
         command.uses_stream().then_some(Capability::Streams)
     }
 
@@ -86,6 +91,7 @@ impl Capability {
             | Capability::SiteReturn
             | Capability::RemoteMint
             | Capability::Streams
+            | Capability::Sketches
             | Capability::SentinelPort => Version::SIX,
         }
     }

@@ -1,6 +1,6 @@
 //! Validates an update, and keeps its route current.
 
-use crate::commands::check_limits;
+use crate::commands::{check_capabilities, check_limits};
 use crate::failure::unmeetable;
 use crate::read::{QuorumRead, Scope};
 use crate::route::{KeyspaceInfo, Plan};
@@ -55,6 +55,7 @@ impl RoutedUpdate {
         if request.retry {
             return Err(Failure::NotLinearizable);
         }
+        check_capabilities(&request.commands, view.protocol)?;
         check_limits(&request.commands, view.config.value_bytes_max)?;
         let supersedes =
             keyspace_info.blind == Blind::Supersede || keyspace_info.conflicts == Conflicts::LastWriteWins;

@@ -1,8 +1,10 @@
 //! The local executor: the read, the batch, replication, and failed versus unknown.
 
 use super::*;
+use anser_machine::{Event, Fact};
 use anser_model::Level;
 use anser_model::operation::{COMMANDS_MAX, Comparison, KeyCommand};
+use anser_proto::Version;
 use anser_proto::objection::Objection;
 
 #[test]
@@ -231,6 +233,19 @@ fn local_replica_gets_a_purge_at_level_all_whatever_the_rank_and_the_blind_rule(
     let sent = store.send_from(Address { node: node(2), ..replica }, purge);
     store.finish(sent);
     assert_eq!(store.applies(), 1, "another node's replica only reads");
+}
+
+#[test]
+fn sketches_are_refused_until_every_member_has_them() {
+    let mut store = Store::new();
+    let add = Command::String(StringCommand::AddToSketch(Vec::new()));
+    for command in [add.clone(), Command::String(StringCommand::MergeSketch(Bytes::new()))] {
+        let sent = store.start(command);
+        assert_eq!(sent.len(), 1);
+        assert!(matches!(failure(&sent), Failure::BadContext(why) if why.contains("0.6.0")));
+    }
+    store.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
+    assert_eq!(store.execute(add), Reply::Integer(1));
 }
 
 #[test]
