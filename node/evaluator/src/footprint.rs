@@ -79,6 +79,10 @@ impl CallFootprint {
         self.usage().unlisted.clone()
     }
 
+    pub(crate) fn key_count(&self) -> usize {
+        self.usage().keys.len()
+    }
+
     /// The used keys that match a pattern.
     pub(crate) fn keys_matching(&self, pattern: &Pattern) -> Vec<Key> {
         self.usage().keys.iter().filter(|key| pattern.matches(key.as_bytes())).cloned().collect()

@@ -185,6 +185,12 @@ impl Workspace {
         self.footprint.unlisted()
     }
 
+    /// Counts the keys that this call has used so far, also while it runs on another thread.
+    pub fn key_counter(&self) -> impl Fn() -> usize + use<> {
+        let footprint = self.footprint.clone();
+        move || footprint.key_count()
+    }
+
     /// A key that the steps of this call have used, and that is not among `known`.
     pub fn key_besides(&self, known: &[Key]) -> Option<Key> {
         self.footprint.key_besides(known)

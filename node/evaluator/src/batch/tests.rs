@@ -331,6 +331,16 @@ fn large_primary_gets_a_long_lease_after_its_rehearsal_or_its_previous_batch() {
 }
 
 #[test]
+fn batch_that_finds_many_keys_takes_a_longer_lease_before_it_locks_them() {
+    let gateway = Gateway::default();
+    let keys = String::from_iter((0..600).map(|number| format!(" job:{number}")));
+    gateway.run_declaring("a", &[&format!("block EXISTS{keys}; INCR a")]);
+    assert_eq!(gateway.requests()[..3], ["lock a", "release a", "lock a"]);
+    assert_eq!(gateway.leases_ms.take()[..2], [250, 4000]);
+    assert_eq!(gateway.replies(), integers([1]));
+}
+
+#[test]
 fn batch_releases_its_locks_before_it_waits_for_memory() {
     for has_stale_peeks in [false, true] {
         let gateway = Gateway::default();

@@ -28,6 +28,9 @@ use tokio_util::sync::CancellationToken;
 
 /// A call waits for locks, and restarts, until this long after the latest start of its command.
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
+/// The further time for which a call may run in a shared batch, for each key after its first, and in all.
+const SHARED_RUN_PER_KEY: Duration = Duration::from_millis(10);
+const SHARED_RUN_EXTENSION_MAX: Duration = Duration::from_secs(1);
 
 /// The calls of a node that wait for a batch.
 pub(crate) struct CallBatches {
@@ -54,6 +57,7 @@ struct Ticket {
     caller: Caller,
     ending: CancellationToken,
     is_repeated: bool,
+    declared_keys: usize,
     /// It holds at most two messages, since a batch awaits each evaluation unless it gives the call up.
     messages: mpsc::UnboundedSender<BatchMessage>,
 }
@@ -67,7 +71,7 @@ pub(super) struct Submission {
     pub is_repeated: bool,
     pub keyspace: Keyspace,
     pub limits: WorkspaceLimits,
-    /// A longer evaluation makes the call run alone.
+    /// A longer evaluation makes a call on one key run alone.
     pub shared_run_max: Duration,
     /// See [`BatchCall::keys`].
     pub keys: Vec<Key>,
@@ -110,7 +114,13 @@ impl CallBatches {
         let (messages, inbox) = mpsc::unbounded_channel();
         let left = deadline.saturating_duration_since(Instant::now());
         let call = BatchCall {
-            ticket: Ticket { caller: caller.clone(), ending, is_repeated, messages },
+            ticket: Ticket {
+                caller: caller.clone(),
+                ending,
+                is_repeated,
+                declared_keys: keys.len(),
+                messages,
+            },
             keys,
             source,
             needs_locks,
@@ -243,6 +253,8 @@ impl BatchHost for Runner<'_> {
     }
 
     async fn evaluate(&self, ticket: &Ticket, fork: Workspace, is_alone: bool) -> Evaluated {
+        let used_keys = fork.key_counter();
+        let key_count = || used_keys().max(ticket.declared_keys);
         let (reply, evaluated) = oneshot::channel();
         if ticket.messages.send(BatchMessage::Evaluate { fork: Box::new(fork), reply }).is_err() {
             return Evaluated::Gone;
@@ -253,7 +265,7 @@ impl BatchHost for Runner<'_> {
             evaluated = evaluated => evaluated.unwrap_or(Evaluated::Gone),
             // If another thread drops the receiver during the send, `reply` can stay in the channel.
             () = ticket.messages.closed() => Evaluated::Gone,
-            () = sleep(self.context.shared_run_max), if !is_alone => Evaluated::Slow,
+            () = until_slow(self.context.shared_run_max, key_count), if !is_alone => Evaluated::Slow,
         }
     }
 
@@ -303,6 +315,24 @@ impl BatchHost for Runner<'_> {
     }
 }
 
+/// Ends once an evaluation has run for too long to share a batch, given its number of keys so far.
+///
+/// Not a fixed time. If a thousand delayed jobs are due, each worker's script would promote them. In a batch
+/// only the first one does. Alone, all would load and lock the same keys, and none would finish in time.
+async fn until_slow(shared_run_max: Duration, key_count: impl Fn() -> usize) {
+    sleep(shared_run_max).await;
+    let mut granted = Duration::ZERO;
+    loop {
+        let further_keys = key_count().saturating_sub(1) as u32;
+        let extension = SHARED_RUN_EXTENSION_MAX.min(SHARED_RUN_PER_KEY * further_keys);
+        if extension <= granted {
+            return;
+        }
+        sleep(extension - granted).await;
+        granted = extension;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -332,6 +362,18 @@ mod tests {
                 test(admitted, reserved).await;
             },
         );
+    }
+
+    #[test]
+    fn call_shares_its_batch_while_it_reaches_further_keys() {
+        run(async |_, _| {
+            for (keys_max, expected_ms) in [(1, 20), (41, 420), (4096, 1020)] {
+                let started = Instant::now();
+                let elapsed_ms = || started.elapsed().as_millis() as usize;
+                until_slow(Duration::from_millis(20), || elapsed_ms().min(keys_max)).await;
+                assert!((expected_ms..expected_ms + 10).contains(&elapsed_ms()), "{keys_max} keys");
+            }
+        });
     }
 
     #[test]

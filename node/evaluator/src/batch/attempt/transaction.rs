@@ -18,6 +18,13 @@ use std::time::Duration;
 const TIME_PER_MIB: Duration = Duration::from_millis(500);
 /// For the length of a lease, this many bytes of values count as one key.
 const BYTES_PER_KEY: usize = 2 << 10;
+/// A batch is *wide* if it uses more keys than this, and has not declared them all.
+const WIDE_KEYS: usize = 512;
+/// For the length of a lease, a key of a wide batch counts this often. Under the primary's lock it is found
+/// by an evaluation, peeked at, and only then locked.
+const WIDE_KEY_WEIGHT: usize = 3;
+/// A batch gives up a short lease for a longer one only while it has this much time left.
+const RELOCK_TIME_MIN: Duration = Duration::from_secs(2);
 
 impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
     /// One run of a transaction. `rehearsal` is the last evaluation, if it has the current guesses. Even a
@@ -68,7 +75,9 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         // is known, which is therefore estimated.
         let certain = self.members.iter().filter(|member| member.call.needs_locks);
         let declared = certain.map(|member| member.call.keys.len()).max().unwrap_or(0);
-        self.driver.expect_keys(self.precedent.keys.len().max(declared));
+        let expects_wide = self.is_wide();
+        let weight = if expects_wide { WIDE_KEY_WEIGHT } else { 1 };
+        self.driver.expect_keys(declared.max(self.precedent.keys.len() * weight));
         // The lock returns the primary's content, which thus needs no guess.
         self.driver.stage(vec![(primary.clone(), Command::Piece(PieceCommand::Image))]);
         let Some(Reply::Image(image)) = self.drive(Duration::ZERO).await?.pop() else {
@@ -92,7 +101,18 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         self.adopt(primary, &image)?;
         self.guesses.hold(primary.clone());
         self.prefetch().await?;
-        Ok(self.evaluate().await?)
+        let evaluation = self.evaluate().await?;
+        // A lease cannot be extended. Another gateway would abort this run, which would find that out only
+        // after it had locked all its keys.
+        if self.is_wide() && !expects_wide && self.time_left() >= RELOCK_TIME_MIN {
+            return Err(Interruption::Restart(CallFailure::Expired));
+        }
+        Ok(evaluation)
+    }
+
+    /// Whether the last evaluation in the queue was wide.
+    fn is_wide(&self) -> bool {
+        self.precedent.has_undeclared && self.precedent.keys.len() > WIDE_KEYS
     }
 
     /// Locks the secondaries, and sends them their writes. Returns whether a guess was wrong.
