@@ -15,7 +15,7 @@ use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
-use anser_evaluator::{KeyListing, KeyStep, Workspace};
+use anser_evaluator::{KeyStep, ListedKeys, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_proto::transaction::{TransactionLimit, check_keys};
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
 
 /// The result of an evaluation that has not failed.
-enum CallEnding {
+enum PlanEnding {
     Complete(Verdict),
     /// It has no effect, since it needs the listings of these patterns.
     Unlisted(Vec<Pattern>),
@@ -44,8 +44,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     loop {
         // The batch confirms the undone evaluation too. A pattern from a wrong guess could match every key.
         let patterns = match submit(plan, &listing.keys, deadline.start_by()).await? {
-            CallEnding::Complete(verdict) => return Ok(verdict),
-            CallEnding::Unlisted(patterns) => patterns,
+            PlanEnding::Complete(verdict) => return Ok(verdict),
+            PlanEnding::Unlisted(patterns) => patterns,
         };
         // A scan takes time in proportion to the keyspace. That counts as a wait only if the client may have
         // given up, which the connection must therefore notice.
@@ -63,9 +63,9 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
 /// Runs a plan in one batch.
 async fn submit(
     plan: &Plan<'_>,
-    listing: &Arc<KeyListing>,
+    listing: &Arc<ListedKeys>,
     start_by: Instant,
-) -> Result<CallEnding, Failure> {
+) -> Result<PlanEnding, Failure> {
     let session = plan.session;
     let started = Instant::now();
     if started >= start_by {
@@ -153,16 +153,16 @@ fn needs_locks(plan: &Plan<'_>) -> bool {
     keys.any(|key| Some(key) != first)
 }
 
-async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<CallEnding, Failure>) {
+async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<PlanEnding, Failure>) {
     let result = run(plan, &mut fork).await;
     let unlisted = fork.unlisted();
     // Even a failure may follow from an incomplete listing.
     if !unlisted.is_empty() {
-        let ending = plan.check_added_key().map(|()| CallEnding::Unlisted(unlisted));
+        let ending = plan.check_added_key().map(|()| PlanEnding::Unlisted(unlisted));
         return (Evaluated::Undone, ending.map_err(Failure::from));
     }
     match result {
-        Ok(verdict) => (Evaluated::Completed(Box::new(fork)), Ok(CallEnding::Complete(verdict))),
+        Ok(verdict) => (Evaluated::Completed(Box::new(fork)), Ok(PlanEnding::Complete(verdict))),
         Err(failure) => (Evaluated::Undone, Err(failure)),
     }
 }
@@ -214,15 +214,15 @@ fn conclude(
     plan: &Plan<'_>,
     outcome: CallOutcome<StoreError>,
     durable: u8,
-    result: Option<Result<CallEnding, Failure>>,
+    result: Option<Result<PlanEnding, Failure>>,
     started: Instant,
-) -> Result<CallEnding, Failure> {
+) -> Result<PlanEnding, Failure> {
     let session = plan.session;
     match outcome {
         CallOutcome::Confirmed => {
             // An error of the evaluation leaves only now too, since a wrong guess could have caused it.
             let ending = result.ok_or_else(unexpected_reply)??;
-            if matches!(ending, CallEnding::Complete(Verdict::Committed { has_written: true, .. })) {
+            if matches!(ending, PlanEnding::Complete(Verdict::Committed { has_written: true, .. })) {
                 session.record_transaction(durable);
             }
             session.waits.record_success(started, 0);
