@@ -26,7 +26,7 @@ mod workspace;
 
 pub use changes::WorkspaceChanges;
 pub use halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
-pub use listing::ListedKeys;
+pub use listing::PatternMatches;
 pub use snapshot::LoadedKeys;
 pub use step::KeyStep;
 pub use workspace::{Workspace, WorkspaceLimits};

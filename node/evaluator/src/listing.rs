@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 /// The keys that match any of some patterns, with their types.
 #[derive(Clone, Debug, Default)]
-pub struct ListedKeys {
+pub struct PatternMatches {
     patterns: Vec<Pattern>,
     keys: BTreeMap<Bytes, Kind>,
     key_bytes: usize,
 }
 
-impl ListedKeys {
+impl PatternMatches {
     /// Adds a key that a scan has found.
     pub fn add_key(&mut self, key: &[u8], kind: Kind) {
         // A copy, which does not keep the key's whole page in memory.

@@ -5,7 +5,7 @@
 use crate::changes::{CommandEffect, DELETE, WorkspaceChanges, overwrite, postpone_expiry, replayable};
 use crate::footprint::CallFootprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
-use crate::listing::ListedKeys;
+use crate::listing::PatternMatches;
 use crate::snapshot::LoadedKeys;
 use crate::step::KeyStep;
 use anser_model::Key;
@@ -47,7 +47,7 @@ pub struct Workspace {
     environment: Environment,
     limits: WorkspaceLimits,
     footprint: CallFootprint,
-    listing: Arc<ListedKeys>,
+    listing: Arc<PatternMatches>,
     /// The used keys that were loaded with an expired value.
     expired: Vec<Key>,
     writes: BTreeMap<Key, Vec<Command>>,
@@ -152,7 +152,7 @@ impl Workspace {
     }
 
     /// Sets the scanned keys for this workspace and its later forks.
-    pub fn set_listing(&mut self, listing: Arc<ListedKeys>) {
+    pub fn set_listing(&mut self, listing: Arc<PatternMatches>) {
         self.listing = listing;
     }
 

@@ -15,7 +15,7 @@ use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
-use anser_evaluator::{KeyStep, ListedKeys, Workspace};
+use anser_evaluator::{KeyStep, PatternMatches, Workspace};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_proto::transaction::{TransactionLimit, check_keys};
@@ -63,7 +63,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
 /// Runs a plan in one batch.
 async fn submit(
     plan: &Plan<'_>,
-    listing: &Arc<ListedKeys>,
+    listing: &Arc<PatternMatches>,
     start_by: Instant,
 ) -> Result<PlanEnding, Failure> {
     let session = plan.session;

@@ -9,7 +9,7 @@ use crate::redis::outcome::COMMAND_KEYS_MAX;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{Scope, StoreError, Walk, Walked};
 use crate::time_slice::TimeSlice;
-use anser_evaluator::ListedKeys;
+use anser_evaluator::PatternMatches;
 use anser_proto::scan::KeyContent;
 use anser_resp::Pattern;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ const SCANS_MAX: usize = 16;
 /// The listing of one call. Its memory counts towards the connection until it is dropped.
 pub(super) struct CallListing<'a> {
     session: &'a Session,
-    pub keys: Arc<ListedKeys>,
+    pub keys: Arc<PatternMatches>,
     scans: usize,
 }
 
@@ -56,11 +56,11 @@ impl<'a> CallListing<'a> {
     }
 
     /// The listing with the matches of these patterns too; `None` if it exceeds the limits of `KEYS`.
-    async fn scan(&self, patterns: &[Pattern]) -> Result<Option<ListedKeys>, StoreError> {
+    async fn scan(&self, patterns: &[Pattern]) -> Result<Option<PatternMatches>, StoreError> {
         let session = self.session;
         let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
         let mut walk = Walk::new(&scope, 0).with_prefix(common_prefix(patterns)).with_types(true);
-        let mut listing = ListedKeys::clone(&self.keys);
+        let mut listing = PatternMatches::clone(&self.keys);
         // Before any match, so that the listing's copies of the patterns have no automatons.
         listing.complete(patterns);
         while let Some(entries) = walk.step().await? {
