@@ -13,7 +13,7 @@
 //! Invariants:
 //!
 //! - I-65: no reply, error or message of a call leaves an unconfirmed guess. At the commit, every used key is
-//!   locked, and every draft comes from the last evaluation. A [listing](crate::PatternMatches) is not confirmed.
+//!   locked, and every draft comes from the last evaluation. A listing of keys is not confirmed.
 //! - I-66: every call joins its batch before the confirming request begins, and is answered after it. The
 //!   order within a batch therefore agrees with real time. An unknown commit is unknown for all its calls,
 //!   and none of them runs again.
