@@ -3,6 +3,7 @@
 
 mod copies;
 mod gateway;
+mod streams;
 
 use anser_testkit::{READY_WITHIN, TestCluster, wait_for};
 

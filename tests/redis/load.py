@@ -20,7 +20,7 @@ from unittest.mock import patch
 
 import servers
 from load_command import Disturbance, Run, load
-from resp import Command, Connection
+from resp import Command, Connection, Reply
 
 MEMORY_BYTES_MAX = 128_000_000
 EXPIRY_TOLERANCE_MS = 2000
@@ -41,9 +41,34 @@ def fill(source: Connection, commands: Iterable[Command]) -> None:
         assert not any(reply.is_error for reply in source.pipeline(batch))
 
 
+def properties(reply: Reply, *names: str) -> list[Reply]:
+    found = dict(zip((item.text.decode() for item in reply.items[::2]), reply.items[1::2], strict=True))
+    return [found[name] for name in names]
+
+
+def stream_contents(server: Connection, key: bytes) -> list[object]:
+    """All that Redis 6.2 reports of a stream, except for idle times."""
+    parts: list[object] = [properties(server.call("XINFO", "STREAM", key), "length", "last-generated-id")]
+    start = b"-"
+    while page := server.call("XRANGE", key, start, "+", "COUNT", "1000").items:
+        parts.append(page)
+        start = b"(" + page[-1].items[0].text
+    for group in server.call("XINFO", "GROUPS", key).items:
+        name, position = properties(group, "name", "last-delivered-id")
+        parts += [name, position]
+        for consumer in server.call("XINFO", "CONSUMERS", key, name.text).items:
+            parts.append(properties(consumer, "name", "pending"))
+        for pending in server.call("XPENDING", key, name.text, "-", "+", "10000").items:
+            entry, owner, _idle, deliveries = pending.items
+            parts.append([entry, owner, deliveries])
+    return parts
+
+
 def contents(server: Connection, key: bytes) -> object:
     """A key's type and value, read without the code under test."""
     kind = server.call("TYPE", key).text
+    if kind == b"stream":
+        return kind, stream_contents(server, key)
     if kind == b"list":
         length = int(server.call("LLEN", key).text)
         step = 1000 if length > 1000 else 4
@@ -119,7 +144,7 @@ def check_unusual_keys(cluster: servers.Cluster, port: int) -> None:
     fill(source, (["RPUSH", "wide list", bytes([number]) * 500_000] for number in range(40)))
     source.call("SET", "like a set", '{"type":"set","items":["a"]}')
     impossible: list[Command] = [
-        ["XADD", "stream", "*", "field", "value"],
+        ["XADD", "huge entry", "*", "field", bytes(20_000_000)],
         ["SET", "", "the key is empty"],
         ["SET", "huge string", bytes(20_000_000)],
         ["HSET", "huge field", "field", bytes(20_000_000)],
@@ -145,6 +170,38 @@ def check_unusual_keys(cluster: servers.Cluster, port: int) -> None:
     fill(source, changes)
     run = load(cluster, f"redis://127.0.0.1:{port}", "--keyspace", "db2", "--verify")
     assert run.status == 5 and run.listed() == refused | LARGE, run
+
+
+def check_streams(cluster: servers.Cluster, port: int) -> None:
+    source = Connection(port, 9)
+    for key, length in (("events", 10), ("many events", 6000)):
+        fill(
+            source, (["XADD", key, f"{number}-1", "f", bytes(200), "f", b"\xff"] for number in range(length))
+        )
+        commands: list[Command] = [
+            ["XGROUP", "CREATE", key, "workers", "0"],
+            ["XGROUP", "CREATE", key, b"\xff", "$"],
+            ["XGROUP", "CREATECONSUMER", key, "workers", "idle"],
+            ["XREADGROUP", "GROUP", "workers", "ada", "COUNT", str(length // 2), "STREAMS", key, ">"],
+            ["XCLAIM", key, "workers", "grace", "0", "0-1", "IDLE", "3600000"],
+            ["XDEL", key, "1-1", f"{length - 1}-1"],
+            ["PEXPIREAT", key, str(FAR_FUTURE_MS)],
+        ]
+        fill(source, commands)
+    fill(source, [["XADD", "trimmed", "MAXLEN", "0", "*", "f", "v"], ["PFADD", "sketch", "ada", "grace"]])
+    fill(source, [["XGROUP", "CREATE", "unused", "workers", "$", "MKSTREAM"]])
+    streams = {"events", "many events", "trimmed", "unused"}
+    words = [f"redis://127.0.0.1:{port}/9", "--keyspace"]
+    refused = load(cluster, *words, "default")
+    assert refused.listed() == streams and "needs a linearizable keyspace" in refused.errors, refused
+    for options in ([], [], ["--verify"]):
+        load(cluster, *words, "db2", *options).expect(0)
+    copy = Connection(cluster.ports[0], KEYSPACES["db2"])
+    compare(source, copy, [key.encode() for key in streams])
+    assert len(copy.call("XPENDING", "events", "workers", "IDLE", "3500000", "-", "+", "9").items) == 1
+    assert copy.call("PFCOUNT", "sketch").text == b"2"
+    fill(source, [["XACK", "events", "workers", "2-1"], ["XDEL", "many events", "4000-1"]])
+    assert load(cluster, *words, "db2", "--verify").listed() == {"events", "many events"}
 
 
 def check_tls_and_login(cluster: servers.Cluster, binary: str) -> None:
@@ -477,6 +534,7 @@ def main() -> None:
     for binary in options.servers:
         with servers.anser(options.anser, "--nodes", "1") as cluster, servers.redis_server(binary) as port:
             check_unusual_keys(cluster, port)
+            check_streams(cluster, port)
             check_rotating_list(cluster, port)
             check_tls_and_login(cluster, binary)
             check_tls_cluster(cluster, binary)

@@ -25,6 +25,7 @@ mod sdk;
 mod settings;
 mod snapshot;
 mod sparse;
+mod streams;
 mod transactions;
 mod types;
 mod values;

@@ -84,6 +84,11 @@ impl ContentReader {
         Ok(ReadStep::Done(*piece))
     }
 
+    /// Abandons a read whose pages are lost, so that the next read does not request them.
+    pub fn abandon_read(&mut self) {
+        self.missing.clear();
+    }
+
     /// Adds the encoded pages for the references of a [`ReadStep::Load`].
     pub fn add_pages(&mut self, references: &[PageRef], pages: Vec<Bytes>) -> Result<(), Unresolvable> {
         if references.len() != pages.len() {

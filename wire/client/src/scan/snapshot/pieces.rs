@@ -44,6 +44,7 @@ impl SnapshotPieces {
     /// Skips the remaining elements, except for the header of a stream.
     #[doc(hidden)]
     pub fn skip_to_header(&mut self) {
+        self.reader.abandon_read();
         if let Some(bookmark) = &mut self.bookmark {
             bookmark.after = bookmark.through.clone();
         }

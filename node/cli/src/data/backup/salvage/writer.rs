@@ -232,6 +232,7 @@ impl<'a> SalvageWriter<'a> {
                 if bookmark.kind != Kind::Stream {
                     return Ok(None);
                 }
+                reader.abandon_read();
                 bookmark.after = bookmark.through.clone();
                 return self.read(section, key, reader, |reader| reader.piece(Some(&bookmark)));
             };
