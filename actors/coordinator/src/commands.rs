@@ -127,6 +127,11 @@ pub(crate) fn kind(request: &Request) -> Op {
     }
 }
 
+/// Whether the request adds to a sketch. Unlike other additions, that makes no edit for a known element.
+pub(crate) fn adds_to_sketch(request: &Request) -> bool {
+    request.commands.iter().any(|command| matches!(command, Command::String(StringCommand::AddToSketch(_))))
+}
+
 /// Whether the request may store data, and so needs disk space.
 pub(crate) fn stores_value(request: &Request) -> bool {
     request.commands.iter().any(Command::stores_data)

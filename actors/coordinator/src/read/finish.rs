@@ -24,6 +24,8 @@ pub(crate) struct ReadResult {
     pub gc_generation: GcGeneration,
     /// Whether the local replica reported that digest.
     pub is_held_locally: bool,
+    /// The nodes that reported that digest. Only a read with [`Scope::Difference`] collects them.
+    pub holders: Vec<NodeId>,
     /// Whether a replica is up but does not serve the key, as after the loss of its data.
     pub is_declined: bool,
     pub stamps: Stamps,
@@ -151,11 +153,16 @@ impl QuorumRead {
             level: self.plan.level,
         };
         let is_held_locally = self.answers.with_digest(digest, true).any(|node| node == view.config.me);
+        let holders = match self.scope {
+            Scope::Difference => self.answers.with_digest(digest, true).collect(),
+            Scope::State | Scope::Stamp => Vec::new(),
+        };
         ReadResult {
             state,
             digest,
             gc_generation,
             is_held_locally,
+            holders,
             is_declined: self.is_declined,
             stamps: self.stamps,
             receipt,

@@ -17,7 +17,7 @@ use super::overlap::take_merged;
 use super::prefetch::PrefetchedRead;
 use super::presence::Presence;
 use super::request::unexecuted;
-use crate::commands::{COSTLY_PER_BATCH_MAX, Receipt, executed, stores_value};
+use crate::commands::{COSTLY_PER_BATCH_MAX, Receipt, adds_to_sketch, executed, stores_value};
 use crate::config::{LAG_ROUNDS, LAG_US_MIN, RESTARTS_MAX, retry_delay_us};
 use crate::dispatcher::{KeyId, Routed, Worker};
 use crate::failure::{Setback, count_u32};
@@ -59,8 +59,10 @@ enum Stage {
 #[derive(Clone, Copy, Debug)]
 struct Basis {
     receipt: Receipt,
-    /// In a strict keyspace, the digest of the state that the read has found durable.
+    /// The digest of the state that was read, if any other state must be written even without edits.
     durable_digest: Option<u64>,
+    /// Whether even the state that was read must be written.
+    needs_write: bool,
     /// Whether only fallback nodes were read. They hold only recent writes.
     is_partial: bool,
 }
@@ -268,9 +270,14 @@ impl KeyExecutor {
             batch: if class.is_purge { Batch::Purge } else { Batch::Requests(commands.collect()) },
         };
         cx.view.ask(me, write.next_header(), ReplicaRequest::ApplyCommands(Box::new(request)), cx.out);
+        // A sketch may know an element only from an attempt that has not reached the write level (I-271).
+        let is_addition = self.queue.batched().any(|call| adds_to_sketch(&call.update.request));
+        let is_replicated = || write.plan().need.as_ref().is_ok_and(|need| need.met_by(&read.holders));
+        let is_empty = || read.digest == KeyState::default().digest();
         let basis = Basis {
             receipt: read.receipt.into(),
-            durable_digest: (!keyspace_info.is_sloppy()).then_some(read.digest),
+            durable_digest: (is_addition || !keyspace_info.is_sloppy()).then_some(read.digest),
+            needs_write: is_addition && !is_replicated() && !is_empty(),
             is_partial: !is_replica && read.receipt.answered == 0,
         };
         self.sent_at = cx.now.tick;
@@ -299,7 +306,7 @@ impl KeyExecutor {
         // The replica may have received a write since the read. A strict read must not reveal that write
         // before it is durable on enough replicas.
         let is_read = |digest| KeyState::decode_shared(&state).is_ok_and(|state| state.digest() == digest);
-        if !is_edited && basis.durable_digest.is_none_or(is_read) {
+        if !is_edited && !basis.needs_write && basis.durable_digest.is_none_or(is_read) {
             return self.finish(replies, basis.receipt);
         }
         let progress = write.begin_durable(attempt, state, gc_generation, cx);

@@ -11,6 +11,7 @@ use crate::read::{QuorumRead, ReadResult, Scope, Stamps};
 use crate::table::NEVER;
 use crate::timers::OpNumber;
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use anser_model::{KeyState, NodeId};
 use anser_proto::Tick;
 use anser_proto::client::GetReceipt;
@@ -130,6 +131,7 @@ pub(super) fn take_merged<'a>(mut batch: impl Iterator<Item = &'a mut RoutedUpda
         digest,
         gc_generation: first.gc_generation,
         is_held_locally: false,
+        holders: Vec::new(),
         is_declined: false,
         stamps: Stamps::default(),
         receipt,

@@ -236,6 +236,20 @@ fn local_replica_gets_a_purge_at_level_all_whatever_the_rank_and_the_blind_rule(
 }
 
 #[test]
+fn repeated_addition_to_a_sketch_waits_for_the_write_level() {
+    let mut store = Store::new();
+    store.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
+    let add = Command::String(StringCommand::AddToSketch(vec!["x".into()]));
+    store.write_to(&[1], add.clone(), 0);
+    let stores = store.start_until(add.clone(), "store");
+    assert!(labels(&stores).iter().all(|(_, kind)| *kind == "store"), "one copy is not enough");
+    assert_eq!(reply(&store.finish(stores)), Reply::Integer(0));
+
+    let sent = store.start_until(add, "store");
+    assert_eq!((sent.len(), reply(&sent)), (1, Reply::Integer(0)), "equal replicas need no write");
+}
+
+#[test]
 fn sketches_are_refused_until_every_member_has_them() {
     let mut store = Store::new();
     let add = Command::String(StringCommand::AddToSketch(Vec::new()));
