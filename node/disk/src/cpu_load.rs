@@ -5,8 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-/// The least time between two samples. The system counts idle time in steps of 10 ms.
+/// The usual time between two samples. The system counts idle time in steps of 10 ms.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// A sample that spans this time includes a pause in the writes, which hides a burst that has just begun.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+/// The time from such a sample to the next. It is too coarse for steady use.
+const INTERVAL_AFTER_PAUSE: Duration = Duration::from_millis(30);
 /// The CPUs become saturated when their idle share falls below this.
 const SATURATED_BELOW_PERCENT: u32 = 15;
 /// They stay saturated up to this idle share, because waiting for groups frees CPU time by itself.
@@ -27,6 +31,7 @@ pub struct CpuCounters {
 
 pub(crate) struct CpuLoad {
     sampled_at: Instant,
+    follows_pause: bool,
     counters: Option<CpuCounters>,
     throttled_until: Instant,
     is_saturated: bool,
@@ -34,17 +39,26 @@ pub(crate) struct CpuLoad {
 
 impl CpuLoad {
     pub fn new(now: Instant, counters: Option<CpuCounters>) -> CpuLoad {
-        CpuLoad { sampled_at: now, counters, throttled_until: now, is_saturated: counters.is_none() }
+        CpuLoad {
+            sampled_at: now,
+            follows_pause: false,
+            counters,
+            throttled_until: now,
+            is_saturated: counters.is_none(),
+        }
     }
 
     /// Calls `read` if a sample is due. CPUs without counters are taken as saturated, which favours
     /// throughput.
     pub fn is_saturated(&mut self, now: Instant, read: impl FnOnce() -> Option<CpuCounters>) -> bool {
         let elapsed = now.saturating_duration_since(self.sampled_at);
-        if elapsed < SAMPLE_INTERVAL {
+        let interval =
+            if self.follows_pause && !self.is_saturated { INTERVAL_AFTER_PAUSE } else { SAMPLE_INTERVAL };
+        if elapsed < interval {
             return self.is_saturated;
         }
         self.sampled_at = now;
+        self.follows_pause = elapsed >= PAUSE_MIN;
         let before = std::mem::replace(&mut self.counters, read());
         let (Some(before), Some(after)) = (before, self.counters) else {
             self.is_saturated = true;
@@ -94,6 +108,22 @@ mod tests {
         intervals[1] = (90, 1);
         let verdicts = verdicts(&intervals);
         assert_eq!([verdicts[0], verdicts[1], verdicts[10], verdicts[39]], [false, true, true, false]);
+    }
+
+    #[test]
+    fn one_early_sample_follows_a_pause() {
+        for (idle, expected) in [(Duration::ZERO, true), (INTERVAL_AFTER_PAUSE, false)] {
+            let mut now = Instant::now();
+            let mut counters = CpuCounters { cpus: 1, ..CpuCounters::default() };
+            let mut load = CpuLoad::new(now, Some(counters));
+            now += PAUSE_MIN;
+            counters.idle += PAUSE_MIN;
+            assert!(!load.is_saturated(now, || Some(counters)));
+            now += INTERVAL_AFTER_PAUSE;
+            counters.idle += idle;
+            assert_eq!(load.is_saturated(now, || Some(counters)), expected);
+            load.is_saturated(now + INTERVAL_AFTER_PAUSE, || panic!("no sample is due"));
+        }
     }
 
     #[test]
