@@ -84,11 +84,15 @@ impl RegisterStep<'_> {
         prepared: Option<Ballot>,
         pages: &Pages,
     ) -> Result<(), OperationError> {
-        let mut commands = requests.iter().flat_map(|request| &request.commands);
-        self.shard.check_capacity(|| !commands.any(Command::stores_data))?;
+        let commands = || requests.iter().flat_map(|request| &request.commands);
+        self.shard.check_capacity(|| !commands().any(Command::stores_data))?;
         let mut register = decode(self.stored)?.into_register();
         if let Some(learned) = learned {
             register.merge(&decode_sent(learned)?);
+        }
+        if commands().any(Command::creates_empty_stream) {
+            let entry = register.accepted().and_then(Proposal::tentative_entry);
+            self.shard.check_capacity(|| entry.is_some_and(|entry| entry.value.kind() == Kind::Stream))?;
         }
         let paging = Paging { sizes: Some(self.shard.config.limits.paging), pages };
         let step = register.propose_paged(&self.proposer(now, &register), prepared, requests, paging);
@@ -171,7 +175,10 @@ impl RegisterStep<'_> {
         // Removals from a paged collection free their space only through a flush.
         let is_page = || is_page_key(self.operation.key.as_bytes());
         self.shard.check_capacity(|| {
-            is_page() || is_removal(stored, proposal.tentative_entry()) || keeps_value()
+            is_page()
+                || is_removal(stored, proposal.tentative_entry())
+                || keeps_value()
+                || consumes_stream(&register, &sent)
         })?;
         self.vote(register, &sent, proposal.id(), Some(state))
     }
@@ -221,6 +228,13 @@ fn is_removal(stored: Option<&Entry>, proposed: Option<&Entry>) -> bool {
         Ordering::Equal => proposed.value.is_paged() || proposed.value == stored.value,
         Ordering::Greater => false,
     }
+}
+
+/// Whether a proposal adds no entry to a stored stream. It is accepted while disk space is low, since a
+/// stream's groups must grow before its entries can be removed.
+fn consumes_stream(stored: &Register, proposed: &Register) -> bool {
+    let ids = stored.last_unflushed_id().zip(proposed.last_unflushed_id());
+    ids.is_some_and(|(stored, proposed)| proposed <= stored)
 }
 
 /// Decodes a register that a coordinator sent.

@@ -70,6 +70,15 @@ impl Command {
         self.effect() == Effect::Stores
     }
 
+    /// Whether the command creates an empty stream in an absent key. Only then does it need disk space.
+    pub fn creates_empty_stream(&self) -> bool {
+        let Command::Stream { command, .. } = self else { return false };
+        matches!(
+            **command,
+            StreamCommand::Group { command: GroupCommand::Create { creates_key: true, .. }, .. }
+        )
+    }
+
     /// Whether the command may change single elements of a collection.
     pub fn edits_elements(&self) -> bool {
         use Command::{List, Map, Set, SortedSet, Stream};

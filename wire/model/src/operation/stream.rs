@@ -10,6 +10,7 @@ mod record;
 mod rejection;
 mod reply;
 pub(super) mod tuple;
+mod unflushed;
 
 pub use id::StreamId;
 pub use pieces::StreamCopy;

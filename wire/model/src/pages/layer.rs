@@ -76,6 +76,11 @@ impl Layer {
         (*self.effects.get(index)? != REMOVES).then(|| self.tuples.shared_tuple(index))
     }
 
+    /// The last tuple before a name that this layer writes.
+    pub(crate) fn last_written_before(&self, name: &[u8]) -> Option<(Bytes, Bytes)> {
+        (0..self.tuples.rank(name)).rev().find_map(|index| self.written(index))
+    }
+
     /// For each edit, the net number of tuples that it and the earlier ones add.
     pub(super) fn running_growth(&self) -> Vec<isize> {
         let mut growth = 0;

@@ -21,7 +21,7 @@ pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 
 use super::KeyState;
 use crate::hlc::Hlc;
-use crate::operation::{Collection, Entry, Image, Revision, Value};
+use crate::operation::{Collection, Entry, Image, Revision, StreamId, Value};
 use crate::pages::{BaseLayers, Layer, Pages};
 use alloc::boxed::Box;
 use recent::RecentRequests;
@@ -147,6 +147,13 @@ impl Register {
     /// The layers below [`Register::entry`], if that is paged.
     pub fn base<'a>(&'a self, pages: &'a Pages) -> BaseLayers<'a> {
         Backing::base(self.backing(), pages)
+    }
+
+    /// The greatest ID among the entries of a stream, or of its draft, that are not in pages yet. It is `0-0`
+    /// without such an entry, and `None` without a stream. Only a new entry raises it.
+    pub fn last_unflushed_id(&self) -> Option<StreamId> {
+        let frozen = self.backing().and_then(|backing| backing.frozen.as_ref());
+        self.accepted()?.tentative_entry()?.value.last_unflushed_id(frozen.map(|frozen| &frozen.edits))
     }
 
     /// The likely next content of the key: the accepted one, or that of its draft. It may never be decided.

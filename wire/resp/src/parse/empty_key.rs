@@ -23,7 +23,7 @@ const ENVIRONMENT: Environment = Environment {
 
 /// The reply of a command on the empty key.
 pub(super) fn reply(command: &Command) -> Result<Reply, Frame> {
-    if command.stores_data() {
+    if command.stores_data() || command.creates_empty_stream() {
         return Err(errors::limit(BadKey::Empty));
     }
     Ok(apply(command, None, &ENVIRONMENT).0)

@@ -2,7 +2,7 @@
 
 use super::*;
 use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
-use anser_model::operation::{KeyCommand, SetCommand};
+use anser_model::operation::{GroupCommand, KeyCommand, NewStreamId, SetCommand, StreamCommand};
 use anser_model::ring::Move;
 
 /// One request of each kind: the two votes, then those of a proposer's own replica.
@@ -170,6 +170,33 @@ fn low_disk_space_admits_proposals_that_shrink_a_collection_or_change_its_expiry
         bench.vote(accept(&stored));
         bench.set_space(SpaceLevel::Low);
         assert_eq!(refusal(&bench.send(accept(&successor(stored.clone(), ballot(5), request)))), expected);
+    }
+}
+
+#[test]
+fn low_disk_space_admits_the_consumers_of_a_stream_but_no_new_entry_or_stream() {
+    let create = GroupCommand::Create { after: None, entries_read: None, creates_key: true };
+    let fields = vec![("f".into(), "v".into())];
+    let add = StreamCommand::Add { id: NewStreamId::Generated, fields, creates_key: true, trim: None };
+    let read = GroupCommand::ReadNew { consumer: "c".into(), count: 1, needs_ack: true };
+    let created = proposal(ballot(5), request(1, create.clone().on("g".into()).into()));
+    let stream = successor(created, ballot(5), request(2, add.clone().into()));
+    let absent = proposal(ballot(5), delete(1));
+    for (stored, command, expected) in [
+        (&stream, create.clone().on("g".into()), None),
+        (&stream, create.clone().on("new".into()), None),
+        (&stream, GroupCommand::CreateConsumer("c".into()).on("g".into()), None),
+        (&stream, read.on("g".into()), None),
+        (&stream, add, Some(Refusal::DiskFull)),
+        (&absent, create.on("g".into()), Some(Refusal::DiskFull)),
+    ] {
+        let next = request(3, command.into());
+        for action in [accept(&successor(stored.clone(), ballot(5), next.clone())), propose(next, None)] {
+            let mut bench = empty();
+            bench.vote(accept(stored));
+            bench.set_space(SpaceLevel::Low);
+            assert_eq!(refusal(&bench.send(action.clone())), expected, "{action:?}");
+        }
     }
 }
 

@@ -313,9 +313,10 @@ impl GroupCommand {
             Self::Undelivered | Self::PendingSummary | Self::Pending { .. } | Self::Consumers => {
                 Effect::Reads
             }
-            Self::Create { .. } | Self::CreateConsumer(_) => Effect::Stores,
-            // Deliveries store pending entries, but consumers need them to drain a full disk.
-            Self::ReadNew { .. }
+            // Groups, consumers and pending entries take space, but workers need them to drain a full disk.
+            Self::Create { .. }
+            | Self::CreateConsumer(_)
+            | Self::ReadNew { .. }
             | Self::ReadPending { .. }
             | Self::Claim { .. }
             | Self::AutoClaim { .. }

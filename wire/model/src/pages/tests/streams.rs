@@ -220,6 +220,21 @@ fn consumers_can_drain_a_full_disk() {
 }
 
 #[test]
+fn only_new_entries_raise_the_last_unflushed_id() {
+    for sizes in [TINY, PageSizes { edits_bytes: 1000, ..TINY }, PageSizes::default()] {
+        let mut store = filled(sizes, 9, 1);
+        let before = store.register.last_unflushed_id().unwrap();
+        for command in [read("a", 2), StreamCommand::Delete(vec![id(9)]), claim_idle(0, 1)] {
+            store.run(command);
+            assert!(store.register.last_unflushed_id().unwrap() <= before);
+        }
+        store.settle();
+        store.run(add(NewStreamId::Exact(id(10)), None));
+        assert_eq!(store.register.last_unflushed_id(), Some(id(10)));
+    }
+}
+
+#[test]
 fn commands_on_a_long_stream_load_few_paths() {
     let mut store = filled(PageSizes { page_bytes: 1000, ..TINY }, 20_000, 10);
     (0..4).for_each(|_| drop(store.run(read("a", 500))));
