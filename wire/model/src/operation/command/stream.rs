@@ -91,7 +91,7 @@ pub enum StreamCommand {
     /// Reply: `Integer`, 1 if the key exists and `Extend` would change nothing, and otherwise 0. It ignores
     /// the times of consumers and deliveries, since Redis reports them only as idle times.
     Contains(Collection),
-    /// Reply: `Integer`, the number of records besides the header. In a copy, that is the next piece's offset.
+    /// Reply: `Integer`, the number of records besides the header. It is the next piece's offset.
     CountRecords,
 }
 
