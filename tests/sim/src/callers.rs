@@ -21,7 +21,7 @@ use std::rc::Rc;
 
 /// The processes that run calls, and the record of those calls.
 pub(crate) struct Callers {
-    /// The keyspace of the ledgers; `None` in a profile without calls.
+    /// The keyspace of the ledgers or the streams; `None` in a profile without calls.
     pub keyspace: Option<KeyspaceName>,
     /// By node.
     pub processes: BTreeMap<usize, Process>,

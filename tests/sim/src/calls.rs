@@ -37,6 +37,14 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
         return;
     }
     let hot = (cluster.now() / FOCUS_US) as usize % LEDGERS;
+    if cluster.profile.has_streams {
+        return run(cluster, n, |process| {
+            for _ in 0..rng.between(1, CALLS_PER_TURN_MAX) {
+                let program = process.draw_on_streams(hot, &mut rng);
+                process.submit(program, rng.between(PATIENCE_US.0, PATIENCE_US.1));
+            }
+        });
+    }
     run(cluster, n, |process| {
         for _ in 0..rng.between(1, CALLS_PER_TURN_MAX) {
             process.submit(CallProgram::random(hot, &mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));

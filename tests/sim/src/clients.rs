@@ -8,6 +8,7 @@ mod groups;
 mod registers;
 mod sites;
 mod snapshots;
+pub(crate) mod streams;
 mod transactions;
 mod types;
 mod workload;

@@ -117,7 +117,7 @@ impl Cluster {
         roster.extend(setup::spares(seed, founders, &profile));
         let mut bounds = setup::bounds(&mut rng, &profile);
         if profile.has_collections || profile.has_snapshots {
-            setup::shrink_pages(&mut bounds, &mut SimRng::new(seed, "pages"));
+            setup::shrink_pages(&mut bounds, &profile, &mut SimRng::new(seed, "pages"));
         }
         bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
         if profile.is_unattended {

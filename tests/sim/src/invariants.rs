@@ -92,6 +92,8 @@ pub(crate) mod slow_is_not_down;
 pub(crate) mod snapshots_are_consistent;
 pub(crate) mod stale_directories_are_detected;
 pub(crate) mod stamps_are_durable;
+pub(crate) mod streams_have_one_history;
+pub(crate) mod streams_match_the_model;
 pub(crate) mod strict_reads_are_monotonic;
 pub(crate) mod superseded_ids_need_context;
 pub(crate) mod superseded_stays_hidden;

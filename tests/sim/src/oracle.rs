@@ -19,6 +19,7 @@ mod replica_sets;
 mod ring_history;
 pub(crate) mod snapshots;
 mod store;
+pub(crate) mod streams;
 mod supersession;
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,7 @@ mod recovery;
 mod site_failover;
 mod site_outages;
 mod snapshots;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod unattended;
@@ -81,11 +82,12 @@ fn run_phases(world: &mut World) {
     } else {
         run_each(world, &[recovery::recover]);
     }
-    let final_checks: [fn(&mut World); 7] = [
+    let final_checks: [fn(&mut World); 8] = [
         channels::check_channels,
         watches::check_watches,
         ledgers::check_ledgers,
         snapshots::check_snapshots,
+        streams::check_streams,
         collections::check_collections,
         availability::check_availability,
         availability::check_final_state,

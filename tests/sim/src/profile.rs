@@ -64,6 +64,8 @@ pub struct Profile {
     pub(crate) has_groups: bool,
     /// Whether the clients of linearizable keyspaces work on paged collections instead of strings.
     pub(crate) has_collections: bool,
+    /// Whether those collections are streams, on which the calls work too, instead of on the ledgers.
+    pub(crate) has_streams: bool,
     /// Whether additional clients take and read snapshots of the linearizable keyspaces. The ledgers are then
     /// paged.
     pub(crate) has_snapshots: bool,

@@ -150,12 +150,22 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> ActorLimits {
 
 /// Draws thresholds at which a few dozen elements need several levels of pages. Without a cache or a delay,
 /// readers often meet deleted pages.
-pub(crate) fn shrink_pages(bounds: &mut ActorLimits, rng: &mut SimRng) {
-    bounds.replica.paging = PageSizes {
-        unpaged_bytes: 80,
-        edits_bytes: 60 + rng.index(120),
-        backlog_bytes: 180,
-        page_bytes: 100 + rng.index(200),
+pub(crate) fn shrink_pages(bounds: &mut ActorLimits, profile: &Profile, rng: &mut SimRng) {
+    // A stream has larger elements, and each command changes several.
+    bounds.replica.paging = if profile.has_streams {
+        PageSizes {
+            unpaged_bytes: 600,
+            edits_bytes: 400 + rng.index(500),
+            backlog_bytes: 900,
+            page_bytes: 250 + rng.index(500),
+        }
+    } else {
+        PageSizes {
+            unpaged_bytes: 80,
+            edits_bytes: 60 + rng.index(120),
+            backlog_bytes: 180,
+            page_bytes: 100 + rng.index(200),
+        }
     };
     bounds.page_cache_bytes = [0, 4 << 10, 1 << 20][rng.index(3)];
     bounds.sweep_delay_ms = [0, 50, 1_000][rng.index(3)];

@@ -86,16 +86,16 @@ impl Process {
         self.tasks.is_empty() && self.queues.is_empty()
     }
 
+    /// Draws a program on streams, which refers to the entries that recent calls have seen.
+    pub fn draw_on_streams(&self, hot: usize, rng: &mut SimRng) -> CallProgram {
+        CallProgram::on_streams(hot, &self.gateway.record.borrow().calls, rng)
+    }
+
     /// Queues a call that may wait for `patience_us`.
     pub fn submit(&mut self, program: CallProgram, patience_us: u64) {
         let (_, began) = self.wiring().stamp();
         let deadline = self.wiring().now.tick.plus_us(patience_us);
-        let history = CallHistory {
-            invoked: self.wiring().at,
-            fate: CallFate::Unknown,
-            visits: Vec::new(),
-            uses: Vec::new(),
-        };
+        let history = CallHistory::new(self.wiring().at);
         let number = self.gateway.record.borrow().calls.len();
         self.gateway.record.borrow_mut().calls.push(history);
         let keys = program.declared_keys();
@@ -247,6 +247,8 @@ impl BatchHost for Gateway {
         let (visits, is_undone) = ticket.program.run(ticket.number, &mut fork).expect("no real limit is met");
         self.history(ticket).visits = visits;
         self.history(ticket).uses = script.run(ticket.number, &mut fork).expect("no real limit is met");
+        self.history(ticket).streams =
+            ticket.program.run_on_streams(ticket.number, &mut fork).expect("no real limit is met");
         if is_undone { Evaluated::Undone } else { Evaluated::Completed(Box::new(fork)) }
     }
 

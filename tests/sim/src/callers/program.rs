@@ -1,7 +1,10 @@
 //! A random script on the ledgers. Its keys and writes depend on its reads, so a wrong guess changes both.
+//! Other programs work on the keys that expire, or on streams.
 
 use super::script::Script;
-use crate::oracle::ledgers::{LEDGERS, Visit, ledger_key};
+use crate::clients::streams::random_plan;
+use crate::oracle::ledgers::{CallHistory, LEDGERS, Visit, ledger_key};
+use crate::oracle::streams::{STREAMS, StreamPlan, StreamUse, stream_key};
 use crate::rng::SimRng;
 use anser_evaluator::{Halt, Workspace};
 use anser_model::Key;
@@ -28,7 +31,7 @@ struct Step {
     salt: usize,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CallProgram {
     steps: Vec<Step>,
     /// A ledger that it declares without using it.
@@ -36,6 +39,7 @@ pub(crate) struct CallProgram {
     can_meet_limit: bool,
     /// Its commands on the keys that expire.
     pub script: Script,
+    streams: Vec<StreamPlan>,
 }
 
 impl CallProgram {
@@ -55,17 +59,40 @@ impl CallProgram {
         };
         let steps = (0..count).map(step).collect();
         let unused = (rng.below(8) == 0).then(|| rng.index(LEDGERS));
-        CallProgram { steps, unused, can_meet_limit: rng.below(10) == 0, script: Script::default() }
+        CallProgram { steps, unused, can_meet_limit: rng.below(10) == 0, ..CallProgram::default() }
     }
 
     /// Draws a program that uses no ledger.
     pub fn on_expiring_keys(rng: &mut SimRng) -> CallProgram {
-        CallProgram { steps: Vec::new(), unused: None, can_meet_limit: false, script: Script::random(rng) }
+        CallProgram { script: Script::random(rng), ..CallProgram::default() }
+    }
+
+    /// Draws a program on one or two streams. `hot` selects the first stream of most.
+    pub fn on_streams(hot: usize, calls: &[CallHistory], rng: &mut SimRng) -> CallProgram {
+        let first = if rng.below(4) == 0 { rng.index(STREAMS.len()) } else { hot };
+        let count = if rng.below(4) == 0 { 2 } else { 1 };
+        let plans = (first..first + count).map(|stream| random_plan(stream % STREAMS.len(), calls, rng));
+        CallProgram { streams: plans.collect(), ..CallProgram::default() }
     }
 
     pub fn declared_keys(&self) -> Vec<Key> {
         let ledgers = self.steps.iter().filter_map(|step| step.ledger).chain(self.unused);
-        ledgers.map(ledger_key).chain(self.script.keys.iter().cloned()).collect()
+        let streams = self.streams.iter().map(|plan| stream_key(plan.stream));
+        ledgers.map(ledger_key).chain(self.script.keys.iter().cloned()).chain(streams).collect()
+    }
+
+    /// Runs its commands on streams, as the call with this number.
+    pub fn run_on_streams(&self, number: usize, workspace: &mut Workspace) -> Result<Vec<StreamUse>, Halt> {
+        let mut uses = Vec::new();
+        for plan in &self.streams {
+            let key = stream_key(plan.stream);
+            let mut used = StreamUse::new(number, plan.clone());
+            for command in &used.commands {
+                used.replies.push(workspace.execute(&key, command.clone())?);
+            }
+            uses.push(used);
+        }
+        Ok(uses)
     }
 
     /// Runs as the call with this number. Returns its visits, and whether it must be undone.

@@ -1,7 +1,10 @@
 //! The state and the random requests of the clients that work on paged collections.
 
 use super::all_or_nothing;
+use super::streams::random_plan;
 use crate::oracle::collections::{COLLECTIONS, Collections};
+use crate::oracle::ledgers::CallHistory;
+use crate::oracle::streams::{STREAMS, StreamPlan, StreamUse, stream_key};
 use crate::rng::SimRng;
 use anser_model::operation::{
     Age, Claim, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, MemberRange, Presence,
@@ -14,6 +17,8 @@ use std::collections::VecDeque;
 
 /// The number of distinct names and items.
 const NAMES: u64 = 40;
+/// The greatest limit on the replies of a request on a stream. Many such limits are met after some writes.
+const STREAM_REPLY_BYTES_MAX: u64 = 8_000;
 const OBSERVE: Command = Command::Key(KeyCommand::Observe);
 
 #[derive(Debug, Default)]
@@ -23,6 +28,8 @@ pub(crate) struct CollectionClient {
     /// Whether a failure violates an invariant, because the cluster has recovered.
     pub must_succeed: bool,
     pub current: Option<CollectionRequest>,
+    /// The number that its unfinished request on a stream has among the calls.
+    pub stream_call: Option<usize>,
 }
 
 /// A request in flight.
@@ -46,6 +53,26 @@ impl CollectionClient {
             _ => vec![vec![write(kind, rng), OBSERVE]],
         };
         self.script.extend(requests.into_iter().map(|commands| (Collections::key(index), commands)));
+    }
+
+    /// Adds a random request on a stream.
+    pub fn draw_on_stream(&mut self, calls: &mut Vec<CallHistory>, now: u64, rng: &mut SimRng) {
+        let stream = rng.index(STREAMS.len());
+        let plan = random_plan(stream, calls, rng);
+        let is_limited = plan.is_write && rng.below(6) == 0;
+        self.submit(plan, is_limited.then(|| rng.below(STREAM_REPLY_BYTES_MAX)), calls, now);
+    }
+
+    /// Gives an idle client a request on a stream, and records it as a call. The request is undone if its
+    /// replies exceed the limit.
+    pub fn submit(&mut self, plan: StreamPlan, limit: Option<u64>, calls: &mut Vec<CallHistory>, now: u64) {
+        let mut used = StreamUse::new(calls.len(), plan);
+        if let Some(reply_bytes_max) = limit {
+            used.commands.insert(0, Command::Key(KeyCommand::AllOrNothing { reply_bytes_max }));
+        }
+        self.script.push_back((stream_key(used.stream), used.commands.clone()));
+        self.stream_call = Some(calls.len());
+        calls.push(CallHistory { streams: vec![used], ..CallHistory::new(now) });
     }
 }
 

@@ -363,6 +363,7 @@ impl Draw<'_> {
             (_, Kind::Set) => Command::Set(self.members()),
             (_, Kind::SortedSet) => Command::SortedSet(self.scores()),
             (_, Kind::List) => Command::List(self.list()),
+            (_, Kind::Stream) => unreachable!("available keyspaces have no streams"),
         }
     }
 

@@ -54,7 +54,7 @@ mod tests {
         let visit =
             |&(ledger, length, has_appended)| Visit { ledger, length, samples: Vec::new(), has_appended };
         let visits = visits.iter().map(visit).collect();
-        CallHistory { invoked, fate: CallFate::Confirmed(answered), visits, uses: Vec::new() }
+        CallHistory { fate: CallFate::Confirmed(answered), visits, ..CallHistory::new(invoked) }
     }
 
     #[test]

@@ -76,6 +76,7 @@ mod tests {
             invoked: 2 * at,
             fate: CallFate::Confirmed(2 * at + 1),
             visits: Vec::new(),
+            streams: Vec::new(),
             uses: vec![KeyUse { key: Key::new("counter").unwrap(), found, left }],
         };
         check(&Vec::from_iter(contents.iter().cloned().zip(0..).map(call)))

@@ -44,6 +44,15 @@ pub fn check(body: &Body, version: Version) -> Result<(), String> {
     }
 }
 
+/// I-265: checks a proposal that holds a stream. `oldest` is the lowest version of any member.
+pub fn check_stream(oldest: Version) -> Result<(), String> {
+    if oldest >= Version::SIX {
+        Ok(())
+    } else {
+        Err(format!("a stream was stored while a member runs {oldest}"))
+    }
+}
+
 /// Checks a node's adoption of the cluster protocol `version`. `oldest` is the lowest version of any member,
 /// and `durable` whether the node's directory already records the adoption.
 pub fn check_adoption(version: Version, oldest: Version, durable: bool) -> Result<(), String> {

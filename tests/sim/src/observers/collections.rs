@@ -3,9 +3,10 @@
 //! A state counts as decided once a replica confirms it to its coordinator, after a round or a fast read.
 
 use super::View;
-use crate::invariants::{paging_is_invisible, trees_are_complete};
+use crate::invariants::{paging_is_invisible, protocol_version_is_respected, trees_are_complete};
 use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::oracle::is_refused;
+use crate::oracle::streams::is_stream;
 use crate::recorder::{Invariant, Situation};
 use anser_machine::PageCount;
 use anser_model::operation::{PageCommand, Reply};
@@ -48,7 +49,7 @@ pub(crate) struct PagedKeys {
 }
 
 fn is_collection(key: &Key) -> bool {
-    COLLECTIONS.iter().any(|(name, _)| key.as_bytes() == name)
+    COLLECTIONS.iter().any(|(name, _)| key.as_bytes() == name) || is_stream(key)
 }
 
 fn register_of(state: &Bytes) -> Register {
@@ -188,16 +189,26 @@ fn observe_root<'a>(
         let is_install = matches!(request.page_command(), Some(PageCommand::Install { .. }));
         view.recorder
             .sometimes_if(Situation::InstalledUnderIntent, is_install && register.pending().is_some());
-        if request.page_command().is_some() || twin.applied.contains(&request.rid) {
+        if request.page_command().is_some() || twin.applied.iter().any(|(rid, _)| *rid == request.rid) {
             continue;
         }
+        let checked = history(view).checked.entry(request.rid).or_default();
         if !request.is_read() && !request.is_cleanup() {
-            twin.applied.push(request.rid);
+            twin.applied.push((request.rid, checked.len()));
+        }
+        checked.push(replies.clone());
+        // The replies of a stream depend on the time, which stands still for the twin.
+        if is_stream(key) {
+            continue;
         }
         view.recorder.sometimes_if(Situation::CollectionWriteRefused, is_refused(&request.commands, replies));
         let result = paging_is_invisible::check_proposed(&mut twin, request, replies);
         view.recorder.verify(Invariant::PagingIsInvisible, result);
-        history(view).checked.entry(request.rid).or_default().push(replies.clone());
+    }
+    if is_stream(key)
+        && let Some(entry) = register.entry()
+    {
+        observe_stream(view, entry.value.is_paged());
     }
     let is_flushing = register.backing().is_some_and(|backing| backing.frozen.is_some());
     view.recorder.sometimes_if(Situation::DeletedDuringFlush, is_flushing && register.entry().is_none());
@@ -208,6 +219,14 @@ fn observe_root<'a>(
         }
     }
     history(view).twins.insert((key.clone(), register.accepted_id()), twin);
+}
+
+/// Observes a proposal that holds a stream.
+fn observe_stream(view: &mut View<'_>, is_paged: bool) {
+    view.recorder.sometimes(if is_paged { Situation::StreamPaged } else { Situation::StreamUnpaged });
+    let oldest = view.oracle.members().into_iter().map(|n| view.nodes[n].protocol).min();
+    let result = protocol_version_is_respected::check_stream(oldest.expect("a cluster has members"));
+    view.recorder.verify(Invariant::ProtocolVersionIsRespected, result);
 }
 
 pub(super) fn observe_count(view: &mut View<'_>, count: PageCount) {

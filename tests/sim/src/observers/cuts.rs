@@ -20,7 +20,7 @@ pub(super) fn record(view: &View<'_>, n: usize) -> CutHistory {
     if let Some(collections) = &oracle.collections {
         let twins =
             |key: Key| ((collections.keyspace, key.clone()), allowed_in_collection(collections, &key));
-        allowed.extend(Collections::keys().map(twins));
+        allowed.extend(collections.keys.iter().cloned().map(twins));
     }
     let ledgers = view.callers.keyspace.as_ref().and_then(|name| oracle.newest.keyspace(name));
     CutHistory {

@@ -15,14 +15,17 @@ pub(crate) const COLLECTIONS: [(&str, Kind); 3] =
 /// The result of a proposal's requests on a register that is never paged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnpagedTwin {
+    /// Empty for a stream, which has a model of its own.
     pub register: Register,
-    /// The writes of the proposal and its ancestors.
-    pub applied: Vec<RequestId>,
+    /// The writes of the proposal and its ancestors, each with the index of its replies in `checked`.
+    pub applied: Vec<(RequestId, usize)>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Collections {
     pub keyspace: KeyspaceId,
+    /// The keys of [`COLLECTIONS`], or those of the streams.
+    pub keys: Vec<Key>,
     /// The newest state of each collection or page that a coordinator knows to be decided.
     pub decided: BTreeMap<Key, Register>,
     /// The pages that some replica has stored, decided or not.
@@ -37,9 +40,10 @@ pub(crate) struct Collections {
 }
 
 impl Collections {
-    pub fn new(keyspace: KeyspaceId) -> Collections {
+    pub fn new(keyspace: KeyspaceId, keys: Vec<Key>) -> Collections {
         Collections {
             keyspace,
+            keys,
             decided: BTreeMap::new(),
             written: BTreeSet::new(),
             twins: BTreeMap::new(),
@@ -54,7 +58,11 @@ impl Collections {
         Key::new(COLLECTIONS[index].0).expect("a short key")
     }
 
-    pub fn keys() -> impl Iterator<Item = Key> {
-        (0..COLLECTIONS.len()).map(Collections::key)
+    /// The replies of a write, if the newest decided state of its key includes it.
+    pub fn decided_replies(&self, key: Key, rid: RequestId) -> Option<&[Reply]> {
+        let decided = self.decided.get(&key)?.accepted_id();
+        let twin = self.twins.get(&(key, decided))?;
+        let (_, index) = twin.applied.iter().find(|(applied, _)| *applied == rid)?;
+        Some(self.checked[&rid][*index].as_slice())
     }
 }

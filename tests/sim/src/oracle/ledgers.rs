@@ -5,6 +5,7 @@
 //! and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (2020).
 
 use super::expiring::KeyUse;
+use super::streams::StreamUse;
 use anser_model::Key;
 
 /// The number of ledgers.
@@ -47,9 +48,22 @@ pub(crate) struct CallHistory {
     pub visits: Vec<Visit>,
     /// That evaluation's uses of the keys that expire.
     pub uses: Vec<KeyUse>,
+    /// Its uses of streams.
+    pub streams: Vec<StreamUse>,
 }
 
 impl CallHistory {
+    /// A call that has just begun.
+    pub fn new(invoked: u64) -> CallHistory {
+        CallHistory {
+            invoked,
+            fate: CallFate::Unknown,
+            visits: Vec::new(),
+            uses: Vec::new(),
+            streams: Vec::new(),
+        }
+    }
+
     /// Whether the call with this number must have a place in the serial order.
     pub fn has_taken_effect(&self, number: usize, ledgers: &Ledgers) -> bool {
         matches!(self.fate, CallFate::Confirmed(_)) || ledgers.iter().any(|ledger| ledger.contains(&number))

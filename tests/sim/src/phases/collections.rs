@@ -4,22 +4,29 @@ use crate::clients::CollectionClient;
 use crate::cluster::Cluster;
 use crate::invariants::unused_pages_are_deleted;
 use crate::kernel::SECOND;
-use crate::oracle::collections::Collections;
+use crate::oracle::collections::{COLLECTIONS, Collections};
+use crate::oracle::streams::{STREAMS, stream_key};
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
 use anser_model::operation::{Command, KeyCommand};
 
 /// Time limit for the requests of a check.
-const REQUESTS_US: u64 = 40 * SECOND;
+pub(super) const REQUESTS_US: u64 = 40 * SECOND;
 /// Time limit for tombstone GC to resume lost flushes and sweeps, and for those to end.
 const UPKEEP_US: u64 = 60 * SECOND;
 
 /// Makes all clients but the first work on collections, in one of the linearizable keyspaces.
 pub(super) fn assign(cluster: &mut Cluster) {
     let slots = &cluster.oracle.slots[cluster.oracle.register_slots()];
-    let keyspace = slots[SimRng::new(cluster.seed, "collections").index(slots.len())].keyspace;
-    cluster.oracle.collections = Some(Collections::new(keyspace));
+    let slot = &slots[SimRng::new(cluster.seed, "collections").index(slots.len())];
+    let keys = if cluster.profile.has_streams {
+        cluster.callers.keyspace = Some(slot.keyspace_name.clone());
+        (0..STREAMS.len()).map(stream_key).collect()
+    } else {
+        (0..COLLECTIONS.len()).map(Collections::key).collect()
+    };
+    cluster.oracle.collections = Some(Collections::new(slot.keyspace, keys));
     for client in cluster.clients.iter_mut().skip(1) {
         client.registers = None;
         client.collections = Some(CollectionClient::default());
@@ -34,7 +41,8 @@ pub(super) fn check_collections(world: &mut World) {
     for command in [KeyCommand::Read, KeyCommand::Delete] {
         let client = world.cluster.clients[c].collections.as_mut().expect("a client of collections");
         let commands = [command, KeyCommand::Observe].map(Command::Key);
-        client.script.extend(Collections::keys().map(|key| (key, commands.to_vec())));
+        let history = world.cluster.oracle.collections.as_ref().expect("a profile with collections");
+        client.script.extend(history.keys.iter().map(|key| (key.clone(), commands.to_vec())));
         client.must_succeed = true;
         world.begin(c);
         world.require(Invariant::RegistersMakeProgress, REQUESTS_US, |cluster| cluster.clients[c].is_idle());

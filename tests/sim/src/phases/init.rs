@@ -49,12 +49,12 @@ pub(crate) fn init_cluster(world: &mut World) {
     if world.cluster.profile.has_collections {
         collections::assign(&mut world.cluster);
     }
-    if world.cluster.profile.has_calls() {
+    if world.cluster.profile.has_calls() && !world.cluster.profile.has_streams {
         create_ledgers(world);
     }
-    // The races should take the newest path of a `Set`, unless the run begins with mixed versions.
+    // Streams and the races of `Set`s need the newest protocol, unless the run begins with mixed versions.
     let is_uniform = world.cluster.nodes.iter().all(|node| node.protocol == Version::NEWEST);
-    if world.cluster.profile.has_lone_sets && is_uniform {
+    if (world.cluster.profile.has_lone_sets || world.cluster.profile.has_streams) && is_uniform {
         world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
     }
     if world.cluster.profile.has_types {

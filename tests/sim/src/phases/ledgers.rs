@@ -30,9 +30,17 @@ pub(super) fn check_ledgers(world: &mut World) {
     let members = world.cluster.oracle.staying_members();
     let mut rng = SimRng::new(world.cluster.seed, "last calls");
     let earlier = world.cluster.callers.record.borrow().calls.len();
+    let has_streams = world.cluster.profile.has_streams;
     for n in members.iter().take(GATEWAYS) {
         calls::run(&mut world.cluster, *n, |process| {
-            (0..CALLS).for_each(|_| process.submit(CallProgram::random(0, &mut rng), PATIENCE_US));
+            for _ in 0..CALLS {
+                let program = if has_streams {
+                    process.draw_on_streams(0, &mut rng)
+                } else {
+                    CallProgram::random(0, &mut rng)
+                };
+                process.submit(program, PATIENCE_US);
+            }
         });
     }
     world.require(Invariant::TransactionsFinish, IDLE_US, are_idle);

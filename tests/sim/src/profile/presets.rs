@@ -1,5 +1,7 @@
 //! The profiles that `--profile` accepts.
 
+mod streams;
+
 use super::{Kind, Profile, mixes};
 
 const FAULTS: Profile = Profile {
@@ -28,6 +30,7 @@ const FAULTS: Profile = Profile {
     has_sketches: false,
     has_groups: false,
     has_collections: false,
+    has_streams: false,
     has_snapshots: false,
     has_site_choice: false,
     has_exact_clocks: false,
@@ -271,7 +274,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 59] = [
+pub const PROFILES: [Profile; 61] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -444,6 +447,8 @@ pub const PROFILES: [Profile; 59] = [
         faults: mixes::GROUPED_REGISTERS,
         ..COLLECTIONS
     },
+    streams::STREAMS,
+    streams::WITH_UPGRADES,
     SNAPSHOTS,
     Profile {
         name: "snapshots_dcs",

@@ -68,6 +68,8 @@ names! {
         PagingIsInvisible = "paging_is_invisible",
         TreesAreComplete = "trees_are_complete",
         UnusedPagesAreDeleted = "unused_pages_are_deleted",
+        StreamsHaveOneHistory = "streams_have_one_history",
+        StreamsMatchTheModel = "streams_match_the_model",
         PinsShowTheCut = "pins_show_the_cut",
         PinsFormQuorums = "pins_form_quorums",
         PinsEndInTime = "pins_end_in_time",

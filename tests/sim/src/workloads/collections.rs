@@ -4,14 +4,15 @@ use super::env::Env;
 use crate::clients::{Client, CollectionClient, CollectionRequest, DeliveryPlan, Workload};
 use crate::invariants::{paging_is_invisible, registers_make_progress};
 use crate::kernel::SECOND;
-use crate::oracle::Oracle;
 use crate::oracle::collections::Collections;
-use crate::recorder::Invariant;
+use crate::oracle::ledgers::CallFate;
+use crate::oracle::{Oracle, is_refused};
+use crate::recorder::{Invariant, Situation};
 use anser_model::operation::Reply;
 use anser_model::state::register::Request;
-use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{OpError, RetryKind};
+use anser_proto::retry::{Cause, OpError, RetryKind};
 
 /// The timeouts during the faults and after them.
 const TIMEOUT_US: u64 = SECOND;
@@ -29,7 +30,12 @@ fn history(oracle: &mut Oracle) -> &mut Collections {
 pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let client = env.client.collections.as_mut()?;
     if client.script.is_empty() && !env.is_healed {
-        client.draw(&mut env.client.rng);
+        if env.profile.has_streams {
+            let mut record = env.callers.record.borrow_mut();
+            client.draw_on_stream(&mut record.calls, env.recorder.now(), &mut env.client.rng);
+        } else {
+            client.draw(&mut env.client.rng);
+        }
     }
     let (key, commands) = client.script.pop_front()?;
     let timeout_us = if client.must_succeed { RECOVERED_TIMEOUT_US } else { TIMEOUT_US };
@@ -80,7 +86,11 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
         let checked = registers_make_progress::check_request(&request, result.as_ref().err());
         env.recorder.verify(Invariant::RegistersMakeProgress, checked);
     }
-    if let Ok(Outcome::Executed(executed)) = result {
+    if let Some(number) = client.stream_call.take() {
+        record_stream_call(env, number, &request, result);
+    } else if !env.profile.has_streams
+        && let Ok(Outcome::Executed(executed)) = result
+    {
         let history = history(env.oracle);
         let checked = paging_is_invisible::check_received(history, &key, &request, &executed.replies);
         env.recorder.verify(Invariant::PagingIsInvisible, checked);
@@ -91,5 +101,26 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
             *greatest = revision.max(*greatest);
         }
     }
-    if client.script.is_empty() { env.client.think_us() } else { 1 }
+    if state(env.client).script.is_empty() { env.client.think_us() } else { 1 }
+}
+
+/// Records the end of a request on a stream. It is checked once the order of all calls is known.
+fn record_stream_call(env: &mut Env<'_>, number: usize, request: &Request, result: Result<Outcome, OpError>) {
+    let mut record = env.callers.record.borrow_mut();
+    let call = &mut record.calls[number];
+    match result {
+        Ok(Outcome::Executed(executed)) => {
+            let is_undone = is_refused(&request.commands, &executed.replies);
+            env.recorder.sometimes_if(Situation::StreamWriteUndone, is_undone);
+            call.fate = if is_undone { CallFate::Failed } else { CallFate::Confirmed(env.recorder.now()) };
+            call.streams[0].replies = executed.replies;
+        }
+        Ok(other) => panic!("a request on a stream got {other:?}"),
+        Err(error) => {
+            let is_early = matches!(error.cause, Cause::Denied(Failure::BadContext(_)));
+            env.recorder.sometimes_if(Situation::StreamRefusedInUpgrade, is_early);
+            call.fate = if error.maybe_applied { CallFate::Unknown } else { CallFate::Failed };
+            call.streams[0].unanswered = Some(request.rid);
+        }
+    }
 }

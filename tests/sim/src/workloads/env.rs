@@ -1,5 +1,6 @@
 //! The environment of a workload. Deliberately absent: the nodes, the event queue and other clients.
 
+use crate::callers::Callers;
 use crate::clients::Client;
 use crate::cluster::Cluster;
 use crate::network::Network;
@@ -15,6 +16,7 @@ pub(super) struct Env<'a> {
     pub client: &'a mut Client,
     pub oracle: &'a mut Oracle,
     pub recorder: &'a mut Recorder,
+    pub callers: &'a Callers,
     pub network: &'a Network,
     pub profile: &'a Profile,
     /// Whether the fault phase has ended.
@@ -29,6 +31,7 @@ impl Env<'_> {
             client: cluster.clients.iter_mut().chain(&mut cluster.readers).nth(number).expect("a client"),
             oracle: &mut cluster.oracle,
             recorder: &mut cluster.recorder,
+            callers: &cluster.callers,
             network: &cluster.network,
             profile: &cluster.profile,
             is_healed: cluster.is_healed,

@@ -61,7 +61,7 @@ pub(crate) fn number_in(kind: Kind, content: &[u8]) -> Option<f64> {
     match kind {
         Kind::SortedSet => Score::from_bytes(content).map(Score::get),
         Kind::Map | Kind::String => std::str::from_utf8(content).ok()?.parse().ok(),
-        Kind::Set | Kind::List => None,
+        Kind::Set | Kind::List | Kind::Stream => None,
     }
 }
 
