@@ -91,6 +91,8 @@ struct Queue {
     unoffered: u64,
     /// The ID of a stream's last entry, if the last probe has found one.
     last_entry: Option<StreamId>,
+    /// The readers that this probe has woken. If the entry has since expired, further turns would spin.
+    woken_readers: BTreeSet<ArrivalRank>,
     /// When a client last left.
     used_at: Instant,
     /// The start of the first count that has failed since the key was last read.
@@ -260,6 +262,7 @@ impl QueueTable {
             collected: Vec::new(),
             unoffered: 0,
             last_entry: None,
+            woken_readers: BTreeSet::new(),
             used_at: Instant::now(),
             failing_since: None,
         };
@@ -312,6 +315,7 @@ impl QueueTable {
             && let StreamReply::Id(last_entry) = *reply
         {
             queue.last_entry = Some(last_entry);
+            queue.woken_readers.clear();
             let readers: Vec<ArrivalRank> = queue.clients.keys().copied().collect();
             readers.into_iter().for_each(|reader| self.wake_if_behind(id, reader));
         }
@@ -320,11 +324,12 @@ impl QueueTable {
 
     /// Gives a turn to an idle reader of a stream, if its position precedes the last entry.
     fn wake_if_behind(&mut self, id: QueueId, reader: ArrivalRank) {
-        if let Some(queue) = self.queues.get(&id)
+        if let Some(queue) = self.queues.get_mut(&id)
             && let Some(QueueDemand::EntriesAfter(position)) = queue.clients.get(&reader)
             && queue.last_entry > Some(*position)
             && let Some(client) = self.clients.get_mut(&reader)
             && client.is_idle()
+            && queue.woken_readers.insert(reader)
         {
             client.wake(State::Turn(queue.key.clone()));
         }
@@ -346,8 +351,6 @@ impl QueueTable {
         error: &StoreError,
     ) {
         let queue = self.queue(id);
-        // The entry may be gone, and its readers would then be woken again and again.
-        queue.last_entry = None;
         if error.is_temporary() {
             let since = queue.failing_since.get_or_insert(started);
             if since.elapsed() < OUTAGE_MAX {
@@ -476,6 +479,7 @@ impl Drop for Places {
         for id in &self.queues {
             let queue = table.queue(*id);
             queue.clients.remove(&self.arrival);
+            queue.woken_readers.remove(&self.arrival);
             queue.used_at = now;
         }
         if let Some(Client { state: State::Turn(unused), .. }) = table.clients.remove(&self.arrival) {

@@ -115,3 +115,30 @@ fn client_keeps_its_rank_although_a_later_one_joins_first() {
         },
     );
 }
+
+#[test]
+fn probe_wakes_a_reader_once_although_its_entry_is_gone() {
+    fake::run(
+        |_| None,
+        async |store, caller, _| {
+            let blocked = Arc::<Blocked>::default();
+            let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+            let key = Key::new("events").unwrap();
+            let keys = [(&key, QueueDemand::EntriesAfter(StreamId::MIN))];
+            let probe = Command::from(StreamCommand::LastEntryId);
+            let reader = blocked.join(blocked.arrive(), scope, &keys, &probe).unwrap();
+            let record = || {
+                lock(&blocked.0).record_probe(reader.queues[0], Reply::from(StreamReply::Id(StreamId::MAX)));
+            };
+            record();
+            assert!(reader.turn().now_or_never().is_some());
+            let mut next = std::pin::pin!(reader.turn());
+            assert!(next.as_mut().now_or_never().is_none());
+            record();
+            assert!(next.now_or_never().is_some());
+            // This probe ends while the reader is busy, and may have seen a later state.
+            record();
+            assert!(reader.turn().now_or_never().is_some());
+        },
+    );
+}
