@@ -152,8 +152,8 @@ impl Register {
     /// The greatest ID among the entries of a stream, or of its draft, that are not in pages yet. It is `0-0`
     /// without such an entry, and `None` without a stream. Only a new entry raises it.
     pub fn last_unflushed_id(&self) -> Option<StreamId> {
-        let frozen = self.backing().and_then(|backing| backing.frozen.as_ref());
-        self.accepted()?.tentative_entry()?.value.last_unflushed_id(frozen.map(|frozen| &frozen.edits))
+        let flush = self.backing().and_then(|backing| backing.frozen.as_ref());
+        self.accepted()?.tentative_entry()?.value.last_unflushed_id(flush.map(|flush| &flush.edits))
     }
 
     /// The likely next content of the key: the accepted one, or that of its draft. It may never be decided.
