@@ -1,6 +1,6 @@
 //! Tests of the commands on large keyspaces, whose partitions have several pages.
 
-use super::counts::{KeyCounts, PAUSE_MIN};
+use super::counts::{COUNT_WAIT_MAX, KeyCounts, PAUSE_MIN};
 use super::{KEYS_MAX, run};
 use crate::auth::Caller;
 use crate::store::Store;
@@ -17,7 +17,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const PAGE_KEYS: usize = 100;
 
@@ -191,13 +191,13 @@ fn key_counts_are_cached_survive_failures_and_follow_grants() {
     fake::run(coordinator, async |store, caller, fake| {
         let counts = Arc::<KeyCounts>::default();
         // The estimates, and whether asking for them has caused a scan.
-        let ask = async |starts_counting: bool| {
-            let shown = counts.get(store, caller, starts_counting);
+        let ask = async |is_explicit: bool| {
+            let shown = counts.get(store, caller, is_explicit).await;
             sleep(PAUSE_MIN / 10).await;
             (shown, !fake.batches.take().is_empty())
         };
         assert_eq!(ask(false).await, (vec![], false));
-        assert_eq!(ask(true).await, (vec![], true));
+        assert_eq!(ask(true).await, (vec![(0, 16)], true));
         assert_eq!(ask(true).await, (vec![(0, 16)], false));
         is_failing.set(true);
         sleep(PAUSE_MIN).await;
@@ -212,4 +212,19 @@ fn key_counts_are_cached_survive_failures_and_follow_grants() {
         sleep(PAUSE_MIN).await;
         assert_eq!(ask(true).await, (vec![], false));
     });
+}
+
+#[test]
+fn wait_for_an_unanswered_count_is_bounded() {
+    fake::run(
+        |_| None,
+        async |store, caller, _| {
+            let counts = Arc::<KeyCounts>::default();
+            // The second request finds the count of the first one running.
+            for _ in 0..2 {
+                let shown = timeout(COUNT_WAIT_MAX * 3 / 2, counts.get(store, caller, true)).await;
+                assert!(shown.unwrap().is_empty());
+            }
+        },
+    );
 }

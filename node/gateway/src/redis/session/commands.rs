@@ -52,7 +52,7 @@ impl Session {
             }
             ConnectionAction::Sentinel(query) => Ok(sentinel::discovery::answer(self, query).await),
             ConnectionAction::Role => Ok(self.role()),
-            ConnectionAction::Info(sections) => Ok(info::reply(&self.info(&sections), &sections)),
+            ConnectionAction::Info(sections) => Ok(info::reply(&self.info(&sections).await, &sections)),
             ConnectionAction::ConfigGet(patterns) => Ok(info::settings(self.store().config(), &patterns)),
             ConnectionAction::Wait { .. } => Ok(Frame::count(self.synced_replicas().saturating_sub(1))),
             ConnectionAction::WaitForSync => {

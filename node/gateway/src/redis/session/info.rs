@@ -82,7 +82,7 @@ pub(crate) struct ScriptServer {
 
 impl Session {
     /// The values for the connection's port and caller.
-    pub(super) fn info(&self, requested: &[Bytes]) -> InfoValues {
+    pub(super) async fn info(&self, requested: &[Bytes]) -> InfoValues {
         let mut info = self.service.info();
         if self.port == PortKind::Sentinel {
             let store = self.store();
@@ -99,8 +99,8 @@ impl Session {
             && let Ok(caller) = self.caller()
         {
             // Many libraries send a plain `INFO` when they connect, which must not cause scans.
-            let starts_counting = !requested.is_empty();
-            info.databases = self.service.key_counts.get(self.store(), &caller, starts_counting);
+            let is_explicit = !requested.is_empty();
+            info.databases = self.service.key_counts.get(self.store(), &caller, is_explicit).await;
         }
         info
     }
