@@ -7,6 +7,9 @@ use anser_resp::Pattern;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
+/// The memory of a key besides its bytes: its entry in a half-full node of the map, and its allocation.
+const KEY_OVERHEAD_BYTES: usize = 96;
+
 /// The keys that match any of some patterns, with their types.
 #[derive(Clone, Debug, Default)]
 pub struct PatternMatches {
@@ -39,6 +42,12 @@ impl PatternMatches {
         self.key_bytes
     }
 
+    /// The memory of the keys and the patterns.
+    pub fn memory_bytes(&self) -> usize {
+        let pattern_bytes: usize = self.patterns.iter().map(Pattern::memory_bytes).sum();
+        self.key_bytes + self.keys.len() * KEY_OVERHEAD_BYTES + pattern_bytes
+    }
+
     pub(crate) fn covers(&self, pattern: &Pattern) -> bool {
         self.patterns.contains(pattern)
     }
@@ -47,5 +56,22 @@ impl PatternMatches {
         let prefix = pattern.prefix();
         let candidates = self.keys.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
         candidates.filter(|(key, _)| pattern.matches(key)).map(|(key, kind)| (key.clone(), *kind)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_keys_and_patterns_without_matches_count_as_memory() {
+        let mut listing = PatternMatches::default();
+        listing.add_key(b"a", Kind::String);
+        assert!(listing.memory_bytes() > size_of::<Bytes>());
+        let pattern = Pattern::new(&[b'?'; 1000]).unwrap();
+        listing.complete(std::slice::from_ref(&pattern));
+        assert!(!pattern.matches(b"a"));
+        assert!((1000..2000).contains(&listing.memory_bytes()));
+        assert!(pattern.memory_bytes() > 32 << 10);
     }
 }

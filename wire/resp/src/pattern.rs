@@ -57,6 +57,12 @@ impl Pattern {
         self.prefix.clone()
     }
 
+    /// The memory of the pattern, with its automaton once a match has built that.
+    pub fn memory_bytes(&self) -> usize {
+        let automaton_bytes = self.automaton.get().map_or(0, |built| size_of_val(built.entries.as_slice()));
+        size_of::<Pattern>() + self.prefix.len() + self.wildcards.len() + automaton_bytes
+    }
+
     /// Whether the whole text matches.
     pub fn matches(&self, text: &[u8]) -> bool {
         text.strip_prefix(&*self.prefix).is_some_and(|text| match &*self.wildcards {

@@ -75,7 +75,8 @@ impl<'a> CallListing<'a> {
                     }
                 }
             }
-            session.listed_bytes.set(listing.key_bytes());
+            let pattern_bytes: usize = patterns.iter().map(Pattern::memory_bytes).sum();
+            session.listed_bytes.set(listing.memory_bytes() + pattern_bytes);
             if listing.key_count() > COMMAND_KEYS_MAX || listing.key_bytes() > REPLY_BYTES_MAX {
                 return Ok(None);
             }
