@@ -28,15 +28,26 @@ pub const AVAILABLE: u32 = 0;
 /// The `SELECT` index of a linearizable keyspace.
 pub const LINEARIZABLE: u32 = 2;
 
+/// Unoptimized nodes that share their CPUs with other tests can miss the gateway's usual deadline. A command
+/// that hangs still fails, since this is shorter than a connection's read timeout.
+const LONG_TIMEOUT: (&str, &str) = ("ANSER_TESTING_REQUEST_TIMEOUT", "15s");
+/// For tests with long pipelines or large values, whose commands also wait for each other.
+pub const PATIENT: Setup = Setup {
+    words: &[],
+    settings: &[LONG_TIMEOUT, ("ANSER_REDIS_MAX_WAIT", "30s")],
+    alone: false,
+    confined: false,
+};
+
 /// A cluster whose nodes all serve the Redis protocol, with a keyspace of each mode.
 pub struct Gateways {
     pub cluster: TestCluster,
 }
 
 impl Gateways {
-    /// Starts three nodes with the settings of `anser dev`.
+    /// Starts three nodes with the settings of `anser dev`, but a long timeout for requests.
     pub fn start() -> Gateways {
-        Gateways::start_as(Setup::default())
+        Gateways::start_as(Setup { settings: &[LONG_TIMEOUT], ..Setup::default() })
     }
 
     /// Starts a cluster with these options, and waits until every node serves both keyspaces.

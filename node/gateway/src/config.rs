@@ -12,6 +12,7 @@ use std::time::Duration;
 pub const DATABASES: u32 = 16;
 /// With a request's own deadline, this stays below the 5 s after which redis-py and go-redis send it again.
 const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// The validated settings of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub struct Config {
     pub requests_max: usize,
     /// How long a command may wait before its request starts.
     pub wait_max: Duration,
+    /// The default time limit of a small request, from its admission. Only tests change it.
+    pub request_timeout: Duration,
 }
 
 /// How the gateway presents itself to the clients of Redis Sentinel.
@@ -139,6 +142,7 @@ impl Default for Config {
             value_bytes_max: anser_model::key::VALUE_BYTES_MAX,
             requests_max: 2048,
             wait_max: WAIT_MAX_DEFAULT,
+            request_timeout: REQUEST_TIMEOUT_DEFAULT,
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::{LARGE, await_no_pages, element, pages};
 use crate::redis::{Connection, Gateways, LINEARIZABLE, Reply};
 use anser_model::pages::PAGE_KEY_PREFIX;
+use anser_testkit::Setup;
 use std::time::{Duration, Instant};
 
 /// The length of a collection of short elements that is paged, and too large for a script to copy.
@@ -142,7 +143,8 @@ fn one_client_fills_a_sorted_set_with_two_million_members() {
     const PER_COMMAND: u64 = 1_000;
     let count: u64 = std::env::var("ANSER_SET_MEMBERS").map_or(2_000_000, |count| count.parse().unwrap());
     assert!(count.is_multiple_of(PER_COMMAND), "ANSER_SET_MEMBERS must be a multiple of {PER_COMMAND}");
-    let gateways = Gateways::start();
+    // Every command must meet the deadlines of production.
+    let gateways = Gateways::start_as(Setup::default());
     let connection = &mut gateways.connect(0, LINEARIZABLE);
     let started = Instant::now();
     let mut slowest = Duration::ZERO;

@@ -1,6 +1,6 @@
 //! Streams and sketches survive every way of copying data.
 
-use crate::redis::{Connection, Gateways, LINEARIZABLE, Reply};
+use crate::redis::{Connection, Gateways, LINEARIZABLE, PATIENT, Reply};
 use anser_client::ErrorKind;
 use anser_testkit::{CommandOutput, READY_WITHIN, Setup, TestCluster, block_on};
 use serde_json::{Value, json};
@@ -85,7 +85,7 @@ fn fill(cluster: &TestCluster, source: &mut Connection) {
 #[test]
 fn streams_and_sketches_survive_backups_exports_and_loads() {
     let words = &["--nodes", "1", "--linearizable", "db3"];
-    let mut gateways = Gateways::start_as(Setup { words, ..Setup::default() });
+    let mut gateways = Gateways::start_as(Setup { words, ..PATIENT });
     let source = &mut gateways.connect(0, LINEARIZABLE);
     let copy = &mut gateways.connect(0, 3);
     let url = gateways.url(0, LINEARIZABLE);

@@ -9,8 +9,8 @@ use anser_proto::{Body, Refusal, Role};
 use anser_quic::{ClientEndpoint, Credentials};
 use anser_testkit::standalone::StandaloneNode;
 use anser_testkit::{
-    CommandOutput, READY_WITHIN, SOON, TestCluster, TestNode, block_on, free_port, http_get, node_command,
-    program, run, wait_for,
+    CommandOutput, READY_WITHIN, SOON, Setup, TestCluster, TestNode, block_on, free_port, http_get,
+    node_command, program, run, wait_for,
 };
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -222,7 +222,8 @@ fn hooks_end_while_another_data_centre_is_down() {
 
 #[test]
 fn simultaneous_joins_are_planned_again() {
-    let cluster = TestCluster::start();
+    // Alone, since the commands have fixed timeouts, and six nodes rebalance meanwhile.
+    let cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     let ports = [(); 3].map(|()| free_port(2));
     let start = |port: u16| start_new_node(&cluster, &format!("at-{port}"), "dc1", port);
     let _nodes = ports.map(start);

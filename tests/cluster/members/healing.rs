@@ -19,7 +19,8 @@ fn status_when(cluster: &TestCluster, what: &str, condition: impl Fn(&Value) -> 
 fn second_dead_member_is_healed_and_both_are_removed() {
     let words = &["--nodes", "5", "--no-restart"];
     let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s"), ("ANSER_CLUSTER_REMOVE_AFTER", "15s")];
-    let cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
+    // Alone, since a member is seen as vacated only if its replicas move before its removal is due.
+    let cluster = TestCluster::start_as(Setup { words, settings, alone: true, ..Setup::default() });
     cluster.cli("put k kept --consistency all").exits(0);
     for victim in [4, 3] {
         cluster.nodes[victim].kill();

@@ -1,7 +1,7 @@
 //! `anser load redis://`, with the gateway as the source. `tests/redis/load.py` uses Redis and Valkey.
 
 use super::security::{password, start};
-use super::{AVAILABLE, Gateways, LINEARIZABLE};
+use super::{AVAILABLE, Gateways, LINEARIZABLE, PATIENT};
 use anser_testkit::Setup;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use std::thread;
 
 #[test]
 fn every_type_is_copied_and_a_difference_is_found_and_repaired() {
-    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], ..PATIENT });
     let mut source = gateways.connect(0, LINEARIZABLE);
     source.pipeline(&["SET n 5", "HSET h f v", "SADD s a", "ZADD z -inf a 0.1 b", "RPUSH l b a b"]);
     source.pipeline(&["PEXPIREAT n 4000000000001", "PEXPIREAT h 4000000000002"]);

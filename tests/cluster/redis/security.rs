@@ -112,13 +112,17 @@ fn passwords_are_required_reloaded_and_revocable() {
     let node = &cluster.nodes[0];
     let login = format!("AUTH web {generated}");
 
+    // Each connection waits for one slow hash at most, since three can outlast its time to log in. The
+    // gateway remembers a correct password.
+    let unknown = Connection::open(node.quic).run(&format!("AUTH nobody {generated}"));
+    Connection::open(node.quic).expect(&login, "OK");
     let mut web = Connection::open(node.quic);
     for line in ["GET k", "SET k v", "SELECT 1", "KEYS *", "INFO", "HELLO 3", "ROLE", "SENTINEL MASTERS"] {
         web.run(line).is_error("NOAUTH", "");
     }
     let wrong = web.run("AUTH web wrong");
     wrong.is_error("WRONGPASS", "");
-    assert_eq!(web.run(&format!("AUTH nobody {generated}")), wrong);
+    assert_eq!(unknown, wrong);
     web.expect(&login, "OK");
     web.expect("SET k v", "OK");
     web.expect("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", r#"["redis.example", "16379"]"#);

@@ -1,7 +1,7 @@
 //! Counters and collections keep every acknowledged update through anti-entropy, a rebuild, a join, hinted
 //! handoff and tombstone GC.
 
-use crate::redis::{AVAILABLE, Connection, Gateways, Reply};
+use crate::redis::{AVAILABLE, Connection, Gateways, PATIENT, Reply};
 use crate::tombstone_gc::QUICK_GC;
 use anser_client::{GetOptions, Level};
 use anser_testkit::ledger::{keyspace, name};
@@ -15,7 +15,7 @@ const KEYS: usize = 40;
 const TYPES: [&str; 5] = ["counter", "map", "set", "scores", "list"];
 
 fn start(words: &'static [&'static str]) -> Gateways {
-    Gateways::start_as(Setup { words, ..Setup::default() })
+    Gateways::start_as(Setup { words, ..PATIENT })
 }
 
 fn restart(gateways: &mut Gateways, meanwhile: impl FnOnce(&TestCluster)) {

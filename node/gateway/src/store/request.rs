@@ -20,8 +20,6 @@ use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-/// The default time limit of a request, from its admission.
-pub(super) const DEADLINE_MS: u64 = 2000;
 /// The additional time for each MiB of a request.
 const DEADLINE_MS_PER_MIB: u64 = 250;
 /// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
@@ -72,11 +70,7 @@ impl StoreDelivery<'_> {
 
 /// The additional time that `bytes` of data may take.
 pub(crate) fn transfer_time(bytes: usize) -> Duration {
-    Duration::from_millis(transfer_ms(bytes))
-}
-
-fn transfer_ms(bytes: usize) -> u64 {
-    DEADLINE_MS_PER_MIB * (bytes >> 20) as u64
+    Duration::from_millis(DEADLINE_MS_PER_MIB * (bytes >> 20) as u64)
 }
 
 impl Store {
@@ -94,9 +88,10 @@ impl Store {
         let node = &self.0.exchange.node;
         let identities = &self.node_wide().identities;
         let started = node.tick();
-        let timeout_ms =
-            delivery.timeout.map_or(DEADLINE_MS + transfer_ms(bytes), |timeout| timeout.as_millis() as u64);
-        let timeout = Duration::from_millis(timeout_ms);
+        let timeout = match delivery.timeout {
+            Some(timeout) => Duration::from_millis(timeout.as_millis() as u64),
+            None => self.config().request_timeout + transfer_time(bytes),
+        };
         let persistence_time = delivery.persistence_time();
         let (mut rid, mut issued) = identities.issue(|| node.wall_ms());
         let route = RetryRoute::unmeasured(1);

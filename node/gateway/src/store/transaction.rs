@@ -3,7 +3,7 @@
 //! Invariant: a transaction is admitted once, as a whole. Its requests could otherwise wait for admission
 //! behind those that wait for its keys.
 
-use super::request::{DEADLINE_MS, StoreDelivery, transfer_time};
+use super::request::{StoreDelivery, transfer_time};
 use super::{Executed, Keyspace, PERSISTENCE, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
@@ -73,7 +73,7 @@ impl Store {
         self.check_transaction(&caller, &keyspace)?;
         let _admitted = self.admit_transaction(start_by).await?;
         let driver = self.driver(self.stamp());
-        let timeout = Duration::from_millis(DEADLINE_MS);
+        let timeout = self.config().request_timeout;
         Ok(Locks { store: self, caller, keyspace, driver, start_by, timeout, _admitted })
     }
 

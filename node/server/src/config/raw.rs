@@ -80,7 +80,7 @@ section!(Redis {
 });
 section!(Api { max_connections: NonZeroUsize, idle_timeout: OrOff });
 section!(Log { level: String, format: LogFormat, slow_request: OrOff });
-section!(Testing { retry_window: String, disk_timeout: String });
+section!(Testing { retry_window: String, disk_timeout: String, request_timeout: String });
 
 /// The names of all sections and their keys.
 pub(super) const SETTINGS: [(&str, &[&str]); 10] = [

@@ -84,6 +84,7 @@ pub(super) fn validate(
         // The other half stays free for native clients, and for requests that other nodes forward.
         requests_max: (node.max_inflight / 2).clamp(1, usual.requests_max),
         wait_max: raw.max_wait.map_or(Ok(usual.wait_max), validate_wait)?,
+        request_timeout: node.timers.request_timeout.unwrap_or(usual.request_timeout),
     };
     if config.keyspaces.is_empty() {
         return Err("[redis] keyspaces: the list is empty; name the keyspace of index 0".to_owned());

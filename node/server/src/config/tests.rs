@@ -220,15 +220,24 @@ fn unsafe_or_invalid_redis_settings_are_rejected() {
 }
 
 #[test]
-fn timers_can_only_be_shortened_and_cause_a_warning() {
+fn long_timers_can_only_be_shortened_and_cause_a_warning() {
     let config = parse(GOOD, &[("ANSER_TESTING_RETRY_WINDOW", "30s")]).unwrap();
     assert_eq!(config.timers.retry_window, Duration::from_secs(30));
     assert_eq!(config.timers.disk_timeout, Duration::from_secs(60));
-    assert_eq!(config.warnings, ["[testing] shortens timers; remove it in production"]);
+    assert_eq!(config.warnings, ["[testing] changes timers; remove it in production"]);
     for invalid in ["1s", "2m", "off"] {
         let error = parse(GOOD, &[("ANSER_TESTING_DISK_TIMEOUT", invalid)]).unwrap_err();
         assert!(error.ends_with("[testing] disk_timeout: must be from 5s to 1m"), "{error}");
     }
+}
+
+#[test]
+fn request_timeout_of_the_gateway_can_only_be_lengthened() {
+    let listener = ("ANSER_LISTEN_REDIS", "127.0.0.1:6379");
+    let with_timeout = |text| parse(GOOD, &[listener, ("ANSER_TESTING_REQUEST_TIMEOUT", text)]);
+    assert_eq!(parse(GOOD, &[listener]).unwrap().gateway.unwrap().request_timeout, Duration::from_secs(2));
+    assert_eq!(with_timeout("15s").unwrap().gateway.unwrap().request_timeout, Duration::from_secs(15));
+    assert!(with_timeout("1s").unwrap_err().ends_with("[testing] request_timeout: must be from 5s to 1m"));
 }
 
 #[test]

@@ -1,14 +1,12 @@
 //! By default, a block that cannot be a transaction runs per key, and the operator learns of that.
 
 use super::exec;
-use crate::redis::{AVAILABLE, Gateways, LINEARIZABLE, Reply};
+use crate::redis::{AVAILABLE, Gateways, LINEARIZABLE, PATIENT, Reply};
 use anser_testkit::Setup;
 
 #[test]
 fn block_that_cannot_be_a_transaction_runs_per_key_and_is_reported() {
-    // Debug builds need more than the usual time for the largest blocks.
-    let settings = &[("ANSER_REDIS_MAX_WAIT", "30s")];
-    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], settings, ..Setup::default() });
+    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], ..PATIENT });
     let node = &gateways.cluster.nodes[0];
     let fallbacks = || node.metric("anser_redis_multi_fallbacks_total", &[]);
     let connection = &mut gateways.connect(0, LINEARIZABLE);

@@ -1,6 +1,6 @@
 //! Messages between two nodes: lanes, bulk streams and datagrams.
 
-use super::harness::{Node, TIMEOUT, TestCa};
+use super::harness::{Node, TestCa};
 use crate::server::stats::{Direction, Traffic};
 use anser_proto::{Body, Refusal, Role};
 
@@ -81,14 +81,4 @@ async fn sender_is_taken_from_the_certificate_not_the_frame() {
         a.id,
         "the reply goes to the authenticated sender"
     );
-}
-
-#[tokio::test]
-async fn close_sends_queued_messages_and_notifies_peers() {
-    let (a, b) = pair().await;
-    a.round_trips(b.id, 1).await;
-    a.handle.send((0..5000).map(|seq| a.request(b.id, seq, 200)).collect());
-    tokio::time::timeout(TIMEOUT, a.network.close()).await.unwrap();
-    b.sink.until(|events| events.requests == 5001).await;
-    b.sink.until(|events| events.down == [a.id]).await;
 }

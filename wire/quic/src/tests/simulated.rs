@@ -13,6 +13,7 @@ mod network;
 mod not_sent;
 mod partitions;
 mod restarts;
+mod shutdown;
 mod slow_handshakes;
 mod slow_links;
 mod socket_failures;
