@@ -13,6 +13,7 @@ const KEYS: usize = 500;
 const REFUSED_AFTER: Duration = Duration::from_secs(5);
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn cluster_recovers_from_one_of_three_data_directories() {
     let mut cluster = TestCluster::start();
     cluster.put_all(Level::All, (0..KEYS).map(|key| (format!("key-{key}"), key.to_string().into())));

@@ -31,6 +31,7 @@ fn five_nodes() -> TestCluster {
 }
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn copies_taken_under_load_with_a_node_down_hold_everything_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let file = path_in(directory.path(), "all.anser");

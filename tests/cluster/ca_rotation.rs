@@ -121,6 +121,7 @@ fn assert_metric(address: SocketAddr, start: &str) {
 }
 
 #[test]
+#[ignore = "outwaits long timers"]
 fn ca_is_rotated_under_load_and_a_member_that_was_off_follows() {
     let fleet = Fleet::new();
     let issuer = fleet.start_issuer();

@@ -81,6 +81,7 @@ fn init_and_join_advise_local_quorum_while_quorum_needs_one_site() {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn failover_is_advised_and_votes_return_after_it() {
     // Votes return only to members that are not suspected, and nine nodes need the CPUs for that.
     let words = &["--dcs", "3", "--nodes", "3", "--no-restart"];

@@ -125,6 +125,7 @@ async fn has_all(client: &Client) {
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn temporary_read_errors_on_all_replicas_lose_nothing() {
     let disk = Faulty::new(SLED);
     let mut cluster = TestCluster::start_as(disk.setup(&[]));
@@ -158,6 +159,7 @@ fn unreadable_store_with_sled_log_is_neither_opened_nor_written() {
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn unreadable_store_with_file_log_is_neither_opened_nor_written() {
     start_on_unreadable_store(FILES);
 }

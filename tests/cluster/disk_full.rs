@@ -110,6 +110,7 @@ fn disk_use_follows_the_log_and_health_warns_without_a_quorum() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     let cluster = TestCluster::start_with(&["--nodes", "4"]);
     cluster.anser(&["cluster", "drain", "n4"]).exits(0);

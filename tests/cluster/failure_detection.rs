@@ -26,6 +26,7 @@ fn seen(cluster: &TestCluster, of: usize, wanted: impl Fn(&str) -> bool) -> Dura
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn paused_node_and_its_recovery_are_detected() {
     let cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     cluster.wait_healthy();

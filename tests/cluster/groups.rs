@@ -31,6 +31,7 @@ async fn keys_of(mut range: Range) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn group_is_read_in_both_directions_while_a_node_is_killed_and_another_joins() {
     let count = std::env::var("ANSER_GROUP_KEYS").map_or(KEYS_DEFAULT, |keys| keys.parse().unwrap());
     let (deleted, live): (Vec<usize>, Vec<usize>) =

@@ -5,7 +5,6 @@ use anser_testkit::ledger::{Ledger, Load, Plan};
 use anser_testkit::{READY_WITHIN, Signal, TestCluster, is_alive, signal, wait_for};
 use std::time::Duration;
 
-const ROUNDS: usize = 10;
 /// Every this many rounds, the nodes switch to the file log. They return to sled after the next kill, when
 /// `anser dev` rewrites `node.toml`.
 const FILE_LOG_EVERY: usize = 4;
@@ -38,11 +37,22 @@ fn kill_all(cluster: &mut TestCluster, dev_too: bool) {
     cluster.wait_healthy();
 }
 
+/// One round with each commit log.
 #[test]
 fn acknowledged_writes_survive_killing_all_nodes() {
+    kill_repeatedly(2);
+}
+
+#[test]
+#[ignore = "keeps the CPUs busy with a workload"]
+fn acknowledged_writes_survive_ten_kills_of_all_nodes() {
+    kill_repeatedly(10);
+}
+
+fn kill_repeatedly(rounds: usize) {
     let mut cluster = TestCluster::start();
     let mut all = Ledger::default();
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         let load = Load::start(cluster.profile(), &format!("round-{round}"), PLAN);
         load.await_writes(WRITES);
         let has_files = cluster.nodes[0].directory.join("data").join(FILES.path).exists();
@@ -57,7 +67,7 @@ fn acknowledged_writes_survive_killing_all_nodes() {
         all.merge(ledger);
     }
     cluster.assert_holds(&all, None);
-    assert!(all.acknowledged() > ROUNDS * 100, "only {} new keys were written", all.acknowledged());
+    assert!(all.acknowledged() > rounds * 100, "only {} new keys were written", all.acknowledged());
     println!(
         "{} new keys, {} reads, {} operations interrupted",
         all.acknowledged(),

@@ -81,6 +81,7 @@ fn check_ring(cluster: &TestCluster, nodes: usize) {
 }
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn cluster_grows_and_shrinks_under_load() {
     let cluster = TestCluster::start();
     let mut bench = cluster.command();

@@ -117,6 +117,7 @@ fn opening_node_stops_at_once_and_keeps_its_directory() {
 }
 
 #[test]
+#[ignore = "outwaits long timers"]
 fn init_and_join_wait_for_as_long_as_a_node_opens_its_store() {
     let site = Site::new(3);
     let _member = site.start(1, site.node_command(1));

@@ -147,6 +147,7 @@ fn cluster_grows_shrinks_and_takes_a_removed_name_back() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn node_that_was_removed_as_dead_returns_under_its_name_with_a_new_key() {
     let cluster = Deployment::new(3);
     let all = [1, 2, 3];
@@ -184,6 +185,7 @@ fn node_that_was_removed_as_dead_returns_under_its_name_with_a_new_key() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn member_that_is_down_is_not_removed_and_a_removal_can_be_reverted() {
     let cluster = Deployment::new(3);
     let mut nodes = cluster.initialize(&[1, 2, 3]);

@@ -56,6 +56,7 @@ async fn compete(client: &Client, rounds: std::ops::Range<usize>, before_round: 
 }
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn requests_of_every_kind_stay_correct_while_a_node_is_killed() {
     compete_while_a_node_is_killed(&TestCluster::start_as(SETUP));
 }

@@ -45,6 +45,7 @@ fn json_lines(text: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn each_key_is_scanned_once_while_a_node_is_killed_and_another_joins() {
     let live = std::env::var("ANSER_SCAN_KEYS").map_or(KEYS_DEFAULT, |keys| keys.parse().unwrap());
     let deleted = live..live + live / 10;

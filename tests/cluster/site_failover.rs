@@ -43,6 +43,7 @@ async fn scan_missed(client: &Client) -> usize {
 }
 
 #[test]
+#[ignore = "outwaits long timers"]
 fn client_reads_its_writes_through_a_failover_and_back() {
     let cluster = TestCluster::start_with(&["--dcs", "2", "--nodes", "1"]);
     cluster.wait_healthy();

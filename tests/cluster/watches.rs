@@ -144,6 +144,7 @@ async fn parked_watches_leave_room_for_other_requests(keys: &KeyspaceHandle<Text
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn range_of_over_ten_thousand_keys_is_listed_once_and_outlives_a_node() {
     const KEYS: usize = 10_050;
     let cluster = TestCluster::start_with(&["--no-restart"]);

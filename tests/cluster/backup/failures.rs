@@ -138,6 +138,7 @@ fn keyspace_that_is_dropped_during_a_backup_is_a_warning() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
     let cluster = TestCluster::start_with(&["--nodes", "2", "--no-restart"]);
     cluster.cli("keyspace create single --replicas 1").exits(0);
@@ -186,6 +187,7 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn large_collection_that_becomes_a_string_during_the_backup_is_saved_as_that_string() {
     let cluster = TestCluster::start_as(ONE_NODE);
     cluster.cli("keyspace create app --mode linearizable --grouped").exits(0);

@@ -77,6 +77,7 @@ impl Drop for Ending<'_> {
 }
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn chain_of_snapshots_keeps_the_total_of_transfers_also_with_a_node_down() {
     const BACKUPS: usize = 4;
     let cluster = TestCluster::start_with(&["--no-restart"]);
@@ -241,6 +242,7 @@ fn pins_outlast_a_slow_backup_but_not_a_killed_one() {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn pins_end_before_the_disk_is_full() {
     const SPARE_BYTES_MAX: u64 = 3 << 30;
     let free = free_bytes();

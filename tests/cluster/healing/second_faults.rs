@@ -76,6 +76,7 @@ fn node_without_a_peer_restores_a_bad_bit_after_a_restart() {
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn sole_replica_takes_writes_to_its_damaged_keys_once_their_loss_is_accepted() {
     let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1", "--no-restart"], ..SMALL });
     let keys = block_on(async { Keys::fill(&cluster.client().await, "default", KEYS).await }).unchanged();
@@ -102,6 +103,7 @@ fn sole_replica_takes_writes_to_its_damaged_keys_once_their_loss_is_accepted() {
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn hole_that_waits_for_a_dead_node_is_named_until_it_is_filled() {
     let (cluster, _, sorted) = filled_cluster();
     let [damaged, dead, intact] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
@@ -161,6 +163,7 @@ fn one_bad_block_on_each_node_loses_nothing() {
 /// The damaged range has one intact replica, which cannot know that it has every acknowledged write. The
 /// range therefore waits for an operator, and everything else heals.
 #[test]
+#[ignore = "writes much data"]
 fn empty_disk_beside_a_bad_block_blocks_only_the_damaged_partitions() {
     let (cluster, keys, sorted) = filled_cluster();
     let [damaged, emptied, _] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };

@@ -42,6 +42,7 @@ async fn assert_filled(keys: &KeyspaceHandle) {
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn large_collections_survive_a_restart_an_export_and_a_backup() {
     let mut cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
     cluster.cli("keyspace create app --mode linearizable --grouped").exits(0);

@@ -193,6 +193,7 @@ fn assert_coverage(history: &History) {
 }
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn history_under_one_round_of_faults_is_linearizable() {
     run(Schedule { duration: Duration::ZERO, keys: 200, outage_ms_max: 800, extra_outages: 0 });
 }

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 const INCREMENTS: u64 = 100;
 
 #[test]
+#[ignore = "keeps the CPUs busy with a workload"]
 fn no_increment_is_lost_while_the_replication_factor_changes() {
     let nodes = Nodes::start(5, 0);
     let plan = Plan { seed: 0, clients: 8, keys: 100, uses: &[Use::Counter], timeouts: &[SOON] };

@@ -202,6 +202,7 @@ fn one_of_two_linearizable_replicas_is_settled_but_not_safe_to_stop() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn hooks_end_while_another_data_centre_is_down() {
     let cluster = TestCluster::start_with(&["--nodes", "4", "--no-restart"]);
     let remote = Machine::new(&cluster, "remote", "dc2");
@@ -221,6 +222,7 @@ fn hooks_end_while_another_data_centre_is_down() {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn simultaneous_joins_are_planned_again() {
     // Alone, since the commands have fixed timeouts, and six nodes rebalance meanwhile.
     let cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });

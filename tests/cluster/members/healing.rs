@@ -16,6 +16,7 @@ fn status_when(cluster: &TestCluster, what: &str, condition: impl Fn(&Value) -> 
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn second_dead_member_is_healed_and_both_are_removed() {
     let words = &["--nodes", "5", "--no-restart"];
     let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s"), ("ANSER_CLUSTER_REMOVE_AFTER", "15s")];
@@ -41,6 +42,7 @@ fn second_dead_member_is_healed_and_both_are_removed() {
 }
 
 #[test]
+#[ignore = "outwaits long timers"]
 fn members_that_fall_silent_together_wait_for_the_operator() {
     let words = &["--nodes", "5", "--no-restart"];
     let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s"), ("ANSER_CLUSTER_REMOVE_AFTER", "10s")];

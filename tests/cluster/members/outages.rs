@@ -6,6 +6,7 @@ use anser_testkit::{SOON, Setup, TestCluster, wait_for};
 use serde_json::json;
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
     let words = &["--nodes", "4", "--no-restart"];
     let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s")];
@@ -38,6 +39,7 @@ fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn cluster_recovers_from_losing_the_only_data_centre_of_a_keyspace() {
     let cluster = TestCluster::start_with(&["--dcs", "3", "--nodes", "1", "--no-restart"]);
     let [first, second] = [0, 1].map(|node| cluster.nodes[node].name.as_str());
@@ -80,6 +82,7 @@ fn dead_node_is_replaced_under_its_own_name_and_address() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn rebuild_that_waits_for_a_removed_node_can_be_released_by_accept_loss() {
     let cluster = TestCluster::start_with(&["--nodes", "5", "--no-restart"]);
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);

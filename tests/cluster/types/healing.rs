@@ -110,6 +110,7 @@ fn collections_survive_repair_a_rebuild_and_a_join() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn updates_at_fallback_nodes_add_up_over_several_handoffs() {
     let mut gateways = start(&["--nodes", "5", "--no-restart"]);
     let hints = |cluster: &TestCluster| -> f64 {

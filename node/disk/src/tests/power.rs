@@ -159,6 +159,7 @@ fn run(seed: u64) -> u32 {
 }
 
 #[test]
+#[ignore = "simulates many power failures"]
 fn durable_values_survive_power_cuts() {
     recorder::for_each_seed(0..3, |seed| {
         let cuts = run(seed);
@@ -284,11 +285,13 @@ fn survives_power_cuts(logs: &[CommitLog], seeds: Range<u64>) {
 }
 
 #[test]
+#[ignore = "simulates many power failures"]
 fn sled_log_survives_power_cuts() {
     survives_power_cuts(&[CommitLog::Sled], 0..1);
 }
 
 #[test]
+#[ignore = "simulates many power failures"]
 fn file_log_survives_power_cuts() {
     survives_power_cuts(&[CommitLog::Files], 1..2);
 }

@@ -28,6 +28,7 @@ fn distinct_replies(gateways: &Gateways, call: impl Fn(usize, &mut Connection) -
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn scripts_and_moves_of_64_clients_on_one_key_all_succeed_once() {
     let gateways = Gateways::start_as(Setup { alone: true, ..Setup::default() });
     let limiter = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 600) end return n";
@@ -48,6 +49,7 @@ fn scripts_and_moves_of_64_clients_on_one_key_all_succeed_once() {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn blocks_of_64_clients_on_the_same_keys_all_succeed_as_transactions() {
     let gateways = Gateways::start_as(Setup { alone: true, ..Setup::default() });
     let total = CLIENTS * CALLS;

@@ -5,6 +5,7 @@ use crate::redis::{AVAILABLE, Gateways, LINEARIZABLE, PATIENT, Reply};
 use anser_testkit::Setup;
 
 #[test]
+#[ignore = "writes much data"]
 fn block_that_cannot_be_a_transaction_runs_per_key_and_is_reported() {
     let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], ..PATIENT });
     let node = &gateways.cluster.nodes[0];

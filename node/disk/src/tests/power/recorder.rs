@@ -28,7 +28,7 @@ pub fn for_each_seed(seeds: Range<u64>, body: impl FnOnce(u64)) {
     for seed in std::env::var("ANSER_POWER_SEEDS").map_or(seeds, |count| 0..count.parse().unwrap()) {
         let images = tempfile::tempdir_in(&scratch).unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap());
-        child.args(["--exact", &test]).env("LD_PRELOAD", &library);
+        child.args(["--exact", &test, "--include-ignored"]).env("LD_PRELOAD", &library);
         run(child.env(IMAGES, images.path()).env(SEED, seed.to_string()));
         assert!(std::fs::read_dir(&images).unwrap().next().is_some(), "{test} recorded no sync");
     }

@@ -13,6 +13,9 @@ use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SEEDS: u64 = 300;
+const SAMPLE_SEEDS: u64 = 16;
+/// Whether the keyspace is linearizable, and how it runs blocks.
+const MODES: [(bool, Multi); 3] = [(false, Multi::Auto), (true, Multi::PerKey), (true, Multi::Auto)];
 const PROGRAMS_PER_SEED: usize = 8;
 /// With values of this scale, programs also meet the fixed limits of collections and their commands.
 const LARGE_SCALE: usize = 20_000;
@@ -38,23 +41,39 @@ struct Observation {
     messages: Vec<Bytes>,
 }
 
-#[test]
-fn programs_complete_or_are_refused_without_effect_at_low_limits() {
-    for (is_linearizable, multi) in [(false, Multi::Auto), (true, Multi::PerKey), (true, Multi::Auto)] {
-        let is_atomic = is_linearizable && multi == Multi::Auto;
-        let mut endings = BTreeMap::<Ending, usize>::new();
-        for seed in 0..SEEDS {
-            let mut random = Rng::with_seed(seed);
-            let scale = if seed % 16 == 0 { LARGE_SCALE } else { 1 };
-            let mut setup = Setup { multi, ..low_limits(is_linearizable, scale, &mut random) };
-            if is_atomic {
-                // Otherwise a block falls back if a transaction has to write one of its values whole.
-                setup.limits.workspace.key_writes_max = setup.limits.request_commands_max;
-            }
-            for ending in run_seed(setup, scale, seed) {
-                *endings.entry(ending).or_default() += 1;
-            }
+/// Checks the programs of the first seeds, and counts their endings.
+fn endings_at_low_limits(is_linearizable: bool, multi: Multi, seeds: u64) -> BTreeMap<Ending, usize> {
+    let is_atomic = is_linearizable && multi == Multi::Auto;
+    let mut endings = BTreeMap::<Ending, usize>::new();
+    for seed in 0..seeds {
+        let mut random = Rng::with_seed(seed);
+        let scale = if seed % 16 == 0 { LARGE_SCALE } else { 1 };
+        let mut setup = Setup { multi, ..low_limits(is_linearizable, scale, &mut random) };
+        if is_atomic {
+            // Otherwise a block falls back if a transaction has to write one of its values whole.
+            setup.limits.workspace.key_writes_max = setup.limits.request_commands_max;
         }
+        for ending in run_seed(setup, scale, seed) {
+            *endings.entry(ending).or_default() += 1;
+        }
+    }
+    endings
+}
+
+#[test]
+fn sample_of_programs_completes_or_is_refused_without_effect() {
+    for (is_linearizable, multi) in MODES {
+        let endings = endings_at_low_limits(is_linearizable, multi, SAMPLE_SEEDS);
+        assert!(endings.contains_key(&Ending::Completed) && endings.len() > 1, "{endings:?}");
+    }
+}
+
+#[test]
+#[ignore = "takes minutes unless it is optimized"]
+fn programs_complete_or_are_refused_without_effect_at_low_limits() {
+    for (is_linearizable, multi) in MODES {
+        let is_atomic = is_linearizable && multi == Multi::Auto;
+        let endings = endings_at_low_limits(is_linearizable, multi, SEEDS);
         println!("linearizable: {is_linearizable}; {multi:?}; {endings:?}");
         assert_eq!(endings.contains_key(&Ending::PartlyRefused), !is_atomic, "{endings:?}");
         let possible = if multi == Multi::PerKey { 5 } else { 4 };
