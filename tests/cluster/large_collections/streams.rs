@@ -116,12 +116,24 @@ fn streams_and_sketches_survive_backups_exports_and_loads() {
     load(cluster, &["db3", "--verify"], &export).exits(0);
     copy.expect("XACK small g 1-0", "1");
     load(cluster, &["db3", "--verify"], small).exits(5);
+    verify_huge_row(cluster, copy);
 
     cluster.stop();
     let data = cluster.nodes[0].directory.join("data");
     cluster.cli(&format!("store salvage {} {dir}/salvaged", data.display())).exits(0);
     let report = cluster.cli(&format!("backup --verify {dir}/salvaged --json")).exits(0).json();
     assert_eq!(report["keys"], 2 * KEYS.len());
+}
+
+/// The row is no piece, but is too large to be read back as one value.
+fn verify_huge_row(cluster: &TestCluster, copy: &mut Connection) {
+    let map = json!({"type": "map", "items": [["f", "v".repeat(4 << 20)]]});
+    let row = json!({"key": "huge", "versions": [map]}).to_string();
+    load(cluster, &["db3"], &row).exits(0);
+    load(cluster, &["db3", "--verify"], &row).exits(0);
+    copy.expect("HSET huge g v", "1");
+    load(cluster, &["db3", "--verify"], &row).exits(5);
+    copy.expect("DEL huge", "1");
 }
 
 async fn read_with_the_sdk(cluster: &TestCluster) {

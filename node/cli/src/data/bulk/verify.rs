@@ -64,12 +64,15 @@ async fn check_exactly(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -> R
     if let Some(piece) = piece {
         return check_piece(keyspace, key, expected, *piece).await;
     }
+    let whole = Piece { offset: 0, is_last: true };
     match keyspace.collection(key).await {
         Ok(Some(found)) if found == *expected => Ok(()),
         // The nodes' comparison ignores idle times, which Redis reports only inexactly.
         Ok(Some(found)) if is_stream(&found) && is_stream(expected) => {
-            check_piece(keyspace, key, expected, Piece { offset: 0, is_last: true }).await
+            check_piece(keyspace, key, expected, whole).await
         }
+        // One request can write a larger collection than it can read back as a value.
+        Err(error) if error.exceeds_limit() => check_piece(keyspace, key, expected, whole).await,
         Ok(Some(_)) => differs("the key has a different collection or expiry time".to_owned()),
         Ok(None) if expected.expires_at_ms.is_some_and(|at| at <= now_ms()) => Ok(()),
         Ok(None) => Err(Failure::new(FailureKind::Missing, "the key does not exist")),

@@ -48,7 +48,7 @@ impl Unusable {
                     }
                 }
                 self.collection_bytes += row.content.bytes();
-                if piece.is_some_and(|piece| piece.is_last) && self.collection_bytes > MERGED_BYTES_MAX {
+                if piece.is_none_or(|piece| piece.is_last) && self.collection_bytes > MERGED_BYTES_MAX {
                     self.add(Reason::Large, &row.key);
                 }
             }
@@ -120,6 +120,14 @@ mod tests {
     fn list(megabytes: usize, offset: u64, is_last: bool) -> Content {
         let items = Collection::list([Bytes::from(vec![0; megabytes << 20])]);
         collection(items, Some(Piece { offset, is_last }))
+    }
+
+    #[test]
+    fn single_huge_element_is_a_large_collection() {
+        let mut unusable = Unusable::default();
+        let content = collection(Collection::list([Bytes::from(vec![0; 5 << 20])]), None);
+        unusable.inspect(&ImportRow { key: Key::new("large").unwrap(), content });
+        assert_eq!(unusable.warnings(|key| key.escape_ascii().to_string()).count(), 1);
     }
 
     #[test]
