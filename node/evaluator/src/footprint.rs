@@ -83,9 +83,9 @@ impl CallFootprint {
         self.usage().keys.len()
     }
 
-    /// The used keys that match a pattern.
-    pub(crate) fn keys_matching(&self, pattern: &Pattern) -> Vec<Key> {
-        self.usage().keys.iter().filter(|key| pattern.matches(key.as_bytes())).cloned().collect()
+    /// The used keys with a prefix.
+    pub(crate) fn keys_with_prefix(&self, prefix: &[u8]) -> Vec<Key> {
+        self.usage().keys.iter().filter(|key| key.as_bytes().starts_with(prefix)).cloned().collect()
     }
 
     /// A used key that is not among `known`.

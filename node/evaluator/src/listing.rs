@@ -52,10 +52,10 @@ impl PatternMatches {
         self.patterns.contains(pattern)
     }
 
-    pub(crate) fn matches(&self, pattern: &Pattern) -> BTreeMap<Bytes, Kind> {
+    /// The keys with the prefix of a pattern.
+    pub(crate) fn candidates(&self, pattern: &Pattern) -> impl Iterator<Item = (&Bytes, &Kind)> {
         let prefix = pattern.prefix();
-        let candidates = self.keys.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
-        candidates.filter(|(key, _)| pattern.matches(key)).map(|(key, kind)| (key.clone(), *kind)).collect()
+        self.keys.range(prefix.clone()..).take_while(move |(key, _)| key.starts_with(&prefix))
     }
 }
 

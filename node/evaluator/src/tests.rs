@@ -166,3 +166,18 @@ fn fork_counts_only_once_it_is_joined() {
     assert_eq!(workspace.clone().run(&increment), Err(Refusal::Writes.into()));
     assert_eq!(workspace.finish().writes, vec![command("INCR a"); 2]);
 }
+
+#[test]
+fn listing_can_be_interrupted_between_keys() {
+    let mut listing = crate::PatternMatches::default();
+    for name in [b"a", b"b", b"c"] {
+        listing.add_key(name, anser_model::operation::Kind::String);
+    }
+    let snapshot = LoadedKeys { is_open: true, ..LoadedKeys::default() };
+    let mut workspace = Workspace::new(&snapshot, ENVIRONMENT, WorkspaceLimits::default());
+    workspace.set_listing(listing.into());
+    let pattern = anser_resp::Pattern::new(b"*c").unwrap();
+    assert_eq!(workspace.list(&pattern, &|| true).unwrap().len(), 1);
+    let is_first = std::cell::Cell::new(true);
+    assert_eq!(workspace.list(&pattern, &|| is_first.take()), Err(Halt::Missing));
+}

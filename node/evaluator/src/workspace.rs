@@ -158,7 +158,13 @@ impl Workspace {
 
     /// The keys that match a pattern, with their types. The result is incomplete if the listing lacks the
     /// pattern, so the caller must check [`Workspace::unlisted`] before it commits.
-    pub fn list(&self, pattern: &Pattern) -> Result<BTreeMap<Bytes, Kind>, Halt> {
+    ///
+    /// Asks `may_continue` before it matches each key, and halts if that returns false.
+    pub fn list(
+        &self,
+        pattern: &Pattern,
+        may_continue: &dyn Fn() -> bool,
+    ) -> Result<BTreeMap<Bytes, Kind>, Halt> {
         if !self.state.is_open {
             return Err(Halt::Missing);
         }
@@ -167,12 +173,19 @@ impl Workspace {
         if pattern.prefix().len() <= KEY_BYTES_MAX && !self.listing.covers(pattern) {
             self.footprint.add_unlisted(pattern)?;
         }
-        let mut matches = self.listing.matches(pattern);
+        let is_match = |key: &Bytes| may_continue().then(|| pattern.matches(key)).ok_or(Halt::Missing);
+        let mut matches = BTreeMap::new();
+        for (key, kind) in self.listing.candidates(pattern) {
+            if is_match(key)? {
+                matches.insert(key.clone(), *kind);
+            }
+        }
         // The used keys have the call's own writes. Not the other copies, which may never be confirmed.
-        for key in self.footprint.keys_matching(pattern) {
+        for key in self.footprint.keys_with_prefix(&pattern.prefix()) {
             matches.remove(key.as_bytes());
             if let Some(entry) = self.state.entry(&key)
                 && !entry.is_expired(self.now_ms())
+                && is_match(key.as_bytes())?
             {
                 matches.insert(key.as_bytes().clone(), entry.value.kind());
             }

@@ -96,12 +96,16 @@ impl ScriptSession {
         ScriptOutcome { reply, publications: self.publications, caught, workspace: self.workspace }
     }
 
-    /// Executes a request.
-    pub(crate) fn call(&mut self, arguments: &[Bytes]) -> Result<Called, Stop> {
+    /// Executes a request. A listing halts once `may_continue` returns false.
+    pub(crate) fn call(
+        &mut self,
+        arguments: &[Bytes],
+        may_continue: &dyn Fn() -> bool,
+    ) -> Result<Called, Stop> {
         let called = match anser_resp::lookup(arguments) {
             Ok(spec) if spec.is_missing_in_script() => Called::Missing(missing_in_script(spec)),
             Ok(spec) if spec.name() == "select" => self.select(spec, arguments),
-            Ok(spec) => Called::Replied(self.execute(spec, arguments)?),
+            Ok(spec) => Called::Replied(self.execute(spec, arguments, may_continue)?),
             Err(Frame::Error(error)) => lookup_failed(error),
             Err(other) => Called::Replied(other),
         };
@@ -132,12 +136,17 @@ impl ScriptSession {
         }
     }
 
-    fn execute(&mut self, spec: &Spec, arguments: &[Bytes]) -> Result<Frame, Stop> {
+    fn execute(
+        &mut self,
+        spec: &Spec,
+        arguments: &[Bytes],
+        may_continue: &dyn Fn() -> bool,
+    ) -> Result<Frame, Stop> {
         if self.is_read_only && spec.needs_write_grant() {
             return Ok(Frame::error(READ_ONLY));
         }
         let reply = match self.parse(spec, arguments).map(KeyStep::try_from) {
-            Ok(Err(Action::Keyspace(action))) => self.list(&action)?,
+            Ok(Err(Action::Keyspace(action))) => self.list(&action, may_continue)?,
             _ if !spec.is_allowed_in_script() => Frame::error(NOT_ALLOWED),
             Ok(Ok(KeyStep::StreamRead(read))) if read.blocking != Blocking::No => {
                 let name = spec.name();
@@ -160,15 +169,17 @@ impl ScriptSession {
     }
 
     /// `KEYS`, or a `SCAN` that returns all matches at once, whatever its cursor.
-    fn list(&self, action: &KeyspaceAction) -> Result<Frame, Stop> {
+    fn list(&self, action: &KeyspaceAction, may_continue: &dyn Fn() -> bool) -> Result<Frame, Stop> {
         match action {
             KeyspaceAction::Keys(pattern) => {
-                let matches = self.workspace.list(pattern).map_err(Stop::Halted)?;
+                let matches = self.workspace.list(pattern, may_continue).map_err(Stop::Halted)?;
                 Ok(Frame::Array(matches.into_keys().map(Frame::Bulk).collect()))
             }
             KeyspaceAction::Scan(scan) => {
-                let pattern = scan.pattern.clone().unwrap_or_else(Pattern::any);
-                let mut matches = self.workspace.list(&pattern).map_err(Stop::Halted)?;
+                // Without its pattern, the scan checks only the types.
+                let mut scan = scan.clone();
+                let pattern = scan.pattern.take().unwrap_or_else(Pattern::any);
+                let mut matches = self.workspace.list(&pattern, may_continue).map_err(Stop::Halted)?;
                 matches.retain(|key, kind| scan.accepts(key, *kind));
                 Ok(Scan::frame(0, matches.into_keys()))
             }

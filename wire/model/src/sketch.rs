@@ -48,9 +48,7 @@ impl Default for Sketch {
 impl Sketch {
     /// Adds an element, and returns whether a bucket changed.
     pub fn insert(&mut self, element: &[u8]) -> bool {
-        let hash = hash::murmur64a(element);
-        let index = (hash % BUCKETS as u64) as usize;
-        let rank = (hash >> INDEX_BITS).trailing_zeros().min(RANK_BITS) as u8 + 1;
+        let (index, rank) = bucket_and_rank(element);
         match self.ranks.get_mut(index) {
             Some(bucket) if *bucket < rank => {
                 *bucket = rank;
@@ -72,6 +70,13 @@ impl Sketch {
     pub fn count(&self) -> i64 {
         estimate::cardinality(&self.ranks)
     }
+}
+
+fn bucket_and_rank(element: &[u8]) -> (usize, u8) {
+    let hash = hash::murmur64a(element);
+    let index = (hash % BUCKETS as u64) as usize;
+    let rank = (hash >> INDEX_BITS).trailing_zeros().min(RANK_BITS) as u8 + 1;
+    (index, rank)
 }
 
 #[cfg(test)]

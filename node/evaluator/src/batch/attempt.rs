@@ -99,6 +99,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     }
 
     pub async fn run(mut self) -> BatchEnd<H> {
+        self.forget_wide_precedent();
         let mut outcome = self.run_with_restarts().await;
         // A batch never waits for memory within a run. The run fails, and the batch starts again.
         while matches!(outcome, CallOutcome::Failed(CallFailure::NoMemory)) && self.await_memory().await {

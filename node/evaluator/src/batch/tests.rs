@@ -341,6 +341,16 @@ fn batch_that_finds_many_keys_takes_a_longer_lease_before_it_locks_them() {
 }
 
 #[test]
+fn narrow_batch_does_not_inherit_the_lease_of_a_wide_one() {
+    let gateway = Gateway::default();
+    let keys = String::from_iter((0..600).map(|number| format!(" job:{number}")));
+    gateway.arrives_during.set(Some(("commit a", "block INCR b; INCR a")));
+    gateway.run_declaring("a", &[&format!("block EXISTS{keys}; INCR a")]);
+    assert!(gateway.leases_ms.take().ends_with(&[4000, 250, 250]));
+    assert_eq!(gateway.replies(), integers([1, 2]));
+}
+
+#[test]
 fn batch_releases_its_locks_before_it_waits_for_memory() {
     for has_stale_peeks in [false, true] {
         let gateway = Gateway::default();

@@ -31,6 +31,8 @@ pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
 /// The further time for which a call may run in a shared batch, for each key after its first, and in all.
 const SHARED_RUN_PER_KEY: Duration = Duration::from_millis(10);
 const SHARED_RUN_EXTENSION_MAX: Duration = Duration::from_secs(1);
+/// This many declared keys count before their use, since a script may need time to find its further keys.
+const CREDITED_KEYS_MAX: usize = 12;
 
 /// The calls of a node that wait for a batch.
 pub(crate) struct CallBatches {
@@ -67,7 +69,7 @@ pub(super) struct Submission {
     pub caller: Caller,
     /// Cancelled once the client's connection ends.
     pub ending: CancellationToken,
-    /// Whether an earlier submission of the call has run out of time.
+    /// Whether the call has a later deadline than at first, so that its client may give up before it.
     pub is_repeated: bool,
     pub keyspace: Keyspace,
     pub limits: WorkspaceLimits,
@@ -168,6 +170,8 @@ struct Runner<'a> {
     /// The login of the last evaluated call. All calls have the same name, but a login can expire.
     caller: RefCell<Caller>,
     durable: Cell<u8>,
+    /// The extension that the slow calls of the current batch have left.
+    extension_left: Cell<Duration>,
     memory: Reservation,
     admission: RefCell<Option<SemaphorePermit<'a>>>,
 }
@@ -178,6 +182,7 @@ impl<'a> Runner<'a> {
             context,
             caller: RefCell::new(caller),
             durable: Cell::new(0),
+            extension_left: Cell::new(SHARED_RUN_EXTENSION_MAX),
             memory: context.budget.empty_reservation(),
             admission: RefCell::new(None),
         }
@@ -200,6 +205,26 @@ impl<'a> Runner<'a> {
             return Err(CallFailure::NoMemory);
         }
         self.admit(start_by).await.map_err(CallFailure::Request)
+    }
+
+    /// Ends once an evaluation has run for too long to share a batch, given its number of keys so far.
+    ///
+    /// Not a fixed time. If a thousand delayed jobs are due, each worker's script would promote them. In a
+    /// batch only the first one does. Alone, all would lock the same keys, and none would finish in time.
+    async fn until_slow(&self, declared_keys: usize, used_keys: impl Fn() -> usize) {
+        sleep(self.context.shared_run_max).await;
+        let left = self.extension_left.get();
+        let mut granted = Duration::ZERO;
+        loop {
+            let keys = used_keys().max(declared_keys.min(CREDITED_KEYS_MAX));
+            let extension = left.min(SHARED_RUN_PER_KEY * keys.saturating_sub(1) as u32);
+            if extension <= granted {
+                break;
+            }
+            sleep(extension - granted).await;
+            granted = extension;
+        }
+        self.extension_left.set(left - granted);
     }
 
     async fn send_part(&self, part: Part, timeout: Duration) -> Result<Vec<Reply>, PartError<StoreError>> {
@@ -235,6 +260,8 @@ impl BatchHost for Runner<'_> {
     }
 
     fn begin(&self, began: Hlc) -> TransactionDriver<StoreError> {
+        // Each batch begins once, however often it restarts.
+        self.extension_left.set(SHARED_RUN_EXTENSION_MAX);
         self.context.store.driver(began)
     }
 
@@ -254,7 +281,7 @@ impl BatchHost for Runner<'_> {
 
     async fn evaluate(&self, ticket: &Ticket, fork: Workspace, is_alone: bool) -> Evaluated {
         let used_keys = fork.key_counter();
-        let key_count = || used_keys().max(ticket.declared_keys);
+        let slow = self.until_slow(ticket.declared_keys, used_keys);
         let (reply, evaluated) = oneshot::channel();
         if ticket.messages.send(BatchMessage::Evaluate { fork: Box::new(fork), reply }).is_err() {
             return Evaluated::Gone;
@@ -265,7 +292,7 @@ impl BatchHost for Runner<'_> {
             evaluated = evaluated => evaluated.unwrap_or(Evaluated::Gone),
             // If another thread drops the receiver during the send, `reply` can stay in the channel.
             () = ticket.messages.closed() => Evaluated::Gone,
-            () = until_slow(self.context.shared_run_max, key_count), if !is_alone => Evaluated::Slow,
+            () = slow, if !is_alone => Evaluated::Slow,
         }
     }
 
@@ -315,24 +342,6 @@ impl BatchHost for Runner<'_> {
     }
 }
 
-/// Ends once an evaluation has run for too long to share a batch, given its number of keys so far.
-///
-/// Not a fixed time. If a thousand delayed jobs are due, each worker's script would promote them. In a batch
-/// only the first one does. Alone, all would load and lock the same keys, and none would finish in time.
-async fn until_slow(shared_run_max: Duration, key_count: impl Fn() -> usize) {
-    sleep(shared_run_max).await;
-    let mut granted = Duration::ZERO;
-    loop {
-        let further_keys = key_count().saturating_sub(1) as u32;
-        let extension = SHARED_RUN_EXTENSION_MAX.min(SHARED_RUN_PER_KEY * further_keys);
-        if extension <= granted {
-            return;
-        }
-        sleep(extension - granted).await;
-        granted = extension;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -351,7 +360,7 @@ mod tests {
                     store: store.clone(),
                     keyspace: store.keyspace(0).unwrap(),
                     limits: WorkspaceLimits::default(),
-                    shared_run_max: SECOND,
+                    shared_run_max: Duration::from_millis(20),
                     budget: CopyBudget::new(BUDGET_BYTES),
                 };
                 let admitted = Runner::new(&context, caller.clone());
@@ -366,12 +375,24 @@ mod tests {
 
     #[test]
     fn call_shares_its_batch_while_it_reaches_further_keys() {
-        run(async |_, _| {
+        run(async |runner, _| {
             for (keys_max, expected_ms) in [(1, 20), (41, 420), (4096, 1020)] {
                 let started = Instant::now();
                 let elapsed_ms = || started.elapsed().as_millis() as usize;
-                until_slow(Duration::from_millis(20), || elapsed_ms().min(keys_max)).await;
+                let _driver = runner.begin(Hlc(1));
+                runner.until_slow(1, || elapsed_ms().min(keys_max)).await;
                 assert!((expected_ms..expected_ms + 10).contains(&elapsed_ms()), "{keys_max} keys");
+            }
+        });
+    }
+
+    #[test]
+    fn slow_calls_share_one_extension_and_gain_little_from_unused_keys() {
+        run(async |runner, _| {
+            for (used_keys, expected_ms) in [(0, 130), (101, 910), (101, 20)] {
+                let started = Instant::now();
+                runner.until_slow(101, || used_keys).await;
+                assert!((expected_ms..expected_ms + 10).contains(&started.elapsed().as_millis()));
             }
         });
     }

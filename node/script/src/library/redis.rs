@@ -71,7 +71,8 @@ fn protected_call(lua: &Lua, values: MultiValue) -> mlua::Result<Value> {
 
 fn execute(lua: &Lua, values: &MultiValue) -> mlua::Result<Called> {
     let called = match request(lua, values)? {
-        Ok(arguments) => session(lua)?.call(&arguments),
+        // A failed check records its own reason, which the resulting halt does not replace.
+        Ok(arguments) => session(lua)?.call(&arguments, &|| budget::spend(lua, 0).is_ok()),
         Err(text) => Ok(Called::Replied(Frame::error(text))),
     };
     called.map_err(|reason| budget::stop(lua, reason))

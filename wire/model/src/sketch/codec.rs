@@ -9,7 +9,8 @@
 //!
 //! A sketch has many strings, since runs can be split. The encoder always chooses the same one.
 
-use super::{BUCKETS, BadSketch, Sketch};
+use super::{BUCKETS, BadSketch, Sketch, bucket_and_rank};
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -52,6 +53,30 @@ impl Sketch {
             read_runs(buckets, |end, rank| ranks.resize(end, rank)).ok_or(BadSketch::Runs)?;
         }
         Ok(Sketch { ranks, is_dense })
+    }
+
+    /// Adds elements to a dense string without decoding it, and borrows the string if no bucket changes.
+    /// `None` for any other string.
+    pub(crate) fn insert_dense<'a>(string: &'a [u8], elements: &[Bytes]) -> Option<Cow<'a, [u8]>> {
+        split(string).filter(|parts| parts.is_dense)?;
+        let mut string = Cow::Borrowed(string);
+        for element in elements {
+            let (index, rank) = bucket_and_rank(element);
+            let start = HEADER_BYTES + index / 4 * 3;
+            let shift = *DENSE_SHIFTS.get(index % 4)?;
+            let &[low, middle, high] = string.get(start..)?.first_chunk::<3>()?;
+            let bits = u32::from_le_bytes([low, middle, high, 0]);
+            let increase = u32::from(rank).saturating_sub((bits >> shift) & 0x3f);
+            if increase > 0 {
+                let [low, middle, high, _] = (bits + (increase << shift)).to_le_bytes();
+                string.to_mut().get_mut(start..start + 3)?.copy_from_slice(&[low, middle, high]);
+            }
+        }
+        if let Cow::Owned(changed) = &mut string {
+            // This drops the cached count.
+            changed.get_mut(..HEADER_BYTES)?.copy_from_slice(&header(DENSE));
+        }
+        Some(string)
     }
 
     /// Whether [`Sketch::decode`] accepts the string. It allocates nothing.

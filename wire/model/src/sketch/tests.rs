@@ -1,6 +1,7 @@
 //! Sketches against values that were recorded from Redis 7.2.11 (I-270), and their lattice laws.
 
 use super::{BUCKETS, BadSketch, Sketch};
+use alloc::borrow::Cow;
 use core::ops::Range;
 
 /// The elements have many lengths, and bytes with the high bit.
@@ -109,4 +110,19 @@ fn union_is_commutative_associative_and_idempotent() {
     assert_eq!(all, joined(&a, &joined(&b, &c)));
     assert_eq!(joined(&a, &b), joined(&b, &a));
     assert_eq!(all, joined(&all, &b));
+}
+
+#[test]
+fn insertion_into_a_dense_string_equals_that_into_its_sketch() {
+    let mut sketch = sketch_of(0..7_000);
+    let mut string = sketch.encode().to_vec();
+    string[8..16].copy_from_slice(&sketch.count().to_le_bytes());
+    let elements = Vec::from_iter((0..20_000).map(|number| bytes::Bytes::from(number.to_string())));
+    for element in &elements {
+        sketch.insert(element);
+    }
+    let changed = Sketch::insert_dense(&string, &elements).unwrap();
+    assert_eq!(changed[..], sketch.encode()[..]);
+    assert!(matches!(Sketch::insert_dense(&changed, &elements), Some(Cow::Borrowed(_))));
+    assert!(Sketch::insert_dense(&sketch_of(0..9).encode(), &elements).is_none());
 }

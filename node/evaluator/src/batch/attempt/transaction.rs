@@ -110,6 +110,15 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         Ok(evaluation)
     }
 
+    /// Makes the successor of a wide batch find its own keys, as in a new queue. It is usually narrow, and a
+    /// long lease would make other gateways time out if this one died.
+    pub(super) fn forget_wide_precedent(&mut self) {
+        if self.is_wide() {
+            self.precedent.keys.clear();
+            self.precedent.has_written = false;
+        }
+    }
+
     /// Whether the last evaluation in the queue was wide.
     fn is_wide(&self) -> bool {
         self.precedent.has_undeclared && self.precedent.keys.len() > WIDE_KEYS

@@ -48,11 +48,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
             PlanEnding::Unlisted(patterns) => patterns,
         };
         // A scan takes time in proportion to the keyspace. That counts as a wait only if the client may have
-        // given up, which the connection must therefore notice.
-        let was_patient = session.has_patient_block.replace(true);
-        let scanned = Box::pin(listing.extend(&patterns)).await;
-        session.has_patient_block.set(was_patient);
-        scanned?;
+        // given up.
+        Box::pin(listing.extend(&patterns)).await?;
         deadline.extend();
         if deadline.is_awaited() {
             session.waits.restart();
@@ -77,7 +74,7 @@ async fn submit(
     let submission = Submission {
         caller: session.caller()?,
         ending: session.ending.clone(),
-        is_repeated: plan.overdue_since.is_some(),
+        is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
         keyspace: session.keyspace()?,
         limits: session.service.limits.workspace,
         shared_run_max: session.service.limits.shared_run_max,

@@ -23,11 +23,12 @@ pub(super) struct CallListing<'a> {
     session: &'a Session,
     pub keys: Arc<PatternMatches>,
     scans: usize,
+    was_patient: bool,
 }
 
 impl<'a> CallListing<'a> {
     pub fn new(session: &'a Session) -> CallListing<'a> {
-        CallListing { session, keys: Arc::default(), scans: 0 }
+        CallListing { session, keys: Arc::default(), scans: 0, was_patient: session.has_patient_block.get() }
     }
 
     /// Adds the matches of the patterns, or at least those of the first.
@@ -38,6 +39,8 @@ impl<'a> CallListing<'a> {
             )));
         }
         self.scans += 1;
+        // From now until the call ends, the connection must notice if its client gives up.
+        self.session.has_patient_block.set(true);
         let mut extended = self.scan(patterns).await?;
         // The script has chosen the later patterns after an incomplete reply, and may not really need them.
         if extended.is_none()
@@ -89,6 +92,7 @@ impl Drop for CallListing<'_> {
     fn drop(&mut self) {
         if self.scans > 0 {
             self.session.listed_bytes.set(0);
+            self.session.has_patient_block.set(self.was_patient);
         }
     }
 }

@@ -5,6 +5,7 @@
 use super::{Environment, Outcome, key, unchanged};
 use crate::operation::{Edit, Kind, Rejection, Reply};
 use crate::sketch::{BadSketch, Sketch};
+use alloc::borrow::Cow;
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -18,6 +19,11 @@ impl From<BadSketch> for Rejection {
 }
 
 pub(super) fn add(string: Option<&Bytes>, elements: &[Bytes], environment: &Environment) -> Outcome {
+    match string.and_then(|string| Sketch::insert_dense(string, elements)) {
+        Some(Cow::Borrowed(_)) => return unchanged(Reply::Integer(0)),
+        Some(Cow::Owned(changed)) => return write(changed.into(), Reply::Integer(1), environment),
+        None => {}
+    }
     let mut sketch = match decode(string) {
         // Without an element, Redis checks only the header.
         Err(BadSketch::Runs) if elements.is_empty() => return unchanged(Reply::Integer(0)),
@@ -27,13 +33,17 @@ pub(super) fn add(string: Option<&Bytes>, elements: &[Bytes], environment: &Envi
     for element in elements {
         is_changed |= sketch.insert(element);
     }
-    if is_changed { write(&sketch, Reply::Integer(1), environment) } else { unchanged(Reply::Integer(0)) }
+    if is_changed {
+        write(sketch.encode(), Reply::Integer(1), environment)
+    } else {
+        unchanged(Reply::Integer(0))
+    }
 }
 
 pub(super) fn merge(string: Option<&Bytes>, other: &[u8], environment: &Environment) -> Outcome {
     let mut sketch = decode(string)?;
     sketch.merge(&Sketch::decode(other)?);
-    write(&sketch, Reply::Done, environment)
+    write(sketch.encode(), Reply::Done, environment)
 }
 
 fn decode(string: Option<&Bytes>) -> Result<Sketch, BadSketch> {
@@ -43,8 +53,7 @@ fn decode(string: Option<&Bytes>) -> Result<Sketch, BadSketch> {
     }
 }
 
-fn write(sketch: &Sketch, reply: Reply, environment: &Environment) -> Outcome {
-    let content = sketch.encode();
+fn write(content: Bytes, reply: Reply, environment: &Environment) -> Outcome {
     key::check_length(content.len(), environment)?;
     Ok((reply, smallvec![Edit::Put { kind: Kind::String, name: Bytes::new(), content }]))
 }

@@ -4,6 +4,8 @@ use super::{Client, Setup, eval, is_error, request};
 use anser_proto::client::ClientRequest;
 use anser_resp::Frame;
 use bytes::Bytes;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 
 fn names(line: &str) -> Frame {
     Frame::Array(request(line).into_iter().map(Frame::Bulk).collect())
@@ -60,4 +62,25 @@ fn script_that_cannot_get_its_listings_writes_nothing() {
             assert_eq!(client.run("GET a").await, Frame::Null);
         });
     }
+}
+
+#[test]
+fn script_fails_if_its_client_leaves_after_its_scan() {
+    Setup::real(true).run(async |client| {
+        client.fake.delay.set(Duration::from_millis(100));
+        let lines = b"EVAL \"redis.call('KEYS', '*') redis.call('INCR', 'a')\" 1 a\r\nPING\r\nPING\r\n";
+        client.stream.write_all(lines).await.unwrap();
+        let is_scan = |sent: &ClientRequest| matches!(sent, ClientRequest::Scan(_));
+        // The first request after the scan belongs to the second batch.
+        loop {
+            let sent = client.fake.batches.borrow().concat();
+            if sent.iter().any(is_scan) && !sent.last().is_some_and(is_scan) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        client.stream.shutdown().await.unwrap();
+        let reply = client.read().await;
+        assert!(reply.is_error() && !is_error(&reply, "UNKNOWN"), "{reply:?}");
+    });
 }
