@@ -2,6 +2,7 @@
 //! once space is freed.
 
 use crate::console;
+use crate::redis::{Connection, Gateways, LINEARIZABLE};
 use anser_testkit::commit_log::{FILES, SLED};
 use anser_testkit::{Setup, Signal, TestCluster, TestNode, signal, wait_for};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -43,6 +44,23 @@ pub fn fill(file: &File, free: u64) -> std::io::Result<()> {
     }
 }
 
+/// Consumes the two entries of `jobs` while all disks are full.
+fn drain_stream(worker: &mut Connection) {
+    for (line, expected) in [
+        ("XADD jobs 3 f v", "-OOM"),
+        ("PFADD visitors ada", "-OOM"),
+        ("XGROUP CREATE jobs g 0 MKSTREAM", "-BUSYGROUP"),
+        ("XREADGROUP GROUP g ada COUNT 1 STREAMS jobs >", r#"[["jobs", [["1-0", ["f", "v"]]]]]"#),
+        ("XACK jobs g 1", "1"),
+        ("XDEL jobs 1", "1"),
+        ("XTRIM jobs MAXLEN 0", "1"),
+        ("XLEN jobs", "0"),
+    ] {
+        let reply = worker.run(line).to_string();
+        assert!(reply.starts_with(expected), "{line}: {reply}");
+    }
+}
+
 #[test]
 fn full_disk_accepts_deletes_and_recovers() {
     let free = free_bytes();
@@ -50,7 +68,12 @@ fn full_disk_accepts_deletes_and_recovers() {
     // `Setup` needs `'static` settings.
     let reserve: &'static str = (free - spare).to_string().leak();
     let settings: &'static [_] = vec![("ANSER_LIMITS_DISK_RESERVE", reserve)].leak();
-    let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
+    let gateways = Gateways::start_as(Setup { settings, ..Setup::default() });
+    let mut worker = gateways.connect(1, LINEARIZABLE);
+    worker.expect("XGROUP CREATE jobs g 0 MKSTREAM", "OK");
+    worker.expect("XADD jobs 1 f v", r#""1-0""#);
+    worker.expect("XADD jobs 2 f v", r#""2-0""#);
+    let cluster = gateways.cluster;
     FILES.configure(&cluster.nodes[0]);
     cluster.nodes[0].restart();
     cluster.wait_healthy();
@@ -80,6 +103,14 @@ fn full_disk_accepts_deletes_and_recovers() {
         health_warnings(&cluster).contains("because its disk is nearly full")
     });
     assert_eq!(cluster.anser(&["get", "before", "--consistency", "all"]).exits(0).out, b"v");
+    wait_for("linearizable writes are refused", PATIENCE, || {
+        fill(&file, full).unwrap();
+        let is_full = |node: &TestNode| {
+            cluster.anser(&["health", &node.http.to_string()]).err.contains("because its disk is nearly full")
+        };
+        cluster.nodes.iter().all(is_full) && worker.run("APPEND probe v").to_string().starts_with("-OOM")
+    });
+    drain_stream(&mut worker);
     cluster.anser(&["del", "gone"]).exits(0);
     cluster.anser(&["get", "gone"]).refused(1, &["does not exist"]);
     cluster.anser(&["keyspace", "drop", "junk"]).exits(0);

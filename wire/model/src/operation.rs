@@ -402,7 +402,8 @@ pub enum Rejection {
     #[error(
         "at most {} MiB of a collection can be copied at once, and at most {} MiB added, read or removed \
          ({} MiB for a field, a member, or changes of a sorted set); use smaller ranges or batches, a scan \
-         of its elements, or `anser export`",
+         of its elements, or `anser export`; for a stream, use a smaller count or range of IDs, or trim or \
+         acknowledge in steps",
         COMMAND_BYTES_MAX >> 20,
         READ_BYTES_MAX >> 20,
         ELEMENT_NAME_BYTES_MAX >> 20

@@ -14,6 +14,8 @@
 //! Invariant: apart from that wait, no client of a queue is idle while a counted element is unoffered.
 //! Deliberately absent: fairness between nodes, which would need state at the key's replicas.
 
+pub(super) mod turn;
+
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::lock::lock;
@@ -466,7 +468,7 @@ impl Places {
     }
 
     /// Gives the turn for a key to the next client, after a pop that failed or took from another key.
-    pub(crate) fn pass_on(&self, key: &Key) {
+    fn pass_on(&self, key: &Key) {
         lock(&self.blocked.0).pass_on(&self.queues, key);
     }
 }

@@ -4,6 +4,7 @@
 //! command answers nil only after it has seen each of its keys empty, or with no more elements than the
 //! node has earlier clients waiting for it (I-267).
 
+use crate::redis::blocked::turn::HeldTurn;
 use crate::redis::blocked::{ArrivalRank, OUTAGE_MAX, Places, QueueDemand};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
@@ -176,44 +177,44 @@ async fn take_within(
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
     let demands: Vec<_> = sources.keys.iter().map(|key| (key, QueueDemand::Elements(1))).collect();
     let places = session.service.blocked.join(rank, scope, &demands, sources.probe)?;
-    while let Some(key) = next_turn(session, &places, started, limit).await? {
+    while let Some(turn) = next_turn(session, &places, started, limit).await? {
         // Blocking is not a delay: the client has asked for it.
         let popping = async {
             // The watch of a preferred key may be slower, although its element came first.
-            for preferred in sources.keys.iter().take_while(|other| **other != key) {
+            for preferred in sources.keys.iter().take_while(|other| **other != turn.key) {
                 let popped = outwait(session, preferred, Instant::now(), &attempt_unless_owed).await?;
                 // As in Redis, a key that gets another type does not end the wait.
                 if popped.as_ref().is_some_and(|frame| !frame.is_error()) {
-                    places.pass_on(&key);
-                    return Ok(popped);
+                    return Ok::<_, StoreError>(popped);
                 }
             }
-            outwait(session, &key, Instant::now(), &attempt).await
+            let popped = outwait(session, &turn.key, Instant::now(), &attempt).await?;
+            if !popped.as_ref().is_some_and(Frame::is_error) {
+                turn.use_up();
+            }
+            Ok(popped)
         };
         let (popped, ()) = tokio::join!(biased; popping, async { places.note_pop_started() });
-        if let Some(frame) = popped.inspect_err(|_| places.pass_on(&key))? {
-            if frame.is_error() {
-                places.pass_on(&key);
-            }
+        if let Some(frame) = popped? {
             return Ok(Some(frame));
         }
     }
     Ok(None)
 }
 
-/// The key of a blocked client's next turn; `None` once `limit` has passed, or its input has ended.
-pub(super) async fn next_turn(
+/// A blocked client's next turn; `None` once `limit` has passed, or its input has ended.
+pub(super) async fn next_turn<'a>(
     session: &Session,
-    places: &Places,
+    places: &'a Places,
     started: Instant,
     limit: Duration,
-) -> Result<Option<Key>, StoreError> {
+) -> Result<Option<HeldTurn<'a>>, StoreError> {
     if let Some(remaining) = limit.checked_sub(started.elapsed()) {
         tokio::select! {
             biased;
             // Later commands may be pops too, whose elements nobody would receive.
             () = session.ending.cancelled() => session.has_quit.set(true),
-            turn = places.turn() => return turn.map(Some),
+            key = places.turn() => return Ok(Some(HeldTurn::new(places, key?))),
             () = sleep(remaining) => {}
         }
     }

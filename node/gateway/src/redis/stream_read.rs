@@ -16,9 +16,10 @@ use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The most streams that are read at once.
-const CONCURRENT_READS_MAX: usize = 8;
-/// Once the replies have this size, the remaining streams are left to the client's next read.
+/// The most streams that are read at once. Their largest values must fit the buffers of all connections.
+const CONCURRENT_READS_MAX: usize = 4;
+/// Once the replies have this size, the remaining streams are left to the client's next read. The reads in
+/// flight can take the reply beyond [`REPLY_BYTES_MAX`], from which it is exempt.
 const ENOUGH_BYTES: usize = REPLY_BYTES_MAX / 4;
 
 /// Runs a read that arrived at `arrival`. No other command of the connection may be running.
@@ -63,16 +64,16 @@ async fn read_within(
         read.positions().map(|(key, after)| (key, after.map_or(share, QueueDemand::EntriesAfter))).collect();
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
     let places = session.service.blocked.join(rank, scope, &demands, &read.probe)?;
-    while let Some(key) = pop::next_turn(session, &places, started, limit).await? {
+    while let Some(turn) = pop::next_turn(session, &places, started, limit).await? {
         let reading = execute_all(session, read, &read.parts, Instant::now());
         let (replies, ()) = tokio::join!(biased; reading, async { places.note_pop_started() });
-        let replies = replies.inspect_err(|_| places.pass_on(&key))?;
+        let replies = replies?;
         let mut parts = read.parts.iter().zip(&replies);
         let has_used_turn =
-            parts.any(|((other, _), reply)| *other == key && matches!(reply, Reply::Stream(_)));
-        // This is also how one consumer after another learns that its group is gone.
-        if !has_used_turn {
-            places.pass_on(&key);
+            parts.any(|((other, _), reply)| *other == turn.key && matches!(reply, Reply::Stream(_)));
+        // An unused turn is also how one consumer after another learns that its group is gone.
+        if has_used_turn {
+            turn.use_up();
         }
         let frame = read.frame(replies);
         if frame != StreamRead::NOTHING {

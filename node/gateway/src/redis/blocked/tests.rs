@@ -142,3 +142,28 @@ fn probe_wakes_a_reader_once_although_its_entry_is_gone() {
         },
     );
 }
+
+#[test]
+fn aborted_client_passes_its_turn_on_unless_it_has_used_it() {
+    fake::run(
+        |_| None,
+        async |store, caller, _| {
+            let blocked = Arc::<Blocked>::default();
+            let key = Key::new("jobs").unwrap();
+            let keys = [(&key, QueueDemand::Elements(1))];
+            let [aborted, second, third] = [(); 3].map(|()| {
+                let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+                blocked.join(blocked.arrive(), scope, &keys, &Command::List(ListCommand::Length)).unwrap()
+            });
+            lock(&blocked.0).record_count(aborted.queues[0], 1);
+            let popping = async move {
+                let _turn = turn::HeldTurn::new(&aborted, aborted.turn().await.unwrap());
+                std::future::pending::<()>().await;
+            };
+            assert!(popping.now_or_never().is_none());
+            turn::HeldTurn::new(&second, second.turn().now_or_never().unwrap().unwrap()).use_up();
+            drop(second);
+            assert!(third.turn().now_or_never().is_none());
+        },
+    );
+}

@@ -114,7 +114,9 @@ impl Replies {
     pub(super) fn fill(&mut self, ticket: ReplyNumber, frame: Frame, protocol: Protocol) {
         let Some(slot) = self.slot(ticket) else { return };
         let bytes = outcome::frame_bytes(&frame);
-        if bytes > REPLY_BYTES_MAX {
+        // Only a read of streams has this form. It bounds its own size, and may hold deliveries (I-269).
+        let is_stream_read = matches!(frame, Frame::NestedMap(_));
+        if bytes > REPLY_BYTES_MAX && !is_stream_read {
             return self.fill(ticket, outcome::reply_too_large(), protocol);
         }
         slot.elements = outcome::count_frames(&frame);
@@ -206,6 +208,17 @@ mod tests {
             [(Frame::Integer(1), Protocol::Resp2, false), (Frame::Integer(2), Protocol::Resp3, true)];
         assert_eq!(due.collect::<Vec<_>>(), expected);
         assert_eq!(replies.bytes(), 0);
+    }
+
+    #[test]
+    fn size_limit_replaces_no_deliveries() {
+        let pairs = vec![(Frame::bulk("s"), Frame::Bulk(Bytes::from(vec![0; REPLY_BYTES_MAX / 4]))); 4];
+        for (frame, is_replaced) in [(Frame::Map(pairs.clone()), true), (Frame::NestedMap(pairs), false)] {
+            let mut replies = Replies::default();
+            let ticket = replies.reserve();
+            replies.fill(ticket, frame, Protocol::Resp2);
+            assert_eq!(replies.pop().unwrap().frame.is_error(), is_replaced);
+        }
     }
 
     #[test]

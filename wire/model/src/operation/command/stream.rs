@@ -198,8 +198,9 @@ pub enum NewStreamId {
 pub struct StreamTrim {
     /// The entries to keep.
     pub keep: TrimThreshold,
-    /// `None` for an exact trim. An approximate one waits until it can remove 100 entries or all. It removes
-    /// at most this number, 1,000, and [`STREAM_STEP_BYTES_MAX`], so it is never too large.
+    /// `None` for an exact trim. An approximate one waits until it can remove 100 entries, about 1 MiB, or
+    /// all. It removes at most this number and 1,000. It stops at [`STREAM_STEP_BYTES_MAX`] once it has freed
+    /// more than its command adds, so it is never too large.
     pub approximate_limit: Option<u64>,
 }
 

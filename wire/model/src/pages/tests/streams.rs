@@ -263,3 +263,36 @@ fn searches_among_large_entries_load_few_of_them() {
         assert!(store.loaded < 12, "{} pages", store.loaded);
     }
 }
+
+#[test]
+fn empty_polls_keep_only_owners_of_pending_entries_fresh() {
+    let mut store = filled(TINY, 1, 1);
+    for (now_ms, seen_ms) in [(100, 100), (5100, 100), (5101, 5101), (9000, 5101), (50, 5101)] {
+        store.run(at(now_ms, read("a", 1)));
+        store.run(at(now_ms, read("b", 1)));
+        let consumers = store.group_info().consumers;
+        assert_eq!(consumers[0].times, ConsumerTimes { seen_ms, active_ms: Some(100) });
+        assert_eq!(consumers[1].times, ConsumerTimes { seen_ms: 100, active_ms: None });
+    }
+}
+
+#[test]
+fn approximate_trims_catch_up_with_entries_too_large_for_an_exact_trim() {
+    let mut store = Store::new(PageSizes::default());
+    let large = |trim| StreamCommand::Add {
+        id: NewStreamId::Generated,
+        fields: fields(9 << 20),
+        creates_key: true,
+        trim,
+    };
+    for _ in 0..3 {
+        store.ask(large(None));
+        store.settle();
+    }
+    assert_eq!(store.run(StreamCommand::Trim(keep(1, None))), Reply::Rejected(Rejection::TooManyElements));
+    for length in [2, 1] {
+        store.ask(large(Some(keep(1, Some(ALL)))));
+        store.settle();
+        assert_eq!(store.run(StreamCommand::Length), Reply::Integer(length));
+    }
+}

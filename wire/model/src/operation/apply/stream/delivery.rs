@@ -1,8 +1,8 @@
 //! Hands entries to the consumers of a group.
 //!
 //! Invariant (I-261): the group's position passes exactly the entries of the reply, in the step that makes
-//! them pending. A read or claim that finds nothing only creates its consumer, so that polling neither wakes
-//! the key's watchers nor spoils the guesses of scripts.
+//! them pending. A read or claim that finds nothing rarely writes, since each write wakes
+//! the key's watchers and spoils the guesses of scripts.
 
 use super::draft::StreamDraft;
 use super::progress::StreamExtent;
@@ -20,6 +20,8 @@ use bytes::Bytes;
 const EXAMINED_PER_CLAIM: usize = 10;
 /// An examined entry counts with at least this size, since it may need a page of its own.
 const EXAMINED_BYTES_MIN: usize = 1 << 10;
+/// An empty poll by the owner of pending entries refreshes a time seen that is older than this.
+const SEEN_REFRESH_INTERVAL_MS: u64 = 5000;
 
 /// One read or claim in a group that exists.
 pub(super) struct GroupDelivery<'a> {
@@ -155,6 +157,13 @@ impl GroupDelivery<'_> {
         self.draft.put_pending(self.group, &pending)
     }
 
+    /// Whether a job that deletes idle consumers could mistake this one for dead, and drop pending entries.
+    fn needs_refresh(&self, consumer: &[u8]) -> bool {
+        let Some(times) = self.draft.consumer(self.group, consumer) else { return false };
+        self.now_ms.saturating_sub(times.seen_ms) > SEEN_REFRESH_INTERVAL_MS
+            && !self.draft.stored.under(TupleName::owned(self.group).and(consumer)).is_empty()
+    }
+
     /// Creates the consumer, or updates its times. `takes_ownership` tells whether `found` makes it active.
     fn note_visit(
         &mut self,
@@ -162,10 +171,10 @@ impl GroupDelivery<'_> {
         found: &[StreamEntry],
         takes_ownership: bool,
     ) -> Result<(), Rejection> {
-        if found.is_empty() {
+        if found.is_empty() && !self.needs_refresh(consumer) {
             return self.draft.create_consumer(self.group, consumer, self.now_ms).map(drop);
         }
-        let active_ms = if takes_ownership {
+        let active_ms = if takes_ownership && !found.is_empty() {
             Some(self.now_ms)
         } else {
             self.draft.consumer(self.group, consumer).and_then(|times| times.active_ms)

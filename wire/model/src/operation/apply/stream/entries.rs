@@ -6,15 +6,20 @@ use super::answer;
 use super::draft::StreamDraft;
 use super::stored::{StoredStream, first_of, last_of};
 use crate::operation::apply::{Outcome, integer, size};
-use crate::operation::stream::tuple::{FIELDS_MAX, TupleName, encode_entry};
+use crate::operation::collection::element_bytes;
+use crate::operation::stream::tuple::{FIELDS_MAX, StreamTuple, TupleName, encode_entry};
 use crate::operation::{
     End, NewStreamId, Rejection, Reply, STREAM_STEP_BYTES_MAX, StreamId, StreamRejection, StreamReply,
     StreamTrim, TrimThreshold,
 };
+use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 
 /// An approximate trim removes multiples of this number, so that few additions rewrite the oldest page.
 const TRIM_STEP: usize = 100;
+/// It does not wait for that number once the excess entries' share of the stream has this size.
+const TRIM_EXCESS_BYTES: usize = 1 << 20;
 const TRIM_ENTRIES_MAX: usize = 1000;
 /// Entries leave this much of a collection's limit to pending entries, so that a full stream can be consumed.
 const PENDING_RESERVE_BYTES: usize = 16 << 20;
@@ -34,12 +39,14 @@ pub(super) fn add(
     }
     let id = choose_id(id, stream.header.last_id, now_ms)?;
     let mut draft = StreamDraft::new(stream);
-    draft.put(encode_entry(id, fields))?;
+    let (name, content) = encode_entry(id, fields);
+    let added_bytes = element_bytes(&name, &content);
+    draft.put((name, content))?;
     draft.length += 1;
     draft.header.last_id = id;
     draft.header.entries_added = draft.header.entries_added.saturating_add(1);
     if let Some(trim) = trim {
-        remove_oldest(&mut draft, trim);
+        remove_oldest(&mut draft, trim, added_bytes);
     }
     Ok((StreamReply::Id(id).into(), draft.into_edits(PENDING_RESERVE_BYTES)?))
 }
@@ -72,13 +79,13 @@ pub(super) fn range(
 
 pub(super) fn trim(stream: &StoredStream<'_>, trim: StreamTrim) -> Outcome {
     let mut draft = StreamDraft::new(stream);
-    remove_oldest(&mut draft, trim);
+    remove_oldest(&mut draft, trim, 0);
     let removed = stream.length - draft.length;
     draft.finish(integer(removed))
 }
 
-/// The draft may have one new entry, which then has the last ID.
-fn remove_oldest(draft: &mut StreamDraft<'_>, trim: StreamTrim) {
+/// The draft may have one new entry of `added_bytes`, which then has the last ID.
+fn remove_oldest(draft: &mut StreamDraft<'_>, trim: StreamTrim, added_bytes: usize) {
     let stream = draft.stored;
     let mut count = match trim.keep {
         TrimThreshold::MaxLength(length) => draft.length.saturating_sub(size(length)),
@@ -86,14 +93,16 @@ fn remove_oldest(draft: &mut StreamDraft<'_>, trim: StreamTrim) {
         TrimThreshold::MinId(id) => stream.length - stream.entries_from(id).len(),
     };
     if let Some(limit) = trim.approximate_limit {
-        if count < draft.length {
+        // The actual sizes would need the oldest pages at every addition.
+        let average_bytes = stream.elements.payload_bytes() / stream.length.max(1);
+        if count < draft.length && count.saturating_mul(average_bytes) < TRIM_EXCESS_BYTES {
             count -= count % TRIM_STEP;
         }
         count = count.min(size(limit)).min(TRIM_ENTRIES_MAX);
     }
     let indices = first_of(stream.entries(), count as u64);
     let oldest = match trim.approximate_limit {
-        Some(_) => stream.leading(indices, STREAM_STEP_BYTES_MAX),
+        Some(_) => trim_step(stream, indices, added_bytes),
         None => stream.read(indices),
     };
     let removes_new_entry = count > stream.length && oldest.len() == stream.length;
@@ -101,6 +110,17 @@ fn remove_oldest(draft: &mut StreamDraft<'_>, trim: StreamTrim) {
         draft.remove_entry(TupleName::entries().at(draft.header.last_id));
     }
     oldest.into_iter().for_each(|(name, _)| draft.remove_entry(name));
+}
+
+/// The first of the `excess` entries. If possible they outweigh the addition, so that a backlog shrinks.
+fn trim_step(stream: &StoredStream<'_>, excess: Range<usize>, added_bytes: usize) -> Vec<StreamTuple> {
+    let mut oldest = stream.leading(excess.clone(), STREAM_STEP_BYTES_MAX.max(added_bytes));
+    let freed_bytes: usize = oldest.iter().map(|(name, content)| element_bytes(name, content)).sum();
+    if freed_bytes <= added_bytes {
+        let next = first_of(excess.start + oldest.len()..excess.end, 1);
+        oldest.extend(stream.leading(next, 0));
+    }
+    oldest
 }
 
 pub(super) fn delete(stream: &StoredStream<'_>, ids: &[StreamId]) -> Outcome {
