@@ -9,11 +9,6 @@ use super::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
 use anser_client::types::StoredCollection;
 use anser_client::{Error, Key, KeyspaceHandle, Revision};
-use anser_model::operation::Kind;
-
-pub(super) fn is_stream(collection: &StoredCollection) -> bool {
-    collection.elements().kind() == Kind::Stream
-}
 
 /// Replaces a key's whole value with a collection. In a linearizable keyspace its revision exceeds `saved`.
 /// A piece other than the first is added to the value.

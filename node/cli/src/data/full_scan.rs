@@ -10,8 +10,7 @@ mod snapshots;
 mod source;
 
 use super::backup_file::{BackupPart, SavedKeyspace, TornCollections};
-use super::collections::is_stream;
-use super::saved::{Piece, SavedKey};
+use super::saved::{Piece, SavedKey, is_stream};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::parse;

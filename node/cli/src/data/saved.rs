@@ -3,6 +3,7 @@
 use anser_client::scan::ScanEntry;
 use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
+use anser_model::operation::Kind;
 use serde::{Deserialize, Serialize};
 
 /// A key with everything that a copy of it needs.
@@ -26,6 +27,10 @@ pub struct Piece {
     pub offset: u64,
     #[serde(rename = "last")]
     pub is_last: bool,
+}
+
+pub(super) fn is_stream(collection: &StoredCollection) -> bool {
+    collection.elements().kind() == Kind::Stream
 }
 
 impl SavedKey {

@@ -129,7 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
                 Turn::Abort(reason) => return reason,
             }
         };
-        self.session.client.unsubscribe_all(&self.session.service.pubsub);
+        self.session.service.pubsub.unsubscribe_all(&self.session.client);
         // The gateway's shutdown does not wait for idle clients.
         let lingers = reason != CloseReason::Shutdown || self.has_further_commands();
         self.socket.close(lingers).await;

@@ -209,7 +209,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.client.unsubscribe_all(&self.pubsub);
+        self.pubsub.unsubscribe_all(&self.client);
         self.clients.remove(&self.client);
         self.metrics.connection_closed(self.reason);
         self.metrics.buffer_bytes(self.clients.bytes());

@@ -5,12 +5,14 @@
 
 pub(crate) mod clients;
 mod commands;
+pub(crate) mod events;
 mod info;
 mod key_locks;
 mod limits;
 pub(crate) mod peer_requests;
 pub(crate) mod pubsub;
 pub(crate) mod sentinel;
+mod topics;
 mod waits;
 
 pub(crate) use limits::SessionLimits;

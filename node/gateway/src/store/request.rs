@@ -53,6 +53,14 @@ impl StoreDelivery<'_> {
         }
     }
 
+    /// The request's own timeout in whole milliseconds, or else `default` plus its transfer time.
+    fn timeout_or(&self, default: Duration) -> Duration {
+        match self.timeout {
+            Some(timeout) => Duration::from_millis(timeout.as_millis() as u64),
+            None => default + transfer_time(self.bytes),
+        }
+    }
+
     /// The time from now on in which the request is repeated if it is in doubt.
     fn persistence_time(&self) -> Duration {
         match self.persistence {
@@ -88,10 +96,7 @@ impl Store {
         let node = &self.0.exchange.node;
         let identities = &self.node_wide().identities;
         let started = node.tick();
-        let timeout = match delivery.timeout {
-            Some(timeout) => Duration::from_millis(timeout.as_millis() as u64),
-            None => self.config().request_timeout + transfer_time(bytes),
-        };
+        let timeout = delivery.timeout_or(self.config().request_timeout);
         let persistence_time = delivery.persistence_time();
         let (mut rid, mut issued) = identities.issue(|| node.wall_ms());
         let route = RetryRoute::unmeasured(1);

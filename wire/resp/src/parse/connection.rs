@@ -105,8 +105,8 @@ pub(crate) fn set_info(request: &Request) -> Parsed {
     }
 }
 
-/// `CLIENT NO-EVICT` and `CLIENT NO-TOUCH`, which change nothing. Keys have no access times, and no client may
-/// be exempt from the limit on buffers.
+/// `CLIENT NO-EVICT` and `CLIENT NO-TOUCH`, which change nothing. Keys have no access times, and no client
+/// may be exempt from the limit on buffers.
 pub(crate) fn ignored_switch(request: &Request) -> Parsed {
     let state = request.at(2)?;
     if is(state, "on") || is(state, "off") { Ok(Action::Reply(Frame::OK)) } else { Err(errors::syntax()) }

@@ -1,9 +1,8 @@
 //! The description of a backup that `backup` and `backup --verify` print, and the check that produces it.
 
 use crate::data::backup_file::{BackupHeader, BackupPart, BackupSummary, BadBackup, Chain, SavedKeyspace};
-use crate::data::collections::is_stream;
 use crate::data::full_scan::Omissions;
-use crate::data::saved::SavedKey;
+use crate::data::saved::{SavedKey, is_stream};
 use crate::failure::Failure;
 use crate::output::{self, progress};
 use anser_client::access::Rights;

@@ -4,7 +4,7 @@ use super::blocks::BlockEncoder;
 use super::reader::BackupEntry;
 use super::records::Record;
 use super::{BackupEncoder, BackupHeader, BackupSummary, BadBackup, BaseId, CHAIN_FILES_MAX, Chain};
-use crate::data::collections::is_stream;
+use crate::data::saved::is_stream;
 use anser_client::types::StoredCollection;
 use std::path::{Path, PathBuf};
 

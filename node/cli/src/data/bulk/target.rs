@@ -3,6 +3,7 @@
 use super::row::Content;
 use crate::data::collections;
 use crate::data::preflight::{definitions, no_keyspace};
+use crate::data::saved::is_stream;
 use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
 use anser_client::{Client, Error, ErrorKind, Key, KeyspaceHandle, KeyspaceName, Revision, StoredValue};
@@ -101,7 +102,7 @@ impl BulkKeyspace {
             Content::Versions(versions, revision) => self.store_versions(key, versions, *revision).await,
             Content::Collection { collection, hidden, revision, piece } => {
                 let model = self.model().await?;
-                if (piece.is_some() || collections::is_stream(collection)) && model != KeyModel::Register {
+                if (piece.is_some() || is_stream(collection)) && model != KeyModel::Register {
                     return Err(collections::needs_linearizable().into());
                 }
                 let write =

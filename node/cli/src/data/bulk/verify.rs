@@ -2,8 +2,7 @@
 
 use super::row::Content;
 use crate::data::backup::contents::now_ms;
-use crate::data::collections::is_stream;
-use crate::data::saved::Piece;
+use crate::data::saved::{Piece, is_stream};
 use crate::failure::{Failure, FailureKind};
 use anser_client::types::StoredCollection;
 use anser_client::{ErrorKind, Key, KeyspaceHandle, StoredValue, Version};

@@ -2,7 +2,7 @@
 //!
 //! Invariant: bytes leave in the order in which they were added.
 
-use crate::redis::session::pubsub::broadcast::{REFERENCE_BYTES, SharedMessage};
+use crate::redis::session::clients::broadcast::{REFERENCE_BYTES, SharedMessage};
 use bytes::{Buf, BytesMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -124,7 +124,7 @@ impl OutputBuffer {
 #[cfg(test)]
 mod tests {
     use super::{OutputBuffer, SharedMessage};
-    use crate::redis::session::pubsub::broadcast::BroadcastBytes;
+    use crate::redis::session::clients::broadcast::BroadcastBytes;
     use anser_resp::{Frame, Protocol};
 
     #[test]

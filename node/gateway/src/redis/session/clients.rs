@@ -10,14 +10,15 @@
 //!
 //! Within the budget, a report only changes an atomic total. Victims are chosen under the lock of the list.
 
+pub(crate) mod broadcast;
 mod client;
+mod subscriber;
 
 pub(crate) use client::{ClientDetails, ClientInfo, ClientMemory};
 
-use super::pubsub::broadcast::{BroadcastBytes, REFERENCE_BYTES, SharedMessage};
-use super::pubsub::subscriber::Subscriber;
 use crate::lock::lock;
 use crate::metrics::CloseReason;
+use broadcast::{BroadcastBytes, REFERENCE_BYTES, SharedMessage};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use subscriber::Subscriber;
 
 /// A client that has accepted none of its output for this long gives way to any reader.
 const STALLED: Duration = Duration::from_secs(5);

@@ -29,7 +29,7 @@ impl Session {
                 Ok(Frame::OK)
             }
             ConnectionAction::Reset => {
-                self.client.unsubscribe_all(&self.service.pubsub);
+                self.service.pubsub.unsubscribe_all(&self.client);
                 self.client.set_protocol(Protocol::Resp2);
                 self.client.set_database(0);
                 *self.client.details() = ClientDetails::default();

@@ -7,31 +7,28 @@
 //! One task on the first thread delivers to the subscribers of all threads, so they all see the same order.
 
 mod audience;
-pub(crate) mod broadcast;
 pub(crate) mod census;
 pub(crate) mod commands;
-pub(crate) mod events;
 mod publishing;
-pub(super) mod subscriber;
-mod topics;
 
 pub(crate) use audience::Audience;
 pub(crate) use publishing::{HeldMessages, Outgoing, publish_pipelined};
 
+use super::clients::ClientInfo;
+use super::clients::broadcast::SharedMessage;
+use super::events::{EVENTS, MASTER_DOWN, SWITCH_MASTER};
+use super::topics::{SharedTopics, Topic};
 use crate::metrics::CloseReason;
 use crate::redis::session::RedisService;
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
 use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_resp::{Protocol, Publication, TopicKind};
-use broadcast::SharedMessage;
 use bytes::Bytes;
-use events::{EVENTS, MASTER_DOWN, SWITCH_MASTER};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
-use topics::{SharedTopics, Topic};
 
 /// Log filters name this target.
 const LOG_TARGET: &str = "anser_gateway::session::pubsub";
@@ -64,6 +61,14 @@ impl PubSub {
         let audience = Audience::within(service, EVENTS);
         for topic in audience.matching(&publication.channel) {
             self.deliver_to(&audience, &topic, &publication, service);
+        }
+    }
+
+    /// Ends all subscriptions of a client, without confirmations. The queued messages remain.
+    pub(crate) fn unsubscribe_all(&self, client: &ClientInfo) {
+        let topics = client.subscriber().take_topics();
+        for topic in topics {
+            self.topics.write().remove(client.id, &topic);
         }
     }
 

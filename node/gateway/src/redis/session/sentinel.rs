@@ -13,7 +13,7 @@ mod peers;
 mod referrals;
 mod switches;
 
-use super::pubsub::events::adds_only_events;
+use super::events::adds_only_events;
 use super::{PortKind, Session};
 use crate::lock::lock;
 use anser_proto::gateway::Visitor;

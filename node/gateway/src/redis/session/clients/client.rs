@@ -2,9 +2,8 @@
 //!
 //! Invariant: a plain command of a connection that has never subscribed reads only the atomic fields.
 
+use super::subscriber::Subscriber;
 use crate::lock::lock;
-use crate::redis::session::pubsub::PubSub;
-use crate::redis::session::pubsub::subscriber::Subscriber;
 use anser_resp::Protocol;
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -193,14 +192,6 @@ impl ClientInfo {
 
     pub(crate) fn is_subscribed(&self) -> bool {
         self.used_subscriber().is_some_and(|subscriber| !subscriber.is_empty())
-    }
-
-    /// Ends all subscriptions, without confirmations. The queued messages remain.
-    pub(crate) fn unsubscribe_all(&self, pubsub: &PubSub) {
-        let topics = self.subscriber().take_topics();
-        for topic in topics {
-            pubsub.topics.write().remove(self.id, &topic);
-        }
     }
 
     /// Sets the waker of the connection's task.

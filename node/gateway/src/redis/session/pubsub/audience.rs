@@ -6,9 +6,9 @@
 //! Every member receives every message with its keyspace. Sharing is therefore a decision of the subscriber's
 //! node alone, and needs nothing from the other members, whatever their settings and releases.
 
-use super::topics::{SharedTopics, Topic};
 use crate::config::ChannelScope;
 use crate::redis::session::clients::{ClientInfo, Clients};
+use crate::redis::session::topics::{SharedTopics, Topic};
 use crate::redis::session::{RedisService, Session};
 use crate::store::StoreError;
 use anser_model::KeyspaceId;

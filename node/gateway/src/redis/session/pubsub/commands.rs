@@ -4,13 +4,13 @@
 //! while it has a read grant.
 
 use super::audience::{Audience, SHARED};
-use super::broadcast::SharedMessage;
 use super::census;
-use super::events::{EVENTS, are_events, is_event, may_be_event};
-use super::topics::Topic;
 use crate::cause::Cause;
 use crate::config::ChannelScope;
 use crate::metrics::CloseReason;
+use crate::redis::session::clients::broadcast::SharedMessage;
+use crate::redis::session::events::{EVENTS, are_events, is_event, may_be_event};
+use crate::redis::session::topics::Topic;
 use crate::redis::session::{PortKind, Session};
 use crate::store::StoreError;
 use anser_model::KeyspaceId;

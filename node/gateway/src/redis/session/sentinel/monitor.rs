@@ -6,7 +6,7 @@ use super::peers::{self, GatewayStatus};
 use super::switches::{GatewaySurvey, MonitoredGateway, Switch, Switches};
 use crate::lock::lock;
 use crate::redis::session::RedisService;
-use crate::redis::session::pubsub::events::{MASTER_DOWN, SWITCH_MASTER};
+use crate::redis::session::events::{MASTER_DOWN, SWITCH_MASTER};
 use crate::store::{NodeHealth, Store};
 use futures_util::StreamExt;
 use std::rc::Rc;

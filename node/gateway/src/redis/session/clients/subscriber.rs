@@ -1,9 +1,9 @@
 //! One connection's subscriptions, and the messages that its task has not taken yet.
 
 use super::broadcast::{REFERENCE_BYTES, SharedMessage};
-use super::topics::Topic;
 use crate::metrics::CloseReason;
 use crate::redis::outcome::UNREAD_BYTES_MAX;
+use crate::redis::session::topics::Topic;
 use anser_model::KeyspaceId;
 use anser_resp::TopicKind;
 use std::collections::{BTreeMap, BTreeSet};
