@@ -119,7 +119,9 @@ impl<'a> StoredStream<'a> {
             return Err(Rejection::TooManyElements);
         }
         let entries = self.leading_entries(indices, READ_BYTES_MAX);
-        if entries.len() < wanted { Err(Rejection::TooManyElements) } else { Ok(entries) }
+        // Entries in missing pages exceed no limit. The command runs again once the pages are loaded.
+        let is_cut = entries.len() < wanted && !self.has_faults();
+        if is_cut { Err(Rejection::TooManyElements) } else { Ok(entries) }
     }
 
     /// The pending entries of a group or of one consumer, from `first` to `last`. They are read on demand.
