@@ -6,7 +6,7 @@ import math
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 import bullmq
 
@@ -14,6 +14,8 @@ import harness
 import queues
 
 NAME = "jobs"
+# Less than the socket timeout of redis-py 8.
+IDLE_S_MAX = 3
 
 
 @functools.cache
@@ -61,11 +63,12 @@ async def listen(announced: list[object]) -> bullmq.QueueEvents:
 
 
 @contextmanager
-def workers_that_announce() -> Iterator[None]:
+def workers_that_announce(workers: ExitStack) -> Iterator[None]:
     total = queues.DELAYED.stop
     announced: list[object] = []
     events = harness.resolve(listen(announced))
-    with queues.workers(server):
+    with workers:
+        workers.enter_context(queues.workers(server))
         yield
         harness.wait_for("each completion is announced once", lambda: len(announced) == total)
     harness.resolve(events.close())
@@ -73,5 +76,14 @@ def workers_that_announce() -> Iterator[None]:
     assert counts["completed"] == sum(counts.values()) == total, counts
 
 
+def restart_before(workers: ExitStack, due: float) -> None:
+    """An idle worker blocks beyond its own socket timeout, and then misses delayed jobs, also on Redis."""
+    workers.close()
+    time.sleep(max(0, due - IDLE_S_MAX - time.time()))
+    workers.enter_context(queues.workers(server))
+
+
 def check() -> None:
-    queues.exercise(enqueue, schedule, workers_that_announce())
+    workers = ExitStack()
+    await_due = functools.partial(restart_before, workers)
+    queues.exercise(enqueue, schedule, workers_that_announce(workers), await_due)

@@ -53,11 +53,12 @@ def wait_for_count(count):
             time.sleep(POLL_S)
 
 
-def exercise(enqueue, schedule, running_workers):
+def exercise(enqueue, schedule, running_workers, await_due=None):
     """Checks that each job runs once, no delayed job runs early, and no command fails or is refused.
 
     `enqueue(jobs)` adds numbered jobs, and `schedule(jobs, due)` adds them for a Unix time. Each job must
-    record its number. The workers run in the context `running_workers`.
+    record its number. The workers run in the context `running_workers`. `await_due(due)` is called once all
+    jobs are scheduled.
     """
     started = time.time()
     enqueue(BACKLOG)
@@ -70,6 +71,8 @@ def exercise(enqueue, schedule, running_workers):
         schedule(DELAYED, due)
         scheduled = time.time()
         assert scheduled < due, "the jobs were due before all were scheduled"
+        if await_due:
+            await_due(due)
         while len(harness.completed()) == len(BACKLOG) and time.time() < due:
             time.sleep(POLL_S)
         assert time.time() >= due, "a job ran early or twice"
