@@ -139,7 +139,9 @@ def job_subjects(cluster: servers.Cluster, count: int) -> dict[str, Subject]:
     def push_singly(jobs: range) -> None:
         shares = f"({jobs.start}...{jobs.stop}).group_by {{ |job| job % {queues.PRODUCERS} }}.values"
         push = "Thread.new { jobs.each { |job| Job.perform_async(job) } }"
-        app_sidekiq.ruby(f"{shares}.map {{ |jobs| {push} }}.each(&:join)")
+        # Threads would starve on the default pool, which has fewer connections.
+        pool = f"Sidekiq.redis = {{ size: {queues.PRODUCERS} }}"
+        app_sidekiq.ruby(f"{pool}; {shares}.map {{ |jobs| {push} }}.each(&:join)")
 
     def turn(enqueue: Callable[[range], None], server: Callable[[int, int], object]) -> int:
         Path("completed").unlink(missing_ok=True)
