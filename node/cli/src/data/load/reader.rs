@@ -5,8 +5,11 @@ use super::float_keys::FloatKeys;
 use super::input::LoadInput;
 use super::record::{InputPosition, InputRecord};
 use super::source::{self, ParseOptions};
-use crate::data::bulk::{ImportRow, queue};
+use crate::data::bulk::{Content, ImportRow, queue};
 use crate::failure::Failure;
+use crate::output;
+use anser_client::Key;
+use anser_model::operation::Kind;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 use std::thread::JoinHandle;
@@ -83,6 +86,7 @@ impl InputReader {
         }
         let mut float_keys = FloatKeys::default();
         let mut ends_in_collection = false;
+        let mut stream = UnfinishedStream::default();
         let mut sink = |InputRecord { position, row }: InputRecord| {
             if position.number() < from {
                 result.last_skipped = Some(position);
@@ -91,6 +95,7 @@ impl InputReader {
             if let Ok(row) = &row {
                 float_keys.check(position, &row.key);
                 ends_in_collection = row.content.piece().is_some_and(|piece| !piece.is_last);
+                stream.advance(position, row, sender);
             }
             let repeated = row.as_ref().is_ok_and(|row| match verify {
                 true => last_rows.has_later_row(&row.key, position.number()),
@@ -105,7 +110,77 @@ impl InputReader {
         if read.is_ok() && ends_in_collection && !sender.is_closed() {
             let warning = "warning: the input ends before the last row of a collection; it may be truncated";
             result.notes.push(warning.to_owned());
+            stream.fail(sender);
         }
         read
+    }
+}
+
+/// The key and latest row of a stream whose last row is still to come. That row has the header, without which
+/// the stream could reuse IDs.
+#[derive(Default)]
+struct UnfinishedStream(Option<(Key, InputPosition)>);
+
+impl UnfinishedStream {
+    /// Records the next row. One with another key fails the stream.
+    fn advance(&mut self, position: InputPosition, row: &ImportRow, sender: &queue::QueueSender<QueuedRow>) {
+        if self.0.as_ref().is_some_and(|(key, _)| *key != row.key) {
+            self.fail(sender);
+        }
+        let is_unfinished = matches!(&row.content, Content::Collection { collection, piece: Some(piece), .. }
+            if !piece.is_last && collection.elements().kind() == Kind::Stream);
+        self.0 = is_unfinished.then(|| (row.key.clone(), position));
+    }
+
+    /// Queues a failed row in place of the missing ones, if there are any.
+    fn fail(&mut self, sender: &queue::QueueSender<QueuedRow>) {
+        let Some((key, position)) = self.0.take() else { return };
+        let key = output::key(&key);
+        let reason =
+            format!("{key}: the stream lacks its last row, and may reuse IDs; load a complete export");
+        let bytes = reason.len();
+        let _closed = sender.send(QueuedRow { position, row: Err(reason), repeated: false }, bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Cursor;
+
+    fn piece(kind: &str, item: &str, offset: u64, is_last: bool) -> String {
+        let version = format!(r#"{{"type":"{kind}","items":[{item}],"offset":{offset},"last":{is_last}}}"#);
+        format!(r#"{{"key":"{kind}","versions":[{version}]}}"#)
+    }
+
+    async fn failed_lines(lines: &[&str]) -> Vec<u64> {
+        let reader = InputReader {
+            input: LoadInput::Stream(Box::new(Cursor::new(lines.join("\n")))),
+            options: ParseOptions::default(),
+            encoding: None,
+            from: 1,
+            verify: false,
+            bar: ProgressBar::hidden(),
+        };
+        let (mut rows, reader) = reader.start();
+        let mut failed = Vec::new();
+        while let Some(QueuedRow { position, row, .. }) = rows.next().await {
+            if let Err(reason) = row {
+                assert!(reason.contains("lacks its last row"), "{reason}");
+                failed.push(position.number());
+            }
+        }
+        reader.join().unwrap().read.unwrap();
+        failed
+    }
+
+    #[tokio::test]
+    async fn only_a_stream_fails_without_its_last_row() {
+        let first = piece("stream", r#"{"id":"1-0","fields":[["a","b"]]}"#, 0, false);
+        let last = piece("stream", r#"{"last_id":"1-0","max_deleted_id":"0-0","entries_added":1}"#, 1, true);
+        let list = piece("list", r#""a""#, 0, false);
+        assert!(failed_lines(&[&first, &last, &list]).await.is_empty());
+        assert_eq!(failed_lines(&[&list, &first]).await, [2]);
+        assert_eq!(failed_lines(&[&first, &list]).await, [1]);
     }
 }

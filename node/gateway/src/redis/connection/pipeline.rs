@@ -32,6 +32,8 @@ const REFUSED_BYTES_MIN: usize = 16 << 10;
 const WORK_OVERHEAD_BYTES: usize = 384;
 /// A script counts as this many commands in flight, since it holds the whole value of its key.
 const SCRIPT_WEIGHT: usize = 16;
+/// The most repetitions of each part of a write that has more keys than the largest window.
+const PART_RETRIES_MAX: u8 = 4;
 
 /// Work that waits for its key.
 enum Work {
@@ -64,6 +66,8 @@ struct Origin {
     is_write: bool,
     /// Whether the command needs a request of its own, because a shared one has failed.
     is_alone: bool,
+    /// How often the command may still run again after a temporary failure.
+    retries: u8,
     bytes: usize,
 }
 
@@ -83,7 +87,7 @@ struct Publications {
 }
 
 enum Finished {
-    /// Has copies of the commands only if there are several.
+    /// Has copies of the commands only if they may have to run again.
     Request {
         key: Key,
         origins: Vec<Origin>,
@@ -187,7 +191,7 @@ impl Pipeline {
             return self.reply(error.frame());
         }
         let ticket = self.replies.reserve();
-        self.enqueue(key, command, ticket, Form::Whole(render), arrival);
+        self.enqueue(key, command, ticket, Form::Whole(render), arrival, 0);
     }
 
     /// Adds a multi-key command, unless one of its parts is refused.
@@ -196,15 +200,26 @@ impl Pipeline {
             return self.reply(error.frame());
         }
         let ticket = self.replies.reserve_parts(parts.len(), combine);
+        let is_long = parts.len() > RUNNING_MAX;
         for (index, (key, command)) in parts.into_iter().enumerate() {
-            self.enqueue(key, command, ticket, Form::Part(index), arrival);
+            let retries = if is_long && !command.is_read() { PART_RETRIES_MAX } else { 0 };
+            self.enqueue(key, command, ticket, Form::Part(index), arrival, retries);
         }
     }
 
-    fn enqueue(&mut self, key: Key, command: Command, ticket: ReplyNumber, form: Form, arrival: Instant) {
+    fn enqueue(
+        &mut self,
+        key: Key,
+        command: Command,
+        ticket: ReplyNumber,
+        form: Form,
+        arrival: Instant,
+        retries: u8,
+    ) {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
-        let origin = Origin { ticket, form, arrival, is_write: !command.is_read(), is_alone: false, bytes };
+        let origin =
+            Origin { ticket, form, arrival, is_write: !command.is_read(), is_alone: false, retries, bytes };
         self.push(key, Work::Command(command, origin));
     }
 
@@ -319,8 +334,7 @@ impl Pipeline {
         let Some(oldest) = origins.first() else { return self.lanes.finish(key) };
         let start_by = session.waits.start_by(oldest.arrival);
         self.window.start(commands.len());
-        // Only the commands of a shared request may have to run again.
-        let copies = if commands.len() > 1 { commands.clone() } else { Vec::new() };
+        let copies = if commands.len() > 1 || oldest.retries > 0 { commands.clone() } else { Vec::new() };
         self.tasks.push(async move {
             let result = session.execute(key.clone(), commands, start_by).await;
             Finished::Request { result, key, origins, copies }
@@ -390,7 +404,7 @@ impl Pipeline {
                 origins.iter_mut().for_each(|origin| origin.is_alone = true);
                 0
             }
-            Err(_) => origins.len(),
+            Err(error) => self.grant_retry(&mut origins, error).unwrap_or(origins.len()),
         };
         if finished < origins.len() {
             let repeated = copies.into_iter().skip(finished).zip(origins.drain(finished..));
@@ -444,6 +458,21 @@ impl Pipeline {
         {
             self.session.waits.restart();
         }
+    }
+
+    /// The position from which the commands of a failed request run again: that of a part of a long write,
+    /// which would otherwise end half done. A temporary failure has had no effect.
+    fn grant_retry(&mut self, origins: &mut [Origin], error: &StoreError) -> Option<usize> {
+        if !error.is_temporary() || self.is_halted || self.session.ending.is_cancelled() {
+            return None;
+        }
+        let may_retry = |origin: &Origin| origin.retries > 0 && self.replies.is_advancing(origin.ticket);
+        let first = origins.iter().position(may_retry)?;
+        for origin in origins {
+            origin.retries = origin.retries.saturating_sub(1);
+        }
+        self.session.waits.restart();
+        Some(first)
     }
 
     fn make_room(&self, reply_bytes: usize) -> bool {

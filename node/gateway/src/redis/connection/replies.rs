@@ -131,10 +131,11 @@ impl Replies {
         matches!(state, Some(State::Gathering(gathering)) if gathering.parts.has_failed())
     }
 
-    /// Whether the command has unfinished parts, and none has failed.
+    /// Whether the command has written a part, has unfinished ones, and none has failed.
     pub(super) fn is_advancing(&mut self, ticket: ReplyNumber) -> bool {
         let state = self.slot(ticket).map(|slot| &slot.state);
-        matches!(state, Some(State::Gathering(gathering)) if !gathering.parts.has_failed())
+        let Some(State::Gathering(gathering)) = state else { return false };
+        gathering.parts.has_written() && !gathering.parts.has_failed()
     }
 
     /// Records the result of one part. The last one completes the command.

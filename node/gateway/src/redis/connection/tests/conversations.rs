@@ -412,3 +412,33 @@ fn slow_delete_of_many_keys_continues_while_its_client_is_connected() {
         });
     }
 }
+
+#[test]
+fn only_a_long_delete_repeats_a_part_that_failed_without_effect() {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+    static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+    let fault: Fault = |key, _| {
+        let failure = match key {
+            b"flaky" | b"down" => Failure::Unavailable { needed: 2, alive: 1 },
+            b"lost" => Failure::Unknown { acked: 1, needed: 2 },
+            _ => return None,
+        };
+        let earlier = ATTEMPTS.fetch_add(1, Relaxed);
+        (key != b"flaky" || earlier < 2).then_some(failure)
+    };
+    for (count, last, expected, attempts) in [
+        (1500, "flaky", ":0", 3),
+        (1500, "down", "-UNKNOWN", 5),
+        (1500, "lost", "-UNKNOWN", 1),
+        (100, "flaky", "-UNKNOWN", 1),
+    ] {
+        start_with(Config::default(), fault, async |connect, fake| {
+            fake.join(fake::record());
+            let keys: String = (0..count).map(|key| format!(" {key}")).collect();
+            let mut client = connect();
+            client.send(&format!("DEL{keys} {last}\n")).await;
+            assert_eq!(client.words(1).await, [expected]);
+        });
+        assert_eq!(ATTEMPTS.swap(0, Relaxed), attempts, "{count} keys and {last}");
+    }
+}
