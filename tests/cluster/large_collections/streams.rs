@@ -60,8 +60,8 @@ fn describe(connection: &mut Connection) -> Vec<Reply> {
 
 fn fill(cluster: &TestCluster, source: &mut Connection) {
     let rows = large_stream();
-    load(cluster, &["db2"], &rows[..2].join("\n")).exits(0);
-    load(cluster, &["db2"], &rows[3]).exits(5).reports(&["precede this piece"]);
+    load(cluster, &["db2"], &rows[..2].join("\n")).exits(2).reports(&["lacks its last row"]);
+    load(cluster, &["db2"], rows.last().unwrap()).exits(5).reports(&["precede this piece"]);
     // Resuming repeats the second row.
     load(cluster, &["db2", "--from", "2"], &rows.join("\n")).exits(0);
     source.expect("XLEN large", &ENTRIES.to_string());
