@@ -92,6 +92,21 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<B
     Ok(BlockEnding::Ended(verdict))
 }
 
+/// Commits the plan of a block that must be a transaction, such as one after `WATCH`. It never falls back.
+pub(super) async fn commit_required(mut plan: Plan<'_>) -> Result<Verdict, Failure> {
+    let session = plan.session;
+    let deadline = Deadline::new(session, plan.start_by);
+    session.has_patient_block.set(true);
+    // Each attempt checks the watched keys again.
+    let result = outwait_contention(&mut plan, &deadline).await;
+    session.has_patient_block.set(false);
+    // The commands behind the block must not fail because it has met contention.
+    if result.is_ok() && deadline.is_awaited() {
+        session.waits.restart();
+    }
+    result
+}
+
 /// Commits a plan as a transaction, and tries again after contention while its client waits. Applications do
 /// not expect `EXEC` to fail for that. Not one long deadline, which would also delay the error after a fault.
 async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {

@@ -263,6 +263,9 @@ impl<'a> Block<'a> {
     }
 
     async fn commit_across_keys(&self) -> Result<Vec<Frame>, Frame> {
+        if self.session.store().config().multi == Multi::Auto {
+            return replies(Box::pin(auto::commit_required(self.plan())).await);
+        }
         replies(Box::pin(commit::across_keys(&self.plan())).await)
     }
 

@@ -317,6 +317,24 @@ fn block_outwaits_locks_that_no_peek_finds() {
 }
 
 #[test]
+fn block_after_watch_outwaits_contention_and_notices_a_change_meanwhile() {
+    let committed = Frame::Array(vec![Frame::OK, Frame::Integer(3)]);
+    for (write, expected, length) in [("INCR unwatched", committed, 3), ("INCR watched", Frame::Null, 2)] {
+        run(async |worker, other, outage| {
+            for line in ["WATCH watched", "MULTI", "SET job:c queued", "RPUSH jobs c"] {
+                worker.run(line).await;
+            }
+            outage.fail_locks(Onset::UnseenContention, 10);
+            send(worker, "EXEC\n").await;
+            sleep(Duration::from_secs(6)).await;
+            assert_eq!(other.run(write).await, Frame::Integer(1));
+            assert_eq!(worker.read().await, expected, "{write}");
+            assert_eq!(other.run("LLEN jobs").await, Frame::Integer(length), "{write}");
+        });
+    }
+}
+
+#[test]
 fn overdue_block_has_no_effect_once_its_client_has_left() {
     run(async |producer, other, outage| {
         outage.fail_locks(Onset::Contention, 2);
