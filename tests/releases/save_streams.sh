@@ -33,6 +33,7 @@ redis 2 XACK jobs workers 1-0
 redis 2 XDEL jobs 60-0
 "$anser" backup cluster/streams.anser --keyspace db2
 "$anser" export db2 > cluster/streams.jsonl
+"$anser" put logged 'in the log'
 
 kill "$dev"
 wait "$dev"
