@@ -96,8 +96,8 @@ def trials_of(mutation: Mutation, simulator: str, tests: dict[UnitTest, str]) ->
         command = (simulator, str(catalogue.scenario_path(scenario)))
         trials.append(Trial(mutation, {f"scenario {scenario}": command}, ["output"]))
     if mutation.test:
-        command = (tests[mutation.test], mutation.test.name, "--include-ignored")
-        trials.append(Trial(mutation, {f"test {mutation.test.name}": command}, ["assertion"]))
+        test = (tests[mutation.test], mutation.test.name, "--include-ignored")
+        trials.append(Trial(mutation, {f"test {mutation.test.name}": test}, ["assertion"]))
     return trials
 
 
