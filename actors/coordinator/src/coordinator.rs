@@ -29,7 +29,7 @@ use crate::scan::PageRequest;
 use crate::snapshot::release_uncounted;
 use crate::tickets::Tickets;
 use crate::timers::{OpNumber, OpTimers, earlier};
-use crate::update::{RoutedUpdate, Updates};
+use crate::update::{RoutedUpdate, Updates, is_slow_notice};
 use crate::validate::{expiry, refuse_pages, validate_get, validate_put};
 use crate::view::{Attempt, View, split_seq};
 use admission::{Admitted, Demand};
@@ -260,6 +260,9 @@ impl Coordinator {
     }
 
     fn on_answer(&mut self, from: Address, op: OpId, body: Body, now: Now, out: &mut Outbox) {
+        if is_slow_notice(from, op, &self.view) {
+            return self.updates.on_slow_notice(from.node, now.tick);
+        }
         let (number, attempt) = split_seq(op.seq);
         let is_own = op.generation == self.view.config.generation;
         if let Body::Replicated(ReplicaReply::Pin(PinReply::Held(held))) = &body

@@ -67,6 +67,11 @@ impl CoordinatorPool {
         of_actor.wrapping_mul(self.stride()) | number
     }
 
+    /// The numbers of all coordinators but the one with this generation.
+    pub(crate) fn others(self, generation: u32) -> impl Iterator<Item = u32> {
+        (0..self.size).filter(move |number| *number != generation % self.stride())
+    }
+
     /// The number of the coordinator that must receive a message, given the node's newest ring record.
     ///
     /// Scans all go to one coordinator, so that its limit on pages holds for the node. That is the last one,

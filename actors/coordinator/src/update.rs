@@ -17,6 +17,7 @@ mod prefetch;
 mod presence;
 mod request;
 mod set;
+mod slow_notice;
 
 use crate::dispatcher::{CallDispatcher, KeyId, Routed};
 use crate::operation::{Cx, Input};
@@ -31,6 +32,7 @@ use call::UpdateCall;
 use executor::KeyExecutor;
 use prefetch::Prefetches;
 pub(crate) use request::RoutedUpdate;
+pub(crate) use slow_notice::is_slow_notice;
 
 /// The updates in flight.
 #[derive(Debug, Default)]
@@ -52,6 +54,11 @@ impl Updates {
     /// Whether the executor of this node, `me`, has recently timed out or lagged.
     pub fn is_slow(&self, me: &NodeId, now: Tick) -> bool {
         self.dispatcher.router.tracker.slow.is_recent(me, now)
+    }
+
+    /// Records that another coordinator of this node, `me`, has found its executor slow.
+    pub fn on_slow_notice(&mut self, me: NodeId, now: Tick) {
+        self.dispatcher.router.tracker.slow.insert(me, now);
     }
 
     /// Begins the read of the update that follows another coordinator's probe, if the probe asks for that.

@@ -62,6 +62,12 @@ fn every_other_profile_passes_a_seed() {
 }
 
 #[test]
+fn slow_disk_does_not_cost_each_coordinator_an_update() {
+    let options = Options { coordinators: anser_coordinator::CoordinatorPool::new(8), ..Options::default() };
+    passes(&run(105, &profile("slow_types").expect("a known profile"), &options));
+}
+
+#[test]
 fn runs_pass_and_are_deterministic() {
     for name in SAMPLE {
         twice_each(&profile(name).expect("a known profile").lasting_ms(FAULTS_MS));

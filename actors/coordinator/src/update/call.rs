@@ -287,10 +287,10 @@ impl UpdateCall {
     }
 
     /// Marks an executor that has given no result as slow, unless it is dead or had very little time.
-    fn note_timeout(&self, node: NodeId, presence: &mut Presence, cx: &Cx<'_>) {
+    fn note_timeout(&self, node: NodeId, presence: &mut Presence, cx: &mut Cx<'_>) {
         let is_late = cx.now.tick.since_us(self.handed_at) >= presence.patience_us(&node);
         if is_late && !cx.view.is_dead(&node) {
-            presence.tracker.slow.insert(node, cx.now.tick);
+            presence.note_slow(node, cx);
         }
     }
 

@@ -167,7 +167,7 @@ impl Worker<UpdateCall> for KeyExecutor {
 
     fn report_lag(&mut self, presence: &mut Presence, cx: &mut Cx<'_>) {
         if core::mem::take(&mut self.has_lagged) {
-            presence.tracker.slow.insert(cx.view.config.me, cx.now.tick);
+            presence.note_slow(cx.view.config.me, cx);
         }
     }
 }

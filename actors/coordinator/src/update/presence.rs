@@ -4,6 +4,7 @@
 //! gossip suspects the node. [`needs_probe`] has the rule. Safety never depends on the choice.
 
 use super::request::RoutedUpdate;
+use super::slow_notice;
 use crate::operation::Cx;
 use crate::route::FallbackNode;
 use crate::timers::OpNumber;
@@ -124,6 +125,14 @@ impl Presence {
     /// Records a node's answer to operation `op`, which may have ended.
     pub fn answered(&mut self, node: NodeId, op: OpNumber, now: Tick) {
         self.tracker.answered(node, op, 0, now);
+    }
+
+    /// Records that a node's executor has timed out or lagged.
+    pub fn note_slow(&mut self, node: NodeId, cx: &mut Cx<'_>) {
+        if node == cx.view.config.me && !self.tracker.slow.is_recent(&node, cx.now.tick) {
+            slow_notice::send(cx);
+        }
+        self.tracker.slow.insert(node, cx.now.tick);
     }
 
     pub fn begin_forward(&mut self, node: NodeId) {
