@@ -83,7 +83,7 @@ pub async fn wrong_types_and_limits_change_nothing(keys: &KeyspaceHandle) {
     assert_wrong_type(keys.counter("typed").add(1).await.unwrap_err(), "holds a set");
     assert_wrong_type(keys.get("typed").await.unwrap_err(), "holds a set");
     assert_wrong_type(keys.update("typed", |_| {}).await.unwrap_err(), "holds a set");
-    let error = set.insert(vec![0; 4 << 20]).await.unwrap_err();
+    let error = set.insert(vec![0; 7 << 20]).await.unwrap_err();
     assert!(error.exceeds_limit() && !error.is_unknown() && error.to_string().contains(" MiB"), "{error}");
     assert_eq!(set.members().await.unwrap(), ["a"]);
 
