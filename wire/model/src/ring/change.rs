@@ -9,13 +9,14 @@ mod dead_members;
 mod linearizable;
 mod maintenance;
 mod members;
+mod properties;
 mod removal;
 mod replication;
 mod stranded;
 mod voters;
 
 use super::access::{AccessChange, AccessError};
-use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
+use super::catalogue::{Blind, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use super::join_policy::JoinPolicyChange;
 use super::placement::{Placement, PlacementError};
 use super::record::{BadRingRecord, CHANGES_MAX, ChangeId, KEYSPACES_MAX, Record};
@@ -28,6 +29,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 pub use dead_members::{DiskUsage, HealingPlan, Liveness};
 pub use members::{MemberChange, MemberChanges};
+pub use properties::Properties;
 pub use replication::ReplicationChange;
 use serde::{Deserialize, Serialize};
 pub(super) use voters::initial_voters;
@@ -106,29 +108,6 @@ pub enum Change {
         /// Its length. 0 only ends the current window.
         duration_ms: u64,
     },
-}
-
-/// Optional keyspace properties, for creating or altering a keyspace.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Properties {
-    /// See [`Keyspace::replicas`].
-    pub replicas: Option<Replicas>,
-    /// See [`Keyspace::read`].
-    pub read: Option<Level>,
-    /// See [`Keyspace::write`].
-    pub write: Option<Level>,
-    /// See [`Keyspace::quorum`].
-    pub quorum: Option<QuorumKind>,
-    /// See [`Keyspace::conflicts`].
-    pub conflicts: Option<Conflicts>,
-    /// See [`Keyspace::durability`].
-    pub durability: Option<Durability>,
-    /// See [`Keyspace::blind`].
-    pub blind: Option<Blind>,
-    /// See [`Keyspace::ttl_ms`]. 0 removes the default TTL.
-    pub ttl_ms: Option<u64>,
-    /// See [`Keyspace::compression`].
-    pub compression: Option<Compression>,
 }
 
 /// Why a ring change was refused. Nothing changed.
@@ -457,27 +436,6 @@ impl Change {
             | Change::Replication(_)
             | Change::Rejoin { .. } => Electorate::Voters,
         }
-    }
-}
-
-impl Properties {
-    /// Overwrites the keyspace's properties with those that are set.
-    fn set(&self, keyspace: &mut Keyspace) {
-        let Properties { replicas, read, write, quorum, conflicts, durability, blind, ttl_ms, compression } =
-            self;
-        if let Some(replicas) = replicas {
-            keyspace.replicas = replicas.clone();
-        }
-        keyspace.read = read.unwrap_or(keyspace.read);
-        keyspace.write = write.unwrap_or(keyspace.write);
-        keyspace.quorum = quorum.unwrap_or(keyspace.quorum);
-        keyspace.conflicts = conflicts.unwrap_or(keyspace.conflicts);
-        keyspace.durability = durability.unwrap_or(keyspace.durability);
-        keyspace.blind = blind.unwrap_or(keyspace.blind);
-        if let Some(ttl_ms) = ttl_ms {
-            keyspace.ttl_ms = Some(*ttl_ms).filter(|ttl_ms| *ttl_ms > 0);
-        }
-        keyspace.compression = compression.unwrap_or(keyspace.compression);
     }
 }
 
