@@ -7,7 +7,7 @@ use crate::error::RingError;
 use crate::linearizable::Mode;
 use crate::operations::changes::{self, order};
 use crate::ring::Ring;
-use crate::transport::modes::with_modes;
+use crate::transport::modes::with_settings;
 use anser_model::KeyspaceName;
 pub use anser_model::ring::{
     Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
@@ -27,6 +27,11 @@ impl Ring {
     pub fn keyspaces(&self) -> Vec<(Keyspace, Mode)> {
         let with_mode = |keyspace: &Keyspace| (keyspace.clone(), Mode::of(&self.record, keyspace));
         self.record.keyspace_definitions().iter().map(with_mode).collect()
+    }
+
+    /// The retention of a keyspace's [change feed](Client::set_feed). `None` if it has no feed.
+    pub fn feed_retention(&self, name: &KeyspaceName) -> Option<Duration> {
+        self.record.feed_retention_ms(self.record.keyspace(name)?.id).map(Duration::from_millis)
     }
 
     /// Whether a keyspace exists and is [grouped](Client::create_grouped_keyspace).
@@ -86,7 +91,9 @@ impl Client {
                 let entry = view.record.roster.iter().find(|entry| entry.name == name);
                 let peer =
                     entry.and_then(|entry| view.peer(&entry.member.node)).ok_or(RingError::Unreachable)?;
-                with_modes(&self.shared, peer, record, REQUEST_TIMEOUT).await.ok_or(RingError::Unreachable)?
+                with_settings(&self.shared, peer, record, REQUEST_TIMEOUT)
+                    .await
+                    .ok_or(RingError::Unreachable)?
             }
             None => self.ring().await?.record,
         };
@@ -139,6 +146,21 @@ impl Client {
     /// the errors of every ring change.
     pub async fn alter_keyspace(&self, name: &KeyspaceName, properties: Properties) -> Result<(), RingError> {
         changes::change(&self.shared, Change::AlterKeyspace { name: name.clone(), properties }).await
+    }
+
+    /// Gives a keyspace a change feed with this retention, or turns its feed off with `None`. A consumer that
+    /// pauses for longer than the retention receives the whole keyspace again. Needs an operator's
+    /// certificate.
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if the keyspace does not exist, or the retention is not between a second and
+    /// 365 days. [`RingError::OldMembers`] until every member runs 0.6.0. See [`RingError`] for the errors of
+    /// every ring change.
+    pub async fn set_feed(&self, name: &KeyspaceName, retention: Option<Duration>) -> Result<(), RingError> {
+        // A retention of zero must be refused, and not turn the feed off.
+        let to_ms = |retention: Duration| u64::try_from(retention.as_millis()).unwrap_or(u64::MAX).max(1);
+        let retention_ms = retention.map_or(0, to_ms);
+        changes::change(&self.shared, Change::Feed { name: name.clone(), retention_ms }).await
     }
 
     /// Changes a keyspace's replication factor, together with any other `properties`. Needs an operator's

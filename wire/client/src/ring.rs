@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::RingError;
 use crate::operations::changes::{self, order};
-use crate::transport::modes::with_modes;
+use crate::transport::modes::with_settings;
 use crate::transport::monitor;
 pub use anser_model::ring::{
     BadNamePattern, Blocker, Guard, HeldHealing, HeldRemoval, JoinPolicy, JoinPolicyChange, MemberChange,
@@ -151,7 +151,8 @@ impl Client {
             {
                 Attempt::Done(Outcome::Record(bytes)) => {
                     if let Ok(record) = Record::decode(&bytes)
-                        && let Some(record) = with_modes(&self.shared, &peer, record, REQUEST_TIMEOUT).await
+                        && let Some(record) =
+                            with_settings(&self.shared, &peer, record, REQUEST_TIMEOUT).await
                     {
                         let view = self.shared.view();
                         if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {

@@ -289,6 +289,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         | ClientRequest::DescribeJoinPolicies
         | ClientRequest::DescribeRemovals
         | ClientRequest::DescribeMaintenance
+        | ClientRequest::DescribeFeeds
         | ClientRequest::DescribeRecord => true,
     }
 }

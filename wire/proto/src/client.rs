@@ -98,6 +98,8 @@ pub enum ClientRequest {
     CatchUp(Box<CatchUpRequest>),
     /// Copies a key from another data centre. Sent to a coordinator.
     CopyKey(Box<CopyRequest>),
+    /// Asks which keyspaces have a change feed. Sent to membership. Needs [`crate::Capability::Feeds`].
+    DescribeFeeds,
 }
 
 /// A request to write or delete a key.
@@ -215,6 +217,8 @@ pub enum Outcome {
     CaughtUp(bool),
     /// The reply to [`ClientRequest::CopyKey`].
     Copied,
+    /// The reply to [`ClientRequest::DescribeFeeds`], with each retention in milliseconds.
+    FeedRetentions(Vec<(KeyspaceId, u64)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -419,6 +423,7 @@ impl ClientRequest {
             | ClientRequest::DescribeJoinPolicies
             | ClientRequest::DescribeRemovals
             | ClientRequest::DescribeMaintenance
+            | ClientRequest::DescribeFeeds
             | ClientRequest::CatchUp(_)
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
@@ -463,6 +468,7 @@ impl Outcome {
             Outcome::Snapshot(reply) => reply.payload_bytes(),
             Outcome::Changes(changes) => changes.payload_bytes(),
             Outcome::Groups(keyspaces) => size_of_val(keyspaces.as_slice()),
+            Outcome::FeedRetentions(feeds) => size_of_val(feeds.as_slice()),
             Outcome::Executed(executed) => executed.payload_bytes(),
             Outcome::Modes(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Get(get) => {

@@ -69,6 +69,8 @@ pub enum Capability {
     Streams,
     /// The commands that update [sketches](anser_model::sketch), their rejections, and their cells.
     Sketches,
+    /// Change feeds: their keyspace setting, their requests, and the LSNs in SSTables.
+    Feeds,
 }
 
 impl Capability {
@@ -92,6 +94,7 @@ impl Capability {
             | Capability::RemoteMint
             | Capability::Streams
             | Capability::Sketches
+            | Capability::Feeds
             | Capability::SentinelPort => Version::SIX,
         }
     }

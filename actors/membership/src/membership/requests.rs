@@ -93,7 +93,8 @@ impl Components {
         if self.versions.is_negotiating(cx) {
             return cx.refuse(from, Refusal::NotServing);
         }
-        if matches!(request.change, Change::Maintenance { .. })
+        // Feeds and maintenance windows came with the same protocol version.
+        if matches!(request.change, Change::Maintenance { .. } | Change::Feed { .. })
             && cx.record().is_some_and(|record| !self.topology.supports_operations(&record))
         {
             let old = self.versions.outdated_members(cx, Capability::Operations.since());
@@ -145,6 +146,9 @@ impl Components {
             }
             (ClientRequest::DescribeGroups, Some(record)) => {
                 Outcome::Groups(record.grouped.iter().copied().collect())
+            }
+            (ClientRequest::DescribeFeeds, Some(record)) => {
+                Outcome::FeedRetentions(record.feeds.clone().into_iter().collect())
             }
             (ClientRequest::DescribeJoinPolicies, Some(record)) => {
                 Outcome::JoinPolicies(record.join_policies.clone().into_iter().collect())

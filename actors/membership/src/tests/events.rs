@@ -48,6 +48,17 @@ fn events_and_maintenance_wait_for_the_upgrade() {
 }
 
 #[test]
+fn feeds_wait_for_the_upgrade() {
+    let change = Change::Feed { name: KeyspaceName::default(), retention_ms: 5000 };
+    let mut cluster = Cluster::initialized(3, 1);
+    request(&mut cluster, 7, change.clone());
+    assert!(matches!(cluster.answer(7), Some(AdminReply::NotChanged(NotChanged::OldMembers(_)))));
+    let mut cluster = upgraded();
+    request(&mut cluster, 7, change);
+    assert_eq!(newest(&cluster).feeds.len(), 1);
+}
+
+#[test]
 fn maintenance_lasts_its_time_despite_restarts_and_wrong_clocks() {
     for clock_ms in [0, 86_400_000, -86_400_000] {
         let mut cluster = upgraded();

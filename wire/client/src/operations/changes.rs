@@ -50,7 +50,7 @@ pub(crate) async fn commit(shared: &ClientCore, change: Change) -> Result<RingVe
                 continue;
             };
             // An older node could not decode the request.
-            if matches!(change, Change::Maintenance { .. }) && !version.supports(Capability::Operations) {
+            if needed_capability(&change).is_some_and(|needed| !version.supports(needed)) {
                 return Err(if is_pending {
                     RingError::Unknown
                 } else {
@@ -76,6 +76,14 @@ pub(crate) async fn commit(shared: &ClientCore, change: Change) -> Result<RingVe
         tokio::time::sleep(PAUSE).await;
     }
     Err(if is_pending { RingError::Unknown } else { last })
+}
+
+fn needed_capability(change: &Change) -> Option<Capability> {
+    match change {
+        Change::Maintenance { .. } => Some(Capability::Operations),
+        Change::Feed { .. } => Some(Capability::Feeds),
+        _ => None,
+    }
 }
 
 /// The result of one attempt at a change.

@@ -1,11 +1,12 @@
-//! Asks a node which keyspaces of a ring record are linearizable, and which are grouped.
+//! Asks a node which keyspaces of a ring record are linearizable, are grouped, or have a change feed.
 
 use crate::transport::peer::Peer;
 use crate::transport::shared::ClientCore;
+use anser_model::RingVersion;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
-use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::Attempt;
+use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,4 +48,22 @@ pub(crate) async fn with_modes(
     let ids = record.keyspaces.iter().map(|keyspace| keyspace.id);
     record.linearizable.extend(ids.filter(|id| linearizable.iter().any(|(listed, _)| listed == id)));
     Some(record)
+}
+
+/// Like [`with_modes`], but also adds the feeds, which routing does not need.
+pub(crate) async fn with_settings(
+    shared: &ClientCore,
+    peer: &Arc<Peer>,
+    mut record: Record,
+    timeout: Duration,
+) -> Option<Record> {
+    // The genesis has no feeds, nor has a cluster with an older member.
+    if record.ring_version > RingVersion(1)
+        && peer.version(&shared.endpoint).await?.supports(Capability::Feeds)
+    {
+        let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeFeeds, timeout).await;
+        let Attempt::Done(Outcome::FeedRetentions(feeds)) = reply else { return None };
+        record.feeds = feeds.into_iter().filter(|(id, _)| record.keyspace_by_id(*id).is_some()).collect();
+    }
+    with_modes(shared, peer, record, timeout).await
 }

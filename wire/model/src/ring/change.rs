@@ -6,6 +6,7 @@
 mod access;
 mod auto_join;
 mod dead_members;
+mod feeds;
 mod linearizable;
 mod maintenance;
 mod members;
@@ -107,6 +108,13 @@ pub enum Change {
     Maintenance {
         /// Its length. 0 only ends the current window.
         duration_ms: u64,
+    },
+    /// Turns a keyspace's change feed on or off, or changes its retention. Since protocol 6.
+    Feed {
+        /// The keyspace to alter.
+        name: KeyspaceName,
+        /// How long replicas remember erased keys. 0 turns the feed off.
+        retention_ms: u64,
     },
 }
 
@@ -251,6 +259,10 @@ impl Record {
                 next.change_maintenance(*duration_ms)?;
                 next.since = self.since;
             }
+            Change::Feed { name, retention_ms } => {
+                next.change_feed(name, *retention_ms)?;
+                next.since = self.since;
+            }
             Change::JoinPolicy(change) => {
                 next.change_join_policy(change)?;
                 next.since = self.since;
@@ -259,15 +271,10 @@ impl Record {
         next.reconcile_access()?;
         next.reconcile_linearizable();
         next.reconcile_grouped();
+        next.reconcile_feeds();
         next.reconcile_replacement_times();
         let is_by_voters = change.electorate() == Electorate::Voters;
-        if next.keyspaces == self.keyspaces
-            && next.roster == self.roster
-            && next.access == self.access
-            && next.maintenance == self.maintenance
-            && next.join_policies == self.join_policies
-            && is_by_voters
-        {
+        if next.has_settings_of(self) && is_by_voters {
             return Ok(None);
         }
         let mut profiles: Vec<Replicas> = next.keyspaces.iter().map(|one| one.replicas.clone()).collect();
@@ -285,6 +292,16 @@ impl Record {
         next.changes.drain(..surplus);
         next.check()?;
         Ok(Some(next))
+    }
+
+    /// Whether the records are equal in everything that a change can request.
+    fn has_settings_of(&self, other: &Record) -> bool {
+        self.keyspaces == other.keyspaces
+            && self.roster == other.roster
+            && self.access == other.access
+            && self.maintenance == other.maintenance
+            && self.join_policies == other.join_policies
+            && self.feeds == other.feeds
     }
 
     /// Adds and removes placement tables, so that there is one for each of `profiles`.
@@ -433,6 +450,7 @@ impl Change {
             | Change::Access(_)
             | Change::JoinPolicy(_)
             | Change::Maintenance { .. }
+            | Change::Feed { .. }
             | Change::Replication(_)
             | Change::Rejoin { .. } => Electorate::Voters,
         }

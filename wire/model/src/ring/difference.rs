@@ -101,6 +101,11 @@ impl Difference<'_> {
             before.keyspaces.iter().map(|keyspace| (keyspace.id, keyspace)).collect();
         for keyspace in &after.keyspaces {
             let name = &keyspace.name;
+            let retention_ms = after.feed_retention_ms(keyspace.id);
+            if retention_ms != before.feed_retention_ms(keyspace.id) {
+                let feed = retention_ms.map_or_else(|| "off".to_string(), duration);
+                self.note(EventKind::Keyspace, format!("altered keyspace {name} feed={feed}"));
+            }
             match old.remove(&keyspace.id) {
                 Some(known) if known == keyspace => {}
                 Some(known) => {

@@ -60,6 +60,7 @@ impl Record {
             join_policies: BTreeMap::new(),
             events: Vec::new(),
             maintenance: None,
+            feeds: BTreeMap::new(),
             roster,
         };
         record.check()?;

@@ -95,6 +95,10 @@ pub struct Record {
     /// The window in which no member is replaced or removed automatically. It follows the events in format 9.
     #[serde(skip)]
     pub maintenance: Option<MaintenanceWindow>,
+    /// The keyspaces with a change feed, and its retention in milliseconds. Format 10 appends them to the
+    /// fields of format 9.
+    #[serde(skip)]
+    pub feeds: BTreeMap<KeyspaceId, u64>,
 }
 
 /// Why a ring record could not be decoded or created.
@@ -132,6 +136,7 @@ impl Record {
             mac_keys: alloc::vec![[0; 32]],
             events: Vec::new(),
             maintenance: None,
+            feeds: BTreeMap::new(),
             access: AccessList::default(),
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),

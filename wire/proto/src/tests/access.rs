@@ -187,6 +187,7 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         | ClientRequest::DescribeJoinPolicies
         | ClientRequest::DescribeRemovals
         | ClientRequest::DescribeMaintenance
+        | ClientRequest::DescribeFeeds
         | ClientRequest::DescribeRecord => (Role::Membership, SESSIONS),
     }
 }

@@ -1,11 +1,11 @@
-//! Samples of the messages about events and maintenance.
+//! Samples of the messages about events, maintenance and the retention of feeds.
 
 use crate::Body;
 use crate::access::Sender;
 use crate::admin::{AdminReply, AdminRequest, AttributedInit};
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use anser_model::Hlc;
 use anser_model::ring::{Change, ChangeId};
+use anser_model::{Hlc, KeyspaceId, KeyspaceName};
 
 pub(super) fn samples() -> Vec<Body> {
     // Only the model constructs events and windows.
@@ -27,6 +27,15 @@ pub(super) fn samples() -> Vec<Body> {
         Body::ClientReply(ClientReply {
             clock: Hlc::from_ms(12),
             outcome: Outcome::Maintenance(Some(window)),
+        }),
+        Body::Admin(AdminRequest::ChangeRing {
+            id: ChangeId(300),
+            change: Change::Feed { name: KeyspaceName::default(), retention_ms: 1000 },
+        }),
+        Body::Client(ClientRequest::DescribeFeeds),
+        Body::ClientReply(ClientReply {
+            clock: Hlc::from_ms(12),
+            outcome: Outcome::FeedRetentions(vec![(KeyspaceId(2), 1000)]),
         }),
     ]
 }

@@ -38,6 +38,7 @@ const FORMAT_WITH_POLICIES: u8 = 7;
 const FORMAT_WITH_CONFIRMATIONS: u8 = 8;
 /// Its section has the events and the maintenance window.
 const FORMAT_WITH_EVENTS: u8 = 9;
+const FORMAT_WITH_FEEDS: u8 = 10;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -102,6 +103,7 @@ impl Record {
             .section(FORMAT_WITH_CONFIRMATIONS, &self.confirmations)
             .section(FORMAT_WITH_EVENTS, &self.events)
             .section(FORMAT_WITH_EVENTS, &self.maintenance)
+            .section(FORMAT_WITH_FEEDS, &self.feeds)
             .finish()
     }
 
@@ -119,7 +121,7 @@ impl Record {
                 first if first.placement.epoch == 1 => Record::from(first),
                 _ => return Err(BadRingRecord::Malformed),
             },
-            FORMAT_PLAIN..=FORMAT_WITH_EVENTS => reader.read_record()?,
+            FORMAT_PLAIN..=FORMAT_WITH_FEEDS => reader.read_record()?,
             _ => return Err(BadRingRecord::UnknownFormat(format)),
         };
         // A record with needless sections would have another hash once it is encoded again.
@@ -144,6 +146,7 @@ impl Record {
             (FORMAT_WITH_POLICIES, self.join_policies.is_empty()),
             (FORMAT_WITH_CONFIRMATIONS, self.confirmations.is_empty()),
             (FORMAT_WITH_EVENTS, self.events.is_empty() && self.maintenance.is_none()),
+            (FORMAT_WITH_FEEDS, self.feeds.is_empty()),
         ];
         sections.into_iter().rfind(|(_, is_empty)| !is_empty).map_or(FORMAT_PLAIN, |(format, _)| format)
     }
@@ -193,6 +196,7 @@ impl SectionReader<'_> {
         record.confirmations = self.section(FORMAT_WITH_CONFIRMATIONS)?;
         record.events = self.section(FORMAT_WITH_EVENTS)?;
         record.maintenance = self.section(FORMAT_WITH_EVENTS)?;
+        record.feeds = self.section(FORMAT_WITH_FEEDS)?;
         Ok(record)
     }
 
@@ -260,6 +264,7 @@ impl From<RecordOfFormat1> for Record {
             join_policies: BTreeMap::new(),
             events: Vec::new(),
             maintenance: None,
+            feeds: BTreeMap::new(),
         }
     }
 }

@@ -25,12 +25,21 @@ impl Record {
             .and_then(|()| self.check_keyspaces())
             .and_then(|()| self.check_linearizable())
             .and_then(|()| self.check_grouped())
+            .and_then(|()| self.check_feeds())
             .and_then(|()| self.check_replacement_times())
             .and_then(|()| self.confirmations.check(self.ring_version))
             .and_then(|()| self.access.check(&self.roster))
             .and_then(|()| self.events.iter().try_for_each(|event| event.check()))
             .and_then(|()| self.maintenance.map_or(Ok(()), |window| window.check()))
             .map_err(BadRingRecord::Rule)
+    }
+
+    fn check_feeds(&self) -> Result<(), &'static str> {
+        let is_valid = self
+            .feeds
+            .iter()
+            .all(|(id, retention_ms)| *retention_ms > 0 && self.keyspace_by_id(*id).is_some());
+        if is_valid { Ok(()) } else { Err("has a feed without a keyspace or a retention") }
     }
 
     /// Whether this record is a structurally valid successor of `before`. Only the proposer checks the change
