@@ -148,6 +148,7 @@ export interface Keyspace {
   conflicts: string;
   durability: string;
   ttl_ms: number | null;
+  feed_ms: number | null;
   health: HealthCounts | null;
   /** At index `n`, the number of partitions with `n` live replicas. */
   live_replicas: number[] | null;

@@ -167,6 +167,7 @@ export function keyspaces(cluster, rates, { filter, isExpanded }) {
     ["Conflicts", (one) => one.is_linearizable ? NONE : one.conflicts],
     ["Durability", (one) => one.durability],
     ["TTL", (one) => one.ttl_ms === null ? NONE : duration(one.ttl_ms / 1000), "number"],
+    ["Feed", (one) => one.feed_ms === null ? NONE : duration(one.feed_ms / 1000), "number"],
   ];
   /** @type {Column<Keyspace>[]} */
   const own = [["Requests/s", (one) => number(rates?.get(one.name)), "number"]];

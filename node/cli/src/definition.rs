@@ -27,12 +27,14 @@ pub const BLINDS: [(&str, Blind); 3] =
 /// The properties without effect in a linearizable keyspace. JSON keeps them, so that it has one shape.
 const AVAILABLE_ONLY: [&str; 2] = ["blind", "conflicts"];
 
-/// A keyspace, its mode and its grouping.
+/// A keyspace, its mode, its grouping and its feed.
 #[derive(Clone, Debug)]
 pub struct KeyspaceSpec {
     pub keyspace: Keyspace,
     pub mode: Mode,
     pub is_grouped: bool,
+    /// The retention of the change feed, if there is one.
+    pub feed: Option<Duration>,
 }
 
 impl KeyspaceSpec {
@@ -45,6 +47,7 @@ impl KeyspaceSpec {
     pub fn all_in(ring: &Ring) -> Vec<KeyspaceSpec> {
         let define = |(keyspace, mode): (Keyspace, Mode)| KeyspaceSpec {
             is_grouped: ring.is_grouped(&keyspace.name),
+            feed: ring.feed_retention(&keyspace.name),
             keyspace,
             mode,
         };
@@ -63,6 +66,7 @@ impl KeyspaceSpec {
         if let Value::Object(fields) = &mut document {
             fields.insert("mode".to_owned(), choice_name(&MODES, &self.mode).into());
             fields.insert("grouped".to_owned(), self.is_grouped.into());
+            fields.insert("feed".to_owned(), json!(self.feed.map(duration::format)));
         }
         document
     }

@@ -14,9 +14,11 @@ use anser_client::keyspaces::{
 use anser_client::linearizable::Mode;
 use anser_client::ring::Warning;
 use anser_client::{Client, KeyspaceName, Level};
+use anser_model::ring::Record;
 use anser_node::duration;
 use replication::ReplicationArgs;
 use serde_json::json;
+use std::time::Duration;
 
 /// Subcommands of `anser keyspace`.
 #[derive(Debug, clap::Subcommand)]
@@ -31,10 +33,10 @@ Examples:
   anser keyspace create events --grouped
 
 Defaults: --mode available --replicas 3 --read quorum --write quorum --quorum sloppy
---conflicts siblings --durability fsync --blind supersede --ttl off --compression lz4
+--conflicts siblings --durability fsync --blind supersede --ttl off --compression lz4 --feed off
 
-A linearizable keyspace takes only --replicas, --ttl, --compression and --grouped. Each of its
-requests needs a majority of the key's replicas over all data centres.
+A linearizable keyspace takes only --replicas, --ttl, --compression, --feed and --grouped. Each of
+its requests needs a majority of the key's replicas over all data centres.
 
 Address a key in the keyspace logs as logs/KEY.")]
     Create {
@@ -70,6 +72,7 @@ Address a key in the keyspace logs as logs/KEY.")]
     #[command(after_help = "\
 Examples:
   anser keyspace alter logs --ttl 7d --write all
+  anser keyspace alter logs --feed 24h
   anser keyspace alter logs --replicas dc1=3,dc2=2 --plan
   anser keyspace alter logs --replicas dc2=3 --fewer-replicas
 
@@ -135,6 +138,16 @@ pub struct PropertyArgs {
     /// SSTable compression: lz4, or off for values that are already compressed
     #[arg(long, value_name = "HOW", value_parser = |text: &str| parse_choice(&COMPRESSIONS, text))]
     compression: Option<Compression>,
+    /// Retention of the change feed, such as 24h, or off: how long a consumer of `anser feed` may pause
+    #[arg(long, value_name = "DURATION", value_parser = feed_setting)]
+    feed: Option<FeedSetting>,
+}
+
+/// The value of `--feed`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FeedSetting {
+    /// `None` turns the feed off.
+    retention: Option<Duration>,
 }
 
 impl KeyspaceCommand {
@@ -142,7 +155,7 @@ impl KeyspaceCommand {
         match self {
             KeyspaceCommand::Create { name, mode, grouped, properties, client } => {
                 let create = async |client: &Client, _: &_| {
-                    create(client, &name, mode.unwrap_or(Mode::Available), grouped, properties.into()).await
+                    create(client, &name, mode.unwrap_or(Mode::Available), grouped, properties).await
                 };
                 let created = client.run_as_operator(create).await;
                 created.map_err(|failure| failure.at("keyspace create"))?.print(client.json)
@@ -150,19 +163,22 @@ impl KeyspaceCommand {
             KeyspaceCommand::Alter { mode: Some(_), .. } => Err(unalterable("mode")),
             KeyspaceCommand::Alter { grouped: true, .. } => Err(unalterable("grouped")),
             KeyspaceCommand::Alter { name, mode: None, grouped: false, properties, replication, client } => {
+                let feed = properties.feed;
                 let properties = Properties::from(properties);
-                if properties == Properties::default() {
+                if properties == Properties::default() && feed.is_none() {
                     return Err(Failure::usage(
                         "keyspace alter: no property given; see `anser keyspace alter --help`",
                     ));
                 }
                 if properties.replicas.is_some() {
+                    if feed.is_some() {
+                        return Err(Failure::usage(
+                            "keyspace alter: change --feed and --replicas with separate commands",
+                        ));
+                    }
                     return replication.run(&client, &name, properties).await;
                 }
-                let alter = async |client: &Client, _: &_| {
-                    explain(client, client.alter_keyspace(&name, properties).await).await?;
-                    KeyspaceSpec::find(client, &name).await
-                };
+                let alter = async |client: &Client, _: &_| alter(client, &name, properties, feed).await;
                 let altered = client.run_as_operator(alter).await;
                 altered.map_err(|failure| failure.at("keyspace alter"))?.print(client.json)
             }
@@ -204,12 +220,40 @@ async fn create(
     name: &KeyspaceName,
     mode: Mode,
     is_grouped: bool,
-    properties: Properties,
+    properties: PropertyArgs,
 ) -> Result<KeyspaceSpec, Failure> {
-    explain(client, definition::create(client, name, mode, is_grouped, properties).await).await?;
+    let retention = properties.feed.and_then(|feed| feed.retention);
+    explain(client, definition::create(client, name, mode, is_grouped, properties.into()).await).await?;
+    if retention.is_some() {
+        let remedy = "the keyspace was created; add its feed with `anser keyspace alter --feed`";
+        let result = explain(client, client.set_feed(name, retention).await).await;
+        result.map_err(|failure| failure.and(remedy))?;
+    }
     let created = KeyspaceSpec::find(client, name).await?;
     failover_advice::print_about(client, std::slice::from_ref(&created)).await;
     Ok(created)
+}
+
+async fn alter(
+    client: &Client,
+    name: &KeyspaceName,
+    properties: Properties,
+    feed: Option<FeedSetting>,
+) -> Result<KeyspaceSpec, Failure> {
+    // The properties come first, since they are the more likely to be refused.
+    let has_properties = properties != Properties::default();
+    if has_properties {
+        explain(client, client.alter_keyspace(name, properties).await).await?;
+    }
+    if let Some(feed) = feed {
+        match explain(client, client.set_feed(name, feed.retention).await).await {
+            Err(failure) if has_properties => {
+                return Err(failure.at("--feed").and("the other properties were changed"));
+            }
+            result => result?,
+        }
+    }
+    KeyspaceSpec::find(client, name).await
 }
 
 async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -> Result<(), Failure> {
@@ -260,10 +304,30 @@ fn ttl(text: &str) -> Result<u64, String> {
     u64::try_from(ttl.as_millis()).map_err(|_| "the TTL is too long; use off for no expiry".to_owned())
 }
 
+fn feed_setting(text: &str) -> Result<FeedSetting, String> {
+    if text == "off" {
+        return Ok(FeedSetting { retention: None });
+    }
+    let retention = duration::parse(text).map_err(|hint| format!("{hint}; use off for no feed"))?;
+    let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+    Record::check_feed_retention(retention_ms).map_err(|error| error.to_string())?;
+    Ok(FeedSetting { retention: Some(retention) })
+}
+
 impl From<PropertyArgs> for Properties {
     fn from(args: PropertyArgs) -> Properties {
-        let PropertyArgs { replicas, read, write, quorum, conflicts, durability, blind, ttl, compression } =
-            args;
+        let PropertyArgs {
+            replicas,
+            read,
+            write,
+            quorum,
+            conflicts,
+            durability,
+            blind,
+            ttl,
+            compression,
+            feed: _,
+        } = args;
         Properties { replicas, read, write, quorum, conflicts, durability, blind, ttl_ms: ttl, compression }
     }
 }
@@ -288,7 +352,8 @@ mod tests {
     fn properties_are_printed_with_their_option_names_and_values() {
         let mut keyspace = Keyspace::first();
         assert_eq!(
-            KeyspaceSpec { keyspace: keyspace.clone(), mode: Mode::Available, is_grouped: false }.summary(),
+            KeyspaceSpec { keyspace: keyspace.clone(), mode: Mode::Available, is_grouped: false, feed: None }
+                .summary(),
             "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync mode=available \
              quorum=sloppy read=quorum replicas=3 write=quorum"
         );
@@ -296,6 +361,18 @@ mod tests {
         keyspace.replicas = replicas("dc1=3,dc2=2").unwrap();
         let shown = document(&keyspace);
         assert_eq!((&shown["ttl"], &shown["replicas"]), (&json!("36h"), &json!({"dc1": 3, "dc2": 2})));
+    }
+
+    #[test]
+    fn feed_is_a_retention_or_off() {
+        assert_eq!(feed_setting("off").unwrap().retention, None);
+        for bad in ["", "on", "0s", "999ms", "366d"] {
+            assert!(feed_setting(bad).is_err(), "{bad}");
+        }
+        let feed = feed_setting("36h").unwrap().retention;
+        let spec =
+            KeyspaceSpec { keyspace: Keyspace::first(), mode: Mode::Available, is_grouped: false, feed };
+        assert!(spec.summary().contains(" feed=36h "));
     }
 
     #[test]

@@ -144,6 +144,7 @@ impl<R: Read> BackupReader<R> {
                 Record::Base(_)
                 | Record::Header(_)
                 | Record::HeaderWithModes { .. }
+                | Record::HeaderWithFeeds { .. }
                 | Record::HeaderWithGroups { .. } => {
                     return Err(self.corrupt("it has a second header"));
                 }

@@ -71,6 +71,14 @@ pub(super) enum Record {
     /// A stream, or a piece of one. Each of its records follows as an element, encoded as the nodes store it.
     /// The index is left out and the length is 0, since a restore rebuilds both.
     Stream { key: Key, expires_at_ms: Option<u64>, revision: u64, piece: Option<Piece> },
+    /// Like `HeaderWithGroups`, if any keyspace has a change feed. Each index comes with the retention in
+    /// milliseconds.
+    HeaderWithFeeds {
+        header: BackupHeader,
+        linearizable: Vec<usize>,
+        grouped: Vec<usize>,
+        feeds: Vec<(usize, u64)>,
+    },
 }
 
 /// The origin and scope of a backup.
@@ -103,6 +111,9 @@ pub struct SavedKeyspace {
     /// Encoded apart, in [`Record::HeaderWithGroups`].
     #[serde(skip)]
     pub is_grouped: bool,
+    /// The retention of the change feed. Encoded apart, in [`Record::HeaderWithFeeds`].
+    #[serde(skip)]
+    pub feed_ms: Option<u64>,
 }
 
 /// The outcome of a backup.
@@ -171,7 +182,11 @@ impl BackupHeader {
         };
         let linearizable = indexes(|keyspace| keyspace.is_linearizable);
         let grouped = indexes(|keyspace| keyspace.is_grouped);
+        let keyspaces = self.keyspaces.iter().enumerate();
+        let feeds: Vec<(usize, u64)> =
+            keyspaces.filter_map(|(index, keyspace)| Some((index, keyspace.feed_ms?))).collect();
         match linearizable.is_empty() {
+            _ if !feeds.is_empty() => Record::HeaderWithFeeds { header: self, linearizable, grouped, feeds },
             _ if !grouped.is_empty() => Record::HeaderWithGroups { header: self, linearizable, grouped },
             true => Record::Header(self),
             false => Record::HeaderWithModes { header: self, linearizable },
@@ -183,6 +198,12 @@ impl BackupHeader {
         let (mut header, linearizable) = match record {
             Record::Header(header) => (header, Vec::new()),
             Record::HeaderWithModes { header, linearizable } => (header, linearizable),
+            Record::HeaderWithFeeds { mut header, linearizable, grouped, feeds } => {
+                for (index, retention_ms) in feeds {
+                    header.keyspaces.get_mut(index)?.feed_ms = Some(retention_ms);
+                }
+                return BackupHeader::from_record(Record::HeaderWithGroups { header, linearizable, grouped });
+            }
             Record::HeaderWithGroups { mut header, linearizable, grouped } => {
                 for index in grouped {
                     header.keyspaces.get_mut(index)?.is_grouped = true;
@@ -303,7 +324,13 @@ impl SavedKeyspace {
             ttl_ms: Some(ttl_ms.unwrap_or(0)),
             compression: Some(compression),
         };
-        SavedKeyspace { name, properties, is_linearizable: mode == Mode::Linearizable, is_grouped: false }
+        SavedKeyspace {
+            name,
+            properties,
+            is_linearizable: mode == Mode::Linearizable,
+            is_grouped: false,
+            feed_ms: None,
+        }
     }
 }
 
@@ -311,6 +338,7 @@ impl From<&definition::KeyspaceSpec> for SavedKeyspace {
     fn from(current: &definition::KeyspaceSpec) -> SavedKeyspace {
         SavedKeyspace {
             is_grouped: current.is_grouped,
+            feed_ms: current.feed.and_then(|retention| u64::try_from(retention.as_millis()).ok()),
             ..SavedKeyspace::new(&current.keyspace, current.mode)
         }
     }

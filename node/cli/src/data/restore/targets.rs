@@ -13,6 +13,7 @@ use anser_client::keyspaces::{Blind, ChangeError, Keyspace, Properties, Replicas
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Most attempts to create a keyspace. Each adapts one data centre or level.
 const CREATE_ATTEMPTS_MAX: usize = 64;
@@ -196,7 +197,18 @@ async fn create(client: &Client, definition: &SavedKeyspace, overwrite: bool) ->
         }
         result = create(&properties).await;
     }
-    explain(client, result).await.map(|()| true).map_err(|failure| failure.at("cannot create it"))
+    explain(client, result).await.map_err(|failure| failure.at("cannot create it"))?;
+    restore_feed(client, definition).await.map(|()| true)
+}
+
+/// Turns the feed on if the backup has one, unless the cluster or the certificate does not allow that. The
+/// difference is then reported.
+async fn restore_feed(client: &Client, definition: &SavedKeyspace) -> Result<(), Failure> {
+    let Some(retention_ms) = definition.feed_ms else { return Ok(()) };
+    match client.set_feed(&definition.name, Some(Duration::from_millis(retention_ms))).await {
+        Err(RingError::NotAllowed | RingError::OldMembers(_)) => Ok(()),
+        result => explain(client, result).await,
+    }
 }
 
 /// `default` cannot be created, so it takes the backup's properties if it is empty and was never altered.
@@ -211,11 +223,12 @@ async fn adopt(
     let mut properties = alterable(definition.properties.clone());
     if *existing != SavedKeyspace::new(&Keyspace::first(), Mode::Available)
         || definition.is_linearizable
-        || properties == alterable(existing.properties.clone())
+        || (properties == alterable(existing.properties.clone()) && definition.feed_ms.is_none())
         || holds_keys(client, &existing.name, level).await?
     {
         return Ok(());
     }
+    restore_feed(client, definition).await?;
     let mut result = client.alter_keyspace(&existing.name, properties.clone()).await;
     // Once for the read level, and once for the write level.
     for _ in 0..2 {
@@ -261,8 +274,13 @@ fn adapt(properties: &mut Properties, refusal: &ChangeError) -> bool {
 /// The properties in which `actual` differs from `wanted`, if any.
 fn differences(actual: &SavedKeyspace, wanted: &SavedKeyspace) -> Option<String> {
     let [actual, wanted] = [actual, wanted].map(|one| {
-        definition::KeyspaceSpec { keyspace: one.keyspace(), mode: one.mode(), is_grouped: one.is_grouped }
-            .document()
+        definition::KeyspaceSpec {
+            keyspace: one.keyspace(),
+            mode: one.mode(),
+            is_grouped: one.is_grouped,
+            feed: one.feed_ms.map(Duration::from_millis),
+        }
+        .document()
     });
     let text = |value: &serde_json::Value| value.to_string().replace('"', "").replace("null", "off");
     let differences = wanted.as_object()?.iter().filter_map(|(name, wanted)| {

@@ -219,6 +219,7 @@ fn keyspace(keyspace: &Keyspace, record: &Record, survey: &RingSurvey, meter: &N
         "quorum": quorum, "conflicts": conflicts, "durability": durability, "ttl_ms": keyspace.ttl_ms,
         "health": survey.profiles.get(&keyspace.replicas), "requests": meter.requests_to(keyspace.id),
         "live_replicas": survey.live_replicas.get(&keyspace.name),
+        "feed_ms": record.feed_retention_ms(keyspace.id),
     })
 }
 

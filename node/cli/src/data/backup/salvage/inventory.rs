@@ -36,8 +36,11 @@ impl Inventory {
                 let mode =
                     if record.is_linearizable(keyspace.id) { Mode::Linearizable } else { Mode::Available };
                 let is_grouped = record.is_grouped(keyspace.id);
-                keyspaces
-                    .insert(keyspace.id, SavedKeyspace { is_grouped, ..SavedKeyspace::new(keyspace, mode) });
+                let feed_ms = record.feed_retention_ms(keyspace.id);
+                keyspaces.insert(
+                    keyspace.id,
+                    SavedKeyspace { is_grouped, feed_ms, ..SavedKeyspace::new(keyspace, mode) },
+                );
             }
         }
         Inventory { node, status, keyspaces, guessed: Vec::new(), commits: BTreeSet::new() }
