@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::id::{DirectoryId, KeyspaceId, NodeId, PartitionId};
+use crate::ring::Compression;
 use crate::ring::samples::{entry, genesis, some};
 
 /// Nodes 1, 2, …, with one letter per node naming its data centre.
