@@ -261,6 +261,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
             request.keyspaces().into_iter().all(|keyspace| has(keyspace, Permission::Read))
         }
         ClientRequest::Follow(follow) => has(&follow.wait.keyspace, Permission::Read),
+        ClientRequest::Feed(feed) => has(&feed.keyspace, Permission::Read),
         ClientRequest::CatchUp(request) => has(&request.keyspace, Permission::Read),
         ClientRequest::CopyKey(copy) => has(&copy.keyspace, Permission::Write),
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),

@@ -9,6 +9,7 @@ use crate::Version;
 use crate::catch_up::{CatchUpRequest, CopyRequest};
 use crate::cut::CutReport;
 use crate::damage::DamageReport;
+use crate::feed_read::{FeedReply, FeedRequest};
 use crate::gossip::PeerState;
 use crate::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::register::{ExecuteReply, ExecuteRequest};
@@ -98,6 +99,8 @@ pub enum ClientRequest {
     CatchUp(Box<CatchUpRequest>),
     /// Copies a key from another data centre. Sent to a coordinator.
     CopyKey(Box<CopyRequest>),
+    /// Polls a change feed, or reads a page of it. Sent to a coordinator.
+    Feed(Box<FeedRequest>),
     /// Asks which keyspaces have a change feed. Sent to membership. Needs [`crate::Capability::Feeds`].
     DescribeFeeds,
 }
@@ -217,6 +220,8 @@ pub enum Outcome {
     CaughtUp(bool),
     /// The reply to [`ClientRequest::CopyKey`].
     Copied,
+    /// The reply to [`ClientRequest::Feed`].
+    Feed(Box<FeedReply>),
     /// The reply to [`ClientRequest::DescribeFeeds`], with each retention in milliseconds.
     FeedRetentions(Vec<(KeyspaceId, u64)>),
 }
@@ -408,6 +413,7 @@ impl ClientRequest {
             ClientRequest::Wait(wait) => wait.selection.payload_bytes(),
             ClientRequest::Snapshot(request) => request.payload_bytes(),
             ClientRequest::Follow(follow) => follow.payload_bytes(),
+            ClientRequest::Feed(request) => request.payload_bytes(),
             ClientRequest::CopyKey(copy) => copy.key.as_bytes().len(),
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
@@ -465,6 +471,7 @@ impl Outcome {
             Outcome::Put(put) => put.context.len(),
             Outcome::Scan(page) => page.payload_bytes(),
             Outcome::Range(page) => page.payload_bytes(),
+            Outcome::Feed(reply) => reply.payload_bytes(),
             Outcome::Snapshot(reply) => reply.payload_bytes(),
             Outcome::Changes(changes) => changes.payload_bytes(),
             Outcome::Groups(keyspaces) => size_of_val(keyspaces.as_slice()),

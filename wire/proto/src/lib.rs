@@ -22,6 +22,7 @@ pub mod client_clock;
 pub mod cut;
 pub mod damage;
 pub mod envelope;
+pub mod feed_read;
 pub mod frame;
 pub mod gateway;
 pub mod gossip;

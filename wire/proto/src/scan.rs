@@ -159,7 +159,14 @@ impl ScanReply {
 impl ScannedKey {
     /// The approximate payload size.
     pub fn payload_bytes(&self) -> usize {
-        let content_bytes = match &self.content {
+        size_of::<u32>() + self.key.as_bytes().len() + self.content.payload_bytes()
+    }
+}
+
+impl KeyContent {
+    /// The approximate payload size.
+    pub fn payload_bytes(&self) -> usize {
+        match self {
             KeyContent::Omitted | KeyContent::Kind(_) | KeyContent::Large(_) => 0,
             KeyContent::Collection(entry) => entry.value.payload_bytes(),
             KeyContent::Values(versions) => versions_bytes(versions),
@@ -167,8 +174,7 @@ impl ScannedKey {
                 let hidden_bytes: usize = collections.iter().map(Collection::payload_bytes).sum();
                 entry.value.payload_bytes() + hidden_bytes + versions_bytes(strings)
             }
-        };
-        size_of::<u32>() + self.key.as_bytes().len() + content_bytes
+        }
     }
 }
 

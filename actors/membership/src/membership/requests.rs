@@ -122,6 +122,7 @@ impl Components {
                 | ClientRequest::Snapshot(_)
                 | ClientRequest::Wait(_)
                 | ClientRequest::Follow(_)
+                | ClientRequest::Feed(_)
                 | ClientRequest::CatchUp(_)
                 | ClientRequest::CopyKey(_)
                 | ClientRequest::Repair { .. },

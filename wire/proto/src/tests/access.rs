@@ -165,6 +165,7 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         | ClientRequest::ScanRange(_)
         | ClientRequest::ScanGroups(_)
         | ClientRequest::Follow(_)
+        | ClientRequest::Feed(_)
         | ClientRequest::Wait(_) => (Role::Coordinator, READERS),
         ClientRequest::DescribeExpiringClients => (Role::Syncer, OPERATORS),
         ClientRequest::CatchUp(_) => (Role::Syncer, READERS),

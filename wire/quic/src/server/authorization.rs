@@ -60,6 +60,7 @@ impl Remote {
             Some(Body::Client(ClientRequest::Follow(follow))) => {
                 ("watch", Some(follow.wait.keyspace.as_str()))
             }
+            Some(Body::Client(ClientRequest::Feed(feed))) => ("feed", Some(feed.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Snapshot(_))) => ("snapshot", None),
             Some(Body::Admin(AdminRequest::ChangeRing { change: Change::Members(_), .. })) => {
                 ("change members", None)
