@@ -1,6 +1,6 @@
 //! A memtable behaves like a map, and accounts for its size exactly.
 
-use anser_machine::{Depths, Lsn, Superseded};
+use anser_machine::{Lsn, Superseded};
 use anser_model::merkle::Fingerprint;
 use anser_model::ring::KeyPosition;
 use anser_model::{Key, KeyspaceId, PartitionId};
@@ -55,7 +55,7 @@ proptest! {
         prop_assert_eq!((memtable.len(), memtable.bytes()), (map.len(), bytes));
         prop_assert_eq!(memtable.through(), Lsn(inserts.len() as u64));
         // Freezing yields the same entries in key order, and leaves the memtable empty.
-        let frozen = memtable.freeze(Depths::new(), Default::default(), Default::default(), Default::default());
+        let frozen = memtable.freeze(Default::default());
         prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.replaces == replaces));
         prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.fingerprint.0 == u128::from(stored.lsn.0)));
         let frozen = frozen.entries.iter().map(|(key, stored)| (key.as_bytes().clone(), (stored.state.clone(), stored.lsn)));

@@ -24,8 +24,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    CompactionInputs, Count, DiskRequest, DiskSpace, Event, Fact, Feedback, FetchId, Machine, Now, Outbox,
-    PartitionGroup, Repair, SlotName, SpaceLevel, TableId, TableSummary, UncompressedKeyspaces,
+    CompactionInputs, Count, DiskRequest, DiskSpace, Event, Fact, FeedHorizons, Feedback, FetchId, Machine,
+    Now, Outbox, PartitionGroup, Repair, SlotName, SpaceLevel, TableId, TableSummary, UncompressedKeyspaces,
     compactions_max,
 };
 use anser_model::backoff;
@@ -62,6 +62,7 @@ struct Shard {
     tables: Arc<[TableSummary]>,
     /// Its SSTables, including those that await a repair.
     all_tables: Arc<[TableSummary]>,
+    horizons: FeedHorizons,
     /// The repairs that it has requested.
     repairs: Vec<Arc<Repair>>,
     /// When the shard last flushed a memtable.
@@ -76,6 +77,7 @@ impl Shard {
         Shard {
             tables: Arc::default(),
             all_tables: Arc::default(),
+            horizons: FeedHorizons::default(),
             repairs: Vec::new(),
             last_flush: now,
             last_write: now,
@@ -297,7 +299,8 @@ impl Compactor {
                 return;
             };
             self.running.insert(shard, job);
-            out.disk(DiskRequest::Compaction { shard, inputs, plain: self.plain.clone(), duty });
+            let horizons = self.shards.get(&shard).map(|shard| shard.horizons.clone()).unwrap_or_default();
+            out.disk(DiskRequest::Compaction { shard, inputs, plain: self.plain.clone(), horizons, duty });
         }
     }
 
@@ -406,7 +409,10 @@ impl Compactor {
 impl Machine for Compactor {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
-            Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables, out),
+            Event::Fact(Fact::TablesChanged { shard, tables, horizons }) => {
+                self.learn(now, shard, tables, out);
+                self.shards.entry(shard).and_modify(|shard| shard.horizons = horizons);
+            }
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => {
                 self.on_repairs(now, shard, &copies.repairs)
             }

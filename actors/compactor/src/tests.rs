@@ -5,7 +5,7 @@ mod scrubs;
 mod value_tables;
 
 use super::*;
-use anser_machine::{Effect, TableId};
+use anser_machine::{Effect, Lsn, TableId};
 use anser_model::ring::{
     ClusterSpec, Compression, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
 };
@@ -31,6 +31,7 @@ fn tables(ids: core::ops::Range<u64>, obsoletes: u64) -> Arc<[TableSummary]> {
         dropped: 0,
         values: [].into(),
         dropped_values: 0,
+        released_markers: 0,
         coarse: false,
     })
     .collect()
@@ -51,7 +52,8 @@ fn requested(out: &mut Outbox) -> Vec<(u32, usize, u8)> {
 
 fn learn(compactor: &mut Compactor, ms: u64, shard: u32, tables: Arc<[TableSummary]>) {
     let mut out = Outbox::new();
-    compactor.handle(at(ms), Event::Fact(Fact::TablesChanged { shard, tables }), &mut out);
+    let horizons = FeedHorizons::default();
+    compactor.handle(at(ms), Event::Fact(Fact::TablesChanged { shard, tables, horizons }), &mut out);
     assert!(out.is_empty(), "facts arrive in batches, so the choice waits for the timer");
 }
 
@@ -67,6 +69,20 @@ fn wait(compactor: &mut Compactor) -> (u64, Vec<(u32, usize, u8)>) {
     compactor.handle_timeout(now, &mut out);
     compactor.handle_timeout(now, &mut out);
     (tick.0 / 1000, requested(&mut out))
+}
+
+#[test]
+fn compaction_has_the_horizons_of_its_own_shard() {
+    let horizons_of = |shard: u32| FeedHorizons::new([(KeyspaceId(1), Lsn(shard.into()))].into());
+    let mut compactor = Compactor::new(None);
+    let mut out = Outbox::new();
+    for (shard, ids) in [(1, 0..8), (2, 8..9)] {
+        let fact = Fact::TablesChanged { shard, tables: tables(ids, 0), horizons: horizons_of(shard) };
+        compactor.handle(at(1), Event::Fact(fact), &mut out);
+    }
+    compactor.handle_timeout(at(1), &mut out);
+    let Some(Effect::Disk(DiskRequest::Compaction { horizons, .. })) = out.drain().next() else { panic!() };
+    assert_eq!(horizons, horizons_of(1));
 }
 
 #[test]

@@ -169,7 +169,8 @@ impl VirtualShard {
     fn report_tables(&mut self) {
         self.peak_tables = self.peak_tables.max(self.store.chunks.tables().len());
         self.peak_bytes = self.peak_bytes.max(self.store.manifest.table_bytes());
-        self.deliver(Event::Fact(Fact::TablesChanged { shard: 0, tables: self.engine.tables() }));
+        let horizons = self.engine.horizons();
+        self.deliver(Event::Fact(Fact::TablesChanged { shard: 0, tables: self.engine.tables(), horizons }));
     }
 
     fn next_event(&self) -> Option<Tick> {

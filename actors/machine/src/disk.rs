@@ -3,7 +3,7 @@
 
 use crate::compaction::CompactionInputs;
 use crate::damage::{Damage, DamagedTable, Repair};
-use crate::lsn::Lsn;
+use crate::lsn::{FeedHorizons, Lsn};
 use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
 use crate::table::{PartitionGroup, PinnedTables, StoredTable, TableId};
 use crate::ticket::FetchId;
@@ -102,6 +102,8 @@ pub enum DiskRequest {
         inputs: CompactionInputs,
         /// Keyspaces whose blocks are not compressed.
         plain: UncompressedKeyspaces,
+        /// The shard's horizons, from its latest `TablesChanged`.
+        horizons: FeedHorizons,
         /// Duty cycle: the percentage of time that the disk may spend on the compaction.
         duty: u8,
     },

@@ -4,7 +4,7 @@ use crate::clock::ClockCorrection;
 use crate::damage::{HoleReport, Repair};
 use crate::disk::Feedback;
 use crate::gc_pause::GcPause;
-use crate::lsn::Lsn;
+use crate::lsn::{FeedHorizons, Lsn};
 use crate::table::TableSummary;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -92,12 +92,14 @@ pub enum Fact {
     },
     /// An operator has accepted a data loss.
     LossAccepted(Arc<AcceptedLoss>),
-    /// A shard's set of SSTables changed.
+    /// A shard's set of SSTables, or one of its feed horizons, changed.
     TablesChanged {
         /// The shard.
         shard: u32,
         /// All SSTables of the shard.
         tables: Arc<[TableSummary]>,
+        /// Compaction keeps the LSNs and purge markers above these, and all LSNs of other keyspaces.
+        horizons: FeedHorizons,
     },
     /// The Merkle roots of a shard changed. Published at most once per second.
     RootsChanged {

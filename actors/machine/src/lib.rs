@@ -41,7 +41,7 @@ pub use event::{
 };
 pub use facts::Facts;
 pub use gc_pause::GcPause;
-pub use lsn::Lsn;
+pub use lsn::{FeedHorizons, Lsn};
 pub use memtable::{
     Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Separation, Superseded,
     TableIndexes, UncompressedKeyspaces,

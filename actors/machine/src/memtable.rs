@@ -8,7 +8,7 @@ mod key;
 mod map;
 mod prefix_set;
 
-use crate::lsn::Lsn;
+use crate::lsn::{FeedHorizons, Lsn};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_model::KeyspaceId;
@@ -103,6 +103,15 @@ pub struct FrozenMemtable {
     pub plain: UncompressedKeyspaces,
     /// Selects the states that go to a value table.
     pub separation: Separation,
+    /// The keyspaces whose entries keep their LSNs.
+    pub feeds: FeedHorizons,
+}
+
+impl FrozenMemtable {
+    /// The LSN that an entry of a keyspace gets in its SSTable.
+    pub fn stored_lsn(&self, keyspace: KeyspaceId, entry: &MemtableEntry) -> Lsn {
+        if self.feeds.contains_key(&keyspace) { entry.lsn } else { Lsn::NONE }
+    }
 }
 
 /// Keyspaces whose blocks are stored uncompressed; see

@@ -84,6 +84,8 @@ pub struct TableSummary {
     pub values: Arc<[ValueReference]>,
     /// The referenced bytes that belong to dropped trees.
     pub dropped_values: u64,
+    /// Uncompressed bytes of purge markers that a change feed no longer needs. Zero outside the oldest run.
+    pub released_markers: u64,
     /// Whether it is damaged, or no newer than a damaged SSTable of its group, and so must not be compacted.
     pub awaits_repair: bool,
 }

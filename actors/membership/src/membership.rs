@@ -185,7 +185,7 @@ impl Components {
             Fact::RemovalsHeld(held) => self.topology.on_held_removals(held),
             Fact::HandedOff(asked_at) => self.topology.on_handed_off(cx, cx.local.config.member, asked_at),
             Fact::LogGrown { shard, records } => self.own_directory.on_log_length(shard, records),
-            Fact::TablesChanged { shard, tables } => {
+            Fact::TablesChanged { shard, tables, .. } => {
                 self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.data_bytes).sum());
             }
             Fact::HintsChanged { shard, trees, ring_version } => {

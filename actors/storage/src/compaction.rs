@@ -12,6 +12,5 @@ pub mod value_gc;
 mod tests;
 
 pub use choice::{CompactionChoice, ShardActivity, ShardConditions, SortedRun, choose};
-pub(crate) use merge::PURGED_STATE;
 pub use merge::{Compacted, Compaction, RemainingTables, replacement};
 pub use partition_merge::PartitionMerge;

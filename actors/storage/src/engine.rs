@@ -9,6 +9,7 @@ mod block_range;
 mod damage;
 mod dropping;
 mod expiry;
+mod feeds;
 mod lookup;
 mod merkle;
 mod pinned;
@@ -37,6 +38,7 @@ pub use block_range::{BlockId, BlockRange};
 use bytes::Bytes;
 pub use damage::DamageExtent;
 use dropping::{DROPS_MAX, is_dropped, trees_in};
+use feeds::FeedTracker;
 pub use lookup::{Lookup, PendingLookup};
 use merkle::MerkleTrees;
 pub use pinned::PinnedData;
@@ -125,7 +127,8 @@ pub struct Engine {
     dropping: VecDeque<DropSet>,
     plain: UncompressedKeyspaces,
     separation: Separation,
-    /// Incremented when `tables` changes, which invalidates the position of a suspended lookup.
+    feeds: FeedTracker,
+    /// Incremented when `tables` or a horizon changes, which invalidates the position of a suspended lookup.
     generation: u64,
     /// The total size of the keys and states ever inserted.
     inserted_bytes: u64,
@@ -147,6 +150,7 @@ impl Engine {
             dropping: VecDeque::new(),
             plain: UncompressedKeyspaces::default(),
             separation: Separation::default(),
+            feeds: FeedTracker::default(),
             generation: 0,
             inserted_bytes: 0,
             cache: BlockCache::new(limits.cache_bytes),
@@ -194,6 +198,7 @@ impl Engine {
         self.inserted_bytes += (key.as_bytes().len() + state.len()) as u64;
         let old = self.active.insert(key, state, fingerprint, lsn, replaces);
         self.update_tree(key, old, fingerprint);
+        self.feeds.on_insert(key.as_bytes(), lsn);
     }
 
     /// Whether writes must be refused as busy until a flush completes.
@@ -256,7 +261,14 @@ impl Engine {
         let stubs = self.active.stubs();
         let through = self.active.through();
         let indexes = self.next_indexes();
-        let frozen = self.active.freeze(self.trees.depths(), indexes, self.plain.clone(), self.separation);
+        let frozen = self.active.freeze(FrozenMemtable {
+            depths: self.trees.depths(),
+            indexes,
+            plain: self.plain.clone(),
+            separation: self.separation,
+            feeds: self.feeds.horizons.clone(),
+            ..FrozenMemtable::default()
+        });
         self.flushing.push_back(PendingFlush {
             frozen: frozen.clone(),
             bytes,
@@ -339,14 +351,14 @@ impl Engine {
         self.tables.index_bytes()
     }
 
-    /// A counter that increases whenever the SSTables change.
+    /// A counter that increases whenever the SSTables or the horizons change.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
     /// The SSTable statistics from which compactions are chosen.
     pub fn tables(&self) -> Arc<[TableSummary]> {
-        self.tables.summaries(|group, age| self.awaits_repair(group, age))
+        self.tables.summaries(&self.horizons(), |group, age| self.awaits_repair(group, age))
     }
 
     /// A key's state and LSN, if the key is in a memtable.

@@ -6,10 +6,7 @@ use crate::merkle_deltas::{end_of_tree, prefix_of};
 use crate::store_key::StoreKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use anser_machine::{
-    Depths, FrozenMemtable, Lsn, MemtableEntry, MemtableKey, MemtableMap, Separation, Superseded,
-    TableIndexes, UncompressedKeyspaces,
-};
+use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, MemtableKey, MemtableMap, Superseded};
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
@@ -149,22 +146,10 @@ impl Memtable {
         self.entries.is_empty()
     }
 
-    /// Moves all entries into an immutable memtable, leaving this one empty. The arguments become the
-    /// corresponding fields of [`FrozenMemtable`].
-    pub fn freeze(
-        &mut self,
-        depths: Depths,
-        indexes: TableIndexes,
-        plain: UncompressedKeyspaces,
-        separation: Separation,
-    ) -> Arc<FrozenMemtable> {
+    /// Moves all entries into an immutable memtable, leaving this one empty. Its other fields are those of
+    /// `settings`.
+    pub fn freeze(&mut self, settings: FrozenMemtable) -> Arc<FrozenMemtable> {
         self.reset_counters();
-        Arc::new(FrozenMemtable {
-            entries: core::mem::take(&mut self.entries),
-            depths,
-            indexes,
-            plain,
-            separation,
-        })
+        Arc::new(FrozenMemtable { entries: core::mem::take(&mut self.entries), ..settings })
     }
 }

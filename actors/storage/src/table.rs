@@ -13,6 +13,7 @@ pub(crate) mod bloom;
 pub mod chunk;
 mod expiry_index;
 mod head;
+mod lsns;
 mod meta;
 pub(crate) mod references;
 mod writer;
@@ -22,7 +23,9 @@ mod tests;
 
 pub use block::BLOCK_BYTES;
 pub use expiry_index::ExpiredData;
+pub(crate) use head::PURGED_STATE;
 pub use head::{Head, Stored, ValueLocation};
+pub use lsns::split_lsn;
 pub use meta::{BadTable, TableMeta};
 pub(crate) use writer::compression_of;
 pub use writer::{FinishedTable, TableEncoder, write};

@@ -2,7 +2,7 @@
 //! Blocks in the OS page cache can also be read on the calling thread.
 
 use super::commit_times::CommitSpan;
-use super::jobs::{CommitJob, FetchJob, FetchSubject, Origin, TableJob};
+use super::jobs::{CommitJob, CompactionRequest, FetchJob, FetchSubject, Origin, TableJob};
 use super::port::JobPort;
 use anser_machine::{DiskClient, DiskRequest, Feedback};
 use anser_storage::store::TablePins;
@@ -107,8 +107,9 @@ impl DiskHandle {
                 }
                 DiskRequest::Scrub { table } => flushes.push(TableJob::Scrub { origin, table }),
                 DiskRequest::Wipe { group } => flushes.push(TableJob::Wipe { origin, group }),
-                DiskRequest::Compaction { shard, inputs, plain, duty } => {
-                    flushes.push(TableJob::Compaction { origin, shard, inputs, plain, duty });
+                DiskRequest::Compaction { shard, inputs, plain, horizons, duty } => {
+                    let request = CompactionRequest { shard, inputs, plain, horizons, duty };
+                    flushes.push(TableJob::Compaction { origin, request });
                 }
                 DiskRequest::Fetch { ticket, table, block, count, chunks } => {
                     let subject = FetchSubject::Blocks { first: block, count, chunks };

@@ -2,8 +2,8 @@
 
 use crate::volumes::VolumeWriter;
 use anser_machine::{
-    CompactionInputs, DiskClient, DiskRequest, FetchId, FrozenMemtable, Lsn, PartitionGroup, TableId,
-    UncompressedKeyspaces,
+    CompactionInputs, DiskClient, DiskRequest, FeedHorizons, FetchId, FrozenMemtable, Lsn, PartitionGroup,
+    TableId, UncompressedKeyspaces,
 };
 use anser_model::merkle::TreeId;
 use anser_storage::compaction::Compaction;
@@ -65,10 +65,7 @@ pub(super) enum TableJob {
     },
     Compaction {
         origin: Origin,
-        shard: u32,
-        inputs: CompactionInputs,
-        plain: UncompressedKeyspaces,
-        duty: u8,
+        request: CompactionRequest,
     },
     /// A compaction thread is done with a compaction.
     CompactionEnded(Box<ActiveCompaction>, CompactionEnd),
@@ -177,4 +174,14 @@ pub(super) enum FetchSubject {
     Blocks { first: u32, count: u32, chunks: u32 },
     /// The hashes of the keys in these blocks, from the index copy.
     KeyHashes(RangeInclusive<u32>),
+}
+
+/// The fields of a [`DiskRequest::Compaction`].
+#[derive(Debug)]
+pub(crate) struct CompactionRequest {
+    pub shard: u32,
+    pub inputs: CompactionInputs,
+    pub plain: UncompressedKeyspaces,
+    pub horizons: FeedHorizons,
+    pub duty: u8,
 }

@@ -1,9 +1,9 @@
-//! Fuzzes the decoders of SSTable metadata, behind its checksum, and of blocks and the heads in them.
+//! Fuzzes the decoders of SSTable metadata, behind its checksum, and of blocks and the LSNs and heads in them.
 //! Blocks are read in both directions.
 #![no_main]
 
 use anser_machine::TableId;
-use anser_storage::table::{Head, Stored, TableMeta, block};
+use anser_storage::table::{Head, Stored, TableMeta, block, split_lsn};
 use bytes::Bytes;
 
 /// Reads a block in descending order. Even a malformed one must end.
@@ -30,6 +30,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let _ = descend(input, &[u8::MAX; 16]);
     let _ = descend(input, &input[input.len() / 2..]);
     for (key, entry) in block::entries(&Bytes::copy_from_slice(input)).unwrap_or_default() {
+        let Ok((entry, _)) = split_lsn(entry) else { continue };
         let Some(head) = Head::decode(&entry) else { continue };
         assert_eq!(Head::decode(&head.encode().into()).as_ref(), Some(&head));
         let stored = Stored::Head(head);

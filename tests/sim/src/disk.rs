@@ -379,8 +379,8 @@ impl Disk {
                 self.table_jobs.push_back(TableJob::Wipe { origin, group });
                 self.begin_tables(&mut outcome)
             }
-            DiskRequest::Compaction { shard, inputs, plain, .. } => self
-                .begin_compaction(origin, shard, &inputs, &plain, &mut outcome)
+            DiskRequest::Compaction { shard, inputs, plain, horizons, .. } => self
+                .begin_compaction(origin, shard, &inputs, &plain, horizons, &mut outcome)
                 .and_then(|()| self.begin_tables(&mut outcome)),
             DiskRequest::Fetch { .. } | DiskRequest::FetchKeyHashes { .. } => {
                 self.fetches.push_back((origin, request));

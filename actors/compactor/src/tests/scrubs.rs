@@ -48,7 +48,8 @@ impl Rig {
     }
 
     fn report(&mut self, sstables: &[TableSummary]) {
-        self.deliver(Event::Fact(Fact::TablesChanged { shard: 0, tables: sstables.into() }));
+        let horizons = Default::default();
+        self.deliver(Event::Fact(Fact::TablesChanged { shard: 0, tables: sstables.into(), horizons }));
     }
 
     fn deliver(&mut self, event: Event) {

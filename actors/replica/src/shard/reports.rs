@@ -89,7 +89,7 @@ impl ShardReports {
             out.count(Count::TableBytes { shard, bytes: engine.table_bytes() });
             let tables = engine.tables();
             out.count(Count::Tables { shard, tables: wide(tables.len()) });
-            out.publish(Fact::TablesChanged { shard, tables });
+            out.publish(Fact::TablesChanged { shard, tables, horizons: engine.horizons() });
         }
     }
 }

@@ -8,7 +8,7 @@ use anser_model::merkle::TreeId;
 use anser_storage::conformance::table_store::MemoryTables;
 use anser_storage::store::recovery;
 use anser_storage::table::{self, block, chunk};
-use anser_storage::{hash_of_key, record};
+use anser_storage::{StoreKey, Stored, hash_of_key, record};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -157,7 +157,9 @@ impl FakeDisk {
                 let id = TableId(self.tables_ever);
                 let mut writer = table::TableEncoder::new(id, frozen.indexes, Default::default());
                 for (key, stored) in frozen.entries.iter() {
-                    writer.push(key.as_bytes(), &stored.state);
+                    let (_, keyspace, _) = StoreKey::parse(key.as_bytes().clone()).unwrap().parts().unwrap();
+                    let state = Stored::State(stored.state.clone());
+                    writer.push_stored(key.as_bytes(), &state, frozen.stored_lsn(keyspace, stored));
                 }
                 let finished = writer.finish(&Default::default());
                 let chunks = finished.chunks.into_iter().map(Bytes::from).collect();

@@ -207,7 +207,7 @@ fn dropped_bytes(table: &TableSummary) -> u64 {
 /// Whether the group's obsolete bytes reach the threshold.
 fn is_obsolete_enough(runs: &[SortedRun], conditions: ShardConditions) -> bool {
     let data_bytes: u64 = runs.iter().map(|run| run.data_bytes).sum();
-    let mut obsolete: u64 = 0;
+    let mut obsolete: u64 = runs.iter().flat_map(|run| &run.tables).map(|table| table.released_markers).sum();
     // All older SSTables are pruned up to this age.
     let mut pruned = u64::MAX;
     for run in runs.iter().rev() {
@@ -219,7 +219,7 @@ fn is_obsolete_enough(runs: &[SortedRun], conditions: ShardConditions) -> bool {
     if has_heads && obsolete > bytes_of(runs) {
         percent = percent.min(OBSOLETE_PERCENT_HEADS);
     }
-    runs.len() > 1 && obsolete.saturating_mul(100) >= data_bytes.saturating_mul(percent).max(1)
+    obsolete.saturating_mul(100) >= data_bytes.saturating_mul(percent).max(1)
 }
 
 /// Whether spare time should be used to speed up lookups or to refine Merkle trees.
@@ -308,6 +308,7 @@ mod tests {
             dropped: 0,
             values: [].into(),
             dropped_values: 0,
+            released_markers: 0,
             coarse: false,
         }
     }

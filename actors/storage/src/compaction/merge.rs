@@ -9,17 +9,20 @@
 //! write replaces the inputs with the outputs. Data dropped before the compaction starts is omitted; data
 //! dropped while it runs is obsolete in the output too.
 
+mod horizons;
 mod repair;
 
 use super::relocation::Relocation;
 use crate::merkle_deltas::{MerkleDeltas, count, tree_of};
 use crate::store::install::{TableInstaller, out_of_order};
-use crate::store::merge_iterator::{MergeIterator, MergedEntry};
+use crate::store::merge_iterator::{InputEntry, MergeIterator, MergedEntry};
 use crate::store::{ChunkSource, ChunkStore, CompactionError, Manifest, TableEntry, value_tables_of};
-use crate::table::{BLOCK_BYTES, Stored};
+use crate::table::{BLOCK_BYTES, PURGED_STATE, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{CompactionInputs, PartitionGroup, TableId, TableIndexes, UncompressedKeyspaces};
+use anser_machine::{
+    CompactionInputs, FeedHorizons, Lsn, PartitionGroup, TableId, TableIndexes, UncompressedKeyspaces,
+};
 use anser_model::merkle::{HashSum, MerkleDelta, TreeId, depth_for};
 use bytes::Bytes;
 use core::ops::RangeInclusive;
@@ -32,9 +35,6 @@ const TABLE_BYTES: u64 = 16 << 20;
 const TABLE_BYTES_MAX: u64 = 64 << 20;
 /// Length of the partition number at the start of a store key.
 const PARTITION_BYTES: usize = 2;
-
-/// The empty state with which tombstone GC overwrites a key.
-pub(crate) const PURGED_STATE: &[u8] = &[1, 0, 0, 0];
 
 /// A compaction in progress.
 #[derive(Debug)]
@@ -49,6 +49,7 @@ pub struct Compaction {
     clear_through: u64,
     /// Whether the group has no older SSTables, so that keys purged by tombstone GC can be omitted.
     is_oldest: bool,
+    horizons: FeedHorizons,
     /// The outputs are sparse if any input is.
     indexes: TableIndexes,
     plain: UncompressedKeyspaces,
@@ -250,6 +251,7 @@ impl Compaction {
             may_lack: like.age,
             clear_through: manifest.newest_drop(like.shard),
             is_oldest: false,
+            horizons: FeedHorizons::default(),
             indexes: inputs.indexes(),
             plain: UncompressedKeyspaces::default(),
             replaced: inputs.tables().collect(),
@@ -300,22 +302,23 @@ impl Compaction {
             left = left.saturating_sub(entry.key.len() + self.relocation.cost_of(&entry.state));
             if self.repairing.is_some() {
                 if let Some(state) = self.repair_entry(&entry)? {
-                    self.push(store, entry.key, state, next_id)?;
+                    self.push(store, entry.key, state, entry.lsn, next_id)?;
                 }
                 continue;
             }
             self.count(&entry)?;
-            let MergedEntry { key, state, index, superseded_bytes, .. } = entry;
+            let MergedEntry { key, state, lsn, index, superseded_bytes, .. } = entry;
             if self.is_prune && (index < self.inputs.last_index() || key == self.last) {
                 continue;
             }
             if index < self.obsoleting_inputs {
                 self.obsoletes = self.obsoletes.saturating_sub(superseded_bytes);
             }
-            if self.is_oldest && state.state().is_some_and(|state| state == PURGED_STATE) {
+            let lsn = self.retained_lsn(&key, lsn);
+            if self.is_oldest && lsn == Lsn::NONE && state.is_purge_marker() {
                 continue;
             }
-            self.push(store, key, state, next_id)?;
+            self.push(store, key, state, lsn, next_id)?;
         }
         Ok(false)
     }
@@ -331,10 +334,10 @@ impl Compaction {
             return Ok(());
         }
         match self.inputs.next_of_last()? {
-            Some((key, state)) if self.inputs.is_next_of_newer(&key) => {
-                self.push(store, key, placeholder(state), next_id)
+            Some(InputEntry { key, state, lsn }) if self.inputs.is_next_of_newer(&key) => {
+                self.push(store, key, placeholder(state), lsn, next_id)
             }
-            Some((key, state)) => self.push(store, key, state, next_id),
+            Some(InputEntry { key, state, lsn }) => self.push(store, key, state, lsn, next_id),
             None => Ok(()),
         }
     }
@@ -348,7 +351,9 @@ impl Compaction {
     ) -> Result<(), CompactionError> {
         if self.repairing.is_some() {
             self.turn_to_oldest_run(store)?;
-            return self.carrier_entry().map_or(Ok(()), |(key, state)| self.push(store, key, state, next_id));
+            return self
+                .carrier_entry()
+                .map_or(Ok(()), |(key, state)| self.push(store, key, state, Lsn::NONE, next_id));
         }
         let has_no_merkle_deltas = self.deltas.iter().all(|(_, delta)| delta.leaves().is_empty());
         if has_no_merkle_deltas || self.writing.is_some() || !self.written.is_empty() {
@@ -357,10 +362,10 @@ impl Compaction {
         // The output takes the age of the key's input, so that the same drop markers hide the key.
         let index = if self.is_prune { self.inputs.last_index() } else { 0 };
         match self.inputs.first_of(store, index)? {
-            Some((key, state)) => {
+            Some(InputEntry { key, state, .. }) => {
                 self.clear_through = 0;
                 self.age = self.inputs.age_of(index).unwrap_or(self.age);
-                self.push(store, key, placeholder(state), next_id)
+                self.push(store, key, placeholder(state), Lsn::NONE, next_id)
             }
             None => Ok(()),
         }
@@ -371,6 +376,7 @@ impl Compaction {
         store: &impl ChunkStore,
         key: Vec<u8>,
         state: Stored,
+        lsn: Lsn,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), CompactionError> {
         if self.is_full_for(&key) {
@@ -385,7 +391,7 @@ impl Compaction {
         if table.is_empty() && key <= self.last {
             return Err(out_of_order(table.id()).into());
         }
-        table.push(store, &key, &state)?;
+        table.push(store, &key, &state, lsn)?;
         self.last = key;
         Ok(())
     }

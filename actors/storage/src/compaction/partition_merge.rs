@@ -78,9 +78,10 @@ impl PartitionMerge {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compaction::{Compaction, PURGED_STATE};
+    use crate::compaction::Compaction;
     use crate::conformance::shard::{fingerprint, key, state};
     use crate::conformance::table_store::MemoryTables;
+    use crate::table::PURGED_STATE;
     use crate::{Engine, EngineLimits};
     use anser_machine::{Lsn, Superseded};
     use bytes::Bytes;

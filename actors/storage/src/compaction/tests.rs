@@ -257,7 +257,7 @@ fn pruning_does_not_keep_the_bytes_of_a_large_first_entry() {
     store.flush(2, [(3, 1)].into_iter());
     assert!(store.compact(&CompactionInputs::Single(store.ids()[0]), 500));
     let pruned = store.manifest.tables.last().unwrap();
-    assert_eq!(pruned.data_bytes, (key(3, 1).len() + super::merge::PURGED_STATE.len()) as u64);
+    assert_eq!(pruned.data_bytes, (key(3, 1).len() + crate::table::PURGED_STATE.len()) as u64);
     assert_eq!(content(&store.chunks, &store.manifest), store.map);
 }
 
@@ -266,7 +266,7 @@ fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
     let mut store = three_runs();
     let keys = content(&store.chunks, &store.manifest);
     let purged: Vec<Bytes> = keys.keys().step_by(2).cloned().collect();
-    let nothing = Bytes::from_static(super::merge::PURGED_STATE);
+    let nothing = Bytes::from_static(crate::table::PURGED_STATE);
     assert_eq!(nothing, KeyState::default().encode());
     let entry = |key: &Bytes| {
         let stored = MemtableEntry {

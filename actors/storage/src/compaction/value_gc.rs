@@ -186,6 +186,7 @@ mod tests {
             coarse: false,
             values: (0..).zip(live_bytes).map(half).collect(),
             dropped_values: 0,
+            released_markers: 0,
         };
         choose_batch(&[sstable(0), sstable(1)], |_| true, conditions).iter().map(|id| id.0).collect()
     }

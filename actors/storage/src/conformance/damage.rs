@@ -80,7 +80,13 @@ fn copy_lasts_as_long_as_its_sstable(mut disk: impl DiskUnderTest) {
     assert_eq!(fetch_hashes(&mut disk, flushed.id), Some(sample_hashes(&flushed)));
 
     let inputs = CompactionInputs::Single(flushed.id);
-    let request = DiskRequest::Compaction { shard: 0, inputs, plain: Default::default(), duty: 100 };
+    let request = DiskRequest::Compaction {
+        shard: 0,
+        inputs,
+        plain: Default::default(),
+        horizons: Default::default(),
+        duty: 100,
+    };
     disk.ask(DiskClient::Compactor, request);
     let Feedback::TablesReplaced { added, .. } = disk.answer(SHARD) else { panic!("nothing was replaced") };
     assert_eq!(fetch_hashes(&mut disk, flushed.id), None);

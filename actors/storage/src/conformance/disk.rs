@@ -194,7 +194,13 @@ fn missing_sstables_are_reported(disk: impl DiskUnderTest) {
     let inputs = anser_machine::CompactionInputs::Single(before[0].id);
     disk.ask(
         DiskClient::Compactor,
-        DiskRequest::Compaction { shard: 0, inputs, plain: UncompressedKeyspaces::default(), duty: 100 },
+        DiskRequest::Compaction {
+            shard: 0,
+            inputs,
+            plain: UncompressedKeyspaces::default(),
+            horizons: Default::default(),
+            duty: 100,
+        },
     );
     assert!(matches!(disk.answer(DiskClient::Compactor), Feedback::Compacted { shard: 0, bytes: None }));
 }

@@ -269,7 +269,10 @@ impl<P: DiskUnderTest> TestShard<P> {
 
     fn request_compaction(&mut self, inputs: CompactionInputs) {
         let plain = UncompressedKeyspaces::default();
-        self.disk.ask(DiskClient::Compactor, DiskRequest::Compaction { shard: 0, inputs, plain, duty: 100 });
+        self.disk.ask(
+            DiskClient::Compactor,
+            DiskRequest::Compaction { shard: 0, inputs, plain, horizons: self.engine.horizons(), duty: 100 },
+        );
     }
 
     fn compact(&mut self, inputs: CompactionInputs, meanwhile: &mut impl FnMut(&mut TestShard<P>)) {

@@ -8,7 +8,8 @@ use crate::store::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{
-    CompactionInputs, Feedback, FetchId, FrozenMemtable, Lsn, StoredTable, TableId, UncompressedKeyspaces,
+    CompactionInputs, FeedHorizons, Feedback, FetchId, FrozenMemtable, Lsn, StoredTable, TableId,
+    UncompressedKeyspaces,
 };
 use bytes::Bytes;
 use core::cell::{Cell, RefCell};
@@ -103,6 +104,8 @@ pub struct MemoryTables {
     pub manifest: Manifest,
     /// The pins, which defer the drops of compactions.
     pub pins: TablePins,
+    /// The horizons that compactions get.
+    pub horizons: FeedHorizons,
 }
 
 /// A completed compaction.
@@ -145,7 +148,8 @@ impl MemoryTables {
         inputs: &CompactionInputs,
         plain: &UncompressedKeyspaces,
     ) -> Result<TableReplacement, CompactionError> {
-        let mut compaction = Compaction::begin(&self.chunks, &self.manifest, 0, inputs, plain)?.unwrap();
+        let begun = Compaction::begin(&self.chunks, &self.manifest, 0, inputs, plain)?.unwrap();
+        let mut compaction = begun.with_horizons(self.horizons.clone());
         assert!(compaction.step(&self.chunks, usize::MAX, &mut self.unused_ids())?);
         let remaining = compaction.remaining_tables(&self.chunks, &self.manifest)?;
         let compacted = compaction.finish();

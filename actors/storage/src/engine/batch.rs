@@ -10,7 +10,7 @@ use super::Engine;
 use super::block_range::{BlockRange, FetchedBlocks, MissingBlock, ranges};
 use super::tables::covering;
 use crate::store_key::StoreKey;
-use crate::table::{Stored, ValueLocation, bloom};
+use crate::table::{Stored, ValueLocation, block, bloom};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{Count, Lsn, Outbox, TableId};
@@ -35,6 +35,8 @@ pub struct FoundState {
     pub state: Option<Bytes>,
     /// The state is durable once the log is synced up to this LSN; `None` if it is known to be durable.
     pub lsn: Option<Lsn>,
+    /// The LSN that wrote the state; [`Lsn::NONE`] if the key is absent, or its SSTable entry has no LSN.
+    pub entry_lsn: Lsn,
 }
 
 /// The result of [`Engine::batch`].
@@ -79,7 +81,9 @@ impl Engine {
         let mut found = Vec::with_capacity(batch.keys.len());
         for key in &batch.keys {
             let lookup = match self.remembered(key) {
-                Some((state, lsn)) => Ok(Some(FoundState { state: Some(state), lsn: Some(lsn) })),
+                Some((state, lsn)) => {
+                    Ok(Some(FoundState { state: Some(state), lsn: Some(lsn), entry_lsn: lsn }))
+                }
                 None => self.lookup_fetched(key, &batch.fetched, &mut missing, is_first.then_some(&mut *out)),
             };
             match lookup {
@@ -124,11 +128,13 @@ impl Engine {
                 missing.insert(MissingBlock::entries(table, position, number));
                 return Ok(None);
             };
-            let state = match table.search(&content, key).map_err(|_| (table.id(), number))? {
-                None => continue,
-                Some(Stored::State(state)) => state,
-                Some(head) if self.hides(open, key, &head) => break,
-                Some(Stored::Head(head)) => {
+            let place = (table.id(), number);
+            let Some(entry) = block::search(&content, key).map_err(|_| place)? else { continue };
+            let (stored, entry_lsn) = table.decode_with_lsn(entry).map_err(|_| place)?;
+            let state = match stored {
+                Stored::State(state) => state,
+                head if self.hides(open, key, &head) => break,
+                Stored::Head(head) => {
                     let ValueLocation { table: values, block, .. } = head.location;
                     let cached =
                         fetched.get(values, block).cloned().or_else(|| self.cache.get(values, block));
@@ -139,8 +145,8 @@ impl Engine {
                     head.state_in(&content, key).map_err(|_| (table.id(), block))?
                 }
             };
-            return Ok(Some(FoundState { state: Some(state), lsn: None }));
+            return Ok(Some(FoundState { state: Some(state), lsn: None, entry_lsn }));
         }
-        Ok(Some(FoundState { state: None, lsn: None }))
+        Ok(Some(FoundState { state: None, lsn: None, entry_lsn: Lsn::NONE }))
     }
 }

@@ -6,10 +6,9 @@
 
 use super::Engine;
 use super::tables::OpenTable;
-use crate::compaction::PURGED_STATE;
 use crate::mask::{has_lost_value, masks_of};
 use crate::store_key::{StoreKey, hash_of_key};
-use crate::table::{BadTable, Stored};
+use crate::table::{BadTable, PURGED_STATE, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{

@@ -49,6 +49,7 @@ impl Engine {
         self.flushing.iter_mut().for_each(|flushing| flushing.dropped.push(trees.clone()));
         self.tables.drop_trees(|group| trees_in(core::iter::once(&trees), group));
         self.trees.remove(&trees);
+        self.feeds.on_dropped(&trees);
         self.dropping.push_back(trees.clone());
         DiskRequest::DropTrees { trees, through, is_log_done: self.active.is_empty() }
     }

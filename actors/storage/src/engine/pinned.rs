@@ -13,7 +13,7 @@ use crate::table::Stored;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{FrozenMemtable, MemtableKey, MemtableMap, Outbox, PartitionGroup, PinnedTables};
+use anser_machine::{FrozenMemtable, Lsn, MemtableKey, MemtableMap, Outbox, PartitionGroup, PinnedTables};
 use anser_model::merkle::TreeId;
 use bytes::Bytes;
 
@@ -54,6 +54,7 @@ impl Engine {
             tables: self.tables.copy_for_reads(&groups),
             damaged: self.damaged.clone(),
             masks: self.masks.clone(),
+            feeds: self.feeds.clone(),
             ..Engine::new(EngineLimits { cache_bytes: 0, ..self.limits })
         };
         let mut tables = BTreeMap::new();
@@ -82,6 +83,11 @@ impl PinnedData {
     /// Like [`Engine::scan_heads`].
     pub fn scan_heads(&mut self, scan: &mut Scan, needs_values: &NeedsValues<'_>) -> ScanStep<Stored> {
         self.engine.scan_heads(scan, needs_values)
+    }
+
+    /// Like [`Engine::highest_lsn`].
+    pub fn highest_lsn(&self, tree: TreeId) -> Lsn {
+        self.engine.highest_lsn(tree)
     }
 
     /// Like [`Engine::batch`].

@@ -60,6 +60,9 @@ pub struct Scan {
     is_reverse: bool,
     is_foreground: bool,
     has_hidden_entries: bool,
+    has_lsns: bool,
+    /// Entries up to this LSN are omitted.
+    changed_after: Option<Lsn>,
     /// The SSTables of which a read has failed during this scan.
     failed: BTreeSet<TableId>,
     pub(super) fetched: FetchedBlocks,
@@ -84,6 +87,10 @@ pub struct EntryPage<S = Bytes> {
     pub lsn: Option<Lsn>,
     /// Whether more keys follow.
     pub more: bool,
+    /// The LSN of each entry. Empty unless the scan is [`Scan::with_lsns`].
+    pub lsns: Vec<Lsn>,
+    /// The last key that the page has or omits. `None` unless the scan is [`Scan::with_lsns`].
+    pub last_examined: Option<StoreKey>,
 }
 
 /// The result of [`Engine::scan`].
@@ -143,6 +150,16 @@ impl Scan {
     #[must_use]
     pub fn with_hidden_entries(self) -> Scan {
         Scan { has_hidden_entries: true, ..self }
+    }
+
+    /// Also returns the LSNs, and omits the entries up to `changed_after`, which must not be below the
+    /// keyspace's horizon. Cannot be combined with [`Scan::with_hidden_entries`].
+    ///
+    /// The work for a page is bounded, so a page may be empty although more keys follow. The next one starts
+    /// after [`EntryPage::last_examined`].
+    #[must_use]
+    pub fn with_lsns(self, changed_after: Option<Lsn>) -> Scan {
+        Scan { has_lsns: true, changed_after, ..self }
     }
 
     /// The damage of an SSTable, if the scan avoids it.
@@ -265,8 +282,9 @@ impl Engine {
             Stored::Head(_) => unreachable!("the page has a head whose values are needed"),
         };
         match self.scan_heads(scan, &|_, _| true) {
-            ScanStep::Page(EntryPage { entries, lsn, more }) => {
-                ScanStep::Page(EntryPage { entries: entries.into_iter().map(complete).collect(), lsn, more })
+            ScanStep::Page(EntryPage { entries, lsn, more, lsns, last_examined }) => {
+                let entries = entries.into_iter().map(complete).collect();
+                ScanStep::Page(EntryPage { entries, lsn, more, lsns, last_examined })
             }
             ScanStep::Fetch(ranges) => ScanStep::Fetch(ranges),
             ScanStep::Corrupt(damage) => ScanStep::Corrupt(damage),
@@ -304,7 +322,8 @@ impl Engine {
                     useful.extend(table_cursors(&sources).flat_map(TableCursor::next_blocks));
                 }
                 if page.more
-                    && let Some((last, _)) = page.entries.last()
+                    && let Some(last) =
+                        page.last_examined.as_ref().or(page.entries.last().map(|(key, _)| key))
                 {
                     scan.advance_past(last, &useful);
                 }

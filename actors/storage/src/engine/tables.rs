@@ -9,7 +9,7 @@ use crate::table::{BadTable, TableMeta};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{PartitionGroup, StoredTable, TableId, TableSummary};
+use anser_machine::{FeedHorizons, PartitionGroup, StoredTable, TableId, TableSummary};
 use anser_model::PartitionId;
 use anser_model::merkle::{DEPTH_MAX, MerkleDelta, MerkleTree, TreeId};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ pub(super) use runs::covering;
 pub(super) struct OpenTable {
     /// Shared with the pins that include the SSTable.
     pub table: Arc<TableMeta>,
-    /// Its statistics. `coarse` is not kept here, since it depends on the other SSTables of the group.
+    /// Its statistics. `coarse` and `released_markers` are not kept here, since they depend on the group.
     summary: TableSummary,
     /// For each Merkle tree that it changes: the depth of the delta and the change in key count.
     trees: Vec<(TreeId, u8, i64)>,
@@ -153,6 +153,7 @@ impl Tables {
                 coarse: false,
                 values: table.references().tables.clone(),
                 dropped_values: 0,
+                released_markers: 0,
                 awaits_repair: false,
             };
             let table = Arc::new(table);
@@ -295,13 +296,22 @@ impl Tables {
     }
 
     /// The statistics from which compactions are chosen.
-    pub fn summaries(&self, awaits_repair: impl Fn(PartitionGroup, u64) -> bool) -> Arc<[TableSummary]> {
+    pub fn summaries(
+        &self,
+        horizons: &FeedHorizons,
+        awaits_repair: impl Fn(PartitionGroup, u64) -> bool,
+    ) -> Arc<[TableSummary]> {
         let of_group = |(group, tables): (&PartitionGroup, &Vec<OpenTable>)| -> Vec<TableSummary> {
             let keys = self.keys_of(*group);
             let coarse = |(id, depth, _): &(TreeId, u8, i64)| {
                 is_too_coarse(*depth, count(keys.get(id).copied().unwrap_or_default()))
             };
+            // Only a merge with the oldest run omits markers, and a damaged group cannot have one.
+            let oldest =
+                if awaits_repair(*group, 0) { None } else { tables.iter().map(OpenTable::age).min() };
+            let released = |open: &OpenTable| open.table.lsns().released_marker_bytes(horizons);
             let summary = |open: &OpenTable| TableSummary {
+                released_markers: if Some(open.age()) == oldest { released(open) } else { 0 },
                 coarse: open.trees.iter().any(coarse),
                 awaits_repair: awaits_repair(*group, open.age()),
                 ..open.summary.clone()

@@ -14,7 +14,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::{
-    FrozenMemtable, GroupTrees, MemtableEntry, PartitionGroup, StoredTable, Superseded, TableId,
+    FrozenMemtable, GroupTrees, Lsn, MemtableEntry, PartitionGroup, StoredTable, Superseded, TableId,
     TableIndexes, UncompressedKeyspaces,
 };
 use anser_model::merkle::Fingerprint;
@@ -53,16 +53,19 @@ impl TableInstaller {
     }
 
     /// Adds an entry. Refuses a key that is out of order, since lookups would miss it and its neighbours.
-    pub fn push(&mut self, store: &impl ChunkStore, key: &[u8], stored: &Stored) -> Result<(), StoreError> {
+    pub fn push(
+        &mut self,
+        store: &impl ChunkStore,
+        key: &[u8],
+        stored: &Stored,
+        lsn: Lsn,
+    ) -> Result<(), StoreError> {
         if !self.writer.admits(key) {
             return Err(out_of_order(self.id()));
         }
-        match stored {
-            Stored::State(state) => self.writer.push(key, state),
-            Stored::Head(head) => {
-                self.writer.push_head(key, head);
-                self.references.add(key, head.location);
-            }
+        self.writer.push_stored(key, stored, lsn);
+        if let Stored::Head(head) = stored {
+            self.references.add(key, head.location);
         }
         // The first key decides, so that a copy has all keys.
         if self.is_empty() && store.keeps_index_copies() {
@@ -215,9 +218,11 @@ pub fn write_frozen(
         });
         let entry =
             heads.remove(key.as_ref()).map_or_else(|| Stored::State(stored.state.clone()), Stored::Head);
-        into.table.push(store, key, &entry)?;
+        let position = tree_of(key);
+        let lsn = position.map_or(Lsn::NONE, |(tree, _)| frozen.stored_lsn(tree.keyspace, stored));
+        into.table.push(store, key, &entry, lsn)?;
         into.obsoletes += superseded_bytes(key, stored);
-        if let Some((tree, within)) = tree_of(key) {
+        if let Some((tree, within)) = position {
             let depth = frozen.depths.get(&tree).copied().unwrap_or_default();
             into.deltas.push(tree, depth, within, stored.change());
         }
@@ -250,15 +255,16 @@ mod tests {
     use super::*;
     use crate::conformance::shard::{key, state};
     use crate::conformance::table_store::MemoryTables;
-    use anser_machine::{CompactionInputs, Lsn};
+    use anser_machine::CompactionInputs;
 
     #[test]
     fn a_key_that_is_out_of_order_is_refused() {
         let store = MemoryTables::default();
         let mut table =
             TableInstaller::new(TableId(1), 0, 0, 1, TableIndexes::Dense, &UncompressedKeyspaces::default());
-        let mut push =
-            |number| table.push(&store.chunks, key(number).as_bytes(), &Stored::State(state(1, 5)));
+        let mut push = |number| {
+            table.push(&store.chunks, key(number).as_bytes(), &Stored::State(state(1, 5)), Lsn::NONE)
+        };
         assert_eq!(push(1), Ok(()));
         assert_eq!([push(0), push(1)], [0, 1].map(|_| Err(out_of_order(TableId(1)))));
         assert_eq!(push(2), Ok(()));

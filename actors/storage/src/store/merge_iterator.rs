@@ -11,7 +11,7 @@ use crate::table::block::{BlockCursor, StateRef};
 use crate::table::{Stored, TableMeta};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{DamagedPart, DamagedTable, TableId, TableIndexes};
+use anser_machine::{DamagedPart, DamagedTable, Lsn, TableId, TableIndexes};
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 use core::ops::Range;
@@ -31,6 +31,7 @@ pub(crate) struct MergeIterator {
 pub(crate) struct MergedEntry {
     pub key: Vec<u8>,
     pub state: Stored,
+    pub lsn: Lsn,
     /// Index of the input that contains the state.
     pub index: usize,
     /// That input's ID and age.
@@ -45,6 +46,14 @@ impl MergedEntry {
     pub fn bytes(&self) -> u64 {
         entry_bytes(&self.key, self.state.state_bytes())
     }
+}
+
+/// One entry of an input.
+#[derive(Debug)]
+pub(crate) struct InputEntry {
+    pub key: Vec<u8>,
+    pub state: Stored,
+    pub lsn: Lsn,
 }
 
 /// The read position in one SSTable.
@@ -136,9 +145,9 @@ impl MergeIterator {
     }
 
     /// The next entry of the oldest input.
-    pub fn next_of_last(&self) -> Result<Option<(Vec<u8>, Stored)>, CompactionError> {
+    pub fn next_of_last(&self) -> Result<Option<InputEntry>, CompactionError> {
         let Some(input) = self.inputs.last() else { return Ok(None) };
-        input.entry().map(|(key, state)| Ok((key.to_vec(), input.decode(state)?))).transpose()
+        input.entry().map(|(key, state)| input.owned(key, state)).transpose()
     }
 
     /// Whether the next entry of an input other than the oldest has this key.
@@ -185,11 +194,11 @@ impl MergeIterator {
         &self,
         store: &impl ChunkSource,
         index: usize,
-    ) -> Result<Option<(Vec<u8>, Stored)>, CompactionError> {
+    ) -> Result<Option<InputEntry>, CompactionError> {
         let Some(input) = self.inputs.get(index) else { return Ok(None) };
         let Some(block) = input.table.block_at(0) else { return Ok(None) };
         let cursor = input.read(store, &mut ChunkReader::of(input.table.id()), block)?;
-        cursor.entry().map(|(key, state)| Ok((key.to_vec(), input.decode(state)?))).transpose()
+        cursor.entry().map(|(key, state)| input.owned(key, state)).transpose()
     }
 
     /// Returns the smallest remaining key with its newest state, and skips its older states.
@@ -207,17 +216,18 @@ impl MergeIterator {
         while let Some(index) = queue.pop_if(|index| next_key(inputs, *index) == Some(&key)) {
             let Some(input) = inputs.get_mut(index) else { continue };
             let Some((_, entry)) = input.entry() else { continue };
-            let state = input.decode(entry)?;
+            let (state, lsn) = input.decode(entry)?;
             match newest {
-                None => newest = Some((index, input.table.id(), input.age, state)),
+                None => newest = Some((index, input.table.id(), input.age, state, lsn)),
                 Some(_) => superseded_bytes += entry_bytes(&key, state.state_bytes()),
             }
             input.advance(store)?;
             enqueue(queue, inputs, index);
         }
-        Ok(newest.map(|(index, sstable, age, state)| MergedEntry {
+        Ok(newest.map(|(index, sstable, age, state, lsn)| MergedEntry {
             key,
             state,
+            lsn,
             index,
             sstable,
             age,
@@ -309,8 +319,13 @@ impl Input {
         entry.filter(|(key, _)| self.end.as_ref().is_none_or(|end| *key < end.as_ref()))
     }
 
-    fn decode(&self, entry: StateRef<'_>) -> Result<Stored, CompactionError> {
-        self.table.decode_entry(entry.share()).map_err(|error| self.corrupt(&error))
+    fn decode(&self, entry: StateRef<'_>) -> Result<(Stored, Lsn), CompactionError> {
+        self.table.decode_with_lsn(entry.share()).map_err(|error| self.corrupt(&error))
+    }
+
+    fn owned(&self, key: &[u8], entry: StateRef<'_>) -> Result<InputEntry, CompactionError> {
+        let (state, lsn) = self.decode(entry)?;
+        Ok(InputEntry { key: key.to_vec(), state, lsn })
     }
 
     fn next_block(&mut self, store: &impl ChunkSource) -> Result<(), CompactionError> {

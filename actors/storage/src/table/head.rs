@@ -18,6 +18,9 @@ use anser_model::state::BadState;
 use anser_model::{KeyState, RequestId};
 use bytes::Bytes;
 
+/// The purge marker: the empty state with which tombstone GC overwrites a key.
+pub(crate) const PURGED_STATE: &[u8] = &[1, 0, 0, 0];
+
 const KIND: u8 = 128;
 /// The largest encoded size of the kind, the location and the length.
 const FIELD_BYTES_MAX: usize = 1 + 10 + 4 * 5;
@@ -122,6 +125,11 @@ impl Stored {
             Stored::State(state) => Some(state),
             Stored::Head(_) => None,
         }
+    }
+
+    /// Whether this is the marker of a key that tombstone GC has erased.
+    pub fn is_purge_marker(&self) -> bool {
+        self.state().is_some_and(|state| state == PURGED_STATE)
     }
 
     /// The length of the complete encoded state.

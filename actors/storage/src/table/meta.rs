@@ -5,7 +5,8 @@
 //! 1. Version (1 byte).
 //! 2. Merkle deltas ([`MerkleDeltas`]), length-prefixed.
 //! 3. From version 3, the tombstone index ([`TombstoneIndex`]). In version 4, [`References`] follow it.
-//!    In version 5 the [`ExpiryIndex`] follows it, then a byte of flags, and the references if it has heads.
+//!    In version 5 the [`ExpiryIndex`] follows it, then a byte of flags, the references if it has heads,
+//!    and the [`LsnIndex`] if it has LSNs.
 //! 4. The number of entries and of blocks.
 //! 5. The greatest key and the Bloom filter's bits, each length-prefixed.
 //! 6. For each block, its number (as the difference from the previous one) and a length-prefixed separator:
@@ -19,11 +20,12 @@ use super::block::{self, BadBlock, shared_prefix};
 use super::bloom::{self, Bloom};
 use super::expiry_index::{ExpiredData, ExpiryIndex};
 use super::head::Stored;
+use super::lsns::{LsnIndex, split_lsn};
 use super::references::References;
 use crate::checksum::{checked, put_checksum};
 use crate::merkle_deltas::MerkleDeltas;
 use alloc::vec::Vec;
-use anser_machine::{TableId, TableIndexes};
+use anser_machine::{Lsn, TableId, TableIndexes};
 use anser_model::KeyState;
 use anser_model::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use bytes::Bytes;
@@ -38,6 +40,8 @@ const VERSION_NO_TOMBSTONE_INDEX: u8 = 2;
 /// The flags of version 5.
 const HAS_HEADS: u8 = 1;
 const IS_SPARSE: u8 = 2;
+/// From data format 12.
+const HAS_LSNS: u8 = 4;
 /// Minimum encoded size of an index entry.
 const BLOCK_ENTRY_BYTES_MIN: usize = 2;
 
@@ -122,6 +126,7 @@ pub struct TableMeta {
     expiry: Option<ExpiryIndex>,
     is_sparse: bool,
     references: References,
+    lsns: LsnIndex,
     entries: u64,
     greatest: Bytes,
     bloom: Bloom,
@@ -150,22 +155,36 @@ impl TableMeta {
         let mut flags = if version == Some(VERSION_WITH_HEADS) { HAS_HEADS } else { 0 };
         if version == Some(VERSION_WITH_EXPIRY_INDEX) {
             expiry = Some(ExpiryIndex::read(&mut reader).ok_or(BadTable::Malformed)?);
-            let is_known = |flags: &u8| flags & !(HAS_HEADS | IS_SPARSE) == 0;
+            let is_known = |flags: &u8| flags & !(HAS_HEADS | IS_SPARSE | HAS_LSNS) == 0;
             flags = reader.byte().filter(is_known).ok_or(BadTable::Malformed)?;
         }
         let references = match flags & HAS_HEADS != 0 {
             true => References::read(&mut reader).ok_or(BadTable::Malformed)?,
             false => References::default(),
         };
+        let lsns = match flags & HAS_LSNS != 0 {
+            true => LsnIndex::read(&mut reader).ok_or(BadTable::Malformed)?,
+            false => LsnIndex::default(),
+        };
         let index_bytes = Bytes::copy_from_slice(reader.rest());
         let table =
             read(id, deltas, tombstones, expiry, references, &index_bytes).ok_or(BadTable::Malformed)?;
-        Ok(TableMeta { is_sparse: flags & IS_SPARSE != 0, ..table })
+        Ok(TableMeta { is_sparse: flags & IS_SPARSE != 0, lsns, ..table })
     }
 
-    /// Decodes one of the SSTable's entries. A head may refer only to value tables that the metadata lists,
-    /// since others may no longer exist.
+    /// Decodes one of the SSTable's entries.
     pub(crate) fn decode_entry(&self, entry: Bytes) -> Result<Stored, BadBlock> {
+        self.decode_with_lsn(entry).map(|(stored, _)| stored)
+    }
+
+    /// Like [`TableMeta::decode_entry`], but also returns the entry's LSN.
+    pub(crate) fn decode_with_lsn(&self, entry: Bytes) -> Result<(Stored, Lsn), BadBlock> {
+        let (content, lsn) = if self.lsns.is_empty() { (entry, Lsn::NONE) } else { split_lsn(entry)? };
+        Ok((self.decode_content(content)?, lsn))
+    }
+
+    /// A head may refer only to value tables that the metadata lists, since others may no longer exist.
+    fn decode_content(&self, entry: Bytes) -> Result<Stored, BadBlock> {
         if self.references.is_empty() {
             return Ok(Stored::State(entry));
         }
@@ -178,6 +197,11 @@ impl TableMeta {
     /// Looks up a key in one of the SSTable's blocks.
     pub(crate) fn search(&self, content: &Bytes, key: &[u8]) -> Result<Option<Stored>, BadBlock> {
         block::search(content, key)?.map(|entry| self.decode_entry(entry)).transpose()
+    }
+
+    /// The index of its LSNs.
+    pub(crate) fn lsns(&self) -> &LsnIndex {
+        &self.lsns
     }
 
     /// The references of its heads.
@@ -214,6 +238,7 @@ impl TableMeta {
             + tombstones
             + self.expiry.as_ref().map_or(0, ExpiryIndex::memory_bytes)
             + self.references.memory_bytes()
+            + self.lsns.memory_bytes()
     }
 
     /// The smallest and the greatest key.
@@ -372,6 +397,7 @@ fn read(
         expiry,
         is_sparse: false,
         references,
+        lsns: LsnIndex::default(),
         entries,
         greatest,
         bloom,
@@ -389,6 +415,7 @@ pub(super) struct MetaWriter {
     last: Vec<u8>,
     tombstones: TombstoneIndex,
     expiry: ExpiryIndex,
+    pub lsns: LsnIndex,
     is_sparse: bool,
 }
 
@@ -437,9 +464,13 @@ impl MetaWriter {
         self.expiry.encode(&mut out);
         let heads_flag = if references.is_empty() { 0 } else { HAS_HEADS };
         let sparse_flag = if self.is_sparse { IS_SPARSE } else { 0 };
-        out.push(heads_flag | sparse_flag);
+        let lsns_flag = if self.lsns.is_empty() { 0 } else { HAS_LSNS };
+        out.push(heads_flag | sparse_flag | lsns_flag);
         if !references.is_empty() {
             references.encode(&mut out);
+        }
+        if !self.lsns.is_empty() {
+            self.lsns.encode(&mut out);
         }
         put_length(&mut out, self.hashes.len());
         put_length(&mut out, self.blocks);

@@ -2,12 +2,13 @@
 
 use super::block::{BlockWriter, bytes_max_for, pack};
 use super::chunk;
-use super::head::Head;
+use super::head::Stored;
+use super::lsns::put_lsn;
 use super::meta::MetaWriter;
 use super::references::References;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use alloc::vec::Vec;
-use anser_machine::{TableId, TableIndexes, UncompressedKeyspaces};
+use anser_machine::{Lsn, TableId, TableIndexes, UncompressedKeyspaces};
 use anser_model::ring::Compression;
 use bytes::Bytes;
 
@@ -24,6 +25,8 @@ pub struct TableEncoder {
     compression: Compression,
     plain: UncompressedKeyspaces,
     meta: MetaWriter,
+    /// Reused to join each LSN prefix with its entry.
+    prefixed: Vec<u8>,
 }
 
 /// The final output of a [`TableEncoder`].
@@ -49,6 +52,7 @@ impl TableEncoder {
             compression: Compression::Lz4,
             plain,
             meta: MetaWriter::new(indexes),
+            prefixed: Vec::new(),
         }
     }
 
@@ -72,10 +76,28 @@ impl TableEncoder {
         self.meta.push(key, state, state.len());
     }
 
-    /// Like [`TableEncoder::push`], for a state in a value table.
-    pub(crate) fn push_head(&mut self, key: &[u8], head: &Head) {
-        self.push_entry(key, &head.encode());
-        self.meta.push(key, &head.metadata, head.state_bytes);
+    /// Like [`TableEncoder::push`], for a state or a head, with its LSN or [`Lsn::NONE`].
+    pub fn push_stored(&mut self, key: &[u8], stored: &Stored, lsn: Lsn) {
+        let encoded_head;
+        let content: &[u8] = match stored {
+            Stored::State(state) => state.as_ref(),
+            Stored::Head(head) => {
+                encoded_head = head.encode();
+                encoded_head.as_slice()
+            }
+        };
+        if lsn == Lsn::NONE {
+            self.push_entry(key, content);
+        } else {
+            let mut entry = core::mem::take(&mut self.prefixed);
+            entry.clear();
+            put_lsn(&mut entry, lsn);
+            entry.extend_from_slice(content);
+            self.push_entry(key, &entry);
+            self.prefixed = entry;
+            self.meta.lsns.add(key, stored, lsn);
+        }
+        self.meta.push(key, stored.metadata(), stored.state_bytes());
     }
 
     fn push_entry(&mut self, key: &[u8], entry: &[u8]) {

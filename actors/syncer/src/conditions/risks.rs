@@ -47,7 +47,7 @@ impl RiskTracker {
                 self.space = *space;
                 self.update_disk()
             }
-            Fact::TablesChanged { shard, tables } => {
+            Fact::TablesChanged { shard, tables, .. } => {
                 let bytes = |table: &TableSummary| table.bytes + table.value_bytes();
                 self.stored_bytes.insert(*shard, tables.iter().map(bytes).sum());
                 self.update_disk()

@@ -17,6 +17,7 @@ fn request(shard: u32, table: TableId, duty: u8) -> DiskRequest {
         shard,
         inputs: CompactionInputs::Single(table),
         plain: Default::default(),
+        horizons: Default::default(),
         duty,
     }
 }

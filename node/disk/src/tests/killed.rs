@@ -213,6 +213,7 @@ impl Shard {
                     shard: 0,
                     inputs,
                     plain: UncompressedKeyspaces::default(),
+                    horizons: Default::default(),
                     duty: 100,
                 },
             );

@@ -172,7 +172,13 @@ fn compaction_whose_output_cannot_be_sealed_keeps_its_input() {
     // A file takes the name of the next volume.
     std::fs::write(dir.join("store").join(VOLUMES).join("1"), "").unwrap();
     let inputs = CompactionInputs::Single(node.recover(0).0[0].id);
-    let request = DiskRequest::Compaction { shard: 0, inputs, plain: Default::default(), duty: 100 };
+    let request = DiskRequest::Compaction {
+        shard: 0,
+        inputs,
+        plain: Default::default(),
+        horizons: Default::default(),
+        duty: 100,
+    };
     node.handle.submit(DiskClient::Compactor, 1, vec![request]);
     node.answers
         .wait(DiskClient::Compactor, |feedback| matches!(feedback, Feedback::DiskFailed).then_some(()));

@@ -3,9 +3,9 @@
 //!
 //! Invariant: a shard has at most one compaction, so no two share an input or a value table.
 
-use crate::jobs::{ActiveCompaction, Cancellation, CompactionEnd, Origin};
+use crate::jobs::{ActiveCompaction, Cancellation, CompactionEnd, CompactionRequest, Origin};
 use crate::store::{Store, listed};
-use anser_machine::{CompactionInputs, Feedback, PartitionGroup, UncompressedKeyspaces};
+use anser_machine::{Feedback, PartitionGroup};
 use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::{CompactionError, StoreError};
 use anser_storage::volume::VolumeChange;
@@ -38,18 +38,17 @@ impl Compactions {
         &mut self,
         store: &Store,
         origin: Origin,
-        shard: u32,
-        inputs: &CompactionInputs,
-        plain: &UncompressedKeyspaces,
-        duty: u8,
+        request: CompactionRequest,
     ) -> Result<(), StoreError> {
+        let CompactionRequest { shard, inputs, plain, horizons, duty } = request;
         let manifest = store.manifest().clone();
         let merge = match self.begun.contains_key(&shard) || self.count() >= store.compactions_max() {
             true => Ok(None),
-            false => Compaction::begin(&store.background(), &manifest, shard, inputs, plain),
+            false => Compaction::begin(&store.background(), &manifest, shard, &inputs, &plain),
         };
         match merge {
             Ok(Some(merge)) => {
+                let merge = merge.with_horizons(horizons);
                 let cancellation = Cancellation::default();
                 self.begun.insert(shard, (merge.group(), cancellation.clone()));
                 let output = store.volume_writer();

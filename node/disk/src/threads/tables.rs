@@ -153,8 +153,8 @@ fn next(store: &Store, background: &BackgroundWork, wait_max: Duration) -> Optio
 fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Result<(), StoreError> {
     let relocating = &mut background.relocating;
     match job {
-        TableJob::Compaction { origin, shard, inputs, plain, duty } => {
-            return background.compactions.begin(store, origin, shard, &inputs, &plain, duty);
+        TableJob::Compaction { origin, request } => {
+            return background.compactions.begin(store, origin, request);
         }
         TableJob::CompactionEnded(compaction, end) => {
             background.rewrites.on_compaction_ended();

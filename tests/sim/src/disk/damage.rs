@@ -11,7 +11,7 @@ use anser_machine::{DamagedTable, HoleMask, PartitionGroup, TableId};
 use anser_model::{KeyspaceId, PartitionId};
 use anser_proto::replicate::{KeySet, KeySpan};
 use anser_storage::store::{TableEntry, recovery};
-use anser_storage::table::{Head, TableMeta, block, chunk};
+use anser_storage::table::{Head, TableMeta, block, chunk, split_lsn};
 use anser_storage::{group_of, hash_of_key, partitions_of};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -114,6 +114,11 @@ fn value_block(head: &Head) -> Block {
     Block { table: head.location().table, number: head.location().block }
 }
 
+fn without_lsn(entry: Bytes) -> Bytes {
+    let (content, _) = split_lsn(entry).expect("a valid entry");
+    content
+}
+
 fn open_table(written: &WrittenChunks, entry: &TableEntry) -> TableMeta {
     let id = TableId(entry.id);
     let get = |number: u32| Ok::<_, chunk::BadChunk>(written.of(id).get(number as usize).cloned());
@@ -129,7 +134,7 @@ fn read(written: &WrittenChunks, at: Block) -> Bytes {
 fn heads(written: &WrittenChunks, table: &TableMeta) -> Vec<(Bytes, Head)> {
     let blocks = table.blocks().map(|number| read(written, Block { table: table.id(), number }));
     let entries = blocks.flat_map(|content| block::entries(&content).expect("a valid block"));
-    entries.filter_map(|(key, entry)| Some((key, Head::decode(&entry)?))).collect()
+    entries.filter_map(|(key, entry)| Some((key, Head::decode(&without_lsn(entry))?))).collect()
 }
 
 impl Disk {
@@ -324,6 +329,7 @@ impl Disk {
                 return Found::Spoiled;
             }
             let Some(stored) = block::search(&read(written, at), key).expect("a valid block") else { break };
+            let stored = without_lsn(stored);
             match Head::decode(&stored) {
                 Some(head) => at = value_block(&head),
                 None => return Found::State(stored),

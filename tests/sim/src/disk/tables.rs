@@ -6,8 +6,8 @@
 use super::volumes::VolumeOutput;
 use super::{Disk, DiskEffects, DiskRequester, DiskTask, FIRST_SHARD, shard_of};
 use anser_machine::{
-    CompactionInputs, DiskRequest, Feedback, FrozenMemtable, LogRecord, Lsn, PartitionGroup, StoredTable,
-    TableId, UncompressedKeyspaces,
+    CompactionInputs, DiskRequest, FeedHorizons, Feedback, FrozenMemtable, LogRecord, Lsn, PartitionGroup,
+    StoredTable, TableId, UncompressedKeyspaces,
 };
 use anser_proto::Capability;
 use anser_storage::compaction::{Compaction, replacement};
@@ -215,11 +215,13 @@ impl Disk {
         shard: u32,
         inputs: &CompactionInputs,
         plain: &UncompressedKeyspaces,
+        horizons: FeedHorizons,
         outcome: &mut DiskEffects,
     ) -> Result<(), StoreError> {
         let started = Compaction::begin(&self.volumes, &self.manifest, shard, inputs, plain);
         match started {
             Ok(Some(merge)) if self.compaction.is_none() => {
+                let merge = merge.with_horizons(horizons);
                 let output = self.new_output();
                 self.compaction = Some(ActiveCompaction { origin, shard, merge, output, written: false });
             }

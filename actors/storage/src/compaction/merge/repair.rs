@@ -7,14 +7,14 @@
 //!
 //! Invariant (I-145): afterwards, each Merkle leaf of those partitions equals the sum of its keys.
 
-use super::{Compaction, PURGED_STATE};
+use super::Compaction;
 use crate::mask::{has_lost_value, masks_of};
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::recovery::stored_table;
 use crate::store::{ChunkSource, ChunkStore, CompactionError, Manifest, TableEntry};
 use crate::store_key::{StoreKey, bounds_of};
-use crate::table::Stored;
+use crate::table::{PURGED_STATE, Stored};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DamagedPart, DamagedTable, Feedback, HoleMask, Repair, StoredTable, TableId};

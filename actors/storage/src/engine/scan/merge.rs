@@ -5,13 +5,12 @@
 
 use super::source::{MergeCursor, PageError, TableCursor};
 use super::{EXPECTED_ENTRIES_MAX, EntryPage, NeedsValues, Scan};
-use crate::compaction::PURGED_STATE;
 use crate::engine::Engine;
 use crate::engine::block_range::MissingBlock;
 use crate::mask::has_lost_value;
 use crate::store_key::{StoreKey, hash_of_key, position_prefix};
-use crate::table::Stored;
 use crate::table::block::StateRef;
+use crate::table::{PURGED_STATE, Stored};
 use alloc::vec::Vec;
 use anser_machine::{Damage, HoleMask, Lsn};
 use bytes::Bytes;
@@ -19,6 +18,8 @@ use core::cmp::Ordering;
 
 /// The typical size of a stored key.
 const EXPECTED_KEY_BYTES: usize = 40;
+/// A page ends once it has omitted this many unchanged entries.
+const OMITTED_ENTRIES_MAX: usize = 4096;
 
 /// A page under construction: the concatenated keys, and each key's end offset and state.
 struct PageBuilder<'a> {
@@ -29,6 +30,10 @@ struct PageBuilder<'a> {
     /// The offset of the last key.
     last_at: usize,
     entries: Vec<(usize, Stored)>,
+    /// The LSNs of the entries, if the scan returns them.
+    lsns: Vec<Lsn>,
+    /// The number of omitted entries.
+    omitted: usize,
     bytes: usize,
     missing_values: Vec<(MissingBlock, Bytes)>,
 }
@@ -36,7 +41,9 @@ struct PageBuilder<'a> {
 impl PageBuilder<'_> {
     fn push_key(&mut self, key: &[u8]) {
         self.bytes += key.len();
-        self.last_at = self.keys.len();
+        // An omitted key stays only until the next key arrives.
+        self.last_at = self.entries.last().map_or(0, |(end, _)| *end);
+        self.keys.truncate(self.last_at);
         self.keys.extend_from_slice(key);
     }
 
@@ -50,9 +57,44 @@ impl PageBuilder<'_> {
         self.keys.get(self.last_at..).unwrap_or_default()
     }
 
-    /// Decodes the last key's entry in an SSTable. An entry that damage hides reads as purged.
-    fn resolve(&mut self, cursor: &TableCursor<'_>, entry: Bytes) -> Result<Stored, PageError> {
-        let stored = cursor.decode(entry)?;
+    fn is_full(&self) -> bool {
+        self.entries.len() >= self.scan.entries_max
+            || self.bytes >= self.scan.bytes_max
+            || self.omitted >= OMITTED_ENTRIES_MAX
+    }
+
+    /// Adds the last key's newest entry, unless the scan omits it. A memtable's entry has no `cursor`.
+    fn push_newest(
+        &mut self,
+        cursor: Option<&TableCursor<'_>>,
+        entry: Bytes,
+        memtable_lsn: Option<Lsn>,
+    ) -> Result<(), PageError> {
+        let (stored, lsn) = match cursor {
+            Some(cursor) => cursor.decode(entry)?,
+            None => (Stored::State(entry), memtable_lsn.unwrap_or(Lsn::NONE)),
+        };
+        if self.scan.changed_after.is_some_and(|after| lsn <= after) {
+            self.omitted += 1;
+            if cursor.is_some() {
+                // The scan holds the entry's block until the page ends.
+                self.bytes += stored.metadata().len();
+            }
+            return Ok(());
+        }
+        let state = match cursor {
+            Some(cursor) => self.resolve(cursor, stored)?,
+            None => stored,
+        };
+        self.push_state(state);
+        if self.scan.has_lsns {
+            self.lsns.push(lsn);
+        }
+        Ok(())
+    }
+
+    /// Completes the last key's entry in an SSTable. An entry that damage hides reads as purged.
+    fn resolve(&mut self, cursor: &TableCursor<'_>, stored: Stored) -> Result<Stored, PageError> {
         if self.engine.hides(cursor.open, self.last_key(), &stored) {
             return Ok(Stored::State(Bytes::from_static(PURGED_STATE)));
         }
@@ -91,11 +133,11 @@ impl PageBuilder<'_> {
         for source in sources {
             let Some((_, entry, _)) = source.peek().filter(|(next, ..)| *next == key) else { continue };
             let entry = entry.share();
-            let cursor = if let MergeCursor::Table(cursor) = &*source { Some(cursor) } else { None };
+            let cursor = source.table_cursor();
             let age = cursor.map_or(u64::MAX, |cursor| cursor.open.age());
             let sstable = cursor.map(|cursor| cursor.table());
             let stored = match cursor {
-                Some(cursor) => cursor.decode(entry)?,
+                Some(cursor) => cursor.decode(entry).map(|(stored, _)| stored)?,
                 None => Stored::State(entry),
             };
             let is_replaced = filled.iter().any(|mask| age < mask.age || sstable == Some(mask.sstable));
@@ -171,7 +213,8 @@ pub(super) fn fill_page(
             cursor.load(scan, cache)?;
         }
     }
-    let mut page = EntryPage { entries: Vec::new(), lsn: None, more: false };
+    let mut page =
+        EntryPage { entries: Vec::new(), lsn: None, more: false, lsns: Vec::new(), last_examined: None };
     let expected = scan.entries_max.min(EXPECTED_ENTRIES_MAX);
     let mut builder = PageBuilder {
         scan,
@@ -180,14 +223,15 @@ pub(super) fn fill_page(
         keys: Vec::with_capacity(expected * EXPECTED_KEY_BYTES),
         last_at: 0,
         entries: Vec::with_capacity(expected),
+        lsns: Vec::new(),
+        omitted: 0,
         bytes: 0,
         missing_values: Vec::new(),
     };
     while let Some(next) = nearest(sources, scan.is_reverse).filter(|next| !scan.is_past(next.key)) {
-        let is_full = builder.entries.len() >= scan.entries_max || builder.bytes >= scan.bytes_max;
         let splits_position =
             || scan.has_whole_positions && position_prefix(next.key) == position_prefix(builder.last_key());
-        if is_full && !builder.entries.is_empty() && !splits_position() {
+        if builder.is_full() && !builder.keys.is_empty() && !splits_position() {
             page.more = true;
             break;
         }
@@ -199,13 +243,8 @@ pub(super) fn fill_page(
         }
         builder.push_key(next.key);
         let entry = next.state.share();
-        let source = next.source;
-        let is_shared = next.is_shared;
-        let state = match sources.get(source) {
-            Some(MergeCursor::Table(cursor)) => builder.resolve(cursor, entry)?,
-            Some(MergeCursor::Memory(_)) | None => Stored::State(entry),
-        };
-        builder.push_state(state);
+        let Nearest { source, is_shared, lsn, .. } = next;
+        builder.push_newest(sources.get(source).and_then(MergeCursor::table_cursor), entry, lsn)?;
         // Only this source and older ones can be at the key.
         for (index, other) in sources.iter_mut().enumerate().skip(source) {
             let has_it = |other: &mut MergeCursor<'_>| {
@@ -219,6 +258,10 @@ pub(super) fn fill_page(
     if !builder.missing_values.is_empty() {
         builder.missing_values.sort_unstable();
         return Err(PageError::MissingValues(builder.missing_values));
+    }
+    if scan.has_lsns {
+        page.last_examined = StoreKey::parse(Bytes::copy_from_slice(builder.last_key()));
+        page.lsns = core::mem::take(&mut builder.lsns);
     }
     page.entries = builder.into_entries();
     Ok(page)

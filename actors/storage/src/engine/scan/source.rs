@@ -92,13 +92,19 @@ impl PageError {
 }
 
 impl<'a> TableCursor<'a> {
-    /// A cursor over the scan's range; `None` if the SSTable has no block in it, or has lost its index.
+    /// A cursor over the scan's range; `None` if the SSTable has nothing for it, or has lost its index.
     pub fn new(
         open: &'a OpenTable,
         damaged: Option<&'a DamagedTable>,
         scan: &Scan,
     ) -> Option<TableCursor<'a>> {
         if damaged.is_some_and(|damaged| damaged.is_index_lost) {
+            return None;
+        }
+        // Skipping an SSTable uncovers only entries with still lower LSNs, which the scan omits too.
+        if let Some(after) = scan.changed_after
+            && !open.table.lsns().may_exceed(after, &scan.from, scan.to.as_deref())
+        {
             return None;
         }
         let position = open.table.position_from(&scan.from)?;
@@ -185,8 +191,8 @@ impl<'a> TableCursor<'a> {
     }
 
     /// Decodes an entry of the current block.
-    pub fn decode(&self, entry: Bytes) -> Result<Stored, PageError> {
-        self.open.table.decode_entry(entry).map_err(|_| self.malformed())
+    pub fn decode(&self, entry: Bytes) -> Result<(Stored, Lsn), PageError> {
+        self.open.table.decode_with_lsn(entry).map_err(|_| self.malformed())
     }
 
     /// The number of remaining blocks, including the current one.
@@ -217,7 +223,15 @@ impl<'a> TableCursor<'a> {
     }
 }
 
-impl MergeCursor<'_> {
+impl<'a> MergeCursor<'a> {
+    /// The cursor, if it is over an SSTable.
+    pub fn table_cursor(&self) -> Option<&TableCursor<'a>> {
+        match self {
+            MergeCursor::Memory(_) => None,
+            MergeCursor::Table(cursor) => Some(cursor),
+        }
+    }
+
     /// The current key and state, with the LSN for a memtable entry.
     pub fn peek(&mut self) -> Option<(&[u8], StateRef<'_>, Option<Lsn>)> {
         match self {
@@ -251,8 +265,5 @@ impl MergeCursor<'_> {
 pub(super) fn table_cursors<'a, 'b>(
     sources: &'b [MergeCursor<'a>],
 ) -> impl Iterator<Item = &'b TableCursor<'a>> {
-    sources.iter().filter_map(|source| match source {
-        MergeCursor::Memory(_) => None,
-        MergeCursor::Table(cursor) => Some(cursor),
-    })
+    sources.iter().filter_map(MergeCursor::table_cursor)
 }

@@ -272,7 +272,7 @@ fn batch_is_a_snapshot_and_reports_lsns() {
     else {
         panic!("expected a memtable hit");
     };
-    assert_eq!(found, [FoundState { state: Some(state(600, 8)), lsn: Some(newest) }]);
+    assert_eq!(found, [FoundState { state: Some(state(600, 8)), lsn: Some(newest), entry_lsn: newest }]);
     assert!(LookupBatch::new((0..=1024).map(key).collect()).is_none(), "one too many");
 }
 

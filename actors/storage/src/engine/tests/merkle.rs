@@ -260,8 +260,7 @@ fn sstable_without_a_delta_may_change_any_tree_with_data() {
     for (lsn, before) in [(Lsn(1), None), (Lsn(2), Some(&state))] {
         let mut memtable = crate::memtable::Memtable::new();
         memtable.insert(&key, state.clone(), fingerprint(&key, Some(&state)), lsn, superseded(&key, before));
-        let frozen =
-            memtable.freeze(Default::default(), Default::default(), Default::default(), Default::default());
+        let frozen = memtable.freeze(Default::default());
         store.flush(&frozen, lsn);
     }
     let engine = store.reopen(EngineLimits::default());

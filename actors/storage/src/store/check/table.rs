@@ -207,7 +207,10 @@ impl<'a, T: ChunkSource> Reader<'a, T> {
             ));
         }
         for (key, entry) in entries {
-            let stored = self.table.decode_entry(entry).map_err(|error| error.to_string())?;
+            let (stored, lsn) = self.table.decode_with_lsn(entry).map_err(|error| error.to_string())?;
+            if tree_of(&key).is_some_and(|(tree, _)| lsn > self.table.lsns().highest_of(tree)) {
+                return Err("an entry's LSN is above the highest in the index".into());
+            }
             self.entry(number, &content, &key, &stored)?;
             if let Stored::Head(head) = &stored {
                 self.references.add(&key, head.location);

@@ -8,7 +8,7 @@ use crate::store::{ChunkReader, ChunkSource, Manifest, TableEntry};
 use crate::store_key::StoreKey;
 use crate::table::block::{self, BlockCursor};
 use crate::table::chunk::finder::{BlockFinder, VolumeSpan};
-use crate::table::{Head, Stored};
+use crate::table::{Head, Stored, split_lsn};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -64,7 +64,8 @@ impl LooseBlock {
             (Place::Volumes { .. }, Some(_)) => None,
             (_, None) => Some((key, Stored::State(entry))),
         };
-        entries.into_iter().flatten().filter_map(decode).collect()
+        let without_lsn = |(key, entry)| split_lsn(entry).ok().map(|(content, _)| (key, content));
+        entries.into_iter().flatten().filter_map(without_lsn).filter_map(decode).collect()
     }
 
     fn content(&self, source: &impl SalvageSource) -> Option<Bytes> {

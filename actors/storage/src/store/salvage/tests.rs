@@ -5,7 +5,7 @@ use crate::conformance::table_store::MemoryChunks;
 use crate::fingerprint_of;
 use crate::record::HashedKey;
 use crate::store::install;
-use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, Separation, Superseded, TableId};
+use anser_machine::{FeedHorizons, FrozenMemtable, Lsn, MemtableEntry, Separation, Superseded, TableId};
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, PartitionId, RequestId, VersionBody};
@@ -72,6 +72,10 @@ fn sample_in(tables: MemoryChunks, separation: Separation) -> (MemoryChunks, Man
         };
         let mut frozen: FrozenMemtable = (0..KEYS).map(key).map(entry).collect();
         frozen.separation = separation;
+        // Only the newer SSTable has LSNs, as if a feed had been turned on in between.
+        if !manifest.tables.is_empty() {
+            frozen.feeds = FeedHorizons::new([(KeyspaceId(1), Lsn::NONE)].into());
+        }
         let written = install::write_frozen(&tables, &mut next_id, 0, &frozen).unwrap();
         manifest.tables.extend(written.into_iter().map(|(entry, _)| entry));
     }
