@@ -178,7 +178,7 @@ pub(super) enum FetchSubject {
 
 /// The fields of a [`DiskRequest::Compaction`].
 #[derive(Debug)]
-pub(crate) struct CompactionRequest {
+pub(super) struct CompactionRequest {
     pub shard: u32,
     pub inputs: CompactionInputs,
     pub plain: UncompressedKeyspaces,

@@ -9,7 +9,7 @@ use crate::table::{BadTable, TableMeta};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{FeedHorizons, PartitionGroup, StoredTable, TableId, TableSummary};
+use anser_machine::{FeedHorizons, Lsn, PartitionGroup, StoredTable, TableId, TableSummary};
 use anser_model::PartitionId;
 use anser_model::merkle::{DEPTH_MAX, MerkleDelta, MerkleTree, TreeId};
 use bytes::Bytes;
@@ -253,6 +253,10 @@ impl Tables {
     /// Whether an SSTable may have an entry that changes a key of a tree. Its own deltas do not tell, since
     /// they omit contexts and may cancel out. Only a tree without a delta in the whole group is ruled out.
     pub fn may_change(&self, open: &OpenTable, tree: TreeId) -> bool {
+        // A tree that has only purge markers has no delta, but its feed depends on them (I-287).
+        if open.table.lsns().highest_of(tree) != Lsn::NONE && !open.hidden.has(tree) {
+            return true;
+        }
         let mut deltas = self.in_group(open.group()).iter().flat_map(|other| &other.trees);
         deltas.any(|(changed, ..)| *changed == tree)
     }

@@ -1,6 +1,7 @@
 //! Model-based tests of the engine against a map, through freezes, flushes, fetches and restarts.
 
 mod dropping;
+mod feeds;
 mod fetches;
 mod merkle;
 mod ranges;

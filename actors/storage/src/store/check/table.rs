@@ -3,6 +3,7 @@
 
 use super::{Finding, Location, Reporter, TableStats, count, message_of, partition_in_table};
 use crate::dropped_trees::DroppedTrees;
+use crate::merkle_deltas::tree_of;
 use crate::store::chunks::{ChunkReader, ChunkSource};
 use crate::store::index_copy;
 use crate::store::manifest::index_copies::IndexCopy;
