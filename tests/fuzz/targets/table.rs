@@ -1,4 +1,4 @@
-//! Fuzzes the decoders of SSTable metadata, behind its checksum, and of blocks and the LSNs and heads in them.
+//! Fuzzes the decoders of SSTable metadata, behind its checksum, and of blocks with their LSNs and heads.
 //! Blocks are read in both directions.
 #![no_main]
 

@@ -7,6 +7,7 @@ use crate::shard::assignment::ShardAssignment;
 use crate::shard::{LostKeys, Shard};
 use crate::span;
 use alloc::vec::Vec;
+use anser_machine::Lsn;
 use anser_model::merkle::TreeId;
 use anser_proto::replicate::{KEY_HASHES_MAX, KeySet, KeySpan};
 use anser_storage::{DamageExtent, partitions_of};
@@ -35,6 +36,8 @@ pub(super) fn of_damage(shard: &Shard, extent: &DamageExtent, keys: &KeySet) -> 
         _ if shard.engine.has_dropped(&extent.table, tree) => false,
         _ if first_tree == Some(tree) => true,
         true => shard.engine.may_change(&extent.table, tree),
+        // A tree with only purge markers has no Merkle tree after a restart, but its feed needs them.
+        false if shard.engine.highest_lsn(tree) != Lsn::NONE => true,
         false => extent.table.is_index_lost || shard.merkle_tree(tree).is_some(),
     };
     let parts: Vec<LostKeys> = match shard.recovers_by_key {
