@@ -6,6 +6,7 @@
 //! missed a write would otherwise keep the versions that it superseded. Every write therefore also repairs
 //! its key.
 
+use crate::changes::{ChangeListing, ListChanges, LookUpChanges, PollShard, ShardChanges};
 pub use crate::key_location::KeyLocation;
 pub use crate::key_set::{KEY_HASHES_MAX, KeySet};
 use crate::pin::{PinReply, PinRequest};
@@ -140,6 +141,12 @@ pub enum ReplicaRequest {
     /// Merges the state of a remote mint. Sent only to a replica on the coordinator's own node. Replies: as
     /// to `MintVersion`.
     AdoptMint(Box<AdoptMint>),
+    /// A coordinator's poll for a change feed. Reply: `Polled`.
+    PollShard(Box<PollShard>),
+    /// Like `ListRange`, for a change feed. Reply: `Changes`, or `Pin` if the pin has ended.
+    ListChanges(Box<ListChanges>),
+    /// Reads single keys for a change feed. Reply: as to `ListChanges`.
+    LookUpChanges(Box<LookUpChanges>),
 }
 
 /// A request for the next page of the keys that a replica has lost.
@@ -309,6 +316,10 @@ pub enum ReplicaReply {
     Journal(Box<JournalExcerpt>),
     /// One page of the keys of the requester's hole.
     HolePage(Box<HolePage>),
+    /// A shard's checkpoint and changed replicas.
+    Polled(Box<ShardChanges>),
+    /// A replica's part of a page of a change feed.
+    Changes(Box<ChangeListing>),
 }
 
 impl PageKey {
@@ -337,6 +348,9 @@ impl ReplicaRequest {
             ReplicaRequest::ReadSpan { span, .. } => span.partition,
             ReplicaRequest::ReadHole(request) => request.span.partition,
             ReplicaRequest::Pin(request) => request.partition,
+            ReplicaRequest::PollShard(request) => request.partition,
+            ReplicaRequest::ListChanges(request) => request.list.keys.partition,
+            ReplicaRequest::LookUpChanges(request) => request.partition,
             ReplicaRequest::Register(request) => request.place.partition,
             ReplicaRequest::ApplyCommands(request) => request.place.partition,
             ReplicaRequest::AdoptMint(request) => request.place.partition,
@@ -362,6 +376,9 @@ impl ReplicaRequest {
                 request.span.from.len() + request.span.to.len() + request.keys.payload_bytes()
             }
             ReplicaRequest::Pin(request) => request.action.payload_bytes(),
+            ReplicaRequest::PollShard(_) => 0,
+            ReplicaRequest::ListChanges(request) => request.payload_bytes(),
+            ReplicaRequest::LookUpChanges(request) => request.payload_bytes(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
             ReplicaRequest::ApplyCommands(request) => request.payload_bytes(),
             ReplicaRequest::AdoptMint(request) => request.key.as_bytes().len() + request.state.len(),
@@ -404,6 +421,8 @@ impl ReplicaReply {
             | ReplicaReply::Changed
             | ReplicaReply::Applied(_)
             | ReplicaReply::Pin(_)
+            | ReplicaReply::Polled(_)
+            | ReplicaReply::Changes(_)
             | ReplicaReply::Stamp { .. }
             | ReplicaReply::Range { .. } => false,
         }
@@ -426,6 +445,8 @@ impl ReplicaReply {
             ReplicaReply::Journal(excerpt) => excerpt.payload_bytes(),
             ReplicaReply::Register(reply) => reply.payload_bytes(),
             ReplicaReply::Pin(reply) => reply.payload_bytes(),
+            ReplicaReply::Polled(polled) => size_of_val(polled.replicas.as_slice()),
+            ReplicaReply::Changes(listing) => listing.payload_bytes(),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
             ReplicaReply::Page { entries, .. }
             | ReplicaReply::PartialPage { entries, .. }

@@ -185,11 +185,16 @@ fn versions_bytes(versions: &[ShownVersion]) -> usize {
 impl ListKeys {
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
-        let except = match &self.states {
+        self.keys.prefix.len() + self.states.payload_bytes()
+    }
+}
+
+impl WantedStates {
+    pub(crate) fn payload_bytes(&self) -> usize {
+        match self {
             WantedStates::None => 0,
             WantedStates::Except(known) => size_of_val(known.as_slice()),
-        };
-        self.keys.prefix.len() + except
+        }
     }
 }
 
