@@ -14,6 +14,7 @@ pub mod load;
 mod preflight;
 mod quorum_advice;
 pub mod range;
+pub mod repository;
 pub mod restore;
 mod saved;
 pub mod scan;

@@ -14,6 +14,7 @@ mod encoder;
 pub mod fuzzing;
 mod reader;
 mod records;
+mod segment;
 #[cfg(test)]
 mod tests;
 
@@ -24,3 +25,4 @@ pub use chain::{CHAIN_FILES_MAX, Chain};
 pub use encoder::BackupEncoder;
 pub use reader::BackupReader;
 pub use records::{BackupHeader, BackupPart, BackupSummary, SavedKeyspace, SavedSnapshot, TornCollections};
+pub use segment::{SegmentItem, SegmentReader};

@@ -234,6 +234,9 @@ impl<R: Read + Seek> BlockReader<R> {
 /// Advice for a file that starts with these bytes instead of the signature.
 fn advice_for(head: &[u8]) -> &'static str {
     match head {
+        [0x89, b'A', b'N', b'S', b'E', b'R', b'S', b'G', ..] => {
+            "it is a segment; name its repository with --repository"
+        }
         [0x1f, 0x8b, ..] => "it is compressed with gzip; pipe it through zcat, and give - as the file",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => {
             "it is compressed with zstd; pipe it through zstdcat, and give - as the file"

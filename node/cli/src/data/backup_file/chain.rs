@@ -96,6 +96,9 @@ impl<R: Read> Chain<R> {
                 Some(BackupEdit::Skip(count)) => {
                     (0..count).try_for_each(|_| self.next_of_base().map(drop))?
                 }
+                Some(BackupEdit::Feed { .. }) => {
+                    return Err(self.reader.corrupt("it has a record of a repository"));
+                }
                 None => {
                     self.base.iter_mut().try_for_each(|base| base.finish())?;
                     return Ok(None);

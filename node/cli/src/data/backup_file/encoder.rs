@@ -1,7 +1,7 @@
 //! Turns keys into the bytes of a backup file. Performs no I/O.
 
 use super::blocks::{BLOCK_BYTES, BlockEncoder};
-use super::records::{BackupHeader, BackupSummary, Record};
+use super::records::{BackupHeader, BackupSummary, FeedRecord, Record};
 use crate::data::saved::SavedKey;
 use anser_client::{Revision, StoredValue};
 use anser_model::operation::Kind;
@@ -73,6 +73,13 @@ impl BackupEncoder {
             });
             self.close_full_block(&mut bytes);
         }
+        bytes
+    }
+
+    pub(super) fn feed_record(&mut self, record: FeedRecord) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.append(&Record::Feed(record));
+        self.close_full_block(&mut bytes);
         bytes
     }
 

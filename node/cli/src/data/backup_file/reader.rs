@@ -3,7 +3,7 @@
 //! Memory is bounded by one block, and one key or piece.
 
 use super::blocks::{BadBackup, BlockReader};
-use super::records::{BackupHeader, BackupSummary, Record, TornCollections};
+use super::records::{BackupHeader, BackupSummary, FeedRecord, Record, TornCollections};
 use crate::data::saved::{Piece, SavedKey};
 use anser_client::access::AccessList;
 use anser_client::types::StoredCollection;
@@ -37,6 +37,7 @@ pub(super) enum BackupEdit {
     Insert(BackupEntry),
     Copy { keyspace: usize, count: u64 },
     Skip(u64),
+    Feed { keyspace: usize, record: FeedRecord },
 }
 
 /// A collection whose elements are being read.
@@ -73,12 +74,14 @@ impl OpenCollection {
 pub struct BackupReader<R> {
     records: Records<R>,
     header: BackupHeader,
+    /// Whether the file may start and end within a collection.
+    pub(super) is_segment: bool,
     keyspace: Option<usize>,
     /// The latest key. It is complete once another key, a keyspace or the end follows.
     open: Option<BackupEntry>,
     open_collection: Option<OpenCollection>,
     open_bytes: usize,
-    /// A copy or skip that follows the key which was returned last.
+    /// Another edit that follows the key which was returned last.
     pending: Option<BackupEdit>,
     keys: u64,
     /// The parts of the summary that have records of their own.
@@ -102,6 +105,7 @@ impl<R: Read> BackupReader<R> {
         Ok(BackupReader {
             records,
             header,
+            is_segment: false,
             keyspace: None,
             open: None,
             open_collection: None,
@@ -178,6 +182,10 @@ impl<R: Read> BackupReader<R> {
                 }
                 Record::Skip(count) => {
                     self.pending = Some(BackupEdit::Skip(count));
+                    self.open.take()
+                }
+                Record::Feed(record) => {
+                    self.pending = Some(BackupEdit::Feed { keyspace: self.count_keys(0)?, record });
                     self.open.take()
                 }
                 Record::Access(_) => return Err(self.corrupt("its access rules are out of place")),
@@ -302,6 +310,9 @@ impl<R: Read> BackupReader<R> {
 
     /// Checks that a record continues a collection exactly if its last piece is still to come.
     fn check_continuity(&mut self, record: &Record) -> Result<(), BadBackup> {
+        if self.is_segment {
+            return Ok(());
+        }
         let expected = self.open.as_ref().and_then(|BackupEntry { saved, .. }| {
             let piece = saved.piece.filter(|piece| !piece.is_last)?;
             let collection = saved.collections.first()?;

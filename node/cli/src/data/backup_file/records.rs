@@ -11,6 +11,7 @@ use anser_client::keyspaces::{Keyspace, Properties};
 use anser_client::linearizable::Mode;
 use anser_client::{Key, KeyspaceName};
 use anser_model::operation::Kind;
+use anser_proto::feed_read::FeedPosition;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -79,6 +80,21 @@ pub(super) enum Record {
         grouped: Vec<usize>,
         feeds: Vec<(usize, u64)>,
     },
+    /// Only in the segments of a repository.
+    Feed(FeedRecord),
+}
+
+/// The records that a segment has besides those of its keys.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FeedRecord {
+    /// The position of the following key or piece.
+    Position(FeedPosition),
+    /// A key that is absent.
+    Deleted { position: FeedPosition, key: Key },
+    /// A range of which this batch has every key.
+    Resync { from: FeedPosition, to: FeedPosition },
+    /// The end of a batch.
+    BatchEnd,
 }
 
 /// The origin and scope of a backup.

@@ -1,0 +1,240 @@
+//! The unencrypted start of a segment, from which a writer resumes and a restore selects its point.
+//!
+//! ```text
+//! segment = MAGIC 8 | version 1 | length 4 | preamble | hash 32 | body
+//! ```
+//!
+//! The hash is the BLAKE3 of all preceding bytes. The preamble has the hashes of the body and of the previous
+//! segment, so one hash covers the generation up to here. It holds no key, value or keyspace name.
+//! postcard is positional, so a change to these types needs a new version.
+
+use crate::data::backup_file::BackupPart;
+use anser_model::KeyspaceId;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+const MAGIC: [u8; 8] = *b"\x89ANSERSG";
+const VERSION: u8 = 1;
+/// The size of the signature, the version and the length.
+const PREFIX_BYTES: usize = MAGIC.len() + 1 + 4;
+
+type Hash = [u8; blake3::OUT_LEN];
+
+/// Why a segment cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Defect {
+    #[error("is missing")]
+    Missing,
+    #[error("is truncated")]
+    Truncated,
+    #[error("is corrupt")]
+    Corrupt,
+    #[error("is foreign: it was not written by `anser backup --repository`")]
+    NoSegment,
+    #[error("is foreign: it was written under another name")]
+    Misplaced,
+    #[error("does not follow the previous segment, so one of the two is foreign")]
+    Unlinked,
+    #[error("has format version {0}, and this release reads version {VERSION}")]
+    Version(u8),
+}
+
+/// The description of a segment, and the state of its generation after it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preamble {
+    /// The cluster's ID, in hexadecimal.
+    pub cluster_id: String,
+    pub part: BackupPart,
+    pub generation: u64,
+    /// The segment's number in its generation, from 1.
+    pub number: u64,
+    /// The hash of the previous segment; zeros in the first.
+    pub previous: Hash,
+    /// When the segment was completed, as Unix time in milliseconds. It never falls within a generation.
+    pub time_ms: u64,
+    pub kind: SegmentKind,
+    /// Whether the first items belong to the batch that the previous segment left unfinished.
+    pub continues_batch: bool,
+    /// The number of batches that end in this segment.
+    pub batches: u64,
+    pub progress: Progress,
+    pub is_encrypted: bool,
+    /// The size and the hash of the body as it is stored.
+    pub body_bytes: u64,
+    pub body_hash: Hash,
+    /// The segment's hash, which follows the preamble.
+    #[serde(skip)]
+    pub hash: Hash,
+}
+
+/// The origin of a segment's items, and the kind of the point that they lead to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SegmentKind {
+    /// The feeds. The items apply to all later points.
+    Round,
+    /// A snapshot. The items apply only to the exact point that names the segment, if there is one.
+    Exact,
+}
+
+/// How far a generation has been written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The keyspaces, in the order of the body's header.
+    pub keyspaces: Vec<KeyspaceProgress>,
+    /// The start of the unfinished round, if there is one.
+    pub open_round: Option<PointStart>,
+    pub first_round: Option<Point>,
+    pub newest_round: Option<Point>,
+    pub first_exact: Option<Point>,
+    pub newest_exact: Option<Point>,
+    /// Since when the generation has a point of each kind that it can have, and so replaces the older ones.
+    pub complete_ms: Option<u64>,
+    /// The cost of reading the segments of the first round, and the later ones, in bytes.
+    pub first_weight: u64,
+    pub later_weight: u64,
+}
+
+/// How far a keyspace's feed has been read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyspaceProgress {
+    pub id: KeyspaceId,
+    /// The cursor after the last complete batch, rounded down so that it holds no key.
+    pub cursor: Option<String>,
+    /// Whether the unfinished round has passed the keyspace.
+    pub is_read: bool,
+    /// Whether the newest exact point includes it.
+    pub has_exact_point: bool,
+}
+
+/// The start of a point that is being written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PointStart {
+    pub segment: u64,
+    pub time_ms: u64,
+}
+
+/// A state that can be restored. Its times are Unix times in milliseconds, by the writer's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// The segments that were written for it. It also needs all earlier segments of rounds.
+    pub first_segment: u64,
+    pub last_segment: u64,
+    /// It has every write that a majority held at this time, or a newer state of that key.
+    pub started_ms: u64,
+    /// It has no write that began after this time.
+    pub ended_ms: u64,
+}
+
+impl SegmentKind {
+    /// The name in reports and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            SegmentKind::Round => "round",
+            SegmentKind::Exact => "exact",
+        }
+    }
+}
+
+impl Progress {
+    /// The newest point of a kind.
+    pub fn newest(&self, kind: SegmentKind) -> Option<Point> {
+        match kind {
+            SegmentKind::Round => self.newest_round,
+            SegmentKind::Exact => self.newest_exact,
+        }
+    }
+}
+
+impl Preamble {
+    /// The state of a generation before its first segment. It is never stored.
+    pub fn origin(cluster_id: String, part: BackupPart, generation: u64) -> Preamble {
+        Preamble {
+            cluster_id,
+            part,
+            generation,
+            number: 0,
+            previous: Hash::default(),
+            time_ms: 0,
+            kind: SegmentKind::Round,
+            continues_batch: false,
+            batches: 0,
+            progress: Progress::default(),
+            is_encrypted: false,
+            body_bytes: 0,
+            body_hash: Hash::default(),
+            hash: Hash::default(),
+        }
+    }
+
+    /// A copy that is numbered and linked as the next segment.
+    pub fn successor(&self) -> Preamble {
+        Preamble { number: self.number + 1, previous: self.hash, ..self.clone() }
+    }
+
+    /// Sets the size and the hashes, and returns the whole segment.
+    pub fn seal(&mut self, body: &[u8]) -> Bytes {
+        self.body_bytes = body.len() as u64;
+        self.body_hash = blake3::hash(body).into();
+        let mut segment = match postcard::to_allocvec(&*self) {
+            Ok(encoded) => frame(&encoded),
+            Err(error) => unreachable!("postcard encodes every preamble into a vector: {error}"),
+        };
+        self.hash = segment.last_chunk().copied().unwrap_or_default();
+        segment.extend_from_slice(body);
+        segment.into()
+    }
+
+    /// The offset of the body in a segment that starts with `head`.
+    pub(super) fn body_offset(head: &[u8]) -> Result<usize, Defect> {
+        match head.strip_prefix(&MAGIC) {
+            Some([VERSION, rest @ ..]) => {
+                let length = u32::from_le_bytes(*rest.first_chunk().ok_or(Defect::Truncated)?);
+                Ok((length as usize).saturating_add(PREFIX_BYTES + blake3::OUT_LEN))
+            }
+            Some([version, ..]) => Err(Defect::Version(*version)),
+            _ if MAGIC.starts_with(head) => Err(Defect::Truncated),
+            _ => Err(Defect::NoSegment),
+        }
+    }
+
+    /// Decodes the start of a segment whose size is `segment_bytes`.
+    pub(super) fn decode(head: &[u8], segment_bytes: u64) -> Result<Preamble, Defect> {
+        let offset = Preamble::body_offset(head)?;
+        let framed = head.get(..offset).ok_or(Defect::Truncated)?;
+        let (hashed, hash): (&[u8], &Hash) = framed.split_last_chunk().ok_or(Defect::Truncated)?;
+        if blake3::hash(hashed).as_bytes() != hash {
+            return Err(Defect::Corrupt);
+        }
+        let encoded = hashed.get(PREFIX_BYTES..).unwrap_or_default();
+        let preamble: Preamble = postcard::from_bytes(encoded).map_err(|_| Defect::Corrupt)?;
+        let body_bytes = segment_bytes.saturating_sub(offset as u64);
+        if body_bytes < preamble.body_bytes {
+            return Err(Defect::Truncated);
+        }
+        if body_bytes > preamble.body_bytes {
+            return Err(Defect::Corrupt);
+        }
+        Ok(Preamble { hash: *hash, ..preamble })
+    }
+
+    /// Checks a whole segment, and returns its preamble and its body.
+    pub(super) fn unseal(segment: &Bytes) -> Result<(Preamble, Bytes), Defect> {
+        let preamble = Preamble::decode(segment, segment.len() as u64)?;
+        let body = segment.slice(Preamble::body_offset(segment)?..);
+        if *blake3::hash(&body).as_bytes() != preamble.body_hash {
+            return Err(Defect::Corrupt);
+        }
+        Ok((preamble, body))
+    }
+}
+
+/// Puts an encoded preamble between its prefix and its hash.
+pub(super) fn frame(encoded: &[u8]) -> Vec<u8> {
+    let mut framed = MAGIC.to_vec();
+    framed.push(VERSION);
+    framed.extend((encoded.len() as u32).to_le_bytes());
+    framed.extend_from_slice(encoded);
+    let hash = blake3::hash(&framed);
+    framed.extend_from_slice(hash.as_bytes());
+    framed
+}

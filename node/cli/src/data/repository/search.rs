@@ -1,0 +1,104 @@
+//! Finds the last points that ended by a given time, with a binary search of the preambles.
+//!
+//! Invariant: damage after that time does not matter, and damage before it never selects an older point.
+
+use super::preamble::{Point, Preamble};
+use super::{Generation, Repository, SegmentError};
+use crate::failure::Failure;
+use crate::output;
+
+/// The points of one generation to which a restore returns.
+#[derive(Clone, Debug)]
+pub struct Points {
+    pub generation: Generation,
+    pub round: Point,
+    /// `None` if the generation had none by then.
+    pub exact: Option<Point>,
+}
+
+impl Repository {
+    /// The last points that ended at or before `before_ms`. Unless `per_key` is set, a generation that still
+    /// lacked its first exact point gives way to the previous one.
+    pub async fn find_points(&self, before_ms: u64, per_key: bool) -> Result<Points, Failure> {
+        let mut incomplete = None;
+        // The damage of a generation of which not even the start is known.
+        let mut undated: Option<SegmentError> = None;
+        for number in self.generations().await?.into_iter().rev() {
+            let generation = self.generation(number).await?;
+            if generation.segments.is_empty() {
+                continue;
+            }
+            match self.preamble(&generation, 1).await {
+                Ok(first) if first.time_ms > before_ms => {
+                    undated = None;
+                    continue;
+                }
+                Ok(_) => {}
+                Err(SegmentError::Unreadable(failure)) => return Err(failure),
+                Err(damage) => {
+                    undated = Some(damage);
+                    continue;
+                }
+            }
+            let Some(at_round) = self.search(&generation, before_ms).await? else { continue };
+            let Some(round) = at_round.progress.newest_round else { continue };
+            // If this generation had ended by then, the point may be in the damaged one.
+            if let Some(damage) = undated.take()
+                && at_round.number == generation.last()
+                && at_round.time_ms < before_ms
+            {
+                return Err(with_intact_time(damage, &at_round));
+            }
+            // An exact point directly follows a round, so only the newest can be too late.
+            let mut exact = at_round.progress.newest_exact;
+            if let Some(late) = exact.filter(|point| point.ended_ms > before_ms) {
+                let earlier = self.preamble(&generation, late.first_segment.saturating_sub(1)).await?;
+                exact = earlier.progress.newest_exact;
+            }
+            let points = Points { generation, round, exact };
+            if per_key || at_round.progress.complete_ms.is_some_and(|time_ms| time_ms <= before_ms) {
+                return Ok(points);
+            }
+            incomplete.get_or_insert(points);
+        }
+        let none = "the repository has no restore point by that time; `anser backup --repository URL --list` \
+                    shows the times that it covers";
+        incomplete.ok_or_else(|| undated.map_or_else(|| Failure::usage(none), Failure::from))
+    }
+
+    /// The last preamble that has no round which ended after `before_ms`.
+    async fn search(&self, generation: &Generation, before_ms: u64) -> Result<Option<Preamble>, Failure> {
+        let mut found = None;
+        // The damage of the segment `end`.
+        let mut damage = None;
+        let mut start = 1;
+        let mut end = generation.last() + 1;
+        while start < end {
+            let middle = start + (end - start) / 2;
+            match self.preamble(generation, middle).await {
+                Ok(preamble)
+                    if preamble.progress.newest_round.is_none_or(|point| point.ended_ms <= before_ms) =>
+                {
+                    found = Some(preamble);
+                    start = middle + 1;
+                }
+                Err(SegmentError::Unreadable(failure)) => return Err(failure),
+                later => {
+                    damage = later.err();
+                    end = middle;
+                }
+            }
+        }
+        match (damage, found) {
+            (Some(damage), Some(found)) if found.time_ms < before_ms => Err(with_intact_time(damage, &found)),
+            (_, found) => Ok(found),
+        }
+    }
+}
+
+/// Names the latest time that a restore can select despite the damage.
+fn with_intact_time(damage: SegmentError, intact: &Preamble) -> Failure {
+    let seconds = output::utc(intact.time_ms / 1000);
+    let time = format!("{}.{:03}Z", seconds.trim_end_matches('Z'), intact.time_ms % 1000);
+    Failure::usage(damage).and(format_args!("put the original back, or restore with --before {time}"))
+}
