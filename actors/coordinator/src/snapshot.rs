@@ -1,11 +1,13 @@
 //! Snapshots of linearizable keyspaces: taking a cut, and reading, renewing and releasing its pins.
 //!
 //! [`take`] runs one attempt at a cut, for which [`tally`] counts the answers of the [`shards`]. [`pages`]
-//! reads the pages of large collections. Keys are read by a [page of a scan](crate::scan).
+//! reads the pages of large collections. Keys are read by a [page of a scan](crate::scan), and those of
+//! an exact point by [`changes`].
 //!
 //! Invariants I-160 and I-161. Deliberately absent: any state between requests. The client keeps the cut, so
 //! a backup outlives the coordinator that took it.
 
+pub(crate) mod changes;
 pub(crate) mod pages;
 mod shards;
 pub(crate) mod take;

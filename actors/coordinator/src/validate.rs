@@ -7,17 +7,19 @@ use crate::view::View;
 use alloc::collections::BTreeSet;
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use anser_model::key::KEY_BYTES_MAX;
 use anser_model::operation::Command;
 use anser_model::pages::{is_page_key, one_step};
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_model::token::BadToken;
 use anser_model::{KeyspaceId, KeyspaceName, PartitionId, Token, VersionBody};
+use anser_proto::Capability;
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 use anser_proto::objection::Objection;
 use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
-use anser_proto::snapshot::{PinQuorum, ReadPages};
+use anser_proto::snapshot::{ExactSelection, PinQuorum, ReadChanges, ReadPages};
 
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
@@ -151,6 +153,30 @@ pub(crate) fn validate_pinned_pages(view: &View, request: &ReadPages) -> Result<
         return Err(Objection::InvalidSnapshot.into());
     }
     validate_pins(view, &keyspace_info, request.partition, &request.quorum)
+}
+
+/// Validates a read of keys of an exact point.
+pub(crate) fn validate_exact_page(view: &View, request: &ReadChanges) -> Result<(), Failure> {
+    let ring = view.ring.as_ref().ok_or(Failure::NotReady)?;
+    if !view.protocol.supports(Capability::Feeds) {
+        return Err(Failure::NotReady);
+    }
+    let keyspace_info = identify(ring, &request.keyspace, request.keyspace_id)?;
+    let record = ring.record();
+    let is_valid = match &request.keys {
+        ExactSelection::Changed { from, last, .. } => {
+            request.partition.0 < record.partitions
+                && from.position <= *last
+                && from.key.len() <= KEY_BYTES_MAX + 1
+        }
+        ExactSelection::Primary(key) => {
+            !is_page_key(key.as_bytes()) && record.partition_of(keyspace_info.id, key) == request.partition
+        }
+    };
+    if !is_valid {
+        return Err(Objection::InvalidSnapshot.into());
+    }
+    validate_pins(view, &keyspace_info, request.partition, &request.quorum).map(drop)
 }
 
 /// The versions that a write supersedes, from its context or the keyspace's rule for blind writes.

@@ -5,6 +5,8 @@
 //! coordinators, which keep no state between requests. It resolves the transactions that were unfinished at
 //! the cut. A request needs a read grant on each keyspace that it names; to renew or release a pin, its token
 //! suffices.
+//!
+//! An *exact point* is a snapshot's difference from the keys that a change feed has reported.
 
 mod content;
 mod quorum;
@@ -12,8 +14,12 @@ mod resolver;
 
 pub use content::{ContentReader, ReadStep, WholeContent};
 pub use quorum::{Cut, PINS_MAX, Pin, PinQuorum, PinnedSet};
-pub use resolver::{ResolvedKey, Resolver, UNRESOLVED_BYTES_MAX, Unresolvable};
+pub use resolver::{
+    ExactResolver, ResolvedChange, ResolvedKey, Resolver, UNRESOLVED_BYTES_MAX, Unresolvable,
+};
 
+use crate::checkpoint::Checkpoint;
+use crate::feed_read::ShardId;
 use crate::pin::PinObstacle;
 use crate::range::Boundary;
 use crate::scan::KeySelection;
@@ -38,6 +44,9 @@ pub enum SnapshotRequest {
     Renew(Vec<Pin>),
     /// Ends at most [`PINS_MAX`] pins. Reply: `Done`.
     Release(Vec<Pin>),
+    /// Reads keys of an exact point, which needs [`Capability::Feeds`](crate::Capability::Feeds). Reply:
+    /// `Changes`, `NotContinuous` or `Lost`.
+    ReadChanges(ReadChanges),
 }
 
 /// A request for one page of keys.
@@ -70,6 +79,37 @@ pub struct ReadPages {
     pub quorum: PinQuorum,
 }
 
+/// A request for keys of an exact point, all in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadChanges {
+    /// The keyspace's name, by which grants are checked. It must have the ID `keyspace_id`.
+    pub keyspace: KeyspaceName,
+    /// The keyspace.
+    pub keyspace_id: KeyspaceId,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The keys to read.
+    pub keys: ExactSelection,
+    /// The pins to read.
+    pub quorum: PinQuorum,
+}
+
+/// The keys of a [`ReadChanges`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExactSelection {
+    /// A page of the keys that have changed on any pin of a continuous majority.
+    Changed {
+        /// The checkpoints of a cursor that had ended a round before the cut.
+        checkpoints: Vec<(ShardId, Checkpoint)>,
+        /// The start of the page.
+        from: Boundary,
+        /// The last position, inclusive.
+        last: u32,
+    },
+    /// The primary of a draft, whether or not it has changed.
+    Primary(Key),
+}
+
 /// A coordinator's reply to a [`SnapshotRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotReply {
@@ -86,6 +126,10 @@ pub enum SnapshotReply {
     Lost,
     /// The request was passed on to the shards.
     Done,
+    /// Keys of an exact point.
+    Changes(ExactPage),
+    /// Too few of the partition's pins are continuous with the checkpoints to know what has changed.
+    NotContinuous,
 }
 
 /// The reason why no cut was taken.
@@ -133,6 +177,54 @@ pub struct PinnedDraft {
     pub content: Image,
 }
 
+/// A page of an exact point.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExactPage {
+    /// The selected keys, including absent ones, by position and then by key.
+    pub entries: Vec<ExactKey>,
+    /// See [`KeyPage::next`].
+    pub next: Option<Boundary>,
+}
+
+/// A key of an exact point.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExactKey {
+    /// Its highest proposal.
+    pub pinned: PinnedKey,
+    /// The key that decides the draft, if there is a draft.
+    pub primary: Option<Key>,
+}
+
+impl ExactKey {
+    /// The key whose highest proposal is that of `register`, which is empty if no pin has the key.
+    pub fn of(position: u32, key: Key, register: &Register) -> ExactKey {
+        let Some(pinned) = PinnedKey::of(position, key.clone(), register) else {
+            let absent =
+                PinnedKey { position, key, content: Image::default(), draft: None, commits: Vec::new() };
+            return ExactKey { pinned: absent, primary: None };
+        };
+        let intent = register.accepted().and_then(|proposal| proposal.intent());
+        let drafting = intent.filter(|intent| intent.draft.is_some());
+        ExactKey { pinned, primary: drafting.and_then(|intent| intent.claim.primary.clone()) }
+    }
+
+    /// The approximate payload size.
+    pub fn payload_bytes(&self) -> usize {
+        self.pinned.payload_bytes() + self.primary.as_ref().map_or(0, |primary| primary.as_bytes().len())
+    }
+}
+
+impl ExactSelection {
+    fn payload_bytes(&self) -> usize {
+        match self {
+            ExactSelection::Changed { checkpoints, from, .. } => {
+                size_of_val(checkpoints.as_slice()) + from.key.len()
+            }
+            ExactSelection::Primary(key) => key.as_bytes().len(),
+        }
+    }
+}
+
 impl PinnedKey {
     /// The key whose highest proposal is that of `register`; `None` if a snapshot needs nothing of it.
     pub fn of(position: u32, key: Key, register: &Register) -> Option<PinnedKey> {
@@ -165,6 +257,7 @@ impl SnapshotRequest {
         match self {
             SnapshotRequest::Take(keyspaces) => keyspaces.iter().map(|(_, name)| name).collect(),
             SnapshotRequest::ReadKeys(ReadKeys { keyspace, .. })
+            | SnapshotRequest::ReadChanges(ReadChanges { keyspace, .. })
             | SnapshotRequest::ReadPages(ReadPages { keyspace, .. }) => alloc::vec![keyspace],
             SnapshotRequest::Renew(_) | SnapshotRequest::Release(_) => Vec::new(),
         }
@@ -180,6 +273,7 @@ impl SnapshotRequest {
             SnapshotRequest::ReadPages(read) => {
                 read.key.as_bytes().len() + size_of_val(read.pages.as_slice()) + read.quorum.payload_bytes()
             }
+            SnapshotRequest::ReadChanges(read) => read.keys.payload_bytes() + read.quorum.payload_bytes(),
             SnapshotRequest::Renew(pins) | SnapshotRequest::Release(pins) => size_of_val(pins.as_slice()),
         }
     }
@@ -195,7 +289,14 @@ impl SnapshotReply {
                 next_bytes + page.entries.iter().map(PinnedKey::payload_bytes).sum::<usize>()
             }
             SnapshotReply::Pages(pages) => pages.iter().map(Bytes::len).sum(),
-            SnapshotReply::NotTaken(_) | SnapshotReply::Lost | SnapshotReply::Done => 0,
+            SnapshotReply::Changes(page) => {
+                let next_bytes = page.next.as_ref().map_or(0, |next| next.key.len());
+                next_bytes + page.entries.iter().map(ExactKey::payload_bytes).sum::<usize>()
+            }
+            SnapshotReply::NotTaken(_)
+            | SnapshotReply::NotContinuous
+            | SnapshotReply::Lost
+            | SnapshotReply::Done => 0,
         }
     }
 }

@@ -7,16 +7,17 @@ use super::Coordinator;
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::scan::PageRequest;
+use crate::snapshot::changes::ExactPageRead;
 use crate::snapshot::pages::PinnedPageRead;
 use crate::snapshot::pass_on;
 use crate::snapshot::take::Take;
-use crate::validate::{validate_cut, validate_pinned_pages};
+use crate::validate::{validate_cut, validate_exact_page, validate_pinned_pages};
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_model::{KeyspaceId, KeyspaceName};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::pin::PinAction;
-use anser_proto::snapshot::{ReadPages, SnapshotRequest};
+use anser_proto::snapshot::{ReadChanges, ReadPages, SnapshotRequest};
 
 impl Coordinator {
     pub(super) fn snapshot(
@@ -37,6 +38,9 @@ impl Coordinator {
             SnapshotRequest::ReadKeys(read) => PageRequest::of_snapshot(read)
                 .and_then(|request| self.start_page(&mut requester, request, now, out))
                 .map(|()| None),
+            SnapshotRequest::ReadChanges(read) => {
+                self.read_exact_page(&mut requester, read, now, out).map(|()| None)
+            }
             SnapshotRequest::ReadPages(read) => {
                 self.read_pages(&mut requester, read, now, out).map(|()| None)
             }
@@ -59,6 +63,23 @@ impl Coordinator {
         let (take, progress) =
             Take::start(op, answer_by, keyspaces, &mut Cx { view: &mut self.view, now, out })?;
         self.add(op, requester, Box::new(take), progress, now, out);
+        Ok(())
+    }
+
+    fn read_exact_page(
+        &mut self,
+        requester: &mut Requester,
+        request: ReadChanges,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Result<(), Failure> {
+        let answer_by = self.admit(requester, now)?;
+        validate_exact_page(&self.view, &request)?;
+        requester.keyspace = Some(request.keyspace_id);
+        let op = self.admit_background_page()?;
+        let mut cx = Cx { view: &mut self.view, now, out };
+        let (read, progress) = ExactPageRead::start(op, answer_by, request, &mut cx);
+        self.add(op, *requester, Box::new(read), progress, now, out);
         Ok(())
     }
 

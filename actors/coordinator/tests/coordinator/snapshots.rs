@@ -1,5 +1,6 @@
 //! Single-step tests of taking a cut, and of renewing and releasing its pins.
 
+mod exact;
 mod reading;
 
 use crate::rig::*;

@@ -1,8 +1,10 @@
 //! Snapshots of linearizable keyspaces, for `anser backup`. This module may change in any release.
 //!
 //! A [`Snapshot`] takes the cut and keeps its pins alive. A [`SnapshotScan`] reads one keyspace from them.
-//! After an error, [`SnapshotScan::remainder`] lets an ordinary scan finish the keyspace.
+//! After an error, [`SnapshotScan::remainder`] lets an ordinary scan finish the keyspace. An [`ExactScan`]
+//! reads only the keys that have changed since a round of the change feed.
 
+mod exact;
 mod keys;
 mod pieces;
 mod pins;
@@ -15,10 +17,12 @@ use crate::operations::delivery::{Delivery, Subject};
 use anser_model::ring::Record;
 use anser_model::{KeyspaceId, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::feed_driver::FeedCursor;
 use anser_proto::pin::{PIN_LEASE_US, PinObstacle};
 use anser_proto::retry::OpError;
 use anser_proto::snapshot::{Cut, NoCut, Pin, SnapshotReply, SnapshotRequest};
 use bytes::Bytes;
+pub use exact::{ExactEntry, ExactScan};
 pub use keys::SnapshotScan;
 pub use pieces::SnapshotPieces;
 use pins::Pins;
@@ -76,6 +80,18 @@ impl Snapshot {
 
     /// Starts to read a keyspace. Sends no request.
     pub fn scan(&self, keyspace: &KeyspaceName) -> Result<SnapshotScan> {
+        let handle = self.client.keyspace(keyspace.as_str()).with_timeout(self.timeout);
+        SnapshotScan::new(self.pins(keyspace)?, handle)
+    }
+
+    /// Starts to read a keyspace's difference from what its feed has reported. `cursor` must have ended a
+    /// round of the whole keyspace before the cut. Sends no request.
+    pub fn changes_since(&self, keyspace: &KeyspaceName, cursor: &FeedCursor) -> Result<ExactScan> {
+        let handle = self.client.keyspace(keyspace.as_str()).with_timeout(self.timeout);
+        ExactScan::new(self.pins(keyspace)?, cursor, handle)
+    }
+
+    fn pins(&self, keyspace: &KeyspaceName) -> Result<Pins> {
         let options = FetchOptions {
             prefix: Bytes::new(),
             has_values: true,
@@ -89,8 +105,7 @@ impl Snapshot {
         if !scope.is_linearizable() {
             return Err(denied(Failure::UnknownKeyspace, keyspace));
         }
-        let handle = self.client.keyspace(keyspace.as_str()).with_timeout(self.timeout);
-        SnapshotScan::new(Pins { scope, cut: Arc::clone(&self.cut) }, handle)
+        Ok(Pins { scope, cut: Arc::clone(&self.cut) })
     }
 
     /// Ends the pins, so that the nodes can free their disk space.

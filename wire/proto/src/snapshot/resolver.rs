@@ -6,6 +6,10 @@
 //!
 //! Deliberately absent: reading a key twice. Another quorum of pins may have another undecided proposal.
 
+mod exact;
+
+pub use exact::{ExactResolver, ResolvedChange};
+
 use super::{PinnedDraft, PinnedKey};
 use alloc::collections::{BTreeSet, VecDeque};
 use anser_model::Key;
@@ -104,6 +108,7 @@ impl Resolver {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::snapshot::ExactKey;
     use anser_model::operation::{Entry, Image, Revision, Value};
     use anser_model::pages::Pages;
     use anser_model::state::register::Register;
@@ -165,6 +170,56 @@ mod tests {
             primary(),
         ];
         assert_eq!(resolve(keys), ["expiring=old", "renewed=new"]);
+    }
+
+    fn free(pinned: PinnedKey) -> ExactKey {
+        ExactKey { pinned, primary: None }
+    }
+
+    fn secondary(key: &'static str, primary: &'static str, transaction: TransactionId) -> ExactKey {
+        let pinned = locked(key, image("old", None), transaction, image("new", None));
+        ExactKey { pinned, primary: Some(Key::new(primary).unwrap()) }
+    }
+
+    /// The changes of an exact point, as `key=value` or `-key`. It must ask for exactly these primaries.
+    fn exact_point(listed: Vec<ExactKey>, primaries: Vec<ExactKey>) -> Vec<String> {
+        let mut resolver = ExactResolver::new(CUT_MS);
+        let mut found: Vec<_> = listed.into_iter().filter_map(|key| resolver.observe(key).unwrap()).collect();
+        for primary in primaries {
+            assert!(resolver.missing_primaries().eq([&primary.pinned.key]));
+            resolver.defer(primary).unwrap();
+        }
+        assert_eq!(resolver.missing_primaries().count(), 0);
+        found.extend(core::iter::from_fn(|| resolver.next_deferred().unwrap()));
+        let text = |ResolvedChange { key, content }| match content.and_then(|content| content.entry) {
+            Some(entry) => format!("{key}={}", String::from_utf8_lossy(&entry.value.render())),
+            None => format!("-{key}"),
+        };
+        found.into_iter().map(text).collect()
+    }
+
+    #[test]
+    fn exact_point_deletes_absent_and_expired_keys() {
+        let erased = ExactKey::of(0, Key::new("erased").unwrap(), &Register::default());
+        let listed = vec![erased, free(plain("expired", image("old", Some(CUT_MS))))];
+        assert_eq!(exact_point(listed, Vec::new()), ["-erased", "-expired"]);
+    }
+
+    #[test]
+    fn exact_point_follows_unchanged_primaries() {
+        let mut first = secondary("b", "c", ABORTED);
+        first.pinned.commits.push(COMMITTED);
+        let primaries = vec![first, free(plain("c", Image::default()))];
+        assert_eq!(exact_point(vec![secondary("a", "b", COMMITTED)], primaries), ["a=new", "b=old", "-c"]);
+    }
+
+    #[test]
+    fn exact_point_takes_a_primary_and_its_decision_from_one_answer() {
+        let listed = vec![free(primary()), secondary("a", "primary", COMMITTED)];
+        let uncommitted = free(plain("primary", image("old", None)));
+        assert_eq!(exact_point(listed, vec![uncommitted]), ["-primary", "a=old", "primary=old"]);
+        let cycle = vec![secondary("a", "b", COMMITTED), secondary("b", "a", ABORTED)];
+        assert_eq!(exact_point(cycle, Vec::new()), ["a=old", "b=old"]);
     }
 
     #[test]

@@ -2,19 +2,21 @@
 
 use super::samples::{key, node};
 use crate::Body;
+use crate::checkpoint::Checkpoint;
 use crate::client::{ClientReply, ClientRequest, Outcome};
+use crate::feed_read::ShardId;
 use crate::pin::{PinAction, PinContents, PinObstacle, PinReply, PinRequest, PinToken};
 use crate::range::{Boundary, KeyBounds, ListRange};
 use crate::replicate::{ReplicaReply, ReplicaRequest};
 use crate::scan::{KeySelection, ListKeys, WantedStates};
 use crate::snapshot::{
-    Cut, KeyPage, NoCut, Pin, PinQuorum, PinnedDraft, PinnedKey, PinnedSet, ReadKeys, ReadPages,
-    SnapshotReply, SnapshotRequest,
+    Cut, ExactKey, ExactPage, ExactSelection, KeyPage, NoCut, Pin, PinQuorum, PinnedDraft, PinnedKey,
+    PinnedSet, ReadChanges, ReadKeys, ReadPages, SnapshotReply, SnapshotRequest,
 };
 use anser_model::operation::{Entry, Image, Revision, TransactionId, Value};
 use anser_model::pages::{FlushId, PageId, PageRef, Pages};
 use anser_model::state::register::Register;
-use anser_model::{GcGeneration, Hlc, KeyspaceId, KeyspaceName, PartitionId, RingVersion};
+use anser_model::{GcGeneration, Hlc, InstanceId, KeyspaceId, KeyspaceName, PartitionId, RingVersion};
 use bytes::Bytes;
 
 const KEYSPACE: KeyspaceId = KeyspaceId(1);
@@ -82,6 +84,17 @@ fn requests() -> Vec<SnapshotRequest> {
     let keyspace = KeyspaceName::default;
     let quorum = || PinQuorum { sets: vec![PinnedSet { replicas: 1, pins: vec![pin()] }] };
     let id = PageId { flush: FlushId([1, 2, 3]), hash: [4; 16] };
+    let changes = |keys| {
+        SnapshotRequest::ReadChanges(ReadChanges {
+            keyspace: keyspace(),
+            keyspace_id: KEYSPACE,
+            partition: PARTITION,
+            keys,
+            quorum: quorum(),
+        })
+    };
+    let checkpoint = Checkpoint { instance: InstanceId(7), lsn: 8, counter: 9, missed: None };
+    let checkpoints = vec![(ShardId { node: node(3), index: 0, count: 2 }, checkpoint)];
     vec![
         SnapshotRequest::Take(vec![(KEYSPACE, keyspace())]),
         SnapshotRequest::ReadKeys(ReadKeys {
@@ -100,6 +113,8 @@ fn requests() -> Vec<SnapshotRequest> {
         }),
         SnapshotRequest::Renew(vec![pin()]),
         SnapshotRequest::Release(vec![pin()]),
+        changes(ExactSelection::Changed { checkpoints, from: Boundary::start_of(5), last: 6 }),
+        changes(ExactSelection::Primary(key())),
     ]
 }
 
@@ -115,6 +130,7 @@ fn replies() -> Vec<SnapshotReply> {
         draft: Some(PinnedDraft { transaction: TransactionId([6; 16]), content: Image::default() }),
         commits: vec![TransactionId([7; 16])],
     };
+    let exact = ExactKey { pinned: pinned.clone(), primary: Some(key()) };
     vec![
         SnapshotReply::Taken(cut),
         SnapshotReply::NotTaken(NoCut::OlderMember),
@@ -124,6 +140,8 @@ fn replies() -> Vec<SnapshotReply> {
         SnapshotReply::Pages(vec![Bytes::from_static(b"page")]),
         SnapshotReply::Lost,
         SnapshotReply::Done,
+        SnapshotReply::Changes(ExactPage { entries: vec![exact], next: Some(Boundary::start_of(6)) }),
+        SnapshotReply::NotContinuous,
     ]
 }
 
@@ -159,6 +177,10 @@ pub(super) fn request_name(request: &SnapshotRequest) -> &'static str {
         SnapshotRequest::ReadPages(_) => "read pages",
         SnapshotRequest::Renew(_) => "renew",
         SnapshotRequest::Release(_) => "release",
+        SnapshotRequest::ReadChanges(read) => match read.keys {
+            ExactSelection::Changed { .. } => "read changes",
+            ExactSelection::Primary(_) => "read primary",
+        },
     }
 }
 
@@ -172,5 +194,7 @@ pub(super) fn reply_name(reply: &SnapshotReply) -> &'static str {
         SnapshotReply::Pages(_) => "pages",
         SnapshotReply::Lost => "lost",
         SnapshotReply::Done => "done",
+        SnapshotReply::Changes(_) => "changes",
+        SnapshotReply::NotContinuous => "not continuous",
     }
 }

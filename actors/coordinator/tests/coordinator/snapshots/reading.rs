@@ -17,7 +17,7 @@ use anser_proto::snapshot::{PinQuorum, PinnedSet, ReadKeys, ReadPages, SnapshotR
 use anser_proto::{Body, Envelope};
 use bytes::Bytes;
 
-fn quorum(nodes: &[u8]) -> PinQuorum {
+pub(super) fn quorum(nodes: &[u8]) -> PinQuorum {
     PinQuorum { sets: vec![PinnedSet { replicas: 3, pins: nodes.iter().copied().map(pin).collect() }] }
 }
 
@@ -39,7 +39,7 @@ fn read_keys(rig: &mut Rig, nodes: &[u8]) -> Vec<Envelope> {
 }
 
 /// A register after one proposal for each value.
-fn state_of(values: &[&[u8]]) -> KeyState {
+pub(super) fn state_of(values: &[&[u8]]) -> KeyState {
     let clock = Hlc::from_ms(WALL_MS);
     let proposer = ProposingReplica {
         owner: 7,
@@ -77,7 +77,7 @@ fn value_in(sent: &[Envelope]) -> Bytes {
     page.entries[0].content.decode().unwrap().entry.unwrap().value.render()
 }
 
-fn numbers(sent: &[Envelope]) -> Vec<u8> {
+pub(super) fn numbers(sent: &[Envelope]) -> Vec<u8> {
     sent.iter().map(number).collect()
 }
 

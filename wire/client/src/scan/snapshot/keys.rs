@@ -160,7 +160,7 @@ impl SnapshotScan {
 }
 
 /// Reads the content of a key. A collection with a lost page is returned as its `summary`.
-async fn load(
+pub(super) async fn load(
     pins: &Pins,
     key: &Key,
     mut reader: ContentReader,

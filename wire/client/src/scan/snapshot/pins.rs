@@ -47,11 +47,11 @@ impl Pins {
         }
     }
 
-    fn quorum(&self, partition: PartitionId) -> Result<PinQuorum> {
+    pub fn quorum(&self, partition: PartitionId) -> Result<PinQuorum> {
         self.cut.quorum(self.scope.space.keyspace, partition).ok_or_else(lost)
     }
 
-    async fn send(
+    pub async fn send(
         &self,
         partition: PartitionId,
         fetch: Option<&Fetch>,
