@@ -7,6 +7,7 @@
 mod admission;
 mod copies;
 mod facts;
+mod feeds;
 mod pages;
 mod peeks;
 mod probes;
@@ -249,6 +250,7 @@ impl Coordinator {
             }
             ClientRequest::ScanRange(request) => self.range(requester, *request, now, out),
             ClientRequest::Snapshot(request) => self.snapshot(requester, *request, now, out),
+            ClientRequest::Feed(request) => self.feed(requester, &request, now, out),
             ClientRequest::Wait(request) => {
                 self.tickets.on_wait(requester, *request, None, &mut Cx { view: &mut self.view, now, out })
             }

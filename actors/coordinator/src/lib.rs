@@ -29,6 +29,7 @@ mod coordinator;
 mod dispatcher;
 mod failure;
 mod fallbacks;
+mod feed;
 mod get;
 mod group;
 mod indirect;

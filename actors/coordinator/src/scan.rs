@@ -17,7 +17,7 @@
 
 mod anchor;
 pub(crate) mod form;
-mod registers;
+pub(crate) mod registers;
 mod request;
 mod states;
 

@@ -27,7 +27,7 @@ use anser_proto::snapshot::{PINS_MAX, Pin, SnapshotReply};
 use anser_proto::{Address, Tick};
 
 /// Most shards of one node that a request addresses. No node has that many.
-const SHARDS_MAX: usize = 64;
+pub(crate) const SHARDS_MAX: usize = 64;
 /// How long a renewal or a release may wait to be sent.
 const NOTICE_MS: u64 = 10_000;
 

@@ -99,7 +99,7 @@ pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(K
 }
 
 /// The keyspace that a request names by both its name and its ID.
-fn identify(ring: &Ring, name: &KeyspaceName, id: KeyspaceId) -> Result<KeyspaceInfo, Failure> {
+pub(crate) fn identify(ring: &Ring, name: &KeyspaceName, id: KeyspaceId) -> Result<KeyspaceInfo, Failure> {
     if id > ring.record().last_keyspace {
         // The client has seen a newer ring record.
         return Err(Failure::NotReady);

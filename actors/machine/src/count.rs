@@ -271,6 +271,8 @@ pub enum Count {
     RelayBypassed,
     /// A local replica refused an asynchronous write that this node relayed.
     RelayRefused,
+    /// A page of a change feed sent its key range in full.
+    FeedResync,
     /// A watch's ticket fired, or was refused.
     Ticket(TicketEnd),
     /// An event of pub/sub.

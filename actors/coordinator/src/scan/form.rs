@@ -4,13 +4,14 @@ use crate::get::shown;
 use alloc::boxed::Box;
 use alloc::vec;
 use anser_model::KeyState;
-use anser_model::operation::{Entry, Kind, Summary, Value};
-use anser_proto::client::Outcome;
+use anser_model::operation::{COMMAND_BYTES_MAX, Entry, Kind, Reply, Summary, Value};
+use anser_proto::Body;
+use anser_proto::client::{Failure, Outcome};
 use anser_proto::range::{PageOrder, RangeReply};
 use anser_proto::scan::KeyContent;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ScanForm {
+pub(crate) struct ScanForm {
     pub has_values: bool,
     pub is_typed: bool,
     pub order: PageOrder,
@@ -51,6 +52,34 @@ impl ScanForm {
                 Some(KeyContent::Clash { entry, collections, strings })
             }
             (true, _) => Some(shown(state, now_ms)).filter(|it| !it.is_empty()).map(KeyContent::Values),
+        }
+    }
+
+    /// The content of a decided key; `None` if it needs the pages of a collection.
+    pub fn listed_content(self, entry: &Entry) -> Option<KeyContent> {
+        if !entry.value.is_paged() && !entry.value.is_too_large_to_copy() {
+            return Some(self.of_entry(entry.clone()));
+        }
+        (entry.value.payload_bytes() > self.paged_bytes_max()).then(|| self.of_summary(Summary::of(entry)))
+    }
+
+    /// The size of the largest paged collection whose elements are returned.
+    pub fn paged_bytes_max(self) -> usize {
+        if self.has_values { COMMAND_BYTES_MAX } else { 0 }
+    }
+
+    /// The content in the reply to a read through consensus; `None` if the key does not exist.
+    pub fn of_read(self, body: Body) -> Result<Option<KeyContent>, Failure> {
+        let Body::ForwardPutReply(reply) = body else { return Err(Failure::Overloaded) };
+        let reply = match reply.outcome {
+            Outcome::Executed(mut executed) => executed.replies.pop(),
+            Outcome::Failed(failure) => return Err(failure),
+            _ => None,
+        };
+        match reply {
+            Some(Reply::Value(entry)) => Ok(entry.map(|entry| self.of_entry(entry))),
+            Some(Reply::Summary(summary)) => Ok(Some(self.of_summary(summary))),
+            _ => Err(Failure::NotReady),
         }
     }
 

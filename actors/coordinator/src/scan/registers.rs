@@ -11,14 +11,13 @@ use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
-use anser_model::operation::{COMMAND_BYTES_MAX, Command, Entry, PieceCommand, Reply, Summary};
+use anser_model::operation::{Command, PieceCommand};
 use anser_model::state::register::Request;
 use anser_model::{Key, KeyState, KeyspaceName};
 use anser_proto::Body;
-use anser_proto::client::{Failure, Outcome};
 use anser_proto::range::{Boundary, PageOrder, RangeReply};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::scan::{KeyContent, LARGE_STATE_BYTES, ScannedKey};
+use anser_proto::scan::{LARGE_STATE_BYTES, ScannedKey};
 
 /// Most keys of a page that are read on their own. The page ends before the next such key.
 const READS_MAX: usize = 64;
@@ -59,7 +58,7 @@ impl RegisterPage {
                 state.map(KeyState::into_register).filter(|register| register.allows_fast_read(now_ms))
             {
                 let Some(entry) = register.entry() else { continue };
-                if let Some(content) = page.listed_content(entry) {
+                if let Some(content) = form.listed_content(entry) {
                     page.entries.push(ScannedKey { position, key, content });
                     continue;
                 }
@@ -81,17 +80,9 @@ impl RegisterPage {
         header: RequestHeader,
         cx: &mut Cx<'_>,
     ) -> Progress {
-        let command = Command::Piece(PieceCommand::ReadUpTo(self.paged_bytes_max() as u64));
         for ((_, key), attempt) in self.reads.iter().flatten().zip(FIRST_READ..) {
-            let request = ExecuteRequest {
-                keyspace: keyspace.clone(),
-                key: key.clone(),
-                request: Request { commands: vec![command.clone()], ..read() },
-                read_level: None,
-                write_level: None,
-            };
             let header = RequestHeader { attempt: Attempt(attempt), ..header };
-            cx.out.send(cx.view.envelope(cx.view.address(), header, Body::ForwardExecute(Box::new(request))));
+            read_up_to(keyspace, key, self.form.paged_bytes_max(), header, cx);
         }
         self.progress()
     }
@@ -100,33 +91,12 @@ impl RegisterPage {
     pub fn on_answer(&mut self, attempt: Attempt, body: Body) -> Progress {
         let read = attempt.0.checked_sub(FIRST_READ).and_then(|at| self.reads.get_mut(usize::from(at)));
         let Some((position, key)) = read.and_then(Option::take) else { return Progress::Wait };
-        let Body::ForwardPutReply(reply) = body else { return Progress::Failed(Failure::Overloaded) };
-        let reply = match reply.outcome {
-            Outcome::Executed(mut executed) => executed.replies.pop(),
-            Outcome::Failed(failure) => return Progress::Failed(failure),
-            _ => None,
-        };
-        let content = match reply {
-            Some(Reply::Value(entry)) => entry.map(|entry| self.form.of_entry(entry)),
-            Some(Reply::Summary(summary)) => Some(self.form.of_summary(summary)),
-            _ => return Progress::Failed(Failure::NotReady),
+        let content = match self.form.of_read(body) {
+            Ok(content) => content,
+            Err(failure) => return Progress::Failed(failure),
         };
         self.entries.extend(content.map(|content| ScannedKey { position, key, content }));
         self.progress()
-    }
-
-    /// The content of a decided key; `None` if it needs the pages of a collection.
-    fn listed_content(&self, entry: &Entry) -> Option<KeyContent> {
-        if !entry.value.is_paged() && !entry.value.is_too_large_to_copy() {
-            return Some(self.form.of_entry(entry.clone()));
-        }
-        (entry.value.payload_bytes() > self.paged_bytes_max())
-            .then(|| self.form.of_summary(Summary::of(entry)))
-    }
-
-    /// The size of the largest paged collection whose elements are returned.
-    fn paged_bytes_max(&self) -> usize {
-        if self.form.has_values { COMMAND_BYTES_MAX } else { 0 }
     }
 
     fn end_at(&mut self, end: Boundary) {
@@ -158,4 +128,23 @@ impl RegisterPage {
         let entries = core::mem::take(&mut self.entries);
         Progress::Done(self.form.reply(RangeReply { entries, next: self.next.take(), unread: Vec::new() }))
     }
+}
+
+/// Has the local coordinator read a key through consensus. A collection over `bytes_max` is summarized.
+pub(crate) fn read_up_to(
+    keyspace: &KeyspaceName,
+    key: &Key,
+    bytes_max: usize,
+    header: RequestHeader,
+    cx: &mut Cx<'_>,
+) {
+    let command = Command::Piece(PieceCommand::ReadUpTo(bytes_max as u64));
+    let request = ExecuteRequest {
+        keyspace: keyspace.clone(),
+        key: key.clone(),
+        request: Request { commands: vec![command], ..read() },
+        read_level: None,
+        write_level: None,
+    };
+    cx.out.send(cx.view.envelope(cx.view.address(), header, Body::ForwardExecute(Box::new(request))));
 }

@@ -35,6 +35,7 @@ pub struct NodeMeter {
     read_repairs: Counter,
     relay_bypasses: Counter,
     relay_refusals: Counter,
+    feed_resyncs: Counter,
     tickets: [Counter; TicketEnd::ALL.len()],
     registers: RegisterMeter,
     updates: UpdateMeter,
@@ -105,6 +106,7 @@ impl NodeMeter {
             extra_requests: ["pace", "hedge"]
                 .map(|reason| counter!("anser_extra_requests_total", "reason" => reason)),
             relay_refusals: counter!("anser_relay_refusals_total"),
+            feed_resyncs: counter!("anser_feed_resyncs_total"),
             tickets: TicketEnd::ALL.map(|end| counter!("anser_watch_tickets_total", "end" => end.name())),
             relay_bypasses: counter!("anser_relay_bypasses_total"),
             read_repairs: counter!("anser_read_repairs_total"),
@@ -204,6 +206,7 @@ impl NodeMeter {
             Count::ExtraRequest { hedge } => pick(&self.extra_requests, hedge).increment(1),
             Count::RelayBypassed => self.relay_bypasses.increment(1),
             Count::RelayRefused => self.relay_refusals.increment(1),
+            Count::FeedResync => self.feed_resyncs.increment(1),
             Count::Ticket(end) => {
                 self.tickets.get(end as usize).into_iter().for_each(|ended| ended.increment(1))
             }

@@ -26,6 +26,7 @@ const COUNTERS: &[(&str, &str)] = &[
         "anser_replication_dropped_total",
         "Writes dropped from the backlog for a data centre, and left to anti-entropy",
     ),
+    ("anser_feed_resyncs_total", "Pages of change feeds that sent their key range in full"),
     (
         "anser_relay_refusals_total",
         "Relayed asynchronous writes that a replica refused, and left to anti-entropy",
