@@ -4,6 +4,7 @@
 mod clock;
 mod collections;
 mod delivery;
+mod feeds;
 mod groups;
 mod registers;
 mod sites;
@@ -24,6 +25,7 @@ use anser_proto::client::ClientRequest;
 pub(crate) use clock::{Clocks, SamplingRound};
 pub(crate) use collections::{CollectionClient, CollectionRequest};
 pub(crate) use delivery::{Awaited, Delivery, DeliveryPlan, Workload};
+pub(crate) use feeds::{Consumer, RoundStart};
 pub(crate) use groups::{KeyRange, RangeProgress, WatchClient, WatchRound, Watching};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
@@ -129,6 +131,8 @@ pub(crate) struct Client {
     pub think_ms: u64,
     /// See [`Profile::local_levels`].
     pub local_levels: u64,
+    /// Whether it deletes so often that tombstone GC erases many keys.
+    pub deletes_often: bool,
     /// Whether the client has stopped generating random operations.
     pub stopping: bool,
     /// Incremented for each new wait, which invalidates older timers.
@@ -148,6 +152,8 @@ pub(crate) struct Client {
     pub watch: Option<WatchClient>,
     /// Set if the client takes snapshots.
     pub snapshots: Option<SnapshotClient>,
+    /// Set if the client reads a change feed.
+    pub consumer: Option<Consumer>,
 }
 
 impl Client {
@@ -158,6 +164,7 @@ impl Client {
             dc,
             think_ms: profile.think_ms,
             local_levels: profile.local_levels,
+            deletes_often: profile.has_feeds,
             writer,
             rng,
             writes: 0,
@@ -179,6 +186,7 @@ impl Client {
             program: None,
             watch: None,
             snapshots: None,
+            consumer: None,
         }
     }
 

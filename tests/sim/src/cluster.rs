@@ -8,7 +8,7 @@ mod processes;
 
 use crate::actor::Mail;
 use crate::callers::Callers;
-use crate::clients::{Client, RegisterClient, SharedClient, SnapshotClient};
+use crate::clients::{Client, Consumer, RegisterClient, SharedClient, SnapshotClient};
 use crate::disk::{Disk, Health};
 use crate::job::{Job, Undo};
 use crate::kernel::Schedule;
@@ -37,9 +37,11 @@ const REPLACE_AFTER_MS: u64 = 3_000;
 const UPGRADES: u64 = 600_000;
 const OLD_NODES: u64 = 600_000;
 /// The number of clients that only read, in a profile with groups.
-const GROUP_READERS: usize = 6;
+pub(crate) const GROUP_READERS: usize = 6;
 /// The number of clients that take snapshots, in a profile that has them. Their holds sometimes overlap.
 const SNAPSHOT_READERS: usize = 2;
+/// The number of consumers, in a profile with change feeds.
+pub(crate) const CONSUMERS: usize = 3;
 /// The virtual time at the start of a run. Time 0 precedes every event.
 const START_US: u64 = 1;
 
@@ -60,7 +62,8 @@ pub(crate) struct Cluster {
     /// By data centre. Empty unless the clients choose their site.
     pub sites: Vec<SharedClient>,
     /// The clients that only read, whose numbers follow those of the others. The first scans. In a profile
-    /// with groups, the second queries ranges, and the next ones watch. The last ones take snapshots.
+    /// with groups, the second queries ranges, and the next ones watch. The last ones take snapshots, or
+    /// read change feeds.
     pub readers: Vec<Client>,
     /// Which nodes have completed cluster initialization. Spare nodes count as complete.
     pub initialized: Vec<bool>,
@@ -96,6 +99,9 @@ fn readers(seed: u64, profile: &Profile) -> Vec<Client> {
             snapshots: Some(SnapshotClient::default()),
             ..reader(&format!("snapshots-{number}"))
         }));
+    }
+    if profile.has_feeds {
+        readers.extend((0..CONSUMERS).map(|number| reader(&format!("consumer-{number}"))));
     }
     readers
 }
@@ -220,6 +226,11 @@ impl Cluster {
     /// The client with this number. The readers follow the others.
     pub fn client(&mut self, c: usize) -> &mut Client {
         self.clients.iter_mut().chain(&mut self.readers).nth(c).expect("a client")
+    }
+
+    /// The consumers of change feeds.
+    pub fn consumers(&self) -> impl Iterator<Item = &Consumer> {
+        self.readers.iter().filter_map(|reader| reader.consumer.as_ref())
     }
 
     /// Replaces a client's timer.

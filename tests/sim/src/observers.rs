@@ -6,6 +6,7 @@ mod collections;
 mod consensus;
 mod cuts;
 pub(crate) mod facts;
+mod feeds;
 mod gossip;
 mod holes;
 pub(crate) mod losses;
@@ -83,6 +84,7 @@ impl Observers {
         {
             cover_repair(view, place.keyspace, key);
         }
+        feeds::log_message(view, n, envelope);
         losses::observe_rebuilding_replica(view, n, envelope);
         if envelope.from.role == Role::Replica {
             self.holes.observe_reply(view, n, envelope);

@@ -5,6 +5,7 @@
 
 pub(crate) mod collections;
 pub(crate) mod expiring;
+pub(crate) mod feeds;
 mod gaps;
 mod gc;
 mod guarantees;

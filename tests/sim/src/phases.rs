@@ -6,6 +6,7 @@ mod channels;
 mod collections;
 mod conditions;
 mod expiry;
+mod feeds;
 pub(crate) mod init;
 mod ledgers;
 mod races;
@@ -82,9 +83,10 @@ fn run_phases(world: &mut World) {
     } else {
         run_each(world, &[recovery::recover]);
     }
-    let final_checks: [fn(&mut World); 8] = [
+    let final_checks: [fn(&mut World); 9] = [
         channels::check_channels,
         watches::check_watches,
+        feeds::check_mirrors,
         ledgers::check_ledgers,
         snapshots::check_snapshots,
         streams::check_streams,
@@ -120,7 +122,12 @@ fn run_faults(world: &mut World) {
         }
     }
     for reader in 0..world.cluster.readers.len() {
-        if world.cluster.profile.has_scanner || world.cluster.readers[reader].snapshots.is_some() {
+        let client = &world.cluster.readers[reader];
+        if let Some(consumer) = &client.consumer {
+            // A start from the present skips nothing unless writes precede it.
+            let delay_us = if consumer.starts_now { world.cluster.profile.faults_ms * MS / 4 } else { 0 };
+            world.cluster.wake_client_after(world.cluster.clients.len() + reader, delay_us);
+        } else if world.cluster.profile.has_scanner || client.snapshots.is_some() {
             world.cluster.wake_client_after(world.cluster.clients.len() + reader, 0);
         }
     }

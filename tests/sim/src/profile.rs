@@ -69,6 +69,8 @@ pub struct Profile {
     /// Whether additional clients take and read snapshots of the linearizable keyspaces. The ledgers are then
     /// paged.
     pub(crate) has_snapshots: bool,
+    /// Whether additional clients keep mirrors of keyspaces through their change feeds.
+    pub(crate) has_feeds: bool,
     /// Whether the clients choose their site as the SDK does. Otherwise they use the nodes of all sites.
     pub(crate) has_site_choice: bool,
     /// Whether the clocks of all nodes and clients are exact. Otherwise each has a small error.

@@ -120,13 +120,16 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> ActorLimits {
     let has_gc = profile.has_gc;
     let narrow = rng.chance(300_000);
     let usual = ShardLimits::default();
+    // The profiles of feeds write little, but their purge markers must pass through compactions.
+    let memtable_step_bytes = if profile.has_feeds { 100 } else { 700 };
     ActorLimits {
         replica: ShardLimits {
             // The smallest pages hold one key each.
             page_bytes: usize::try_from(rng.between(1, 4)).unwrap_or(1).pow(6),
             pending_max: if narrow { 8 } else { 4096 },
             engine: EngineLimits {
-                memtable_bytes: usize::try_from(rng.between(1, 30)).unwrap_or(16) * 700,
+                memtable_bytes: 700
+                    + usize::try_from(rng.between(1, 30) - 1).unwrap_or(15) * memtable_step_bytes,
                 frozen_max: 2,
                 cache_bytes: 16 << 10,
             },
@@ -185,4 +188,9 @@ pub(crate) fn prepare_attrition(bounds: &mut ActorLimits, record: &mut Arc<Recor
     for keyspace in Arc::make_mut(record).keyspaces.iter_mut().filter(|_| rng.chance(500_000)) {
         keyspace.compression = Compression::Off;
     }
+}
+
+/// Draws the retention of a change feed: one that a consumer's stall can exceed, or longer than the run.
+pub(crate) fn feed_retention_ms(rng: &mut SimRng) -> u64 {
+    if rng.chance(300_000) { rng.between(1_500, 5_000) } else { 3_600_000 }
 }

@@ -7,6 +7,7 @@
 mod acks;
 mod collections;
 mod env;
+mod feeds;
 pub(crate) mod history;
 mod pages;
 mod plain;
@@ -36,6 +37,7 @@ use anser_proto::client::Outcome;
 use anser_proto::retry::{Attempt, AttemptLimits, OpError, RetryStep};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, frame};
 use env::Env;
+use feeds::ConsumerStep;
 use ranges::Ranges;
 use scans::Scanner;
 use std::time::Duration;
@@ -137,6 +139,7 @@ impl Workloads {
             Workload::Scans => self.scanner.next_attempt(env),
             Workload::Ranges => self.ranges.next_attempt(),
             Workload::Snapshots => snapshots::next_attempt(env.client),
+            Workload::Feeds => feeds::next_attempt(env.client),
             Workload::Watches | Workload::ParkedWait => watches::next_attempt(env.client),
         };
         cluster.client(c).clocks.attempted_at = at;
@@ -156,7 +159,7 @@ impl Workloads {
         // A client of typed keys probes an idle connection, so it notices a node that is down.
         let is_probed = workload == Workload::Types && !cluster.nodes[n].up;
         if is_probed
-            || matches!(workload, Workload::Scans | Workload::Ranges | Workload::Snapshots)
+            || matches!(workload, Workload::Scans | Workload::Ranges | Workload::Snapshots | Workload::Feeds)
             || cluster.client(c).rng.chance(NOTIFIED)
         {
             let generation = cluster.client(c).generation;
@@ -281,6 +284,7 @@ impl Workloads {
             Workload::Scans => self.scanner.end(env, result),
             Workload::Ranges => self.ranges.end(env, result),
             Workload::Snapshots => snapshots::end(env, result),
+            Workload::Feeds => feeds::end(env, result),
             Workload::Watches | Workload::ParkedWait => watches::end(env, result),
         };
         if let Some(plan) = copy {
@@ -298,6 +302,15 @@ impl Workloads {
         let env = &mut Env::of(cluster, c);
         if c == env.profile.clients {
             return Some(self.scanner.begin(env));
+        }
+        if env.client.consumer.is_some() {
+            return match feeds::begin(env) {
+                ConsumerStep::Send(plan) => Some(plan),
+                ConsumerStep::Pause { us } => {
+                    cluster.wake_client_after(c, us);
+                    None
+                }
+            };
         }
         if env.client.snapshots.is_some() {
             return snapshots::begin(env);

@@ -16,6 +16,7 @@ pub(crate) enum Workload {
     Scans,
     Ranges,
     Snapshots,
+    Feeds,
     Watches,
     /// The wait of a watch that has a ticket. It gets one attempt, with the whole timeout.
     ParkedWait,

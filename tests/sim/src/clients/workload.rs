@@ -33,6 +33,7 @@ impl Client {
             _ => ContextKind::Sibling,
         };
         let kind = match self.rng.below(100) {
+            0..25 if self.deletes_often => OpKind::Delete(ContextKind::Blind),
             0..45 => OpKind::Get,
             45..90 => OpKind::Put(context_kind),
             _ => OpKind::Delete(context_kind),

@@ -10,6 +10,7 @@ use crate::operator::{self, LINEARIZABLE_KEYSPACES, TIMEOUT_MS};
 use crate::oracle::Removal;
 use crate::recorder::{Injected, Situation};
 use crate::rng::SimRng;
+use crate::setup;
 use anser_model::KeyspaceName;
 use anser_model::ring::{
     AccessAction, AccessChange, Blocker, CertificateName, Change, Compression, DcName, Keyspace,
@@ -62,6 +63,16 @@ pub(super) fn change_maintenance(cluster: &mut Cluster, n: usize, rng: &mut SimR
     let id = operator::request_change(cluster, n, TIMEOUT_MS.1, Change::Maintenance { duration_ms });
     let ends_at = cluster.now() + duration_ms * MS;
     cluster.oracle.rings.maintenance_ends.insert(id, ends_at);
+}
+
+/// An operator at node `n` turns a consumer's feed on again. If all are on, one ends or gets a new retention.
+pub(super) fn change_feed(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
+    cluster.recorder.count_fault(Injected::RingChange);
+    let sources: Vec<_> = cluster.consumers().map(|consumer| &consumer.source).collect();
+    let off = sources.iter().find(|source| !cluster.oracle.newest.feeds.contains_key(&source.keyspace_id));
+    let name = off.unwrap_or(&sources[rng.index(sources.len())]).keyspace.clone();
+    let retention_ms = if off.is_none() && rng.chance(400_000) { 0 } else { setup::feed_retention_ms(rng) };
+    operator::request_change(cluster, n, TIMEOUT_MS.1, Change::Feed { name, retention_ms });
 }
 
 /// Requests a random keyspace change at node `n`.

@@ -2,12 +2,21 @@
 
 use super::{FILL, number_of};
 use crate::oracle::Oracle;
-use anser_proto::client::GetReply;
+use anser_proto::client::{GetReply, ShownVersion};
 
 /// Checks the reply to a get, and returns the writes whose values it contains.
 pub(crate) fn check(oracle: &Oracle, slot: usize, reply: &GetReply) -> Result<Vec<usize>, String> {
+    check_versions(oracle, slot, &reply.versions)
+}
+
+/// Like [`check`], for versions from any source.
+pub(crate) fn check_versions(
+    oracle: &Oracle,
+    slot: usize,
+    versions: &[ShownVersion],
+) -> Result<Vec<usize>, String> {
     let mut shown = Vec::new();
-    for version in &reply.versions {
+    for version in versions {
         let number = number_of(&version.value);
         let Some((number, write)) = number.and_then(|number| Some((number, oracle.writes.get(number)?)))
         else {

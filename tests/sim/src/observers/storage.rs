@@ -2,7 +2,7 @@
 
 use super::types::writers;
 use super::unflushed::UnflushedLog;
-use super::{Observers, View, consensus};
+use super::{Observers, View, consensus, feeds};
 use crate::actor::{Actor, SHARDS};
 use crate::disk::{FIRST_SHARD, shard_of};
 use crate::invariants::{
@@ -57,6 +57,9 @@ impl Observers {
         let number = u32::try_from(shard).expect("few shards");
         let Appended { before, after, mints } =
             view.oracle.append(n, number, log_record.lsn, slot, &record.state, &mine);
+        if view.profile.has_feeds {
+            feeds::log_append(view, n, slot, log_record.lsn, &after);
+        }
         if view.oracle.slots[slot].is_register {
             return self.consensus.observe_register(view, n, slot, &before, &after);
         }

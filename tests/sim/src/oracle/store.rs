@@ -131,6 +131,11 @@ impl NodeStore {
         self.durable[slot].as_ref().map_or(&self.empty, |(_, state)| state)
     }
 
+    /// A key's durable state, if it was ever stored, without a copy.
+    pub fn shared_durable(&self, slot: usize) -> Option<Rc<KeyState>> {
+        self.durable[slot].as_ref().map(|(_, state)| Rc::clone(state))
+    }
+
     /// A key's durable state, and those that it had before each data loss or restore.
     pub fn durable_history(&self, slot: usize) -> impl Iterator<Item = &KeyState> {
         std::iter::once(self.durable(slot)).chain(self.former[slot].iter().map(|state| &**state))

@@ -1,6 +1,6 @@
 //! The first phase: initializes the cluster, and creates the keyspaces of the profile's workloads.
 
-use super::{collections, conditions, expiry, races, watches};
+use super::{collections, conditions, expiry, feeds, races, watches};
 use crate::clients::TypedClient;
 use crate::invariants::groups_have_one_position;
 use crate::kernel::{MS, SECOND};
@@ -61,6 +61,10 @@ pub(crate) fn init_cluster(world: &mut World) {
         create_typed_keyspaces(world);
         races::race_commands(world);
         expiry::expire_during_cut(world);
+    }
+    if world.cluster.profile.has_feeds {
+        world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
+        feeds::assign(world);
     }
     world.cluster.network.loss = loss;
     world.cluster.network.late = late;

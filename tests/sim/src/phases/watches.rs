@@ -5,7 +5,7 @@ use super::HEALED_TIMEOUT_US;
 use super::availability::get_of_all;
 use crate::actor::{Actor, SimActor};
 use crate::clients::{ContextKind, Intent, OpKind, RegisterIntent, WatchClient, owner, put, unique_value};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, GROUP_READERS};
 use crate::invariants::changes_are_reported::{self, BETWEEN_READS_US_MAX, NOTIFIED_US_MAX};
 use crate::invariants::idle_watches_are_quiet::{self, Activity, DRAINED_US_MAX, PERIOD_US};
 use crate::recorder::Invariant;
@@ -31,7 +31,7 @@ pub(super) fn assign(cluster: &mut Cluster) {
         let key = WatchClient::of_key(oracle, slots[rng.index(slots.len())]);
         [key, WatchClient::of_range(oracle, *keyspace, &mut rng)]
     });
-    let readers = cluster.readers.iter_mut().filter(|reader| reader.snapshots.is_none());
+    let readers = cluster.readers.iter_mut().take(GROUP_READERS);
     for (reader, watch) in readers.rev().zip(watches) {
         reader.watch = Some(watch);
     }

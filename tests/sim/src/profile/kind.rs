@@ -111,6 +111,8 @@ pub(crate) enum Kind {
     ChangeAccess,
     /// An operator starts or ends a maintenance window.
     Maintenance,
+    /// An operator turns a change feed off or on, or changes its retention.
+    ChangeFeed,
 }
 
 impl Kind {
@@ -125,6 +127,7 @@ impl Kind {
                 | Kind::ChangeAccess
                 | Kind::ChangeRing
                 | Kind::Maintenance
+                | Kind::ChangeFeed
                 | Kind::ChangeMembers
                 | Kind::ChangeReplication
                 | Kind::ChangeRegisterReplicas
@@ -184,6 +187,7 @@ impl Kind {
             | Kind::Upgrade
             | Kind::ChangeRing
             | Kind::Maintenance
+            | Kind::ChangeFeed
             | Kind::ChangeAccess
             | Kind::ChangeReplication
             | Kind::ChangeRegisterReplicas
@@ -240,6 +244,7 @@ impl Kind {
             | Kind::LossBurst
             | Kind::ChangeRing
             | Kind::Maintenance
+            | Kind::ChangeFeed
             | Kind::ChangeAccess
             | Kind::ChangeReplication
             | Kind::ChangeRegisterReplicas

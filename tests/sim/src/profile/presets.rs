@@ -1,8 +1,11 @@
 //! The profiles that `--profile` accepts.
 
+mod feeds;
 mod streams;
+mod types;
 
 use super::{Kind, Profile, mixes};
+use types::{SETS_WITH_UPGRADES, SKETCHES};
 
 const FAULTS: Profile = Profile {
     name: "faults",
@@ -32,6 +35,7 @@ const FAULTS: Profile = Profile {
     has_collections: false,
     has_streams: false,
     has_snapshots: false,
+    has_feeds: false,
     has_site_choice: false,
     has_exact_clocks: false,
     is_unattended: false,
@@ -71,54 +75,6 @@ const TYPED: Profile = Profile {
     has_types: true,
     faults: mixes::TYPES,
     ..FAULTS
-};
-/// Few nodes, so that most coordinators are replicas. One-way cuts and losses leave those replicas stale.
-const SETS_WITH_UPGRADES: Profile = Profile {
-    name: "sets_upgrades",
-    nodes_per_dc: (3, 4),
-    loss: 30_000,
-    late: 15_000,
-    has_lone_sets: true,
-    faults: &[
-        (Kind::Upgrade, 700),
-        (Kind::UpdateFailure, 600),
-        (Kind::ClockJump, 1_500),
-        (Kind::OneWay, 2_000),
-        (Kind::Partition, 8_000),
-        (Kind::LossBurst, 5_000),
-        (Kind::Crash, 6_000),
-        (Kind::PowerLoss, 25_000),
-        (Kind::Pause, 5_000),
-        (Kind::Panic, 2_000),
-        (Kind::SlowDisk, 5_000),
-        (Kind::CorruptTable, 5_000),
-        (Kind::LostDirectory, 12_000),
-        (Kind::DiskFailure, 25_000),
-        (Kind::ChangeMembers, 5_000),
-        (Kind::ChangeReplication, 4_000),
-    ],
-    ..TYPED
-};
-/// Two data centres at local levels, so that most updates are concurrent. All nodes run the newest release.
-const SKETCHES: Profile = Profile {
-    name: "sketches",
-    dcs: 2,
-    nodes_per_dc: (2, 3),
-    local_levels: 750_000,
-    faults_ms: 4_000,
-    has_sketches: true,
-    faults: &[
-        (Kind::UpdateFailure, 700),
-        (Kind::Partition, 2_000),
-        (Kind::OneWay, 4_000),
-        (Kind::ReplicasDown, 10_000),
-        (Kind::Crash, 7_000),
-        (Kind::ClockJump, 5_000),
-        (Kind::LostDirectory, 15_000),
-        (Kind::FullDisk, 15_000),
-        (Kind::ChangeMembers, 5_000),
-    ],
-    ..TYPED
 };
 const GROUPS: Profile = Profile {
     name: "groups",
@@ -274,7 +230,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 61] = [
+pub const PROFILES: [Profile; 69] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -467,6 +423,14 @@ pub const PROFILES: [Profile; 61] = [
         faults: mixes::SNAPSHOTS,
         ..COLLECTIONS
     },
+    feeds::FEED,
+    feeds::WITH_DCS,
+    feeds::WITH_TRANSACTIONS,
+    feeds::WITH_TRANSACTIONS_AND_DCS,
+    feeds::WITH_GROUPS,
+    feeds::WITH_TYPES,
+    feeds::WITH_ATTRITION,
+    feeds::WITH_LOG_DAMAGE,
     CLOCKS,
     Profile { name: "clocks_wrong", has_exact_clocks: false, faults: mixes::WRONG_CLOCKS, ..CLOCKS },
     SLOW,
