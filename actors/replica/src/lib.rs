@@ -11,7 +11,7 @@
 //! replica         dispatches events, replies (by `OpTag`) and the shard's notices
 //! transfer        rebuild, holes, rebalancing, anti-entropy repair and hinted handoff: fetches from peers
 //! tombstone_gc    finds tombstones and erases them from all replicas
-//! request         reads and writes of keys, page scans, Merkle tree queries, stored hints, reads of pins
+//! request         reads and writes of keys, page scans, Merkle tree queries, stored hints, pins, feeds
 //! recovery        startup; lost log records; corrupt and unreadable SSTables
 //! shard           the core: storage engine, commit log, ring assignment, replica status, GC fence, pins
 //! config, ids, requester, span

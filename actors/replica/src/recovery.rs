@@ -173,6 +173,8 @@ impl Recovery {
         }
         shard.log.resume_at(next);
         shard.phase = ShardPhase::Recovered;
+        shard.status.feeds.truncate(shard.log.last());
+        shard.apply_horizons(out);
         if !shard.status.holes.is_empty() {
             // The replayed records may predate the holes.
             holes::apply_damage(shard, out);
@@ -191,8 +193,10 @@ impl Recovery {
             }
             DirectoryTrust::Stale { .. } | DirectoryTrust::Removed => {
                 // A later start may trust the directory, if the members that know better are down.
+                shard.status.feeds.discard(|_| true);
                 shard.status.writers.discard_all();
                 shard.status.save_writers(out);
+                shard.status.save_feeds(out);
                 shard.stop(Refusal::NotServing, out);
             }
         }
@@ -211,6 +215,8 @@ impl Recovery {
             return;
         }
         shard.phase = ShardPhase::Serving;
+        shard.status.feeds.record_start(shard.config.instance_id, shard.log.last());
+        shard.status.save_feeds(out);
         shard.flush_if_due(out);
         shard.notify(ShardNotice::Reassigned);
         shard.notify(ShardNotice::StatusChanged);

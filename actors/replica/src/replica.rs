@@ -17,7 +17,7 @@ use anser_machine::{
 use anser_model::merkle::{MerkleTree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::pin::PinToken;
-use anser_proto::replicate::{KeySet, KeySpan};
+use anser_proto::replicate::{KeySet, KeySpan, ReplicaRequest};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Capability, Envelope, Refusal, Role, Tick};
 use bytes::Bytes;
@@ -122,7 +122,8 @@ impl Replica {
         let Replica { shard, requests, transfers, gc, .. } = self;
         match body {
             Body::Replicate(request) => {
-                if from.role == Role::Coordinator {
+                // An idle consumer of a feed keeps polling, which must not slow the transfers.
+                if from.role == Role::Coordinator && !matches!(request, ReplicaRequest::PollShard(_)) {
                     transfers.on_foreground_request(now);
                 }
                 requests.on_request(shard, now, requester(request.partition()), request, out);
@@ -186,7 +187,10 @@ impl Replica {
                 recovery::on_tables_removed(shard, &removed, out);
             }
             Feedback::GroupRepaired { repair, tables } => recovery::on_repaired(shard, &repair, tables, out),
-            Feedback::ReadOnly => shard.on_read_only(out),
+            Feedback::ReadOnly => {
+                shard.on_read_only(out);
+                requests.polls.retry(shard, now, out);
+            }
             Feedback::DiskFailed => shard.stop(Refusal::DiskFailed, out),
             Feedback::Fetched { ticket, blocks } => self.on_fetched(now, ticket, blocks, out),
             Feedback::TableGone { ticket } => {
@@ -209,6 +213,7 @@ impl Replica {
             Feedback::Wiped { group } => shard.status.on_wiped(group, out),
             Feedback::Saved { slot: SlotName::ReplicaStatus } => {
                 shard.on_status_saved(out);
+                requests.polls.retry(shard, now, out);
                 recovery.serve_if_ready(shard, out);
                 gc.acknowledge_fence(shard, &requests.hints, out);
             }
@@ -258,7 +263,7 @@ impl Replica {
         } else if damage.is_some_and(|damage| shard.bad_blocks.contains(&damage)) {
             recovery.parked_reads.push(ticket);
         } else {
-            requests.on_fetch_failed(shard, now, ticket, out);
+            requests.on_fetch_failed(shard, ticket, out);
         }
     }
 
@@ -283,10 +288,13 @@ impl Replica {
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
             Fact::ClusterProtocol(version) => {
                 shard.recovers_by_key = version.supports(Capability::DamageRecovery);
+                shard.supports_feeds = version.supports(Capability::Feeds);
+                shard.follow_feeds(now, out);
                 recovery.record_damage(shard, out);
                 shard.notify(ShardNotice::StatusChanged);
             }
             Fact::LossAccepted(accepted) => {
+                shard.discard_numbers_after(&accepted, out);
                 recovery.suspects.on_loss_accepted(shard, &accepted.gone, out);
                 transfers.on_loss_accepted(shard, now, &accepted);
             }
@@ -330,6 +338,7 @@ impl Replica {
                 ShardNotice::PeersVerified(keys) => recovery.suspects.on_verified(shard, now, &keys, out),
                 ShardNotice::TreesRebuilt => roots.invalidate(),
                 ShardNotice::Reassigned => {
+                    shard.follow_feeds(now, out);
                     requests.hints.refresh(shard);
                     shard.drop_deleted_keyspaces(out);
                 }
@@ -356,7 +365,7 @@ impl Replica {
     }
 
     /// The timers of a serving shard, each with its reason.
-    pub(crate) fn timers(&self) -> [(Option<Tick>, &'static str); 8] {
+    pub(crate) fn timers(&self) -> [(Option<Tick>, &'static str); 9] {
         let shard = &self.shard;
         [
             (self.transfers.wakes_at(shard), "transfer"),
@@ -367,6 +376,7 @@ impl Replica {
             (shard.frees_space_at(), "disk space"),
             (shard.waiters.due_at(), "waiters"),
             (shard.pins.due_at(), "pins"),
+            (shard.horizons_due_at(), "feed horizons"),
         ]
     }
 }
@@ -411,6 +421,7 @@ impl Machine for Replica {
             gc.on_timeout(shard, &mut requests.scans, now, out);
             shard.flush_to_free_space(now, out);
             shard.waiters.expire(now.tick);
+            shard.advance_horizons_if_due(now, out);
         }
         self.deliver_notices(now, out);
     }

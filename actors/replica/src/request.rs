@@ -9,23 +9,27 @@
 //! node are tracked in [`hints`].
 //!
 //! Snapshots create and read [`pins`]. While they hold a keyspace, its writes wait in [`held`].
+//! Change feeds send [`polls`], and read [`changes`] with listings and [`lookups`].
 
 mod admission;
+mod changes;
 mod execution;
 mod fetches;
 mod footprint;
 mod held;
 mod hints;
 mod listing;
+mod lookups;
 mod merge;
 mod merkle_nodes;
 mod mint;
 mod operation;
 mod page;
 mod peer_reads;
-mod pinned_pages;
 mod pins;
+mod polls;
 mod register;
+mod routing;
 mod scans;
 mod throttle;
 mod update;
@@ -35,21 +39,21 @@ use crate::requester::Requester;
 use crate::shard::{Shard, ShardNotice, StoredState};
 use alloc::vec::Vec;
 use anser_machine::{Count, Damage, FetchId, Now, Outbox, PinEnd};
-use anser_proto::pin::{PinAction, PinReply};
 use anser_proto::register::RegisterAction;
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role};
 use anser_storage::{Lookup, PendingLookup, StoreKey, Stored};
 use bytes::Bytes;
 use fetches::Fetches;
 use held::HeldOperations;
 pub(crate) use hints::Hints;
+use lookups::BatchedLookups;
 use operation::OperationError;
 pub(crate) use operation::{KeyAction, KeyOperation};
 pub(crate) use page::partition_end;
 use page::{PageFilter, PageRequest};
 use peer_reads::PeerReads;
-use pinned_pages::{PagesRequest, PinnedLookups};
+use polls::ShardPolls;
 pub(crate) use scans::Scans;
 
 /// The requests in progress.
@@ -61,11 +65,14 @@ pub(crate) struct ShardRequests {
     pub listings: Scans,
     /// The foreground pages of range queries, which are not throttled.
     ranges: Scans,
+    /// The listings of only changed entries. They are not throttled, since they must keep up with the writes.
+    changes: Scans,
+    pub polls: ShardPolls,
     pub hints: Hints,
     fetches: Fetches,
     held: HeldOperations,
     peer_reads: PeerReads,
-    pinned_pages: PinnedLookups,
+    lookups: BatchedLookups,
 }
 
 /// The outcome of one step of a key lookup.
@@ -188,13 +195,12 @@ impl ShardRequests {
                 return self.list(shard, now, PageRequest::listing(requester, *list, None), out);
             }
             ReplicaRequest::ListRange(range) => {
-                return self.list(
-                    shard,
-                    now,
-                    PageRequest::listing(requester, range.list, Some(range.bounds)),
-                    out,
-                );
+                let request = PageRequest::listing(requester, range.list, Some(range.bounds));
+                return self.list(shard, now, request, out);
             }
+            ReplicaRequest::PollShard(poll) => return self.polls.on_request(shard, requester, *poll, out),
+            ReplicaRequest::ListChanges(list) => return self.list_changes(shard, now, requester, *list, out),
+            ReplicaRequest::LookUpChanges(keys) => return self.look_up_changes(shard, requester, keys, out),
             ReplicaRequest::Pin(pin) => return self.on_pin_request(shard, now, requester, pin.action, out),
             ReplicaRequest::Arm(arm) => return shard.arm(now, requester, *arm, out),
             ReplicaRequest::Follow(follow) => return shard.follow(now, requester, *follow, out),
@@ -212,66 +218,6 @@ impl ShardRequests {
         // Admission refuses only older GC generations, so the shard must adopt a newer one first.
         shard.follow_gc_generation(&requester.from.node, place.gc_generation, out);
         self.submit(shard, now, KeyOperation { requester, place, key, action, is_handoff: false }, out);
-    }
-
-    fn list(&mut self, shard: &mut Shard, now: Now, request: PageRequest, out: &mut Outbox) {
-        if request.is_foreground() {
-            self.listings.throttle.on_foreground_request(now.tick);
-            self.ranges.on_request(shard, now, request, out);
-        } else {
-            self.listings.on_request(shard, now, request, out);
-        }
-    }
-
-    fn on_pin_request(
-        &mut self,
-        shard: &mut Shard,
-        now: Now,
-        requester: Requester,
-        action: PinAction,
-        out: &mut Outbox,
-    ) {
-        if let Err(refusal) = pins::admit(shard, &requester) {
-            return shard.refuse(&requester, refusal, out);
-        }
-        // The timer may be late. The writes that it frees must not wait for a new hold too.
-        if shard.pins.due_at().is_some_and(|at| at <= now.tick) {
-            shard.expire_pins(now, out);
-            self.release_held(shard, now, out);
-        }
-        let status = |exists| if exists { PinReply::Kept } else { PinReply::Gone };
-        let reply = match action {
-            PinAction::CountShards => {
-                PinReply::Shards(u16::try_from(shard.config.shards).unwrap_or(u16::MAX))
-            }
-            // Nobody would resume this hold. A duplicate is not answered with the existing pin, since a
-            // restarted coordinator may reuse the ID for a later cut.
-            PinAction::Hold(_) if requester.has_expired(now) || shard.pins.has_pin_for(&requester) => return,
-            PinAction::Hold(keyspaces) => {
-                match pins::hold(shard, &self.hints, now, &requester, &keyspaces, out) {
-                    Ok(reply) => reply,
-                    Err(refusal) => return shard.refuse(&requester, refusal, out),
-                }
-            }
-            PinAction::Resume(token) => status(shard.resume(token)),
-            PinAction::Renew(token) => status(shard.pins.renew(now, token)),
-            PinAction::Release(token) => {
-                shard.end_pin(token, PinEnd::Released, out);
-                PinReply::Gone
-            }
-            PinAction::List(token, range) => {
-                return self.list(shard, now, PageRequest::pinned(requester, token, *range), out);
-            }
-            PinAction::ReadPages { token, keyspace, keys } => {
-                return self.pinned_pages.on_request(
-                    shard,
-                    PagesRequest { requester, token, keyspace },
-                    &keys,
-                    out,
-                );
-            }
-        };
-        requester.reply(ReplicaReply::Pin(reply), out);
     }
 
     /// Submits the held operations again, after a hold may have ended.
@@ -389,21 +335,22 @@ impl ShardRequests {
 
     /// The damage, should the block that a lookup or scan reads with `ticket` be bad.
     pub fn damage_of(&self, ticket: FetchId) -> Option<Damage> {
-        let scanned =
-            || [&self.scans, &self.listings, &self.ranges].iter().find_map(|scans| scans.damage_of(ticket));
-        self.fetches.damage_of(ticket).or_else(scanned).or_else(|| self.pinned_pages.damage_of(ticket))
+        let all_scans = [&self.scans, &self.listings, &self.ranges, &self.changes];
+        let scanned = || all_scans.iter().find_map(|scans| scans.damage_of(ticket));
+        self.fetches.damage_of(ticket).or_else(scanned).or_else(|| self.lookups.damage_of(ticket))
     }
 
     /// Ends the pin for which a block was read with `ticket`, if any, since it cannot do without the block.
     pub fn end_pin_of(&self, shard: &mut Shard, ticket: FetchId, cause: PinEnd, out: &mut Outbox) {
-        if let Some(token) = self.listings.pin_of(ticket).or_else(|| self.pinned_pages.pin_of(ticket)) {
+        let listed = self.listings.pin_of(ticket).or_else(|| self.changes.pin_of(ticket));
+        if let Some(token) = listed.or_else(|| self.lookups.pin_of(ticket)) {
             shard.end_pin(token, cause, out);
         }
     }
 
     /// The scans among which one may have issued `ticket`.
     fn scans_of(&mut self, ticket: FetchId) -> &mut Scans {
-        let others = [&mut self.listings, &mut self.ranges];
+        let others = [&mut self.listings, &mut self.ranges, &mut self.changes];
         others.into_iter().find(|scans| scans.has_issued(ticket)).unwrap_or(&mut self.scans)
     }
 
@@ -418,9 +365,9 @@ impl ShardRequests {
     ) {
         // All readers draw their tickets from one sequence, so at most one of them knows this ticket.
         let Some(search) = self.fetches.take_search(ticket) else {
-            return match self.pinned_pages.pin_of(ticket) {
-                Some(_) => self.pinned_pages.on_fetched(shard, now, ticket, blocks, out),
-                None => self.scans_of(ticket).on_fetched(shard, now, ticket, blocks, out),
+            return match self.lookups.has_issued(ticket) {
+                true => self.lookups.on_fetched(shard, now, ticket, blocks, out),
+                false => self.scans_of(ticket).on_fetched(shard, now, ticket, blocks, out),
             };
         };
         let key = search.key().clone();
@@ -459,12 +406,10 @@ impl ShardRequests {
     }
 
     /// Refuses the requests that waited for a block that cannot be read.
-    pub fn on_fetch_failed(&mut self, shard: &mut Shard, now: Now, ticket: FetchId, out: &mut Outbox) {
+    pub fn on_fetch_failed(&mut self, shard: &mut Shard, ticket: FetchId, out: &mut Outbox) {
         match self.fetches.take_search(ticket) {
             Some(search) => self.fetches.fail(shard, search.key(), out),
-            None if self.pinned_pages.pin_of(ticket).is_some() => {
-                self.pinned_pages.on_fetched(shard, now, ticket, Vec::new(), out);
-            }
+            None if self.lookups.has_issued(ticket) => self.lookups.on_fetch_failed(shard, ticket, out),
             None => self.scans_of(ticket).on_fetch_failed(shard, ticket, out),
         }
     }
@@ -477,7 +422,9 @@ impl ShardRequests {
             .chain(self.listings.abort())
             .chain(self.ranges.abort())
             .chain(self.hints.abort())
-            .chain(self.pinned_pages.abort())
+            .chain(self.changes.abort())
+            .chain(self.polls.abort())
+            .chain(self.lookups.abort())
             .chain(self.held.take().into_iter().map(|operation| operation.requester))
     }
 }

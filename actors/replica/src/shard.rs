@@ -14,6 +14,7 @@ pub(crate) mod disk_space;
 mod drops;
 mod early_flush;
 mod expiry;
+mod feeds;
 pub(crate) mod fence;
 pub(crate) mod hashes;
 mod log_tail;
@@ -139,6 +140,8 @@ pub(crate) struct Shard {
     pub status: ReplicaStatus,
     /// Whether the cluster supports [`anser_proto::Capability::DamageRecovery`].
     pub recovers_by_key: bool,
+    /// Whether the cluster supports [`anser_proto::Capability::Feeds`].
+    pub supports_feeds: bool,
     pub bad_blocks: BadBlocks,
     pub engine: Engine,
     pub log: LogTail,
@@ -154,6 +157,7 @@ pub(crate) struct Shard {
     /// The encoded state of a key that does not exist.
     pub empty_state: Bytes,
     early_flush: EarlyFlush,
+    horizons_check_at: Tick,
     notices: VecDeque<ShardNotice>,
 }
 
@@ -167,6 +171,7 @@ impl Shard {
             assignment: None,
             status: ReplicaStatus::intact(),
             recovers_by_key: false,
+            supports_feeds: false,
             bad_blocks: BadBlocks::default(),
             engine,
             log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
@@ -180,6 +185,7 @@ impl Shard {
             reports: ShardReports::new(config.shard),
             empty_state: KeyState::default().encode(),
             early_flush: EarlyFlush::default(),
+            horizons_check_at: Tick(0),
             notices: VecDeque::new(),
             config,
         }
@@ -370,9 +376,11 @@ impl Shard {
         freeze: impl FnOnce(&mut Engine) -> Option<(Arc<FrozenMemtable>, Lsn)>,
         out: &mut Outbox,
     ) {
-        // Nothing is flushed during log replay: see `Engine::recovered_log`.
+        // Nothing is flushed during log replay: see `Engine::recovered_log`. Nor may an SSTable have the
+        // LSNs of a start that the feeds' durable history lacks.
         if !self.status.is_saving_writers()
             && !self.status.is_recording_holes()
+            && self.status.feeds.is_saved()
             && self.is_serving()
             && let Some((frozen, through)) = freeze(&mut self.engine)
         {
@@ -423,6 +431,7 @@ impl Shard {
         if !self.has_stopped() {
             self.status.saved();
             self.engine.set_masks(self.status.holes.masks());
+            self.apply_horizons(out);
             self.status.save_if_due(out);
             self.flush_if_due(out);
             self.notify(ShardNotice::StatusChanged);

@@ -32,7 +32,7 @@ pub(super) fn list(
         }
         let position = stored.position().0;
         let fingerprint = fingerprint_of(&stored, &metadata);
-        let state = match is_wanted(request, fingerprint) {
+        let state = match is_wanted(&request.states, fingerprint) {
             true if keys.has_values => Some(entry.state().cloned().ok_or(BadState::Malformed)?),
             true => Some(metadata.encode()),
             false => None,
@@ -53,19 +53,21 @@ pub(super) fn list(
 pub(super) fn needs_values(request: &ListKeys, stored: &StoreKey, entry: &Stored) -> bool {
     request.keys.has_values
         && selected(request, stored).is_some()
-        && entry.without_values().is_ok_and(|metadata| is_wanted(request, fingerprint_of(stored, &metadata)))
+        && entry
+            .without_values()
+            .is_ok_and(|metadata| is_wanted(&request.states, fingerprint_of(stored, &metadata)))
 }
 
 /// The user's key, if it has the requested prefix. Only a listing of their own prefix, without values,
 /// selects the pages of collections.
-fn selected(request: &ListKeys, stored: &StoreKey) -> Option<Key> {
+pub(super) fn selected(request: &ListKeys, stored: &StoreKey) -> Option<Key> {
     let (_, _, key) = stored.parts()?;
     let counts_pages = is_page_key(&request.keys.prefix) && !request.keys.has_values;
     let is_hidden = is_page_key(key.as_bytes()) && !counts_pages;
     (key.as_bytes().starts_with(&request.keys.prefix) && !is_hidden).then_some(key)
 }
 
-fn fingerprint_of(stored: &StoreKey, metadata: &KeyState) -> KeyFingerprint {
+pub(super) fn fingerprint_of(stored: &StoreKey, metadata: &KeyState) -> KeyFingerprint {
     KeyFingerprint {
         position: stored.position().0,
         hash: short(Fingerprint::of(stored.as_bytes(), metadata).0),
@@ -73,8 +75,8 @@ fn fingerprint_of(stored: &StoreKey, metadata: &KeyState) -> KeyFingerprint {
 }
 
 /// Whether the coordinator asks for the state with this fingerprint.
-fn is_wanted(request: &ListKeys, fingerprint: KeyFingerprint) -> bool {
-    match &request.states {
+pub(super) fn is_wanted(states: &WantedStates, fingerprint: KeyFingerprint) -> bool {
+    match states {
         WantedStates::None => false,
         WantedStates::Except(known) => known.binary_search(&fingerprint).is_err(),
     }

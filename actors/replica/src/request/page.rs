@@ -1,6 +1,7 @@
 //! A request for one page of key states: its admission, its bounds and its reply.
 
 use super::admission::{admit_listing, admit_transfer, check_intact};
+use super::changes::ChangeFilter;
 use super::listing;
 use super::pins::{UnreadablePin, admit_read};
 use crate::requester::Requester;
@@ -34,6 +35,8 @@ pub(super) struct PageRequest {
     pub filter: PageFilter,
     /// The pin to read. `None` for the current data.
     pub pin: Option<PinToken>,
+    /// Set if the listing belongs to a change feed.
+    pub changes: Option<ChangeFilter>,
 }
 
 /// Selects the keys of a page.
@@ -65,7 +68,7 @@ pub(crate) fn partition_end(partition: PartitionId) -> Option<Bytes> {
 impl PageRequest {
     /// A request for the current data.
     pub fn new(requester: Requester, gc_generation: GcGeneration, filter: PageFilter) -> PageRequest {
-        PageRequest { requester, gc_generation, filter, pin: None }
+        PageRequest { requester, gc_generation, filter, pin: None, changes: None }
     }
 
     pub fn listing(requester: Requester, list: ListKeys, bounds: Option<KeyBounds>) -> PageRequest {
@@ -76,7 +79,7 @@ impl PageRequest {
     pub fn pinned(requester: Requester, token: PinToken, range: ListRange) -> PageRequest {
         let bounds = KeyBounds { is_foreground: false, ..range.bounds };
         let filter = PageFilter::Listing(range.list, Some(bounds));
-        PageRequest { requester, gc_generation: GcGeneration(0), filter, pin: Some(token) }
+        PageRequest { requester, gc_generation: GcGeneration(0), filter, pin: Some(token), changes: None }
     }
 
     pub fn is_listing(&self) -> bool {
@@ -92,8 +95,20 @@ impl PageRequest {
         matches!(self.filter, PageFilter::Listing(_, Some(KeyBounds { is_foreground: true, .. })))
     }
 
+    pub fn omits_unchanged(&self) -> bool {
+        self.changes.is_some_and(|changes| changes.omits_through.is_some())
+    }
+
     /// A scan whose first page answers the request.
-    pub fn scan(&self, Bounds { from, to }: Bounds, page_bytes: usize) -> Scan {
+    pub fn scan(&self, bounds: Bounds, page_bytes: usize) -> Scan {
+        let scan = self.scan_of_keys(bounds, page_bytes);
+        match &self.changes {
+            Some(changes) => scan.with_lsns(changes.omits_through),
+            None => scan,
+        }
+    }
+
+    fn scan_of_keys(&self, Bounds { from, to }: Bounds, page_bytes: usize) -> Scan {
         let PageFilter::Listing(_, Some(keys)) = &self.filter else {
             let scan = Scan::between(from, to, PAGE_ENTRIES_MAX, page_bytes);
             let scan = if self.is_loss_accepted() { scan.with_hidden_entries() } else { scan };
@@ -105,6 +120,9 @@ impl PageRequest {
     }
 
     pub fn admit(&self, shard: &Shard) -> Result<(), UnreadablePin> {
+        if let Some(changes) = &self.changes {
+            changes.admit(shard).map_err(UnreadablePin::Refused)?;
+        }
         let (Some(token), PageFilter::Listing(request, _)) = (self.pin, &self.filter) else {
             return self.admit_current(shard).map_err(UnreadablePin::Refused);
         };
@@ -280,9 +298,13 @@ impl PageRequest {
                 ReplicaReply::Range { entries: self.page_entries(missing, due_by_ms)?, more }
             }
             PageFilter::Listing(request, keys) => {
+                let order = KeyBounds::order(keys.as_ref());
+                if let Some(changes) = &self.changes {
+                    return Ok(ReplicaReply::Changes(Box::new(changes.list(shard, request, order, page)?)));
+                }
                 let KeySelection { keyspace, partition, .. } = request.keys;
                 let owner = shard.owner(TreeId { partition, keyspace });
-                let listing = listing::list(request, KeyBounds::order(keys.as_ref()), page, owner)?;
+                let listing = listing::list(request, order, page, owner)?;
                 match keys {
                     Some(_) => ReplicaReply::Listed(Box::new(listing)),
                     None => ReplicaReply::Keys(listing.into()),

@@ -1,5 +1,5 @@
 //! Serves a coordinator's requests for the pins of snapshots. [`Shard::hold`] creates a pin, and the modules
-//! for scans and [pages](super::pinned_pages) read it.
+//! for scans and [lookups](super::lookups) read it.
 //!
 //! Every request may be repeated. No request has an epoch or a GC generation, since a pin does not change.
 
@@ -9,7 +9,7 @@ use crate::shard::Shard;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{Now, Outbox};
+use anser_machine::{Now, Outbox, PinEnd};
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
 use anser_proto::pin::{PinContents, PinReply, PinToken};
@@ -37,6 +37,19 @@ impl UnreadablePin {
             UnreadablePin::Refused(refusal) => shard.refuse(requester, refusal, out),
         }
     }
+}
+
+/// Answers a read that has met corrupt data. That ends its pin, if it has one.
+pub(super) fn fail_read(
+    shard: &mut Shard,
+    requester: &Requester,
+    pin: Option<PinToken>,
+    refusal: Refusal,
+    out: &mut Outbox,
+) {
+    let Some(token) = pin else { return shard.refuse(requester, refusal, out) };
+    shard.end_pin(token, PinEnd::Corruption, out);
+    UnreadablePin::Gone.answer(shard, requester, out);
 }
 
 /// Checks that a pin includes a replica. Repeated after every wait.

@@ -8,7 +8,7 @@
 //! and waiting scans are bounded.
 
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
-use super::pins::UnreadablePin;
+use super::pins::{UnreadablePin, fail_read};
 use super::throttle::ScanThrottle;
 use crate::recovery::on_corruption;
 use crate::requester::Requester;
@@ -16,7 +16,7 @@ use crate::shard::Shard;
 use crate::span;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use anser_machine::{Damage, FetchId, Now, Outbox, PinEnd};
+use anser_machine::{Damage, FetchId, Now, Outbox};
 use anser_proto::pin::PinToken;
 use anser_proto::replicate::KeySpan;
 use anser_proto::{Refusal, Tick};
@@ -27,6 +27,8 @@ use bytes::Bytes;
 const ACTIVE_MAX: usize = 8;
 /// The same for foreground pages, which hold few blocks.
 const FOREGROUND_MAX: usize = 64;
+/// The same for listings of changes, of which one consumer requests many at once.
+const CHANGES_MAX: usize = 32;
 /// Maximum number of requests that wait for the [`ScanThrottle`].
 const WAITING_MAX: usize = 32;
 /// Maximum number of open scans, including idle ones.
@@ -66,13 +68,6 @@ fn step(shard: &mut Shard, open: &mut OpenScan, request: &PageRequest) -> Option
     })
 }
 
-/// Answers a request that has met corrupt data. That ends its pin.
-fn fail(shard: &mut Shard, request: &PageRequest, refusal: Refusal, out: &mut Outbox) {
-    let Some(token) = request.pin else { return shard.refuse(&request.requester, refusal, out) };
-    shard.end_pin(token, PinEnd::Corruption, out);
-    UnreadablePin::Gone.answer(shard, &request.requester, out);
-}
-
 /// The keys that a page covers, given those that remained before it, and after it unless it is the last.
 fn covered(before: KeySpan, after: Option<KeySpan>) -> KeySpan {
     match after {
@@ -100,6 +95,9 @@ impl Scans {
     }
 
     fn has_room_for(&self, request: &PageRequest) -> bool {
+        if request.omits_unchanged() {
+            return self.open.values().filter(|open| open.request.is_some()).count() < CHANGES_MAX;
+        }
         if request.is_foreground() { self.open.len() < FOREGROUND_MAX } else { !self.is_full() }
     }
 
@@ -209,7 +207,7 @@ impl Scans {
                     let with_hole = covered.filter(|keys| shard.status.holes.lacks_part_of(keys));
                     match request.reply(page, with_hole.as_ref(), shard, due_by_ms) {
                         Ok(reply) => shard.log.return_when_synced(&requester, reply, lsn, out),
-                        Err(refusal) => return fail(shard, &request, refusal, out),
+                        Err(refusal) => return fail_read(shard, &requester, request.pin, refusal, out),
                     }
                     break continues;
                 }
@@ -227,7 +225,7 @@ impl Scans {
                 ScanStep::Corrupt(damage) => {
                     // The page fails whether or not the loss can be recorded.
                     let _ = on_corruption(shard, &[damage], out);
-                    return fail(shard, &request, Refusal::NotServing, out);
+                    return fail_read(shard, &requester, request.pin, Refusal::NotServing, out);
                 }
             }
         };
@@ -271,7 +269,7 @@ impl Scans {
         if let Some(request) =
             self.reads.remove(&ticket).and_then(|read| self.open.remove(&read.scan)?.request)
         {
-            fail(shard, &request, Refusal::DiskFailed, out);
+            fail_read(shard, &request.requester, request.pin, Refusal::DiskFailed, out);
         }
     }
 

@@ -322,6 +322,11 @@ impl ShardAssignment {
         entries.is_some_and(|(other, me)| other.dc != me.dc)
     }
 
+    /// The keyspaces with a change feed, each with its retention in milliseconds.
+    pub fn feeds(&self) -> &BTreeMap<KeyspaceId, u64> {
+        &self.record.feeds
+    }
+
     pub fn is_grouped(&self, keyspace: KeyspaceId) -> bool {
         self.record.is_grouped(keyspace)
     }

@@ -26,6 +26,8 @@ impl Shard {
     }
 
     /// Deletes all keys of some trees. The caller must refuse writes to them until the drop is durable.
+    ///
+    /// [`Shard::follow_feeds`] has already discarded their numbers, since they are not current replicas.
     pub fn drop_trees(&mut self, trees: BTreeSet<TreeId>, out: &mut Outbox) {
         self.break_holds_of(&trees, out);
         trees.iter().for_each(|tree| self.status.writers.discard(tree.partition));

@@ -56,6 +56,11 @@ impl LogTail {
         lsn <= self.durable
     }
 
+    /// The position of the last synced record, or 0 if there is none.
+    pub fn last_synced(&self) -> Lsn {
+        self.durable.unwrap_or(Lsn::NONE)
+    }
+
     pub fn synced_records(&self) -> u64 {
         self.durable.map_or(0, |durable| durable.0.saturating_add(1))
     }

@@ -1,10 +1,11 @@
-//! The durable status of a shard's replicas: which are lost, their [holes], the GC fence and the
-//! [writer IDs](writers).
+//! The durable status of a shard's replicas: which are lost, their [holes], the GC fence, the
+//! [writer IDs](writers) and the change [feeds].
 //!
 //! The status is stored in one slot. Its saves share a queue with the log appends.
 //!
 //! Invariant: a lost partition serves again only once the slot durably says that it is rebuilt.
 
+mod feeds;
 mod holes;
 pub(super) mod offline;
 mod slot;
@@ -24,6 +25,8 @@ use anser_model::ring::MoveProgress;
 use anser_model::{DirectoryId, PartitionId};
 use anser_storage::Engine;
 use bytes::Bytes;
+use feeds::FeedStatus;
+pub(super) use feeds::HORIZON_STEPS;
 use holes::Holes;
 pub(crate) use holes::{HoleId, LostKeys};
 use slot::{Slot, SlotV1, SlotV2};
@@ -63,6 +66,7 @@ pub(crate) struct ReplicaStatus {
     pub writers: Writers,
     /// The number of the last save that changed the writer IDs.
     writers_save: u64,
+    pub feeds: FeedStatus,
     /// Saves complete in order.
     saves_started: u64,
     saves_done: u64,
@@ -78,7 +82,7 @@ impl ReplicaStatus {
     /// format.
     pub fn decode(slot: Option<&[u8]>) -> Option<ReplicaStatus> {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
-        let Slot { replicas: slot, writers, holes, keys, lost_log_ends } = Slot::decode(slot)?;
+        let Slot { replicas: slot, writers, holes, keys, lost_log_ends, feeds } = Slot::decode(slot)?;
         let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
         let lost_sole = LostSoleReplicas::restored(lost_sole);
         Some(ReplicaStatus {
@@ -89,6 +93,7 @@ impl ReplicaStatus {
             discarded: wiping,
             writers: Writers::restored(writers),
             holes: Holes::restored(holes, keys),
+            feeds: FeedStatus::restored(feeds),
             lost_log_ends,
             ..ReplicaStatus::intact()
         })
@@ -129,6 +134,7 @@ impl ReplicaStatus {
         self.replaces_lost_directory |= is_replacement || own != named;
         if self.ring_directory.replace(named) != Some(named) && own != named && !is_replacement {
             self.lost.extend(held);
+            self.feeds.discard(|_| true);
             self.writers.discard_all();
             self.fence = None;
         }
@@ -228,6 +234,10 @@ impl ReplicaStatus {
     /// Opens holes. The caller must save the change immediately.
     pub fn open_holes(&mut self, cause: HoleCause, sstable: Option<TableId>, parts: Vec<LostKeys>) {
         parts.iter().for_each(|part| self.writers.discard(part.span.partition));
+        for part in parts.iter().filter(|part| !part.keys.is_empty()) {
+            self.feeds
+                .discard_in(part.span.partition, |tree| span::overlap(&part.span, &span::of_tree(tree)));
+        }
         self.holes.open(cause, sstable, parts);
     }
 
@@ -251,6 +261,7 @@ impl ReplicaStatus {
         self.lost.insert(partition);
         self.rebuilt.remove(&partition);
         self.writers.discard(partition);
+        self.feeds.discard_in(partition, |_| true);
     }
 
     pub fn discarded_groups(&self) -> &BTreeSet<PartitionGroup> {
@@ -283,6 +294,7 @@ impl ReplicaStatus {
             && (self.fence_save.is_none()
                 || self.has_unsaved_loss
                 || self.writers.has_unsaved_change()
+                || self.feeds.is_save_due()
                 || self.lost_sole.is_save_due()
                 || self.holes.is_save_due()
                 || self.rebuilt.values().any(|save| *save == 0))
@@ -303,6 +315,13 @@ impl ReplicaStatus {
     /// before any later append is acknowledged, and before any later drop takes effect.
     pub fn save_writers(&mut self, out: &mut Outbox) {
         if self.writers.has_unsaved_change() {
+            self.save(out);
+        }
+    }
+
+    /// Like [`ReplicaStatus::save_writers`], for a change of the feeds.
+    pub fn save_feeds(&mut self, out: &mut Outbox) {
+        if self.feeds.is_save_due() {
             self.save(out);
         }
     }
@@ -333,7 +352,8 @@ impl ReplicaStatus {
         let replicas = SlotV2 { content, fence: self.fence, lost_sole };
         self.holes.begin_save(saves_started);
         let (holes, keys) = self.holes.stored();
-        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends }.encode()
+        let feeds = self.feeds.begin_save(saves_started);
+        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends, feeds }.encode()
     }
 
     /// The oldest save in flight is durable. Returns whether more partitions serve now.
@@ -343,6 +363,7 @@ impl ReplicaStatus {
         let durable = |save: u64| save != 0 && save <= saves_done;
         self.lost_sole.saved(saves_done);
         self.holes.saved(saves_done);
+        self.feeds.saved(saves_done);
         let before = self.lost.len();
         let rebuilt = &self.rebuilt;
         self.lost.retain(|partition| !rebuilt.get(partition).is_some_and(|save| durable(*save)));

@@ -3,21 +3,25 @@
 //! Invariant: the result reflects the moment at which it is returned, because blocks are immutable and
 //! everything else is read in a single step.
 //!
-//! The keys may belong to any of the shard's partitions. Deliberately absent: a bound on the size of the
-//! result, which is held in memory in full. The caller is better placed to limit it.
+//! The keys may belong to any of the shard's partitions. The result is held in memory in full, so a caller
+//! that does not know the sizes of the states must use [`LookupBatch::with_bytes_max`].
 
 use super::Engine;
-use super::block_range::{BlockRange, FetchedBlocks, MissingBlock, ranges};
+use super::block_range::{BlockId, BlockRange, FetchedBlocks, MissingBlock, ranges};
 use super::tables::covering;
 use crate::store_key::StoreKey;
 use crate::table::{Stored, ValueLocation, block, bloom};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Count, Lsn, Outbox, TableId};
+use anser_machine::{Count, Damage, DamagedPart, Lsn, Outbox, TableId};
 use bytes::Bytes;
 
 /// Maximum keys per batch. At one typical block per key, a batch then holds a few megabytes.
 pub const BATCH_KEYS_MAX: usize = 1024;
+/// A batch with a size limit requests at most this many blocks at once, since it cannot know their sizes.
+const LIMITED_FETCH_BLOCKS_MAX: usize = 32;
+/// Such a batch ends as soon as it can once its blocks take this much memory.
+const LIMITED_HELD_BYTES_MAX: usize = 2 << 20;
 
 /// A set of keys that are looked up together, with the blocks fetched so far.
 #[derive(Debug, Default)]
@@ -26,6 +30,18 @@ pub struct LookupBatch {
     fetched: FetchedBlocks,
     /// Whether this is a repeated attempt. Bloom filter and cache metrics count only the first.
     is_repeat: bool,
+    bytes_max: Option<usize>,
+    /// The requested blocks of value tables.
+    values: BTreeMap<(TableId, u32), DamagedPart>,
+}
+
+/// The blocks that one attempt lacks.
+#[derive(Default)]
+struct MissingBlocks {
+    blocks: BTreeSet<MissingBlock>,
+    /// Those of value tables, and the size of their states.
+    values: BTreeMap<(TableId, u32), DamagedPart>,
+    value_bytes: usize,
 }
 
 /// The result for one key of a batch.
@@ -47,18 +63,26 @@ pub enum BatchStep {
     /// Fetch these ranges, pass each to [`LookupBatch::hold`], and call [`Engine::batch`] again.
     Fetch(Vec<BlockRange>),
     /// A block is malformed, so the replica is corrupt.
-    Corrupt {
-        /// The SSTable.
-        table: TableId,
-        /// The block number.
-        block: u32,
-    },
+    Corrupt(Damage),
 }
 
 impl LookupBatch {
     /// Creates a batch of keys in any order. Returns `None` for more than [`BATCH_KEYS_MAX`].
     pub fn new(keys: Vec<StoreKey>) -> Option<LookupBatch> {
         (keys.len() <= BATCH_KEYS_MAX).then(|| LookupBatch { keys, ..LookupBatch::default() })
+    }
+
+    /// Ends the result once its states reach a size. It then covers only the first keys, but at least one.
+    #[must_use]
+    pub fn with_bytes_max(self, bytes_max: usize) -> LookupBatch {
+        LookupBatch { bytes_max: Some(bytes_max), ..self }
+    }
+
+    /// The damage, should the first block of a requested range turn out to be bad.
+    pub fn damage_in(&self, range: &BlockRange) -> Damage {
+        let BlockId { sstable, table, number, .. } = range.first();
+        let value = self.values.get(&(table, number)).cloned();
+        Damage { sstable, part: value.unwrap_or(DamagedPart::Block(number)) }
     }
 
     /// The keys, in the order given.
@@ -77,8 +101,10 @@ impl Engine {
     /// Looks up all keys in the current state, or lists the blocks that are still needed.
     pub fn batch(&mut self, batch: &mut LookupBatch, out: &mut Outbox) -> BatchStep {
         let is_first = !core::mem::replace(&mut batch.is_repeat, true);
-        let mut missing = BTreeSet::new();
-        let mut found = Vec::with_capacity(batch.keys.len());
+        let mut missing = MissingBlocks::default();
+        let mut found_bytes = 0;
+        let mut found: Vec<FoundState> = Vec::with_capacity(batch.keys.len());
+        let is_full = batch.bytes_max.is_some() && batch.fetched.bytes() >= LIMITED_HELD_BYTES_MAX;
         for key in &batch.keys {
             let lookup = match self.remembered(key) {
                 Some((state, lsn)) => {
@@ -87,15 +113,28 @@ impl Engine {
                 None => self.lookup_fetched(key, &batch.fetched, &mut missing, is_first.then_some(&mut *out)),
             };
             match lookup {
-                Ok(known) => found.extend(known),
-                Err((table, block)) => return BatchStep::Corrupt { table, block },
+                Ok(Some(known)) => {
+                    found_bytes += known.state.as_ref().map_or(0, Bytes::len);
+                    found.push(known);
+                }
+                Ok(None) if is_full && found.is_empty() => break,
+                Ok(None) if is_full => return BatchStep::Done(found),
+                Ok(None) => {}
+                Err(damage) => return BatchStep::Corrupt(damage),
+            }
+            if let Some(bytes_max) = batch.bytes_max
+                && (found_bytes + missing.value_bytes >= bytes_max
+                    || missing.blocks.len() >= LIMITED_FETCH_BLOCKS_MAX)
+            {
+                break;
             }
         }
-        if missing.is_empty() {
+        if missing.blocks.is_empty() {
             batch.fetched.cache(&mut self.cache);
             BatchStep::Done(found)
         } else {
-            BatchStep::Fetch(ranges(missing))
+            batch.values = missing.values;
+            BatchStep::Fetch(ranges(missing.blocks))
         }
     }
 
@@ -104,9 +143,9 @@ impl Engine {
         &mut self,
         key: &StoreKey,
         fetched: &FetchedBlocks,
-        missing: &mut BTreeSet<MissingBlock>,
+        missing: &mut MissingBlocks,
         mut out: Option<&mut Outbox>,
-    ) -> Result<Option<FoundState>, (TableId, u32)> {
+    ) -> Result<Option<FoundState>, Damage> {
         let key = key.as_bytes();
         let hash = bloom::hash(key);
         for (_, open) in covering(self.tables.of(key), key, 0) {
@@ -125,12 +164,13 @@ impl Engine {
                 out.count(Count::Cache { hit: cached.is_some() });
             }
             let Some(content) = cached else {
-                missing.insert(MissingBlock::entries(table, position, number));
+                missing.blocks.insert(MissingBlock::entries(table, position, number));
                 return Ok(None);
             };
-            let place = (table.id(), number);
-            let Some(entry) = block::search(&content, key).map_err(|_| place)? else { continue };
-            let (stored, entry_lsn) = table.decode_with_lsn(entry).map_err(|_| place)?;
+            let damage = |part| Damage { sstable: table.id(), part };
+            let bad_block = || damage(DamagedPart::Block(number));
+            let Some(entry) = block::search(&content, key).map_err(|_| bad_block())? else { continue };
+            let (stored, entry_lsn) = table.decode_with_lsn(entry).map_err(|_| bad_block())?;
             let state = match stored {
                 Stored::State(state) => state,
                 head if self.hides(open, key, &head) => break,
@@ -139,10 +179,12 @@ impl Engine {
                     let cached =
                         fetched.get(values, block).cloned().or_else(|| self.cache.get(values, block));
                     let Some(content) = cached else {
-                        missing.insert(MissingBlock::value(table.id(), &head));
+                        missing.blocks.insert(MissingBlock::value(table.id(), &head));
+                        missing.values.insert((values, block), head.part(key));
+                        missing.value_bytes += head.state_bytes;
                         return Ok(None);
                     };
-                    head.state_in(&content, key).map_err(|_| (table.id(), block))?
+                    head.state_in(&content, key).map_err(|_| damage(head.part(key)))?
                 }
             };
             return Ok(Some(FoundState { state: Some(state), lsn: None, entry_lsn }));

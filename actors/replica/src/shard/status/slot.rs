@@ -2,6 +2,7 @@
 //!
 //! A slot is written in the oldest format that can hold it, which is also the shortest.
 
+use super::feeds::StoredFeeds;
 use super::holes::{StoredHoles, StoredKeys};
 use super::sole_replicas::StoredTrees;
 use super::writers::StoredWriters;
@@ -14,6 +15,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+/// From data format 12. Written only while a keyspace has a change feed.
+const FORMAT_WITH_FEEDS: u8 = 6;
 /// From data format 12. Written only while a hole needs it, or once the end of the log was lost.
 const FORMAT_WITH_KEYS: u8 = 5;
 /// Written only while there are holes.
@@ -41,7 +44,7 @@ pub(super) struct SlotV2 {
     pub lost_sole: StoredTrees,
 }
 
-/// The slot in format 5. Format 4 ends with the holes, and format 3 before them.
+/// The slot in format 6. Format 5 ends before the feeds, format 4 with the holes, and format 3 before them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Slot {
     pub replicas: SlotV2,
@@ -49,6 +52,7 @@ pub(super) struct Slot {
     pub holes: StoredHoles,
     pub keys: StoredKeys,
     pub lost_log_ends: u32,
+    pub feeds: StoredFeeds,
 }
 
 impl Slot {
@@ -56,7 +60,11 @@ impl Slot {
     pub fn decode(bytes: &[u8]) -> Option<Slot> {
         let (format, rest) = bytes.split_first()?;
         let (replicas, writers) = match *format {
-            FORMAT_WITH_KEYS => return read(rest),
+            FORMAT_WITH_FEEDS => return read(rest),
+            FORMAT_WITH_KEYS => {
+                let (replicas, writers, holes, keys, lost_log_ends) = read(rest)?;
+                return Some(Slot { replicas, writers, holes, keys, lost_log_ends, ..Slot::default() });
+            }
             FORMAT_WITH_HOLES => {
                 let (replicas, writers, holes) = read(rest)?;
                 return Some(Slot { replicas, writers, holes, ..Slot::default() });
@@ -74,9 +82,12 @@ impl Slot {
     }
 
     pub fn encode(&self) -> Bytes {
-        let Slot { replicas, writers, holes, keys, lost_log_ends } = self;
-        let written = if !keys.is_empty() || *lost_log_ends > 0 {
-            postcard::to_extend(self, Vec::from([FORMAT_WITH_KEYS]))
+        let Slot { replicas, writers, holes, keys, lost_log_ends, feeds } = self;
+        let written = if !feeds.is_empty() {
+            postcard::to_extend(self, Vec::from([FORMAT_WITH_FEEDS]))
+        } else if !keys.is_empty() || *lost_log_ends > 0 {
+            let fields = (replicas, writers, holes, keys, lost_log_ends);
+            postcard::to_extend(&fields, Vec::from([FORMAT_WITH_KEYS]))
         } else if !holes.is_empty() {
             postcard::to_extend(&(replicas, writers, holes), Vec::from([FORMAT_WITH_HOLES]))
         } else if !writers.is_empty() {

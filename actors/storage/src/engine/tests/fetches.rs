@@ -32,7 +32,7 @@ pub(super) fn batch(
                     }
                 }
             }
-            BatchStep::Corrupt { table, block } => panic!("{table:?} {block}"),
+            BatchStep::Corrupt(damage) => panic!("{damage:?}"),
         }
     }
     panic!("the batch does not terminate");
@@ -287,7 +287,7 @@ fn malformed_block_fails_batch_and_scan() {
     let [range] = ranges.as_slice() else { panic!("{ranges:?}") };
     asked.hold(range, vec![Bytes::from_static(b"no block")]);
     let corrupt = model.engine.batch(&mut asked, &mut out);
-    assert!(matches!(corrupt, BatchStep::Corrupt { table, .. } if table == range.table()), "{corrupt:?}");
+    assert!(matches!(&corrupt, BatchStep::Corrupt(damage) if damage.sstable == range.table()), "{corrupt:?}");
     let mut scan = Scan::new(PartitionId(0), None, 10, 1000);
     let ScanStep::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
     scan.hold(&ranges[0], vec![Bytes::from_static(b"no block")]);

@@ -165,7 +165,7 @@ impl Fixture {
                 BatchStep::Fetch(ranges) => {
                     ranges.iter().for_each(|range| batch.hold(range, self.fetch(&range.request(FetchId(0)))));
                 }
-                corrupt @ BatchStep::Corrupt { .. } => panic!("{corrupt:?}"),
+                corrupt @ BatchStep::Corrupt(_) => panic!("{corrupt:?}"),
             }
         }
     }
