@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Asks a real Prometheus, which scrapes a real cluster, every query of the dashboards and of the alerts.
 
-A cluster of two data centres and a Prometheus are started on free ports of 127.0.0.1, and get some requests. It fails if
+A cluster of two data centres, a backup writer and a Prometheus are started on free ports of 127.0.0.1, and get some requests. It fails if
 Prometheus refuses a query, or if one finds nothing that a running cluster has: a metric or a label that is not called so.
 Of an alert, each series that it looks at must be there; whether it fires is `promtool test rules`' business.
 
@@ -9,7 +9,7 @@ Prometheus must be installed (Debian: prometheus). It takes half a minute:
 
     tests/dashboards.py [--anser ANSER] [--prometheus PROMETHEUS]
 
-With --url it starts nothing, and asks a Prometheus that runs.
+With --url it starts nothing, and asks a running Prometheus, which must also scrape a backup writer.
 """
 
 import argparse
@@ -36,6 +36,7 @@ import processes
 ROOT = Path(__file__).resolve().parents[1]
 DASHBOARDS = ROOT / "deploy/grafana"
 ALERTS = ROOT / "deploy/prometheus/anser-alerts.yml"
+REPOSITORY_ALERTS = ALERTS.with_name("anser-repository-alerts.yml")
 VARIABLES = {"$__rate_interval": "1m", "$node": ".+", "$actor": ".+"}
 """What Grafana puts in the place of variables, where all is chosen."""
 MAY_BE_ABSENT = re.compile(r"anser_(issuer|certificate_renewal)_")
@@ -145,6 +146,21 @@ def free_port(count: int = 1) -> int:
 
 
 @contextmanager
+def backup_writer(anser: Path, profile: str, folder: Path) -> Iterator[str]:
+    """Runs the writer of a repository with both kinds of points. Yields the address of its metrics."""
+    create = ("keyspace", "create", "bank", "--mode=linearizable", "--feed=1h")
+    backup = ("backup", f"--repository={folder / 'repository'}", "--keyspace=bank")
+    for words in (create, backup):
+        command = (str(anser), *words, f"--profile={profile}")
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    # Prometheus takes the first of these ports.
+    address = f"127.0.0.1:{free_port(2) + 1}"
+    follow = ("--follow", f"--metrics-listen={address}", f"--profile={profile}")
+    with processes.running((str(anser), *backup, *follow), folder / "backup.log"):
+        yield address
+
+
+@contextmanager
 def started(anser: Path, prometheus: str) -> Iterator[Prometheus]:
     """A Prometheus with the alerts, and a cluster that it scrapes and that has had requests."""
     with ExitStack() as stack:
@@ -152,16 +168,18 @@ def started(anser: Path, prometheus: str) -> Iterator[Prometheus]:
         shape = ("--dcs", "2", "--nodes", "3", "--port", str(free_port(12)))
         dev = processes.dev_cluster(anser, folder / "cluster", *shape)
         cluster = stack.enter_context(dev)
+        writer = stack.enter_context(backup_writer(anser, cluster["profile"], folder))
         config = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": [str(ALERTS)],
+            "rule_files": [str(ALERTS), str(REPOSITORY_ALERTS)],
             "scrape_configs": [
                 {
                     "job_name": "anser",
                     "static_configs": [
                         {"targets": [node["http"] for node in cluster["nodes"]]}
                     ],
-                }
+                },
+                {"job_name": "anser-backup", "static_configs": [{"targets": [writer]}]},
             ],
         }
         # Whatever is JSON is YAML.
