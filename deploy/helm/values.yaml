@@ -121,8 +121,32 @@ prometheusRule:
 
 backup:
   enabled: false
-  # Required: an existing PersistentVolumeClaim with space for `keep` + 1 backups.
+  # s3://BUCKET/PREFIX, or /backups/NAME for a directory on `claim`. A Deployment writes to it continuously.
+  # If it is empty, a CronJob writes files to `claim`.
+  repository: ""
+  # An existing PersistentVolumeClaim. Required, except with a bucket. Files need space for `keep` + 1 backups.
   claim: ""
+  # Runs with the operator's certificate, which a backup needs to save grants and revocations.
+  asOperator: false
+  # Further options of `anser backup`, such as [--keyspace, orders].
+  extraArgs: []
+
+  # With a repository:
+  # How far back a restore can go, such as 14d. If it is empty, nothing is deleted.
+  keepFor: ""
+  # The public age keys for which the repository is encrypted.
+  recipients: []
+  # An existing Secret whose keys become environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
+  envSecret: ""
+  # An existing ServiceAccount to which your cloud gives access to the bucket, instead of an access key.
+  serviceAccount: ""
+  # An existing ConfigMap whose ca.crt replaces the public CAs, for a private S3 server.
+  caConfigMap: ""
+  # With prometheusRule.enabled, alerts fire when the newest round, or the newest exact point, is this old.
+  maxPointAge: 15m
+  maxExactPointAge: 1h
+
+  # Without a repository:
   schedule: "43 2 * * *"
   # After a successful backup, all but this many are deleted.
   keep: 7
@@ -130,12 +154,8 @@ backup:
   timeout: 23h
   # With prometheusRule.enabled, an alert fires when the last successful run ended this long ago.
   maxAge: 50h
-  # Runs with the operator's certificate, which a backup needs to save grants and revocations.
-  asOperator: false
-  # Further options of `anser backup`, such as [--keyspace, orders].
-  extraArgs: []
 
-# The pods of all Jobs and CronJobs, and of the Deployment that updates several data centres.
+# The pods of all Jobs, CronJobs and Deployments.
 jobs:
   resources:
     requests: {cpu: 100m, memory: 128Mi}

@@ -1,4 +1,4 @@
-# Turns on every option of the chart, except for the external issuer, which replaces others.
+# Turns on every option of the chart, except for the external issuer and the backup repository, which replace others.
 image: {repository: registry.example/anser, tag: test, pullPolicy: Always}
 imagePullSecrets: [{name: registry-login}]
 nodes: 4

@@ -24,6 +24,7 @@ def passwords_and_backups(release: Release) -> None:
     key, value = write_row(release)
     check_redis(release, key, value)
     check_backups(release, key, value)
+    check_repository(release, key, value)
 
     volumes.create_claim(release.api, "lost", volumes.create_volume(release.api, "lost-machine"))
     release.helm("upgrade", "--set=backup.enabled=true,backup.claim=lost")
@@ -55,6 +56,23 @@ def check_backups(release: Release, key: str, value: str) -> None:
     )
     assert run(*release.client("get", f"copy/{key}", release.timeout)).strip() == value
     release.passed("backup CronJob: 3 runs keep the newest 2 files; the operator restored one")
+
+
+def check_repository(release: Release, key: str, value: str) -> None:
+    identity = release.directory / "backup.key"
+    run("age-keygen", "--output", identity)
+    recipient = run("age-keygen", "-y", identity).strip()
+    release.admin("keyspace", "alter", "default", "--feed=1h")
+    values = "--set=backup.enabled=true,backup.claim=backups,backup.repository=/backups/shop"
+    release.helm("upgrade", f"{values},backup.recipients={{{recipient}}}", "--wait")
+    repository = "--repository=/backups/shop"
+    writer = ("kubectl", "exec", "deployment/anser-backup-writer", "--", "anser")
+    wait_for("there is a restore point", lambda: run(*writer, "backup", repository, "--list", "--max-age=5m"))
+    run("kubectl", "create", "secret", "generic", "anser-backup-identity", f"--from-file={identity}")
+    options = ("--identity=/identity/backup.key", "--keyspace=default", "--into=point")
+    release.admin("restore", repository, *options, pod="repository")
+    assert run(*release.client("get", f"point/{key}", release.timeout)).strip() == value
+    release.passed("backup Deployment: the operator restored a point of its encrypted repository")
 
 
 def replace_volume(pod: str) -> None:

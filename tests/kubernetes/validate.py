@@ -26,6 +26,10 @@ DEFAULTS = ("--set=image.repository=anser",)
 ALL_OPTIONS = (f"--values={Path(__file__).with_name('all_options.yaml')}",)
 # With "-anser", the longest release name that the chart accepts.
 LONGEST_NAME = "r" * 38
+NO_REPOSITORY_DEFAULTS = ",".join(
+    f"backup.{name}=null"
+    for name in "keepFor recipients envSecret serviceAccount caConfigMap maxPointAge maxExactPointAge".split()
+)
 
 
 def define_monitoring_resources(plane: ControlPlane) -> None:
@@ -184,12 +188,82 @@ def check_external_issuer(default: list[Object]) -> None:
 def check_released_backup_values() -> None:
     """With `--reuse-values`, the defaults of newer values are absent."""
     values = "--set=backup.enabled=true,backup.claim=backups,backup.timeout=null,backup.asOperator=null"
+    values += f",backup.repository=null,{NO_REPOSITORY_DEFAULTS}"
     (backup,) = (
         item for item in submit("anser", *DEFAULTS, values) if item["metadata"]["name"] == "anser-backup"
     )
     job = backup["spec"]["jobTemplate"]["spec"]
     assert job["activeDeadlineSeconds"] == 23 * 3600
     assert job["template"]["spec"]["volumes"][0]["secret"]["secretName"] == "anser-client"
+
+
+def submit_repository(values: str) -> dict[tuple[str, str], Object]:
+    """The objects with all options and these values, by kind and name. Includes the pod for restores."""
+    items = submit("anser", *ALL_OPTIONS, f"--set={values}")
+    objects = {(item["kind"], item["metadata"]["name"].removeprefix("anser-")): item for item in items}
+    pod = json.loads(objects["ConfigMap", "config"]["data"]["repository"])
+    pod["kind"] = "Pod"
+    pod["metadata"]["name"] = "anser-admin"
+    options = ("--dry-run=server", "--validate=strict", "--warnings-as-errors")
+    run("kubectl", "create", *options, "--filename=-", stdin=json.dumps(pod))
+    assert ("CronJob", "backup") not in objects
+    return {**objects, ("Pod", "admin"): pod}
+
+
+def mounts_of(pod: Object) -> dict[str, bool]:
+    """Whether each mount point of a pod's only container is writable."""
+    (container,) = pod["spec"]["containers"]
+    return {mount["mountPath"]: not mount.get("readOnly") for mount in container["volumeMounts"]}
+
+
+def check_bucket_repository() -> None:
+    objects = submit_repository(
+        "backup.repository=s3://vault/shop,backup.keepFor=14d,backup.recipients={age1a,age1b},"
+        "backup.envSecret=bucket,backup.serviceAccount=vault,backup.caConfigMap=ca,"
+        "backup.maxPointAge=1h,backup.maxExactPointAge=3h"
+    )
+    deployment = objects["Deployment", "backup-writer"]["spec"]
+    assert (deployment["replicas"], deployment["strategy"]["type"]) == (1, "Recreate")
+    writer = deployment["template"]
+    service = objects["Service", "backup-writer"]
+    (port,) = service["spec"]["ports"]
+    assert writer["spec"]["containers"][0]["args"] == [
+        *("backup", "--repository=s3://vault/shop", "--follow"),
+        *(f"--metrics-listen=0.0.0.0:{port['targetPort']}", "--profile=/operator/operator.toml"),
+        *("--keep-for=14d", "--recipient=age1a", "--recipient=age1b", "--consistency", "all"),
+    ]
+    # Neither pod depends on the claim, whose files stay restorable. Only a restore gets the secret key.
+    assert mounts_of(writer) == {"/etc/ssl/certs": False, "/operator": False}
+    assert mounts_of(objects["Pod", "admin"]) == {**mounts_of(writer), "/identity": False, "/tmp": True}
+    assert "restore" in objects["ConfigMap", "config"]["data"]
+    for pod in (writer, objects["Pod", "admin"]):
+        assert pod["spec"]["serviceAccountName"] == "vault"
+        assert pod["spec"]["containers"][0]["envFrom"] == [{"secretRef": {"name": "bucket"}}]
+
+    monitor = objects["ServiceMonitor", "backup-writer"]["spec"]
+    assert service["spec"]["selector"].items() <= writer["metadata"]["labels"].items()
+    assert monitor["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
+    (endpoint,) = monitor["endpoints"]
+    assert endpoint["port"] == port["name"]
+    job = endpoint["relabelings"][0]["replacement"]
+    _, group = objects["PrometheusRule", "alerts"]["spec"]["groups"]
+    rules = {rule["alert"]: rule["expr"] for rule in group["rules"]}
+    scope = f'job="{job}", namespace="shop", service="anser-backup-writer"'
+    assert all(scope in expression for expression in rules.values())
+    assert rules["AnserRestorePointTooOld"].endswith("> 3600")
+    assert rules["AnserExactPointTooOld"].endswith("> 10800")
+
+
+def check_directory_repository() -> None:
+    """As with `--reuse-values` from the chart of 0.5.0."""
+    values = f"backup.repository=/backups/shop,backup.asOperator=false,{NO_REPOSITORY_DEFAULTS}"
+    writer = submit_repository(values)["Deployment", "backup-writer"]["spec"]["template"]
+    assert mounts_of(writer) == {"/client": False, "/backups": True}
+    assert "--keep-for" not in json.dumps(writer)
+    # A new cluster restores from a repository without writing to it.
+    objects = submit_repository(f"{values},backup.enabled=false")
+    assert not any(name == "backup-writer" for _, name in objects)
+    assert mounts_of(objects["Pod", "admin"])["/backups"] is False
 
 
 def check_refusals(plane: ControlPlane) -> None:
@@ -200,6 +274,13 @@ def check_refusals(plane: ControlPlane) -> None:
         ("anser", "dataCenters.East.nodes=3", "East"),
         ("anser", "settings.tls.key=/other.key", "tls"),
         ("anser", "backup.enabled=true", "set backup.claim"),
+        ("anser", "backup.repository=/backups/shop", "set backup.claim"),
+        ("anser", "backup.repository=/backups/../shop,backup.claim=backups", "repository"),
+        ("anser", "backup.repository=gs://vault,backup.claim=backups", "repository"),
+        ("anser", "backup.repository=s3://vault,image.tag=0.5.0", "0.6.0 or later"),
+        ("anser", "backup.repository=s3://vault,backup.recipients={AGE-SECRET-KEY-1A}", "public keys"),
+        ("anser", "backup.recipients={age1a}", "not encrypted"),
+        ("anser", "backup.keepFor=0d", "keepFor"),
         ("anser", "backup.timeout=1d", "timeout"),
         ("anser", "prometheusRule.enabled=true", "needs serviceMonitor.enabled"),
         ("anser", "certificates.external.enabled=true,image.tag=0.4.0", "0.5.0 or later"),
@@ -244,6 +325,11 @@ def main() -> None:
         check_quarantine_guard()
         check_released_backup_values()
         print("several data centres get a rollout, and backups a deadline")
+        for account in ("default", "vault"):
+            plane.request("POST", f"{CORE}/serviceaccounts", {"metadata": {"name": account}})
+        check_bucket_repository()
+        check_directory_repository()
+        print("a repository gets one monitored writer instead of the CronJob, and a pod for restores")
         check_endpoints()
         check_external_issuer(small)
         print("probes, delays and the Service follow the values, and only Jobs mount an issuer's Secrets")

@@ -1,4 +1,4 @@
-{{- if .Values.backup.enabled }}
+{{- if and .Values.backup.enabled (not .Values.backup.repository) }}
 {{- /* The chart creates no claim: backups must outlive the release, and `helm --wait` would wait for an unused claim to be bound. */}}
 {{- $holder := empty .Values.backup.asOperator | ternary "client" "operator" }}
 apiVersion: batch/v1

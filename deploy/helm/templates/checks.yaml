@@ -16,6 +16,19 @@
 {{- fail "prometheusRule.enabled needs serviceMonitor.enabled, whose labels the rules select" }}
 {{- end }}
 
+{{- if and .Values.backup.repository (include "anser.isImageBefore060" .) }}
+{{- fail "backup.repository needs an image of 0.6.0 or later" }}
+{{- end }}
+{{- if and .Values.backup.recipients (not .Values.backup.repository) }}
+{{- fail "backup.recipients needs backup.repository: backup files are not encrypted" }}
+{{- end }}
+{{- /* The schema's message would print a secret key. */}}
+{{- range .Values.backup.recipients }}
+{{- if not (regexMatch "^(age1[0-9a-z]+|ssh-.+)$" .) }}
+{{- fail "backup.recipients takes public keys, as `age-keygen -y` prints them" }}
+{{- end }}
+{{- end }}
+
 {{- if include "anser.hasIssuer" . }}
 {{- if include "anser.isImageBefore050" . }}
 {{- fail "certificates.external.enabled needs an image of 0.5.0 or later" }}

@@ -33,6 +33,9 @@ data:
   seeds: {{ include "anser.seeds" . | fromYamlArray | join "," | quote }}
   # Without the backups, whose volume may be in a lost zone or attached to another machine.
   admin: {{ include "anser.operatorPod" (list . "") | fromYaml | toJson | quote }}
-  {{- if .Values.backup.enabled }}
+  {{- if .Values.backup.repository }}
+  repository: {{ include "anser.repositoryPod" . | fromYaml | toJson | quote }}
+  {{- end }}
+  {{- if and .Values.backup.enabled .Values.backup.claim }}
   restore: {{ include "anser.operatorPod" (list . .Values.backup.claim) | fromYaml | toJson | quote }}
   {{- end }}

@@ -16,13 +16,43 @@ spec:
       relabelings:
         - {action: replace, targetLabel: job, replacement: anser}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- if include "anser.hasWriter" . }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  {{- $metadata := include "anser.metadata" (list . "backup-writer") | fromYaml }}
+  {{- merge $metadata (dict "labels" .Values.serviceMonitor.labels) | toYaml | nindent 2 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "anser.writerSelector" . | nindent 6 }}
+  endpoints:
+    - port: metrics
+      interval: {{ .Values.serviceMonitor.interval }}
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: anser-backup}
+{{- end }}
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}
 {{- /* The files are symbolic links into deploy/prometheus. Their rules are narrowed to this release. */}}
 {{- $scope := printf `job="anser", namespace="%s", service="%s-nodes"` .Release.Namespace (include "anser.fullname" .) }}
 {{- $alerts := .Files.Get "files/anser-alerts.yml" | replace `job="anser"` $scope | fromYaml }}
 {{- $groups := required "files/anser-alerts.yml is not the alert file; check out the repository with symbolic links" $alerts.groups }}
-{{- if .Values.backup.enabled }}
+{{- if include "anser.hasWriter" . }}
+{{- $writer := printf `job="anser-backup", namespace="%s", service="%s-backup-writer"` .Release.Namespace (include "anser.fullname" .) }}
+{{- $repository := .Files.Get "files/anser-repository-alerts.yml" | replace `job="anser-backup"` $writer | fromYaml }}
+{{- $limits := dict
+  "AnserRestorePointTooOld" (.Values.backup.maxPointAge | default "15m")
+  "AnserExactPointTooOld" (.Values.backup.maxExactPointAge | default "1h")
+}}
+{{- range $rule := (first $repository.groups).rules }}
+{{- with get $limits $rule.alert }}
+{{- $_ := set $rule "expr" (regexReplaceAll "[0-9]+$" $rule.expr (include "anser.seconds" .)) }}
+{{- end }}
+{{- end }}
+{{- $groups = concat $groups $repository.groups }}
+{{- else if .Values.backup.enabled }}
 {{- $cronJob := printf `namespace="%s", cronjob="%s-backup"` .Release.Namespace (include "anser.fullname" .) }}
 {{- $limit := printf "> %s" (include "anser.seconds" (.Values.backup.maxAge | default "50h")) }}
 {{- $backup := .Files.Get "files/anser-backup-alerts.yml" | replace "> 180000" $limit | replace `cronjob="anser-backup"` $cronJob | fromYaml }}

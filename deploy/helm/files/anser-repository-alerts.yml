@@ -1,0 +1,1 @@
+../../prometheus/anser-repository-alerts.yml
