@@ -145,6 +145,7 @@ if $wants_deb; then
     email=${DEBEMAIL:-$(last_commit %ce)} || fail "outside a Git checkout, set DEBEMAIL to the maintainer's address"
 fi
 [ -z "$image" ] || docker info > /dev/null || fail "--image needs a running Docker"
+[ -z "$image" ] || command -v age > /dev/null || fail "--image needs the package age"
 mkdir -p "$out"
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(last_commit %ct || date +%s)}
 

@@ -5,12 +5,14 @@
 # build.sh builds it from an existing binary, without any base image.
 
 FROM rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends age ca-certificates
 WORKDIR /source
 COPY . .
 # For `anser --version`: --build-arg ANSER_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG ANSER_COMMIT=unknown
 RUN deploy/build_trained.sh
 RUN deploy/image/files.sh target/trained/anser /anser \
+    && deploy/image/backup_tools.sh /anser \
     && deploy/image/licences.sh /anser \
     && install -D -m 0644 deploy/image/node.toml /anser/etc/anser/node.toml \
     && mkdir /data

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Builds the image from an existing binary, without any base image: build.sh [BINARY [TAG]]
 #
-# The binary must run on this machine, whose C library is copied into the image.
+# The binary must run on this machine, whose C library, age and CA certificates are copied into the image.
 set -eu
 
 here=$(dirname "$0")
@@ -10,6 +10,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 "$here/files.sh" "$binary" "$work/build/anser"
+"$here/backup_tools.sh" "$work/build/anser"
 "$here/licences.sh" "$work/build/anser"
 install -D -m 0644 "$here/node.toml" "$work/build/anser/etc/anser/node.toml"
 mkdir "$work/build/data"

@@ -13,8 +13,13 @@ else
     echo "licences.sh: without cargo, the image lacks the notices of the crates; do not distribute it" >&2
 fi
 
-# The shared libraries that files.sh copies. Debian and Ubuntu keep their notices here.
-for package in libc6 libgcc-s1; do
+install -D -m 0644 -t "$doc/age" "$repository/deploy/image/go-licence.txt"
+# The packages from which files.sh and backup_tools.sh copy. Debian and Ubuntu keep their notices here.
+for package in libc6 libgcc-s1 age ca-certificates; do
     copyright=/usr/share/doc/$package/copyright
-    if [ -f "$copyright" ]; then install -D -m 0644 "$copyright" "$doc/$package/copyright"; fi
+    if [ -f "$copyright" ]; then
+        install -D -m 0644 "$copyright" "$doc/$package/copyright"
+    else
+        echo "licences.sh: the image lacks the notice of $package; do not distribute it" >&2
+    fi
 done

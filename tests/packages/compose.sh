@@ -34,6 +34,13 @@ docker cp "$(compose ps -q n1):/usr/share/doc/anser" - | tar --extract --to-stdo
 eventually compose exec -T n1 anser put greeting hello
 eventually scrapes_every_node
 
+step "the image has age and the CA certificates, with their licences"
+recipient=$(age-keygen 2> /dev/null | age-keygen -y)
+mentions "AGE ENCRYPTED FILE" compose exec -T n1 age --armor --recipient "$recipient" /etc/anser/node.toml
+for file in /etc/ssl/certs/ca-certificates.crt /usr/share/doc/{age,ca-certificates}/copyright; do
+    docker cp "$(compose ps -q n1):$file" - | tar --extract --to-stdout | grep -E 'BEGIN CERTIFICATE|Copyright' > /dev/null
+done
+
 step "new containers keep the data"
 quietly compose down
 start
