@@ -34,7 +34,7 @@ install_files() {
     local prefix=$1
     local doc=$prefix/share/doc/anser
     install -D -m 0755 "$binary" "$prefix/bin/anser"
-    install -D -m 0644 deploy/anser.service "$prefix/lib/systemd/system/anser.service"
+    install -D -m 0644 -t "$prefix/lib/systemd/system" deploy/anser{,-backup}.service
     install -D -m 0644 deploy/node.toml "$doc/examples/node.toml"
 
     mkdir -p "$prefix"/share/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
@@ -46,7 +46,7 @@ install_files() {
 
     # The manual keeps its paths, by which messages and alerts refer to it.
     cp --parents --no-preserve=mode -t "$doc" README.md CHANGELOG.md SECURITY.md deploy/README.md deploy/node.toml \
-        deploy/debian/needrestart.conf deploy/prometheus/anser{,-issuer}-alerts.yml deploy/grafana/*.json
+        deploy/debian/needrestart.conf deploy/prometheus/anser{,-issuer,-repository}-alerts.yml deploy/grafana/*.json
     find deploy/docs node/docs \( -name '*.md' -o -name '*.png' -o -name '*.svg' \) \
         -exec cp --parents --no-preserve=mode -t "$doc" {} +
     install -m 0644 -t "$doc" LICENSE-APACHE LICENSE-MIT
@@ -64,7 +64,7 @@ install_debian_files() {
     local doc=$root/usr/share/doc/anser
     mkdir -p "$root"
     cp -a "$work/$name" "$root/usr"
-    sed -i 's|^ExecStart=/usr/local/bin/|ExecStart=/usr/bin/|' "$root/usr/lib/systemd/system/anser.service"
+    sed -i 's|^ExecStart=/usr/local/bin/|ExecStart=/usr/bin/|' "$root"/usr/lib/systemd/system/*.service
     mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
     rm "$doc"/LICENSE-*
     cat deploy/debian/copyright LICENSE-MIT > "$doc/copyright"

@@ -26,7 +26,7 @@ inside() {
 }
 
 step "a clean root of Debian $suite boots"
-quietly debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,curl,iproute2,man-db,needrestart "$suite" "$work/root"
+quietly debootstrap --variant=minbase --include=age,ca-certificates,systemd,systemd-sysv,dbus,curl,iproute2,man-db,needrestart "$suite" "$work/root"
 cp -r "$packages" "$work/root/packages"
 cp -r "$here" "$work/root/tests"
 chmod -R a+rX "$work/root/packages"
@@ -38,6 +38,6 @@ container=$!
 eventually inside systemctl is-active multi-user.target
 
 { inside /tests/lifecycle.sh && inside /tests/quick_start.sh; } || {
-    inside journalctl --no-pager --lines 30 --unit anser
+    inside journalctl --no-pager --lines 30 --unit anser --unit anser-backup
     exit 1
 }

@@ -78,9 +78,26 @@ prints /usr/bin/anser node_binary
 check_serves
 export NEEDRESTART_SUSPEND=1
 
+step "the backup unit writes an encrypted repository"
+prints disabled systemctl is-enabled anser-backup
+quietly anser keyspace alter default --feed 1h --profile clients/alice.toml
+install -D -m 0640 -g anser -t /etc/anser/backup clients/{ca.pem,alice.*}
+quietly age-keygen --output backup.key
+repository=/var/lib/anser-backup/shop
+cat > /etc/default/anser-backup <<END
+ANSER_PROFILE=/etc/anser/backup/alice.toml
+BACKUP_OPTIONS=--repository $repository --recipient $(age-keygen -y backup.key) --metrics-listen 127.0.0.1:7392
+END
+quietly systemctl enable --now anser-backup
+eventually anser backup --repository "$repository" --list --max-age 5m
+mentions anser_backup_point_timestamp_seconds curl --silent http://127.0.0.1:7392/metrics
+quietly anser restore --repository "$repository" --identity backup.key --keyspace default --into copy --profile clients/alice.toml
+prints hello anser get copy/greeting --profile clients/web.toml
+
 step "removal stops the node, and a purge keeps its data and keys"
 quietly apt-get remove --yes anser
 prints inactive systemctl is-active anser
+prints inactive systemctl is-active anser-backup
 test ! -e /usr/bin/anser
 test -d /var/lib/anser/data/store
 cmp n1/n1.key /etc/anser/n1.key
@@ -88,6 +105,8 @@ kept=$(data_and_keys)
 quietly apt-get purge --yes anser
 prints "$kept" data_and_keys
 test ! -L "$ENABLED"
+test ! -L "${ENABLED%.service}-backup.service"
+test -d "$repository"
 
 step "the tarball installs, and resumes the node"
 (cd /packages/first && follow "Tarball")
