@@ -21,6 +21,7 @@ mod interface;
 mod pages;
 mod policy;
 mod registers;
+mod repository;
 mod sdk;
 mod settings;
 mod snapshot;

@@ -25,6 +25,8 @@ CHECKERS: dict[str, Callable[[Key], Iterator[Violation]]] = {
 READS = {"get", "count", "elements", "audit", "ttl", "inspect", "estimate"}
 # These writes alone do not show that a workload works.
 PREPARATIONS = {"create_group"}
+# The client of the reads that come from a repository, and not from a backup file.
+REPOSITORY_CLIENT = "repository"
 EXEMPT_SHARE_MAX = 0.05
 # In a workload with fewer keys, a single one would decide. Its keys count only towards the share of the run.
 WORKLOAD_KEYS_MIN = 100
@@ -43,7 +45,7 @@ class Totals:
         self.exempt_keys: Counter[str] = Counter()
         self.exemptions: Counter[str] = Counter()
         self.outcomes: defaultdict[str, Counter[Outcome]] = defaultdict(Counter)
-        # The acknowledged writes of a workload, or for watches and backups their results with a value.
+        # The acknowledged writes of a workload, or for one that only reads its results with a value.
         self.acknowledged: Counter[str] = Counter()
 
     def add(self, key: Key, events: list[Event]) -> None:
@@ -57,7 +59,8 @@ class Totals:
     def count_operations(self, key: Key) -> None:
         for operation in key.operations:
             if operation.source is Source.BACKUP:
-                self.acknowledged["backups"] += bool(operation.result)
+                workload = "repositories" if operation.client == REPOSITORY_CLIENT else "backups"
+                self.acknowledged[workload] += bool(operation.result)
             elif operation.source is Source.WATCH:
                 self.acknowledged["watches"] += bool(operation.result)
             elif operation.action not in READS | PREPARATIONS:
@@ -89,5 +92,7 @@ class Totals:
         lines.append(
             f"{self.acknowledged['watches']} reports of watches, {self.acknowledged['backups']} restored keys"
         )
+        lines.append(f"{self.acknowledged['repositories']} keys restored from repositories")
+        lines.append(f"{self.acknowledged['mirrors']} keys compared with mirrors")
         lines += [f"exemption {name}: {count}" for name, count in sorted(self.exemptions.items())]
         return "\n".join(lines)

@@ -119,6 +119,7 @@ class Run:
         self.trial.finish()
         for key in self.trial.keys:
             self.totals.add(key, cluster.events)
+        self.totals.acknowledged["mirrors"] += sum(mirror.compared_keys for mirror in self.trial.mirrors)
         for machine in cluster.launched:
             self.totals.exemptions.update(exemption.name for exemption in machine.exempt_exits)
         self.trial = None

@@ -13,10 +13,13 @@ from typing import NamedTuple
 
 import health
 import ledger
+import repositories
 from backups import Backup
 from clients import Clients
 from cluster import Cluster
-from history import Failure, Key, Operation, Rule, Source, Violation, now, say
+from history import LINEARIZABLE, SLOPPY, Failure, Key, Operation, Rule, Source, Violation, now, say
+from mirrors import Mirror
+from repositories import Repository
 from scheduler import Deck, Scheduler
 from watchers import Watcher
 from workloads import STEPS, WATCHED_KEYSPACES, Keys, Worker, final_read
@@ -32,6 +35,9 @@ CONVERGES_WITHIN_S = 60
 REPAIR_AFTER_S = 30
 WARM_UP_WITHIN_S = 180
 BACKUP_AFTER_S = (3, 25)
+MIRRORED_KEYSPACES = [SLOPPY, LINEARIZABLE]
+# Shorter than the life of a cluster, so that compaction also drops the traces of old changes.
+FEED_RETENTION = "5m"
 VIOLATIONS_SHOWN = 3
 
 
@@ -50,6 +56,9 @@ class Trial:
         self.scheduler = Scheduler(cluster)
         self.clients = Clients(cluster, load.driver)
         self.keys: list[Key] = []
+        mirrored = MIRRORED_KEYSPACES if load.weights["mirrors"] else []
+        self.mirrors = [Mirror(self.clients, keyspace, self.fork()) for keyspace in mirrored]
+        self.repository = Repository(self.clients, self.fork()) if load.weights["repositories"] else None
         # A scenario sets this during its last episode, which then waits for tombstone GC and reads all keys.
         self.is_ending = False
         self.rest_from = math.inf
@@ -59,7 +68,16 @@ class Trial:
 
     def start(self) -> None:
         self.scheduler.complete("the setup", [self.cluster.found()], HEALS_WITHIN_S)
+        followed = [mirror.keyspace for mirror in self.mirrors]
+        if self.repository:
+            followed += repositories.KEYSPACES
+        for keyspace in dict.fromkeys(followed):
+            change = self.cluster.insist(f"keyspace alter {keyspace.name} --feed {FEED_RETENTION}")
+            self.scheduler.complete("the start of a feed", [change], HEALS_WITHIN_S)
         self.heal()
+        # Every later time then has a point to restore.
+        if self.repository:
+            self.scheduler.join([self.scheduler.spawn(self.repository.back_up)])
 
     def heal(self) -> None:
         self.rest_from = now() + LOADED_HEALING_S
@@ -82,6 +100,9 @@ class Trial:
         if self.load.weights["backups"]:
             delay_s = self.chance.uniform(*BACKUP_AFTER_S)
             working.append(self.scheduler.spawn(lambda: None if stopping.wait(delay_s) else backup.take()))
+        working += [self.scheduler.spawn(partial(mirror.follow, stopping)) for mirror in self.mirrors]
+        if self.repository:
+            working.append(self.scheduler.spawn(partial(self.repository.follow, stopping)))
         try:
             yield keys
             self.heal()
@@ -97,6 +118,9 @@ class Trial:
             self.scheduler.wait_for(lambda: health.uncollected(self.cluster), COLLECTS_WITHIN_S)
         self.settle(self.keys if self.is_ending else keys.all, keys.all)
         self.end_watches(watchers, watching)
+        self.scheduler.join([self.scheduler.spawn(mirror.compare) for mirror in self.mirrors])
+        if self.repository:
+            self.scheduler.join([self.scheduler.spawn(partial(self.repository.check, self.keys))])
         if self.load.weights["backups"]:
             self.scheduler.join([self.scheduler.spawn(partial(backup.restore, self.keys, self.fork()))])
         self.judge(self.keys)

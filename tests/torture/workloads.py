@@ -255,7 +255,7 @@ STEPS: dict[str, Callable[[Worker], None]] = {
         watches,
     )
 }
-# `backups.py` runs the last one, once in each episode.
+# The last three have their own modules, and run once in each episode.
 WEIGHTS = {
     "values": 5,
     "redis_strings": 3,
@@ -270,6 +270,8 @@ WEIGHTS = {
     "sketches": 1,
     "watches": 1,
     "backups": 1,
+    "mirrors": 1,
+    "repositories": 1,
 }
 
 
