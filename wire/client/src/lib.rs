@@ -37,6 +37,7 @@
 //! | read the keys of a group in order | [`KeyspaceHandle::range`] |
 //! | delete a group or a prefix | [`KeyspaceHandle::delete_group`], [`KeyspaceHandle::delete_prefix`] |
 //! | wait for changes | [`watch`] |
+//! | follow a whole keyspace | [`feed`] |
 //! | set a TTL, consistency level or timeout | the methods of a [`request`] or a [`KeyspaceHandle`] |
 //! | follow connections and failovers | [`Client::events`] |
 //! | manage the cluster | [`keyspaces`], [`ring`], [`access`], [`Client::repair`] |
@@ -93,6 +94,7 @@ pub mod delete;
 mod entry;
 mod error;
 mod events;
+pub mod feed;
 mod handle;
 pub mod keyspaces;
 pub mod linearizable;

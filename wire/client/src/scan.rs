@@ -9,7 +9,6 @@ mod reader;
 #[doc(hidden)]
 pub mod snapshot;
 mod source;
-mod window;
 
 use crate::codec::{Codec, Raw};
 use crate::error::Result;
@@ -24,6 +23,7 @@ use futures_util::future::BoxFuture;
 pub use range::Range;
 use reader::ScanReader;
 use source::{FetchOptions, ScannedKeyspace};
+pub(crate) use source::{denied, fetch_record};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;

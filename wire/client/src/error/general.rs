@@ -97,6 +97,10 @@ pub enum ErrorKind {
     Internal,
     /// A part of a large collection was lost with all its replicas. Delete the key, or restore it.
     DataLost,
+    /// The keyspace has no [change feed](crate::feed).
+    NoFeed,
+    /// The cursor of a feed is malformed, or belongs to another cluster, keyspace or part.
+    BadCursor,
 }
 
 /// The replica counts of a request that missed its consistency level.

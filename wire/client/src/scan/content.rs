@@ -57,6 +57,23 @@ impl ScanEntry {
     pub fn of_register(key: Key, content: WholeContent) -> ScanEntry {
         StoredKey::of_register(key, content).into_raw_entry()
     }
+
+    /// A key that a feed has reported.
+    pub(crate) fn of_change(key: Key, content: KeyContent, is_linearizable: bool) -> ScanEntry {
+        let stored = StoredKey::of_content(key, content, is_linearizable);
+        let has_lost_pages = stored.has_lost_pages();
+        ScanEntry { has_lost_pages, ..stored.into_raw_entry() }
+    }
+
+    /// Merges the versions into one value, as a get does.
+    pub(crate) fn merged_value<C: Codec>(&self, keyspace: &KeyspaceHandle<C>) -> Result<Option<C::Value>> {
+        if self.large.is_some() || !self.collections.is_empty() {
+            let message =
+                format!("the key {} holds a collection; read it from the change's `entry`", self.key);
+            return Err(Error::new(ErrorKind::WrongType, message));
+        }
+        keyspace.merge(&self.key, self.versions.iter().cloned().map(ShownVersion::from).collect(), None)
+    }
 }
 
 /// A key with its undecoded versions and its collections.
@@ -111,6 +128,11 @@ impl StoredKey {
         }
     }
 
+    /// Nodes return the elements of every intact collection that fits a reply.
+    fn has_lost_pages(&self) -> bool {
+        self.large.is_some_and(|summary| summary.bytes <= COMMAND_BYTES_MAX as u64)
+    }
+
     fn into_raw_entry(self) -> ScanEntry {
         let StoredKey { key, versions, collections, large, revision } = self;
         let versions = versions.into_iter().map(Version::from).collect();
@@ -130,9 +152,8 @@ impl StoredKey {
         keyspace: &KeyspaceHandle<C>,
         allows_large: bool,
     ) -> Result<ScanEntry<C::Value>> {
+        let has_lost_pages = self.has_lost_pages();
         let StoredKey { key, versions, collections, large, revision } = self;
-        // Nodes return the elements of every collection that fits a reply.
-        let has_lost_pages = large.is_some_and(|summary| summary.bytes <= COMMAND_BYTES_MAX as u64);
         if has_lost_pages && !allows_large {
             let message =
                 format!("the collection {key} has lost pages; delete the key, or restore it from a backup");

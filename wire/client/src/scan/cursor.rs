@@ -6,12 +6,11 @@
 use crate::error::{Error, ErrorKind, Result};
 use anser_model::ring::{Record, position_of};
 use anser_model::{ClusterId, Key, KeyspaceId, PartitionId};
+pub(super) use anser_proto::prefetch::PARTITION_WIDTH;
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
-/// The number of positions in a partition.
-pub(super) const PARTITION_WIDTH: u64 = 1 << 32;
 /// All cursors are below this.
 const CURSOR_END: u64 = 1 << 53;
 

@@ -3,9 +3,9 @@
 use super::UnreadReplica;
 use super::cursor::{Cursor, PARTITION_WIDTH};
 use super::source::{Fetched, PageSource, ScannedKeyspace};
-use super::window::{Fetch, PrefetchWindow};
 use crate::error::{Error, ErrorKind, Result};
 use anser_model::NodeId;
+use anser_proto::prefetch::{Fetch, PrefetchWindow};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;

@@ -2,7 +2,6 @@
 
 use super::by_key;
 use super::cursor::{HashSpace, PARTITION_WIDTH, locate};
-use super::window::Fetch;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result, RingError};
 use crate::operations::delivery::{Delivery, Subject};
@@ -11,6 +10,7 @@ use anser_model::group::KeyGroup;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId, PartitionId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::prefetch::Fetch;
 use anser_proto::range::{Boundary, InvalidPage, PageOrder, RangeReply};
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::scan::{KeySelection, ScanRequest, ScannedKey};
@@ -67,15 +67,7 @@ pub(super) struct ScannedKeyspace {
 impl ScannedKeyspace {
     /// Looks up the keyspace. Retries until the timeout.
     pub async fn open(client: Client, name: KeyspaceName, options: FetchOptions) -> Result<ScannedKeyspace> {
-        let started = Instant::now();
-        let record = loop {
-            match client.ring().await {
-                Ok(ring) => break ring.record,
-                Err(RingError::Unreachable) if started.elapsed() < options.timeout => {}
-                Err(error) => return Err(of_ring(error, &name)),
-            }
-            tokio::time::sleep(PAUSE).await;
-        };
+        let record = fetch_record(&client, &name, options.timeout).await?;
         ScannedKeyspace::new(client, name, options, record)
     }
 
@@ -194,6 +186,19 @@ impl PageSource for ScannedKeyspace {
     }
 }
 
+/// Fetches the ring record for a read of the keyspace `name`. Retries until the timeout.
+pub(crate) async fn fetch_record(client: &Client, name: &KeyspaceName, timeout: Duration) -> Result<Record> {
+    let started = Instant::now();
+    loop {
+        match client.ring().await {
+            Ok(ring) => return Ok(ring.record),
+            Err(RingError::Unreachable) if started.elapsed() < timeout => {}
+            Err(error) => return Err(of_ring(error, name)),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
 /// Checks that a page ends within its range, and advances unless it may defer a large value.
 pub(super) fn check_end(next: Option<&Boundary>, keys: &KeySelection, from: &Bytes) -> Result<()> {
     let start = Boundary { position: keys.first, key: from.clone() };
@@ -211,6 +216,6 @@ fn of_ring(error: RingError, name: &KeyspaceName) -> Error {
     if error == RingError::NotAllowed { denied(Failure::NotAllowed, name) } else { error.into() }
 }
 
-pub(super) fn denied(failure: Failure, name: &KeyspaceName) -> Error {
+pub(crate) fn denied(failure: Failure, name: &KeyspaceName) -> Error {
     Error::of_read(OpError { maybe_applied: false, acked: 0, needed: 0, cause: Cause::Denied(failure) }, name)
 }

@@ -11,12 +11,12 @@ use crate::scan::content::{ScanEntry, StoredKey};
 use crate::scan::cursor::Cursor;
 use crate::scan::reader::ScanReader;
 use crate::scan::source::{Fetched, PageSource, ScannedKeyspace, check_end};
-use crate::scan::window::Fetch;
 use anser_model::operation::Summary;
 use anser_model::{Key, PartitionId};
 use anser_proto::checkpoint::Checkpoint;
 use anser_proto::feed_driver::{FeedCursor, FeedPart};
 use anser_proto::feed_read::{FeedPosition, ShardId};
+use anser_proto::prefetch::Fetch;
 use anser_proto::range::{Boundary, InvalidPage};
 use anser_proto::snapshot::{
     ContentReader, ExactKey, ExactPage, ExactResolver, ExactSelection, ReadChanges, ResolvedChange,

@@ -2,9 +2,9 @@
 
 use crate::error::{Error, ErrorKind, Result, unexpected};
 use crate::scan::source::{Fetched, PageSource, ScannedKeyspace, check_end};
-use crate::scan::window::Fetch;
 use anser_model::{Key, PartitionId};
 use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::prefetch::Fetch;
 use anser_proto::snapshot::{
     ContentReader, Cut, PinQuorum, PinnedKey, ReadKeys, ReadPages, ReadStep, SnapshotReply, SnapshotRequest,
     Unresolvable,

@@ -1,17 +1,20 @@
-//! Decides which pages a scan fetches, and buffers them until their turn. Performs no I/O.
+//! Decides which pages a scan or a feed fetches, and buffers them until their turn. Performs no I/O.
 //!
 //! The hash space ahead of the reader is cut into *segments* of a few pages each. The pages of one segment
 //! are fetched in sequence, since each starts where the previous one ended; segments are fetched
 //! concurrently.
 //!
-//! Invariant: pages leave in order, without gap or overlap. Only the page that the reader needs next may hold
-//! a large value or exceed the budget.
+//! Invariant: pages leave in order, without gap or overlap. Only the page that the reader needs next may
+//! exceed the budget or, in a scan, hold a large value.
 
-use super::cursor::PARTITION_WIDTH;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use anser_model::PartitionId;
 use bytes::Bytes;
-use std::collections::VecDeque;
-use std::ops::Range;
+use core::ops::Range;
 
+/// The number of positions in a partition. An *offset* is a partition followed by the 32 bits of a position.
+pub const PARTITION_WIDTH: u64 = 1 << 32;
 /// Most pages in flight. A scan starts with one, and adds one with each page that arrives.
 const FETCHES_MAX: usize = 8;
 /// Most segments.
@@ -23,7 +26,7 @@ const SEGMENT_PAGES: u64 = 4;
 
 /// A page to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Fetch {
+pub struct Fetch {
     /// The number of its segment.
     pub segment: usize,
     /// The offsets that the page may cover, within one partition.
@@ -51,10 +54,14 @@ struct Segment<P> {
 
 /// The pages of type `P` ahead of a reader.
 #[derive(Debug)]
-pub(super) struct PrefetchWindow<P> {
+pub struct PrefetchWindow<P> {
     segments: VecDeque<Segment<P>>,
     /// The offsets that belong to no segment yet.
     left: Range<u64>,
+    /// The key at which the first segment starts within the first offset.
+    first_key: Bytes,
+    /// The partitions to read, sorted; `None` for all.
+    partitions: Option<Vec<PartitionId>>,
     /// The width of the next segment.
     width: u64,
     fetches_max: usize,
@@ -63,15 +70,39 @@ pub(super) struct PrefetchWindow<P> {
 }
 
 impl<P> PrefetchWindow<P> {
+    /// Reads all these offsets.
     pub fn new(offsets: Range<u64>) -> PrefetchWindow<P> {
         PrefetchWindow {
             segments: VecDeque::new(),
             left: offsets,
+            first_key: Bytes::new(),
+            partitions: None,
             width: PARTITION_WIDTH,
             fetches_max: 1,
             buffered_bytes: 0,
             segments_created: 0,
         }
+    }
+
+    /// Reads only the sorted `partitions`, and at the first offset only the keys from `first_key` on.
+    pub fn sparse(offsets: Range<u64>, first_key: Bytes, partitions: Vec<PartitionId>) -> PrefetchWindow<P> {
+        PrefetchWindow { first_key, partitions: Some(partitions), ..PrefetchWindow::new(offsets) }
+    }
+
+    /// Whether the reader has taken the last page.
+    pub fn is_finished(&self) -> bool {
+        self.segments.is_empty() && self.next_start().is_none()
+    }
+
+    /// The first offset of the next segment.
+    fn next_start(&self) -> Option<u64> {
+        let mut start = self.left.start;
+        if let Some(partitions) = &self.partitions {
+            let passed =
+                partitions.partition_point(|partition| u64::from(partition.0) < start / PARTITION_WIDTH);
+            start = start.max(u64::from(partitions.get(passed)?.0) * PARTITION_WIDTH);
+        }
+        (start < self.left.end).then_some(start)
     }
 
     /// The next page to fetch now, if any. Its result must be reported to [`PrefetchWindow::add`] or
@@ -102,17 +133,20 @@ impl<P> PrefetchWindow<P> {
 
     /// Appends a segment, and returns its index.
     fn add_segment(&mut self) -> Option<usize> {
-        if self.left.is_empty() || self.segments.len() >= SEGMENTS_MAX {
+        if self.segments.len() >= SEGMENTS_MAX {
             return None;
         }
-        let start = self.left.start;
+        let start = self.next_start()?;
+        if start > self.left.start {
+            self.first_key.clear();
+        }
         let partition_end = (start / PARTITION_WIDTH + 1) * PARTITION_WIDTH;
         self.left.start = (start + self.width).min(partition_end).min(self.left.end);
         self.segments_created += 1;
         self.segments.push_back(Segment {
             number: self.segments_created,
             left: start..self.left.start,
-            from: Bytes::new(),
+            from: core::mem::take(&mut self.first_key),
             pages: VecDeque::new(),
             has_advanced: false,
             is_fetching: false,
