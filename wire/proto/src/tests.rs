@@ -5,6 +5,7 @@ mod catch_up_samples;
 mod certificate_samples;
 mod channel_samples;
 mod event_samples;
+mod feed_read_samples;
 mod forwarding_samples;
 mod gateway_samples;
 mod golden;

@@ -1,7 +1,7 @@
 //! The state machine of one page of a change feed.
 //!
 //! Every live replica lists its changed entries: one with states, the others with fingerprints. Lookups then
-//! complete each replica's answers. A new replica makes the page *full*: all list their unchanged entries too.
+//! complete each replica's answers. A new replica makes the page *full*: all list every entry.
 //!
 //! Invariants: a page is merged from a quorum, read in one epoch and GC generation (I-295). It
 //! resynchronizes its range unless a majority of the current replicas was read and is continuous (I-298).

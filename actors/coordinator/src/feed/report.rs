@@ -51,6 +51,8 @@ pub(super) struct PageReport {
     next: Option<Boundary>,
     /// By the attempt number of the key's requests.
     unsettled: BTreeMap<Attempt, UnsettledKey>,
+    /// Most reads in flight. It falls when the coordinator has no room for another.
+    reads_max: usize,
 }
 
 #[derive(Debug)]
@@ -73,8 +75,13 @@ impl PageReport {
     ) -> Result<PageReport, Failure> {
         let now_ms = cx.now.wall_ms;
         let read = basis.read.clone();
-        let mut report =
-            PageReport { basis, changes: Vec::new(), next: answers.end.clone(), unsettled: BTreeMap::new() };
+        let mut report = PageReport {
+            basis,
+            changes: Vec::new(),
+            next: answers.end.clone(),
+            unsettled: BTreeMap::new(),
+            reads_max: UNSETTLED_MAX,
+        };
         let ReportBasis { header, place, form, is_resync, .. } = report.basis;
         let mut attempts = (FIRST_UNSETTLED.0..Attempt::CONFIRMING.0).map(Attempt);
         let mut bytes = 0;
@@ -124,6 +131,7 @@ impl PageReport {
         body: Body,
         cx: &mut Cx<'_>,
     ) -> Result<(), Failure> {
+        let other_reads = self.reads().saturating_sub(1);
         let Some(key) = self.unsettled.get_mut(&attempt) else { return Ok(()) };
         if let Some(write_back) = &mut key.write_back {
             return write_back.on_answer(from.node, body, cx);
@@ -144,6 +152,8 @@ impl PageReport {
             Err(failure) if failure.is_data_loss() && key.read_bytes_max != Some(0) => {
                 key.read_bytes_max = Some(0)
             }
+            // The next attempt at the page would start as many reads, and fail again.
+            Err(Failure::Overloaded) if other_reads > 0 => self.reads_max = other_reads,
             Err(failure) => return Err(failure),
         }
         Ok(())
@@ -151,6 +161,7 @@ impl PageReport {
 
     /// Takes the next step for each unsettled key, and replies once there is none.
     pub fn advance(&mut self, scope: &FeedScope, cx: &mut Cx<'_>) -> Progress {
+        let mut reads = self.reads();
         for (attempt, key) in &mut self.unsettled {
             // The read follows the write-back. Otherwise its quorum could miss a proposal on a minority,
             // which might be decided later without a new entry on that minority.
@@ -160,16 +171,22 @@ impl PageReport {
                 Some(Progress::Done(())) | None => key.write_back = None,
             }
             if !key.is_reading
+                && reads < self.reads_max
                 && let Some(bytes_max) = key.read_bytes_max
                 && let Some(change) = self.changes.get(key.index)
             {
                 let header = RequestHeader { attempt: *attempt, ..self.basis.header };
                 read_up_to(&self.basis.keyspace, &change.key, bytes_max, header, cx);
                 key.is_reading = true;
+                reads += 1;
             }
         }
-        self.unsettled.retain(|_, key| key.write_back.is_some() || key.is_reading);
+        self.unsettled.retain(|_, key| key.write_back.is_some() || key.read_bytes_max.is_some());
         if self.unsettled.is_empty() { self.reply(scope, cx) } else { Progress::Wait }
+    }
+
+    fn reads(&self) -> usize {
+        self.unsettled.values().filter(|key| key.is_reading).count()
     }
 
     fn reply(&mut self, scope: &FeedScope, cx: &mut Cx<'_>) -> Progress {

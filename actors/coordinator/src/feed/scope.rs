@@ -51,10 +51,9 @@ impl FeedScope {
         let nodes_of = |nth: usize| sets.get(nth).into_iter().flatten().map(|replica| replica.node);
         let current: Vec<NodeId> = nodes_of(0).collect();
         let joining = nodes_of(1).filter(|node| !current.contains(node)).collect();
-        let placed = record.placement.epoch(&definition.replicas, partition).unwrap_or_default();
         Ok(FeedScope {
             partition,
-            epoch: placed.max(definition.since),
+            epoch: record.epoch(keyspace, partition).unwrap_or_default(),
             current,
             joining,
             is_moving: sets.len() > 1,

@@ -7,6 +7,7 @@ mod channels;
 mod cluster;
 mod copies;
 mod faults;
+mod feeds;
 mod gets;
 mod interval;
 mod journals;

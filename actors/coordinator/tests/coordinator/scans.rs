@@ -1,7 +1,7 @@
 //! Single-step tests of the pages of a quorum scan.
 
 mod ranges;
-mod registers;
+pub mod registers;
 
 use crate::rig::*;
 use anser_machine::{Event, Fact, ReplicaSummary};

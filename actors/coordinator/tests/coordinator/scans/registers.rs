@@ -71,12 +71,12 @@ fn write(value: &'static str, expiry: Expiry) -> Command {
     Command::Put { value: Value::Bytes(value.into()), expiry, condition: Condition::None }
 }
 
-fn value(text: &'static str) -> KeyState {
+pub fn value(text: &'static str) -> KeyState {
     register(&[write(text, Expiry::Never)]).into()
 }
 
 /// A register with a promise and no proposal.
-fn promise() -> KeyState {
+pub fn promise() -> KeyState {
     register(&[]).into()
 }
 
@@ -118,7 +118,7 @@ fn reply(rig: &mut Rig, read: &Envelope, outcome: Outcome) -> Vec<Envelope> {
     rig.answer_forward(read, WRITTEN, outcome)
 }
 
-fn decide(rig: &mut Rig, read: &Envelope, value: Option<Bytes>) -> Vec<Envelope> {
+pub fn decide(rig: &mut Rig, read: &Envelope, value: Option<Bytes>) -> Vec<Envelope> {
     let entry =
         value.map(|value| Entry { value: Value::Bytes(value), revision: Revision(9), expires_at_ms: None });
     let replies = vec![Reply::Value(entry)];
