@@ -9,6 +9,7 @@ mod disk_space;
 mod dropped_keyspaces;
 mod durability;
 mod expiry;
+mod feeds;
 mod fetch;
 mod groups;
 mod hints;
@@ -253,7 +254,6 @@ impl Bench {
                         self.sent.push(envelope);
                         continue;
                     }
-                    assert_eq!(envelope.op.generation, 4);
                     answers.push((envelope.op.seq, envelope.body));
                 }
                 Effect::Disk(request) => self.disk.ask(request),

@@ -1,8 +1,9 @@
 //! Tests of the replica status: its stored bytes, and when each change takes effect.
 
 use super::*;
-use anser_machine::DamagedTable;
-use anser_model::{GcGeneration, Hlc};
+use anser_machine::{DamagedTable, Lsn};
+use anser_model::{GcGeneration, Hlc, InstanceId, KeyspaceId};
+use anser_proto::checkpoint::Checkpoint;
 use anser_proto::replicate::{KeySet, KeySpan};
 
 const OWN: DirectoryId = DirectoryId([1; 16]);
@@ -224,4 +225,48 @@ proptest::proptest! {
             proptest::prop_assert!(ReplicaStatus::decode(Some(&status.begin_save())).is_some());
         }
     }
+}
+
+const FEED_TREE: TreeId = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(2) };
+const CHECKPOINT: Checkpoint = Checkpoint { instance: InstanceId(9), lsn: 7, counter: 1, missed: None };
+
+fn with_feed() -> ReplicaStatus {
+    let mut status = ReplicaStatus::intact();
+    status.feeds.record_start(CHECKPOINT.instance, Lsn(4));
+    status.feeds.enable(FEED_TREE.keyspace, Lsn(5));
+    status.feeds.number(FEED_TREE);
+    status.feeds.advance_horizon(FEED_TREE.keyspace, 1000, 300, Lsn(6));
+    status
+}
+
+#[test]
+fn slot_with_a_feed_has_its_golden_bytes() {
+    let before_feeds = b"\x06\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00";
+    let history_and_counter = b"\x01\x09\x04\x00\x01";
+    let feed = b"\x01\x02\x05\x01\xac\x02\x06\x01\x03\x01";
+    let slot = [&before_feeds[..], history_and_counter, feed].concat();
+    assert_eq!(with_feed().begin_save(), slot);
+    assert_eq!(ReplicaStatus::decode(Some(&slot)).unwrap().begin_save(), slot);
+    assert!((0..slot.len()).all(|length| ReplicaStatus::decode(Some(&slot[..length])).is_none()));
+}
+
+#[test]
+fn save_of_a_loss_discards_only_the_affected_replica_numbers() {
+    let survives = |event: &dyn Fn(&mut ReplicaStatus)| {
+        let mut status = with_feed();
+        event(&mut status);
+        let mut restored = ReplicaStatus::decode(Some(&status.begin_save())).unwrap();
+        restored.feeds.number(FEED_TREE);
+        restored.feeds.is_continuous(FEED_TREE, &CHECKPOINT, Lsn(7))
+    };
+    let holes = [(2, KeySet::all(), false), (2, KeySet::none(), true), (1, KeySet::all(), true)];
+    for (keyspace, keys, expected) in holes {
+        let span = span::of_tree(TreeId { keyspace: KeyspaceId(keyspace), ..FEED_TREE });
+        let hole = LostKeys { span, keys };
+        let is_kept = survives(&|status| status.open_holes(HoleCause::LogRecord, None, vec![hole.clone()]));
+        assert_eq!(is_kept, expected, "{hole:?}");
+    }
+    assert!(survives(&|status| status.lose(PartitionId(4))));
+    assert!(!survives(&|status| status.lose(PartitionId(3))));
+    assert!(!survives(&|status| status.bind_directory(OWN, FORMER, partitions(&[3]))));
 }

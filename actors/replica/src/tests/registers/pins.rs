@@ -1,5 +1,6 @@
 //! The pins of snapshots. The shard runs on the real table formats.
 
+mod changes;
 mod ending;
 mod holds;
 mod reading;
