@@ -113,8 +113,6 @@ pub struct ChangeEntry {
     pub state: Option<Bytes>,
     /// Whether the entry is changed. An absent key is not.
     pub is_changed: bool,
-    /// False for a register with an intent, or with a promise above its accepted ballot.
-    pub is_fast_readable: bool,
 }
 
 impl ListChanges {

@@ -3,6 +3,7 @@
 mod access;
 mod catch_up_samples;
 mod certificate_samples;
+mod change_samples;
 mod channel_samples;
 mod event_samples;
 mod feed_read_samples;

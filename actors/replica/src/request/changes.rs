@@ -10,7 +10,6 @@ use anser_machine::Lsn;
 use anser_model::Key;
 use anser_model::merkle::TreeId;
 use anser_model::state::BadState;
-use anser_model::state::register::{Proposal, Register};
 use anser_proto::Refusal;
 use anser_proto::changes::{ChangeEntry, ChangeListing, LookUpChanges};
 use anser_proto::checkpoint::Checkpoint;
@@ -114,11 +113,6 @@ impl EntryForm<'_> {
             false => None,
         };
         let is_changed = lsn.is_some_and(|lsn| self.after.is_none_or(|after| lsn > after));
-        let is_fast_readable = metadata.register().is_none_or(is_settled);
-        Ok(ChangeEntry { fingerprint, key, state, is_changed, is_fast_readable })
+        Ok(ChangeEntry { fingerprint, key, state, is_changed })
     }
-}
-
-fn is_settled(register: &Register) -> bool {
-    register.is_clean() && register.accepted().and_then(Proposal::intent).is_none()
 }

@@ -21,6 +21,10 @@ fn since(body: &Body) -> Version {
         Body::Client(ClientRequest::CatchUp(_) | ClientRequest::CopyKey(_)) => Version::SIX,
         Body::Gateway(GatewayRequest::DescribeSentinel) => Version::SIX,
         Body::Synced(SyncReply::CatchUpWanted(_) | SyncReply::CaughtUp { .. }) => Version::SIX,
+        Body::Replicate(
+            ReplicaRequest::PollShard(_) | ReplicaRequest::ListChanges(_) | ReplicaRequest::LookUpChanges(_),
+        )
+        | Body::Replicated(ReplicaReply::Polled(_) | ReplicaReply::Changes(_)) => Version::SIX,
         _ => Version::OLDEST,
     }
 }

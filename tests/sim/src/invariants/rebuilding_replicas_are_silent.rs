@@ -35,6 +35,7 @@ pub(super) fn is_silent(body: &Body) -> bool {
                     | PinReply::Kept
                     | PinReply::Gone
             )
+            | ReplicaReply::Polled(_)
             | ReplicaReply::Armed
             | ReplicaReply::Journal(_)
             | ReplicaReply::Changed

@@ -168,6 +168,9 @@ impl Names {
             ReplicaRequest::ReadSpan { span, .. } => format!("a hole of partition {}", span.partition.0),
             ReplicaRequest::ReadHole(read) => format!("of partition {}", read.span.partition.0),
             ReplicaRequest::Pin(request) => format!("for partition {}", request.partition.0),
+            ReplicaRequest::PollShard(_)
+            | ReplicaRequest::ListChanges(_)
+            | ReplicaRequest::LookUpChanges(_) => format!("of partition {}", request.partition().0),
             ReplicaRequest::Arm(arm) => format!("in partition {}", arm.partition.0),
             ReplicaRequest::Follow(follow) => format!("in partition {}", follow.arm.partition.0),
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),

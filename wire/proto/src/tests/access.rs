@@ -117,6 +117,9 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::Arm(_)
             | ReplicaRequest::Pin(_)
             | ReplicaRequest::Follow(_)
+            | ReplicaRequest::PollShard(_)
+            | ReplicaRequest::ListChanges(_)
+            | ReplicaRequest::LookUpChanges(_)
             | ReplicaRequest::Register(_)
             | ReplicaRequest::ApplyCommands(_)
             | ReplicaRequest::PurgeState { .. },

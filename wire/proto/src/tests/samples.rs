@@ -486,6 +486,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::join_samples::samples(),
         super::range_samples::journals(),
         super::catch_up_samples::samples(),
+        super::change_samples::samples(),
         super::feed_read_samples::samples(),
     ]
     .concat()

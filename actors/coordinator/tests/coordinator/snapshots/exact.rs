@@ -38,7 +38,6 @@ fn listing(keys: &[(&'static str, &KeyState)]) -> ChangeListing {
             key: key(name),
             state: Some(state.encode()),
             is_changed: true,
-            is_fast_readable: true,
         });
     }
     ChangeListing { entries, next: None, owner: 0, is_continuous: true }
