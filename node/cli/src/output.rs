@@ -80,6 +80,11 @@ pub fn utc(unix_seconds: u64) -> String {
     format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
 }
 
+/// Like [`utc`], with milliseconds.
+pub fn utc_ms(unix_ms: u64) -> String {
+    utc(unix_ms / 1000).replace('Z', &format!(".{:03}Z", unix_ms % 1000))
+}
+
 /// Formats a table with left-aligned columns.
 pub fn table<R: IntoIterator<Item = String>>(headings: &[&str], rows: impl Iterator<Item = R>) -> String {
     let mut all: Vec<Vec<String>> = vec![headings.iter().map(|heading| (*heading).to_owned()).collect()];

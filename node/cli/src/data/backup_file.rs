@@ -19,10 +19,10 @@ mod segment;
 mod tests;
 
 pub use base::BaseId;
-pub use batches::BackupBatches;
+pub use batches::{BackupBatches, EntryReader};
 pub use blocks::{BadBackup, MAGIC};
 pub use chain::{CHAIN_FILES_MAX, Chain};
 pub use encoder::BackupEncoder;
-pub use reader::BackupReader;
+pub use reader::{BackupEntry, BackupReader};
 pub use records::{BackupHeader, BackupPart, BackupSummary, SavedKeyspace, SavedSnapshot, TornCollections};
 pub use segment::{SegmentItem, SegmentReader};

@@ -2,12 +2,13 @@
 //!
 //! Keys get new versions, since the old timestamps may be below the floor of tombstone GC. Invariants: every
 //! write replaces its key's whole value, so a restore can be repeated; a restored revision exceeds the saved
-//! one; and files, unlike pipes, are verified completely before anything changes.
+//! one; and files and repositories, unlike pipes, are verified completely before anything changes.
 
 mod access;
 mod consistency;
 mod keys;
 mod parts;
+mod point;
 mod source;
 mod targets;
 
@@ -24,6 +25,7 @@ use anser_client::{Client, HostProfile, KeyspaceName, Level};
 use consistency::Consistency;
 use indicatif::ProgressBar;
 use keys::{BackupKeys, RestoreCounts};
+use point::{KeyspacePoint, PointArgs};
 use serde_json::json;
 use source::OpenedBackup;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,11 +38,17 @@ use targets::{RestoreTarget, SavedSiblings};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
+  anser restore --repository s3://backups/anser
+  anser restore --repository /mnt/anser --before 15m --keyspace users --into users_earlier
   anser restore nightly.anser
   anser restore part1.anser part2.anser
   anser restore nightly.anser --keyspace users --into users_yesterday
   anser restore nightly.anser --overwrite
   ssh vault cat nightly.anser | anser restore -
+
+From a repository, linearizable keyspaces are restored to an exact point, which has whole transactions.
+Other keyspaces are restored to a round, which is consistent per key. The report names each keyspace's
+point and its age. Grants and revocations are the newest ones, whichever point is restored.
 
 Of a chain of incremental backups, name only the newest file. Its bases are read with it.
 
@@ -55,11 +63,14 @@ gains access, and the operator's own name is left alone. With --keyspace, that n
 
 A keyspace that holds keys is refused (exit status 5) unless --overwrite is given. That replaces the
 whole value of each key in the backup, and leaves other keys alone. Use it to repeat an interrupted
-restore. Files are verified before anything is written; a pipe is verified as it is read.")]
+restore. Files and repositories are verified before anything is written; a pipe is verified as it
+is read.")]
 pub struct RestoreArgs {
     /// Backups to restore, in this order, or - for stdin
-    #[arg(required = true, value_name = "FILE", value_parser = parse::path())]
+    #[arg(required_unless_present = "repository", value_name = "FILE", value_parser = parse::path())]
     files: Vec<PathBuf>,
+    #[command(flatten)]
+    point: PointArgs,
     /// A base of an incremental backup, if it is not in that backup's directory; may be repeated
     #[arg(long, value_name = "OLD", value_parser = parse::path())]
     base: Vec<PathBuf>,
@@ -107,7 +118,10 @@ impl RestoreArgs {
         if self.files.iter().collect::<BTreeSet<_>>().len() < self.files.len() {
             return Err(Failure::usage("a file is named twice"));
         }
-        let sources = self.open_sources()?;
+        let sources = match &self.point.repository {
+            Some(url) => self.open_points(url).await?,
+            None => self.open_sources()?,
+        };
         let definitions = self.definitions(&sources)?;
         let files: Vec<_> = sources.iter().map(|source| (source.path.as_path(), source.header())).collect();
         let warnings = parts::check_origins(&files, |name| self.is_selected(name), self.allow_mixed)?;
@@ -116,6 +130,14 @@ impl RestoreArgs {
             self.restore(client, profile, sources, definitions).await
         };
         self.client.within(self.timeout).run_as_operator(restore).await
+    }
+
+    /// Selects a point in each part of a repository.
+    async fn open_points(&self, url: &str) -> Result<Vec<OpenedBackup>, Failure> {
+        let needs_access = !self.no_access && (self.keyspace.is_empty() || self.access);
+        let points = Box::pin(self.point.open(url, &self.keyspace, needs_access)).await;
+        let points = points.map_err(|failure| failure.and("nothing changed"))?;
+        Ok(points.into_iter().map(|point| OpenedBackup::of_point(url, point)).collect())
     }
 
     /// Opens the files, except the bases of others: restoring those too would bring deleted keys back.
@@ -177,6 +199,11 @@ impl RestoreArgs {
         mut definitions: Vec<SavedKeyspace>,
     ) -> Result<(), Failure> {
         let started = Instant::now();
+        let points: Vec<KeyspacePoint> = sources.iter().flat_map(OpenedBackup::points).collect();
+        if let Some(ended_ms) = points.iter().map(|keyspace| keyspace.point.ended_ms).max() {
+            // A running writer adds points, and a repeated restore must not mix two of them.
+            output::note(&format!("to repeat this restore, pass --before {}", output::utc_ms(ended_ms)));
+        }
         let keys = self.verify(&mut sources).await?;
         self.leave_out_dropped(&mut definitions, &sources);
         let siblings = self.saved_siblings(&sources);
@@ -201,7 +228,7 @@ impl RestoreArgs {
             failure
                 .and(format!("the restore is incomplete after {restored} keys; repeat it with --overwrite"))
         })?;
-        self.report(&counts, &targets, &access, &consistency, started.elapsed())
+        self.report(&counts, &targets, &access, &consistency, &points, started.elapsed())
     }
 
     /// Removes the keyspaces that were dropped during every backup that has them, unless they were named.
@@ -308,7 +335,7 @@ impl RestoreArgs {
             let target = |definition| Some(self.open(client, targets.get(self.target_name(definition)?)?));
             let targets = source.header().keyspaces.iter().map(target).collect();
             let saved = source.header().keyspaces.clone();
-            let mut keys = BackupKeys { batches: source.read(), targets, bar, counts };
+            let mut keys = BackupKeys { batches: source.read(bar)?, targets, bar, counts };
             writer.run(&mut keys).await.map_err(at)?;
             let summary = keys.batches.finish().await.map_err(at)?;
             bar.suspend(|| BackupContents::warn_of_omissions(&summary));
@@ -339,6 +366,7 @@ impl RestoreArgs {
         targets: &BTreeMap<KeyspaceName, RestoreTarget>,
         access: &AccessReport,
         consistency: &Consistency,
+        points: &[KeyspacePoint],
         took: Duration,
     ) -> Result<(), Failure> {
         let RestoreCounts { restored, expired, resolved, failed, first_failure } = counts;
@@ -354,9 +382,11 @@ impl RestoreArgs {
                 "restored": restored, "expired": expired, "resolved": resolved, "failed": failed,
                 "created": created, "access": access.json(), "seconds": seconds,
                 "snapshots": consistency.snapshots(), "scans": consistency.scans(),
+                "points": points.iter().map(KeyspacePoint::json).collect::<Vec<_>>(),
             }))?;
         } else {
             created.iter().try_for_each(|name| output::line(&format!("created keyspace {name}")))?;
+            points.iter().try_for_each(|point| output::line(&point.line()))?;
             consistency.lines().iter().try_for_each(|line| output::line(line))?;
             output::line(&access.line())?;
             let rate = *restored as f64 / seconds.max(f64::EPSILON);

@@ -1,6 +1,5 @@
 //! Reads a backup on a thread of its own, so that a slow file never stalls the runtime and its connections.
 
-use super::blocks::BadBackup;
 use super::chain::Chain;
 use super::reader::BackupEntry;
 use super::records::BackupSummary;
@@ -15,9 +14,28 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// Number of batches that wait for the receiver.
 const QUEUED_BATCHES_MAX: usize = 1;
 
+/// A blocking source of the keys of a full backup.
+pub trait EntryReader: Send + 'static {
+    /// The next key. `None` means that the backup is complete and intact.
+    fn next_entry(&mut self) -> Result<Option<BackupEntry>, Failure>;
+
+    /// The summary, after the last key.
+    fn final_summary(&self) -> BackupSummary;
+}
+
+impl EntryReader for Chain<File> {
+    fn next_entry(&mut self) -> Result<Option<BackupEntry>, Failure> {
+        Ok(self.next()?)
+    }
+
+    fn final_summary(&self) -> BackupSummary {
+        self.summary().cloned().unwrap_or_default()
+    }
+}
+
 /// The receiving side of the reader thread, which ends when this is dropped.
 pub struct BackupBatches {
-    queue: mpsc::Receiver<Result<Batch, BadBackup>>,
+    queue: mpsc::Receiver<Result<Batch, Failure>>,
     current: Batch,
 }
 
@@ -29,11 +47,11 @@ struct Batch {
 }
 
 impl BackupBatches {
-    pub fn start(mut chain: Chain<File>) -> BackupBatches {
+    pub fn start(mut reader: impl EntryReader) -> BackupBatches {
         let (sender, queue) = mpsc::channel(QUEUED_BATCHES_MAX);
         std::thread::spawn(move || {
             loop {
-                let batch = read_batch(&mut chain);
+                let batch = read_batch(&mut reader);
                 let has_more = batch.as_ref().is_ok_and(|batch| batch.summary.is_none());
                 if sender.blocking_send(batch).is_err() || !has_more {
                     return;
@@ -65,12 +83,12 @@ impl BackupBatches {
     }
 }
 
-fn read_batch(chain: &mut Chain<File>) -> Result<Batch, BadBackup> {
+fn read_batch(reader: &mut impl EntryReader) -> Result<Batch, Failure> {
     let mut entries = VecDeque::new();
     let mut bytes = 0;
     while entries.len() < BATCH_KEYS_MAX && bytes < BATCH_BYTES {
-        let Some(entry) = chain.next()? else {
-            return Ok(Batch { entries, summary: chain.summary().cloned() });
+        let Some(entry) = reader.next_entry()? else {
+            return Ok(Batch { entries, summary: Some(reader.final_summary()) });
         };
         bytes += entry.saved.bytes();
         entries.push_back(entry);

@@ -98,7 +98,6 @@ impl Repository {
 
 /// Names the latest time that a restore can select despite the damage.
 fn with_intact_time(damage: SegmentError, intact: &Preamble) -> Failure {
-    let seconds = output::utc(intact.time_ms / 1000);
-    let time = format!("{}.{:03}Z", seconds.trim_end_matches('Z'), intact.time_ms % 1000);
+    let time = output::utc_ms(intact.time_ms);
     Failure::usage(damage).and(format_args!("put the original back, or restore with --before {time}"))
 }

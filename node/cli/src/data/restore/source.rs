@@ -1,21 +1,29 @@
-//! One backup that is being restored, with its bases.
+//! One backup that is being restored: a file with its bases, or a point of a repository.
 
+use super::point::{KeyspacePoint, OpenedPoint};
 use crate::data::backup::contents::{self, BackupContents, KeyCounts};
-use crate::data::backup_file::{BackupBatches, BackupHeader, BadBackup, Chain};
+use crate::data::backup_file::{BackupBatches, BackupHeader, BackupPart, BadBackup, Chain};
 use crate::failure::Failure;
 use anser_client::KeyspaceName;
+use indicatif::ProgressBar;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+enum BackupOrigin {
+    File(Box<Chain<File>>),
+    Repository(Box<OpenedPoint>),
+}
+
 /// A backup whose header has been read.
 pub(super) struct OpenedBackup {
     pub path: PathBuf,
-    chain: Chain<File>,
+    origin: BackupOrigin,
     /// Another handle of the file, if it can be read twice. It shares the chain's position.
     again: Option<File>,
-    /// The numbers of keys of each keyspace in the header, once the file is verified. `None` for a pipe.
+    /// The numbers of keys of each keyspace in the header, once the file is verified. `None` for a pipe
+    /// or a repository.
     pub keys: Option<Vec<KeyCounts>>,
     /// The keyspaces that were dropped during the backup, once the file is verified.
     dropped_keyspaces: BTreeSet<KeyspaceName>,
@@ -29,20 +37,43 @@ impl OpenedBackup {
         let again = is_regular.then(|| file.try_clone()).transpose().map_err(BadBackup::Unreadable)?;
         Ok(OpenedBackup {
             path: path.to_owned(),
-            chain: Chain::open(file, path, named)?,
+            origin: BackupOrigin::File(Box::new(Chain::open(file, path, named)?)),
             again,
             keys: None,
             dropped_keyspaces: BTreeSet::new(),
         })
     }
 
+    /// A point of the repository at `url`.
+    pub fn of_point(url: &str, point: OpenedPoint) -> OpenedBackup {
+        let part = point.header().part;
+        OpenedBackup {
+            path: if part == BackupPart::ALL { url.into() } else { format!("part {part} of {url}").into() },
+            origin: BackupOrigin::Repository(Box::new(point)),
+            again: None,
+            keys: None,
+            dropped_keyspaces: BTreeSet::new(),
+        }
+    }
+
     pub fn header(&self) -> &BackupHeader {
-        self.chain.header()
+        match &self.origin {
+            BackupOrigin::File(chain) => chain.header(),
+            BackupOrigin::Repository(point) => point.header(),
+        }
+    }
+
+    /// The point of each selected keyspace. A file has none.
+    pub fn points(&self) -> Vec<KeyspacePoint> {
+        match &self.origin {
+            BackupOrigin::File(_) => Vec::new(),
+            BackupOrigin::Repository(point) => point.keyspaces(),
+        }
     }
 
     /// Whether the file at `path` is one of this backup's bases.
     pub fn depends_on(&self, path: &Path) -> bool {
-        self.chain.bases().any(|(id, _)| id.is_at(path))
+        matches!(&self.origin, BackupOrigin::File(chain) if chain.bases().any(|(id, _)| id.is_at(path)))
     }
 
     /// Whether the backup has this keyspace, and is not known to have lost it to a drop.
@@ -54,7 +85,10 @@ impl OpenedBackup {
     /// Checks the whole chain, and counts its keys. Of a pipe, it checks only the bases.
     pub async fn verify(&mut self) -> Result<(), Failure> {
         let path = self.path.clone();
-        let bases: Vec<PathBuf> = self.chain.bases().map(|(_, path)| path.to_owned()).collect();
+        let bases: Vec<PathBuf> = match &mut self.origin {
+            BackupOrigin::File(chain) => chain.bases().map(|(_, path)| path.to_owned()).collect(),
+            BackupOrigin::Repository(point) => return point.verify().await,
+        };
         let Some(mut file) = self.again.take() else {
             return tokio::task::spawn_blocking(move || verify_bases(&bases)).await.map_err(Failure::bug)?;
         };
@@ -73,8 +107,11 @@ impl OpenedBackup {
     }
 
     /// Starts to read the keys.
-    pub fn read(self) -> BackupBatches {
-        BackupBatches::start(self.chain)
+    pub fn read(self, bar: &ProgressBar) -> Result<BackupBatches, Failure> {
+        match self.origin {
+            BackupOrigin::File(chain) => Ok(BackupBatches::start(*chain)),
+            BackupOrigin::Repository(point) => point.read(bar),
+        }
     }
 }
 

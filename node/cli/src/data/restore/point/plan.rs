@@ -1,0 +1,193 @@
+//! Selects the point of each keyspace, and the access rules.
+//!
+//! Invariant: a linearizable keyspace is restored to a round only if the user has asked for that.
+
+use crate::data::backup::contents::now_ms;
+use crate::data::backup_file::{BackupHeader, BackupPart, BadBackup, SegmentReader};
+use crate::data::repository::{
+    Generation, Point, Points, Preamble, Repository, Segment, SegmentError, SegmentKind,
+};
+use crate::failure::Failure;
+use crate::output;
+use anser_client::KeyspaceName;
+use anser_client::access::AccessList;
+use anser_model::KeyspaceId;
+use indicatif::HumanDuration;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// Most of the newest segments in which the access rules are sought, if they are damaged.
+const ACCESS_SEGMENTS_MAX: usize = 16;
+
+/// What the user wants to restore.
+pub(super) struct PointChoice<'a> {
+    pub before_ms: u64,
+    pub per_key: bool,
+    /// Empty for all.
+    pub keyspaces: &'a [KeyspaceName],
+    pub identities: &'a [PathBuf],
+    pub needs_access: bool,
+}
+
+/// What a restore reads from one part.
+pub(super) struct RestorePlan {
+    pub repository: Repository,
+    pub generation: Generation,
+    pub identities: Vec<PathBuf>,
+    /// That of the round, with the newest access rules.
+    pub header: BackupHeader,
+    /// The selected keyspaces. A dropped keyspace may have had the same name, but not the same ID.
+    pub keyspaces: BTreeMap<KeyspaceId, KeyspacePoint>,
+    /// The last segment of the generation's first round.
+    pub first_round_end: u64,
+}
+
+/// The point to which one part of a keyspace is restored.
+#[derive(Clone, Debug)]
+pub struct KeyspacePoint {
+    pub name: KeyspaceName,
+    /// The keyspace's index in the plan's header.
+    pub index: usize,
+    pub kind: SegmentKind,
+    pub point: Point,
+    part: BackupPart,
+    generation: u64,
+    /// The time from the point's start to its selection. Writes of that period may be missing.
+    age_ms: u64,
+}
+
+impl RestorePlan {
+    pub async fn select(repository: Repository, choice: &PointChoice<'_>) -> Result<RestorePlan, Failure> {
+        let Points { generation, round, exact } =
+            repository.find_points(choice.before_ms, choice.per_key).await?;
+        let segment = repository.fetch(&generation, round.last_segment, None).await?;
+        let mut header = header_of(&segment, choice.identities).await?;
+        header.started_at_ms = round.started_ms;
+        if choice.needs_access {
+            let newest = newest_access(&repository, choice.identities).await;
+            if let Some(access) = newest.map_err(|failure| failure.at("the newest grants and revocations"))? {
+                header.access = access;
+            }
+        }
+        let at_exact = match exact {
+            Some(exact) if !choice.per_key => {
+                repository.preamble(&generation, exact.last_segment).await?.progress.keyspaces
+            }
+            _ => Vec::new(),
+        };
+        let progress = segment.preamble.progress;
+        let mut keyspaces = BTreeMap::new();
+        for (index, (saved, known)) in header.keyspaces.iter().zip(&progress.keyspaces).enumerate() {
+            let name = saved.name.clone();
+            if !choice.keyspaces.is_empty() && !choice.keyspaces.contains(&name) {
+                continue;
+            }
+            let (kind, point) = match exact {
+                _ if choice.per_key || !saved.is_linearizable => (SegmentKind::Round, round),
+                Some(exact) if at_exact.iter().any(|it| it.id == known.id) => (SegmentKind::Exact, exact),
+                _ => return Err(no_exact_point(&name)),
+            };
+            let age_ms = now_ms().saturating_sub(point.started_ms);
+            let selected = KeyspacePoint {
+                name,
+                index,
+                kind,
+                point,
+                part: repository.part,
+                generation: generation.number,
+                age_ms,
+            };
+            keyspaces.insert(known.id, selected);
+        }
+        let first_round_end = progress.first_round.unwrap_or(round).last_segment;
+        let identities = choice.identities.to_vec();
+        Ok(RestorePlan { repository, generation, identities, header, keyspaces, first_round_end })
+    }
+
+    /// The last segment that a selected keyspace needs.
+    pub fn last_segment(&self) -> u64 {
+        self.keyspaces.values().map(|keyspace| keyspace.point.last_segment).max().unwrap_or(0)
+    }
+}
+
+impl KeyspacePoint {
+    /// Whether a segment's items of this keyspace belong to the point.
+    pub fn includes(&self, segment: &Preamble) -> bool {
+        if segment.number < self.point.first_segment {
+            return segment.kind == SegmentKind::Round;
+        }
+        segment.kind == self.kind && segment.number <= self.point.last_segment
+    }
+
+    /// The output of `--json`.
+    pub fn json(&self) -> Value {
+        json!({
+            "keyspace": self.name.as_str(),
+            "part": self.part.to_string(),
+            "point": self.kind.name(),
+            "consistency": if self.kind == SegmentKind::Exact { "snapshot" } else { "per_key" },
+            "generation": self.generation,
+            "segment": self.point.last_segment,
+            "started_ms": self.point.started_ms,
+            "ended_ms": self.point.ended_ms,
+            "age_ms": self.age_ms,
+        })
+    }
+
+    /// The report's line. `--before` with its time selects the same point.
+    pub fn line(&self) -> String {
+        let (kind, consistency) = match self.kind {
+            SegmentKind::Exact => ("exact point", "with whole transactions"),
+            SegmentKind::Round => ("round", "consistent per key"),
+        };
+        let part = if self.part == BackupPart::ALL { String::new() } else { format!(", part {}", self.part) };
+        let age = HumanDuration(Duration::from_millis(self.age_ms));
+        let time = output::utc_ms(self.point.ended_ms);
+        format!("keyspace {}{part}: {kind} of {time}, {age} old, {consistency}", self.name)
+    }
+}
+
+fn no_exact_point(keyspace: &KeyspaceName) -> Failure {
+    Failure::usage(format!(
+        "keyspace {keyspace} has no exact point by that time; pass --per-key, which can restore part of a \
+         transaction, or select the other keyspaces with --keyspace"
+    ))
+}
+
+async fn header_of(segment: &Segment, identities: &[PathBuf]) -> Result<BackupHeader, Failure> {
+    let body = segment.decrypt(identities).await?;
+    let at = |error: BadBackup| Failure::from(error).at(format_args!("segment {}", segment.name));
+    Ok(SegmentReader::open(std::io::Cursor::new(body)).map_err(at)?.header().clone())
+}
+
+/// The rules of the newest intact segment, so that an earlier point does not readmit a revoked name.
+async fn newest_access(
+    repository: &Repository,
+    identities: &[PathBuf],
+) -> Result<Option<AccessList>, Failure> {
+    let generation = repository.newest_generation().await?;
+    for number in generation.segments.keys().rev().take(ACCESS_SEGMENTS_MAX) {
+        match repository.fetch(&generation, *number, None).await {
+            Ok(segment) => return Ok(Some(header_of(&segment, identities).await?.access)),
+            Err(SegmentError::Unreadable(failure)) => return Err(failure),
+            Err(damage) => output::note(&format!(
+                "warning: {damage}, so older grants and revocations are restored; check `anser access`"
+            )),
+        }
+    }
+    Ok(None)
+}
+
+/// Parses a time in RFC 3339, or a duration before now, into Unix time in milliseconds.
+pub(super) fn parse_time(text: &str) -> Result<u64, String> {
+    if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
+        return Ok(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0));
+    }
+    let expected = "expected a time with its zone, such as 2026-05-01T12:30:00Z, or a duration, such as 15m";
+    let ago = anser_node::duration::parse(text).map_err(|_| expected.to_owned())?;
+    Ok(now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)))
+}
