@@ -89,7 +89,13 @@ impl ShardRequests {
         }
         let tree = TreeId { partition: list.keys.partition, keyspace: list.keys.keyspace };
         let omits_through = if is_full { None } else { shard.continuous_after(tree, checkpoint.as_ref()) };
-        if pin.is_some() && !is_full && omits_through.is_none() {
+        if let Some(token) = pin
+            && !is_full
+            && omits_through.is_none()
+        {
+            if let Err(unreadable) = pins::admit_read(shard, token, tree) {
+                return unreadable.answer(shard, &requester, out);
+            }
             // The changes of a snapshot are read only from continuous replicas.
             let owner = shard.owner(tree);
             let listing = ChangeListing { entries: Vec::new(), next: None, owner, is_continuous: false };

@@ -34,7 +34,7 @@ impl Replicas {
         let is_wanted = matches!(wanted, WantedStates::Except(known) if !known.contains(&fingerprint));
         let state = is_wanted.then(|| state.encode());
         let key = Key::new(bytes::Bytes::from(vec![key])).unwrap();
-        ChangeEntry { fingerprint, key, state, is_changed, is_fast_readable: true }
+        ChangeEntry { fingerprint, key, state, is_changed }
     }
 
     fn answer(&self, asked: &Envelope) -> Option<Body> {
