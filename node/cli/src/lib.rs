@@ -40,6 +40,9 @@ pub use data::backup_file::fuzzing::read_backup;
 pub use data::bench::zipfian;
 #[cfg(feature = "fuzzing")]
 pub use data::load::fuzzing::read_csv_values;
+/// For `tests/fuzz`.
+#[cfg(feature = "fuzzing")]
+pub use data::repository::fuzzing::read_segment;
 use data::{bench, keys, load, scan, types};
 use failure::{Failure, exit_code};
 use futures_util::future::LocalBoxFuture;
@@ -111,8 +114,8 @@ enum Cli {
     Load(load::LoadArgs),
     /// Print a keyspace as JSON lines, which `load` reads back
     Export(data::export::ExportArgs),
-    /// Back up keyspaces to a file while the cluster serves, or verify a backup
-    Backup(data::backup::BackupArgs),
+    /// Back up keyspaces to a file or a repository while the cluster serves, or verify a backup
+    Backup(Box<data::backup::BackupArgs>),
     /// Restore keyspaces from backups
     Restore(data::restore::RestoreArgs),
     /// Measure throughput and latency, and verify the values read

@@ -6,10 +6,12 @@
 mod connections;
 mod console;
 mod issuer;
+mod page;
 mod probe;
 
 pub(crate) use connections::SharedApi;
 pub use issuer::serve_issuer_metrics;
+pub use page::serve_metrics_page;
 pub use probe::{get, get_within, status_of};
 
 use anser_gateway::http::AllowedHosts;

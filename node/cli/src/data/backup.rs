@@ -1,11 +1,12 @@
 //! `anser backup`: streams keyspace definitions, access rules and keys into one file while the cluster
-//! serves, or verifies such a file.
+//! serves, or verifies such a file. [`continuous`] writes to a repository instead.
 //!
 //! Linearizable keyspaces are saved as one snapshot where possible. The others are consistent per key.
 
 mod access;
 mod base;
 pub(super) mod contents;
+mod continuous;
 mod dependencies;
 mod destination;
 mod difference;
@@ -28,6 +29,7 @@ use anser_client::{Client, KeyspaceName};
 use anser_model::KeyspaceId;
 use base::{BaseArgs, BaseBackup};
 use contents::{BackupContents, KeyCounts};
+use continuous::{RepositoryArgs, RepositoryCommand};
 use destination::Destination;
 use difference::BaseDiff;
 use series::Series;
@@ -40,16 +42,22 @@ use std::time::{Instant, SystemTime};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
+  anser backup --repository s3://backups/shop --follow --keep-for 14d
+  anser backup --repository /backups/shop --list --max-age 5m
   anser backup nightly.anser
   anser backup users.anser --keyspace users sessions
-  anser backup - | ssh vault 'cat > nightly.anser'
+  anser backup - | ssh vault 'cat > new.anser && anser backup --verify new.anser'
   anser backup part1.anser --part 1/2
   anser backup '/backups/shop-{time}.anser' --keep 7
   anser backup monday.anser --base sunday.anser
   anser backup 'shop-{time}.anser' --base 'shop-{time}.anser' --full-every 7 --keep 14
   anser backup --verify nightly.anser
 
-The cluster keeps serving. The backup holds every write that was acknowledged before it started and
+A repository gets a full copy, and then only the keys that change. Each round is a restore point, and
+an interrupted one resumes. Its keyspaces need --feed. The credentials and the endpoint of a bucket
+come from the AWS_* variables.
+
+The cluster keeps serving. A file holds every write that was acknowledged before it started and
 reached one of the replicas read, or a newer version of that key. Nodes that could not be read,
 undelivered hints and keyspaces that were dropped meanwhile are reported, and recorded in the file.
 Grants and revocations are saved with an operator's certificate.
@@ -68,8 +76,8 @@ An existing FILE is replaced only by a complete backup. The file is compressed, 
 pub struct BackupArgs {
     /// File to write, or - for stdout; with --verify, file to read, or - for stdin. In the name of a file to
     /// write, {time} stands for the current UTC time
-    #[arg(value_parser = parse::path())]
-    file: PathBuf,
+    #[arg(value_parser = parse::path(), required_unless_present = "repository")]
+    file: Option<PathBuf>,
     /// Keyspaces to back up [default: all]
     #[arg(long, value_name = "NAME", value_parser = parse::keyspace, value_delimiter = ',')]
     keyspace: Vec<KeyspaceName>,
@@ -85,12 +93,14 @@ pub struct BackupArgs {
     /// Scan linearizable keyspaces key by key. That pauses no writes, and saves only decided values
     #[arg(long, conflicts_with = "verify")]
     no_snapshot: bool,
-    /// Instead of writing, check that FILE is complete and intact; needs no cluster
+    /// Instead of writing, check that FILE or the repository is complete and intact; needs no cluster
     #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every"])]
     #[arg(conflicts_with = "allow_lost_pages")]
     verify: bool,
     #[command(flatten)]
     incremental: BaseArgs,
+    #[command(flatten)]
+    continuous: RepositoryArgs,
     #[command(flatten)]
     scan: FullScanArgs,
     #[command(flatten)]
@@ -99,10 +109,39 @@ pub struct BackupArgs {
 
 impl BackupArgs {
     pub async fn run(self) -> Result<(), Failure> {
+        let Some(url) = &self.continuous.repository else { return Box::pin(self.run_on_file()).await };
+        let mut keyspaces: Vec<KeyspaceName> =
+            self.keyspace.iter().chain(&self.more_keyspaces).cloned().collect();
+        // In `--keyspace A B`, the second name has taken the place of FILE.
+        if let Some(file) = &self.file {
+            match parse::keyspace(&file.to_string_lossy()) {
+                Ok(name) if !keyspaces.is_empty() => keyspaces.push(name),
+                _ => return Err(Failure::usage("backup: name either a FILE or a --repository")),
+            }
+        }
+        let client = self.client.within(self.scan.timeout);
+        let command = RepositoryCommand {
+            url,
+            args: &self.continuous,
+            keyspaces,
+            verify: self.verify,
+            scan: &self.scan,
+            client,
+        };
+        Box::pin(command.run()).await.map_err(|failure| failure.at(format_args!("backup {url}")))
+    }
+
+    /// FILE, which is absent only with `--repository`.
+    fn file(&self) -> &Path {
+        self.file.as_deref().unwrap_or(Path::new(""))
+    }
+
+    async fn run_on_file(&self) -> Result<(), Failure> {
         let started = Instant::now();
-        let writes_to_stdout = !self.verify && destination::is_stdout(&self.file);
-        let series = if self.verify { None } else { Series::of(&self.file) };
-        let file = series.as_ref().map_or_else(|| self.file.clone(), |series| series.at(SystemTime::now()));
+        let writes_to_stdout = !self.verify && destination::is_stdout(self.file());
+        let series = if self.verify { None } else { Series::of(self.file()) };
+        let file =
+            series.as_ref().map_or_else(|| self.file().to_owned(), |series| series.at(SystemTime::now()));
         let failed = |failure: Failure| failure.at(format_args!("backup {}", file.display()));
         if self.keep.is_some() && series.is_none() {
             return Err(failed(Failure::usage(
@@ -197,7 +236,7 @@ impl BackupArgs {
             Err(failure) => (AccessList::default(), Some(failure.line)),
         };
         let mut header = self.header(client, access).await?;
-        let base = self.incremental.choose(&self.file, &header).await?;
+        let base = self.incremental.choose(self.file(), &header).await?;
         let base_files = base.as_ref().map(BaseBackup::files).unwrap_or_default();
         header.base = base.as_ref().map(|base| base.id.clone());
         let mut difference = base.map(|base| BaseDiff::start(&base.path, base.chain));

@@ -6,6 +6,7 @@
 //! collection that changes between its pieces is recorded too. One with lost pages fails the scan, unless the
 //! user allows its omission.
 
+mod changes;
 mod snapshots;
 mod source;
 
@@ -17,6 +18,7 @@ use crate::parse;
 use anser_client::scan::ScanEntry;
 use anser_client::{Client, ErrorKind, Key, KeyspaceName, Level};
 use anser_model::operation::MERGED_BYTES_MAX;
+pub use changes::{ChangeEnd, read_change};
 pub use snapshots::{SnapshotChoice, Snapshots};
 use source::{KeySource, KeyStream};
 use std::collections::BTreeSet;
@@ -33,7 +35,7 @@ const KEYS_PER_UPDATE: u64 = 64;
 pub struct FullScanArgs {
     /// Fail unless this many replicas of every key can be read; all reachable replicas are read regardless
     #[arg(long, value_name = "LEVEL", value_parser = parse::level, default_value = "quorum")]
-    consistency: Level,
+    pub consistency: Level,
     /// Read only the I-th of N equal shares of the keys, with I from 1 to N
     #[arg(long, value_name = "I/N", default_value_t = BackupPart::ALL)]
     pub part: BackupPart,

@@ -2,9 +2,12 @@
 
 use super::blocks::BlockEncoder;
 use super::reader::BackupEntry;
-use super::records::Record;
+use super::records::{BackupPart, Record, SavedKeyspace};
 use super::{BackupEncoder, BackupHeader, BackupSummary, BadBackup, BaseId, CHAIN_FILES_MAX, Chain};
 use crate::data::saved::is_stream;
+use anser_client::access::AccessList;
+use anser_client::keyspaces::Keyspace;
+use anser_client::linearizable::Mode;
 use anser_client::types::StoredCollection;
 use std::path::{Path, PathBuf};
 
@@ -81,4 +84,26 @@ pub(super) fn encode((header, entries, summary): &DecodedBackup) -> Vec<u8> {
     }
     file.extend(encoder.finish(summary.clone()));
     file
+}
+
+/// A header with an available and a linearizable keyspace.
+pub fn segment_header() -> BackupHeader {
+    let keyspaces =
+        [Mode::Available, Mode::Linearizable].map(|mode| SavedKeyspace::new(&Keyspace::first(), mode));
+    BackupHeader {
+        started_at_ms: 0,
+        cluster_name: "prod".to_owned(),
+        cluster_id: "0f".to_owned(),
+        part: BackupPart::ALL,
+        keyspaces: keyspaces.to_vec(),
+        access: AccessList::default(),
+        base: None,
+    }
+}
+
+/// The body of a segment with [`segment_header`], these encoded records and correct checksums.
+pub fn segment_body(records: &[u8]) -> Vec<u8> {
+    let mut content = postcard::to_allocvec(&segment_header().into_record()).unwrap_or_default();
+    content.extend_from_slice(records);
+    BlockEncoder::default().encode(&content)
 }

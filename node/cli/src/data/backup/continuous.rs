@@ -1,0 +1,120 @@
+//! `anser backup --repository`: appends the change feeds of keyspaces to a repository, or inspects one.
+//!
+//! The writer's whole state is in the repository, so it can be killed at any time and resume on any machine.
+
+mod appender;
+mod expiry;
+mod generations;
+mod inspection;
+mod metrics;
+mod rounds;
+mod scope;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use crate::data::full_scan::FullScanArgs;
+use crate::failure::Failure;
+use crate::interruption::{Signals, interruptible};
+use crate::{ClientArgs, parse};
+use anser_client::{Client, KeyspaceName, Level};
+use anser_node::duration;
+use clap::builder::NonEmptyStringValueParser;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use writer::RepositoryWriter;
+
+/// The options of `anser backup` for repositories.
+#[derive(Debug, clap::Args)]
+#[group(requires = "repository", conflicts_with_all = ["keep", "snapshot", "no_snapshot", "base", "full_every"])]
+pub(super) struct RepositoryArgs {
+    /// Instead of a file, add a restore point to this directory or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
+    pub repository: Option<String>,
+    /// Keep adding restore points, and retry failures
+    #[arg(long, conflicts_with_all = ["list", "verify"])]
+    follow: bool,
+    /// With --follow, the interval between rounds
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s", requires = "follow")]
+    every: Duration,
+    /// With --follow, the interval between exact points of linearizable keyspaces
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "5m", requires = "follow")]
+    exact_every: Duration,
+    /// Delete the generations that no restore within this period needs [default: delete nothing]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with_all = ["list", "verify"])]
+    keep_for: Option<Duration>,
+    /// Encrypt segments for this public key, with the program age; may be repeated
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["list", "verify"])]
+    recipient: Vec<String>,
+    /// Accept a server that cannot keep a second writer from overwriting segments
+    #[arg(long, conflicts_with_all = ["list", "verify"])]
+    single_writer: bool,
+    /// With --follow, serve the times of the newest points to Prometheus, at /metrics
+    #[arg(long, value_name = "IP:PORT", requires = "follow", conflicts_with_all = ["list", "verify"])]
+    metrics_listen: Option<SocketAddr>,
+    /// Write the times of the newest points to this file, for node_exporter's textfile collector
+    #[arg(long, value_name = "FILE", value_parser = parse::path(), conflicts_with_all = ["list", "verify"])]
+    metrics_file: Option<PathBuf>,
+    /// Instead of writing, print a line of JSON for each generation; needs no cluster
+    #[arg(long, conflicts_with_all = ["verify", "keyspace"])]
+    list: bool,
+    /// With --list, exit with status 3 if the newest point is older than this
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "list")]
+    #[arg(conflicts_with_all = ["verify", "follow", "keyspace", "keep_for", "recipient"])]
+    max_age: Option<Duration>,
+    /// With --verify, decrypt segments with the secret key in this file; may be repeated
+    #[arg(long, value_name = "FILE", value_parser = parse::path(), requires = "verify")]
+    #[arg(conflicts_with_all = ["list", "follow", "keyspace", "keep_for", "part"])]
+    identity: Vec<PathBuf>,
+}
+
+/// One run of `anser backup --repository`.
+pub(super) struct RepositoryCommand<'a> {
+    pub url: &'a str,
+    pub args: &'a RepositoryArgs,
+    /// The selected keyspaces; empty for all.
+    pub keyspaces: Vec<KeyspaceName>,
+    pub verify: bool,
+    pub scan: &'a FullScanArgs,
+    pub client: ClientArgs,
+}
+
+impl RepositoryCommand<'_> {
+    pub async fn run(&self) -> Result<(), Failure> {
+        if self.args.list {
+            return inspection::list(self.url, self.scan.part, self.args.max_age).await;
+        }
+        if self.verify {
+            let verified = interruptible(inspection::verify(self.url, &self.args.identity)).await?;
+            return verified.print(self.client.json);
+        }
+        if !matches!(self.scan.consistency, Level::Quorum | Level::LocalQuorum) {
+            return Err(Failure::usage("a repository needs --consistency quorum or local_quorum"));
+        }
+        self.client.run(async |client: &Client| self.write(client).await).await
+    }
+
+    async fn write(&self, client: &Client) -> Result<(), Failure> {
+        let mut signals = Signals::listen()?;
+        let stopped = |signal: Failure| if self.args.follow { Ok(()) } else { Err(signal) };
+        let mut writer = tokio::select! {
+            started = Box::pin(RepositoryWriter::start(self, client)) => started?,
+            signal = signals.next() => return stopped(signal),
+        };
+        let result = tokio::select! {
+            result = Box::pin(writer.run()) => result,
+            signal = signals.next() => stopped(signal.and("the same command resumes the backup")),
+        };
+        tokio::select! {
+            () = Box::pin(writer.stop()) => {}
+            _ = signals.next() => {}
+        }
+        result
+    }
+}
+
+/// The time since `time_ms`; zero for a future time.
+fn age_of(time_ms: u64) -> Duration {
+    Duration::from_millis(super::contents::now_ms().saturating_sub(time_ms))
+}

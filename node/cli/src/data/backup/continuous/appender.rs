@@ -1,0 +1,331 @@
+//! Appends segments to one generation. It holds one segment, which is open, closed or sealed.
+//!
+//! Invariant (I-304): a stored cursor covers only batches that end in its segment or an earlier one. Every
+//! method may fail or be cancelled; [`Appender::recover`] then repeats an upload with the same bytes.
+
+use super::scope::BackupScope;
+use crate::data::backup::contents::now_ms;
+use crate::data::backup_file::{BackupEncoder, BackupHeader, BackupPart, BackupSummary, SegmentItem};
+use crate::data::repository::{
+    KeyspaceProgress, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SegmentKind, encrypt,
+};
+use crate::failure::{Failure, FailureKind};
+use anser_client::feed::FeedCursor;
+use anser_model::KeyspaceId;
+use bytes::Bytes;
+use std::mem;
+
+/// The least weight of a segment, since each costs a restore one request.
+const SEGMENT_WEIGHT_MIN: u64 = 64 << 10;
+
+/// The writer of one generation.
+pub(super) struct Appender {
+    repository: Repository,
+    recipients: Vec<String>,
+    /// The preamble of the newest stored segment.
+    pub stored: Preamble,
+    /// The progress including the unstored segment. Its cursors are not rounded.
+    pub progress: Progress,
+    pub header: BackupHeader,
+    /// Whether the next round must be stored even if it finds no change.
+    has_news: bool,
+    /// The torn and lost collections of the open segment.
+    pub summary: BackupSummary,
+    /// The kind of the following items.
+    kind: SegmentKind,
+    is_in_batch: bool,
+    open: Option<OpenSegment>,
+    closed: Option<ClosedSegment>,
+    /// The keys that were added, and the bytes that were stored, since the last point.
+    pub changes: u64,
+    bytes: u64,
+    /// The point that was stored last, until it is reported.
+    pub unreported: Option<StoredPoint>,
+    /// Whether another writer has taken the name of a segment.
+    pub is_displaced: bool,
+    /// The size at which a segment is full.
+    pub segment_bytes: usize,
+}
+
+/// A point that has reached the repository.
+pub(super) struct StoredPoint {
+    pub kind: SegmentKind,
+    pub generation: u64,
+    pub point: Point,
+    pub changes: u64,
+    pub bytes: u64,
+}
+
+struct OpenSegment {
+    encoder: BackupEncoder,
+    body: Vec<u8>,
+    keyspace: Option<usize>,
+    continues_batch: bool,
+    batches: u64,
+}
+
+struct ClosedSegment {
+    preamble: Preamble,
+    /// The plain body or, once sealed, the whole segment. Encrypting again would give other bytes.
+    content: Bytes,
+    is_sealed: bool,
+}
+
+impl OpenSegment {
+    fn new(header: &BackupHeader, continues_batch: bool) -> OpenSegment {
+        let (encoder, body) =
+            BackupEncoder::start(BackupHeader { started_at_ms: now_ms(), ..header.clone() });
+        OpenSegment { encoder, body, keyspace: None, continues_batch, batches: 0 }
+    }
+}
+
+impl Appender {
+    /// Continues after the segment `stored`.
+    pub fn new(
+        repository: &Repository,
+        recipients: &[String],
+        stored: Preamble,
+        scope: &BackupScope,
+    ) -> Appender {
+        let mut appender = Appender {
+            repository: repository.clone(),
+            recipients: recipients.to_vec(),
+            progress: stored.progress.clone(),
+            stored,
+            header: scope.header.clone(),
+            has_news: true,
+            summary: BackupSummary::default(),
+            kind: SegmentKind::Round,
+            is_in_batch: false,
+            open: None,
+            closed: None,
+            changes: 0,
+            bytes: 0,
+            unreported: None,
+            is_displaced: false,
+            segment_bytes: SEGMENT_BYTES,
+        };
+        appender.select(&scope.ids);
+        appender
+    }
+
+    /// The writer of the next generation.
+    pub fn successor(&self, scope: &BackupScope) -> Appender {
+        let origin =
+            Preamble::origin(self.stored.cluster_id.clone(), self.stored.part, self.stored.generation + 1);
+        Appender::new(&self.repository, &self.recipients, origin, scope)
+    }
+
+    /// Keeps the cursors of these keyspaces. The others are forgotten, so a keyspace that returns is read in
+    /// full.
+    fn select(&mut self, ids: &[KeyspaceId]) {
+        let known = mem::take(&mut self.progress.keyspaces);
+        for &id in ids {
+            let new = KeyspaceProgress { id, cursor: None, is_read: false, has_exact_point: false };
+            self.progress.keyspaces.push(known.iter().find(|known| known.id == id).cloned().unwrap_or(new));
+        }
+    }
+
+    /// Gives up an unfinished batch or exact point, and stores the complete batches of rounds.
+    pub async fn recover(&mut self) -> Result<(), Failure> {
+        if self.kind == SegmentKind::Exact || self.open.as_ref().is_some_and(|open| open.batches == 0) {
+            self.open = None;
+            self.summary = BackupSummary::default();
+        }
+        self.kind = SegmentKind::Round;
+        self.is_in_batch = false;
+        self.store().await
+    }
+
+    /// Starts a round, or resumes the unfinished one.
+    pub async fn begin_round(&mut self, scope: &BackupScope) -> Result<(), Failure> {
+        self.recover().await?;
+        let ids = self.progress.keyspaces.iter().map(|known| &known.id);
+        if self.header != scope.header || ids.ne(&scope.ids) {
+            self.header = scope.header.clone();
+            self.select(&scope.ids);
+            self.has_news = true;
+        }
+        if self.progress.open_round.is_none() {
+            self.progress.open_round = Some(self.start_point());
+        }
+        Ok(())
+    }
+
+    /// Starts an exact point. It must directly follow a stored round.
+    pub fn begin_exact(&mut self) -> PointStart {
+        self.kind = SegmentKind::Exact;
+        self.start_point()
+    }
+
+    fn start_point(&mut self) -> PointStart {
+        self.changes = 0;
+        self.bytes = 0;
+        PointStart { segment: self.stored.number + 1, time_ms: now_ms() }
+    }
+
+    /// The cursor of the keyspace with this index in the header.
+    pub fn cursor(&self, keyspace: usize) -> Result<Option<FeedCursor>, Failure> {
+        let text = self.progress.keyspaces.get(keyspace).and_then(|known| known.cursor.as_deref());
+        text.map(str::parse::<FeedCursor>).transpose().map_err(Failure::usage)
+    }
+
+    /// The indexes of the keyspaces that an exact point covers. A part has none, since the commit records of
+    /// its transactions are in all parts.
+    pub fn exact_keyspaces(&self) -> Vec<usize> {
+        if self.header.part != BackupPart::ALL {
+            return Vec::new();
+        }
+        let keyspaces = self.header.keyspaces.iter().enumerate();
+        keyspaces.filter(|(_, keyspace)| keyspace.is_linearizable).map(|(index, _)| index).collect()
+    }
+
+    /// Adds an item to a batch. First stores the segment, if that is full.
+    pub async fn add(&mut self, keyspace: usize, item: SegmentItem) -> Result<(), Failure> {
+        if self.open.as_ref().is_some_and(|open| open.body.len() >= self.segment_bytes) {
+            Box::pin(self.store()).await?;
+        }
+        self.changes += match &item {
+            SegmentItem::Key { saved, .. } => u64::from(!saved.is_continuation()),
+            SegmentItem::Deleted { .. } => 1,
+            SegmentItem::Resync { .. } | SegmentItem::BatchEnd => 0,
+        };
+        self.encode(keyspace, item);
+        Ok(())
+    }
+
+    fn encode(&mut self, keyspace: usize, item: SegmentItem) {
+        let open = self.open.get_or_insert_with(|| OpenSegment::new(&self.header, self.is_in_batch));
+        if open.keyspace.replace(keyspace) != Some(keyspace) {
+            open.encoder.keyspace(keyspace);
+        }
+        self.is_in_batch = !matches!(item, SegmentItem::BatchEnd);
+        open.batches += u64::from(!self.is_in_batch);
+        open.body.append(&mut open.encoder.item(item));
+        self.has_news = true;
+    }
+
+    /// Completes a batch of a round and adopts its cursor, in one step.
+    pub fn end_batch(&mut self, keyspace: usize, cursor: String, is_caught_up: bool) {
+        if self.is_in_batch {
+            self.encode(keyspace, SegmentItem::BatchEnd);
+        }
+        if let Some(known) = self.progress.keyspaces.get_mut(keyspace) {
+            known.cursor = Some(cursor);
+            known.is_read = is_caught_up;
+        }
+    }
+
+    /// Ends the round. It becomes a point if it has found a change, or `is_required`.
+    pub async fn end_round(&mut self, is_required: bool) -> Result<(), Failure> {
+        let Some(start) = self.progress.open_round.take() else { return Ok(()) };
+        self.progress.keyspaces.iter_mut().for_each(|known| known.is_read = false);
+        if !self.has_news && !is_required {
+            return Ok(());
+        }
+        let point = self.point(start, self.time_ms());
+        self.progress.first_round.get_or_insert(point);
+        self.progress.newest_round = Some(point);
+        if self.exact_keyspaces().is_empty() {
+            self.progress.complete_ms.get_or_insert(point.ended_ms);
+        }
+        self.store_point(point).await
+    }
+
+    /// Ends an exact point whose cut was complete at `ended_ms`.
+    pub async fn end_exact(&mut self, start: PointStart, ended_ms: u64) -> Result<(), Failure> {
+        let point = self.point(start, ended_ms);
+        self.progress.first_exact.get_or_insert(point);
+        self.progress.newest_exact = Some(point);
+        self.progress.complete_ms.get_or_insert(ended_ms);
+        for (known, keyspace) in self.progress.keyspaces.iter_mut().zip(&self.header.keyspaces) {
+            known.has_exact_point = keyspace.is_linearizable;
+        }
+        self.store_point(point).await
+    }
+
+    /// The present time, but after that of the newest segment, even if the clock has been set back.
+    pub fn time_ms(&self) -> u64 {
+        now_ms().max(self.stored.time_ms.saturating_add(1))
+    }
+
+    fn point(&self, start: PointStart, ended_ms: u64) -> Point {
+        Point {
+            first_segment: start.segment,
+            last_segment: self.stored.number + 1,
+            started_ms: start.time_ms,
+            ended_ms,
+        }
+    }
+
+    async fn store_point(&mut self, point: Point) -> Result<(), Failure> {
+        self.has_news = false;
+        let open = self.open.take().unwrap_or_else(|| OpenSegment::new(&self.header, false));
+        self.close(open, point.ended_ms.max(self.stored.time_ms));
+        self.upload().await
+    }
+
+    /// Stores the segment, if there is one.
+    pub async fn store(&mut self) -> Result<(), Failure> {
+        if let Some(open) = self.open.take() {
+            self.close(open, self.time_ms());
+        }
+        self.upload().await
+    }
+
+    fn close(&mut self, open: OpenSegment, time_ms: u64) {
+        assert!(self.closed.is_none(), "a segment was opened before the previous one was stored");
+        let OpenSegment { encoder, mut body, continues_batch, batches, .. } = open;
+        let summary = BackupSummary { keys: encoder.keys(), ..mem::take(&mut self.summary) };
+        body.append(&mut encoder.finish(summary));
+        let weight = match self.stored.progress.first_round {
+            None => &mut self.progress.first_weight,
+            Some(_) => &mut self.progress.later_weight,
+        };
+        *weight = weight.saturating_add(SEGMENT_WEIGHT_MIN.max(body.len() as u64));
+        let mut progress = self.progress.clone();
+        for text in progress.keyspaces.iter_mut().filter_map(|known| known.cursor.as_mut()) {
+            if let Ok(cursor) = text.parse::<FeedCursor>() {
+                *text = cursor.without_key().to_string();
+            }
+        }
+        let preamble = Preamble {
+            time_ms,
+            kind: self.kind,
+            continues_batch,
+            batches,
+            progress,
+            is_encrypted: !self.recipients.is_empty(),
+            ..self.stored.successor()
+        };
+        self.closed = Some(ClosedSegment { preamble, content: body.into(), is_sealed: false });
+    }
+
+    async fn upload(&mut self) -> Result<(), Failure> {
+        let Some(ClosedSegment { preamble, content, is_sealed }) = &mut self.closed else { return Ok(()) };
+        if !*is_sealed {
+            if preamble.is_encrypted {
+                *content = Bytes::from(encrypt(content, &self.recipients).await?);
+            }
+            *content = preamble.seal(content);
+            *is_sealed = true;
+        }
+        let Preamble { generation, number, kind, .. } = *preamble;
+        if !self.repository.create(preamble, content.clone()).await? {
+            self.is_displaced = true;
+            let line = format!(
+                "another writer has created segment {number} of generation {generation}; the repository is \
+                 intact; run only one writer for it"
+            );
+            return Err(Failure::new(FailureKind::Conflict, line));
+        }
+        self.bytes += content.len() as u64;
+        if let Some(point) = preamble.progress.newest(kind).filter(|point| point.last_segment == number) {
+            self.unreported =
+                Some(StoredPoint { kind, generation, point, changes: self.changes, bytes: self.bytes });
+        }
+        self.stored = preamble.clone();
+        self.closed = None;
+        Ok(())
+    }
+}

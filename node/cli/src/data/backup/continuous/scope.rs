@@ -1,0 +1,83 @@
+//! The keyspaces and access rules that a round saves. They are read again before each round.
+
+use super::RepositoryCommand;
+use crate::data::backup::access;
+use crate::data::backup_file::{BackupHeader, SavedKeyspace};
+use crate::data::preflight::no_keyspace;
+use crate::definition::KeyspaceSpec;
+use crate::failure::{Failure, FailureKind};
+use crate::output;
+use crate::ring_error::explain;
+use anser_client::Client;
+use anser_client::access::AccessList;
+use anser_model::KeyspaceId;
+
+/// The subject of a round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct BackupScope {
+    /// The header of its segments, without a time.
+    pub header: BackupHeader,
+    /// The IDs of the header's keyspaces, ascending.
+    pub ids: Vec<KeyspaceId>,
+    /// For each selected keyspace that is left out, the reason.
+    pub omitted: Vec<Failure>,
+    /// Why the access rules are left out.
+    pub access_omitted: Option<Failure>,
+}
+
+impl BackupScope {
+    pub async fn fetch(command: &RepositoryCommand<'_>, client: &Client) -> Result<BackupScope, Failure> {
+        let mut keyspaces = KeyspaceSpec::all_in(&explain(client, client.newest_ring().await).await?);
+        let named = &command.keyspaces;
+        keyspaces.retain(|known| named.is_empty() || named.contains(&known.keyspace.name));
+        keyspaces.sort_by_key(|known| known.keyspace.id);
+        let unknown = named.iter().filter(|name| keyspaces.iter().all(|known| known.keyspace.name != **name));
+        let mut omitted: Vec<Failure> = unknown.map(no_keyspace).collect();
+        omitted.extend(keyspaces.iter().filter(|known| known.feed.is_none()).map(no_feed));
+        keyspaces.retain(|known| known.feed.is_some());
+        if keyspaces.is_empty() {
+            return Err(omitted.pop().unwrap_or_else(|| Failure::usage("there is no keyspace to back up")));
+        }
+        let (access, access_omitted) = match access::fetch(&command.client).await {
+            Ok(access) => (access, None),
+            Err(failure) if matches!(failure.kind, FailureKind::Usage | FailureKind::NotAllowed) => {
+                (AccessList::default(), Some(failure))
+            }
+            // A restore takes the rules of the newest segment, so an outage must not empty them.
+            Err(failure) => return Err(failure.at("cannot read the access rules")),
+        };
+        let cluster = client.cluster().await?;
+        let header = BackupHeader {
+            started_at_ms: 0,
+            cluster_name: cluster.name,
+            cluster_id: cluster.id,
+            part: command.scan.part,
+            keyspaces: keyspaces.iter().map(SavedKeyspace::from).collect(),
+            access,
+            base: None,
+        };
+        let ids = keyspaces.iter().map(|known| known.keyspace.id).collect();
+        Ok(BackupScope { header, ids, omitted, access_omitted })
+    }
+
+    /// Warns of the omissions that `earlier` did not have.
+    pub fn warn(&self, earlier: Option<&BackupScope>) {
+        for reason in &self.omitted {
+            if earlier.is_none_or(|earlier| !earlier.omitted.contains(reason)) {
+                output::note(&format!("warning: not backed up: {reason}"));
+            }
+        }
+        if let Some(reason) = &self.access_omitted
+            && earlier.is_none_or(|earlier| earlier.access_omitted.is_none())
+        {
+            output::note(&format!("warning: grants and revocations are not saved: {reason}"));
+        }
+    }
+}
+
+fn no_feed(known: &KeyspaceSpec) -> Failure {
+    let name = &known.keyspace.name;
+    Failure::usage(format!(
+        "keyspace {name} has no feed; turn it on with `anser keyspace alter {name} --feed 24h`"
+    ))
+}

@@ -1,0 +1,312 @@
+//! The schedule of a repository's writer: rounds, exact points, new generations and retries.
+//!
+//! A new generation is written in turns with the current one, which gets its points until the new one is
+//! complete.
+
+use super::appender::{Appender, StoredPoint};
+use super::expiry::Expiry;
+use super::generations::{self, Resumption};
+use super::metrics::{self, BackupMetrics};
+use super::rounds::RoundReader;
+use super::scope::BackupScope;
+use super::{RepositoryCommand, age_of};
+use crate::data::backup::contents::now_ms;
+use crate::data::full_scan::FullScan;
+use crate::data::repository::{Point, Repository, encrypt};
+use crate::failure::{Failure, FailureKind};
+use crate::output;
+use anser_client::Client;
+use anser_model::backoff;
+use indicatif::HumanBytes;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+/// A round without changes is stored only if the newest point is this old.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// The bounds of the interval at which a long round stores its batches, and so of the work that a kill loses.
+const STORE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const STORE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The least time that deletions get between two rounds.
+const EXPIRY_BUDGET_MIN: Duration = Duration::from_secs(1);
+/// The pauses after consecutive failures.
+const RETRY_FIRST_MS: u64 = 250;
+const RETRY_MAX_MS: u64 = 10_000;
+/// Without `--follow`, most attempts at an exact point, and at a round during which a keyspace is dropped.
+const ATTEMPTS_MAX: u32 = 3;
+/// The time for the last upload of a writer that stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The writer of one part of a repository.
+pub(super) struct RepositoryWriter<'a> {
+    points: PointWriter<'a>,
+    current: Appender,
+    /// The generation that replaces `current` once it is complete.
+    next: Option<Appender>,
+    expiry: Option<Expiry>,
+}
+
+/// Adds points to a generation, and reports them.
+struct PointWriter<'a> {
+    command: &'a RepositoryCommand<'a>,
+    client: &'a Client,
+    scope: BackupScope,
+    reader: RoundReader<'a>,
+    metrics: BackupMetrics,
+    /// The generation that the metrics describe.
+    measured: u64,
+}
+
+impl<'a> RepositoryWriter<'a> {
+    /// Checks the options, the keyspaces and the repository.
+    pub async fn start(
+        command: &'a RepositoryCommand<'a>,
+        client: &'a Client,
+    ) -> Result<RepositoryWriter<'a>, Failure> {
+        let args = command.args;
+        let encrypts = !args.recipient.is_empty();
+        if encrypts {
+            encrypt(&[], &args.recipient).await?;
+        }
+        let scope = BackupScope::fetch(command, client).await?;
+        if !command.keyspaces.is_empty()
+            && let Some(failure) = scope.omitted.first()
+        {
+            return Err(failure.clone());
+        }
+        let repository = Repository::open_or_create(command.url)?.with_part(command.scan.part);
+        let Resumption { current, next } =
+            generations::resume(&repository, &scope.header.cluster_id, encrypts).await?;
+        if !args.single_writer {
+            repository.probe().await?;
+        }
+        let current = Appender::new(&repository, &args.recipient, current, &scope);
+        let next = next.map(|next| Appender::new(&repository, &args.recipient, next, &scope));
+        let metrics = BackupMetrics::start(command).await?;
+        metrics.publish(&metrics::render(command.url, &current, scope.omitted.len()))?;
+        scope.warn(None);
+        let reader =
+            RoundReader::new(client, command.scan, args.every.clamp(STORE_INTERVAL_MIN, STORE_INTERVAL_MAX));
+        let points =
+            PointWriter { command, client, scope, reader, metrics, measured: current.stored.generation };
+        let expiry = args.keep_for.map(|keep_for| Expiry::new(repository, keep_for));
+        Ok(RepositoryWriter { points, current, next, expiry })
+    }
+
+    pub async fn run(&mut self) -> Result<(), Failure> {
+        if self.points.command.args.follow { self.follow().await } else { self.run_once().await }
+    }
+
+    async fn run_once(&mut self) -> Result<(), Failure> {
+        let PointWriter { command, client, scope, .. } = &self.points;
+        FullScan::prepare(client, command.scan, &scope.header.keyspaces).await.omissions.warn();
+        self.points.catch_up(&mut self.current).await?;
+        self.start_generation();
+        if let Some(next) = &mut self.next {
+            self.points.catch_up(next).await?;
+        }
+        self.switch_generation()?;
+        self.expire(Duration::MAX).await
+    }
+
+    /// Runs until another writer displaces this one.
+    async fn follow(&mut self) -> Result<(), Failure> {
+        let mut failures: u32 = 0;
+        loop {
+            let pause = match self.take_turns().await {
+                Ok(pause) => {
+                    failures = 0;
+                    pause
+                }
+                Err(failure) if self.is_displaced() => return Err(failure),
+                Err(failure) => {
+                    output::note(&format!("warning: {failure}; trying again"));
+                    failures = failures.saturating_add(1);
+                    retry_pause(failures)
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Gives each generation its turn. Returns the time until the next round.
+    async fn take_turns(&mut self) -> Result<Duration, Failure> {
+        let started = Instant::now();
+        let every = self.points.command.args.every;
+        self.points.refresh_scope().await?;
+        self.points.take_turn(&mut self.current, Duration::MAX).await?;
+        self.start_generation();
+        if let Some(next) = &mut self.next {
+            // At least half of the time, so that it completes even if the rounds leave none.
+            let budget = every.saturating_sub(started.elapsed()).max(started.elapsed());
+            self.points.take_turn(next, budget).await?;
+        }
+        self.switch_generation()?;
+        self.expire(every.saturating_sub(started.elapsed()).max(EXPIRY_BUDGET_MIN)).await?;
+        Ok(every.saturating_sub(started.elapsed()))
+    }
+
+    fn start_generation(&mut self) {
+        let keep_for = self.points.command.args.keep_for;
+        if self.next.is_none() && generations::needs_successor(&self.current.stored, keep_for, now_ms()) {
+            let next = self.current.successor(&self.points.scope);
+            output::note(&format!("starting generation {} with a full copy", next.stored.generation));
+            self.next = Some(next);
+        }
+    }
+
+    fn switch_generation(&mut self) -> Result<(), Failure> {
+        if let Some(next) = self.next.take_if(|next| next.stored.progress.complete_ms.is_some()) {
+            self.points.measured = next.stored.generation;
+            self.current = next;
+        }
+        self.points.report(&mut self.current)
+    }
+
+    async fn expire(&mut self, budget: Duration) -> Result<(), Failure> {
+        let Some(expiry) = &mut self.expiry else { return Ok(()) };
+        expiry.run(budget).await.map_err(|failure| failure.at("the point is stored, but --keep-for failed"))
+    }
+
+    fn is_displaced(&self) -> bool {
+        self.current.is_displaced || self.next.as_ref().is_some_and(|next| next.is_displaced)
+    }
+
+    /// Releases the snapshot, and tries to store the complete batches. Otherwise the next run reads them
+    /// again.
+    pub async fn stop(&mut self) {
+        self.points.reader.release().await;
+        if self.is_displaced() {
+            return;
+        }
+        for appender in std::iter::once(&mut self.current).chain(&mut self.next) {
+            let _stored = tokio::time::timeout(STOP_TIMEOUT, appender.recover()).await;
+            let _reported = self.points.report(appender);
+        }
+    }
+}
+
+impl PointWriter<'_> {
+    /// Returns whether the set of keyspaces has changed.
+    async fn refresh_scope(&mut self) -> Result<bool, Failure> {
+        let mut scope = Box::pin(BackupScope::fetch(self.command, self.client)).await?;
+        if scope.header.cluster_id != self.scope.header.cluster_id {
+            return Err(Failure::usage(
+                "the profile now leads to another cluster; give that its own repository",
+            ));
+        }
+        if scope.access_omitted.is_some() {
+            // An expired operator's certificate must not erase the revocations.
+            scope.header.access = self.scope.header.access.clone();
+        }
+        scope.warn(Some(&self.scope));
+        let has_changed = scope.ids != self.scope.ids;
+        self.scope = scope;
+        Ok(has_changed)
+    }
+
+    async fn take_turn(&mut self, appender: &mut Appender, budget: Duration) -> Result<(), Failure> {
+        if let Err(failure) = Box::pin(self.advance(appender, budget)).await? {
+            output::note(&format!("warning: no exact point: {failure}; trying again after the next round"));
+        }
+        Ok(())
+    }
+
+    /// Adds a point of each kind that starts after this call.
+    async fn catch_up(&mut self, appender: &mut Appender) -> Result<(), Failure> {
+        // A resumed round lacks the writes since its start, so another follows it.
+        let mut is_resumed = appender.progress.open_round.is_some();
+        let mut failures = 0;
+        loop {
+            let advanced = Box::pin(self.advance(appender, Duration::MAX)).await;
+            let failure = match advanced {
+                Ok(_) if is_resumed => {
+                    is_resumed = false;
+                    continue;
+                }
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(failure)) => Failure::new(FailureKind::Unavailable, failure)
+                    .at("a round is stored, but no exact point"),
+                Err(failure) => {
+                    if appender.is_displaced || self.refresh_scope().await != Ok(true) {
+                        return Err(failure);
+                    }
+                    failure
+                }
+            };
+            failures += 1;
+            if failures == ATTEMPTS_MAX {
+                return Err(failure);
+            }
+            tokio::time::sleep(retry_pause(failures)).await;
+        }
+    }
+
+    /// Continues a round for about `budget` at most. If it ends, adds an exact point if one is due. The inner
+    /// error is the reason why the cluster gave none.
+    async fn advance(
+        &mut self,
+        appender: &mut Appender,
+        budget: Duration,
+    ) -> Result<Result<(), Failure>, Failure> {
+        appender.begin_round(&self.scope).await?;
+        // That may have repeated the upload of a point.
+        self.report(appender)?;
+        if !self.reader.read_round(appender, budget).await? {
+            return Ok(Ok(()));
+        }
+        let args = self.command.args;
+        let progress = &appender.progress;
+        let is_due = |newest: Option<Point>, interval: Duration| {
+            !args.follow || newest.is_none_or(|point| age_of(point.ended_ms) >= interval)
+        };
+        let indexes = appender.exact_keyspaces();
+        let mut covered = indexes.iter().filter_map(|index| progress.keyspaces.get(*index));
+        let is_exact_due =
+            covered.any(|known| !known.has_exact_point || is_due(progress.newest_exact, args.exact_every));
+        let is_round_due = is_due(progress.newest_round, IDLE_INTERVAL);
+        appender.end_round(is_exact_due || is_round_due).await?;
+        self.report(appender)?;
+        if !is_exact_due {
+            return Ok(Ok(()));
+        }
+        let exact = self.reader.read_exact(appender).await?;
+        self.report(appender)?;
+        Ok(exact)
+    }
+
+    /// Updates the metrics, and prints the newly stored point.
+    fn report(&self, appender: &mut Appender) -> Result<(), Failure> {
+        if appender.stored.generation == self.measured {
+            let page = metrics::render(self.command.url, appender, self.scope.omitted.len());
+            if let Err(failure) = self.metrics.publish(&page) {
+                output::note(&format!("warning: the metrics file is out of date: {failure}"));
+            }
+        }
+        let Some(StoredPoint { kind, generation, point, changes, bytes }) = appender.unreported.take() else {
+            return Ok(());
+        };
+        if self.command.client.json {
+            return output::json(&json!({
+                "point": kind.name(),
+                "generation": generation,
+                "segment": point.last_segment,
+                "started_ms": point.started_ms,
+                "ended_ms": point.ended_ms,
+                "changes": changes,
+                "bytes": bytes,
+            }));
+        }
+        output::line(&format!(
+            "stored the {} point of {}: {changes} changes ({}), generation {generation}, segment {}",
+            kind.name(),
+            output::utc_ms(point.ended_ms),
+            HumanBytes(bytes),
+            point.last_segment
+        ))
+    }
+}
+
+/// The pause after this many consecutive failures.
+fn retry_pause(failures: u32) -> Duration {
+    Duration::from_millis(backoff(RETRY_FIRST_MS, RETRY_MAX_MS, failures.saturating_sub(1)))
+}
