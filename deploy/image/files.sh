@@ -10,7 +10,7 @@ install -D -m 0755 "$program" "$folder/bin/$(basename "$program")"
 ldd "$program" | grep -o '/[^ ]*' | while read -r library; do
     install -D -m 0755 "$library" "$folder$library"
 done
-# `anser load - --verify` buffers its input here.
+# `anser load - --verify` and `anser restore --repository` buffer their input here.
 install -d -m 1777 "$folder/tmp"
 # Without it, the C library asks the name server for localhost.
 mkdir -p "$folder/etc"
