@@ -36,7 +36,7 @@ use writer::SalvageWriter;
 #[command(after_help = "\
 Examples:
   anser store salvage /var/lib/anser/data.aside-1 /mnt/spare/n1.anser
-  anser store salvage /mnt/old-disk/data - --scratch /mnt/spare | ssh vault 'cat > n1.anser'
+  anser store salvage /mnt/old-disk/data - --scratch /mnt/spare | ssh vault 'set -C; cat > n1.anser'
 
 No node may be using DIR. It may be damaged, quarantined, read-only, of a removed member or of an
 older release, and is never modified. Load FILE with `anser restore`.
