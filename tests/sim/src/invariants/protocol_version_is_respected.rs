@@ -19,6 +19,7 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::MintRemote { .. }) => Version::SIX,
         Body::Synced(SyncReply::Damage(_) | SyncReply::ExpiringClients(_)) => Version::SIX,
         Body::Client(ClientRequest::CatchUp(_) | ClientRequest::CopyKey(_)) => Version::SIX,
+        Body::Client(ClientRequest::Feed(_) | ClientRequest::DescribeFeeds) => Version::SIX,
         Body::Gateway(GatewayRequest::DescribeSentinel) => Version::SIX,
         Body::Synced(SyncReply::CatchUpWanted(_) | SyncReply::CaughtUp { .. }) => Version::SIX,
         Body::Replicate(

@@ -76,6 +76,7 @@ fn start(env: &mut Env<'_>, consumer: &mut Consumer) {
         is_local: consumer.is_local,
         events_max: [1, 3, 100][rng.index(3)],
         interval: Duration::from_millis(rng.between(INTERVAL_MS.0, INTERVAL_MS.1)),
+        reads_ahead: rng.chance(500_000),
         ..FeedOptions::default()
     };
     env.log(|| format!("feed of {} starts from {start:?} with {options:?}", consumer.source.keyspace));

@@ -435,3 +435,14 @@ fn collections_with_lost_pages_encode_to_their_golden_bytes_and_back() {
     let sample = (header, entries, summary);
     assert_eq!(decode(&encode(&sample)).unwrap(), sample);
 }
+
+#[test]
+fn header_with_feeds_encodes_to_its_golden_bytes_and_back() {
+    let mut sample = linearizable_sample();
+    sample.0.keyspaces[1].is_grouped = true;
+    sample.0.keyspaces[0].feed_ms = Some(1000);
+    let record = postcard::to_allocvec(&sample.0.clone().into_record()).unwrap();
+    let plain = postcard::to_allocvec(&sample.0).unwrap();
+    assert_eq!(hex(&record), format!("15{}010101010100e807", hex(&plain)));
+    assert_eq!(decode(&encode(&sample)).unwrap(), sample);
+}

@@ -106,6 +106,9 @@ fn serials_of(oracle: &Oracle, slot: usize, versions: &[ShownVersion]) -> Result
 
 /// Whether a key is checked throughout the run. The others are only compared at its end.
 fn is_guaranteed(oracle: &Oracle, consumer: &Consumer, slot: usize) -> bool {
+    if oracle.slots[slot].is_register {
+        return true;
+    }
     !oracle.slots[slot].is_typed
         && consumer.site.as_ref().is_none_or(|site| !oracle.has_sole_replica_in(slot, site))
 }
