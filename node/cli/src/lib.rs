@@ -40,7 +40,6 @@ pub use data::backup_file::fuzzing::read_backup;
 pub use data::bench::zipfian;
 #[cfg(feature = "fuzzing")]
 pub use data::load::fuzzing::read_csv_values;
-/// For `tests/fuzz`.
 #[cfg(feature = "fuzzing")]
 pub use data::repository::fuzzing::read_segment;
 use data::{bench, keys, load, scan, types};

@@ -46,7 +46,7 @@ Examples:
   anser backup --repository /backups/shop --list --max-age 5m
   anser backup nightly.anser
   anser backup users.anser --keyspace users sessions
-  anser backup - | ssh vault 'cat > new.anser && anser backup --verify new.anser'
+  anser backup - | ssh vault 'cat > new && anser backup --verify new && mv new nightly.anser'
   anser backup part1.anser --part 1/2
   anser backup '/backups/shop-{time}.anser' --keep 7
   anser backup monday.anser --base sunday.anser

@@ -27,7 +27,8 @@ use writer::RepositoryWriter;
 
 /// The options of `anser backup` for repositories.
 #[derive(Debug, clap::Args)]
-#[group(requires = "repository", conflicts_with_all = ["keep", "snapshot", "no_snapshot", "base", "full_every"])]
+#[group(requires = "repository")]
+#[group(conflicts_with_all = ["keep", "snapshot", "no_snapshot", "base", "full_every"])]
 pub(super) struct RepositoryArgs {
     /// Instead of a file, add a restore point to this directory or s3://BUCKET/PREFIX
     #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
@@ -36,13 +37,16 @@ pub(super) struct RepositoryArgs {
     #[arg(long, conflicts_with_all = ["list", "verify"])]
     follow: bool,
     /// With --follow, the interval between rounds
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s", requires = "follow")]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
+    #[arg(requires = "follow")]
     every: Duration,
     /// With --follow, the interval between exact points of linearizable keyspaces
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "5m", requires = "follow")]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "5m")]
+    #[arg(requires = "follow")]
     exact_every: Duration,
     /// Delete the generations that no restore within this period needs [default: delete nothing]
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with_all = ["list", "verify"])]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(conflicts_with_all = ["list", "verify"])]
     keep_for: Option<Duration>,
     /// Encrypt segments for this public key, with the program age; may be repeated
     #[arg(long, value_name = "KEY", conflicts_with_all = ["list", "verify"])]

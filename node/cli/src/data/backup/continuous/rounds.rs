@@ -85,8 +85,8 @@ impl<'a> RoundReader<'a> {
             appender.end_batch(index, batch.cursor.to_string(), batch.is_caught_up);
             if batch.outlasts_retention && !std::mem::replace(&mut has_warned, true) {
                 output::note(&format!(
-                    "warning: this round outlasts the feed of keyspace {name}, so the next one copies every key \
-                     again; raise its --feed, or divide the backup with --part"
+                    "warning: this round outlasts the feed of keyspace {name}, so the next one copies \
+                     every key again; raise its --feed, or divide the backup with --part"
                 ));
             }
             if batch.is_caught_up || started.elapsed() >= budget {
