@@ -57,12 +57,17 @@ struct Draft {
     resyncs: Vec<Range<FeedPosition>>,
     bytes: usize,
     begins_round: bool,
+    /// Whether the batch stays empty, so that the consumer saves the new site before it applies any of its
+    /// states. Those may be older, and the previous cursor would not correct them after a crash.
+    announces_site: bool,
     started_at: Option<Duration>,
 }
 
 impl Reading {
     /// Begins a round, or continues that of the cursor.
     pub fn new(mut base: FeedCursor, poll: FeedPoll) -> Reading {
+        let has_progress = !base.checkpoints.is_empty() || base.round.is_some();
+        let announces_site = has_progress && base.site != poll.site;
         if base.site != poll.site {
             // The replicas of another site may lack writes that were reported.
             base.checkpoints.clear();
@@ -70,7 +75,7 @@ impl Reading {
             base.site.clone_from(&poll.site);
         }
         base.checkpoints.retain(|shard, _| poll.removed.binary_search(&shard.node).is_err());
-        let draft = Draft { begins_round: base.round.is_none(), ..Draft::default() };
+        let draft = Draft { begins_round: base.round.is_none(), announces_site, ..Draft::default() };
         let mut round = base.round.take().unwrap_or_else(|| FeedRound::begin(&poll.shards));
         let part = base.part.offsets(poll.partitions);
         // The cursor may be that of a larger part.
@@ -116,6 +121,9 @@ impl Reading {
 
     /// Moves the next pages to the batch. Returns whether it is complete.
     pub fn fill(&mut self, events_max: usize, now: Duration) -> bool {
+        if self.draft.announces_site {
+            return true;
+        }
         let started_at = *self.draft.started_at.get_or_insert(now);
         while self.draft.changes.len() + self.draft.resyncs.len() < events_max.max(1)
             && self.draft.bytes < BATCH_BYTES_MAX

@@ -201,8 +201,9 @@ fn another_site_begins_a_first_round() {
     let mut cluster = Cluster::at(20, true);
     let first = cluster.read(caught_up(), 5);
     cluster.poll.site = DcName::new("west").ok();
-    let batch = cluster.read(after(&first), 100);
-    assert!(batch.begins_round);
+    let empty = cluster.read(after(&first), 100);
+    assert!(empty.begins_round && empty.changes.is_empty() && empty.resyncs.is_empty());
+    let batch = cluster.read(after(&empty), 100);
     assert_eq!(resyncs(&batch), ["000000000000..000800000000"]);
 }
 
