@@ -31,7 +31,7 @@ pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
 };
 pub(crate) use sites::{KeyspaceSite, SharedClient, SiteOperation};
-pub(crate) use snapshots::{Reading, SnapshotClient};
+pub(crate) use snapshots::{ExactReading, Reading, SnapshotClient};
 use std::collections::VecDeque;
 pub(crate) use transactions::{Transaction, TransactionProgram};
 pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};

@@ -21,6 +21,7 @@ pub(crate) mod contexts_grow;
 pub(crate) mod corruption_is_detected;
 pub(crate) mod decided_proposals_are_extended;
 pub(crate) mod dots_are_unique;
+pub(crate) mod exact_points_are_snapshots;
 pub(crate) mod expired_values_are_freed;
 pub(crate) mod failed_disks_stop_shards;
 pub(crate) mod failed_writes_are_absent;

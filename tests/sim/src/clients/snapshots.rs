@@ -1,9 +1,9 @@
 //! The state of a client that takes snapshots, and reads them with the SDK's own resolver.
 
-use crate::oracle::snapshots::SnapshotContents;
+use crate::oracle::snapshots::{RoundMirror, SnapshotContents};
 use anser_model::{Key, KeyspaceId, PartitionId};
 use anser_proto::range::Boundary;
-use anser_proto::snapshot::{ContentReader, Cut, Resolver, SnapshotRequest};
+use anser_proto::snapshot::{ContentReader, Cut, ExactResolver, Resolver, SnapshotRequest};
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
@@ -11,6 +11,8 @@ pub(crate) struct SnapshotClient {
     /// The request in flight.
     pub request: Option<SnapshotRequest>,
     pub reading: Option<Reading>,
+    /// The latest mirror before the cut that is being taken.
+    pub mirror: Option<RoundMirror>,
     /// Whether it must complete a snapshot although the faults are over.
     pub is_asked: bool,
     /// Whether it neither renews nor releases the pins of that snapshot.
@@ -35,6 +37,17 @@ pub(crate) struct Reading {
     pub renewed_at: u64,
     /// Whether only the release of the pins remains.
     pub has_ended: bool,
+    /// Whether only one majority of each partition's pins is read, so that all reads agree.
+    pub has_fixed_quorums: bool,
+    /// The exact point that is read after the keyspaces.
+    pub exact: Option<ExactReading>,
+}
+
+/// An exact point that is being applied to a mirror.
+#[derive(Debug)]
+pub(crate) struct ExactReading {
+    pub mirror: RoundMirror,
+    pub resolver: ExactResolver,
 }
 
 impl Reading {
@@ -50,6 +63,8 @@ impl Reading {
             failures: 0,
             renewed_at: now,
             has_ended: false,
+            has_fixed_quorums: false,
+            exact: None,
         }
     }
 

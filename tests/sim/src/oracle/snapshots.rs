@@ -4,6 +4,7 @@ use super::Oracle;
 use super::ledgers::CallHistory;
 use anser_model::operation::Entry;
 use anser_model::{Key, KeyState, KeyspaceId, RingVersion};
+use anser_proto::feed_driver::FeedCursor;
 use anser_proto::pin::PinToken;
 use anser_proto::snapshot::Cut;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,8 +56,31 @@ pub(crate) struct CutHistory {
     pub calls: Vec<CallHistory>,
 }
 
+/// A value of a register, which its revision identifies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RevisedValue {
+    pub revision: u64,
+    pub expires_at_ms: Option<u64>,
+}
+
+impl RevisedValue {
+    pub fn of(entry: &Entry) -> RevisedValue {
+        RevisedValue { revision: entry.revision.0, expires_at_ms: entry.expires_at_ms }
+    }
+}
+
+/// A copy of a whole keyspace's mirror at the end of a round, to which an exact point is applied.
+#[derive(Clone, Debug)]
+pub(crate) struct RoundMirror {
+    pub keyspace: KeyspaceId,
+    pub cursor: FeedCursor,
+    pub keys: BTreeMap<Key, Option<RevisedValue>>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
+    /// The latest of any consumer.
+    pub mirror: Option<RoundMirror>,
     /// The cut at which each pin was to be resumed.
     pub cuts: BTreeMap<PinId, Rc<CutHistory>>,
     /// The ring version that each pin's shard had.

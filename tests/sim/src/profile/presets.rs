@@ -230,7 +230,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 69] = [
+pub const PROFILES: [Profile; 70] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -427,6 +427,7 @@ pub const PROFILES: [Profile; 69] = [
     feeds::WITH_DCS,
     feeds::WITH_TRANSACTIONS,
     feeds::WITH_TRANSACTIONS_AND_DCS,
+    Profile { name: "feed_snapshots", think_ms: 60, has_feeds: true, ..SNAPSHOTS },
     feeds::WITH_GROUPS,
     feeds::WITH_TYPES,
     feeds::WITH_ATTRITION,

@@ -74,6 +74,7 @@ names! {
         PinsFormQuorums = "pins_form_quorums",
         PinsEndInTime = "pins_end_in_time",
         SnapshotsAreConsistent = "snapshots_are_consistent",
+        ExactPointsAreSnapshots = "exact_points_are_snapshots",
         FeedRoundsAreComplete = "feed_rounds_are_complete",
         FeedsNeverGoBack = "feeds_never_go_back",
         MirrorsConverge = "mirrors_converge",

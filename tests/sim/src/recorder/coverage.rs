@@ -364,6 +364,8 @@ names! {
         FeedResumedRound = "a consumer resumed a round from its cursor",
         FeedCursorSplit = "a consumer continued with a part of its keyspace",
         FeedChangedSite = "a local consumer changed its data centre",
+        ExactPointCompleted = "an exact point was applied to a mirror",
+        ExactPointReadPrimary = "an exact point looked up the primary of a draft",
         SnapshotLost = "a snapshot lost its quorum of pins",
         SnapshotCompleted = "a snapshot was read completely",
         SnapshotSpannedMove = "a replica set changed during a completed snapshot",

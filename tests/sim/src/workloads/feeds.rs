@@ -145,6 +145,9 @@ fn take_batch(env: &mut Env<'_>, consumer: &mut Consumer, batch: &RawBatch) {
     consumer.round = new_round.or(consumer.round.take());
     if batch.is_caught_up {
         mirror::end_round(env, consumer);
+        if env.profile.has_snapshots && consumer.part == FeedPart::WHOLE && !consumer.starts_now {
+            env.oracle.snapshots.mirror = Some(mirror::copy(env.oracle, consumer, batch));
+        }
     }
 }
 

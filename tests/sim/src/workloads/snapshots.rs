@@ -1,6 +1,8 @@
 //! Clients that take one snapshot of all linearizable keyspaces after another, and read each as a backup
 //! does. Every request goes to a random coordinator.
 
+mod exact;
+
 use super::env::Env;
 use super::pages;
 use crate::clients::{Client, DeliveryPlan, Reading, SnapshotClient, Workload};
@@ -9,13 +11,13 @@ use crate::kernel::{MS, SECOND};
 use crate::oracle::Oracle;
 use crate::oracle::snapshots::ContentOrigin;
 use crate::recorder::{Invariant, Situation};
-use anser_model::{KeyspaceId, KeyspaceName};
+use anser_model::{KeyspaceId, KeyspaceName, PartitionId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::scan::KeySelection;
 use anser_proto::snapshot::{
-    ContentReader, KeyPage, ReadKeys, ReadPages, ReadStep, ResolvedKey, SnapshotReply, SnapshotRequest,
-    WholeContent,
+    ContentReader, Cut, KeyPage, PinQuorum, ReadKeys, ReadPages, ReadStep, ResolvedKey, SnapshotReply,
+    SnapshotRequest, WholeContent,
 };
 use bytes::Bytes;
 
@@ -52,6 +54,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let mut plan = pages::plan(env, Workload::Snapshots);
     if matches!(request, SnapshotRequest::Take(_)) {
         plan.timeout_us = CUT_TIMEOUT_US;
+        state(env.client).mirror = if env.is_healed { None } else { env.oracle.snapshots.mirror.clone() };
     }
     state(env.client).request = Some(request);
     Some(plan)
@@ -70,7 +73,7 @@ fn continue_reading(env: &mut Env<'_>) -> Option<SnapshotRequest> {
             reading.renewed_at = now;
             Some(SnapshotRequest::Renew(reading.cut.pins.clone()))
         } else {
-            next_read(env.oracle, &mut reading)
+            next_read(env.oracle, &mut reading).or_else(|| exact::next_read(env, &mut reading))
         };
         if request.is_some() {
             state(env.client).reading = Some(reading);
@@ -87,7 +90,8 @@ fn next_read(oracle: &Oracle, reading: &mut Reading) -> Option<SnapshotRequest> 
     loop {
         let keyspace_id = *reading.keyspaces.front()?;
         let keyspace = name_of(oracle, keyspace_id);
-        let quorum = |partition| reading.cut.quorum(keyspace_id, partition).expect("a quorum");
+        let quorum =
+            |partition| pins_to_read(&reading.cut, keyspace_id, partition, reading.has_fixed_quorums);
         if let Some((key, reader)) = reading.unread.front_mut() {
             let key = key.clone();
             match reader.whole().expect("valid content") {
@@ -125,6 +129,16 @@ fn next_read(oracle: &Oracle, reading: &mut Reading) -> Option<SnapshotRequest> 
     }
 }
 
+fn pins_to_read(cut: &Cut, keyspace: KeyspaceId, partition: PartitionId, is_fixed: bool) -> PinQuorum {
+    let mut quorum = cut.quorum(keyspace, partition).expect("a quorum");
+    if is_fixed {
+        quorum.sets.truncate(1);
+        let majority = quorum.needed();
+        quorum.sets[0].pins.truncate(majority);
+    }
+    quorum
+}
+
 fn add(reading: &mut Reading, ResolvedKey { key, content }: ResolvedKey) {
     reading.unread.push_back((key, ContentReader::new(content)));
 }
@@ -144,7 +158,10 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
     match (reply, &mut client.reading) {
         (Some(SnapshotReply::Taken(cut)), reading) => {
             let keyspaces = env.oracle.newest.linearizable.iter().copied().collect();
-            *reading = Some(Reading::new(cut, keyspaces, env.recorder.now()));
+            let reading = reading.insert(Reading::new(cut, keyspaces, env.recorder.now()));
+            if let Some(mirror) = client.mirror.take() {
+                exact::begin(reading, mirror, &mut env.client.rng);
+            }
         }
         (_, None) => return env.client.rng.wait(BETWEEN_SNAPSHOTS_US),
         (None, Some(reading)) => {
@@ -180,6 +197,10 @@ fn take_reply(reading: &mut Reading, request: &SnapshotRequest, reply: SnapshotR
             reader.add_pages(&read.pages, pages).expect("the requested pages");
             reading.failures = 0;
         }
+        (SnapshotRequest::ReadChanges(read), SnapshotReply::Changes(page)) => {
+            exact::take_page(reading, read, page)
+        }
+        (SnapshotRequest::ReadChanges(_), SnapshotReply::NotContinuous) => reading.exact = None,
         (SnapshotRequest::Renew(_), SnapshotReply::Done) => {}
         (_, SnapshotReply::Lost) => reading.has_ended = true,
         (request, reply) => panic!("{request:?} was answered with {reply:?}"),

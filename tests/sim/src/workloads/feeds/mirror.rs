@@ -3,6 +3,7 @@
 use crate::clients::Consumer;
 use crate::invariants::{feed_rounds_are_complete, feeds_never_go_back, no_phantom_values};
 use crate::oracle::Oracle;
+use crate::oracle::snapshots::{RevisedValue, RoundMirror};
 use crate::recorder::{Invariant, Situation};
 use crate::workloads::env::Env;
 use crate::workloads::history;
@@ -111,6 +112,19 @@ fn is_guaranteed(oracle: &Oracle, consumer: &Consumer, slot: usize) -> bool {
     }
     !oracle.slots[slot].is_typed
         && consumer.site.as_ref().is_none_or(|site| !oracle.has_sole_replica_in(slot, site))
+}
+
+/// Copies the mirror of a linearizable keyspace after the last batch of a round.
+pub(super) fn copy(oracle: &Oracle, consumer: &Consumer, batch: &RawBatch) -> RoundMirror {
+    let value = |version: &ShownVersion| RevisedValue {
+        revision: version.dot.counter,
+        expires_at_ms: version.expires_at_ms,
+    };
+    let keys = consumer
+        .mirror
+        .iter()
+        .map(|(slot, mirrored)| (oracle.slots[*slot].key.clone(), mirrored.versions.first().map(value)));
+    RoundMirror { keyspace: consumer.source.keyspace_id, cursor: batch.cursor.clone(), keys: keys.collect() }
 }
 
 /// Checks the mirror at the end of a round.
