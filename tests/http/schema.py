@@ -37,7 +37,7 @@ def main() -> None:
             )
 
         for mode in servers.DATABASES:
-            cluster.run("keyspace", "create", mode, "--grouped", "--mode", mode)
+            cluster.run("keyspace", "create", mode, "--grouped", "--mode", mode, "--feed", "1h")
             # The response to a valid watch never ends.
             check(f'{CONFIG}[parameters]\nkeyspace = "{mode}"\n', "--exclude-tag", "watches")
         check(CONFIG, "--exclude-tag", "watches")

@@ -34,6 +34,8 @@ SUITES = {
         "node/docs/reference/http.md",
         "node/docs/reference/groups.md",
         "node/docs/reference/watch.md",
+        "node/docs/reference/feed.md",
+        "node/docs/guides/mirror.md",
     ],
     "tutorial": ["node/docs/guides/tutorial.md"],
     "how-it-works": ["node/docs/guides/how-it-works.md"],

@@ -7,6 +7,7 @@ mod bulk;
 mod collections;
 mod delete_keys;
 pub mod export;
+pub mod feed;
 mod full_scan;
 pub mod keys;
 mod lines;

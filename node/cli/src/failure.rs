@@ -183,6 +183,8 @@ impl HasKind for anser_client::Error {
             | ErrorKind::NotLinearizable
             | ErrorKind::WrongType
             | ErrorKind::DataLost
+            | ErrorKind::NoFeed
+            | ErrorKind::BadCursor
             | ErrorKind::Encode
             | ErrorKind::Decode => FailureKind::Usage,
             ErrorKind::Unavailable | ErrorKind::Overloaded | ErrorKind::DiskFull => FailureKind::Unavailable,

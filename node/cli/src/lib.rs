@@ -109,6 +109,8 @@ enum Cli {
     Range(data::range::RangeArgs),
     /// Print a key or a group whenever it changes
     Watch(data::watch::WatchArgs),
+    /// Print the changes of a keyspace since a cursor
+    Feed(data::feed::FeedArgs),
     /// Import JSON, CSV or TSV, or copy a Redis database
     Load(load::LoadArgs),
     /// Print a keyspace as JSON lines, which `load` reads back
@@ -173,6 +175,7 @@ impl Cli {
             Cli::Scan(args) => on_one_thread(args.run()),
             Cli::Range(args) => on_one_thread(args.run()),
             Cli::Watch(args) => on_one_thread(args.run()),
+            Cli::Feed(args) => on_one_thread(args.run()),
             Cli::Load(args) => on_one_thread(args.run()),
             Cli::Export(args) => on_one_thread(args.run()),
             Cli::Backup(args) => on_one_thread(args.run()),

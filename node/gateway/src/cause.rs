@@ -21,6 +21,10 @@ pub enum Cause {
     NotLinearizable,
     /// The request needs a grouped keyspace.
     NotGrouped,
+    /// The keyspace has no change feed.
+    NoFeed,
+    /// The cursor of a feed is malformed, or belongs to another cluster, keyspace or part.
+    BadCursor,
     /// The causal context is invalid for this write.
     BadContext,
     /// The keyspace does not let a write without a context replace the value.
@@ -96,6 +100,8 @@ impl Cause {
             Cause::Unsupported => ("unsupported", 400, "ERR", Class::Unsupported),
             Cause::NotLinearizable => ("not-linearizable", 400, "ERR", Class::NotLinearizable),
             Cause::NotGrouped => ("not-grouped", 400, "ERR", Class::Other),
+            Cause::NoFeed => ("no-feed", 400, "ERR", Class::Other),
+            Cause::BadCursor => ("bad-cursor", 400, "ERR", Class::Other),
             Cause::BadContext => ("bad-context", 400, "ERR", Class::Other),
             Cause::ContextRequired => ("context-required", 400, "ERR", Class::Other),
             Cause::UnmeetableLevel => ("unmeetable-level", 400, "ERR", Class::Other),

@@ -1,4 +1,4 @@
-//! The HTTP data API: keys, batches, pages and watches, for programs in any language.
+//! The HTTP data API: keys, batches, pages, watches and feeds, for programs in any language.
 //!
 //! | module | part |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | `routes`, `openapi` | the routes and their description |
 //! | `call`, `query`, `buffers` | a request's login, parameters and memory |
 //! | `etags`, `expiry` | its conditions, and the expiry of its value |
-//! | `keys`, `batch`, `pages`, `watches` | the handlers |
+//! | `keys`, `batch`, `pages`, `watches`, `feed` | the handlers |
 //! | [`documents`], `problem` | the JSON of results and errors |
 //! | `json_text`, `json_writer` | its encoding in steps, and its charge |
 
@@ -22,6 +22,7 @@ mod cursor;
 pub mod documents;
 mod etags;
 mod expiry;
+mod feed;
 mod handover;
 mod hosts;
 mod json_text;

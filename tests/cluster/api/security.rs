@@ -82,9 +82,13 @@ fn api_has_the_passwords_certificates_and_grants_of_the_gateway() {
     assert_eq!(watch.event().unwrap()["status"], 403);
     assert_eq!(watch.event(), None);
     http.call("GET /v1/kv/default/k", &[&login], b"").expect(200);
-    for line in
-        ["PUT /v1/kv/default/k", "DELETE /v1/kv/default/k", "GET /v1/kv/other", "GET /v1/kv/other?group=g"]
-    {
+    for line in [
+        "PUT /v1/kv/default/k",
+        "DELETE /v1/kv/default/k",
+        "GET /v1/kv/other",
+        "GET /v1/kv/other?group=g",
+        "POST /v1/feed/other",
+    ] {
         http.call(line, &[&login], b"").refused(403, "permission");
     }
     cluster.cli("access revoke web").exits(0);

@@ -12,7 +12,7 @@ const REQUEST_SECONDS: &str = "anser_sdk_request_seconds";
 const FAILED_ATTEMPTS: &str = "anser_sdk_failed_attempts_total";
 const EVENTS: &str = "anser_sdk_events_total";
 
-const OPS: [&str; 7] = ["get", "put", "delete", "execute", "transaction", "range", "scan"];
+const OPS: [&str; 8] = ["get", "put", "delete", "execute", "transaction", "range", "scan", "feed"];
 const CANCELLED: &str = "cancelled";
 const OUTCOMES: [&str; 4] = ["ok", "failed", "unknown", CANCELLED];
 const EVENT_NAMES: [&str; 6] =

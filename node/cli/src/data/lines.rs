@@ -1,4 +1,4 @@
-//! The lines that `scan`, `range` and `watch` print.
+//! The lines that `scan`, `range`, `watch` and `feed` print.
 
 use crate::failure::Failure;
 use crate::output::json::{self, CollectionJson, EntryJson};

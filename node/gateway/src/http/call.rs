@@ -12,7 +12,7 @@ use super::query::{Query, decode};
 use super::stale_input;
 use crate::auth::Caller;
 use crate::cause::Cause;
-use crate::store::{Scope, Store};
+use crate::store::{Scope, Store, StoreError};
 use anser_model::ring::Permission;
 use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::retry::TIMEOUT_MAX;
@@ -75,6 +75,10 @@ impl ApiCall {
         let may_only_read = head.method.is_safe() || head.method == Method::POST;
         store.authorize(&caller, &name, if may_only_read { Permission::Read } else { Permission::Write })?;
         let keyspace = store.keyspace_named(&name)?.ok_or_else(|| {
+            // A node that has lost its disk starts with an outdated record.
+            if !store.is_serving() {
+                return Problem::from(StoreError::NotReady);
+            }
             Problem::new(
                 Cause::UnknownKeyspace,
                 format!("there is no keyspace {name}; create it with `anser keyspace create {name}`"),

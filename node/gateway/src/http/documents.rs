@@ -6,10 +6,12 @@
 use super::json_text::{Document, ValueJson};
 use anser_model::{DotAuthor, InstanceId, Key, KeyspaceName, NodeId};
 use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
+use anser_proto::feed_read::FeedPosition;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::ops::Range;
 use utoipa::ToSchema;
 
 const TEXT: &str = "text/plain";
@@ -161,6 +163,57 @@ pub struct ChangeJson {
     revision: Option<String>,
 }
 
+/// An event of a change feed.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+#[schema(as = FeedEvent)]
+pub enum FeedEventJson {
+    /// A key was written or deleted.
+    Change(FeedChangeJson),
+    /// A range was reported in full.
+    Resync(ResyncJson),
+}
+
+/// The latest state of a key in a change feed.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = FeedChange)]
+pub struct FeedChangeJson {
+    #[serde(flatten)]
+    change: ChangeJson,
+    /// The key's place in the ranges of resyncs. Positions are compared as strings.
+    position: String,
+}
+
+/// Tells a consumer to delete its keys in a range of positions, except those that the batch has reported.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Resync)]
+pub struct ResyncJson {
+    /// Always `resync`.
+    event: &'static str,
+    /// The inclusive lower bound.
+    from: String,
+    /// The exclusive upper bound.
+    to: String,
+}
+
+impl FeedEventJson {
+    /// `versions` is empty for a deleted key.
+    pub fn change(
+        keyspace: &KeyspaceName,
+        key: &Key,
+        versions: &[ShownVersion],
+        position: &FeedPosition,
+    ) -> FeedEventJson {
+        let change = ChangeJson::new(keyspace, key, versions);
+        FeedEventJson::Change(FeedChangeJson { change, position: position.to_string() })
+    }
+
+    /// The event that follows the keys of a resynchronized range.
+    pub fn resync(Range { start, end }: &Range<FeedPosition>) -> FeedEventJson {
+        FeedEventJson::Resync(ResyncJson { event: "resync", from: start.to_string(), to: end.to_string() })
+    }
+}
+
 impl WrittenJson {
     /// `context` is empty if the write has none.
     pub fn new(
@@ -293,6 +346,16 @@ impl Document for FoundJson {
 impl Document for ChangeJson {
     fn values(&mut self) -> impl Iterator<Item = &mut ValueJson> {
         self.versions.iter_mut().flat_map(Document::values)
+    }
+}
+
+impl Document for FeedEventJson {
+    fn values(&mut self) -> impl Iterator<Item = &mut ValueJson> {
+        let change = match self {
+            FeedEventJson::Change(event) => Some(&mut event.change),
+            FeedEventJson::Resync(_) => None,
+        };
+        change.into_iter().flat_map(Document::values)
     }
 }
 

@@ -6,7 +6,7 @@
 use super::call::{ApiCall, HttpSession};
 use super::documents::ChangeJson;
 use super::problem::Problem;
-use super::{batch, keys, openapi, pages, watches};
+use super::{batch, feed, keys, openapi, pages, watches};
 use crate::cause::Cause;
 use axum::Router;
 use axum::extract::Request;
@@ -35,6 +35,7 @@ use utoipa::OpenApi;
         pages::list_keys,
         watches::watch_key,
         watches::watch_range,
+        feed::read_feed,
     ),
     components(schemas(Problem, ChangeJson)),
     security((), ("password" = [])),
@@ -86,6 +87,7 @@ pub(super) fn router() -> Router {
         .route("/v1/batch/{keyspace}", post(Local(batch::run_batch)))
         .route("/v1/watch/{keyspace}/{*key}", get(Local(watches::watch_key)))
         .route("/v1/watch/{keyspace}", get(Local(watches::watch_range)))
+        .route("/v1/feed/{keyspace}", post(Local(feed::read_feed)))
         .route("/v1/openapi.json", get(describe))
         .fallback(move || ready(Problem::new(Cause::RouteNotFound, no_route)))
         .method_not_allowed_fallback(move || ready(Problem::new(Cause::MethodNotAllowed, no_method)))

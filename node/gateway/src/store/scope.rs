@@ -16,6 +16,8 @@ use anser_model::{Key, Level, Token, VersionBody};
 use anser_proto::client::{
     ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutReply, PutRequest, body_bytes,
 };
+use anser_proto::feed_driver::FeedSource;
+use anser_proto::feed_read::{FeedReply, FeedRequest};
 use anser_proto::range::{RangeReply, RangeRequest};
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
 use anser_proto::replace::EXPIRES_NEVER;
@@ -204,6 +206,34 @@ impl Scope {
         let keyspace = self.keyspace.name.clone();
         let scan = ScanRequest { keyspace, keys, level: self.level, all_reachable: false, is_typed };
         self.page(ClientRequest::scan_page(scan, self.keyspace.is_grouped, from)).await
+    }
+
+    /// Identifies the keyspace's change feed. Fails if it has none.
+    pub(crate) fn feed_source(&self) -> Result<FeedSource, StoreError> {
+        let name = &self.keyspace.name;
+        let record = self.store.catalogue().shared_record().ok_or(StoreError::NotReady)?;
+        if record.feed_retention_ms(self.keyspace.id).is_some() {
+            return Ok(FeedSource {
+                cluster: record.cluster,
+                keyspace: name.clone(),
+                keyspace_id: self.keyspace.id,
+            });
+        }
+        // The record of a starting node may be outdated.
+        if !self.store.is_serving() {
+            return Err(StoreError::NotReady);
+        }
+        let remedy = format!("turn it on with `anser keyspace alter {name} --feed 24h`");
+        Err(StoreError::Refused(Cause::NoFeed, format!("keyspace {name} has no change feed; {remedy}")))
+    }
+
+    /// Runs a poll or a page of the change feed.
+    pub(crate) async fn feed(&self, request: &FeedRequest) -> Result<FeedReply, StoreError> {
+        let _turn = self.page_turn().await?;
+        match self.store.run(self.read(), |_, _, _| ClientRequest::Feed(Box::new(request.clone()))).await? {
+            Outcome::Feed(reply) => Ok(*reply),
+            _ => Err(StoreError::Refused(Cause::Internal, UNEXPECTED_REPLY.to_owned())),
+        }
     }
 
     /// The partition and position, as one number, of the only group that can have keys with a prefix.
