@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from rig import LINEARIZABLE, UNAVAILABLE, UNREACHABLE, Contents, Repository, Rig, before, now_ms
+from rig import LINEARIZABLE, Contents, Repository, Rig, before, now_ms
 
 ACCOUNTS = [f"account-{number}" for number in range(20)]
 OPENING_BALANCE = 1000
@@ -18,6 +18,8 @@ TRANSFER_PAUSE_S = 0.1
 WRITER_LIFE_S = (2, 5)
 NODE_KILL_PAUSE_S = (2, 5)
 SECONDS_PER_POINT_MAX = 60
+# A writer cannot always start, and the last upload of a killed one can displace its successor.
+PASSING_STATUSES = (3, 4, 5, 7)
 # Each transfer also writes a receipt, so a restored bank shows which transfers it has.
 SCRIPT = """
 redis.call('DECRBY', KEYS[1], ARGV[1])
@@ -81,7 +83,7 @@ class Bank:
             with self.repository.writer("--follow --every 1s --exact-every 1s") as writer:
                 time.sleep(random.uniform(*WRITER_LIFE_S))
                 status = writer.poll()
-                assert status in (None, UNAVAILABLE, UNREACHABLE), f"the writer has exited with {status}"
+                assert status is None or status in PASSING_STATUSES, f"the writer has exited with {status}"
             self.writer_kills += 1
             if self.repository.newest_ms("exact_to_ms") > started_ms:
                 lives.append(Life(started_ms, now_ms()))
@@ -124,7 +126,8 @@ def kills(rig: Rig) -> None:
         report, contents = bank.repository.restore(before(life.killed_ms))
         [point] = report["points"]
         # The lives do not overlap, so all points differ.
-        assert point["exact"] and life.started_ms <= point["started_ms"] <= life.killed_ms, (point, life)
+        assert point["point"] == "exact", point
+        assert life.started_ms <= point["started_ms"] <= life.killed_ms, (point, life)
         bank.audit(contents, point["started_ms"], life.killed_ms)
         receipts.append(len(contents) - len(ACCOUNTS))
     print(f"  transfers in the {len(lives)} restored banks: {receipts}")

@@ -42,8 +42,6 @@ def mass_delete(rig: Rig) -> None:
             for start in range(0, len(keys), KEYS_PER_DELETE):
                 connection.require("DEL", *keys[start : start + KEYS_PER_DELETE])
             repository.write_and_wait("survivor")
-        # The first command may only finish the round of the killed writer.
-        repository.back_up()
         repository.back_up()
         repository.assert_restores(expected, before(deleted_ms))
         assert list(repository.restore()[1]) == ["survivor"]

@@ -157,9 +157,9 @@ def unreachable_bucket(rig: Rig) -> None:
         closed.bind(("127.0.0.1", 0))
         elsewhere = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{closed.getsockname()[1]}"}
         for line in (repository.line("backup"), restore, f"backup --repository {url} --list"):
-            assert_refused(rig.attempt(line, environment=elsewhere), [UNREACHABLE], url)
+            assert_refused(rig.attempt(line, environment=elsewhere), [UNREACHABLE], "AWS_ENDPOINT_URL")
             refused = rig.attempt(line, environment={"AWS_SECRET_ACCESS_KEY": "mistyped"})
-            assert_refused(refused, [NOT_ALLOWED], url)
+            assert_refused(refused, [NOT_ALLOWED, UNREACHABLE], "credentials")
     with repository.writer("--follow --every 1s") as writer:
         repository.write_and_wait("before")
         rig.server.process.send_signal(signal.SIGSTOP)

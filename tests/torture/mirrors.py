@@ -31,12 +31,22 @@ class State(NamedTuple):
     expires: bool
 
 
+def items_of(collection: Document) -> str:
+    return json.dumps([collection["type"], collection["items"]], sort_keys=True)
+
+
+def text_of(version: Document) -> str:
+    text: str = version["value"] or version["value_base64"]
+    # A change has a collection as a JSON value, whereas a scan lists it separately.
+    return items_of(json.loads(text)) if text.startswith('{"type":') else text
+
+
 def state_of(item: Document) -> State:
     """The state of a key in a change or a scan."""
     versions = item.get("versions", [])
     collections = item.get("collections", [])
-    values = [version["value_base64"] for version in versions]
-    values += [json.dumps([collection["type"], collection["items"]]) for collection in collections]
+    values = [text_of(version) for version in versions]
+    values += [items_of(collection) for collection in collections]
     return State(sorted(values), any("expires_at_ms" in part for part in versions + collections))
 
 

@@ -12,8 +12,9 @@ from datetime import UTC, datetime
 
 import processes
 
-from backups import UNAVAILABLE, insist, read_restored, restored
+from backups import insist, read_restored, restored
 from clients import Clients
+from cluster import NOT_NOW
 from history import LINEARIZABLE, STRICT, Failure, Key, Keyspace, now
 from ledger import REPOSITORY_CLIENT
 
@@ -31,7 +32,7 @@ class Repository:
         self.cluster = clients.cluster
         self.chance = chance
         self.location = f"--repository {self.cluster.directory / 'repository'}"
-        self.backup = f"backup {self.location} --keyspace {' '.join(one.name for one in KEYSPACES)}"
+        self.backup = f"backup {self.location} --keyspace {','.join(one.name for one in KEYSPACES)}"
         # The time of the ledger at which the last episode's writers began and ended.
         self.followed = (0.0, 0.0)
         self.restores = 0
@@ -50,20 +51,23 @@ class Repository:
             stopping.wait(self.chance.uniform(*WRITER_LIFE_S))
             status = writer.poll()
             processes.kill(writer)
-            # A writer gives up if it cannot start.
-            if status not in (None, *UNAVAILABLE):
+            # A writer gives up if it cannot start. A lasting cause fails the backup of the healed cluster.
+            if status not in (None, *NOT_NOW):
                 raise Failure(f"the repository's writer has exited with status {status}; see {log.name}")
         self.followed = (started, now())
 
     def check(self, keys: list[Key]) -> None:
         """Restores one keyspace to a time within the episode, and the other to a new point, in turns."""
+        healed = now()
         self.back_up()
         earlier, newest = reversed(KEYSPACES) if self.restores % 2 else KEYSPACES
         self.restores += 1
         self.restore(earlier, self.chance.uniform(*self.followed), keys)
-        self.restore(newest, now(), keys)
+        if self.restore(newest, now(), keys) < healed:
+            raise Failure(f"the restore of {newest.name} has not selected the newest point")
 
-    def restore(self, keyspace: Keyspace, before: float, keys: list[Key]) -> None:
+    def restore(self, keyspace: Keyspace, before: float, keys: list[Key]) -> float:
+        """Returns the time at which the restored point ended."""
         origin_s = time.time() - now()
         moment = datetime.fromtimestamp(origin_s + before + CLOCK_ERROR_S, UTC).isoformat(
             timespec="milliseconds"
@@ -78,3 +82,4 @@ class Repository:
             for read in read_restored(self.clients, keyspace, target, used, self.chance):
                 read.started, read.ended = started, ended
                 read.client = REPOSITORY_CLIENT
+        return float(ended)

@@ -20,6 +20,13 @@ class CopyTest(unittest.TestCase):
         found = copy.differences([item("equal"), item("stale", "2"), item("missing")])
         self.assertEqual([line.split()[0] for line in found], ["missing", "stale", "surplus"])
 
+    def test_collections_are_compared_by_their_items(self) -> None:
+        copy = Copy()
+        copy.apply([item("jobs", '{"type":"list","items":["a","b"]}')])
+        for items, count in ((["a", "b"], 0), (["b", "a"], 1)):
+            scanned = {"key": "jobs", "collections": [{"type": "list", "items": items}]}
+            self.assertEqual(len(copy.differences([scanned])), count)
+
     def test_resync_spares_its_batch_and_other_ranges(self) -> None:
         copy = Copy()
         copy.apply([item(key) for key in "abcde"])
