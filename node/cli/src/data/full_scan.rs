@@ -7,6 +7,7 @@
 //! user allows its omission.
 
 mod changes;
+mod exact;
 mod snapshots;
 mod source;
 
@@ -19,8 +20,9 @@ use anser_client::scan::ScanEntry;
 use anser_client::{Client, ErrorKind, Key, KeyspaceName, Level};
 use anser_model::operation::MERGED_BYTES_MAX;
 pub use changes::{ChangeEnd, read_change};
+pub use exact::{ExactChange, ExactEnd, read_exact_point};
 pub use snapshots::{SnapshotChoice, Snapshots};
-use source::{KeySource, KeyStream};
+use source::{KeySource, KeyStream, PieceSource};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -201,7 +203,7 @@ enum PiecesEnd {
 
 /// Passes on the pieces of a large collection, all with the expiry time of the first.
 async fn read_pieces(
-    source: &mut KeySource<'_>,
+    source: &mut impl PieceSource,
     args: &FullScanArgs,
     keyspace: &KeyspaceName,
     SavedKey { key, revision, .. }: SavedKey,
@@ -209,7 +211,7 @@ async fn read_pieces(
 ) -> Result<PiecesEnd, Failure> {
     let mut next = match source.next_piece(&key).await? {
         Err(error) if error.kind() == ErrorKind::WrongType => {
-            read_replacement(source.keyspace.scan_entry(&key).await?, each).await?;
+            read_replacement(source.replacement(&key).await?, each).await?;
             return Ok(PiecesEnd::LastPiece);
         }
         Err(error) if error.kind() == ErrorKind::DataLost => {

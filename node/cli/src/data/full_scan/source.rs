@@ -10,6 +10,27 @@ use anser_client::scan::{Scan, ScanEntry};
 use anser_client::types::{Pieces, StoredCollection};
 use anser_client::{Error, ErrorKind, Key, KeyspaceHandle};
 
+/// The pieces of one large collection.
+pub(super) trait PieceSource {
+    /// The next piece. The inner error is a lost page, or that of a read of the current collection.
+    async fn next_piece(&mut self, key: &Key) -> Result<Result<Option<StoredCollection>, Error>, Failure>;
+
+    /// After a piece, skips the remaining elements, except for the header of a stream.
+    fn skip_to_header(&mut self);
+
+    /// The value of another type that has replaced the collection.
+    async fn replacement(&self, key: &Key) -> Result<Option<ScanEntry>, Failure>;
+
+    /// After a lost page, the stream's header, so that its copy reuses no ID. `None` if that is lost too.
+    async fn stream_header(&mut self, key: &Key) -> Result<Option<StoredCollection>, Failure> {
+        self.skip_to_header();
+        match self.next_piece(key).await? {
+            Err(error) if error.kind() == ErrorKind::DataLost => Ok(None),
+            header => Ok(header?),
+        }
+    }
+}
+
 /// Where the next key comes from.
 pub(super) enum KeyStream {
     Scan(Box<Scan>),
@@ -26,7 +47,7 @@ enum KeyPieces {
 
 /// A keyspace that is being read.
 pub(super) struct KeySource<'a> {
-    pub keyspace: KeyspaceHandle,
+    keyspace: KeyspaceHandle,
     pub keys: KeyStream,
     pieces: KeyPieces,
     snapshots: &'a mut Snapshots,
@@ -58,45 +79,6 @@ impl<'a> KeySource<'a> {
         }
     }
 
-    /// The next piece of the latest key. The inner error is a lost page, or that of a read of the current
-    /// collection.
-    pub async fn next_piece(
-        &mut self,
-        key: &Key,
-    ) -> Result<Result<Option<StoredCollection>, Error>, Failure> {
-        if let KeyPieces::Snapshot(pieces) = &mut self.pieces {
-            let error = match pieces.next().await {
-                Ok(piece) => return Ok(Ok(piece)),
-                // The snapshot still holds the other keys.
-                Err(error) if error.kind() == ErrorKind::DataLost => return Ok(Err(error)),
-                Err(error) => error,
-            };
-            self.pieces = KeyPieces::Current(pieces.remainder(&self.keyspace));
-            self.leave_snapshot(error).await?;
-        }
-        if matches!(self.pieces, KeyPieces::Unread) {
-            self.pieces = KeyPieces::Current(self.keyspace.collection_pieces(key));
-        }
-        match &mut self.pieces {
-            KeyPieces::Current(pieces) => Ok(pieces.next().await.transpose()),
-            KeyPieces::Snapshot(_) | KeyPieces::Unread => unreachable!("the current pieces were selected"),
-        }
-    }
-
-    /// After a lost page, the header of the latest key, so that a copy of the stream reuses no ID. `None` if
-    /// that is lost too.
-    pub async fn stream_header(&mut self, key: &Key) -> Result<Option<StoredCollection>, Failure> {
-        match &mut self.pieces {
-            KeyPieces::Snapshot(pieces) => pieces.skip_to_header(),
-            KeyPieces::Current(pieces) => pieces.skip_to_header(),
-            KeyPieces::Unread => return Ok(None),
-        }
-        match self.next_piece(key).await? {
-            Err(error) if error.kind() == ErrorKind::DataLost => Ok(None),
-            header => Ok(header?),
-        }
-    }
-
     /// Whether the pieces of the latest key may be of several states.
     pub fn is_torn(&self) -> bool {
         matches!(&self.pieces, KeyPieces::Current(pieces) if pieces.has_changed())
@@ -117,5 +99,39 @@ impl<'a> KeySource<'a> {
             self.keys = KeyStream::Remainder(Box::new(scan.remainder()));
         }
         Ok(())
+    }
+}
+
+impl PieceSource for KeySource<'_> {
+    async fn next_piece(&mut self, key: &Key) -> Result<Result<Option<StoredCollection>, Error>, Failure> {
+        if let KeyPieces::Snapshot(pieces) = &mut self.pieces {
+            let error = match pieces.next().await {
+                Ok(piece) => return Ok(Ok(piece)),
+                // The snapshot still holds the other keys.
+                Err(error) if error.kind() == ErrorKind::DataLost => return Ok(Err(error)),
+                Err(error) => error,
+            };
+            self.pieces = KeyPieces::Current(pieces.remainder(&self.keyspace));
+            self.leave_snapshot(error).await?;
+        }
+        if matches!(self.pieces, KeyPieces::Unread) {
+            self.pieces = KeyPieces::Current(self.keyspace.collection_pieces(key));
+        }
+        match &mut self.pieces {
+            KeyPieces::Current(pieces) => Ok(pieces.next().await.transpose()),
+            KeyPieces::Snapshot(_) | KeyPieces::Unread => unreachable!("the current pieces were selected"),
+        }
+    }
+
+    fn skip_to_header(&mut self) {
+        match &mut self.pieces {
+            KeyPieces::Snapshot(pieces) => pieces.skip_to_header(),
+            KeyPieces::Current(pieces) => pieces.skip_to_header(),
+            KeyPieces::Unread => {}
+        }
+    }
+
+    async fn replacement(&self, key: &Key) -> Result<Option<ScanEntry>, Failure> {
+        Ok(self.keyspace.scan_entry(key).await?)
     }
 }
