@@ -149,7 +149,8 @@ impl ScriptSession {
             Ok(Err(Action::Keyspace(action))) => self.list(&action, may_continue)?,
             _ if !spec.is_allowed_in_script() => Frame::error(NOT_ALLOWED),
             Ok(Ok(KeyStep::StreamRead(read))) if read.blocking != Blocking::No => {
-                let name = spec.name();
+                // Redis repeats the name as the script has spelled it.
+                let name = arguments.first().map(|name| String::from_utf8_lossy(name)).unwrap_or_default();
                 Frame::error(format!("ERR {name} command is not allowed with BLOCK option from scripts"))
             }
             Ok(Ok(step)) => self.workspace.call(&step).map_err(Stop::Halted)?,
