@@ -6,6 +6,7 @@
 //! Invariant: every error except [`StoreError::Unknown`] means that nothing changed.
 
 mod access;
+mod acknowledgements;
 mod bulk_writes;
 mod catalogue;
 mod channels;
@@ -44,6 +45,7 @@ use crate::cause::Cause;
 use crate::config::{Conditional, Config, DATABASES};
 use crate::metrics::Metrics;
 use crate::stalls::Sockets;
+use acknowledgements::AcknowledgementQueues;
 use anser_model::operation::{Command, Reply};
 use anser_model::ring::{Change, ChangeId, Permission, Properties};
 use anser_model::state::register::Request;
@@ -83,6 +85,7 @@ struct PerThread {
     metrics: Metrics,
     sockets: Rc<Sockets>,
     exchange: Rc<Exchange>,
+    acknowledgements: AcknowledgementQueues,
     catalogue: RefCell<KeyspaceCache>,
     random: RefCell<fastrand::Rng>,
 }
@@ -111,6 +114,7 @@ impl Store {
             metrics: metrics.for_new_thread(),
             sockets: Sockets::start(node.stalls()),
             exchange: Exchange::start(node, mailboxes, thread),
+            acknowledgements: AcknowledgementQueues::default(),
             catalogue: RefCell::new(KeyspaceCache::new(config)),
             random: RefCell::new(fastrand::Rng::with_seed(seed)),
             shared,
@@ -328,19 +332,12 @@ impl Store {
         start_by: Instant,
         persistence: Persistence<'_>,
     ) -> Result<Executed, StoreError> {
-        let is_write = !commands.iter().all(Command::is_read);
-        let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
-        let delivery = StoreDelivery {
-            caller,
-            keyspace,
-            is_write,
-            bytes,
-            start_by: Some(start_by),
-            is_put: false,
-            has_shared_id: false,
-            timeout: None,
-            persistence: Some(persistence),
-        };
+        if let Some(command) = acknowledgements::sharable(&commands)
+            && let Some(result) = Box::pin(self.acknowledge(caller, keyspace, &key, command, start_by)).await
+        {
+            return result;
+        }
+        let delivery = StoreDelivery::of(caller, keyspace, &key, &commands, start_by, persistence);
         if commands.iter().any(|command| large_reads::may_list(command) || is_scattered(command)) {
             // Boxed, so that it does not enlarge the future of a plain get or put.
             return Box::pin(self.deliver_to_collection(delivery, key, commands, start_by)).await;

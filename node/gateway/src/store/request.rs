@@ -10,8 +10,9 @@ use super::large_reads::KeyReads;
 use super::{Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
+use anser_model::operation::Command;
 use anser_model::ring::Permission;
-use anser_model::{Hlc, RequestId};
+use anser_model::{Hlc, Key, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Attempt, RetryDriver, RetryKind, RetryRoute, RetryStep};
@@ -43,7 +44,31 @@ pub(super) struct StoreDelivery<'a> {
     pub persistence: Option<Persistence<'a>>,
 }
 
-impl StoreDelivery<'_> {
+impl<'a> StoreDelivery<'a> {
+    /// The properties of a request of commands.
+    pub(super) fn of(
+        caller: &'a Caller,
+        keyspace: &'a Keyspace,
+        key: &Key,
+        commands: &[Command],
+        start_by: Instant,
+        persistence: Persistence<'a>,
+    ) -> StoreDelivery<'a> {
+        let is_write = !commands.iter().all(Command::is_read);
+        let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
+        StoreDelivery {
+            caller,
+            keyspace,
+            is_write,
+            bytes,
+            start_by: Some(start_by),
+            is_put: false,
+            has_shared_id: false,
+            timeout: None,
+            persistence: Some(persistence),
+        }
+    }
+
     fn kind(&self) -> RetryKind {
         match (self.keyspace.is_linearizable, self.is_write) {
             (true, _) => RetryKind::Linearizable,

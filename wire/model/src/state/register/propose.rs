@@ -7,6 +7,7 @@
 //! A key's first write needs `Prepare` too. Without it, a high ballot could overwrite a value that this
 //! replica missed, and a low one could lose to a returning tombstone.
 
+mod delivery;
 mod paging;
 mod transaction;
 
@@ -237,6 +238,7 @@ impl Proposal {
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         // A request that was applied gets its recorded result, even if it would be refused or blocked now.
         if let Some(recorded) = self.recent.find(request) {
+            let recorded = recorded.and_then(|recorded| self.expand_record(batch, request, recorded));
             let replies = recorded.map(|recorded| self.repeat(batch, request, recorded));
             return replies.map_or(Verdict::TooOld { after }, Verdict::Replied);
         }
@@ -261,7 +263,10 @@ impl Proposal {
         }
         let replies = self.apply(batch, request);
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
-        self.recent.record(request, request.recorded_part(&replies));
+        match request.delivery_record(&replies) {
+            Some(record) => self.recent.record(request, &record),
+            None => self.recent.record(request, request.recorded_part(&replies)),
+        }
         Verdict::Replied(replies)
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the register's rules and of its encoding.
 
+mod deliveries;
 mod transactions;
 
 use super::*;
