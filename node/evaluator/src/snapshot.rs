@@ -19,6 +19,8 @@ pub struct LoadedKeys {
 pub(crate) struct LoadedKey {
     pub(crate) copy: Arc<DecodedImage>,
     pub(crate) pages: Pages,
+    /// Whether the evaluation has changed the copy. Its revision is then a placeholder.
+    pub(crate) is_written: bool,
 }
 
 impl LoadedKeys {

@@ -10,7 +10,9 @@ use crate::snapshot::LoadedKeys;
 use crate::step::KeyStep;
 use anser_model::Key;
 use anser_model::key::KEY_BYTES_MAX;
-use anser_model::operation::{COMMANDS_MAX, Command, Environment, Kind, Reply, is_absent_delete};
+use anser_model::operation::{
+    COMMANDS_MAX, Command, Environment, KeyCommand, Kind, Reply, Revision, is_absent_delete,
+};
 use anser_resp::{Frame, Pattern, Pop};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -133,6 +135,7 @@ impl Workspace {
             self.footprint.add_faults(key, faults);
             let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&DELETE);
             if has_changed {
+                source.is_written = true;
                 let effect = CommandEffect {
                     reply: &reply,
                     now_ms: self.environment.now_ms,
@@ -149,6 +152,16 @@ impl Workspace {
             Reply::Rejected(rejection) if rejection.is_limit() => Err(Refusal::Rejected(rejection).into()),
             reply => Ok(reply),
         }
+    }
+
+    /// Whether a key has changed since `WATCH` saw this revision, or its absence. The key counts as used, so
+    /// a batch confirms the answer like any other read.
+    ///
+    /// Invariant (I-315): a write by an earlier call of the batch is a change, whatever it leaves.
+    pub fn has_changed(&mut self, key: &Key, watched: Option<Revision>) -> Result<bool, Halt> {
+        let observed = self.execute(key, Command::Key(KeyCommand::Observe))?;
+        let is_written = self.state.sources.get(key).is_some_and(|source| source.is_written);
+        Ok(is_written || observed != Reply::Observed(watched))
     }
 
     /// Sets the scanned keys for this workspace and its later forks.

@@ -6,6 +6,9 @@
 //!
 //! Invariant (I-66): calls join only before a confirming request is sent. A batch continues after such a
 //! request only if that has definitely had no effect.
+//!
+//! Invariant (I-316): a request that a wait has left little time does not blame the replicas for its timeout,
+//! unless a request has also failed the previous batch of its queue.
 
 mod transaction;
 
@@ -31,6 +34,8 @@ const SUSPECTS_MAX: usize = 16;
 const FOLLOW_UP_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The request that confirms a batch gets at least this time, since its timeout leaves all calls unknown.
 const CONFIRMATION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// Busy replicas may miss a shorter timeout than this without any fault.
+const CONCLUSIVE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A batch that has lacked memory waits for this multiple of its copies, since it may have further keys.
 const RESERVATION_GROWTH: usize = 2;
 
@@ -44,6 +49,8 @@ pub(super) struct Precedent {
     has_written: bool,
     /// The size of the copies. A primary is locked before its own size is known.
     image_bytes: usize,
+    /// Whether the last batch has ended with the error of a request.
+    has_failed: bool,
 }
 
 /// The calls that may still join a batch.
@@ -75,6 +82,8 @@ pub(super) struct BatchAttempt<'a, H: BatchHost, W> {
     next_primary: Option<Key>,
     /// Whether a run has lost a key to another transaction.
     has_conflict: bool,
+    /// The longest timeout with which a request of a run has failed.
+    failed_timeout_max: Option<Duration>,
 }
 
 impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
@@ -95,6 +104,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             environment: host.environment(),
             next_primary: None,
             has_conflict: false,
+            failed_timeout_max: None,
         }
     }
 
@@ -111,6 +121,8 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             self.look_for_locks(&failure).await;
             outcome = CallOutcome::Failed(self.explain(failure));
         }
+        self.precedent.has_failed =
+            matches!(outcome, CallOutcome::Failed(CallFailure::Request(_)) | CallOutcome::Unknown(_));
         // The host also serves the queue's next batches, which may need far less.
         self.host.release_memory();
         BatchEnd { members: self.members, outcome, copied_bytes: self.guesses.bytes() }
@@ -216,8 +228,10 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     fn certain_primary(&self) -> Option<&Key> {
         let queued = self.waiting.key()?;
         let BatchMember { call, .. } = self.members.iter().find(|member| member.call.needs_locks)?;
-        // A single call does not lock the key of its queue for nothing.
-        let is_worthwhile = self.members.len() > 1 || call.keys.contains(queued);
+        // A single call does not lock the key of its queue for nothing. It does after a wait in that queue,
+        // since its age would let it wound the batch of another gateway.
+        let has_waited = !self.precedent.keys.is_empty();
+        let is_worthwhile = has_waited || self.members.len() > 1 || call.keys.contains(queued);
         if is_worthwhile { Some(queued) } else { call.keys.first() }
     }
 
@@ -331,6 +345,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             has_undeclared: evaluation.keys.iter().any(|key| !declared.contains(key)),
             has_written: !evaluation.writes.is_empty(),
             image_bytes: self.guesses.image_bytes(),
+            has_failed: self.precedent.has_failed,
         };
         Ok(evaluation)
     }
@@ -371,9 +386,16 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         let _too_large = self.guesses.peek(self.host, keys).await;
     }
 
-    /// Attributes a lack of time to locks, if the batch has met one.
+    /// Attributes a lack of time to locks, if the batch has met one, or else to the wait before a request.
     fn explain(&self, failure: CallFailure<H::Error>) -> CallFailure<H::Error> {
-        if self.is_timeout(&failure) && self.has_met_lock() { CallFailure::Locked } else { failure }
+        if !self.is_timeout(&failure) {
+            return failure;
+        }
+        if self.has_met_lock() {
+            return CallFailure::Locked;
+        }
+        let was_hurried = self.failed_timeout_max.is_some_and(|timeout| timeout < CONCLUSIVE_TIMEOUT_MIN);
+        if was_hurried && !self.precedent.has_failed { CallFailure::Expired } else { failure }
     }
 
     fn is_timeout(&self, failure: &CallFailure<H::Error>) -> bool {

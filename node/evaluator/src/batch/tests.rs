@@ -411,3 +411,28 @@ fn abandoned_call_fails_no_other_after_a_late_wrong_guess() {
     assert_eq!(gateway.outcomes(), [CONFIRMED, CallOutcome::Failed(CallFailure::Expired), CONFIRMED]);
     assert_eq!(gateway.plain("GET b"), Frame::bulk("12"));
 }
+
+#[test]
+fn block_that_has_waited_in_a_queue_locks_its_key_first() {
+    let gateway = Gateway::default();
+    gateway.arrives_during.set(Some(("commit b", "block INCR a; INCR c")));
+    gateway.run(&["block INCR b; INCR c"; 2]);
+    assert_eq!(gateway.requests()[3..], ["lock b", "replace a, replace c", "commit b"]);
+}
+
+#[test]
+fn timeout_after_a_long_wait_in_a_healthy_queue_is_no_fault() {
+    for (wait_ms, lost, failure) in [
+        (3900, None, CallFailure::Expired),
+        (3900, Some("commit a"), CallFailure::Request(())),
+        (100, None, CallFailure::Request(())),
+    ] {
+        let gateway = Gateway::default();
+        gateway.arrives_during.set(Some(("commit a", "block INCR a; INCR c")));
+        gateway.delays.set(Some(("commit a", wait_ms)));
+        gateway.loses_reply_to.set(lost);
+        gateway.silent.set(Some("c"));
+        gateway.run(&["block INCR a; INCR b"]);
+        assert_eq!(gateway.outcomes()[1], CallOutcome::Failed(failure), "{wait_ms} ms, {lost:?}");
+    }
+}

@@ -16,7 +16,7 @@ use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_model::operation::{Environment, Reply};
 use anser_model::{Hlc, Key, KeyspaceId};
 use anser_proto::Tick;
-use anser_proto::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::transaction::{KEYS_MAX, Part, PartError, TransactionDriver};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -59,6 +59,7 @@ struct Ticket {
     caller: Caller,
     ending: CancellationToken,
     is_repeated: bool,
+    is_brief: bool,
     declared_keys: usize,
     /// It holds at most two messages, since a batch awaits each evaluation unless it gives the call up.
     messages: mpsc::UnboundedSender<BatchMessage>,
@@ -82,7 +83,9 @@ pub(super) struct Submission {
     /// See [`BatchCall::began`].
     pub began: Hlc,
     pub deadline: Instant,
-    pub is_alone: bool,
+    /// Whether it has only a few simple commands. A late evaluation then suggests a busy thread, and running
+    /// alone would add to the load.
+    pub is_brief: bool,
 }
 
 impl CallBatches {
@@ -108,7 +111,7 @@ impl CallBatches {
             needs_locks,
             began,
             deadline,
-            is_alone,
+            is_brief,
         } = submission;
         let scope = (keyspace.id, Arc::from(caller.name()));
         let budget = self.budget.clone();
@@ -120,6 +123,7 @@ impl CallBatches {
                 caller: caller.clone(),
                 ending,
                 is_repeated,
+                is_brief,
                 declared_keys: keys.len(),
                 messages,
             },
@@ -129,8 +133,7 @@ impl CallBatches {
             began,
             deadline: store.tick().plus_us(left.as_micros() as u64),
         };
-        let queued = if is_alone { Err(call) } else { self.queues.add(scope, call) };
-        match queued {
+        match self.queues.add(scope, call) {
             Ok(None) => {}
             Ok(Some(turn)) => drop(spawn_local(async move {
                 let runner = Runner::new(&context, caller);
@@ -281,7 +284,9 @@ impl BatchHost for Runner<'_> {
 
     async fn evaluate(&self, ticket: &Ticket, fork: Workspace, is_alone: bool) -> Evaluated {
         let used_keys = fork.key_counter();
-        let slow = self.until_slow(ticket.declared_keys, used_keys);
+        // A brief call gets the whole extension. Not more, since its connection may have stalled.
+        let credited_keys = || if ticket.is_brief { KEYS_MAX } else { used_keys() };
+        let slow = self.until_slow(ticket.declared_keys, credited_keys);
         let (reply, evaluated) = oneshot::channel();
         if ticket.messages.send(BatchMessage::Evaluate { fork: Box::new(fork), reply }).is_err() {
             return Evaluated::Gone;
@@ -346,6 +351,7 @@ impl BatchHost for Runner<'_> {
 mod tests {
     use super::*;
     use crate::store::fake;
+    use anser_evaluator::LoadedKeys;
     use anser_model::operation::Command;
 
     const BUDGET_BYTES: usize = 4 << 20;
@@ -392,6 +398,23 @@ mod tests {
             for (used_keys, expected_ms) in [(0, 130), (101, 910), (101, 20)] {
                 let started = Instant::now();
                 runner.until_slow(101, || used_keys).await;
+                assert!((expected_ms..expected_ms + 10).contains(&started.elapsed().as_millis()));
+            }
+        });
+    }
+
+    #[test]
+    fn brief_call_stays_in_its_batch_while_its_thread_is_busy() {
+        run(async |runner, _| {
+            for (is_brief, expected_ms) in [(false, 20), (true, 1020)] {
+                let (messages, _unread) = mpsc::unbounded_channel();
+                let caller = runner.caller.borrow().clone();
+                let ending = CancellationToken::new();
+                let ticket =
+                    Ticket { caller, ending, is_repeated: false, is_brief, declared_keys: 1, messages };
+                let fork = Workspace::new(&LoadedKeys::default(), runner.environment(), runner.limits());
+                let started = Instant::now();
+                assert!(matches!(runner.evaluate(&ticket, fork, false).await, Evaluated::Slow));
                 assert!((expected_ms..expected_ms + 10).contains(&started.elapsed().as_millis()));
             }
         });

@@ -3,7 +3,7 @@
 use super::Record;
 use super::program::{CallProgram, number_of};
 use super::requests::{Wiring, send_all, sleep};
-use crate::oracle::ledgers::{CallFate, CallHistory, LEDGERS, ledger_key};
+use crate::oracle::ledgers::{CallFate, CallHistory, LEDGERS, WatchedLedger, ledger_key};
 use crate::recorder::Situation;
 use crate::rng::SimRng;
 use anser_evaluator::batch::{BatchCall, BatchHost, CallOutcome, ErrorScope, Evaluated, Queues, run_alone};
@@ -30,6 +30,9 @@ const EVALUATION_US_MAX: u64 = 200;
 const SCRIPT_US_MAX: u64 = 4000;
 /// The longest wait for memory. It outlasts those expiry times too.
 const MEMORY_WAIT_MAX: Duration = Duration::from_millis(20);
+/// One in this many calls first watches a ledger, with a read that has the following timeout.
+const WATCH_PERIOD: usize = 5;
+const WATCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -101,7 +104,8 @@ impl Process {
         let keys = program.declared_keys();
         // A gateway knows that of its blocks, but not of its scripts.
         let needs_locks = keys.len() > 1 && number.is_multiple_of(2);
-        let call = BatchCall {
+        let watched = program.first_ledger().filter(|_| number.is_multiple_of(WATCH_PERIOD));
+        let mut call = BatchCall {
             ticket: Ticket { number, program },
             keys,
             source: None,
@@ -110,11 +114,19 @@ impl Process {
             deadline,
         };
         let gateway = self.gateway.clone();
-        match self.queues.add((), call) {
-            Ok(None) => {}
-            Ok(Some(turn)) => self.tasks.push(Box::pin(async move { turn.serve(&gateway).await })),
-            Err(call) => gateway.separate(call, 0),
-        }
+        let Some(ledger) = watched else {
+            self.tasks.extend(gateway.enqueue(&self.queues, call));
+            return;
+        };
+        let queues = self.queues.clone();
+        self.tasks.push(Box::pin(async move {
+            let watched = gateway.watch(ledger).await;
+            gateway.history(&call.ticket).watched = watched;
+            call.deadline = gateway.now().plus_us(patience_us);
+            if let Some(task) = gateway.enqueue(&queues, call) {
+                task.await;
+            }
+        }));
     }
 
     /// Starts to read the final ledgers with plain requests.
@@ -153,6 +165,37 @@ impl Process {
 }
 
 impl Gateway {
+    /// Queues a call. Returns the task that serves its queue, if that is new.
+    fn enqueue(self, queues: &Queues<(), Ticket>, call: BatchCall<Ticket>) -> Option<Task> {
+        match queues.add((), call) {
+            Ok(None) => None,
+            Ok(Some(turn)) => Some(Box::pin(async move { turn.serve(&self).await })),
+            Err(call) => {
+                self.separate(call, 0);
+                None
+            }
+        }
+    }
+
+    /// Reads a ledger as `WATCH` does; `None` if that fails.
+    async fn watch(&self, ledger: usize) -> Option<WatchedLedger> {
+        let commands = vec![Command::Key(KeyCommand::Observe), Command::List(ListCommand::Length)];
+        let parts = vec![Part { key: ledger_key(ledger), commands }];
+        let replies = send_all(&self.wiring, parts, WATCH_TIMEOUT).await.pop()?.ok()?;
+        let [Reply::Observed(revision), Reply::Integer(length)] = replies[..] else { return None };
+        Some(WatchedLedger { ledger, revision, length: length as usize })
+    }
+
+    /// Checks and records the watch of a call, if it has one.
+    fn has_failed_watch(&self, ticket: &Ticket, fork: &mut Workspace) -> bool {
+        let mut history = self.history(ticket);
+        let Some(WatchedLedger { ledger, revision, .. }) = history.watched else { return false };
+        let has_changed = fork.has_changed(&ledger_key(ledger), revision).expect("no real limit is met");
+        self.note(if has_changed { Situation::WatchedKeyChanged } else { Situation::WatchedKeyUnchanged });
+        history.has_failed_watch = has_changed;
+        has_changed
+    }
+
     fn note(&self, situation: Situation) {
         self.wiring.borrow_mut().situations.push(situation);
     }
@@ -244,7 +287,10 @@ impl BatchHost for Gateway {
             self.history(ticket).fate = CallFate::Failed;
             return Evaluated::Gone;
         }
-        let (visits, is_undone) = ticket.program.run(ticket.number, &mut fork).expect("no real limit is met");
+        let substitute =
+            self.has_failed_watch(ticket, &mut fork).then(|| ticket.program.after_failed_watch());
+        let program = substitute.as_ref().unwrap_or(&ticket.program);
+        let (visits, is_undone) = program.run(ticket.number, &mut fork).expect("no real limit is met");
         self.history(ticket).visits = visits;
         self.history(ticket).uses = script.run(ticket.number, &mut fork).expect("no real limit is met");
         self.history(ticket).streams =

@@ -75,6 +75,17 @@ impl CallProgram {
         CallProgram { streams: plans.collect(), ..CallProgram::default() }
     }
 
+    /// The ledger of its first step, if that is declared.
+    pub fn first_ledger(&self) -> Option<usize> {
+        self.steps.first()?.ledger
+    }
+
+    /// The program that runs instead after a failed watch. Its read gives it a place in the serial order.
+    pub fn after_failed_watch(&self) -> CallProgram {
+        let read = self.steps.first().map(|step| Step { action: Action::Read, ..*step });
+        CallProgram { steps: Vec::from_iter(read), ..CallProgram::default() }
+    }
+
     pub fn declared_keys(&self) -> Vec<Key> {
         let ledgers = self.steps.iter().filter_map(|step| step.ledger).chain(self.unused);
         let streams = self.streams.iter().map(|plan| stream_key(plan.stream));

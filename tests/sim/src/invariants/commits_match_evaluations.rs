@@ -73,11 +73,9 @@ mod tests {
     /// Checks calls that run one after another. Each finds the first content, and leaves the second.
     fn check_in_order(contents: &[(Option<ExpiringValue>, Option<ExpiringValue>)]) -> Result<(), String> {
         let call = |((found, left), at): (_, u64)| CallHistory {
-            invoked: 2 * at,
             fate: CallFate::Confirmed(2 * at + 1),
-            visits: Vec::new(),
-            streams: Vec::new(),
             uses: vec![KeyUse { key: Key::new("counter").unwrap(), found, left }],
+            ..CallHistory::new(2 * at)
         };
         check(&Vec::from_iter(contents.iter().cloned().zip(0..).map(call)))
     }

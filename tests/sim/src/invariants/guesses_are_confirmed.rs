@@ -1,5 +1,7 @@
 //! I-65: a call's reply and writes are those of its last evaluation, which has read only committed states.
 //! A call takes effect once, on all its keys or on none, and a failed one never does.
+//!
+//! I-315: its watch fails exactly if the ledger has grown before its place in the serial order.
 
 use crate::oracle::ledgers::{CallFate, CallHistory, Ledgers};
 
@@ -15,6 +17,11 @@ pub(crate) fn check(calls: &[CallHistory], ledgers: &Ledgers) -> Result<(), Stri
 fn check_call(number: usize, call: &CallHistory, ledgers: &Ledgers) -> Result<(), String> {
     if call.fate == CallFate::Failed {
         return Err("has failed, but has taken effect".to_owned());
+    }
+    if let Some((watched, visit)) = call.watched.zip(call.visits.first())
+        && call.has_failed_watch == (visit.length == watched.length)
+    {
+        return Err("has misjudged its watched ledger".to_owned());
     }
     for (ledger, items) in ledgers.iter().enumerate() {
         let visit = call.visits.iter().find(|visit| visit.ledger == ledger);

@@ -7,6 +7,7 @@
 use super::expiring::KeyUse;
 use super::streams::StreamUse;
 use anser_model::Key;
+use anser_model::operation::Revision;
 
 /// The number of ledgers.
 pub(crate) const LEDGERS: usize = 4;
@@ -30,6 +31,14 @@ pub(crate) struct Visit {
     pub has_appended: bool,
 }
 
+/// The state of a ledger that a call has watched before it was queued.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WatchedLedger {
+    pub ledger: usize,
+    pub revision: Option<Revision>,
+    pub length: usize,
+}
+
 /// The end of a call, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallFate {
@@ -50,6 +59,10 @@ pub(crate) struct CallHistory {
     pub uses: Vec<KeyUse>,
     /// Its uses of streams.
     pub streams: Vec<StreamUse>,
+    /// The ledger of its first visit, if it has watched that.
+    pub watched: Option<WatchedLedger>,
+    /// Whether its last evaluation has found that ledger changed.
+    pub has_failed_watch: bool,
 }
 
 impl CallHistory {
@@ -61,6 +74,8 @@ impl CallHistory {
             visits: Vec::new(),
             uses: Vec::new(),
             streams: Vec::new(),
+            watched: None,
+            has_failed_watch: false,
         }
     }
 

@@ -269,6 +269,8 @@ names! {
         TransactionAbandoned = "a client died within a transaction",
         CommitCarriedWrite = "a commit carried the write of its primary",
         CallsCombined = "one commit carried the writes of several calls",
+        WatchedKeyChanged = "a call found its watched key changed",
+        WatchedKeyUnchanged = "a call found its watched key unchanged",
         BatchRead = "a batch was confirmed by a read",
         BatchApplied = "a batch was written without a lock",
         BatchUnknown = "the outcome of a batch was unknown",

@@ -179,7 +179,11 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
                 Step::Ended(ending) => return Err(ending),
             };
             let timeout = self.driver.timeout(self.time_left().max(timeout_min) + transfer_time);
-            self.driver.record(self.host.send(parts, timeout).await);
+            let results = self.host.send(parts, timeout).await;
+            if results.iter().any(Result::is_err) {
+                self.failed_timeout_max = self.failed_timeout_max.max(Some(timeout));
+            }
+            self.driver.record(results);
         }
     }
 }

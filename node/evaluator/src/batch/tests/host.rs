@@ -42,6 +42,8 @@ pub struct Gateway {
     pub failed_loads: Cell<usize>,
     /// The key whose requests are refused for a lack of replicas.
     pub unavailable: Cell<Option<&'static str>>,
+    /// The key whose requests to a quorum time out, although it is not locked.
+    pub silent: Cell<Option<&'static str>>,
     /// A request, and the milliseconds that it takes once. Its reply is lost if that exceeds its timeout.
     pub delays: Cell<Option<(&'static str, u64)>>,
     /// The expected bytes of each call that was started outside its queue.
@@ -257,6 +259,7 @@ impl Gateway {
                     Reply::Pages(self.pages.borrow().pinned.clone())
                 }])
             }
+            _ if self.silent.get().is_some_and(|name| key.as_bytes() == name) => None,
             _ => {
                 let replies = self.propose(&key, commands)?;
                 self.finish_records(&key);

@@ -17,7 +17,6 @@ use crate::store::StoreError;
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
 use anser_evaluator::{KeyStep, PatternMatches, Workspace};
 use anser_model::Key;
-use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_proto::transaction::{TransactionLimit, check_keys};
 use anser_resp::Pattern;
 use std::collections::BTreeSet;
@@ -27,6 +26,8 @@ use tokio::time::Instant;
 
 /// After its deadline, a batch may need this long to release its keys and to find out why it has failed.
 const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
+/// Most commands of a call that is [brief](Submission::is_brief).
+const BRIEF_ITEMS_MAX: usize = 32;
 
 /// The result of an evaluation that has not failed.
 enum PlanEnding {
@@ -84,8 +85,7 @@ async fn submit(
         // A repeated call keeps its age, or newer transactions could win against it forever.
         began: plan.overdue_since.unwrap_or_else(|| session.store().stamp()),
         deadline,
-        // Any earlier write of its batch to a watched key would make it fail.
-        is_alone: !plan.watched.is_empty(),
+        is_brief: plan.items.len() <= BRIEF_ITEMS_MAX && plan.items.iter().all(is_simple),
     };
     let mut inbox = session.service.batches.submit(session.store(), submission);
     // Without a rehearsal, no message precedes the first lock. Only the batch can tell whether that is late
@@ -134,6 +134,16 @@ fn check_named_keys(plan: &Plan<'_>) -> Result<(), TransactionLimit> {
     check_keys(keys.len(), keys.iter().map(|key| key.as_bytes().len()).sum())
 }
 
+/// Whether an item is at most one command on one key, or a move between lists.
+fn is_simple(item: &Item) -> bool {
+    match item {
+        Item::Reply(_) | Item::Command(..) | Item::Step(KeyStep::Key { .. }) => true,
+        Item::Step(KeyStep::Keys { parts, .. }) => parts.len() == 1,
+        Item::Step(KeyStep::Compound(compound)) => compound.source_list().is_some(),
+        Item::Step(_) | Item::Script(_) => false,
+    }
+}
+
 /// The list from which a plan moves an item, if that is all it does.
 fn source(plan: &Plan<'_>) -> Option<Key> {
     match plan.items {
@@ -167,7 +177,6 @@ async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Pl
 async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> {
     // The requests of the batch may carry the login of another connection.
     plan.session.check_transaction()?;
-    // The watched keys become used keys, so the batch confirms their revisions like any other read.
     if has_watched_change(plan, fork).map_err(failure_of)? {
         return Ok(Verdict::WatchFailed);
     }
@@ -191,9 +200,8 @@ async fn run_items(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Vec<ItemAnsw
 /// Reads every watched key, even after a change, so that all of them are peeked at together.
 fn has_watched_change(plan: &Plan<'_>, fork: &mut Workspace) -> Result<bool, Incomplete> {
     let mut has_changed = false;
-    for key in plan.watched.keys() {
-        let observed = fork.execute(key, Command::Key(KeyCommand::Observe))?;
-        has_changed |= !matches!(observed, Reply::Observed(revision) if !plan.has_changed(key, revision));
+    for (key, revision) in &plan.watched {
+        has_changed |= fork.has_changed(key, *revision)?;
     }
     Ok(has_changed)
 }

@@ -1,7 +1,7 @@
 //! Clients of different request threads share the node's queues and scripts.
 
 use super::replicas::Replicas;
-use super::{Client, RUN_TIME_MAX, Setup, is_error};
+use super::{Client, RUN_TIME_MAX, Setup, is_error, request};
 use crate::config::Config;
 use crate::redis::blocked::Blocked;
 use crate::redis::connection::RedisConnection;
@@ -48,6 +48,15 @@ pub(super) async fn block(client: &mut Client<'_>, line: &str, blocked: &Blocked
     while blocked.clients() == earlier {
         sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// The number of transactions that the node has committed.
+fn commits(client: &Client<'_>) -> usize {
+    let is_commit = |request: &&ClientRequest| {
+        let ClientRequest::Execute(execute) = request else { return false };
+        matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }))
+    };
+    client.fake.batches.borrow().iter().flatten().filter(is_commit).count()
 }
 
 fn popped(key: &'static str, item: &'static str) -> Frame {
@@ -104,12 +113,40 @@ fn calls_of_all_threads_share_one_commit() {
         first.fake.delay.set(Duration::from_millis(10));
         let line = "LMOVE jobs taken LEFT RIGHT";
         assert_eq!(tokio::join!(first.run(line), second.run(line)), (Frame::bulk("a"), Frame::bulk("a")));
-        let is_commit = |request: &ClientRequest| {
-            let ClientRequest::Execute(execute) = request else { return false };
-            matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }))
-        };
-        assert_eq!(first.fake.batches.take().into_iter().flatten().filter(is_commit).count(), 1);
+        assert_eq!(commits(&first), 1);
     });
+}
+
+#[test]
+fn watched_blocks_share_one_commit_and_notice_its_earlier_writes() {
+    for (earlier, is_change) in [
+        (["INCR other", "GET present"], false),
+        (["DEL missing", "EXPIRE missing 9"], false),
+        (["INCR other", "SET present 1"], true),
+        (["INCR other", "DEL present"], true),
+        (["INCR other", "INCR missing"], true),
+        (["INCR missing", "DEL missing"], true),
+    ] {
+        run(async |[mut first, mut second, ..], _| {
+            first.run("SET present 1").await;
+            for client in [&mut first, &mut second] {
+                assert_eq!(client.run("WATCH present missing").await, Frame::OK);
+            }
+            // The second block arrives while the first one waits for its lock.
+            first.fake.delay.set(Duration::from_millis(10));
+            let later = async {
+                sleep(Duration::from_millis(5)).await;
+                second.exec([request("INCR done")]).await
+            };
+            let block = ["INCR done"].into_iter().chain(earlier).map(request);
+            let (leading, following) = tokio::join!(first.exec(block), later);
+            assert!(matches!(leading, Frame::Array(_)), "{leading:?}");
+            let expected = if is_change { Frame::Null } else { Frame::Array(vec![Frame::Integer(2)]) };
+            assert_eq!(following, expected, "{earlier:?}");
+            assert_eq!(first.run("GET done").await, Frame::bulk(if is_change { "1" } else { "2" }));
+            assert_eq!(commits(&first), 1, "{earlier:?}");
+        });
+    }
 }
 
 #[test]
