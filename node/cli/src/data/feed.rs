@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// More than the text of the longest cursor.
 const CURSOR_FILE_BYTES_MAX: u64 = 2 << 20;
-const SLOW_ROUND_WARNING: &str = "warning: this round has outlasted the feed's retention, so the next one may \
+const SLOW_ROUND_WARNING: &str = "warning: this round has outlasted the feed's retention, so the next may \
     repeat every key; raise the retention with `anser keyspace alter --feed`, or split the work with --part";
 
 /// Arguments of `anser feed`.
@@ -37,7 +37,7 @@ Without a cursor, every key is reported. The output always consists of JSON line
 A key is reported in its latest state, at least once, and not in the order of the writes.")]
 pub struct FeedArgs {
     /// Keyspace to follow; it needs a feed
-    #[arg(value_parser = |name: &str| KeyspaceName::new(name))]
+    #[arg(value_parser = parse::keyspace)]
     keyspace: KeyspaceName,
     /// Continue from the cursor in this file, if it exists; the command never writes it
     #[arg(long, value_name = "FILE")]

@@ -4,7 +4,7 @@
 //! version 1 | `StoredCursor` in postcard | XXH3 of the preceding bytes, 8 bytes
 //! ```
 //!
-//! Its text is base64url without padding. It has no MAC, since a forged cursor misleads only its own consumer.
+//! Its text is base64url without padding. It has no MAC, since a forged cursor misleads only its consumer.
 
 use super::part::FeedPart;
 use super::round::{FeedRound, PendingCheckpoint};
@@ -55,8 +55,8 @@ pub enum BadCursor {
     UnknownVersion(u8),
     /// It belongs to another cluster or keyspace, perhaps to a dropped one of the same name.
     #[error(
-        "the cursor belongs to another cluster or keyspace, or to one that was dropped; discard the consumer's \
-         copy, and start without a cursor"
+        "the cursor belongs to another cluster or keyspace, or to one that was dropped; discard the \
+         consumer's copy, and start without a cursor"
     )]
     OtherKeyspace,
     /// Its part does not include the requested one.

@@ -1,7 +1,7 @@
 //! An unfinished round of a feed, and the checkpoints that its end will adopt.
 //!
-//! Invariant (I-300): a pending checkpoint is from the round's first poll, and covers no change that the round
-//! has passed without reading it. A later poll's checkpoint could cover a write behind the round's position.
+//! Invariant (I-300): a pending checkpoint is from the round's first poll, and covers no change that the
+//! round has passed without reading it. A later poll's checkpoint could cover a write behind its position.
 
 use crate::checkpoint::Checkpoint;
 use crate::feed_read::{FeedPosition, PolledShard, ShardId};
