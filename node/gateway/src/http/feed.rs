@@ -141,7 +141,7 @@ fn parse_part(text: &str) -> Option<FeedPart> {
     FeedPart::new(number.parse::<u32>().ok()?.checked_sub(1)?, count.parse().ok()?)
 }
 
-/// Returns the first batch that has events, or that ends after `wait`.
+/// Returns the next batch. Until `wait` has passed, it skips the rounds without events.
 async fn next_batch(
     api: &HttpApi,
     scope: &Scope,
@@ -171,7 +171,9 @@ async fn next_batch(
                 }
             }
             FeedStep::Batch(batch) => {
-                if !batch.changes.is_empty() || !batch.resyncs.is_empty() || started.elapsed() >= wait {
+                // An empty batch within a round may carry a change of site, which the consumer must save.
+                let is_idle = batch.is_caught_up && batch.changes.is_empty() && batch.resyncs.is_empty();
+                if !is_idle || started.elapsed() >= wait {
                     return Ok(batch);
                 }
                 empty_batch = Some(batch);
