@@ -139,6 +139,7 @@ fn quiet_profile(options: &ClusterOptions) -> Profile {
         has_collections: false,
         has_streams: false,
         has_snapshots: false,
+        has_feeds: false,
         has_exact_clocks: false,
         is_unattended: false,
         slow_sync_ms: None,

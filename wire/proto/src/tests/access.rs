@@ -158,9 +158,10 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         ClientRequest::Execute(it) if it.request.is_read() => (Role::Coordinator, READERS),
         ClientRequest::Put(_) | ClientRequest::Execute(_) => (Role::Coordinator, WRITERS),
         ClientRequest::Snapshot(request) => match **request {
-            SnapshotRequest::Take(_) | SnapshotRequest::ReadKeys(_) | SnapshotRequest::ReadPages(_) => {
-                (Role::Coordinator, READERS)
-            }
+            SnapshotRequest::Take(_)
+            | SnapshotRequest::ReadKeys(_)
+            | SnapshotRequest::ReadChanges(_)
+            | SnapshotRequest::ReadPages(_) => (Role::Coordinator, READERS),
             SnapshotRequest::Renew(_) | SnapshotRequest::Release(_) => (Role::Coordinator, SESSIONS),
         },
         ClientRequest::Get(_)
