@@ -107,10 +107,17 @@ impl Store {
         let persistence = Persistence::after(oldest.start_by);
         let delivery =
             StoreDelivery::of(&oldest.caller, &keyspace, &key, &commands, oldest.start_by, persistence);
-        match self.deliver(delivery, key, commands).await {
+        let result = self.deliver(delivery, key, commands).await;
+        match result {
             Ok(Executed { replies, replicas, durable }) => {
                 for (member, reply) in batch.into_iter().zip(replies) {
                     let _ = member.result.send(Ok(Executed { replies: vec![reply], replicas, durable }));
+                }
+            }
+            // The members with time left continue to wait, each on its own.
+            Err(StoreError::WaitedTooLong) if oldest.start_by <= Instant::now() => {
+                for member in batch.into_iter().filter(|member| member.start_by <= Instant::now()) {
+                    let _ = member.result.send(Err(StoreError::WaitedTooLong));
                 }
             }
             Err(error) if error.is_unknown() || error.is_temporary() => {
@@ -179,6 +186,23 @@ mod tests {
             assert_eq!(fake.batches.borrow().concat().len(), 2);
             tokio::time::sleep(GATHERING_MAX).await;
             assert!(store.0.acknowledgements.0.borrow().is_empty());
+        });
+    }
+
+    #[test]
+    fn late_acknowledgement_fails_without_the_others_of_its_request() {
+        fake::run(coordinator(COMMANDS_MAX), async |store, caller, _| {
+            let keyspace = store.keyspace(0).unwrap();
+            let start_by = Instant::now() + Duration::from_millis(10);
+            let all_admission = store.admit(usize::MAX, start_by).await.unwrap();
+            let late = async {
+                let command = Command::from(GroupCommand::Acknowledge(vec![StreamId::MIN]).on("g".into()));
+                let key = Key::new("s").unwrap();
+                let result = store.execute(caller, &keyspace, key, vec![command], start_by).await;
+                assert!(matches!(result, Err(StoreError::WaitedTooLong)));
+                drop(all_admission);
+            };
+            tokio::join!(late, acknowledge_all(store, caller, 2));
         });
     }
 

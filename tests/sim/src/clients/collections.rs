@@ -1,10 +1,10 @@
 //! The state and the random requests of the clients that work on paged collections.
 
 use super::all_or_nothing;
-use super::streams::random_plan;
+use super::streams::{random_plan, random_queue_request};
 use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::oracle::ledgers::CallHistory;
-use crate::oracle::streams::{STREAMS, StreamPlan, StreamUse, stream_key};
+use crate::oracle::streams::{STREAMS, StreamPlan, StreamUse, queue_key, stream_key};
 use crate::rng::SimRng;
 use anser_model::operation::{
     Age, Claim, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, MemberRange, Presence,
@@ -57,6 +57,9 @@ impl CollectionClient {
 
     /// Adds a random request on a stream.
     pub fn draw_on_stream(&mut self, calls: &mut Vec<CallHistory>, now: u64, rng: &mut SimRng) {
+        if rng.below(5) == 0 {
+            return self.script.push_back((queue_key(), random_queue_request(rng)));
+        }
         let stream = rng.index(STREAMS.len());
         let plan = random_plan(stream, calls, rng);
         let is_limited = plan.is_write && rng.below(6) == 0;

@@ -1,7 +1,7 @@
 //! The random commands of producers, readers and consumers, for both requests and calls.
 
 use crate::oracle::ledgers::CallHistory;
-use crate::oracle::streams::{STREAMS, StreamPlan};
+use crate::oracle::streams::{QUEUE_VALUE_BYTES, STREAMS, StreamPlan};
 use crate::rng::SimRng;
 use anser_model::operation::{
     ClaimOptions, Claimant, Command, End, GroupCommand, KeyCommand, NewStreamId, StreamCommand, StreamId,
@@ -30,6 +30,22 @@ pub(crate) fn random_plan(stream: usize, calls: &[CallHistory], rng: &mut SimRng
         }
     }
     StreamPlan { stream, commands, is_write }
+}
+
+/// Draws a request on the queue: a lone delivery, or an addition whose trim may delete delivered entries.
+pub(crate) fn random_queue_request(rng: &mut SimRng) -> Vec<Command> {
+    let on_group = |command: GroupCommand| Command::from(command.on(Bytes::from(GROUPS[0])));
+    if rng.below(2) == 0 {
+        let consumer = Bytes::from(CONSUMERS[0]);
+        return vec![on_group(GroupCommand::ReadNew { consumer, count: 2, needs_ack: false })];
+    }
+    let create = GroupCommand::Create { after: Some(StreamId::MIN), entries_read: None, creates_key: true };
+    let value: Bytes = rng.u64().to_le_bytes().into_iter().cycle().take(QUEUE_VALUE_BYTES).collect();
+    let fields = vec![(Bytes::from("f"), value)];
+    let trim =
+        Some(StreamTrim { keep: TrimThreshold::MaxLength(rng.between(1, 6)), approximate_limit: None });
+    let add = StreamCommand::Add { id: NewStreamId::Generated, fields, creates_key: true, trim };
+    vec![on_group(create), Command::from(add)]
 }
 
 /// Reads all entries, and all pending entries with and without their index. As a write, it ends the chain of

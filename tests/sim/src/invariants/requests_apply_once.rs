@@ -6,7 +6,7 @@ use crate::linearizability::CheckedReply;
 use crate::oracle::translation::reply_of;
 use crate::oracle::{ProposalHistory, RequestHistory};
 use anser_model::RequestId;
-use anser_model::operation::TransactionCommand;
+use anser_model::operation::{Reply, TransactionCommand};
 use std::collections::HashMap;
 
 /// Checks a proposal that takes effect against the requests that took effect before.
@@ -31,6 +31,14 @@ pub(crate) fn check_proposal(
     if !has_new && proposal.content.revision() > proposal.revision_before {
         let id = short_proposal(proposal.content.id());
         return Err(format!("proposal {id} changed the key without a new request"));
+    }
+    Ok(())
+}
+
+/// Checks the replies to a repeated request against those of the attempt that was applied.
+pub(crate) fn check_repeated(rid: &RequestId, first: &[Reply], repeated: &[Reply]) -> Result<(), String> {
+    if first != repeated {
+        return Err(format!("request {} had the replies {first:?}, then {repeated:?}", short_id(rid)));
     }
     Ok(())
 }

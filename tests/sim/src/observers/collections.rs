@@ -3,10 +3,12 @@
 //! A state counts as decided once a replica confirms it to its coordinator, after a round or a fast read.
 
 use super::View;
-use crate::invariants::{paging_is_invisible, protocol_version_is_respected, trees_are_complete};
+use crate::invariants::{
+    paging_is_invisible, protocol_version_is_respected, requests_apply_once, trees_are_complete,
+};
 use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::oracle::is_refused;
-use crate::oracle::streams::is_stream;
+use crate::oracle::streams::{QUEUE_VALUE_BYTES, is_stream, queue_key};
 use crate::recorder::{Invariant, Situation};
 use anser_machine::PageCount;
 use anser_model::operation::{PageCommand, Reply};
@@ -189,7 +191,19 @@ fn observe_root<'a>(
         let is_install = matches!(request.page_command(), Some(PageCommand::Install { .. }));
         view.recorder
             .sometimes_if(Situation::InstalledUnderIntent, is_install && register.pending().is_some());
-        if request.page_command().is_some() || twin.applied.iter().any(|(rid, _)| *rid == request.rid) {
+        if request.page_command().is_some() {
+            continue;
+        }
+        if let Some((rid, index)) = twin.applied.iter().find(|(rid, _)| *rid == request.rid) {
+            if *key == queue_key()
+                && let [reply] = replies.as_slice()
+            {
+                let is_large = reply.payload_bytes() >= QUEUE_VALUE_BYTES;
+                view.recorder.sometimes_if(Situation::LargeDeliveryRepeated, is_large);
+                let first = &history(view).checked[rid][*index];
+                let result = requests_apply_once::check_repeated(rid, first, replies);
+                view.recorder.verify(Invariant::RequestsApplyOnce, result);
+            }
             continue;
         }
         let checked = history(view).checked.entry(request.rid).or_default();

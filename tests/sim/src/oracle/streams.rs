@@ -7,12 +7,17 @@
 pub(crate) mod model;
 
 use anser_model::operation::{Command, GroupCommand, Reply, StreamCommand, StreamId, StreamReply};
+use anser_model::state::register::{RECENT_BYTES_MAX, RECENT_MAX};
 use anser_model::{Key, RequestId};
 use bytes::Bytes;
 
 /// The keys of the streams, each with the greatest length that a trim keeps.
 pub(crate) const STREAMS: [(&str, u64); 3] =
     [("stream-short", 2), ("stream-medium", 12), ("stream-long", 60)];
+/// A further stream, without markers: only a request with no other command gets a delivery's short record.
+const QUEUE: &str = "stream-queue";
+/// The size of its values. A register does not record so large a delivery whole.
+pub(crate) const QUEUE_VALUE_BYTES: usize = RECENT_BYTES_MAX / RECENT_MAX + 1;
 const MARKER: &str = "marker";
 
 /// The key of one of [`STREAMS`].
@@ -20,8 +25,12 @@ pub(crate) fn stream_key(stream: usize) -> Key {
     Key::new(STREAMS[stream].0).expect("a short key")
 }
 
+pub(crate) fn queue_key() -> Key {
+    Key::new(QUEUE).expect("a short key")
+}
+
 pub(crate) fn is_stream(key: &Key) -> bool {
-    STREAMS.iter().any(|(name, _)| key.as_bytes() == name)
+    STREAMS.iter().any(|(name, _)| key.as_bytes() == name) || key.as_bytes() == QUEUE.as_bytes()
 }
 
 /// The commands that a call intends to run on one stream.

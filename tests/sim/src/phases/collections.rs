@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::invariants::unused_pages_are_deleted;
 use crate::kernel::SECOND;
 use crate::oracle::collections::{COLLECTIONS, Collections};
-use crate::oracle::streams::{STREAMS, stream_key};
+use crate::oracle::streams::{STREAMS, queue_key, stream_key};
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
@@ -22,7 +22,7 @@ pub(super) fn assign(cluster: &mut Cluster) {
     let slot = &slots[SimRng::new(cluster.seed, "collections").index(slots.len())];
     let keys = if cluster.profile.has_streams {
         cluster.callers.keyspace = Some(slot.keyspace_name.clone());
-        (0..STREAMS.len()).map(stream_key).collect()
+        (0..STREAMS.len()).map(stream_key).chain([queue_key()]).collect()
     } else {
         (0..COLLECTIONS.len()).map(Collections::key).collect()
     };

@@ -333,6 +333,7 @@ names! {
         UpkeepDeferred = "a flush or a sweep was given up",
         StreamUnpaged = "a proposal held a whole stream",
         StreamPaged = "a proposal held a paged stream",
+        LargeDeliveryRepeated = "a retry got a large delivery from its short record",
         StreamsWrittenTogether = "a call wrote several streams",
         UnknownStreamWriteApplied = "a write to a stream took effect, although its outcome was unknown",
         StreamWriteUndone = "a request on a stream met a limit, and was undone",

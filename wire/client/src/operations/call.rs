@@ -28,7 +28,7 @@ const OVERDUE_LATENCIES: u32 = 4;
 const OVERDUE_MIN: Duration = Duration::from_millis(10);
 /// A request with more time than this keeps trying saturated nodes, since they may recover.
 const WAIT_OUT_MAX: Duration = Duration::from_secs(2);
-const STREAMS_NEED_UPGRADE: &str = "streams need release 0.6.0 on every member; finish the upgrade first";
+const NEEDS_UPGRADE: &str = "the command needs release 0.6.0 on every member; finish the upgrade first";
 
 /// One attempt.
 #[derive(Clone, Copy)]
@@ -217,11 +217,16 @@ impl<'a> NodeAttempt<'a> {
         let NodeAttempt { shared, peer, .. } = *self;
         // An older node could not decode the request, which would leave its outcome unknown.
         if let ClientRequest::Execute(execute) = &request
-            && execute.request.commands.iter().any(Command::uses_stream)
+            && let Some(needed) = execute
+                .request
+                .commands
+                .iter()
+                .filter_map(Capability::needed_by)
+                .max_by_key(|needed| needed.since())
         {
             match peer.version_within(&shared.endpoint, self.slice).await {
-                Some(version) if version.supports(Capability::Streams) => {}
-                Some(_) => return Attempt::Denied(Failure::BadContext(STREAMS_NEED_UPGRADE.to_owned())),
+                Some(version) if version.supports(needed) => {}
+                Some(_) => return Attempt::Denied(Failure::BadContext(NEEDS_UPGRADE.to_owned())),
                 None => return Attempt::NotSent,
             }
         }

@@ -6,10 +6,10 @@ use super::input::LoadInput;
 use super::record::{InputPosition, InputRecord};
 use super::source::{self, ParseOptions};
 use crate::data::bulk::{Content, ImportRow, queue};
+use crate::data::saved::is_stream;
 use crate::failure::Failure;
 use crate::output;
 use anser_client::Key;
-use anser_model::operation::Kind;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 use std::thread::JoinHandle;
@@ -128,7 +128,7 @@ impl UnfinishedStream {
             self.fail(sender);
         }
         let is_unfinished = matches!(&row.content, Content::Collection { collection, piece: Some(piece), .. }
-            if !piece.is_last && collection.elements().kind() == Kind::Stream);
+            if !piece.is_last && is_stream(collection));
         self.0 = is_unfinished.then(|| (row.key.clone(), position));
     }
 

@@ -3,6 +3,7 @@
 //! Redis has no type for geospatial indexes, so they are recognized by their content.
 
 use crate::data::bulk::{Content, ImportRow};
+use crate::data::saved::is_stream;
 use anser_client::Key;
 use anser_model::operation::{Collection, Kind, MERGED_BYTES_MAX, Score};
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ impl Unusable {
     pub fn inspect(&mut self, row: &ImportRow) {
         match &row.content {
             // Applications read streams in ranges.
-            Content::Collection { collection, .. } if collection.elements().kind() == Kind::Stream => {}
+            Content::Collection { collection, .. } if is_stream(collection) => {}
             Content::Collection { collection, piece, .. } => {
                 if !row.is_continuation() {
                     self.collection_bytes = 0;
