@@ -197,7 +197,7 @@ impl Scans {
             };
             match step {
                 ScanStep::Page(page) => {
-                    self.throttle.on_page_read(now.tick, &page);
+                    self.throttle.on_page_read(now.tick, &page, request.changes.is_some());
                     let is_too_large =
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
                     let lsn = page.lsn;

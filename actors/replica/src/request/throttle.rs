@@ -20,6 +20,8 @@ const PAGE_PARTS: usize = 4;
 const PAUSE_US: u64 = 500;
 const KEY_PAUSE_US: u64 = 45;
 const BYTES_PER_PAUSE_US: u64 = 64;
+/// The part for a purge marker that never leaves the replica. A change feed may retain millions of them.
+const SKIPPED_MARKER_PAUSE_US: u64 = 2;
 /// The longest pause. The next page also starts after this time if the current one fails or is slow.
 const PAUSE_US_MAX: u64 = 50_000;
 
@@ -49,10 +51,36 @@ impl ScanThrottle {
         self.paused_until = now.plus_us(PAUSE_US_MAX);
     }
 
-    pub fn on_page_read(&mut self, now: Tick, page: &EntryPage<Stored>) {
+    pub fn on_page_read(&mut self, now: Tick, page: &EntryPage<Stored>, sends_markers: bool) {
         let bytes: usize = page.entries.iter().filter_map(|(_, entry)| Some(entry.state()?.len())).sum();
-        let pause_us =
-            PAUSE_US + page.entries.len() as u64 * KEY_PAUSE_US + bytes as u64 / BYTES_PER_PAUSE_US;
+        let marker_us = if sends_markers { KEY_PAUSE_US } else { SKIPPED_MARKER_PAUSE_US };
+        let key_us = |entry: &Stored| if entry.is_purge_marker() { marker_us } else { KEY_PAUSE_US };
+        let keys_us: u64 = page.entries.iter().map(|(_, entry)| key_us(entry)).sum();
+        let pause_us = PAUSE_US + keys_us + bytes as u64 / BYTES_PER_PAUSE_US;
         self.paused_until = now.plus_us(pause_us.min(PAUSE_US_MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec::Vec;
+    use anser_model::ring::KeyPosition;
+    use anser_model::{Key, KeyState, KeyspaceId, PartitionId};
+    use anser_storage::StoreKey;
+
+    #[test]
+    fn skipped_markers_pause_a_scan_far_less_than_sent_ones() {
+        let key = Key::new("erased").unwrap();
+        let place = |position| StoreKey::new(PartitionId(0), KeyspaceId(1), KeyPosition(position), &key);
+        let marker = |position| (place(position), Stored::State(KeyState::default().encode()));
+        let entries = (0..1000).map(marker).collect();
+        let page = EntryPage { entries, lsn: None, more: true, lsns: Vec::new(), last_examined: None };
+        let pause_us = |sends_markers| {
+            let mut throttle = ScanThrottle::default();
+            throttle.on_page_read(Tick(0), &page, sends_markers);
+            throttle.paused_until.0
+        };
+        assert!(10 * pause_us(false) < pause_us(true));
     }
 }
