@@ -176,7 +176,7 @@ mod tests {
             let executed = store.execute(caller, &keyspace, Key::new("s").unwrap(), vec![command], start_by);
             assert_eq!(executed.await.unwrap().replies, expected);
         };
-        tokio::task::unconstrained(join_all((0..count).map(|number| acknowledge(number)))).await;
+        tokio::task::unconstrained(join_all((0..count).map(acknowledge))).await;
     }
 
     #[test]
