@@ -200,9 +200,9 @@ impl RestoreArgs {
     ) -> Result<(), Failure> {
         let started = Instant::now();
         let points: Vec<KeyspacePoint> = sources.iter().flat_map(OpenedBackup::points).collect();
-        if let Some(ended_ms) = points.iter().map(|keyspace| keyspace.point.ended_ms).max() {
+        if let Some(repeat_ms) = points.iter().map(|keyspace| keyspace.repeat_ms).max() {
             // A running writer adds points, and a repeated restore must not mix two of them.
-            output::note(&format!("to repeat this restore, pass --before {}", output::utc_ms(ended_ms)));
+            output::note(&format!("to repeat this restore, pass --before {}", output::utc_ms(repeat_ms)));
         }
         let keys = self.verify(&mut sources).await?;
         self.leave_out_dropped(&mut definitions, &sources);

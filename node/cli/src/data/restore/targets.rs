@@ -33,7 +33,7 @@ pub(super) struct RestoreTarget {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SavedSiblings {
     Counted(u64),
-    /// A pipe may hold some.
+    /// A pipe or a repository may hold some.
     Unverified,
 }
 
@@ -55,8 +55,8 @@ impl SavedSiblings {
                 "resolve them and back up again, or choose an available keyspace with --keyspace and --into",
             ),
             SavedSiblings::Unverified => (
-                "a pipe cannot be checked for siblings".to_owned(),
-                "save the backup to a file, and restore that",
+                "a repository or a pipe cannot be checked for siblings".to_owned(),
+                "choose an available keyspace, or save the backup to a file, and restore that",
             ),
         };
         Failure::usage(format!(

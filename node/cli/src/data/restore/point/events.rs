@@ -213,6 +213,12 @@ impl EventReader {
                 .find(|keyspace| keyspace.name == *name && keyspace.includes(&preamble))
         };
         let summary = &mut self.findings.summary;
+        // The collections without a recorded name may be in any keyspace.
+        let mut points = self.plan.keyspaces.values().filter(|keyspace| keyspace.includes(&preamble));
+        if points.any(|keyspace| preamble.number >= keyspace.point.first_segment) {
+            summary.torn.count = summary.torn.count.saturating_add(found.torn.unnamed());
+        }
+        summary.lost.count = summary.lost.count.saturating_add(found.lost.unnamed());
         for (name, key) in &found.torn.named {
             // A torn collection has changed, so every later point has it again.
             if point_of(name).is_some_and(|keyspace| preamble.number >= keyspace.point.first_segment) {

@@ -54,6 +54,8 @@ pub struct KeyspacePoint {
     pub index: usize,
     pub kind: SegmentKind,
     pub point: Point,
+    /// The `--before` that selects the same generation, keyspaces and points again.
+    pub repeat_ms: u64,
     part: BackupPart,
     generation: u64,
     /// The time from the point's start to its selection. Writes of that period may be missing.
@@ -97,6 +99,7 @@ impl RestorePlan {
                 index,
                 kind,
                 point,
+                repeat_ms: round.ended_ms.max(exact.map_or(0, |exact| exact.ended_ms)),
                 part: repository.part,
                 generation: generation.number,
                 age_ms,
@@ -138,7 +141,7 @@ impl KeyspacePoint {
         })
     }
 
-    /// The report's line. `--before` with its time selects the same point.
+    /// The report's line.
     pub fn line(&self) -> String {
         let (kind, consistency) = match self.kind {
             SegmentKind::Exact => ("exact point", "with whole transactions"),
@@ -165,19 +168,23 @@ async fn header_of(segment: &Segment, identities: &[PathBuf]) -> Result<BackupHe
 }
 
 /// The rules of the newest intact segment, so that an earlier point does not readmit a revoked name.
-async fn newest_access(
+pub(super) async fn newest_access(
     repository: &Repository,
     identities: &[PathBuf],
 ) -> Result<Option<AccessList>, Failure> {
-    let generation = repository.newest_generation().await?;
-    for number in generation.segments.keys().rev().take(ACCESS_SEGMENTS_MAX) {
-        match repository.fetch(&generation, *number, None).await {
-            Ok(segment) => return Ok(Some(header_of(&segment, identities).await?.access)),
-            Err(SegmentError::Unreadable(failure)) => return Err(failure),
-            Err(damage) => output::note(&format!(
-                "warning: {damage}, so older grants and revocations are restored; check `anser access`"
-            )),
+    let mut attempts_left = ACCESS_SEGMENTS_MAX;
+    for generation in repository.generations().await?.into_iter().rev() {
+        let generation = repository.generation(generation).await?;
+        for number in generation.segments.keys().rev().take(attempts_left) {
+            match repository.fetch(&generation, *number, None).await {
+                Ok(segment) => return Ok(Some(header_of(&segment, identities).await?.access)),
+                Err(SegmentError::Unreadable(failure)) => return Err(failure),
+                Err(damage) => output::note(&format!(
+                    "warning: {damage}, so older grants and revocations are restored; check `anser access`"
+                )),
+            }
         }
+        attempts_left = attempts_left.saturating_sub(generation.segments.len());
     }
     Ok(None)
 }

@@ -23,6 +23,8 @@ use std::cmp::Reverse;
 struct History {
     directory: tempfile::TempDir,
     last: Preamble,
+    /// That of the following segments.
+    summary: BackupSummary,
 }
 
 fn key(name: &'static str) -> Key {
@@ -62,7 +64,7 @@ fn resync(from: &'static str, to: &'static str) -> SegmentItem {
     SegmentItem::Resync { from: position(from), to: position(to) }
 }
 
-fn encode(items: Vec<SegmentItem>) -> Vec<u8> {
+fn encode(items: Vec<SegmentItem>, summary: &BackupSummary) -> Vec<u8> {
     let (mut encoder, mut body) = BackupEncoder::start(BackupHeader {
         started_at_ms: 0,
         cluster_name: "test".to_owned(),
@@ -77,7 +79,7 @@ fn encode(items: Vec<SegmentItem>) -> Vec<u8> {
         body.extend(encoder.item(item));
     }
     let keys = encoder.keys();
-    body.extend(encoder.finish(BackupSummary { keys, ..BackupSummary::default() }));
+    body.extend(encoder.finish(BackupSummary { keys, ..summary.clone() }));
     body
 }
 
@@ -87,7 +89,7 @@ impl History {
         let keyspace =
             KeyspaceProgress { id: KeyspaceId(1), cursor: None, is_read: false, has_exact_point: false };
         last.progress.keyspaces.push(keyspace);
-        History { directory: tempfile::tempdir().unwrap(), last }
+        History { directory: tempfile::tempdir().unwrap(), last, summary: BackupSummary::default() }
     }
 
     fn url(&self) -> &str {
@@ -113,7 +115,7 @@ impl History {
             Exact => next.progress.newest_exact = Some(point),
         }
         std::fs::create_dir_all(self.path(number).parent().unwrap()).unwrap();
-        std::fs::write(self.path(number), next.seal(&encode(items))).unwrap();
+        std::fs::write(self.path(number), next.seal(&encode(items, &self.summary))).unwrap();
         self.last = Preamble { continues_batch: false, ..next };
     }
 
@@ -212,6 +214,41 @@ async fn a_foreign_segment_fails_either_pass() {
     std::fs::copy(foreign.path(1), history.path(1)).unwrap();
     assert!(history.refusal(Round).await.contains("foreign"));
     assert!(verified.read(&ProgressBar::hidden()).unwrap().next().await.is_err());
+}
+
+#[tokio::test]
+async fn incomplete_collections_are_counted_even_without_their_names() {
+    let mut history = History::new();
+    history.summary.torn.count = 2;
+    history.summary.lost.count = 3;
+    history.append(Round, vec![BatchEnd]);
+    history.summary = BackupSummary::default();
+    history.append(Exact, vec![BatchEnd]);
+    for (kind, torn) in [(Round, 2), (Exact, 0)] {
+        let summary = history.verified(kind, 2).await.unwrap().first_pass.unwrap().findings.summary;
+        assert_eq!((summary.torn.count, summary.lost.count), (torn, 3));
+    }
+}
+
+#[tokio::test]
+async fn the_time_for_a_repetition_covers_both_kinds_of_point() {
+    let mut history = History::new();
+    for kind in [Round, Exact, Round] {
+        history.append(kind, vec![BatchEnd]);
+    }
+    assert_eq!(history.verified(Round, 2).await.unwrap().keyspaces()[0].repeat_ms, 2);
+    assert_eq!(history.verified(Exact, 9).await.unwrap().keyspaces()[0].repeat_ms, 3);
+}
+
+#[tokio::test]
+async fn access_rules_are_sought_before_a_damaged_generation() {
+    let mut history = History::new();
+    history.append(Round, vec![BatchEnd]);
+    let damaged = history.directory.path().join("0000000002");
+    std::fs::create_dir(&damaged).unwrap();
+    std::fs::write(damaged.join("0000000001"), "damaged").unwrap();
+    let repository = Repository::open(history.url()).unwrap();
+    assert!(plan::newest_access(&repository, &[]).await.unwrap().is_some());
 }
 
 #[test]
