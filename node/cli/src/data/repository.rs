@@ -188,17 +188,6 @@ impl Repository {
         Ok(Generation { number, segments })
     }
 
-    /// The newest generation that has a segment.
-    pub async fn newest_generation(&self) -> Result<Generation, Failure> {
-        for number in self.generations().await?.into_iter().rev() {
-            let generation = self.generation(number).await?;
-            if !generation.segments.is_empty() {
-                return Ok(generation);
-            }
-        }
-        Err(no_segments())
-    }
-
     /// Reads and checks a segment's preamble and size, but not its body.
     pub async fn preamble(&self, generation: &Generation, number: u64) -> Result<Preamble, SegmentError> {
         let (path, size) = self.locate(generation, number)?;

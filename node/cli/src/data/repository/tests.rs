@@ -134,7 +134,8 @@ async fn segment_is_created_once_and_its_upload_can_be_repeated() {
         let segment = preamble.seal(body);
         assert_eq!(repository.create(&preamble, segment).await, Ok(is_stored));
     }
-    let generation = repository.newest_generation().await.unwrap();
+    let newest = repository.generations().await.unwrap().pop().unwrap();
+    let generation = repository.generation(newest).await.unwrap();
     assert_eq!(repository.fetch(&generation, 1, None).await.unwrap().body, "ours");
     assert!(!leftover.exists());
 }
