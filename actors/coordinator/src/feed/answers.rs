@@ -46,6 +46,7 @@ struct LatestAnswer {
     /// The index of the state that came with the answer.
     sent: Option<usize>,
     is_changed: Option<bool>,
+    is_continuous: bool,
 }
 
 impl PageAnswers {
@@ -87,7 +88,8 @@ impl PageAnswers {
                 Continuity::Joining => None,
             };
             answers.latest.retain(|answer| answer.node != node);
-            answers.latest.push(LatestAnswer { node, hash, sent, is_changed });
+            let is_continuous = continuity == Continuity::Continuous;
+            answers.latest.push(LatestAnswer { node, hash, sent, is_changed, is_continuous });
         }
         Ok(())
     }
@@ -104,6 +106,9 @@ impl PageAnswers {
         let unknown = self.keys.iter().filter(|(_, answers)| !self.knows(answers, node));
         for ((position, key), answers) in unknown.take(LOOKUP_KEYS_MAX) {
             keys.push(key.clone());
+            if answers.of(node).is_some_and(|answer| answers.needs_own_state(answer)) {
+                continue;
+            }
             known.extend(
                 answers.states.iter().map(|(hash, _)| KeyFingerprint { position: *position, hash: *hash }),
             );
@@ -114,7 +119,14 @@ impl PageAnswers {
     }
 
     fn knows(&self, answers: &KeyAnswers, node: &NodeId) -> bool {
-        answers.of(node).map_or(self.is_full, |answer| answers.state(answer).is_some())
+        answers.of(node).map_or(self.is_full, |answer| {
+            answers.state(answer).is_some() && !answers.needs_own_state(answer)
+        })
+    }
+
+    /// The first key whose state is a register.
+    pub fn first_register(&self) -> Option<Key> {
+        self.keys.iter().find(|(_, answers)| answers.is_register()).map(|((_, key), _)| key.clone())
     }
 
     /// Each key's position, key and verdict, in order. Only the answers of `nodes` count, which must be
@@ -143,6 +155,22 @@ impl PageAnswers {
 impl KeyAnswers {
     fn of(&self, node: &NodeId) -> Option<&LatestAnswer> {
         self.latest.iter().find(|answer| answer.node == *node)
+    }
+
+    fn is_register(&self) -> bool {
+        self.states.iter().any(|(_, state)| state.register().is_some())
+    }
+
+    /// Whether a fingerprint is changed on one continuous replica and unchanged on another, and came without
+    /// its state. Only the states show whether a sibling has come and gone in between.
+    fn needs_own_state(&self, answer: &LatestAnswer) -> bool {
+        let disagrees = |other: &LatestAnswer| {
+            other.is_continuous && other.hash == answer.hash && other.is_changed != answer.is_changed
+        };
+        answer.sent.is_none()
+            && answer.is_continuous
+            && self.latest.iter().any(disagrees)
+            && !self.is_register()
     }
 
     /// Prefers the answer's own state, since states with one fingerprint may differ in their contexts.

@@ -18,10 +18,11 @@ use crate::timers::take_due;
 use crate::view::{Attempt, RequestHeader, View};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::key::KEY_BYTES_MAX;
 use anser_model::ring::DcName;
-use anser_model::{KeyspaceName, NodeId};
+use anser_model::{Key, KeyspaceName, NodeId};
 use anser_proto::changes::{ChangeListing, ListChanges, LookUpChanges};
 use anser_proto::checkpoint::Checkpoint;
 use anser_proto::client::Failure;
@@ -56,6 +57,8 @@ pub(crate) struct ChangePage {
     /// The usable replicas, best first.
     sources: Vec<ChangeSource>,
     answers: PageAnswers,
+    /// The key whose lookup [confirms](Self::begin_confirmation) a replica. The answers are then final.
+    probe: Option<Key>,
     /// Set once the answers are complete.
     report: Option<PageReport>,
 }
@@ -66,6 +69,9 @@ struct ChangeSource {
     is_awaited: bool,
     /// `None` until the replica's listing has arrived.
     listed_as: Option<Continuity>,
+    /// The [owner](ChangeListing::owner) in that listing.
+    owner: u64,
+    must_confirm: bool,
     exchange: Exchange,
     retries: u8,
 }
@@ -116,6 +122,7 @@ impl ChangePage {
             starts: 0,
             sources: Vec::new(),
             answers: PageAnswers::default(),
+            probe: None,
             report: None,
         })
     }
@@ -180,6 +187,7 @@ impl ChangePage {
             return Err(Failure::NotReady);
         }
         self.starts += 1;
+        self.probe = None;
         self.scope = self.route(view)?;
         self.header.epoch = self.scope.epoch;
         self.place.gc_generation = view.gc_generation();
@@ -188,6 +196,8 @@ impl ChangePage {
             node: *node,
             is_awaited: current.contains(node) && self.request.awaited.contains(node),
             listed_as: None,
+            owner: 0,
+            must_confirm: false,
             exchange: Exchange::Idle,
             retries: 0,
         };
@@ -211,6 +221,10 @@ impl ChangePage {
         source.exchange = Exchange::Idle;
         let listed_as = source.listed_as;
         let is_usable = match body {
+            Body::Replicated(ReplicaReply::Changes(reply)) if source.must_confirm => {
+                source.must_confirm = false;
+                reply.owner == source.owner
+            }
             Body::Replicated(ReplicaReply::Changes(reply)) => match listed_as {
                 None => self.on_listing(node, *reply),
                 Some(listed_as) => self.on_lookup(node, listed_as, asked_keys, *reply),
@@ -260,6 +274,7 @@ impl ChangePage {
         for source in &mut self.sources {
             if source.node == node {
                 source.listed_as = Some(continuity);
+                source.owner = listing.owner;
             } else if becomes_full {
                 source.listed_as = None;
                 source.exchange = Exchange::Idle;
@@ -306,9 +321,12 @@ impl ChangePage {
         }
         // Lookups wait for the listings, each of which can add keys and states, or shorten the page.
         let may_look_up = self.suffice(|node| self.listed_as(node).is_some());
-        let read = if may_look_up { self.read_nodes() } else { Vec::new() };
+        let mut read = if may_look_up { self.read_nodes() } else { Vec::new() };
         if self.suffice(|node| read.contains(node)) {
-            return self.begin_report(read, cx);
+            if !self.begin_confirmation(&read) {
+                return self.begin_report(read, cx);
+            }
+            read.clear();
         }
         let attempt = self.header.attempt.next();
         let mut sources = core::mem::take(&mut self.sources);
@@ -335,6 +353,25 @@ impl ChangePage {
         Ok(())
     }
 
+    /// Has the `read` replicas confirm that they have lost nothing since their listings. Returns false if
+    /// they have done so, or if the page has no register.
+    ///
+    /// A replica could list a proposal, lose it, and be rebuilt from a peer just before that peer accepts and
+    /// lists it. The answers would be equal, although no quorum ever held the proposal.
+    fn begin_confirmation(&mut self, read: &[NodeId]) -> bool {
+        if self.probe.is_some() {
+            return false;
+        }
+        let Some(key) = self.answers.first_register() else { return false };
+        self.probe = Some(key);
+        self.sources.retain(|source| read.contains(&source.node));
+        for source in &mut self.sources {
+            source.must_confirm = true;
+            source.exchange = Exchange::Idle;
+        }
+        true
+    }
+
     /// Whether these replicas are a quorum, and include all for which the page still waits.
     fn suffice(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         let lacks_awaited = self.sources.iter().any(|source| source.is_awaited && !counts(&source.node));
@@ -347,7 +384,7 @@ impl ChangePage {
 
     /// The replicas whose state of every key in the page is known.
     fn read_nodes(&self) -> Vec<NodeId> {
-        let listed = self.sources.iter().filter(|source| source.listed_as.is_some());
+        let listed = self.sources.iter().filter(|source| source.listed_as.is_some() && !source.must_confirm);
         listed.map(|source| source.node).filter(|node| self.answers.is_complete(node)).collect()
     }
 
@@ -383,7 +420,10 @@ impl ChangePage {
     /// A replica's next lookup, and its number of keys.
     fn lookup(&self, node: &NodeId) -> (ReplicaRequest, usize) {
         let KeyLocation { keyspace, partition, gc_generation } = self.place;
-        let (keys, states) = self.answers.lookup(node);
+        let (keys, states) = match &self.probe {
+            Some(key) => (vec![key.clone()], WantedStates::None),
+            None => self.answers.lookup(node),
+        };
         let count = keys.len();
         let checkpoint = self.checkpoints.get(node).copied();
         let lookup =

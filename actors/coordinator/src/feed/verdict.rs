@@ -38,8 +38,11 @@ impl KeyVerdict {
         let holders: Vec<NodeId> =
             entries.iter().filter(|entry| entry.state.digest() == digest).map(|entry| entry.node).collect();
         let has_change = entries.iter().any(|entry| entry.is_changed == Some(true));
-        let is_old =
-            entries.iter().any(|entry| entry.is_changed == Some(false) && holders.contains(&entry.node));
+        // A late watermark removes a sibling without adding a version, which can restore an earlier digest.
+        let is_up_to_date = |entry: &ReplicaEntry<'_>| {
+            holders.contains(&entry.node) && entry.state.watermark() == merged.watermark()
+        };
+        let is_old = entries.iter().any(|entry| entry.is_changed == Some(false) && is_up_to_date(entry));
         // An old entry may have been reported before it expired, or before its transaction was decided. A
         // replica without the key may have missed both its write and its delete.
         let is_covered = !has_change || (is_old && is_live(&merged, now_ms));

@@ -3,7 +3,8 @@
 use super::*;
 use crate::scans::registers::{decide, promise, value};
 use anser_model::operation::{Command, PieceCommand};
-use anser_model::{GcGeneration, Hlc, Key, KeyState, VersionBody};
+use anser_model::state::{Supersedes, TokenClocks, Write};
+use anser_model::{DotAuthor, GcGeneration, Hlc, Key, KeyState, RequestId, VersionBody};
 use anser_proto::changes::{ChangeEntry, ChangeListing};
 use anser_proto::client::{Failure, PutRequest};
 use anser_proto::feed_read::{FeedKey, FeedPage, FeedPageRequest};
@@ -21,6 +22,8 @@ struct Replicas {
     entries: BTreeMap<(u8, u8), (KeyState, bool)>,
     new: Vec<u8>,
     silent: Vec<u8>,
+    /// The nodes whose owner ID has changed.
+    rebuilt: Vec<u8>,
 }
 
 impl Replicas {
@@ -50,7 +53,12 @@ impl Replicas {
             }
             _ => return None,
         };
-        let listing = ChangeListing { entries, next: None, owner: 0, is_continuous: !self.new.contains(&n) };
+        let listing = ChangeListing {
+            entries,
+            next: None,
+            owner: self.rebuilt.contains(&n).into(),
+            is_continuous: !self.new.contains(&n),
+        };
         Some(Body::Replicated(ReplicaReply::Changes(Box::new(listing))))
     }
 
@@ -244,4 +252,75 @@ fn reads_of_a_page_survive_a_full_coordinator_and_a_damaged_collection() {
     let Body::ForwardExecute(read) = &summary[0].body else { panic!("{summary:?}") };
     assert_eq!(read.request.commands, [Command::Piece(PieceCommand::ReadUpTo(0))]);
     assert_eq!(events(&decide(&mut rig, &summary[0], None)), ["delete a", "delete b"]);
+}
+
+#[test]
+fn proposal_that_a_replica_loses_during_the_page_is_not_taken_as_decided() {
+    let mut rig = linearizable();
+    let mut replicas = Replicas::default();
+    replicas.set(&[1, 2], b'a', &value("proposed"), true);
+    let sent = send(&mut rig, page_request(ALL));
+    assert!(replicas.serve(&mut rig, sent[..1].to_vec()).is_empty());
+    replicas.rebuilt.push(1);
+    assert_eq!(brief(&replicas.serve(&mut rig, sent[1..].to_vec())), [(3, "store")]);
+}
+
+/// The state that node `n` mints on an empty replica. Higher nodes write later.
+fn written(n: u8, value: Vec<u8>, seen: Supersedes) -> KeyState {
+    let write = Write {
+        rid: RequestId { writer: n.into(), seq: 1 },
+        issued: Hlc::from_ms(WALL_MS + u64::from(n)),
+        expires: None,
+        body: VersionBody::Value(value.into()),
+        seen,
+        retry: false,
+    };
+    let mut state = KeyState::default();
+    state.mint(DotAuthor { node: node(n), life: InstanceId(1) }, 1, &write).unwrap();
+    state
+}
+
+#[test]
+fn removal_of_a_sibling_is_reported_although_it_restores_an_unchanged_fingerprint() {
+    let blind = written(2, b"blind".to_vec(), Supersedes::Older);
+    let context = blind.context().clone();
+    let rids = vec![blind.live()[0].0.hash64()];
+    let before =
+        written(3, b"v".to_vec(), Supersedes::Token { context, rids, clocks: TokenClocks::default() });
+    let mut after = before.clone();
+    after.merge(&written(1, b"sibling".to_vec(), Supersedes::Nothing));
+    assert_eq!(after.live().len(), 2);
+    after.merge(&blind);
+    assert_eq!(after.digest(), before.digest());
+    for unchanged in 1..=3 {
+        let mut replicas = Replicas::default();
+        replicas.set(ALL, b'a', &after, true);
+        replicas.set(&[unchanged], b'a', &before, false);
+        replicas.set(ALL, b'b', &after, true);
+        replicas.set(&[unchanged], b'b', &after, false);
+        assert_eq!(events(&replicas.read(&mut rig_of(record(3)), ALL)), ["a=v"]);
+    }
+}
+
+#[test]
+fn large_value_has_a_page_of_its_own() {
+    let mut replicas = Replicas::default();
+    replicas.set(ALL, 2, &written(1, vec![0; 2 << 20], Supersedes::Nothing), true);
+    for (small, next) in [(3, 3), (1, 2)] {
+        replicas.set(ALL, small, &live(), true);
+        let page = page(&replicas.read(&mut rig_of(record(3)), ALL));
+        assert_eq!((page.changes.len(), page.next), (1, Some(Boundary::start_of(next))));
+    }
+}
+
+#[test]
+fn page_of_a_grouped_keyspace_ends_at_a_key() {
+    let mut record = record(3);
+    record.grouped.insert(KEYSPACE);
+    let mut replicas = Replicas::default();
+    replicas.set(ALL, b'a', &live(), true);
+    replicas.set(ALL, b'b', &written(1, vec![0; 2 << 20], Supersedes::Nothing), true);
+    let sent = replicas.read(&mut rig_of(record), ALL);
+    assert_eq!(events(&sent), ["a=v"]);
+    assert_eq!(page(&sent).next, Some(Boundary { position: b'b'.into(), key: "b".into() }));
 }
