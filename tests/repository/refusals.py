@@ -175,6 +175,19 @@ def unreachable_bucket(rig: Rig) -> None:
     repository.assert_current()
 
 
+def late_feed(rig: Rig) -> None:
+    """A keyspace without a feed fails one round, but a following writer waits for the feed."""
+    repository = Repository(rig, rig.in_directory(), f"db{next(rig.numbers)}")
+    rig.run(f"keyspace create {repository.keyspace}")
+    rig.wait_serving(repository.keyspace)
+    assert_refused(rig.attempt(repository.line("backup")), [USAGE], "--feed")
+    with repository.writer("--follow --every 1s"):
+        wait_for("the writer waits", lambda: "not started" in rig.log.read_text())
+        rig.run(f"keyspace alter {repository.keyspace} --feed 1h")
+        wait_for("there is a point", lambda: repository.inspect("--list --max-age 5m").returncode == 0)
+        repository.write_and_wait("later")
+
+
 def has_status(node_port: int, keyspace: str, status: int) -> bool:
     url = f"http://127.0.0.1:{node_port + 1}/v1/feed/{keyspace}"
     request = urllib.request.Request(url, b'{"cursor":null}', {"Content-Type": "application/json"})

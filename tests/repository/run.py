@@ -31,6 +31,7 @@ CASES = {
         refusals.encryption,
         refusals.second_writer,
         refusals.unreachable_bucket,
+        refusals.late_feed,
         refusals.grants,
         bank.kills,
         contents.large_collections,

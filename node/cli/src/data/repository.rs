@@ -20,7 +20,9 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
-pub use preamble::{Defect, KeyspaceProgress, Point, PointStart, Preamble, Progress, SegmentKind};
+pub use preamble::{
+    Defect, KeyspaceProgress, Point, PointStart, Preamble, Progress, SavedAccess, SegmentKind,
+};
 pub use search::Points;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -14,16 +14,17 @@ mod tests;
 mod writer;
 
 use crate::data::full_scan::FullScanArgs;
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
 use crate::interruption::{Signals, interruptible};
-use crate::{ClientArgs, parse};
+use crate::{ClientArgs, output, parse};
 use anser_client::{Client, KeyspaceName, Level};
 use anser_node::duration;
 use clap::builder::NonEmptyStringValueParser;
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use writer::RepositoryWriter;
+use writer::{RepositoryWriter, retry_pause};
 
 /// The options of `anser backup` for repositories.
 #[derive(Debug, clap::Args)]
@@ -96,11 +97,48 @@ impl RepositoryCommand<'_> {
         if !matches!(self.scan.consistency, Level::Quorum | Level::LocalQuorum) {
             return Err(Failure::usage("a repository needs --consistency quorum or local_quorum"));
         }
-        self.client.run(async |client: &Client| self.write(client).await).await
+        if self.args.follow {
+            return Box::pin(self.follow()).await;
+        }
+        self.client.run(async |client: &Client| self.write(client, &mut Signals::listen()?).await).await
     }
 
-    async fn write(&self, client: &Client) -> Result<(), Failure> {
+    /// Runs the writer, and repeats its start after a temporary failure.
+    async fn follow(&self) -> Result<(), Failure> {
         let mut signals = Signals::listen()?;
+        let mut early_signals = Signals::listen()?;
+        let mut failures: u32 = 0;
+        loop {
+            let is_connected = Cell::new(false);
+            let write = async |client: &Client| {
+                is_connected.set(true);
+                self.write(client, &mut signals).await
+            };
+            // Once connected, the writer handles a signal itself, and stores its batches.
+            let stops_early = async {
+                let _signal = early_signals.next().await;
+                !is_connected.get()
+            };
+            let result = tokio::select! {
+                result = self.client.run(write) => result,
+                true = stops_early => Ok(()),
+            };
+            let Err(failure) = result else { return Ok(()) };
+            if !matches!(
+                failure.kind,
+                FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Unreachable
+            ) {
+                return Err(failure);
+            }
+            output::note(&format!("warning: not started: {failure}; trying again"));
+            failures = failures.saturating_add(1);
+            if tokio::time::timeout(retry_pause(failures), signals.next()).await.is_ok() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn write(&self, client: &Client, signals: &mut Signals) -> Result<(), Failure> {
         let stopped = |signal: Failure| if self.args.follow { Ok(()) } else { Err(signal) };
         let mut writer = tokio::select! {
             started = Box::pin(RepositoryWriter::start(self, client)) => started?,

@@ -92,6 +92,15 @@ pub struct Progress {
     /// The cost of reading the segments of the first round, and the later ones, in bytes.
     pub first_weight: u64,
     pub later_weight: u64,
+    /// The newest segment whose writer could read the access rules.
+    pub access: Option<SavedAccess>,
+}
+
+/// A segment that has the cluster's access rules, and its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedAccess {
+    pub segment: u64,
+    pub time_ms: u64,
 }
 
 /// How far a keyspace's feed has been read.
@@ -102,8 +111,11 @@ pub struct KeyspaceProgress {
     pub cursor: Option<String>,
     /// Whether the unfinished round has passed the keyspace.
     pub is_read: bool,
-    /// Whether the newest exact point includes it.
-    pub has_exact_point: bool,
+    /// The start of the first round that has ended without it, until it catches up.
+    pub behind_since: Option<PointStart>,
+    /// Its newest points. They are older than the generation's while it is behind.
+    pub round: Option<Point>,
+    pub exact: Option<Point>,
 }
 
 /// The start of a point that is being written.
@@ -135,7 +147,25 @@ impl SegmentKind {
     }
 }
 
+impl KeyspaceProgress {
+    /// A keyspace of which nothing has been read.
+    pub fn new(id: KeyspaceId) -> KeyspaceProgress {
+        KeyspaceProgress { id, cursor: None, is_read: false, behind_since: None, round: None, exact: None }
+    }
+}
+
 impl Progress {
+    /// The end of the newest point of the keyspace that is furthest behind. One without a round counts from
+    /// the start of its copy.
+    pub fn covered_ms(&self, kind: SegmentKind) -> Option<u64> {
+        let times_ms = self.keyspaces.iter().filter_map(|known| match (kind, known.round) {
+            (SegmentKind::Round, Some(point)) => Some(point.ended_ms),
+            (SegmentKind::Round, None) => known.behind_since.map(|start| start.time_ms),
+            (SegmentKind::Exact, _) => known.exact.map(|point| point.ended_ms),
+        });
+        Some(times_ms.fold(self.newest(kind)?.ended_ms, u64::min))
+    }
+
     /// The newest point of a kind.
     pub fn newest(&self, kind: SegmentKind) -> Option<Point> {
         match kind {

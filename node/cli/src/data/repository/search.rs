@@ -2,7 +2,7 @@
 //!
 //! Invariant: damage after that time does not matter, and damage before it never selects an older point.
 
-use super::preamble::{Point, Preamble};
+use super::preamble::{Point, Preamble, SavedAccess};
 use super::{Generation, Repository, SegmentError};
 use crate::failure::Failure;
 use crate::output;
@@ -64,6 +64,45 @@ impl Repository {
         let none = "the repository has no restore point by that time; `anser backup --repository URL --list` \
                     shows the times that it covers";
         incomplete.ok_or_else(|| undated.map_or_else(|| Failure::usage(none), Failure::from))
+    }
+
+    /// The generation and the number of the segment with the newest access rules. `on_damage` gets the
+    /// damage that may hide newer ones.
+    pub async fn find_access(
+        &self,
+        on_damage: fn(SegmentError),
+    ) -> Result<Option<(Generation, u64)>, Failure> {
+        let mut newest: Option<(Generation, SavedAccess)> = None;
+        for number in self.generations().await?.into_iter().rev() {
+            let generation = self.generation(number).await?;
+            let Some(last) = self.last_readable(&generation, on_damage).await? else { continue };
+            if let Some(access) = last.progress.access
+                && newest.as_ref().is_none_or(|(_, newest)| newest.time_ms < access.time_ms)
+            {
+                newest = Some((generation, access));
+            }
+            // The predecessor of an incomplete generation is still being written.
+            if newest.is_some() && last.progress.complete_ms.is_some() {
+                break;
+            }
+        }
+        Ok(newest.map(|(generation, access)| (generation, access.segment)))
+    }
+
+    /// The last intact preamble of a generation. `on_damage` gets the damage of the later ones.
+    pub async fn last_readable(
+        &self,
+        generation: &Generation,
+        on_damage: fn(SegmentError),
+    ) -> Result<Option<Preamble>, Failure> {
+        for number in generation.segments.keys().rev() {
+            match self.preamble(generation, *number).await {
+                Ok(preamble) => return Ok(Some(preamble)),
+                Err(SegmentError::Unreadable(failure)) => return Err(failure),
+                Err(damage) => on_damage(damage),
+            }
+        }
+        Ok(None)
     }
 
     /// The last preamble that has no round which ended after `before_ms`.

@@ -55,7 +55,9 @@ fn preamble_has_its_golden_bytes() {
         id: KeyspaceId(8),
         cursor: Some("c".to_owned()),
         is_read: true,
-        has_exact_point: false,
+        behind_since: Some(PointStart { segment: 26, time_ms: 27 }),
+        round: point(28),
+        exact: None,
     };
     let progress = Progress {
         keyspaces: vec![keyspace],
@@ -67,6 +69,7 @@ fn preamble_has_its_golden_bytes() {
         complete_ms: Some(23),
         first_weight: 24,
         later_weight: 25,
+        access: Some(SavedAccess { segment: 32, time_ms: 33 }),
     };
     let encoded = golden("preamble");
     let mut segment = b"\x89ANSERSG\x01".to_vec();

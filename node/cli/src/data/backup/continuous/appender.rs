@@ -7,7 +7,8 @@ use super::scope::BackupScope;
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::{BackupEncoder, BackupHeader, BackupPart, BackupSummary, SegmentItem};
 use crate::data::repository::{
-    KeyspaceProgress, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SegmentKind, encrypt,
+    KeyspaceProgress, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SavedAccess,
+    SegmentKind, encrypt,
 };
 use crate::failure::{Failure, FailureKind};
 use anser_client::feed::FeedCursor;
@@ -27,6 +28,8 @@ pub(super) struct Appender {
     /// The progress including the unstored segment. Its cursors are not rounded.
     pub progress: Progress,
     pub header: BackupHeader,
+    /// Whether the header has the cluster's access rules.
+    has_access: bool,
     /// Whether the next round must be stored even if it finds no change.
     has_news: bool,
     /// The torn and lost collections of the open segment.
@@ -93,6 +96,7 @@ impl Appender {
             progress: stored.progress.clone(),
             stored,
             header: scope.header.clone(),
+            has_access: scope.access_omitted.is_none(),
             has_news: true,
             summary: BackupSummary::default(),
             kind: SegmentKind::Round,
@@ -121,7 +125,7 @@ impl Appender {
     fn select(&mut self, ids: &[KeyspaceId]) {
         let known = mem::take(&mut self.progress.keyspaces);
         for &id in ids {
-            let new = KeyspaceProgress { id, cursor: None, is_read: false, has_exact_point: false };
+            let new = KeyspaceProgress::new(id);
             self.progress.keyspaces.push(known.iter().find(|known| known.id == id).cloned().unwrap_or(new));
         }
     }
@@ -141,7 +145,9 @@ impl Appender {
     pub async fn begin_round(&mut self, scope: &BackupScope) -> Result<(), Failure> {
         self.recover().await?;
         let ids = self.progress.keyspaces.iter().map(|known| &known.id);
-        if self.header != scope.header || ids.ne(&scope.ids) {
+        let has_access = scope.access_omitted.is_none();
+        if self.header != scope.header || ids.ne(&scope.ids) || self.has_access != has_access {
+            self.has_access = has_access;
             self.header = scope.header.clone();
             self.select(&scope.ids);
             self.has_news = true;
@@ -170,7 +176,15 @@ impl Appender {
         text.map(str::parse::<FeedCursor>).transpose().map_err(Failure::usage)
     }
 
-    /// The indexes of the keyspaces that an exact point covers. A part has none, since the commit records of
+    /// The indexes of the keyspaces that an exact point after the last round covers.
+    pub fn snapshot_keyspaces(&self) -> Vec<usize> {
+        let mut indexes = self.exact_keyspaces();
+        indexes
+            .retain(|index| self.progress.keyspaces.get(*index).is_some_and(|it| it.behind_since.is_none()));
+        indexes
+    }
+
+    /// The indexes of the keyspaces that can have exact points. A part has none, since the commit records of
     /// its transactions are in all parts.
     pub fn exact_keyspaces(&self) -> Vec<usize> {
         if self.header.part != BackupPart::ALL {
@@ -216,19 +230,28 @@ impl Appender {
         }
     }
 
-    /// Ends the round. It becomes a point if it has found a change, or `is_required`.
+    /// Ends the round. If it has found a change, or `is_required`, it becomes a point of the keyspaces that it
+    /// has read.
     pub async fn end_round(&mut self, is_required: bool) -> Result<(), Failure> {
         let Some(start) = self.progress.open_round.take() else { return Ok(()) };
-        self.progress.keyspaces.iter_mut().for_each(|known| known.is_read = false);
-        if !self.has_news && !is_required {
+        let has_caught_up = |known: &KeyspaceProgress| known.is_read && known.behind_since.is_some();
+        let is_point = self.has_news || is_required || self.progress.keyspaces.iter().any(has_caught_up);
+        let point = self.point(start, self.time_ms());
+        for known in &mut self.progress.keyspaces {
+            // A keyspace that was behind has continued an earlier round of its feed.
+            let since = known.behind_since.take().unwrap_or(start);
+            if !mem::take(&mut known.is_read) {
+                known.behind_since = Some(since);
+            } else if is_point {
+                known.round =
+                    Some(Point { first_segment: since.segment, started_ms: since.time_ms, ..point });
+            }
+        }
+        if !is_point {
             return Ok(());
         }
-        let point = self.point(start, self.time_ms());
         self.progress.first_round.get_or_insert(point);
         self.progress.newest_round = Some(point);
-        if self.exact_keyspaces().is_empty() {
-            self.progress.complete_ms.get_or_insert(point.ended_ms);
-        }
         self.store_point(point).await
     }
 
@@ -237,9 +260,10 @@ impl Appender {
         let point = self.point(start, ended_ms);
         self.progress.first_exact.get_or_insert(point);
         self.progress.newest_exact = Some(point);
-        self.progress.complete_ms.get_or_insert(ended_ms);
-        for (known, keyspace) in self.progress.keyspaces.iter_mut().zip(&self.header.keyspaces) {
-            known.has_exact_point = keyspace.is_linearizable;
+        for index in self.snapshot_keyspaces() {
+            if let Some(known) = self.progress.keyspaces.get_mut(index) {
+                known.exact = Some(point);
+            }
         }
         self.store_point(point).await
     }
@@ -259,6 +283,12 @@ impl Appender {
     }
 
     async fn store_point(&mut self, point: Point) -> Result<(), Failure> {
+        let exact = self.exact_keyspaces();
+        let mut keyspaces = self.progress.keyspaces.iter().enumerate();
+        if keyspaces.all(|(index, it)| it.round.is_some() && (it.exact.is_some() || !exact.contains(&index)))
+        {
+            self.progress.complete_ms.get_or_insert(point.ended_ms);
+        }
         self.has_news = false;
         let open = self.open.take().unwrap_or_else(|| OpenSegment::new(&self.header, false));
         self.close(open, point.ended_ms.max(self.stored.time_ms));
@@ -283,6 +313,9 @@ impl Appender {
             Some(_) => &mut self.progress.later_weight,
         };
         *weight = weight.saturating_add(SEGMENT_WEIGHT_MIN.max(body.len() as u64));
+        if self.has_access {
+            self.progress.access = Some(SavedAccess { segment: self.stored.number + 1, time_ms });
+        }
         let mut progress = self.progress.clone();
         for text in progress.keyspaces.iter_mut().filter_map(|known| known.cursor.as_mut()) {
             if let Ok(cursor) = text.parse::<FeedCursor>() {

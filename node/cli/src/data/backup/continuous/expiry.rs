@@ -1,16 +1,17 @@
 //! Deletes the generations that `--keep-for` no longer needs.
 //!
-//! Invariant (I-307): a generation is deleted only if a later one without a gap has been complete for that
+//! Invariant (I-307): a generation is deleted only if a later, verified one has been complete for that
 //! long. Its segments go from the newest to the oldest, so an interrupted deletion leaves no gap.
 
 use super::age_of;
 use super::generations::intact_end;
-use crate::data::repository::{Generation, Repository, SegmentError};
+use crate::data::repository::{Generation, Preamble, Repository, SegmentError};
 use crate::failure::Failure;
 use crate::output;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// The longest interval between searches for an expired generation. Each lists two generations.
+/// The longest interval between searches for an expired generation. Each lists a few generations.
 const SEARCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 /// The retention of one repository.
@@ -20,11 +21,22 @@ pub(super) struct Expiry {
     search_at: Instant,
     /// The rest of the generation that is being deleted.
     expired: Option<Generation>,
+    /// Its replacement, until every segment of that has been verified, and the last verified segment.
+    unverified: Option<(Generation, Option<Preamble>)>,
+    /// The generations that have failed verification, and so replace none.
+    damaged: BTreeSet<u64>,
 }
 
 impl Expiry {
     pub fn new(repository: Repository, keep_for: Duration) -> Expiry {
-        Expiry { repository, keep_for, search_at: Instant::now(), expired: None }
+        Expiry {
+            repository,
+            keep_for,
+            search_at: Instant::now(),
+            expired: None,
+            unverified: None,
+            damaged: BTreeSet::new(),
+        }
     }
 
     /// Deletes expired segments, for about `budget` at most.
@@ -33,7 +45,14 @@ impl Expiry {
         while started.elapsed() < budget {
             if self.expired.is_none() && Instant::now() >= self.search_at {
                 self.search_at = Instant::now() + SEARCH_INTERVAL_MAX.min(self.keep_for / 4);
-                self.expired = self.search().await?;
+                if let Some((expired, replacement)) = self.search().await? {
+                    self.expired = Some(expired);
+                    self.unverified = Some((replacement, None));
+                }
+            }
+            if self.unverified.is_some() {
+                self.verify_segment().await?;
+                continue;
             }
             // After a failure, the next search finds the generation again.
             let Some(mut generation) = self.expired.take() else { break };
@@ -48,17 +67,45 @@ impl Expiry {
         Ok(())
     }
 
-    /// The oldest generation, if it has expired.
-    async fn search(&self) -> Result<Option<Generation>, Failure> {
+    /// Reads the replacement's next segment. Damage cancels the deletion.
+    async fn verify_segment(&mut self) -> Result<(), Failure> {
+        let Some((generation, previous)) = &mut self.unverified else { return Ok(()) };
+        let number = previous.as_ref().map_or(1, |previous| previous.number + 1);
+        let fetched = self.repository.fetch(generation, number, previous.as_ref()).await;
+        match fetched {
+            Ok(segment) if number < generation.last() => *previous = Some(segment.preamble),
+            Ok(_) => self.unverified = None,
+            Err(SegmentError::Unreadable(failure)) => return Err(failure),
+            Err(damage) => {
+                output::note(&format!("warning: {damage}, so its generation replaces no older one"));
+                self.damaged.insert(generation.number);
+                self.unverified = None;
+                self.expired = None;
+                self.search_at = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// The oldest generation, if it has expired, and the one that replaces it.
+    async fn search(&self) -> Result<Option<(Generation, Generation)>, Failure> {
+        // The newest access rules stay, even if later writers could not read any.
+        let spared = self.repository.find_access(drop).await?.map(|(generation, _)| generation.number);
         let mut oldest: Option<Generation> = None;
         for number in self.repository.generations().await? {
             let generation = self.repository.generation(number).await?;
             if oldest.as_ref().is_none_or(|oldest| oldest.segments.is_empty()) {
-                oldest = Some(generation);
+                oldest = (spared != Some(number)).then_some(generation);
                 continue;
             }
-            match intact_end(&self.repository, &generation).await.map(|newest| newest.progress.complete_ms) {
-                Ok(Some(complete_ms)) if age_of(complete_ms) >= self.keep_for => return Ok(oldest),
+            if self.damaged.contains(&number) {
+                continue;
+            }
+            let newest = intact_end(&self.repository, &generation).await;
+            match newest.map(|newest| newest.progress.complete_ms) {
+                Ok(Some(complete_ms)) if age_of(complete_ms) >= self.keep_for => {
+                    return Ok(oldest.zip(Some(generation)));
+                }
                 Ok(Some(_)) => break,
                 Ok(None) | Err(SegmentError::Damaged { .. }) => {}
                 Err(SegmentError::Unreadable(failure)) => return Err(failure),

@@ -42,7 +42,7 @@ pub(super) async fn resume(
         if generation.segments.is_empty() {
             continue;
         }
-        if let Some(witness) = any_preamble(repository, &generation).await? {
+        if let Some(witness) = repository.last_readable(&generation, drop).await? {
             admit(&witness, cluster_id, encrypts)?;
             is_admitted = true;
         }
@@ -87,18 +87,6 @@ pub(super) async fn intact_end(
     let last = repository.newest_preamble(generation).await?.number;
     let previous = if last > 1 { Some(repository.preamble(generation, last - 1).await?) } else { None };
     Ok(repository.fetch(generation, last, previous.as_ref()).await?.preamble)
-}
-
-/// A readable preamble, from the end of the generation if possible.
-async fn any_preamble(repository: &Repository, generation: &Generation) -> Result<Option<Preamble>, Failure> {
-    for number in generation.segments.keys().rev() {
-        match repository.preamble(generation, *number).await {
-            Ok(preamble) => return Ok(Some(preamble)),
-            Err(SegmentError::Unreadable(failure)) => return Err(failure),
-            Err(SegmentError::Damaged { .. }) => {}
-        }
-    }
-    Ok(None)
 }
 
 fn admit(witness: &Preamble, cluster_id: &str, encrypts: bool) -> Result<(), Failure> {

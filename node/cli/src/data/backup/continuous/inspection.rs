@@ -4,7 +4,9 @@ use super::age_of;
 use super::generations::CLOCK_ERROR_MS_MAX;
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::{BackupPart, SegmentItem, SegmentReader};
-use crate::data::repository::{Generation, Point, Preamble, Repository, SegmentError, no_segments};
+use crate::data::repository::{
+    Generation, Point, Preamble, Repository, SegmentError, SegmentKind, no_segments,
+};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use anser_node::duration;
@@ -74,7 +76,7 @@ async fn list_part(repository: &Repository, age_max: Option<Duration>) -> Result
                 continue;
             }
         };
-        newest_ms = ended_ms(progress.newest_round).or(newest_ms);
+        newest_ms = progress.covered_ms(SegmentKind::Round).or(newest_ms);
         output::json(&json!({
             "generation": number,
             "part": repository.part.to_string(),

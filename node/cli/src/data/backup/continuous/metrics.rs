@@ -53,7 +53,7 @@ pub(super) fn render(url: &str, appender: &Appender, omitted: usize) -> String {
     let url = url.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let labels = format!("repository=\"{url}\",part=\"{}\"", appender.stored.part);
     let series = |kind: SegmentKind| {
-        let time_ms = appender.stored.progress.newest(kind).map_or(0, |point| point.ended_ms);
+        let time_ms = appender.stored.progress.covered_ms(kind).unwrap_or(0);
         format!("{POINT_TIME}{{{labels},kind=\"{}\"}} {}\n", kind.name(), time_ms as f64 / 1000.0)
     };
     let round = series(SegmentKind::Round);

@@ -22,6 +22,28 @@ const COSTLY_BYTES: usize = 32 << 20;
 const COSTLY_SAVES: u64 = 3;
 /// Most collections whose saves are counted.
 const COSTLY_KEYS_MAX: usize = 100;
+/// The first interval at which batches are stored. It is short, so that a writer that keeps being killed
+/// advances.
+const STORE_INTERVAL_FIRST: Duration = Duration::from_millis(500);
+/// A first round passes over a keyspace only after this many failures in a row, since a restore must sort the
+/// keys that follow that round.
+const FIRST_ROUND_FAILURES_MAX: u32 = 3;
+
+/// How long a round is read.
+#[derive(Clone, Copy)]
+pub(super) enum RoundBudget {
+    /// For all keyspaces together. The round ends only when each has been read.
+    Total(Duration),
+    /// For each keyspace, except in a first round. The round ends without those that fail or need longer.
+    PerKeyspace(Duration),
+}
+
+/// The result of reading a round.
+pub(super) struct RoundOutcome {
+    pub can_end: bool,
+    /// The failure of the first keyspace that was passed over.
+    pub passed_over: Result<(), Failure>,
+}
 
 /// The reader of the cluster.
 pub(super) struct RoundReader<'a> {
@@ -29,6 +51,11 @@ pub(super) struct RoundReader<'a> {
     args: &'a FullScanArgs,
     /// The interval at which a long round stores its batches.
     store_every: Duration,
+    /// The present interval, which doubles up to `store_every`, and its start.
+    store_after: Duration,
+    stored_at: Instant,
+    /// The failures since the last batch.
+    failures: u32,
     /// The snapshot that is being read. It is kept here so that it can be released after a signal.
     snapshot: Option<Snapshot>,
     costly_saves: BTreeMap<(KeyspaceName, Key), u64>,
@@ -36,26 +63,70 @@ pub(super) struct RoundReader<'a> {
 
 impl<'a> RoundReader<'a> {
     pub fn new(client: &'a Client, args: &'a FullScanArgs, store_every: Duration) -> RoundReader<'a> {
-        RoundReader { client, args, store_every, snapshot: None, costly_saves: BTreeMap::new() }
+        RoundReader {
+            client,
+            args,
+            store_every,
+            store_after: STORE_INTERVAL_FIRST,
+            stored_at: Instant::now(),
+            failures: 0,
+            snapshot: None,
+            costly_saves: BTreeMap::new(),
+        }
     }
 
-    /// Continues the open round, for at least one batch and about `budget` at most. Returns whether every
-    /// keyspace has been read.
-    pub async fn read_round(&mut self, appender: &mut Appender, budget: Duration) -> Result<bool, Failure> {
+    /// Continues the open round, for at least one batch.
+    pub async fn read_round(
+        &mut self,
+        appender: &mut Appender,
+        budget: RoundBudget,
+    ) -> Result<RoundOutcome, Failure> {
         let started = Instant::now();
+        self.stored_at = started;
+        let is_first = appender.progress.first_round.is_none();
+        let needs_all = matches!(budget, RoundBudget::Total(_));
+        let mut passed_over: Result<(), Failure> = Ok(());
         let keyspaces = appender.header.keyspaces.clone();
         for (index, keyspace) in keyspaces.iter().enumerate() {
             if appender.progress.keyspaces.get(index).is_some_and(|known| known.is_read) {
                 continue;
             }
-            let left = budget.saturating_sub(started.elapsed());
+            self.store_if_due(appender).await?;
+            let left = match budget {
+                RoundBudget::Total(total) => total.saturating_sub(started.elapsed()),
+                RoundBudget::PerKeyspace(_) if is_first => Duration::MAX,
+                RoundBudget::PerKeyspace(each) => each,
+            };
             let read = self.read_keyspace(appender, index, keyspace, left).await;
-            if !read.map_err(|failure| failure.at(format_args!("keyspace {}", keyspace.name)))? {
-                appender.store().await?;
-                return Ok(false);
+            match read.map_err(|failure| failure.at(format_args!("keyspace {}", keyspace.name))) {
+                Ok(false) if needs_all => break,
+                Ok(_) => {}
+                Err(failure) => {
+                    self.failures = self.failures.saturating_add(1);
+                    if needs_all || (is_first && self.failures < FIRST_ROUND_FAILURES_MAX) {
+                        return Err(failure);
+                    }
+                    // Gives up its unfinished batch. If the repository has failed, so does this.
+                    appender.recover().await?;
+                    passed_over = passed_over.and(Err(failure));
+                }
             }
         }
-        Ok(true)
+        let read = appender.progress.keyspaces.iter().filter(|known| known.is_read).count();
+        let can_end = if needs_all { read == keyspaces.len() } else { read > 0 };
+        if !can_end {
+            appender.store().await?;
+        }
+        Ok(RoundOutcome { can_end, passed_over })
+    }
+
+    async fn store_if_due(&mut self, appender: &mut Appender) -> Result<(), Failure> {
+        if self.stored_at.elapsed() >= self.store_after {
+            appender.store().await?;
+            self.stored_at = Instant::now();
+            self.store_after = self.store_every.min(self.store_after * 2);
+        }
+        Ok(())
     }
 
     async fn read_keyspace(
@@ -72,7 +143,6 @@ impl<'a> RoundReader<'a> {
         let mut feed = feed.level(Some(consistency)).timeout(timeout);
         let bar = progress::ShareBar::new(name.to_string());
         let started = Instant::now();
-        let mut stored_at = started;
         let mut logged_at = started;
         let mut has_warned = false;
         while let Some(batch) = feed.next().await.transpose()? {
@@ -83,6 +153,7 @@ impl<'a> RoundReader<'a> {
                 appender.add(index, SegmentItem::Resync { from: range.start, to: range.end }).await?;
             }
             appender.end_batch(index, batch.cursor.to_string(), batch.is_caught_up);
+            self.failures = 0;
             if batch.outlasts_retention && !std::mem::replace(&mut has_warned, true) {
                 output::note(&format!(
                     "warning: this round outlasts the feed of keyspace {name}, so the next one copies \
@@ -92,10 +163,7 @@ impl<'a> RoundReader<'a> {
             if batch.is_caught_up || started.elapsed() >= budget {
                 return Ok(batch.is_caught_up);
             }
-            if stored_at.elapsed() >= self.store_every {
-                appender.store().await?;
-                stored_at = Instant::now();
-            }
+            self.store_if_due(appender).await?;
             bar.set(batch.progress, appender.changes);
             if logged_at.elapsed() >= PROGRESS_INTERVAL && !std::io::stderr().is_terminal() {
                 output::note(&format!("keyspace {name}: {:.1} % of this round", batch.progress * 100.0));
@@ -157,7 +225,7 @@ impl<'a> RoundReader<'a> {
     }
 
     async fn read_snapshot(&mut self, appender: &mut Appender) -> Result<Result<(), Failure>, Failure> {
-        let indexes = appender.exact_keyspaces();
+        let indexes = appender.snapshot_keyspaces();
         let keyspaces = indexes.iter().filter_map(|index| appender.header.keyspaces.get(*index));
         let names: Vec<KeyspaceName> = keyspaces.map(|keyspace| keyspace.name.clone()).collect();
         let start = appender.begin_exact();

@@ -36,14 +36,16 @@ impl BackupScope {
         omitted.extend(keyspaces.iter().filter(|known| known.feed.is_none()).map(no_feed));
         keyspaces.retain(|known| known.feed.is_some());
         if keyspaces.is_empty() {
-            return Err(omitted.pop().unwrap_or_else(|| Failure::usage("there is no keyspace to back up")));
+            let reason = omitted.pop().unwrap_or_else(|| Failure::usage("there is no keyspace to back up"));
+            // A service can be installed before its keyspaces, and waits for them.
+            let kind = if command.args.follow { FailureKind::Unavailable } else { reason.kind };
+            return Err(Failure { kind, ..reason });
         }
         let (access, access_omitted) = match access::fetch(&command.client).await {
             Ok(access) => (access, None),
             Err(failure) if matches!(failure.kind, FailureKind::Usage | FailureKind::NotAllowed) => {
                 (AccessList::default(), Some(failure))
             }
-            // A restore takes the rules of the newest segment, so an outage must not empty them.
             Err(failure) => return Err(failure.at("cannot read the access rules")),
         };
         let cluster = client.cluster().await?;

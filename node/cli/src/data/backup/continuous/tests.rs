@@ -8,9 +8,10 @@ use super::*;
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::fuzzing::segment_header;
 use crate::data::backup_file::{BackupPart, SegmentItem};
-use crate::data::repository::{Preamble, Repository};
+use crate::data::repository::{Preamble, Repository, SegmentKind};
 use crate::data::saved::{Piece, SavedKey};
 use crate::failure::FailureKind;
+use anser_client::feed::FeedCursor;
 use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision};
 use anser_model::KeyspaceId;
@@ -62,10 +63,28 @@ async fn add_batch(appender: &mut Appender, cursor: &str) {
     appender.end_batch(BANK, cursor.to_owned(), false);
 }
 
+/// Stores a round that has read these keyspaces.
+async fn add_round(appender: &mut Appender, scope: &BackupScope, keyspaces: &[usize]) {
+    appender.begin_round(scope).await.unwrap();
+    for keyspace in keyspaces {
+        appender.end_batch(*keyspace, "end".to_owned(), true);
+    }
+    appender.end_round(true).await.unwrap();
+}
+
+/// The generations that the shortest retention leaves.
+async fn retained(repository: &Repository) -> Vec<u64> {
+    Expiry::new(repository.clone(), Duration::ZERO).run(Duration::MAX).await.unwrap();
+    repository.generations().await.unwrap()
+}
+
 /// Stores a round and an exact point, the latter as if it had ended at `time_ms`.
 async fn complete(appender: &mut Appender, time_ms: u64) {
-    appender.begin_round(&scope()).await.unwrap();
-    appender.end_round(true).await.unwrap();
+    add_round(appender, &scope(), &[0, BANK]).await;
+    add_exact(appender, time_ms).await;
+}
+
+async fn add_exact(appender: &mut Appender, time_ms: u64) {
     let start = appender.begin_exact();
     appender.end_exact(start, time_ms).await.unwrap();
 }
@@ -185,6 +204,79 @@ async fn generation_stays_until_an_intact_successor_is_old_enough() {
     complete(&mut third, now_ms() - 3_600_000).await;
     assert_eq!(expire(7200).await, [1, 2, 3]);
     assert_eq!(expire(1800).await, [3]);
+}
+
+#[tokio::test]
+async fn successor_with_a_corrupt_body_replaces_no_generation() {
+    let (directory, repository) = empty();
+    let mut first = start(&repository).await;
+    complete(&mut first, 0).await;
+    let mut second = first.successor(&scope());
+    complete(&mut second, 0).await;
+    complete(&mut second, 0).await;
+    let path = directory.path().join("0000000002/0000000002");
+    let mut bytes = std::fs::read(&path).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    assert_eq!(retained(&repository).await, [1, 2]);
+    complete(&mut second.successor(&scope()), 0).await;
+    assert_eq!(retained(&repository).await, [3]);
+}
+
+#[tokio::test]
+async fn access_rules_outlast_a_writer_that_cannot_read_them() {
+    let (_directory, repository) = empty();
+    complete(&mut start(&repository).await, 0).await;
+    let restricted = BackupScope { access_omitted: Some(Failure::usage("no operator")), ..scope() };
+    let mut appender = start(&repository).await;
+    for _ in 0..3 {
+        add_round(&mut appender, &restricted, &[0, BANK]).await;
+        add_exact(&mut appender, 0).await;
+        let (generation, segment) = repository.find_access(drop).await.unwrap().unwrap();
+        assert_eq!((generation.number, segment), (1, 2));
+        appender = appender.successor(&restricted);
+    }
+    assert_eq!(retained(&repository).await, [1, 3]);
+    complete(&mut appender, 0).await;
+    assert_eq!(retained(&repository).await, [4]);
+}
+
+#[tokio::test]
+async fn keyspace_that_is_behind_gets_no_point_and_keeps_its_start() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    appender.progress.open_round.as_mut().unwrap().time_ms = 7;
+    add_round(&mut appender, &scope(), &[0]).await;
+    let progress = &appender.stored.progress;
+    assert!(progress.keyspaces[0].round.is_some() && progress.keyspaces[BANK].round.is_none());
+    assert!(progress.complete_ms.is_none() && appender.snapshot_keyspaces().is_empty());
+    assert_eq!(progress.covered_ms(SegmentKind::Round), Some(7));
+    let mut restarted = start(&repository).await;
+    add_round(&mut restarted, &scope(), &[0, BANK]).await;
+    let point = restarted.stored.progress.keyspaces[BANK].round.unwrap();
+    assert_eq!((point.started_ms, point.first_segment, point.last_segment), (7, 1, 2));
+    assert_eq!(restarted.snapshot_keyspaces(), [BANK]);
+}
+
+/// A cursor without checkpoints, whose round continues at this key of a group.
+fn cursor_at(key: &[u8]) -> FeedCursor {
+    let mut bytes: Vec<u8> = vec![1; 17];
+    bytes.extend([2, 0, 1, 0, 0, 1, 3, 4, key.len() as u8]);
+    bytes.extend_from_slice(key);
+    bytes.push(0);
+    let checksum = xxhash_rust::xxh3::xxh3_64(&bytes);
+    bytes.extend(checksum.to_le_bytes());
+    FeedCursor::from_bytes(&bytes).unwrap()
+}
+
+#[tokio::test]
+async fn only_the_stored_cursor_is_rounded_down() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    add_batch(&mut appender, &cursor_at(b"secret").to_string()).await;
+    appender.store().await.unwrap();
+    assert_eq!(appender.cursor(BANK), Ok(Some(cursor_at(b"secret"))));
+    assert_eq!(start(&repository).await.cursor(BANK), Ok(Some(cursor_at(b""))));
 }
 
 #[test]

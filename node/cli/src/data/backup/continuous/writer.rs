@@ -7,7 +7,7 @@ use super::appender::{Appender, StoredPoint};
 use super::expiry::Expiry;
 use super::generations::{self, Resumption};
 use super::metrics::{self, BackupMetrics};
-use super::rounds::RoundReader;
+use super::rounds::{RoundBudget, RoundReader};
 use super::scope::BackupScope;
 use super::{RepositoryCommand, age_of};
 use crate::data::backup::contents::now_ms;
@@ -26,6 +26,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// The bounds of the interval at which a long round stores its batches, and so of the work that a kill loses.
 const STORE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const STORE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// With `--follow`, the least time for which a keyspace is read before the others get a point without it.
+const KEYSPACE_BUDGET_MIN: Duration = Duration::from_secs(10);
 /// The least time that deletions get between two rounds.
 const EXPIRY_BUDGET_MIN: Duration = Duration::from_secs(1);
 /// The pauses after consecutive failures.
@@ -68,7 +70,8 @@ impl<'a> RepositoryWriter<'a> {
             encrypt(&[], &args.recipient).await?;
         }
         let scope = BackupScope::fetch(command, client).await?;
-        if !command.keyspaces.is_empty()
+        if !args.follow
+            && !command.keyspaces.is_empty()
             && let Some(failure) = scope.omitted.first()
         {
             return Err(failure.clone());
@@ -99,10 +102,10 @@ impl<'a> RepositoryWriter<'a> {
     async fn run_once(&mut self) -> Result<(), Failure> {
         let PointWriter { command, client, scope, .. } = &self.points;
         FullScan::prepare(client, command.scan, &scope.header.keyspaces).await.omissions.warn();
-        self.points.catch_up(&mut self.current).await?;
+        self.points.catch_up(&mut self.current, RoundBudget::PerKeyspace(Duration::MAX)).await?;
         self.start_generation();
         if let Some(next) = &mut self.next {
-            self.points.catch_up(next).await?;
+            self.points.catch_up(next, RoundBudget::Total(Duration::MAX)).await?;
         }
         self.switch_generation()?;
         self.expire(Duration::MAX).await
@@ -133,12 +136,13 @@ impl<'a> RepositoryWriter<'a> {
         let started = Instant::now();
         let every = self.points.command.args.every;
         self.points.refresh_scope().await?;
-        self.points.take_turn(&mut self.current, Duration::MAX).await?;
+        let budget = RoundBudget::PerKeyspace(every.max(KEYSPACE_BUDGET_MIN));
+        self.points.take_turn(&mut self.current, budget).await?;
         self.start_generation();
         if let Some(next) = &mut self.next {
             // At least half of the time, so that it completes even if the rounds leave none.
             let budget = every.saturating_sub(started.elapsed()).max(started.elapsed());
-            self.points.take_turn(next, budget).await?;
+            self.points.take_turn(next, RoundBudget::Total(budget)).await?;
         }
         self.switch_generation()?;
         self.expire(every.saturating_sub(started.elapsed()).max(EXPIRY_BUDGET_MIN)).await?;
@@ -188,15 +192,11 @@ impl<'a> RepositoryWriter<'a> {
 impl PointWriter<'_> {
     /// Returns whether the set of keyspaces has changed.
     async fn refresh_scope(&mut self) -> Result<bool, Failure> {
-        let mut scope = Box::pin(BackupScope::fetch(self.command, self.client)).await?;
+        let scope = Box::pin(BackupScope::fetch(self.command, self.client)).await?;
         if scope.header.cluster_id != self.scope.header.cluster_id {
             return Err(Failure::usage(
                 "the profile now leads to another cluster; give that its own repository",
             ));
-        }
-        if scope.access_omitted.is_some() {
-            // An expired operator's certificate must not erase the revocations.
-            scope.header.access = self.scope.header.access.clone();
         }
         scope.warn(Some(&self.scope));
         let has_changed = scope.ids != self.scope.ids;
@@ -204,7 +204,7 @@ impl PointWriter<'_> {
         Ok(has_changed)
     }
 
-    async fn take_turn(&mut self, appender: &mut Appender, budget: Duration) -> Result<(), Failure> {
+    async fn take_turn(&mut self, appender: &mut Appender, budget: RoundBudget) -> Result<(), Failure> {
         if let Err(failure) = Box::pin(self.advance(appender, budget)).await? {
             output::note(&format!("warning: no exact point: {failure}; trying again after the next round"));
         }
@@ -212,12 +212,13 @@ impl PointWriter<'_> {
     }
 
     /// Adds a point of each kind that starts after this call.
-    async fn catch_up(&mut self, appender: &mut Appender) -> Result<(), Failure> {
+    async fn catch_up(&mut self, appender: &mut Appender, budget: RoundBudget) -> Result<(), Failure> {
         // A resumed round lacks the writes since its start, so another follows it.
-        let mut is_resumed = appender.progress.open_round.is_some();
+        let mut is_resumed = appender.progress.open_round.is_some()
+            || appender.progress.keyspaces.iter().any(|known| known.behind_since.is_some());
         let mut failures = 0;
         loop {
-            let advanced = Box::pin(self.advance(appender, Duration::MAX)).await;
+            let advanced = Box::pin(self.advance(appender, budget)).await;
             let failure = match advanced {
                 Ok(_) if is_resumed => {
                     is_resumed = false;
@@ -246,14 +247,18 @@ impl PointWriter<'_> {
     async fn advance(
         &mut self,
         appender: &mut Appender,
-        budget: Duration,
+        budget: RoundBudget,
     ) -> Result<Result<(), Failure>, Failure> {
         appender.begin_round(&self.scope).await?;
         // That may have repeated the upload of a point.
         self.report(appender)?;
-        if !self.reader.read_round(appender, budget).await? {
-            return Ok(Ok(()));
-        }
+        let outcome = self.reader.read_round(appender, budget).await?;
+        let exact = if outcome.can_end { self.store_points(appender).await? } else { Ok(()) };
+        outcome.passed_over.map(|()| exact)
+    }
+
+    /// Ends the round, and adds an exact point if one is due.
+    async fn store_points(&mut self, appender: &mut Appender) -> Result<Result<(), Failure>, Failure> {
         let args = self.command.args;
         let progress = &appender.progress;
         let is_due = |newest: Option<Point>, interval: Duration| {
@@ -261,8 +266,7 @@ impl PointWriter<'_> {
         };
         let indexes = appender.exact_keyspaces();
         let mut covered = indexes.iter().filter_map(|index| progress.keyspaces.get(*index));
-        let is_exact_due =
-            covered.any(|known| !known.has_exact_point || is_due(progress.newest_exact, args.exact_every));
+        let is_exact_due = covered.any(|known| known.is_read && is_due(known.exact, args.exact_every));
         let is_round_due = is_due(progress.newest_round, IDLE_INTERVAL);
         appender.end_round(is_exact_due || is_round_due).await?;
         self.report(appender)?;
@@ -307,6 +311,6 @@ impl PointWriter<'_> {
 }
 
 /// The pause after this many consecutive failures.
-fn retry_pause(failures: u32) -> Duration {
+pub(super) fn retry_pause(failures: u32) -> Duration {
     Duration::from_millis(backoff(RETRY_FIRST_MS, RETRY_MAX_MS, failures.saturating_sub(1)))
 }

@@ -88,10 +88,11 @@ impl RestorePlan {
             if !choice.keyspaces.is_empty() && !choice.keyspaces.contains(&name) {
                 continue;
             }
-            let (kind, point) = match exact {
-                _ if choice.per_key || !saved.is_linearizable => (SegmentKind::Round, round),
-                Some(exact) if at_exact.iter().any(|it| it.id == known.id) => (SegmentKind::Exact, exact),
-                _ => return Err(no_exact_point(&name)),
+            let own_round = known.round.ok_or_else(|| no_round(&name))?;
+            let (kind, point) = match at_exact.iter().find(|it| it.id == known.id).and_then(|it| it.exact) {
+                _ if choice.per_key || !saved.is_linearizable => (SegmentKind::Round, own_round),
+                Some(own_exact) => (SegmentKind::Exact, own_exact),
+                None => return Err(no_exact_point(&name)),
             };
             let age_ms = now_ms().saturating_sub(point.started_ms);
             let selected = KeyspacePoint {
@@ -154,6 +155,13 @@ impl KeyspacePoint {
     }
 }
 
+fn no_round(keyspace: &KeyspaceName) -> Failure {
+    Failure::usage(format!(
+        "the first copy of keyspace {keyspace} was unfinished at that time; select the other keyspaces with \
+         --keyspace"
+    ))
+}
+
 fn no_exact_point(keyspace: &KeyspaceName) -> Failure {
     Failure::usage(format!(
         "keyspace {keyspace} has no exact point by that time; pass --per-key, which can restore part of a \
@@ -167,26 +175,40 @@ async fn header_of(segment: &Segment, identities: &[PathBuf]) -> Result<BackupHe
     Ok(SegmentReader::open(std::io::Cursor::new(body)).map_err(at)?.header().clone())
 }
 
-/// The rules of the newest intact segment, so that an earlier point does not readmit a revoked name.
+/// The newest intact rules, so that an earlier point does not readmit a revoked name.
 pub(super) async fn newest_access(
     repository: &Repository,
     identities: &[PathBuf],
 ) -> Result<Option<AccessList>, Failure> {
-    let mut attempts_left = ACCESS_SEGMENTS_MAX;
-    for generation in repository.generations().await?.into_iter().rev() {
-        let generation = repository.generation(generation).await?;
-        for number in generation.segments.keys().rev().take(attempts_left) {
-            match repository.fetch(&generation, *number, None).await {
-                Ok(segment) => return Ok(Some(header_of(&segment, identities).await?.access)),
-                Err(SegmentError::Unreadable(failure)) => return Err(failure),
-                Err(damage) => output::note(&format!(
-                    "warning: {damage}, so older grants and revocations are restored; check `anser access`"
-                )),
+    let Some((generation, last)) = repository.find_access(warn_of_older_access).await? else {
+        return Ok(None);
+    };
+    let mut number = last;
+    for _ in 0..ACCESS_SEGMENTS_MAX {
+        number = match repository.fetch(&generation, number, None).await {
+            Ok(segment) => match segment.preamble.progress.access {
+                Some(access) if access.segment == number => {
+                    return Ok(Some(header_of(&segment, identities).await?.access));
+                }
+                earlier => earlier.map_or(0, |access| access.segment),
+            },
+            Err(SegmentError::Unreadable(failure)) => return Err(failure),
+            Err(damage) => {
+                warn_of_older_access(damage);
+                number.saturating_sub(1)
             }
+        };
+        if number == 0 {
+            break;
         }
-        attempts_left = attempts_left.saturating_sub(generation.segments.len());
     }
     Ok(None)
+}
+
+fn warn_of_older_access(damage: SegmentError) {
+    output::note(&format!(
+        "warning: {damage}, so older grants and revocations are restored; check `anser access`"
+    ));
 }
 
 /// Parses a time in RFC 3339, or a duration before now, into Unix time in milliseconds.

@@ -6,7 +6,7 @@ use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::SegmentItem::{self, BatchEnd};
 use crate::data::backup_file::{BackupEncoder, BackupSummary, SavedKeyspace};
 use crate::data::repository::SegmentKind::{self, Exact, Round};
-use crate::data::repository::{KeyspaceProgress, Point, Preamble};
+use crate::data::repository::{KeyspaceProgress, Point, PointStart, Preamble, SavedAccess};
 use crate::data::saved::{Piece, SavedKey};
 use anser_client::access::AccessList;
 use anser_client::keyspaces::Keyspace;
@@ -86,9 +86,7 @@ fn encode(items: Vec<SegmentItem>, summary: &BackupSummary) -> Vec<u8> {
 impl History {
     fn new() -> History {
         let mut last = Preamble::origin("01".to_owned(), BackupPart::ALL, 1);
-        let keyspace =
-            KeyspaceProgress { id: KeyspaceId(1), cursor: None, is_read: false, has_exact_point: false };
-        last.progress.keyspaces.push(keyspace);
+        last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
         History { directory: tempfile::tempdir().unwrap(), last, summary: BackupSummary::default() }
     }
 
@@ -114,6 +112,11 @@ impl History {
             }
             Exact => next.progress.newest_exact = Some(point),
         }
+        if next.progress.keyspaces[0].behind_since.is_none() {
+            next.progress.keyspaces[0].round = next.progress.newest_round;
+            next.progress.keyspaces[0].exact = next.progress.newest_exact;
+        }
+        next.progress.access = Some(SavedAccess { segment: number, time_ms: number });
         std::fs::create_dir_all(self.path(number).parent().unwrap()).unwrap();
         std::fs::write(self.path(number), next.seal(&encode(items, &self.summary))).unwrap();
         self.last = Preamble { continues_batch: false, ..next };
@@ -201,6 +204,21 @@ async fn a_keyspace_that_was_created_again_has_none_of_its_old_keys() {
     history.append(Round, vec![put("b", "2"), BatchEnd]);
     assert_eq!(history.restore(Round, 1).await, "a=1");
     assert_eq!(history.restore(Round, 2).await, "b=2");
+}
+
+#[tokio::test]
+async fn a_keyspace_that_is_behind_returns_to_its_own_point() {
+    let mut history = History::new();
+    history.append(Round, vec![put("a", "1"), BatchEnd]);
+    history.append(Exact, vec![put("a", "2"), BatchEnd]);
+    history.last.progress.keyspaces[0].behind_since = Some(PointStart { segment: 3, time_ms: 3 });
+    history.append(Round, vec![put("a", "3"), BatchEnd]);
+    history.append(Exact, vec![BatchEnd]);
+    assert_eq!(history.restore(Round, 4).await, "a=1");
+    assert_eq!(history.restore(Exact, 4).await, "a=2");
+    history.last.progress.keyspaces[0].round = None;
+    history.append(Round, vec![BatchEnd]);
+    assert!(history.refusal(Round).await.contains("unfinished"));
 }
 
 #[tokio::test]
