@@ -230,8 +230,8 @@ impl Appender {
         }
     }
 
-    /// Ends the round. If it has found a change, or `is_required`, it becomes a point of the keyspaces that it
-    /// has read.
+    /// Ends the round. If it has found a change, or `is_required`, it becomes a point of the keyspaces that
+    /// it has read.
     pub async fn end_round(&mut self, is_required: bool) -> Result<(), Failure> {
         let Some(start) = self.progress.open_round.take() else { return Ok(()) };
         let has_caught_up = |known: &KeyspaceProgress| known.is_read && known.behind_since.is_some();
