@@ -5,7 +5,7 @@ use super::Lines;
 use super::documents::fields;
 use anser_testkit::TestCluster;
 use anser_testkit::api_client::{Http, Response};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Response headers that belong to the transport, not to the API.
 const TRANSPORT_HEADERS: [&str; 4] = ["connection", "content-length", "date", "transfer-encoding"];
@@ -74,7 +74,24 @@ pub fn lines(cluster: &TestCluster) -> Lines {
         returned(situation, &stream.get(target), &mut lines);
         fields(&format!("api {situation}: "), &stream.event().expect("an event"), &mut lines);
     }
+    feeds(cluster, &mut lines);
     lines
+}
+
+fn feeds(cluster: &TestCluster, lines: &mut Lines) {
+    let read = |keyspace: &str, cursor: &Value| {
+        let line = format!("POST /v1/feed/{keyspace}?timeout=30s");
+        Http::open(cluster.nodes[0].http).call(&line, &[], json!({"cursor": cursor}).to_string().as_bytes())
+    };
+    returned("a keyspace without a feed", &read("default", &Value::Null), lines);
+    returned("a bad cursor of a feed", &read("bank", &json!("nonsense")), lines);
+    // Reads a whole round, since the contents of one batch depend on timing.
+    let mut batch = Value::Null;
+    while batch["caught_up"].as_bool() != Some(true) {
+        let response = read("bank", &batch["cursor"]);
+        returned("a feed", &response, lines);
+        batch = response.expect(200).json();
+    }
 }
 
 fn returned(situation: &str, response: &Response, lines: &mut Lines) {

@@ -52,6 +52,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("del", "--group events/ada"),
     ("del", "--prefix events/absent --yes"),
     ("keyspace show", "events"),
+    ("keyspace show", "bank"),
+    ("feed", "bank"),
     ("backup", "@/bank.anser --keyspace bank"),
     ("backup", "--verify @/bank.anser"),
     ("restore", "@/bank.anser --keyspace bank --into copy"),
@@ -72,7 +74,7 @@ const COMMANDS: &[(&str, &str)] = &[
 
 /// The documents that the commands print, each with the name of its command.
 pub fn documents(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
-    cluster.anser(&["keyspace", "create", "bank", "--mode", "linearizable"]).exits(0);
+    cluster.anser(&["keyspace", "create", "bank", "--mode", "linearizable", "--feed", "1h"]).exits(0);
     cluster.anser(&["keyspace", "create", "events", "--grouped"]).exits(0);
     cluster.wait_ring_known();
     wait_for("the keyspace is served", SOON, || cluster.anser(&["get", "bank/absent"]).code == 1);

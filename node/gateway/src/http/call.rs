@@ -75,8 +75,8 @@ impl ApiCall {
         let may_only_read = head.method.is_safe() || head.method == Method::POST;
         store.authorize(&caller, &name, if may_only_read { Permission::Read } else { Permission::Write })?;
         let keyspace = store.keyspace_named(&name)?.ok_or_else(|| {
-            // A node that has lost its disk starts with an outdated record.
-            if !store.is_serving() {
+            // A node that has lost its disk starts with an outdated record, and status 400 would end a feed.
+            if head.uri.path().starts_with("/v1/feed/") && !store.is_serving() {
                 return Problem::from(StoreError::NotReady);
             }
             Problem::new(

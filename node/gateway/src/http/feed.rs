@@ -45,7 +45,7 @@ struct FeedRequestJson {
     /// The number of events after which the batch ends, once its page is complete. The default is 1000.
     #[schema(minimum = 1, maximum = 10000)]
     limit: Option<u32>,
-    /// How long to keep looking if there are no events, up to `30s`.
+    /// How long to keep looking if there are no events, up to `30s`. The cursor `now` does not wait.
     wait: Option<String>,
     /// `quorum`, which is the default, or `local_quorum`. It overrides the parameter of the URL.
     consistency: Option<String>,
@@ -89,8 +89,10 @@ pub(super) async fn read_feed(call: ApiCall) -> Result<Response, Problem> {
         Problem::invalid(format!(r#"expected a body such as {{"cursor":null}}: {why:.300}"#))
     })?;
     drop(content);
-    let wait = request.wait()?;
-    let driver = FeedDriver::new(scope.feed_source()?, request.start()?, request.options(&scope)?)?;
+    let (start, wait) = (request.start()?, request.wait()?);
+    // If a waiting request for `now` failed, its repeat would skip the writes in between.
+    let wait = if start == FeedStart::Now { Duration::ZERO } else { wait };
+    let driver = FeedDriver::new(scope.feed_source()?, start, request.options(&scope)?)?;
     // Waiting requests must not take the connections that are reserved for other requests.
     let busy =
         || Problem::unavailable("too many watches and feeds wait at this node; use another, or omit `wait`");
@@ -145,13 +147,13 @@ fn parse_part(text: &str) -> Option<FeedPart> {
 async fn next_batch(
     api: &HttpApi,
     scope: &Scope,
-    mut driver: FeedDriver<StoreError>,
+    mut driver: FeedDriver<Problem>,
     wait: Duration,
 ) -> Result<RawBatch, Problem> {
     let started = Instant::now();
     let mut calls = FuturesUnordered::new();
     let mut charge = api.buffers.no_charge();
-    let mut received_bytes = 0;
+    let mut received_bytes: usize = 0;
     let mut empty_batch = None;
     loop {
         match driver.next(started.elapsed()) {
@@ -159,10 +161,15 @@ async fn next_batch(
             FeedStep::Wait => {
                 let stuck = || Problem::bug("the feed has no request to wait for");
                 let (id, reply) = calls.next().await.ok_or_else(stuck)?;
-                if let Ok(page @ FeedReply::Page(_)) = &reply {
-                    received_bytes += page.payload_bytes();
-                    charge.raise(received_bytes)?;
-                }
+                // A page that does not fit counts as failed, so that the earlier ones still form a batch.
+                let reply = reply.map_err(Problem::from).and_then(|reply| {
+                    if matches!(reply, FeedReply::Page(_)) {
+                        let total_bytes = received_bytes + reply.payload_bytes();
+                        charge.raise(total_bytes)?;
+                        received_bytes = total_bytes;
+                    }
+                    Ok(reply)
+                });
                 driver.on_reply(id, reply);
             }
             FeedStep::Pause(pause) => {
@@ -216,10 +223,10 @@ impl From<BadCursor> for Problem {
     }
 }
 
-impl From<FeedError<StoreError>> for Problem {
-    fn from(error: FeedError<StoreError>) -> Problem {
+impl From<FeedError<Problem>> for Problem {
+    fn from(error: FeedError<Problem>) -> Problem {
         match error {
-            FeedError::Request(error) => error.into(),
+            FeedError::Request(problem) => problem,
             // The gateway's record had the feed when the request began.
             FeedError::NoFeed => Problem::unavailable("the feed is being turned on or off; retry later"),
             FeedError::InvalidReply => Problem::bug(InvalidPage),
