@@ -9,7 +9,7 @@
 use super::answers::{Continuity, PageAnswers};
 use super::report::{FIRST_UNSETTLED, PageReport, ReportBasis};
 use super::scope::FeedScope;
-use crate::config::{RESTARTS_MAX, retry_delay_us};
+use crate::config::{RESTARTS_MAX, TRIES_MAX, retry_delay_us};
 use crate::failure::{ReplicaRefusal, classify_refusal, count_u32};
 use crate::operation::{Cx, Input, OpMachine, Progress};
 use crate::route::KeyspaceInfo;
@@ -36,6 +36,8 @@ use bytes::Bytes;
 
 /// A page waits for replicas beyond its quorum for its timeout divided by this number.
 const PATIENCE_PARTS: u64 = 3;
+/// A replica that has refused this often delays no resynchronization, since attempt numbers are limited.
+const REFUSALS_MAX: u8 = 32;
 
 /// A page in flight.
 #[derive(Debug)]
@@ -51,6 +53,8 @@ pub(crate) struct ChangePage {
     scope: FeedScope,
     /// Until this time, the page waits for the awaited replicas although it has a quorum.
     patient_until: Option<Tick>,
+    /// Until this later time, it waits for any replica that can prevent a resynchronization.
+    defers_resync_until: Option<Tick>,
     /// When the page starts, or starts again.
     starts_at: Option<Tick>,
     starts: u8,
@@ -74,6 +78,13 @@ struct ChangeSource {
     must_confirm: bool,
     exchange: Exchange,
     retries: u8,
+}
+
+impl ChangeSource {
+    fn retry_later(&mut self, now: Tick) {
+        self.exchange = Exchange::RetryAt(now.plus_us(retry_delay_us(self.retries)));
+        self.retries = self.retries.saturating_add(1);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +119,7 @@ impl ChangePage {
         let checkpoints =
             feed.checkpoints.iter().filter(|(id, _)| id.serves(partition) && view.is_member(&id.node));
         let order = if keyspace_info.is_grouped { PageOrder::Ascending } else { PageOrder::Positions };
+        let patience_us = header.deadline.since_us(now) / PATIENCE_PARTS;
         Ok(ChangePage {
             header,
             keyspace: feed.keyspace.clone(),
@@ -117,7 +129,8 @@ impl ChangePage {
             form: ScanForm { has_values: true, is_typed: request.is_typed, order, limit: usize::MAX },
             place: KeyLocation { keyspace: keyspace_info.id, partition, gc_generation: view.gc_generation() },
             scope: FeedScope::new(view, keyspace_info.id, partition, feed.site.as_ref())?,
-            patient_until: Some(now.plus_us(header.deadline.since_us(now) / PATIENCE_PARTS)),
+            patient_until: Some(now.plus_us(patience_us)),
+            defers_resync_until: Some(now.plus_us(2 * patience_us)),
             starts_at: Some(now),
             starts: 0,
             sources: Vec::new(),
@@ -134,8 +147,8 @@ impl OpMachine for ChangePage {
             Exchange::RetryAt(at) => Some(at),
             Exchange::Idle | Exchange::Asked { .. } => None,
         });
-        let timers =
-            [self.starts_at, self.patient_until, self.report.as_ref().and_then(PageReport::wakes_at)];
+        let report = self.report.as_ref().and_then(PageReport::wakes_at);
+        let timers = [self.starts_at, self.patient_until, self.defers_resync_until, report];
         retries.chain(timers.into_iter().flatten()).fold(self.header.deadline, Tick::min)
     }
 
@@ -163,6 +176,7 @@ impl ChangePage {
             Input::Timeout | Input::Loss(_) | Input::Ring => {}
         }
         take_due(&mut self.patient_until, now);
+        take_due(&mut self.defers_resync_until, now);
         if take_due(&mut self.starts_at, now) {
             self.start(cx.view)?;
         }
@@ -230,8 +244,15 @@ impl ChangePage {
                 Some(listed_as) => self.on_lookup(node, listed_as, asked_keys, *reply),
             },
             Body::Refused(Refusal::Busy | Refusal::FutureStep(_)) => {
-                source.exchange = Exchange::RetryAt(now.plus_us(retry_delay_us(source.retries)));
-                source.retries = source.retries.saturating_add(1);
+                source.retry_later(now);
+                true
+            }
+            Body::Refused(Refusal::NotSent | Refusal::NotServing | Refusal::Crashed)
+                if source.retries < TRIES_MAX =>
+            {
+                // A rebuild can take long, so the page waits only if it needs this replica.
+                source.is_awaited = false;
+                source.retry_later(now);
                 true
             }
             Body::Refused(refusal) => match classify_refusal(refusal) {
@@ -322,7 +343,7 @@ impl ChangePage {
         // Lookups wait for the listings, each of which can add keys and states, or shorten the page.
         let may_look_up = self.suffice(|node| self.listed_as(node).is_some());
         let mut read = if may_look_up { self.read_nodes() } else { Vec::new() };
-        if self.suffice(|node| read.contains(node)) {
+        if self.suffice(|node| read.contains(node)) && !self.defers_resync(&read) {
             if !self.begin_confirmation(&read) {
                 return self.begin_report(read, cx);
             }
@@ -376,6 +397,18 @@ impl ChangePage {
     fn suffice(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         let lacks_awaited = self.sources.iter().any(|source| source.is_awaited && !counts(&source.node));
         self.scope.quorum.met_if(counts) && !(lacks_awaited && self.patient_until.is_some())
+    }
+
+    /// Whether the `read` replicas lack a continuous majority that the others may still complete in time.
+    fn defers_resync(&self, read: &[NodeId]) -> bool {
+        let may_be_continuous = |node: &NodeId| {
+            self.checkpoints.get(node).is_some_and(|it| !it.has_missed(self.place.partition))
+                && self.sources.iter().any(|source| source.node == *node && source.retries < REFUSALS_MAX)
+                && self.listed_as(node) != Some(Continuity::New)
+        };
+        self.defers_resync_until.is_some()
+            && self.scope.has_majority(may_be_continuous)
+            && !self.scope.has_majority(|node| read.contains(node) && may_be_continuous(node))
     }
 
     fn listed_as(&self, node: &NodeId) -> Option<Continuity> {

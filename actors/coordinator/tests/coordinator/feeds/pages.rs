@@ -178,6 +178,49 @@ fn page_waits_for_a_silent_replica_only_if_it_is_awaited() {
     assert_eq!(events(&replicas.serve(&mut rig, lookups)), ["a=v"]);
 }
 
+/// Node 1 is new, and all have an old key. Serves a page except for node 3, whose full listing is returned.
+fn page_with_a_straggler(rig: &mut Rig, state: &KeyState) -> (Replicas, Envelope) {
+    let mut replicas = Replicas { new: vec![1], ..Replicas::default() };
+    replicas.set(&[1], b'a', state, true);
+    replicas.set(&[2, 3], b'a', state, false);
+    let sent = send(rig, page_request(&[]));
+    let mut full = rig.answer(&sent[0], replicas.answer(&sent[0]).unwrap());
+    let late = full.pop().unwrap();
+    assert_eq!(late.to.node, node(3));
+    assert!(replicas.serve(rig, full).is_empty());
+    (replicas, late)
+}
+
+#[test]
+fn page_waits_for_a_replica_that_can_prevent_a_resynchronization() {
+    for (mut rig, state) in [(rig_of(record(3)), live()), (linearizable(), value("v"))] {
+        let (replicas, late) = page_with_a_straggler(&mut rig, &state);
+        assert!(rig.pass(ANSWER_US / 2).is_empty());
+        assert!(events(&replicas.serve(&mut rig, vec![late])).is_empty());
+    }
+}
+
+#[test]
+fn transient_refusal_causes_no_resynchronization() {
+    for refusal in [Refusal::Busy, Refusal::NotSent, Refusal::NotServing, Refusal::Crashed] {
+        let mut rig = rig_of(record(3));
+        let (replicas, late) = page_with_a_straggler(&mut rig, &live());
+        assert!(rig.refuse(&late, refusal).is_empty());
+        let again = rig.pass(ANSWER_US / 4);
+        assert!(events(&replicas.serve(&mut rig, again)).is_empty());
+    }
+}
+
+#[test]
+fn resynchronization_is_deferred_only_for_a_limited_time_and_if_it_is_avoidable() {
+    let mut rig = rig_of(record(3));
+    let (mut replicas, _) = page_with_a_straggler(&mut rig, &live());
+    assert_eq!(events(&rig.pass(ANSWER_US * 3 / 4)), ["a=v", "resync"]);
+    replicas.new.push(2);
+    replicas.silent.push(3);
+    assert_eq!(events(&replicas.read(&mut rig, &[])), ["a=v", "resync"]);
+}
+
 #[test]
 fn page_of_a_moving_partition_needs_both_majorities() {
     let (record, [leaves, stays, silent, joins]) = moving();
