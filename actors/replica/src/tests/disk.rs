@@ -212,20 +212,24 @@ impl FakeDisk {
                 Feedback::Wiped { group }
             }
             DiskRequest::Fetch { ticket, table, block, count, .. } => {
-                let table = self.tables.iter().find(|data_bytes| data_bytes.listed.id == table).unwrap();
-                let get = |number: u32| -> Result<_, chunk::BadChunk> {
-                    Ok(table.chunks.get(usize::try_from(number).unwrap()).cloned())
-                };
-                let mut next = block;
-                let blocks = (0..count).map(|_| {
-                    let (packed, chunks) = chunk::join(table.listed.id, next, get).unwrap();
-                    next += chunks;
-                    block::unpack(&packed).unwrap()
-                });
-                Feedback::Fetched { ticket, blocks: blocks.collect() }
+                Feedback::Fetched { ticket, blocks: self.blocks(table, block, count as usize) }
             }
             other => panic!("{other:?}"),
         })
+    }
+
+    fn blocks(&self, table: TableId, block: u32, count: usize) -> Vec<Bytes> {
+        let table = self.tables.iter().find(|data_bytes| data_bytes.listed.id == table).unwrap();
+        let get = |number: u32| -> Result<_, chunk::BadChunk> {
+            Ok(table.chunks.get(usize::try_from(number).unwrap()).cloned())
+        };
+        let mut next = block;
+        let blocks = (0..count).map(|_| {
+            let (packed, chunks) = chunk::join(table.listed.id, next, get).unwrap();
+            next += chunks;
+            block::unpack(&packed).unwrap()
+        });
+        blocks.collect()
     }
 
     fn key_hashes(&self, table: TableId, blocks: RangeInclusive<u32>) -> BTreeMap<u32, Vec<u64>> {

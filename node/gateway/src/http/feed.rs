@@ -89,7 +89,8 @@ pub(super) async fn read_feed(call: ApiCall) -> Result<Response, Problem> {
         Problem::invalid(format!(r#"expected a body such as {{"cursor":null}}: {why:.300}"#))
     })?;
     drop(content);
-    let (start, wait) = (request.start()?, request.wait()?);
+    let start = request.start()?;
+    let wait = request.wait()?;
     // If a waiting request for `now` failed, its repeat would skip the writes in between.
     let wait = if start == FeedStart::Now { Duration::ZERO } else { wait };
     let driver = FeedDriver::new(scope.feed_source()?, start, request.options(&scope)?)?;

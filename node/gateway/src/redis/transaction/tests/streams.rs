@@ -69,7 +69,7 @@ fn blocks_and_scripts_read_streams_without_waiting() {
             let script = |arguments| eval("return redis.pcall('XREAD', unpack(ARGV))", arguments);
             assert_eq!(client.call(script("1 s STREAMS s 0")).await, delivered("s", "1-0"));
             let refused = client.call(script("1 s BLOCK 1 STREAMS s 0")).await;
-            assert!(is_error(&refused, "ERR xread command is not allowed with BLOCK"));
+            assert!(is_error(&refused, "ERR XREAD command is not allowed with BLOCK"));
         });
     }
 }

@@ -6,12 +6,12 @@
 use super::{Batch, Request};
 use crate::operation::{Command, End, GroupCommand, Reply, StreamCommand, StreamReply};
 use crate::state::register::Proposal;
-use crate::state::register::recent::{RECENT_BYTES_MAX, RECENT_MAX};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A delivery up to this size is recorded whole, which also works if its entries are deleted meanwhile.
-const WHOLE_BYTES_MAX: usize = RECENT_BYTES_MAX / RECENT_MAX;
+/// It is the average size of a result in a register that keeps as many as it can.
+const WHOLE_BYTES_MAX: usize = 512;
 
 impl Request {
     /// The record that stands for `replies`, if they are a large delivery.
