@@ -380,7 +380,7 @@ impl Shard {
         // LSNs of a start that the feeds' durable history lacks.
         if !self.status.is_saving_writers()
             && !self.status.is_recording_holes()
-            && self.status.feeds.is_saved()
+            && !self.status.feeds.delays_flushes()
             && self.is_serving()
             && let Some((frozen, through)) = freeze(&mut self.engine)
         {

@@ -246,9 +246,9 @@ impl ReplicaStatus {
         self.holes.is_recording(self.saves_done)
     }
 
-    /// Whether a memtable that must not grow waits for the record of a hole.
+    /// Whether a memtable that must not grow waits for the record of a hole, or for a save of the feeds.
     pub fn holds_back_flush(&self, engine: &Engine) -> bool {
-        self.is_recording_holes() && engine.is_active_full()
+        (self.is_recording_holes() || self.feeds.delays_flushes()) && engine.is_active_full()
     }
 
     /// Whether the shard has lost none of the data that a move brings or keeps.

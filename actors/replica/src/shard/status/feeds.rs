@@ -90,6 +90,7 @@ pub(crate) struct FeedStatus {
     has_unsaved_change: bool,
     /// The number of the last save in flight that has a change.
     saving: Option<u64>,
+    delays_flushes: bool,
 }
 
 impl FeedStatus {
@@ -118,7 +119,7 @@ impl FeedStatus {
         if self.stored.history.len() > STARTS_MAX {
             self.stored.history.pop_front();
         }
-        self.has_unsaved_change |= !self.is_empty();
+        self.save_before_flush_if(!self.is_empty());
     }
 
     /// Adds a feed, unless it exists. The writes up to `last` may have been flushed without their LSNs.
@@ -132,7 +133,7 @@ impl FeedStatus {
     /// Removes the matching feeds with their numbers.
     pub fn disable(&mut self, matches: impl Fn(KeyspaceId) -> bool) {
         let removed = self.stored.keyspaces.extract_if(.., |keyspace, _| matches(*keyspace)).count();
-        self.has_unsaved_change |= removed > 0;
+        self.save_before_flush_if(removed > 0);
     }
 
     /// Numbers a replica, unless it has a number.
@@ -148,20 +149,35 @@ impl FeedStatus {
 
     /// Discards the numbers of the matching replicas.
     pub fn discard(&mut self, matches: impl Fn(TreeId) -> bool) {
+        let mut has_changed = false;
         for (&keyspace, feed) in &mut self.stored.keyspaces {
             let discarded =
                 feed.numbers.extract_if(.., |&partition, _| matches(TreeId { partition, keyspace }));
-            self.has_unsaved_change |= discarded.count() > 0;
+            has_changed |= discarded.count() > 0;
         }
+        self.save_before_flush_if(has_changed);
     }
 
     /// Like [`FeedStatus::discard`], but visits only one partition.
     pub(super) fn discard_in(&mut self, partition: PartitionId, matches: impl Fn(TreeId) -> bool) {
+        let mut has_changed = false;
         for (&keyspace, feed) in &mut self.stored.keyspaces {
             if matches(TreeId { partition, keyspace }) {
-                self.has_unsaved_change |= feed.numbers.remove(&partition).is_some();
+                has_changed |= feed.numbers.remove(&partition).is_some();
             }
         }
+        self.save_before_flush_if(has_changed);
+    }
+
+    fn save_before_flush_if(&mut self, has_changed: bool) {
+        self.has_unsaved_change |= has_changed;
+        self.delays_flushes |= has_changed;
+    }
+
+    /// Whether the durable slot may lack this start, or have a discarded number. Flushes do not wait for the
+    /// other changes, since nothing relies on those until they are saved.
+    pub fn delays_flushes(&self) -> bool {
+        self.delays_flushes
     }
 
     pub fn counter(&self) -> u64 {
@@ -234,6 +250,7 @@ impl FeedStatus {
     pub(super) fn saved(&mut self, done: u64) {
         self.saving.take_if(|number| *number <= done);
         if self.is_saved() {
+            self.delays_flushes = false;
             self.saved_horizons = self.stored.horizons();
         }
     }

@@ -105,8 +105,21 @@ fn start_is_saved_before_the_first_flush() {
     let mut bench = Bench::with_ring(config, started().disk, with_feed(ring()));
     put(&mut bench, "k", 1);
     assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Save { .. }]));
+    assert_eq!(bench.replica.shard.check_capacity(|| false), Err(Refusal::Busy));
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 1);
+    assert_eq!(bench.replica.shard.check_capacity(|| false), Ok(()));
+}
+
+#[test]
+fn flush_does_not_wait_for_the_save_of_a_horizon() {
+    let mut bench = started_in(with_feed(ring()), flushing_config(), FakeDisk::default());
+    put(&mut bench, "k", 1);
+    check_horizons_after(&mut bench, RETENTION_MS);
+    put(&mut bench, "k", 2);
+    assert!(!bench.replica.shard.status.feeds.is_saved());
+    let flushes = bench.disk.asked.iter().filter(|request| matches!(request, DiskRequest::Flush { .. }));
+    assert_eq!(flushes.count(), 2);
 }
 
 #[test]
