@@ -212,13 +212,13 @@ impl FakeDisk {
                 Feedback::Wiped { group }
             }
             DiskRequest::Fetch { ticket, table, block, count, .. } => {
-                Feedback::Fetched { ticket, blocks: self.blocks(table, block, count as usize) }
+                Feedback::Fetched { ticket, blocks: self.blocks(table, block, count) }
             }
             other => panic!("{other:?}"),
         })
     }
 
-    fn blocks(&self, table: TableId, block: u32, count: usize) -> Vec<Bytes> {
+    fn blocks(&self, table: TableId, block: u32, count: u32) -> Vec<Bytes> {
         let table = self.tables.iter().find(|data_bytes| data_bytes.listed.id == table).unwrap();
         let get = |number: u32| -> Result<_, chunk::BadChunk> {
             Ok(table.chunks.get(usize::try_from(number).unwrap()).cloned())
