@@ -105,7 +105,13 @@ fn read_cursor(path: &Path) -> Result<Option<FeedCursor>, Failure> {
     let unusable = |why: String| Failure::usage(format!("feed: --cursor-file {}: {why}", path.display()));
     match File::open(path).and_then(|file| io::read_to_string(file.take(CURSOR_FILE_BYTES_MAX))) {
         Ok(text) => text.trim().parse::<FeedCursor>().map(Some).map_err(|why| unusable(why.to_string())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            if crate::files::directory_of(path).is_dir() {
+                Ok(None)
+            } else {
+                Err(unusable("its directory does not exist; check the path".to_owned()))
+            }
+        }
         Err(error) => Err(unusable(error.to_string())),
     }
 }
@@ -121,4 +127,16 @@ fn write_batch(keyspace: &KeyspaceName, batch: &FeedBatch) -> io::Result<()> {
     }
     writeln!(out, r#"{{"event":"cursor","cursor":"{}","caught_up":{}}}"#, batch.cursor, batch.is_caught_up)?;
     out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::read_cursor;
+
+    #[test]
+    fn cursor_file_may_be_missing_but_not_its_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(read_cursor(&directory.path().join("cursor")), Ok(None));
+        assert!(read_cursor(&directory.path().join("absent/cursor")).unwrap_err().line.contains("directory"));
+    }
 }

@@ -86,8 +86,10 @@ impl From<SegmentError> for Failure {
     fn from(error: SegmentError) -> Failure {
         match error {
             SegmentError::Unreadable(failure) => failure,
-            damaged => Failure::usage(damaged)
-                .and("put the original back, or restore an earlier point with --before"),
+            damaged => Failure::usage(damaged).and(
+                "put the original back; --before reaches only the points that precede this segment, so \
+                 damage to a generation's first copy leaves only the other generations",
+            ),
         }
     }
 }
@@ -239,6 +241,15 @@ impl Repository {
         let failed = |error| self.store.failure(error);
         let found = self.store.objects.get(&path).await.map_err(failed)?;
         Ok(found.meta.size == segment.len() as u64 && found.bytes().await.map_err(failed)? == segment)
+    }
+
+    /// Whether a segment exists.
+    pub async fn has(&self, generation: u64, number: u64) -> Result<bool, Failure> {
+        match self.store.objects.head(&self.path(&[generation, number])).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(self.store.failure(error)),
+        }
     }
 
     /// Fails if the server lets an object be created twice.

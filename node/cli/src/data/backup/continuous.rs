@@ -124,10 +124,7 @@ impl RepositoryCommand<'_> {
                 true = stops_early => Ok(()),
             };
             let Err(failure) = result else { return Ok(()) };
-            if !matches!(
-                failure.kind,
-                FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Unreachable
-            ) {
+            if !is_temporary(&failure) {
                 return Err(failure);
             }
             output::note(&format!("warning: not started: {failure}; trying again"));
@@ -154,6 +151,14 @@ impl RepositoryCommand<'_> {
         }
         result
     }
+}
+
+/// Whether a later start can succeed. A full disk has the kind of a wrong option, so its text identifies it.
+fn is_temporary(failure: &Failure) -> bool {
+    let line = failure.line.to_ascii_lowercase();
+    matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Unreachable)
+        || line.contains("no space left on device")
+        || line.contains("quota exceeded")
 }
 
 /// The time since `time_ms`; zero for a future time.

@@ -155,6 +155,11 @@ impl KeyspaceProgress {
 }
 
 impl Progress {
+    /// The keyspaces that have a point.
+    pub fn saved_ids(&self) -> Vec<KeyspaceId> {
+        self.keyspaces.iter().filter(|known| known.round.is_some()).map(|known| known.id).collect()
+    }
+
     /// The end of the newest point of the keyspace that is furthest behind. One without a round counts from
     /// the start of its copy.
     pub fn covered_ms(&self, kind: SegmentKind) -> Option<u64> {

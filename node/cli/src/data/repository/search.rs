@@ -137,6 +137,9 @@ impl Repository {
 
 /// Names the latest time that a restore can select despite the damage.
 fn with_intact_time(damage: SegmentError, intact: &Preamble) -> Failure {
+    if intact.progress.newest_round.is_none() {
+        return damage.into();
+    }
     let time = output::utc_ms(intact.time_ms);
     Failure::usage(damage).and(format_args!("put the original back, or restore with --before {time}"))
 }

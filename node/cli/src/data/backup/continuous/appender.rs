@@ -11,6 +11,7 @@ use crate::data::repository::{
     SegmentKind, encrypt,
 };
 use crate::failure::{Failure, FailureKind};
+use crate::output;
 use anser_client::feed::FeedCursor;
 use anser_model::KeyspaceId;
 use bytes::Bytes;
@@ -118,6 +119,24 @@ impl Appender {
         let origin =
             Preamble::origin(self.stored.cluster_id.clone(), self.stored.part, self.stored.generation + 1);
         Appender::new(&self.repository, &self.recipients, origin, scope)
+    }
+
+    /// Whether a stored segment is missing, with a warning if so. Unless `lists` is set, it checks only the
+    /// first and the newest.
+    pub async fn is_broken(&self, lists: bool) -> Result<bool, Failure> {
+        let Preamble { generation, number, .. } = self.stored;
+        let is_whole = if lists {
+            let listed = self.repository.generation(generation).await?;
+            (1..=number).all(|segment| listed.segments.contains_key(&segment))
+        } else {
+            number == 0
+                || (self.repository.has(generation, 1).await?
+                    && self.repository.has(generation, number).await?)
+        };
+        if !is_whole {
+            output::note(&format!("warning: generation {generation} has lost a segment; starting a new one"));
+        }
+        Ok(!is_whole)
     }
 
     /// Keeps the cursors of these keyspaces. The others are forgotten, so a keyspace that returns is read in

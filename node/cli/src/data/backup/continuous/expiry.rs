@@ -2,12 +2,14 @@
 //!
 //! Invariant (I-307): a generation is deleted only if a later, verified one has been complete for that
 //! long. Its segments go from the newest to the oldest, so an interrupted deletion leaves no gap.
+//! The later one must have each of its keyspaces that still exists.
 
 use super::age_of;
 use super::generations::intact_end;
 use crate::data::repository::{Generation, Preamble, Repository, SegmentError};
 use crate::failure::Failure;
 use crate::output;
+use anser_model::KeyspaceId;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -18,6 +20,8 @@ const SEARCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
 pub(super) struct Expiry {
     repository: Repository,
     keep_for: Duration,
+    /// The cluster's keyspaces, whose last copies stay.
+    pub existing: Vec<KeyspaceId>,
     search_at: Instant,
     /// The rest of the generation that is being deleted.
     expired: Option<Generation>,
@@ -32,6 +36,7 @@ impl Expiry {
         Expiry {
             repository,
             keep_for,
+            existing: Vec::new(),
             search_at: Instant::now(),
             expired: None,
             unverified: None,
@@ -87,28 +92,33 @@ impl Expiry {
         Ok(())
     }
 
-    /// The oldest generation, if it has expired, and the one that replaces it.
+    /// An expired generation, and the one that replaces it.
     async fn search(&self) -> Result<Option<(Generation, Generation)>, Failure> {
         // The newest access rules stay, even if later writers could not read any.
         let spared = self.repository.find_access(drop).await?.map(|(generation, _)| generation.number);
-        let mut oldest: Option<Generation> = None;
+        // Each with the keyspaces that its replacement must have.
+        let mut older: Vec<(Generation, Vec<KeyspaceId>)> = Vec::new();
         for number in self.repository.generations().await? {
             let generation = self.repository.generation(number).await?;
-            if oldest.as_ref().is_none_or(|oldest| oldest.segments.is_empty()) {
-                oldest = (spared != Some(number)).then_some(generation);
-                continue;
-            }
-            if self.damaged.contains(&number) {
-                continue;
-            }
-            let newest = intact_end(&self.repository, &generation).await;
-            match newest.map(|newest| newest.progress.complete_ms) {
-                Ok(Some(complete_ms)) if age_of(complete_ms) >= self.keep_for => {
-                    return Ok(oldest.zip(Some(generation)));
+            let last = self.repository.last_readable(&generation, drop).await?;
+            let mut saved: Vec<KeyspaceId> = last.map(|last| last.progress.saved_ids()).unwrap_or_default();
+            saved.retain(|id| self.existing.contains(id));
+            let replaced = older.iter().position(|(_, needed)| needed.iter().all(|id| saved.contains(id)));
+            if let Some(index) = replaced
+                && !self.damaged.contains(&number)
+            {
+                let newest = intact_end(&self.repository, &generation).await;
+                match newest.map(|newest| newest.progress.complete_ms) {
+                    Ok(Some(complete_ms)) if age_of(complete_ms) >= self.keep_for => {
+                        return Ok(Some((older.swap_remove(index).0, generation)));
+                    }
+                    Ok(Some(_)) => break,
+                    Ok(None) | Err(SegmentError::Damaged { .. }) => {}
+                    Err(SegmentError::Unreadable(failure)) => return Err(failure),
                 }
-                Ok(Some(_)) => break,
-                Ok(None) | Err(SegmentError::Damaged { .. }) => {}
-                Err(SegmentError::Unreadable(failure)) => return Err(failure),
+            }
+            if spared != Some(number) && !generation.segments.is_empty() {
+                older.push((generation, saved));
             }
         }
         Ok(None)

@@ -16,6 +16,9 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 
+const DAMAGE_ADVICE: &str = "put the original back; or, if its generation is the newest, move the segment \
+    out of the repository and restart the writer, which starts a new generation after a gap";
+
 /// The totals of `--verify`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Verified {
@@ -144,7 +147,7 @@ impl Verified {
                 Err(SegmentError::Unreadable(failure)) => return Err(failure),
                 // The writer is deleting the generation.
                 Err(_) if repository.generation(generation.number).await?.last() < number => break,
-                Err(damage) => return Err(damage.into()),
+                Err(damage) => return Err(Failure::usage(damage).and(DAMAGE_ADVICE)),
             };
             if segment.preamble.is_encrypted && identities.is_empty() {
                 self.undecrypted_segments += 1;

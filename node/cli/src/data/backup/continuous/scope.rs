@@ -4,6 +4,7 @@ use super::RepositoryCommand;
 use crate::data::backup::access;
 use crate::data::backup_file::{BackupHeader, SavedKeyspace};
 use crate::data::preflight::no_keyspace;
+use crate::data::repository::Progress;
 use crate::definition::KeyspaceSpec;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
@@ -19,6 +20,10 @@ pub(super) struct BackupScope {
     pub header: BackupHeader,
     /// The IDs of the header's keyspaces, ascending.
     pub ids: Vec<KeyspaceId>,
+    /// The IDs of all keyspaces of the cluster.
+    pub existing: Vec<KeyspaceId>,
+    /// The selected keyspaces without a feed.
+    pub feedless: Vec<(KeyspaceId, SavedKeyspace)>,
     /// For each selected keyspace that is left out, the reason.
     pub omitted: Vec<Failure>,
     /// Why the access rules are left out.
@@ -28,12 +33,15 @@ pub(super) struct BackupScope {
 impl BackupScope {
     pub async fn fetch(command: &RepositoryCommand<'_>, client: &Client) -> Result<BackupScope, Failure> {
         let mut keyspaces = KeyspaceSpec::all_in(&explain(client, client.newest_ring().await).await?);
+        let existing = keyspaces.iter().map(|known| known.keyspace.id).collect();
         let named = &command.keyspaces;
         keyspaces.retain(|known| named.is_empty() || named.contains(&known.keyspace.name));
         keyspaces.sort_by_key(|known| known.keyspace.id);
         let unknown = named.iter().filter(|name| keyspaces.iter().all(|known| known.keyspace.name != **name));
         let mut omitted: Vec<Failure> = unknown.map(no_keyspace).collect();
         omitted.extend(keyspaces.iter().filter(|known| known.feed.is_none()).map(no_feed));
+        let feedless = keyspaces.iter().filter(|known| known.feed.is_none());
+        let feedless = feedless.map(|known| (known.keyspace.id, SavedKeyspace::from(known))).collect();
         keyspaces.retain(|known| known.feed.is_some());
         if keyspaces.is_empty() {
             let reason = omitted.pop().unwrap_or_else(|| Failure::usage("there is no keyspace to back up"));
@@ -59,7 +67,27 @@ impl BackupScope {
             base: None,
         };
         let ids = keyspaces.iter().map(|known| known.keyspace.id).collect();
-        Ok(BackupScope { header, ids, omitted, access_omitted })
+        Ok(BackupScope { header, ids, existing, feedless, omitted, access_omitted })
+    }
+
+    /// Adds the saved keyspaces that have lost their feed. Their reads fail, so their points stay and age.
+    pub fn keep_feedless(&mut self, progress: &Progress) {
+        let saved = progress.saved_ids();
+        for (id, keyspace) in &self.feedless {
+            if saved.contains(id)
+                && let Err(index) = self.ids.binary_search(id)
+            {
+                self.ids.insert(index, *id);
+                self.header.keyspaces.insert(index, keyspace.clone());
+            }
+        }
+    }
+
+    /// Whether a saved keyspace still exists, but is no longer selected.
+    pub fn deselects(&self, progress: &Progress) -> bool {
+        progress.saved_ids().iter().any(|id| {
+            self.existing.contains(id) && !self.ids.contains(id) && self.feedless.iter().all(|it| it.0 != *id)
+        })
     }
 
     /// Warns of the omissions that `earlier` did not have.

@@ -27,7 +27,14 @@ const BANK: usize = 1;
 
 fn scope() -> BackupScope {
     let ids = vec![KeyspaceId(1), KeyspaceId(2)];
-    BackupScope { header: segment_header(), ids, omitted: Vec::new(), access_omitted: None }
+    BackupScope {
+        header: segment_header(),
+        existing: ids.clone(),
+        ids,
+        feedless: Vec::new(),
+        omitted: Vec::new(),
+        access_omitted: None,
+    }
 }
 
 fn empty() -> (TempDir, Repository) {
@@ -325,4 +332,59 @@ fn options_of_files_and_of_repositories_do_not_mix() {
         let parsed = crate::Cli::try_parse_from(["anser", "backup"].into_iter().chain(line.split(' ')));
         assert_eq!(parsed.is_ok(), is_valid, "{line}");
     }
+}
+
+#[tokio::test]
+async fn last_copy_stays_until_its_keyspace_is_dropped() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    complete(&mut appender, 0).await;
+    let other = BackupScope { ids: vec![KeyspaceId(1), KeyspaceId(3)], ..scope() };
+    assert!(other.deselects(&appender.progress));
+    for _ in 0..2 {
+        appender = appender.successor(&other);
+        add_round(&mut appender, &other, &[0, BANK]).await;
+        add_exact(&mut appender, 0).await;
+    }
+    let mut expiry = Expiry::new(repository.clone(), Duration::ZERO);
+    expiry.existing = scope().existing;
+    expiry.run(Duration::MAX).await.unwrap();
+    assert_eq!(repository.generations().await.unwrap(), [1, 3]);
+    assert_eq!(retained(&repository).await, [3]);
+}
+
+#[tokio::test]
+async fn saved_keyspace_stays_selected_without_its_feed() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    let mut reduced = scope();
+    reduced.feedless = vec![(reduced.ids.remove(0), reduced.header.keyspaces.remove(0))];
+    reduced.keep_feedless(&appender.progress);
+    assert_eq!(reduced.ids, [KeyspaceId(2)]);
+    complete(&mut appender, 0).await;
+    assert!(!reduced.deselects(&appender.progress));
+    reduced.keep_feedless(&appender.progress);
+    assert_eq!((reduced.ids, reduced.header), (scope().ids, scope().header));
+}
+
+#[tokio::test]
+async fn writer_notices_a_missing_segment() {
+    for (missing, is_at_an_end) in [(1, true), (2, false), (4, true)] {
+        let (_directory, repository) = empty();
+        let mut appender = start(&repository).await;
+        for lists in [false, true] {
+            complete(&mut appender, 0).await;
+            assert_eq!(appender.is_broken(lists).await, Ok(false));
+        }
+        repository.delete(1, missing).await.unwrap();
+        assert_eq!(appender.is_broken(false).await, Ok(is_at_an_end));
+        assert_eq!(appender.is_broken(true).await, Ok(true));
+    }
+}
+
+#[test]
+fn start_is_repeated_on_a_full_disk() {
+    const ENOSPC: i32 = 28;
+    assert!(is_temporary(&Failure::usage(std::io::Error::from_raw_os_error(ENOSPC))));
+    assert!(!is_temporary(&Failure::usage("pass --recipient")));
 }

@@ -12,7 +12,7 @@ use super::scope::BackupScope;
 use super::{RepositoryCommand, age_of};
 use crate::data::backup::contents::now_ms;
 use crate::data::full_scan::FullScan;
-use crate::data::repository::{Point, Repository, encrypt};
+use crate::data::repository::{Point, Preamble, Progress, Repository, encrypt};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::Client;
@@ -30,6 +30,8 @@ const STORE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const KEYSPACE_BUDGET_MIN: Duration = Duration::from_secs(10);
 /// The least time that deletions get between two rounds.
 const EXPIRY_BUDGET_MIN: Duration = Duration::from_secs(1);
+/// The interval at which the generations that are being written are listed, to find gaps.
+const LIST_INTERVAL: Duration = Duration::from_secs(600);
 /// The pauses after consecutive failures.
 const RETRY_FIRST_MS: u64 = 250;
 const RETRY_MAX_MS: u64 = 10_000;
@@ -45,6 +47,7 @@ pub(super) struct RepositoryWriter<'a> {
     /// The generation that replaces `current` once it is complete.
     next: Option<Appender>,
     expiry: Option<Expiry>,
+    listed_at: Instant,
 }
 
 /// Adds points to a generation, and reports them.
@@ -69,7 +72,7 @@ impl<'a> RepositoryWriter<'a> {
         if encrypts {
             encrypt(&[], &args.recipient).await?;
         }
-        let scope = BackupScope::fetch(command, client).await?;
+        let mut scope = BackupScope::fetch(command, client).await?;
         if !args.follow
             && !command.keyspaces.is_empty()
             && let Some(failure) = scope.omitted.first()
@@ -77,11 +80,18 @@ impl<'a> RepositoryWriter<'a> {
             return Err(failure.clone());
         }
         let repository = Repository::open_or_create(command.url)?.with_part(command.scan.part);
-        let Resumption { current, next } =
+        let Resumption { mut current, mut next } =
             generations::resume(&repository, &scope.header.cluster_id, encrypts).await?;
         if !args.single_writer {
             repository.probe().await?;
         }
+        // Retention and restores find a deselected keyspace in the last segment of its generation.
+        while scope.deselects(&current.progress) {
+            output::note("a saved keyspace is no longer selected, so a new generation starts");
+            let origin = Preamble::origin(current.cluster_id.clone(), current.part, current.generation + 1);
+            current = next.take().unwrap_or(origin);
+        }
+        scope.keep_feedless(&current.progress);
         let current = Appender::new(&repository, &args.recipient, current, &scope);
         let next = next.map(|next| Appender::new(&repository, &args.recipient, next, &scope));
         let metrics = BackupMetrics::start(command).await?;
@@ -92,7 +102,7 @@ impl<'a> RepositoryWriter<'a> {
         let points =
             PointWriter { command, client, scope, reader, metrics, measured: current.stored.generation };
         let expiry = args.keep_for.map(|keep_for| Expiry::new(repository, keep_for));
-        Ok(RepositoryWriter { points, current, next, expiry })
+        Ok(RepositoryWriter { points, current, next, expiry, listed_at: Instant::now() })
     }
 
     pub async fn run(&mut self) -> Result<(), Failure> {
@@ -135,7 +145,8 @@ impl<'a> RepositoryWriter<'a> {
     async fn take_turns(&mut self) -> Result<Duration, Failure> {
         let started = Instant::now();
         let every = self.points.command.args.every;
-        self.points.refresh_scope().await?;
+        Box::pin(self.replace_broken()).await?;
+        self.points.refresh_scope(&self.current.progress).await?;
         let budget = RoundBudget::PerKeyspace(every.max(KEYSPACE_BUDGET_MIN));
         self.points.take_turn(&mut self.current, budget).await?;
         self.start_generation();
@@ -147,6 +158,26 @@ impl<'a> RepositoryWriter<'a> {
         self.switch_generation()?;
         self.expire(every.saturating_sub(started.elapsed()).max(EXPIRY_BUDGET_MIN)).await?;
         Ok(every.saturating_sub(started.elapsed()))
+    }
+
+    /// Gives up the generations that have lost a segment.
+    async fn replace_broken(&mut self) -> Result<(), Failure> {
+        let lists = self.listed_at.elapsed() >= LIST_INTERVAL;
+        if let Some(next) = &mut self.next
+            && next.is_broken(lists).await?
+        {
+            *next = next.successor(&self.points.scope);
+        }
+        if self.current.is_broken(lists).await? {
+            let successor = self.current.successor(&self.points.scope);
+            self.current = self.next.take().unwrap_or(successor);
+            self.points.measured = self.current.stored.generation;
+            self.points.report(&mut self.current)?;
+        }
+        if lists {
+            self.listed_at = Instant::now();
+        }
+        Ok(())
     }
 
     fn start_generation(&mut self) {
@@ -168,6 +199,7 @@ impl<'a> RepositoryWriter<'a> {
 
     async fn expire(&mut self, budget: Duration) -> Result<(), Failure> {
         let Some(expiry) = &mut self.expiry else { return Ok(()) };
+        expiry.existing.clone_from(&self.points.scope.existing);
         expiry.run(budget).await.map_err(|failure| failure.at("the point is stored, but --keep-for failed"))
     }
 
@@ -191,13 +223,14 @@ impl<'a> RepositoryWriter<'a> {
 
 impl PointWriter<'_> {
     /// Returns whether the set of keyspaces has changed.
-    async fn refresh_scope(&mut self) -> Result<bool, Failure> {
-        let scope = Box::pin(BackupScope::fetch(self.command, self.client)).await?;
+    async fn refresh_scope(&mut self, progress: &Progress) -> Result<bool, Failure> {
+        let mut scope = Box::pin(BackupScope::fetch(self.command, self.client)).await?;
         if scope.header.cluster_id != self.scope.header.cluster_id {
             return Err(Failure::usage(
                 "the profile now leads to another cluster; give that its own repository",
             ));
         }
+        scope.keep_feedless(progress);
         scope.warn(Some(&self.scope));
         let has_changed = scope.ids != self.scope.ids;
         self.scope = scope;
@@ -228,7 +261,7 @@ impl PointWriter<'_> {
                 Ok(Err(failure)) => Failure::new(FailureKind::Unavailable, failure)
                     .at("a round is stored, but no exact point"),
                 Err(failure) => {
-                    if appender.is_displaced || self.refresh_scope().await != Ok(true) {
+                    if appender.is_displaced || self.refresh_scope(&appender.progress).await != Ok(true) {
                         return Err(failure);
                     }
                     failure

@@ -107,6 +107,13 @@ impl RestorePlan {
             };
             keyspaces.insert(known.id, selected);
         }
+        if choice.keyspaces.is_empty() || keyspaces.len() < choice.keyspaces.len() {
+            let omitted =
+                Box::pin(warn_of_omitted(&repository, generation.number, progress.saved_ids(), choice)).await;
+            if let Err(failure) = omitted {
+                output::note(&format!("warning: older generations may have other keyspaces: {failure}"));
+            }
+        }
         let first_round_end = progress.first_round.unwrap_or(round).last_segment;
         let identities = choice.identities.to_vec();
         Ok(RestorePlan { repository, generation, identities, header, keyspaces, first_round_end })
@@ -153,6 +160,41 @@ impl KeyspacePoint {
         let time = output::utc_ms(self.point.ended_ms);
         format!("keyspace {}{part}: {kind} of {time}, {age} old, {consistency}", self.name)
     }
+}
+
+/// Names the keyspaces that are not `seen`, but with which a generation before `selected` ends.
+async fn warn_of_omitted(
+    repository: &Repository,
+    selected: u64,
+    mut seen: Vec<KeyspaceId>,
+    choice: &PointChoice<'_>,
+) -> Result<(), Failure> {
+    let mut numbers = repository.generations().await?;
+    numbers.retain(|number| *number < selected);
+    for number in numbers.into_iter().rev() {
+        let generation = repository.generation(number).await?;
+        let Some(last) = repository.last_readable(&generation, drop).await? else { continue };
+        let mut omitted = last.progress.saved_ids();
+        omitted.retain(|id| !seen.contains(id));
+        if omitted.is_empty() {
+            continue;
+        }
+        let segment = repository.fetch(&generation, last.number, None).await?;
+        let header = header_of(&segment, choice.identities).await?;
+        let time = output::utc_ms(last.time_ms);
+        for (saved, known) in header.keyspaces.iter().zip(&last.progress.keyspaces) {
+            let name = &saved.name;
+            if omitted.contains(&known.id) && (choice.keyspaces.is_empty() || choice.keyspaces.contains(name))
+            {
+                output::note(&format!(
+                    "warning: this point omits keyspace {name} of generation {number}; restore that with \
+                     --keyspace {name} --before {time}"
+                ));
+            }
+        }
+        seen.append(&mut omitted);
+    }
+    Ok(())
 }
 
 fn no_round(keyspace: &KeyspaceName) -> Failure {
