@@ -2,6 +2,7 @@
 
 import json
 import random
+from functools import partial
 
 from resp import Connection
 from servers import wait_for
@@ -24,6 +25,13 @@ def random_values(count: int, size: int = 100) -> dict[str, str]:
     return {f"key-{number}": random.randbytes(size // 2).hex() for number in range(count)}
 
 
+def try_delete(connection: Connection, keys: list[str]) -> bool:
+    """Returns false if an overloaded cluster asks for a retry."""
+    reply = connection.call("DEL", *keys)
+    assert not reply.is_error or "overloaded" in str(reply), f"DEL has failed: {reply}"
+    return not reply.is_error
+
+
 def mass_delete(rig: Rig) -> None:
     """A restore to just before a mass delete has every key, and a later one has none."""
     for mode in MODES:
@@ -40,7 +48,8 @@ def mass_delete(rig: Rig) -> None:
         with repository.writer("--follow --every 1s --exact-every 1s"):
             deleted_ms = now_ms()
             for start in range(0, len(keys), KEYS_PER_DELETE):
-                connection.require("DEL", *keys[start : start + KEYS_PER_DELETE])
+                batch = keys[start : start + KEYS_PER_DELETE]
+                wait_for("the keys are deleted", partial(try_delete, connection, batch))
             repository.write_and_wait("survivor")
         repository.back_up()
         repository.assert_restores(expected, before(deleted_ms))
