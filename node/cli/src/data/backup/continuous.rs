@@ -153,12 +153,9 @@ impl RepositoryCommand<'_> {
     }
 }
 
-/// Whether a later start can succeed. A full disk has the kind of a wrong option, so its text identifies it.
+/// Whether a later start can succeed.
 fn is_temporary(failure: &Failure) -> bool {
-    let line = failure.line.to_ascii_lowercase();
     matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Unreachable)
-        || line.contains("no space left on device")
-        || line.contains("quota exceeded")
 }
 
 /// The time since `time_ms`; zero for a future time.

@@ -10,6 +10,7 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, Error, ObjectStore, PutMode, RetryConfig};
 use std::fs::{self, DirBuilder, File};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,9 +133,8 @@ impl Store {
     /// The failure for an error of a request.
     pub fn failure(&self, error: Error) -> Failure {
         let (kind, advice) = match error {
-            _ if self.directory.is_some() => {
-                (FailureKind::Usage, "check the directory's permissions and free space")
-            }
+            _ if is_disk_full(&error) => (FailureKind::Unavailable, "free space on the directory's disk"),
+            _ if self.directory.is_some() => (FailureKind::Usage, "check the directory's permissions"),
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
                 (FailureKind::NotAllowed, "check the credentials and the bucket's policy")
             }
@@ -147,6 +147,11 @@ impl Store {
     }
 }
 
+fn is_disk_full(error: &Error) -> bool {
+    let mut causes = anyhow::Chain::new(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
+    causes.any(|cause| matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+}
+
 fn is_one_word(text: &str) -> bool {
     text.chars().all(|char| char.is_ascii_graphic())
 }
@@ -156,4 +161,22 @@ fn describe(error: Error) -> String {
     let text = error.to_string();
     let cause = anyhow::Error::new(error).root_cause().to_string();
     if text.contains(&cause) { text } else { format!("{text}: {cause}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_disk_is_a_temporary_failure_of_a_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().to_str().unwrap()).unwrap();
+        let kind_of = |cause: io::ErrorKind| {
+            store
+                .failure(Error::Generic { store: "directory", source: Box::new(io::Error::from(cause)) })
+                .kind
+        };
+        assert_eq!(kind_of(io::ErrorKind::StorageFull), FailureKind::Unavailable);
+        assert_eq!(kind_of(io::ErrorKind::PermissionDenied), FailureKind::Usage);
+    }
 }

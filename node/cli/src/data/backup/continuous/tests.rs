@@ -381,10 +381,3 @@ async fn writer_notices_a_missing_segment() {
         assert_eq!(appender.is_broken(true).await, Ok(true));
     }
 }
-
-#[test]
-fn start_is_repeated_on_a_full_disk() {
-    const ENOSPC: i32 = 28;
-    assert!(is_temporary(&Failure::usage(std::io::Error::from_raw_os_error(ENOSPC))));
-    assert!(!is_temporary(&Failure::usage("pass --recipient")));
-}
