@@ -3,6 +3,7 @@
 use super::*;
 use crate::scans::registers::{decide, promise, value};
 use anser_model::operation::{Command, PieceCommand};
+use anser_model::state::register::{Ballot, Register};
 use anser_model::state::{Supersedes, TokenClocks, Write};
 use anser_model::{DotAuthor, GcGeneration, Hlc, Key, KeyState, RequestId, VersionBody};
 use anser_proto::changes::{ChangeEntry, ChangeListing};
@@ -366,4 +367,46 @@ fn page_of_a_grouped_keyspace_ends_at_a_key() {
     let sent = replicas.read(&mut rig_of(record), ALL);
     assert_eq!(events(&sent), ["a=v"]);
     assert_eq!(page(&sent).next, Some(Boundary { position: b'b'.into(), key: "b".into() }));
+}
+
+#[test]
+fn repaired_key_is_looked_up_on_the_other_replicas_and_not_repeated() {
+    let mut replicas = Replicas::default();
+    replicas.set(&[1], b'a', &live(), true);
+    replicas.set(&[2, 3], b'a', &live(), false);
+    assert!(events(&replicas.read(&mut rig_of(record(3)), ALL)).is_empty());
+}
+
+#[test]
+fn unchanged_entry_does_not_hide_a_new_sibling() {
+    let before = written(1, b"old".to_vec(), Supersedes::Nothing);
+    let mut after = before.clone();
+    after.merge(&written(2, b"new".to_vec(), Supersedes::Nothing));
+    assert_eq!(after.watermark(), before.watermark());
+    let mut replicas = Replicas::default();
+    replicas.set(&[1, 2], b'a', &after, true);
+    replicas.set(&[3], b'a', &before, false);
+    assert_eq!(page(&replicas.read(&mut rig_of(record(3)), ALL)).changes.len(), 1);
+}
+
+#[test]
+fn register_with_a_higher_promise_is_read_although_an_unchanged_entry_has_it() {
+    let mut challenged = value("old");
+    let ballot = Ballot { owner: u64::MAX, ..challenged.register().unwrap().promised() };
+    challenged.merge(&KeyState::from(Register::promise(ballot)));
+    let mut rig = linearizable();
+    let mut replicas = Replicas::default();
+    replicas.set(&[1], b'a', &challenged, true);
+    replicas.set(&[2, 3], b'a', &challenged, false);
+    let reads = replicas.read(&mut rig, ALL);
+    assert!(matches!(reads[0].body, Body::ForwardExecute(_)), "{reads:?}");
+    assert_eq!(events(&decide(&mut rig, &reads[0], Some("decided".into()))), ["a=decided"]);
+}
+
+#[test]
+fn page_of_a_linearizable_keyspace_ignores_its_site() {
+    let mut record = two_sites();
+    record.linearizable.insert(KEYSPACE);
+    let sent = send(&mut rig_of(record), FeedRequest { site: Some(dc()), ..page_request(&[]) });
+    assert!(sent.iter().any(|asked| (4..=6).contains(&number(asked.to.node))), "{sent:?}");
 }
