@@ -236,8 +236,13 @@ impl ChangePage {
         let listed_as = source.listed_as;
         let is_usable = match body {
             Body::Replicated(ReplicaReply::Changes(reply)) if source.must_confirm => {
+                // The ID also changes when the shard drops a partition that has moved away. Leaving such a
+                // replica out could cost the continuous majority, and so cause a resynchronization.
+                if reply.owner != source.owner {
+                    return self.restart_at(now);
+                }
                 source.must_confirm = false;
-                reply.owner == source.owner
+                true
             }
             Body::Replicated(ReplicaReply::Changes(reply)) => match listed_as {
                 None => self.on_listing(node, *reply),

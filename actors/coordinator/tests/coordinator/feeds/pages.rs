@@ -306,7 +306,21 @@ fn proposal_that_a_replica_loses_during_the_page_is_not_taken_as_decided() {
     let sent = send(&mut rig, page_request(ALL));
     assert!(replicas.serve(&mut rig, sent[..1].to_vec()).is_empty());
     replicas.rebuilt.push(1);
-    assert_eq!(brief(&replicas.serve(&mut rig, sent[1..].to_vec())), [(3, "store")]);
+    replicas.entries.remove(&(1, b'a'));
+    assert_eq!(sorted(&replicas.serve(&mut rig, sent[1..].to_vec())), [(1, "store"), (3, "store")]);
+}
+
+#[test]
+fn new_owner_id_of_a_continuous_replica_causes_no_resync() {
+    let mut rig = linearizable();
+    let mut replicas = Replicas { new: vec![3], ..Replicas::default() };
+    replicas.set(&[1, 2], b'a', &value("old"), false);
+    replicas.set(&[3], b'a', &value("old"), true);
+    let sent = send(&mut rig, page_request(ALL));
+    let full_listings = rig.answer(&sent[2], replicas.answer(&sent[2]).unwrap());
+    assert!(replicas.serve(&mut rig, full_listings[..1].to_vec()).is_empty());
+    replicas.rebuilt.push(1);
+    assert!(events(&replicas.serve(&mut rig, full_listings[1..].to_vec())).is_empty());
 }
 
 /// The state that node `n` mints on an empty replica. Higher nodes write later.
