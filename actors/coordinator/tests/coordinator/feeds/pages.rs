@@ -186,6 +186,7 @@ fn page_with_a_straggler(rig: &mut Rig, state: &KeyState) -> (Replicas, Envelope
     replicas.set(&[2, 3], b'a', state, false);
     let sent = send(rig, page_request(&[]));
     let mut full = rig.answer(&sent[0], replicas.answer(&sent[0]).unwrap());
+    full.sort_by_key(|listing| listing.to.node);
     let late = full.pop().unwrap();
     assert_eq!(late.to.node, node(3));
     assert!(replicas.serve(rig, full).is_empty());
@@ -316,7 +317,8 @@ fn new_owner_id_of_a_continuous_replica_causes_no_resync() {
     let mut replicas = Replicas { new: vec![3], ..Replicas::default() };
     replicas.set(&[1, 2], b'a', &value("old"), false);
     replicas.set(&[3], b'a', &value("old"), true);
-    let sent = send(&mut rig, page_request(ALL));
+    let mut sent = send(&mut rig, page_request(ALL));
+    sent.sort_by_key(|listing| listing.to.node);
     let full_listings = rig.answer(&sent[2], replicas.answer(&sent[2]).unwrap());
     assert!(replicas.serve(&mut rig, full_listings[..1].to_vec()).is_empty());
     replicas.rebuilt.push(1);

@@ -115,8 +115,8 @@ fn start_is_saved_before_the_first_flush() {
 fn flush_does_not_wait_for_the_save_of_a_horizon() {
     let mut bench = started_in(with_feed(ring()), flushing_config(), FakeDisk::default());
     put(&mut bench, "k", 1);
-    check_horizons_after(&mut bench, RETENTION_MS);
-    put(&mut bench, "k", 2);
+    check_horizons_after(&mut bench, 0);
+    put(&mut bench, "other", 2);
     assert!(!bench.replica.shard.status.feeds.is_saved());
     let flushes = bench.disk.asked.iter().filter(|request| matches!(request, DiskRequest::Flush { .. }));
     assert_eq!(flushes.count(), 2);
