@@ -20,7 +20,7 @@ impl Repository {
     /// The last points that ended at or before `before_ms`. Unless `per_key` is set, a generation that still
     /// lacked its first exact point gives way to the previous one.
     pub async fn find_points(&self, before_ms: u64, per_key: bool) -> Result<Points, Failure> {
-        let mut incomplete = None;
+        let mut incomplete: Option<Points> = None;
         // The damage of a generation of which not even the start is known.
         let mut undated: Option<SegmentError> = None;
         for number in self.generations().await?.into_iter().rev() {
@@ -57,6 +57,9 @@ impl Repository {
             }
             let points = Points { generation, round, exact };
             if per_key || at_round.progress.complete_ms.is_some_and(|time_ms| time_ms <= before_ms) {
+                if incomplete.as_ref().is_some_and(|newer| newer.round.started_ms > round.ended_ms) {
+                    output::note("warning: an incomplete generation has later rounds; --per-key selects it");
+                }
                 return Ok(points);
             }
             incomplete.get_or_insert(points);
@@ -106,7 +109,7 @@ impl Repository {
     }
 
     /// The last preamble that has no round which ended after `before_ms`.
-    async fn search(&self, generation: &Generation, before_ms: u64) -> Result<Option<Preamble>, Failure> {
+    pub async fn search(&self, generation: &Generation, before_ms: u64) -> Result<Option<Preamble>, Failure> {
         let mut found = None;
         // The damage of the segment `end`.
         let mut damage = None;

@@ -121,6 +121,17 @@ impl Appender {
         Appender::new(&self.repository, &self.recipients, origin, scope)
     }
 
+    /// Fails if another writer has started the next generation, which restores would prefer to this one.
+    pub async fn check_newest(&mut self) -> Result<(), Failure> {
+        let next = self.stored.generation + 1;
+        if !self.repository.has(next, 1).await? {
+            return Ok(());
+        }
+        self.is_displaced = true;
+        let line = format!("another writer has started generation {next}; run only one for a repository");
+        Err(Failure::new(FailureKind::Conflict, line))
+    }
+
     /// Whether a stored segment is missing, with a warning if so. Unless `lists` is set, it checks only the
     /// first and the newest.
     pub async fn is_broken(&self, lists: bool) -> Result<bool, Failure> {

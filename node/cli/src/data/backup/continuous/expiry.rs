@@ -6,6 +6,7 @@
 
 use super::age_of;
 use super::generations::intact_end;
+use crate::data::backup::contents::now_ms;
 use crate::data::repository::{Generation, Preamble, Repository, SegmentError};
 use crate::failure::Failure;
 use crate::output;
@@ -92,6 +93,17 @@ impl Expiry {
         Ok(())
     }
 
+    /// Whether a generation has had these keyspaces throughout the retention. One may have joined it late.
+    async fn has_kept(&self, generation: &Generation, needed: &[KeyspaceId]) -> Result<bool, Failure> {
+        if needed.is_empty() {
+            return Ok(true);
+        }
+        let start_ms = now_ms().saturating_sub(self.keep_for.as_millis().try_into().unwrap_or(u64::MAX));
+        let at_start = self.repository.search(generation, start_ms).await?;
+        let saved = at_start.map(|preamble| preamble.progress.saved_ids()).unwrap_or_default();
+        Ok(needed.iter().all(|id| saved.contains(id)))
+    }
+
     /// An expired generation, and the one that replaces it.
     async fn search(&self) -> Result<Option<(Generation, Generation)>, Failure> {
         // The newest access rules stay, even if later writers could not read any.
@@ -110,7 +122,11 @@ impl Expiry {
                 let newest = intact_end(&self.repository, &generation).await;
                 match newest.map(|newest| newest.progress.complete_ms) {
                     Ok(Some(complete_ms)) if age_of(complete_ms) >= self.keep_for => {
-                        return Ok(Some((older.swap_remove(index).0, generation)));
+                        if let Some((_, needed)) = older.get(index)
+                            && self.has_kept(&generation, needed).await?
+                        {
+                            return Ok(Some((older.swap_remove(index).0, generation)));
+                        }
                     }
                     Ok(Some(_)) => break,
                     Ok(None) | Err(SegmentError::Damaged { .. }) => {}

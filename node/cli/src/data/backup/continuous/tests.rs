@@ -381,3 +381,30 @@ async fn writer_notices_a_missing_segment() {
         assert_eq!(appender.is_broken(true).await, Ok(true));
     }
 }
+
+#[tokio::test]
+async fn writer_is_displaced_by_a_newer_generation() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    complete(&mut appender, 0).await;
+    assert_eq!(appender.check_newest().await, Ok(()));
+    complete(&mut appender.successor(&scope()), 0).await;
+    assert_eq!(appender.check_newest().await.unwrap_err().kind, FailureKind::Conflict);
+    assert!(appender.is_displaced);
+}
+
+#[tokio::test]
+async fn recent_round_of_a_keyspace_replaces_none_of_its_older_points() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    complete(&mut appender, 0).await;
+    let mut successor = appender.successor(&scope());
+    successor.progress.complete_ms = Some(0);
+    complete(&mut successor, 0).await;
+    for (existing, remaining) in [(scope().existing, 2), (Vec::new(), 1)] {
+        let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(3600));
+        expiry.existing = existing;
+        expiry.run(Duration::MAX).await.unwrap();
+        assert_eq!(repository.generations().await.unwrap().len(), remaining);
+    }
+}

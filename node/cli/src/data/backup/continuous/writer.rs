@@ -145,6 +145,7 @@ impl<'a> RepositoryWriter<'a> {
     async fn take_turns(&mut self) -> Result<Duration, Failure> {
         let started = Instant::now();
         let every = self.points.command.args.every;
+        self.next.as_mut().unwrap_or(&mut self.current).check_newest().await?;
         Box::pin(self.replace_broken()).await?;
         self.points.refresh_scope(&self.current.progress).await?;
         let budget = RoundBudget::PerKeyspace(every.max(KEYSPACE_BUDGET_MIN));
