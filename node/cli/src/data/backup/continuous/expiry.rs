@@ -100,8 +100,8 @@ impl Expiry {
         }
         let start_ms = now_ms().saturating_sub(self.keep_for.as_millis().try_into().unwrap_or(u64::MAX));
         let at_start = self.repository.search(generation, start_ms).await?;
-        let saved = at_start.map(|preamble| preamble.progress.saved_ids()).unwrap_or_default();
-        Ok(needed.iter().all(|id| saved.contains(id)))
+        let kept = at_start.map(|preamble| preamble.progress.saved_ids()).unwrap_or_default();
+        Ok(needed.iter().all(|id| kept.contains(id)))
     }
 
     /// An expired generation, and the one that replaces it.
