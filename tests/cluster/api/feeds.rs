@@ -6,7 +6,8 @@ use anser_testkit::api_client::Http;
 use anser_testkit::{SOON, TestCluster, block_on, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 #[test]
 fn feed_reports_writes_and_deletes_through_each_interface() {
@@ -57,8 +58,26 @@ fn feed_reports_writes_and_deletes_through_each_interface() {
     let lines: Vec<Value> = printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(lines.len(), 2, "{printed}");
     assert_eq!(lines[0]["versions"][0]["value"], "4");
-    let idle = post("default", json!({ "cursor": lines[1]["cursor"] })).expect(200).json();
-    assert_eq!(idle["events"], json!([]));
+    wait_over_http(&cluster, &lines[1]["cursor"]);
+}
+
+/// A waiting request ends when its time has passed, or with the next write.
+fn wait_over_http(cluster: &TestCluster, cursor: &Value) {
+    let address = cluster.nodes[0].http;
+    let read = |wait: &str| {
+        let body = json!({ "cursor": cursor, "wait": wait }).to_string();
+        Http::open(address).call("POST /v1/feed/default?timeout=30s", &[], body.as_bytes()).expect(200).json()
+    };
+    thread::scope(|scope| {
+        let waiting = scope.spawn(|| read("30s"));
+        let started = Instant::now();
+        let idle = read("1s");
+        assert!(started.elapsed() >= Duration::from_secs(1));
+        assert_eq!(idle["events"], json!([]));
+        assert_eq!(idle["outlasts_retention"], false);
+        cluster.cli("put awaited 5").exits(0);
+        assert_eq!(waiting.join().unwrap()["events"][0]["key"], "awaited");
+    });
 }
 
 async fn continue_with_sdk(cluster: &TestCluster, cursor: FeedCursor) -> FeedCursor {

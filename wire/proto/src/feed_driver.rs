@@ -89,7 +89,8 @@ pub struct FeedDriver<E> {
     failure: Option<FeedError<E>>,
     failures_in_a_row: u32,
     last_id: u64,
-    round_started_at: Option<Duration>,
+    /// When the last poll was sent.
+    polled_at: Duration,
     polls_at: Duration,
 }
 
@@ -161,12 +162,13 @@ impl<E> FeedDriver<E> {
             failure: None,
             failures_in_a_row: 0,
             last_id: 0,
-            round_started_at: None,
+            polled_at: Duration::ZERO,
             polls_at: Duration::ZERO,
         })
     }
 
-    /// The next step. `now` is the time since any fixed moment.
+    /// The next step. `now` is the Unix time at the driver's creation, plus the monotonic time since.
+    /// Drivers that share a cursor need similar clocks only for [`RawBatch::outlasts_retention`].
     pub fn next(&mut self, now: Duration) -> FeedStep<E> {
         let has_failed = self.failure.is_some();
         let has_batch = self.reading.as_mut().is_some_and(|reading| {
@@ -201,7 +203,7 @@ impl<E> FeedDriver<E> {
                     if self.skips_round {
                         poll.to_read.clear();
                     }
-                    self.reading = Some(Reading::new(self.cursor.clone(), poll));
+                    self.reading = Some(Reading::new(self.cursor.clone(), poll, self.polled_at));
                 }
                 other => self.failure = Some(error_of(other)),
             }
@@ -223,9 +225,7 @@ impl<E> FeedDriver<E> {
     }
 
     fn start_poll(&mut self, now: Duration) -> FeedCall {
-        if !self.cursor.is_within_round() || self.round_started_at.is_none() {
-            self.round_started_at = Some(now);
-        }
+        self.polled_at = now;
         self.last_id += 1;
         self.poll = Some(self.last_id);
         let request = self.source.request(&self.cursor, FeedAction::Poll { is_local: self.options.is_local });
@@ -249,14 +249,13 @@ impl<E> FeedDriver<E> {
     }
 
     fn take_batch(&mut self, now: Duration) -> Option<RawBatch> {
-        let started_at = self.round_started_at?;
-        let batch = self.reading.as_mut()?.take_batch(now.saturating_sub(started_at));
+        let batch = self.reading.as_mut()?.take_batch(now);
         self.cursor = batch.cursor.clone();
         self.skips_round = false;
         self.failures_in_a_row = 0;
         if batch.is_caught_up {
             self.reading = None;
-            self.polls_at = started_at.saturating_add(self.options.interval);
+            self.polls_at = self.polled_at.saturating_add(self.options.interval);
         }
         Some(batch)
     }

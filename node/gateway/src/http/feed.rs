@@ -60,6 +60,9 @@ struct FeedBatch {
     cursor: String,
     /// Whether the batch ends a round.
     caught_up: bool,
+    /// Whether the round has taken longer than the feed's retention, so that the next one may repeat every
+    /// key. Raise the retention, or read several parts concurrently.
+    outlasts_retention: bool,
 }
 
 /// Read the change feed
@@ -152,12 +155,13 @@ async fn next_batch(
     wait: Duration,
 ) -> Result<RawBatch, Problem> {
     let started = Instant::now();
+    let wall_start = Duration::from_millis(scope.store.now_ms());
     let mut calls = FuturesUnordered::new();
     let mut charge = api.buffers.no_charge();
     let mut received_bytes: usize = 0;
     let mut empty_batch = None;
     loop {
-        match driver.next(started.elapsed()) {
+        match driver.next(wall_start + started.elapsed()) {
             FeedStep::Send(call) => calls.push(async move { (call.id, scope.feed(&call.request).await) }),
             FeedStep::Wait => {
                 let stuck = || Problem::bug("the feed has no request to wait for");
@@ -193,7 +197,7 @@ async fn next_batch(
 }
 
 async fn write_batch(api: &HttpApi, scope: &Scope, batch: RawBatch) -> Result<Response, Problem> {
-    let RawBatch { changes, resyncs, cursor, is_caught_up, .. } = batch;
+    let RawBatch { changes, resyncs, cursor, is_caught_up, outlasts_retention, .. } = batch;
     let mut writer = JsonWriter::new(&api.buffers);
     let data_bytes = |change: &RawChange| change.content.as_ref().map_or(0, KeyContent::payload_bytes);
     writer.reserve(changes.iter().map(data_bytes).sum())?;
@@ -214,7 +218,8 @@ async fn write_batch(api: &HttpApi, scope: &Scope, batch: RawBatch) -> Result<Re
         writer.text.push_encoded(std::mem::replace(&mut separator, ","));
         writer.text.push(FeedEventJson::resync(range));
     }
-    writer.text.push_encoded(format!(r#"],"cursor":"{cursor}","caught_up":{is_caught_up}}}"#));
+    writer.text.push_encoded(format!(r#"],"cursor":"{cursor}","caught_up":{is_caught_up},"#));
+    writer.text.push_encoded(format!(r#""outlasts_retention":{outlasts_retention}}}"#));
     Ok(writer.finish()?.into_response().await)
 }
 

@@ -45,6 +45,8 @@ struct FeedReader {
     calls: JoinSet<Completed>,
     is_linearizable: bool,
     started: Instant,
+    /// The nodes' Unix time at that instant.
+    wall_start: Duration,
 }
 
 #[derive(Clone)]
@@ -100,12 +102,14 @@ impl FeedReader {
         let level = if options.is_local { Level::LocalQuorum } else { Level::Quorum };
         let source =
             FeedSource { cluster: record.cluster, keyspace: keyspace.clone(), keyspace_id: found.id };
+        let wall_start = Duration::from_millis(client.shared.clock.now_ms());
         Ok(FeedReader {
             sender: FeedSender { client, keyspace, level, timeout: settings.timeout },
             driver: FeedDriver::new(source, settings.start.clone(), options)?,
             calls: JoinSet::new(),
             is_linearizable,
             started: Instant::now(),
+            wall_start,
         })
     }
 
@@ -116,7 +120,7 @@ impl FeedReader {
             self.on_joined(joined)?;
         }
         loop {
-            match self.driver.next(self.started.elapsed()) {
+            match self.driver.next(self.wall_start + self.started.elapsed()) {
                 FeedStep::Send(call) => {
                     let sender = self.sender.clone();
                     self.calls.spawn(async move { (call.id, sender.send(&call).await) });

@@ -74,7 +74,8 @@ struct StoredCursor {
     part: FeedPart,
     site: Option<DcName>,
     checkpoints: ByNode<Checkpoint>,
-    round: Option<(FeedPosition, ByNode<PendingCheckpoint>)>,
+    /// The fields of a [`FeedRound`].
+    round: Option<(FeedPosition, ByNode<PendingCheckpoint>, u64)>,
 }
 
 impl FeedCursor {
@@ -125,7 +126,10 @@ impl FeedCursor {
             part: self.part,
             site: self.site.clone(),
             checkpoints: by_node(&self.checkpoints),
-            round: self.round.as_ref().map(|round| (round.next.clone(), by_node(&round.pending))),
+            round: self
+                .round
+                .as_ref()
+                .map(|round| (round.next.clone(), by_node(&round.pending), round.started_ms)),
         };
         // Encoding into a vector cannot fail.
         let mut bytes = postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default();
@@ -151,10 +155,14 @@ impl FeedCursor {
             return Err(BadCursor::Malformed);
         };
         let StoredCursor { cluster, keyspace, part, site, checkpoints, round } = stored;
-        if !part.is_valid() || round.as_ref().is_some_and(|(next, _)| next.key.len() > BOUNDARY_BYTES_MAX) {
+        if !part.is_valid() || round.as_ref().is_some_and(|(next, ..)| next.key.len() > BOUNDARY_BYTES_MAX) {
             return Err(BadCursor::Malformed);
         }
-        let round = round.map(|(next, pending)| FeedRound { next, pending: by_shard(pending) });
+        let round = round.map(|(next, pending, started_ms)| FeedRound {
+            next,
+            pending: by_shard(pending),
+            started_ms,
+        });
         Ok(FeedCursor { cluster, keyspace, part, site, checkpoints: by_shard(checkpoints), round })
     }
 }

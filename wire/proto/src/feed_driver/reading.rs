@@ -65,7 +65,7 @@ struct Draft {
 
 impl Reading {
     /// Begins a round, or continues that of the cursor.
-    pub fn new(mut base: FeedCursor, poll: FeedPoll) -> Reading {
+    pub fn new(mut base: FeedCursor, poll: FeedPoll, polled_at: Duration) -> Reading {
         let has_progress = !base.checkpoints.is_empty() || base.round.is_some();
         let announces_site = has_progress && base.site != poll.site;
         if base.site != poll.site {
@@ -76,7 +76,7 @@ impl Reading {
         }
         base.checkpoints.retain(|shard, _| poll.removed.binary_search(&shard.node).is_err());
         let draft = Draft { begins_round: base.round.is_none(), announces_site, ..Draft::default() };
-        let mut round = base.round.take().unwrap_or_else(|| FeedRound::begin(&poll.shards));
+        let mut round = base.round.take().unwrap_or_else(|| FeedRound::begin(&poll.shards, polled_at));
         let part = base.part.offsets(poll.partitions);
         // The cursor may be that of a larger part.
         round.next = round.next.clamp(position_at(part.start), position_at(part.end));
@@ -177,8 +177,9 @@ impl Reading {
         self.round.next = next;
     }
 
-    /// Ends the batch. The round has lasted for `elapsed`.
-    pub fn take_batch(&mut self, elapsed: Duration) -> RawBatch {
+    /// Ends the batch.
+    pub fn take_batch(&mut self, now: Duration) -> RawBatch {
+        let elapsed = now.saturating_sub(Duration::from_millis(self.round.started_ms));
         let part = self.base.part.offsets(self.poll.partitions);
         let is_caught_up = self.window.is_finished();
         let mut cursor = self.base.clone();

@@ -7,6 +7,7 @@ use crate::checkpoint::Checkpoint;
 use crate::feed_read::{FeedPosition, PolledShard, ShardId};
 use alloc::collections::BTreeMap;
 use anser_model::PartitionId;
+use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// The progress of a round.
@@ -15,6 +16,8 @@ pub(super) struct FeedRound {
     /// The start of the next page.
     pub next: FeedPosition,
     pub pending: BTreeMap<ShardId, PendingCheckpoint>,
+    /// The Unix time of the first poll.
+    pub started_ms: u64,
 }
 
 /// A shard's answer to the first poll of a round.
@@ -26,12 +29,13 @@ pub(super) struct PendingCheckpoint {
 }
 
 impl FeedRound {
-    pub fn begin(shards: &[PolledShard]) -> FeedRound {
+    pub fn begin(shards: &[PolledShard], polled_at: Duration) -> FeedRound {
         let pending = shards.iter().map(|shard| {
             let PolledShard { id, checkpoint, has_continuous, .. } = *shard;
             (id, PendingCheckpoint { checkpoint, has_continuous })
         });
-        FeedRound { next: FeedPosition::default(), pending: pending.collect() }
+        let started_ms = u64::try_from(polled_at.as_millis()).unwrap_or(u64::MAX);
+        FeedRound { next: FeedPosition::default(), pending: pending.collect(), started_ms }
     }
 
     /// Records that a shard may have unread changes in a partition.

@@ -64,7 +64,7 @@ pub struct RawBatch {
     pub is_caught_up: bool,
     /// The fraction of the part that the round has passed.
     pub progress: f64,
-    /// Whether this driver has spent more than the feed's retention on the round.
+    /// Whether the round's first poll, perhaps by another driver, is older than the feed's retention.
     pub outlasts_retention: bool,
 }
 

@@ -197,6 +197,22 @@ fn failed_page_is_read_again_after_the_pages_before_it() {
 }
 
 #[test]
+fn round_outlasts_the_retention_although_each_batch_has_its_own_driver() {
+    let cluster = Cluster::at(20, false);
+    let mut start = FeedStart::Beginning;
+    // The clock of the second driver is behind. The fourth ends the round.
+    for (now_s, events_max, outlasts) in
+        [(100, 1, false), (90, 1, false), (160, 1, false), (161, 100, true), (162, 1, false)]
+    {
+        let mut consumer = Consumer::new(start, FeedOptions { events_max, ..FeedOptions::default() });
+        consumer.now = Duration::from_secs(now_s);
+        let batch = consumer.batch(&cluster).unwrap();
+        assert_eq!(batch.outlasts_retention, outlasts, "at {now_s} s");
+        start = after(&batch);
+    }
+}
+
+#[test]
 fn another_site_begins_a_first_round() {
     let mut cluster = Cluster::at(20, true);
     let first = cluster.read(caught_up(), 5);
@@ -242,7 +258,7 @@ fn cursor_has_its_golden_bytes_and_detects_changes() {
     let cursor = cluster.read(after(&cluster.read(FeedStart::Now, 1)), 1).cursor;
     let shard = [&[1][..], &[3; 16], &[1, 1, 0, 7, 10, 4]].concat();
     let head = [&[1][..], &[9; 16], &[5, 0, 1, 1, 1, b'w']].concat();
-    let mut golden = [&head[..], &shard, &[0, 1, 0, 0, 2, b'a', 0], &shard, &[1, 0, 0, 0]].concat();
+    let mut golden = [&head[..], &shard, &[0, 1, 0, 0, 2, b'a', 0], &shard, &[1, 0, 0, 0, 0]].concat();
     let seal = |content: &[u8]| [content, &xxh3_64(content).to_le_bytes()].concat();
     let bytes = seal(&golden);
     assert_eq!(cursor.to_bytes(), bytes);

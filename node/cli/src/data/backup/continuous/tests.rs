@@ -270,7 +270,7 @@ fn cursor_at(key: &[u8]) -> FeedCursor {
     let mut bytes: Vec<u8> = vec![1; 17];
     bytes.extend([2, 0, 1, 0, 0, 1, 3, 4, key.len() as u8]);
     bytes.extend_from_slice(key);
-    bytes.push(0);
+    bytes.extend([0, 0]);
     let checksum = xxhash_rust::xxh3::xxh3_64(&bytes);
     bytes.extend(checksum.to_le_bytes());
     FeedCursor::from_bytes(&bytes).unwrap()
