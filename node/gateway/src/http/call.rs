@@ -45,6 +45,11 @@ pub(super) struct HttpSession {
     pub caller: Option<Caller>,
 }
 
+/// Marks a route on which an unknown keyspace has status 503 until the node serves. A node that has lost its
+/// disk starts with an outdated ring record, and status 400 would make a feed's consumer give up.
+#[derive(Clone, Copy)]
+pub(super) struct DoubtsOutdatedRecord;
+
 /// An authorized request for a keyspace.
 pub(super) struct ApiCall {
     pub api: Rc<HttpApi>,
@@ -75,8 +80,7 @@ impl ApiCall {
         let may_only_read = head.method.is_safe() || head.method == Method::POST;
         store.authorize(&caller, &name, if may_only_read { Permission::Read } else { Permission::Write })?;
         let keyspace = store.keyspace_named(&name)?.ok_or_else(|| {
-            // A node that has lost its disk starts with an outdated record, and status 400 would end a feed.
-            if head.uri.path().starts_with("/v1/feed/") && !store.is_serving() {
+            if head.extensions.get::<DoubtsOutdatedRecord>().is_some() && !store.is_serving() {
                 return Problem::from(StoreError::NotReady);
             }
             Problem::new(

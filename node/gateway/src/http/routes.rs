@@ -3,17 +3,17 @@
 //! axum requires handlers that are `Send`, whereas the store belongs to one thread. A connection never leaves
 //! its store's thread, so sessions and handlers are only wrapped.
 
-use super::call::{ApiCall, HttpSession};
+use super::call::{ApiCall, DoubtsOutdatedRecord, HttpSession};
 use super::documents::ChangeJson;
 use super::problem::Problem;
 use super::{batch, feed, keys, openapi, pages, watches};
 use crate::cause::Cause;
-use axum::Router;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use bytes::Bytes;
 use send_wrapper::SendWrapper;
 use std::future::ready;
@@ -87,7 +87,7 @@ pub(super) fn router() -> Router {
         .route("/v1/batch/{keyspace}", post(Local(batch::run_batch)))
         .route("/v1/watch/{keyspace}/{*key}", get(Local(watches::watch_key)))
         .route("/v1/watch/{keyspace}", get(Local(watches::watch_range)))
-        .route("/v1/feed/{keyspace}", post(Local(feed::read_feed)))
+        .route("/v1/feed/{keyspace}", post(Local(feed::read_feed)).layer(Extension(DoubtsOutdatedRecord)))
         .route("/v1/openapi.json", get(describe))
         .fallback(move || ready(Problem::new(Cause::RouteNotFound, no_route)))
         .method_not_allowed_fallback(move || ready(Problem::new(Cause::MethodNotAllowed, no_method)))
