@@ -10,6 +10,8 @@ pub use position::FeedPosition;
 use crate::checkpoint::Checkpoint;
 use crate::range::Boundary;
 use crate::scan::KeyContent;
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::DcName;
 use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId};
@@ -147,6 +149,21 @@ impl ShardId {
 }
 
 impl FeedRequest {
+    /// The cause and the remedy if too few replicas have answered. Unlike other reads, a feed has no lower
+    /// level, and no other coordinator can serve it from another data centre.
+    pub fn explain_shortfall(&self, available: u32, needed: u32) -> String {
+        let cause = format!("the feed reached {available} of the {needed} replicas that it needs");
+        let remedy = "retry when the others are back (see `anser cluster status`)";
+        match &self.site {
+            // A global poll still has the cursor's previous data centre.
+            Some(site) if !matches!(self.action, FeedAction::Poll { is_local: false }) => format!(
+                "{cause} in data centre {site}, to which its cursor is bound; {remedy}, or continue with \
+                 the consistency level quorum, which reports every key again"
+            ),
+            _ => format!("{cause}; {remedy}"),
+        }
+    }
+
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         let action_bytes = match &self.action {

@@ -15,7 +15,7 @@ use anser_model::Level;
 use anser_proto::feed_driver::{
     BadCursor, FeedDriver, FeedError, FeedOptions, FeedPart, FeedStart, FeedStep, RawBatch, RawChange,
 };
-use anser_proto::feed_read::FeedReply;
+use anser_proto::feed_read::{FeedReply, FeedRequest};
 use anser_proto::range::InvalidPage;
 use anser_proto::scan::KeyContent;
 use axum::response::Response;
@@ -162,12 +162,12 @@ async fn next_batch(
     let mut empty_batch = None;
     loop {
         match driver.next(wall_start + started.elapsed()) {
-            FeedStep::Send(call) => calls.push(async move { (call.id, scope.feed(&call.request).await) }),
+            FeedStep::Send(call) => calls.push(async move { (call.id, send(scope, &call.request).await) }),
             FeedStep::Wait => {
                 let stuck = || Problem::bug("the feed has no request to wait for");
                 let (id, reply) = calls.next().await.ok_or_else(stuck)?;
                 // A page that does not fit counts as failed, so that the earlier ones still form a batch.
-                let reply = reply.map_err(Problem::from).and_then(|reply| {
+                let reply = reply.and_then(|reply| {
                     if matches!(reply, FeedReply::Page(_)) {
                         let total_bytes = received_bytes + reply.payload_bytes();
                         charge.raise(total_bytes)?;
@@ -194,6 +194,17 @@ async fn next_batch(
             FeedStep::Failed(error) => return empty_batch.ok_or_else(|| error.into()),
         }
     }
+}
+
+async fn send(scope: &Scope, request: &FeedRequest) -> Result<FeedReply, Problem> {
+    scope.feed(request).await.map_err(|error| match error {
+        StoreError::Unavailable { needed, alive: answered } | StoreError::TimedOut { needed, answered }
+            if needed > 0 =>
+        {
+            Problem::new(error.cause(), request.explain_shortfall(answered, needed))
+        }
+        _ => Problem::from(error),
+    })
 }
 
 async fn write_batch(api: &HttpApi, scope: &Scope, batch: RawBatch) -> Result<Response, Problem> {

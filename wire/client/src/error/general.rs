@@ -197,14 +197,19 @@ impl Details {
 
 impl Error {
     /// This error, for a request that was not allowed to leave the data centre `home`.
-    pub(crate) fn confined_to(mut self, home: &str) -> Error {
+    pub(crate) fn confined_to(self, home: &str) -> Error {
+        let message = format!(
+            "data centre {home} did not serve the request, and `site_failover = false` rules out the \
+             others: {self}"
+        );
+        self.reworded(message)
+    }
+
+    /// This new error, with another text.
+    pub(crate) fn reworded(mut self, message: String) -> Error {
         // A new error has no clones yet.
         if let Some(details) = Arc::get_mut(&mut self.0) {
-            details.message = format!(
-                "data centre {home} did not serve the request, and `site_failover = false` rules out the \
-                 others: {}",
-                details.message
-            );
+            details.message = message;
         }
         self
     }

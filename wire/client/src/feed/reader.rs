@@ -183,7 +183,13 @@ impl FeedSender {
         let delivery = Delivery { subject, bytes: 0, timeout: self.timeout };
         let outcome =
             shared.execute(delivery, |_, _, _| ClientRequest::Feed(Box::new(call.request.clone()))).await;
-        outcome.map_err(|last| shared.explain_site(subject, Error::of_read(last, &self.keyspace)))
+        outcome.map_err(|last| {
+            let mut error = Error::of_read(last, &self.keyspace);
+            if let Some(shortfall) = error.shortfall() {
+                error = error.reworded(call.request.explain_shortfall(shortfall.available, shortfall.needed));
+            }
+            shared.explain_site(subject, error)
+        })
     }
 }
 

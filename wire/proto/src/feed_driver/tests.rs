@@ -224,6 +224,19 @@ fn another_site_begins_a_first_round() {
 }
 
 #[test]
+fn shortfall_names_the_site_to_which_a_cursor_is_bound() {
+    let mut cluster = Cluster::at(10, false);
+    cluster.poll.site = DcName::new("west").ok();
+    let cursor = cluster.read(FeedStart::Now, 1).cursor;
+    for is_local in [true, false] {
+        let text = source().request(&cursor, FeedAction::Poll { is_local }).explain_shortfall(1, 2);
+        assert!(text.contains("1 of the 2 replicas"), "{text}");
+        assert_eq!(text.contains("data centre west"), is_local, "{text}");
+        assert_eq!(text.contains("level quorum"), is_local, "{text}");
+    }
+}
+
+#[test]
 fn checkpoints_of_former_shards_are_dropped() {
     let mut cluster = Cluster::at(20, true);
     cluster.poll.removed = vec![cluster.poll.shards.remove(0).id.node];
