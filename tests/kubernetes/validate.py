@@ -127,10 +127,16 @@ def check_quarantine_guard() -> None:
         ("nodes=3", True),
         ("decommission.deleteVolumes=false", False),
         ("image.tag=0.5.0", False),
+        ("image.tag=stable", True),
     ):
         templates = pod_templates(submit("anser", *DEFAULTS, f"--set={values}"))
-        steps = {step["name"]: step["args"] for step in templates["anser-upgrade"]["spec"]["initContainers"]}
-        assert ("--keep-quarantined" in steps["decommission"]) == is_guarded, values
+        containers = templates["anser-upgrade"]["spec"]["initContainers"]
+        steps = {step["name"]: step["args"] for step in containers}
+        variables = [variable["name"] for step in containers for variable in step.get("env", [])]
+        assert ("ANSER_KEEP_QUARANTINED" in variables) == is_guarded, values
+        # A tag that names no release may be an image of 0.5.0, which must accept the arguments.
+        assert "--keep-quarantined" not in steps["decommission"], values
+        assert ("--endpoint-delay=1s" in steps["decommission"]) == (values == "image.tag=stable"), values
         assert (steps["decommission"][0] == "kubernetes") == is_guarded, values
         if "delete-volumes" in steps:
             assert any(option.endswith(",!anser/quarantined") for option in steps["delete-volumes"]), values

@@ -11,13 +11,16 @@ Installation has its own Job because a rollback reuses stored manifests, in whic
 {{- /* Without `get` and `watch`, `kubectl delete` would not wait for the join Job's pod. */}}
 {{- $rules = append $rules (dict "apiGroups" (list "batch") "resources" (list "jobs") "verbs" (list "get" "list" "watch" "delete")) }}
 {{- $labelsClaims := and .Values.decommission.deleteVolumes (not (include "anser.isImageBefore060" .)) }}
-{{- $setsLabels := or $labelsClaims (include "anser.withdrawsPods" .) }}
+{{- /* A tag that names no release may be an image of 0.5.0, whose command requires --endpoint-delay, and always labels the pods. */}}
+{{- $namesRelease := regexMatch `^v?0\.[0-9]+\.` (.Values.image.tag | default .Chart.AppVersion) }}
+{{- $labelsPods := or (include "anser.withdrawsPods" .) (and $labelsClaims (not $namesRelease)) }}
+{{- $setsLabels := or $labelsClaims $labelsPods }}
 {{- $claimVerbs := empty .Values.decommission.deleteVolumes | ternary (list "list") (list "list" "patch" "delete") }}
 {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" $claimVerbs) }}
 {{- if include "anser.hasRollout" . }}
 {{- $rules = append $rules (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "patch") "resourceNames" (include "anser.statefulSets" . | fromYamlArray)) }}
 {{- end }}
-{{- if include "anser.withdrawsPods" . }}
+{{- if $labelsPods }}
 {{- /* The pods to withdraw are those that these values no longer name. */}}
 {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "pods") "verbs" (list "patch")) }}
 {{- end }}
@@ -83,6 +86,10 @@ spec:
             - --timeout=2m
         - name: decommission
           {{- include "anser.command" . | nindent 10 }}
+          {{- if $labelsClaims }}
+          # Not the flag, which an image of 0.5.0 would reject.
+          env: [{name: ANSER_KEEP_QUARANTINED, value: "true"}]
+          {{- end }}
           volumeMounts:
             - {name: operator, mountPath: /operator, readOnly: true}
             - {name: node-keys, mountPath: /node-keys, readOnly: true}
@@ -93,8 +100,8 @@ spec:
             {{- if $setsLabels }}
             - kubernetes
             - decommission
-            {{- if include "anser.withdrawsPods" . }}
-            - --endpoint-delay={{ include "anser.endpointDelay" . }}s
+            {{- if $labelsPods }}
+            - --endpoint-delay={{ include "anser.endpointDelay" . | default 1 }}s
             {{- end }}
             {{- else }}
             - cluster
@@ -106,9 +113,6 @@ spec:
             # Other upgrades need no running cluster, so they can repair one that does not start.
             - --if-unlisted-keys=/node-keys
             - --timeout={{ .Values.rebalanceTimeout }}
-            {{- if $labelsClaims }}
-            - --keep-quarantined
-            {{- end }}
             {{- if .Values.decommission.fewerReplicas }}
             - --fewer-replicas
             {{- end }}

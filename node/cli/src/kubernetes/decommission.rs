@@ -35,7 +35,7 @@ pub struct DecommissionArgs {
     endpoint_delay: Option<Duration>,
     /// Set the label anser/quarantined on the claim data-NODE of each leaving node that has quarantined data
     /// or does not answer
-    #[arg(long)]
+    #[arg(long, env = "ANSER_KEEP_QUARANTINED")]
     keep_quarantined: bool,
     #[command(flatten)]
     account: AccountArgs,
