@@ -7,7 +7,7 @@ use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
 
 /// All current versions of a key. Returned by [`KeyspaceHandle::entry`](crate::KeyspaceHandle::entry).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 #[non_exhaustive]
 pub struct Entry<V = Bytes> {
     /// The versions: none if the key does not exist, and several (siblings) if concurrent writes conflict.
@@ -18,7 +18,7 @@ pub struct Entry<V = Bytes> {
     pub context: String,
     /// How many replicas replied.
     pub receipt: GetReceipt,
-    /// The data centre that served the read.
+    /// The data centre that served the read. Comparisons of entries ignore it.
     pub site: Site,
 }
 
@@ -59,6 +59,14 @@ impl<V> Entry<V> {
     }
 }
 
+// Not derived: a program that compares two reads must not take another site for a change.
+impl<V: PartialEq> PartialEq for Entry<V> {
+    fn eq(&self, other: &Entry<V>) -> bool {
+        let Entry { versions, context, receipt, site: _ } = self;
+        *versions == other.versions && *context == other.context && *receipt == other.receipt
+    }
+}
+
 impl<V> Version<V> {
     /// The value's revision; `None` in an available keyspace.
     pub fn revision(&self) -> Option<Revision> {
@@ -75,5 +83,25 @@ impl From<ShownVersion> for Version {
 impl From<Version> for ShownVersion {
     fn from(Version { value, dot, written_at_ms, expires_at_ms }: Version) -> ShownVersion {
         ShownVersion { value, dot, written_at_ms, expires_at_ms }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_model::ring::DcName;
+    use anser_model::{Level, RingVersion};
+
+    fn read(dc: &str, context: &str) -> Entry {
+        let receipt =
+            GetReceipt { replicas: 3, answered: 3, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
+        let site = Site::of(&DcName::new(dc).unwrap());
+        Entry { versions: Vec::new(), context: context.to_owned(), receipt, site }
+    }
+
+    #[test]
+    fn equal_reads_are_equal_at_any_site() {
+        assert_eq!(read("dc1", "a"), read("dc2", "a"));
+        assert_ne!(read("dc1", "a"), read("dc1", "b"));
     }
 }
