@@ -135,7 +135,7 @@ fn node_waits_for_its_issuer_but_not_for_one_of_another_ca() {
     let log = group.site.path().join("waiting.log");
     let mut node = Running::logged(&mut group.node("--token-file certs/token --dir m1"), log);
     group.wait_logged("waiting.log", "waiting for a certificate: no answer from the issuer");
-    run(group.command("leave --config m1/node.toml"), b"").refused(3, &["stopping it is safe"]);
+    run(group.command("leave --config m1/node.toml"), b"").refused(2, &["stopping it is safe"]);
     // The site's own directory has another CA.
     let _issuer = group.start_issuer("--ca .");
     wait_for("the node exits", SOON, || node.try_wait().unwrap().is_some());

@@ -88,7 +88,7 @@ impl LeaveArgs {
             let line = "the node has no certificate from its issuer yet, so it cannot withdraw, and may join \
                         once it has one; a node that awaits its first certificate holds no data, and \
                         stopping it is safe";
-            return Err(Failure::new(FailureKind::Unavailable, line));
+            return Err(Failure::usage(line));
         }
         let credentials = Credentials::load(&config.ca, &config.cert, &config.key).map_err(Failure::usage)?;
         let name = NodeName::new(&credentials.identity().name).map_err(Failure::usage)?;
