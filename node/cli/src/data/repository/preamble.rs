@@ -6,7 +6,8 @@
 //!
 //! The hash is the BLAKE3 of all preceding bytes. The preamble has the hashes of the body and of the previous
 //! segment, so one hash covers the generation up to here. It holds no key, value or keyspace name.
-//! postcard is positional, so a change to these types needs a new version.
+//! postcard is positional, so a change to these types needs a new version. Every version keeps this frame, so
+//! that the hash tells a newer segment from a corrupt one.
 
 use crate::data::backup_file::BackupPart;
 use anser_model::KeyspaceId;
@@ -222,11 +223,10 @@ impl Preamble {
     /// The offset of the body in a segment that starts with `head`.
     pub(super) fn body_offset(head: &[u8]) -> Result<usize, Defect> {
         match head.strip_prefix(&MAGIC) {
-            Some([VERSION, rest @ ..]) => {
+            Some([_version, rest @ ..]) => {
                 let length = u32::from_le_bytes(*rest.first_chunk().ok_or(Defect::Truncated)?);
                 Ok((length as usize).saturating_add(PREFIX_BYTES + blake3::OUT_LEN))
             }
-            Some([version, ..]) => Err(Defect::Version(*version)),
             _ if MAGIC.starts_with(head) => Err(Defect::Truncated),
             _ => Err(Defect::NoSegment),
         }
@@ -239,6 +239,11 @@ impl Preamble {
         let (hashed, hash): (&[u8], &Hash) = framed.split_last_chunk().ok_or(Defect::Truncated)?;
         if blake3::hash(hashed).as_bytes() != hash {
             return Err(Defect::Corrupt);
+        }
+        if let Some(&version) = hashed.get(MAGIC.len())
+            && version != VERSION
+        {
+            return Err(Defect::Version(version));
         }
         let encoded = hashed.get(PREFIX_BYTES..).unwrap_or_default();
         let preamble: Preamble = postcard::from_bytes(encoded).map_err(|_| Defect::Corrupt)?;

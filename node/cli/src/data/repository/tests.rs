@@ -121,8 +121,19 @@ fn every_truncated_or_changed_segment_is_refused() {
         assert_eq!(Preamble::unseal(&segment.slice(..at)), Err(Defect::Truncated), "{at}");
         let mut changed = segment.to_vec();
         changed[at] ^= 1;
-        assert!(Preamble::unseal(&changed.into()).is_err(), "{at}");
+        let defect = Preamble::unseal(&changed.into()).unwrap_err();
+        assert!(!matches!(defect, Defect::Version(_)), "{at}");
     }
+}
+
+#[test]
+fn newer_version_needs_its_hash() {
+    let mut segment = b"\x89ANSERSG\x02\x03\0\0\0new".to_vec();
+    let hash = *blake3::hash(&segment).as_bytes();
+    segment.extend(hash);
+    assert_eq!(Preamble::unseal(&segment.clone().into()), Err(Defect::Version(2)));
+    segment[8] = 3;
+    assert_eq!(Preamble::unseal(&segment.into()), Err(Defect::Corrupt));
 }
 
 #[tokio::test]
