@@ -24,6 +24,17 @@ pub enum SegmentItem {
     BatchEnd,
 }
 
+impl SegmentItem {
+    /// Whether it counts as a changed key. Of a collection's pieces, only the first does.
+    pub fn is_change(&self) -> bool {
+        match self {
+            SegmentItem::Key { saved, .. } => !saved.is_continuation(),
+            SegmentItem::Deleted { .. } => true,
+            SegmentItem::Resync { .. } | SegmentItem::BatchEnd => false,
+        }
+    }
+}
+
 impl BackupEncoder {
     /// Adds an item of the selected keyspace.
     #[must_use]

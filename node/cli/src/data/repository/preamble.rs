@@ -202,6 +202,11 @@ impl Preamble {
         }
     }
 
+    /// The origin of the next generation.
+    pub fn next_origin(&self) -> Preamble {
+        Preamble::origin(self.cluster_id.clone(), self.part, self.generation + 1)
+    }
+
     /// A copy that is numbered and linked as the next segment.
     pub fn successor(&self) -> Preamble {
         Preamble { number: self.number + 1, previous: self.hash, ..self.clone() }

@@ -116,9 +116,7 @@ impl Appender {
 
     /// The writer of the next generation.
     pub fn successor(&self, scope: &BackupScope) -> Appender {
-        let origin =
-            Preamble::origin(self.stored.cluster_id.clone(), self.stored.part, self.stored.generation + 1);
-        Appender::new(&self.repository, &self.recipients, origin, scope)
+        Appender::new(&self.repository, &self.recipients, self.stored.next_origin(), scope)
     }
 
     /// Fails if another writer has started the next generation, which restores would prefer to this one.
@@ -229,11 +227,7 @@ impl Appender {
         if self.open.as_ref().is_some_and(|open| open.body.len() >= self.segment_bytes) {
             Box::pin(self.store()).await?;
         }
-        self.changes += match &item {
-            SegmentItem::Key { saved, .. } => u64::from(!saved.is_continuation()),
-            SegmentItem::Deleted { .. } => 1,
-            SegmentItem::Resync { .. } | SegmentItem::BatchEnd => 0,
-        };
+        self.changes += u64::from(item.is_change());
         self.encode(keyspace, item);
         Ok(())
     }

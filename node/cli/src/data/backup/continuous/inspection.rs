@@ -188,12 +188,8 @@ fn count_changes(preamble: &Preamble, body: &[u8]) -> Result<u64, Failure> {
     let mut changes = 0;
     let mut batches = 0;
     while let Some((_, item)) = reader.next()? {
-        match item {
-            SegmentItem::Key { saved, .. } => changes += u64::from(!saved.is_continuation()),
-            SegmentItem::Deleted { .. } => changes += 1,
-            SegmentItem::Resync { .. } => {}
-            SegmentItem::BatchEnd => batches += 1,
-        }
+        changes += u64::from(item.is_change());
+        batches += u64::from(matches!(item, SegmentItem::BatchEnd));
     }
     if batches != preamble.batches || reader.header().keyspaces.len() != preamble.progress.keyspaces.len() {
         return Err(Failure::usage("its body does not fit its preamble; put the original back"));

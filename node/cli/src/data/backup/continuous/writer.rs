@@ -12,7 +12,7 @@ use super::scope::BackupScope;
 use super::{RepositoryCommand, age_of};
 use crate::data::backup::contents::now_ms;
 use crate::data::full_scan::FullScan;
-use crate::data::repository::{Point, Preamble, Progress, Repository, encrypt};
+use crate::data::repository::{Point, Progress, Repository, encrypt};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::Client;
@@ -88,8 +88,7 @@ impl<'a> RepositoryWriter<'a> {
         // Retention and restores find a deselected keyspace in the last segment of its generation.
         while scope.deselects(&current.progress) {
             output::note("a saved keyspace is no longer selected, so a new generation starts");
-            let origin = Preamble::origin(current.cluster_id.clone(), current.part, current.generation + 1);
-            current = next.take().unwrap_or(origin);
+            current = next.take().unwrap_or_else(|| current.next_origin());
         }
         scope.keep_feedless(&current.progress);
         let current = Appender::new(&repository, &args.recipient, current, &scope);
