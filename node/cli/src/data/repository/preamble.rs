@@ -112,7 +112,8 @@ pub struct KeyspaceProgress {
     pub cursor: Option<String>,
     /// Whether the unfinished round has passed the keyspace.
     pub is_read: bool,
-    /// The start of the first round that has ended without it, until it catches up.
+    /// The start of the first round that has ended without it, until it catches up. Segment 0 means that
+    /// an earlier generation has its newest round; the time is then at most the end of that round.
     pub behind_since: Option<PointStart>,
     /// Its newest points. They are older than the generation's while it is behind.
     pub round: Option<Point>,
@@ -152,6 +153,12 @@ impl KeyspaceProgress {
     /// A keyspace of which nothing has been read.
     pub fn new(id: KeyspaceId) -> KeyspaceProgress {
         KeyspaceProgress { id, cursor: None, is_read: false, behind_since: None, round: None, exact: None }
+    }
+
+    /// The time of its newest round, which may be in an earlier generation.
+    pub fn saved_ms(&self) -> Option<u64> {
+        let inherited = self.behind_since.filter(|start| start.segment == 0);
+        self.round.map(|point| point.ended_ms).or(inherited.map(|start| start.time_ms))
     }
 }
 

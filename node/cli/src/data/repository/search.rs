@@ -20,10 +20,24 @@ impl Repository {
     /// The last points that ended at or before `before_ms`. Unless `per_key` is set, a generation that still
     /// lacked its first exact point gives way to the previous one.
     pub async fn find_points(&self, before_ms: u64, per_key: bool) -> Result<Points, Failure> {
+        let none = "the repository has no restore point by that time; `anser backup --repository URL --list` \
+                    shows the times that it covers";
+        self.find_points_below(u64::MAX, before_ms, per_key).await?.ok_or_else(|| Failure::usage(none))
+    }
+
+    /// Like [`Self::find_points`], among the generations whose numbers are below `end`.
+    pub async fn find_points_below(
+        &self,
+        end: u64,
+        before_ms: u64,
+        per_key: bool,
+    ) -> Result<Option<Points>, Failure> {
         let mut incomplete: Option<Points> = None;
         // The damage of a generation of which not even the start is known.
         let mut undated: Option<SegmentError> = None;
-        for number in self.generations().await?.into_iter().rev() {
+        let mut numbers = self.generations().await?;
+        numbers.retain(|number| *number < end);
+        for number in numbers.into_iter().rev() {
             let generation = self.generation(number).await?;
             if generation.segments.is_empty() {
                 continue;
@@ -49,24 +63,26 @@ impl Repository {
             {
                 return Err(with_intact_time(damage, &at_round));
             }
-            // An exact point directly follows a round, so only the newest can be too late.
+            // The exact points that follow this round can be too late.
             let mut exact = at_round.progress.newest_exact;
-            if let Some(late) = exact.filter(|point| point.ended_ms > before_ms) {
+            while let Some(late) = exact.filter(|point| point.ended_ms > before_ms) {
                 let earlier = self.preamble(&generation, late.first_segment.saturating_sub(1)).await?;
-                exact = earlier.progress.newest_exact;
+                exact =
+                    earlier.progress.newest_exact.filter(|point| point.first_segment < late.first_segment);
             }
             let points = Points { generation, round, exact };
             if per_key || at_round.progress.complete_ms.is_some_and(|time_ms| time_ms <= before_ms) {
                 if incomplete.as_ref().is_some_and(|newer| newer.round.started_ms > round.ended_ms) {
                     output::note("warning: an incomplete generation has later rounds; --per-key selects it");
                 }
-                return Ok(points);
+                return Ok(Some(points));
             }
             incomplete.get_or_insert(points);
         }
-        let none = "the repository has no restore point by that time; `anser backup --repository URL --list` \
-                    shows the times that it covers";
-        incomplete.ok_or_else(|| undated.map_or_else(|| Failure::usage(none), Failure::from))
+        match undated {
+            Some(damage) if incomplete.is_none() => Err(damage.into()),
+            _ => Ok(incomplete),
+        }
     }
 
     /// The generation and the number of the segment with the newest access rules. `on_damage` gets the
@@ -109,7 +125,20 @@ impl Repository {
     }
 
     /// The last preamble that has no round which ended after `before_ms`.
-    pub async fn search(&self, generation: &Generation, before_ms: u64) -> Result<Option<Preamble>, Failure> {
+    async fn search(&self, generation: &Generation, before_ms: u64) -> Result<Option<Preamble>, Failure> {
+        match self.bisect(generation, before_ms).await? {
+            (Some(damage), Some(found)) if found.time_ms < before_ms => Err(with_intact_time(damage, &found)),
+            (_, found) => Ok(found),
+        }
+    }
+
+    /// A preamble that has no round which ended after `before_ms`. It is the last such preamble, unless the
+    /// damage of the following segment is returned with it.
+    pub async fn bisect(
+        &self,
+        generation: &Generation,
+        before_ms: u64,
+    ) -> Result<(Option<SegmentError>, Option<Preamble>), Failure> {
         let mut found = None;
         // The damage of the segment `end`.
         let mut damage = None;
@@ -131,10 +160,7 @@ impl Repository {
                 }
             }
         }
-        match (damage, found) {
-            (Some(damage), Some(found)) if found.time_ms < before_ms => Err(with_intact_time(damage, &found)),
-            (_, found) => Ok(found),
-        }
+        Ok((damage, found))
     }
 }
 

@@ -195,6 +195,13 @@ async fn last_points_before_a_time_are_selected() {
 }
 
 #[tokio::test]
+async fn several_exact_points_can_follow_one_round() {
+    let (_directory, repository) = empty();
+    write_points(&repository, 1, &[10, 13, 15, 17]).await;
+    assert_eq!(repository.find_points(14, false).await.unwrap().exact.unwrap().ended_ms, 13);
+}
+
+#[tokio::test]
 async fn probe_refuses_a_server_that_accepts_every_put() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());

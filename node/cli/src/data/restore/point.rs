@@ -56,7 +56,7 @@ pub(super) struct PointArgs {
     scratch: Option<PathBuf>,
 }
 
-/// The restore point of one part of a repository.
+/// The restore point of one part of a repository, in one generation.
 pub(super) struct OpenedPoint {
     plan: Arc<RestorePlan>,
     scratch: PathBuf,
@@ -80,9 +80,10 @@ impl PointArgs {
         };
         let mut points = Vec::new();
         for repository in self.parts(url).await? {
-            let plan = Arc::new(RestorePlan::select(repository, &choice).await?);
-            let scratch = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
-            points.push(OpenedPoint { plan, scratch, first_pass: None });
+            for plan in RestorePlan::select(&repository, &choice).await? {
+                let scratch = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
+                points.push(OpenedPoint { plan: Arc::new(plan), scratch, first_pass: None });
+            }
         }
         Ok(points)
     }

@@ -3,6 +3,7 @@
 //! Invariant (I-304): a stored cursor covers only batches that end in its segment or an earlier one. Every
 //! method may fail or be cancelled; [`Appender::recover`] then repeats an upload with the same bytes.
 
+use super::age_of;
 use super::scope::BackupScope;
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::{BackupEncoder, BackupHeader, BackupPart, BackupSummary, SegmentItem};
@@ -15,10 +16,15 @@ use crate::output;
 use anser_client::feed::FeedCursor;
 use anser_model::KeyspaceId;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
 /// The least weight of a segment, since each costs a restore one request.
 const SEGMENT_WEIGHT_MIN: u64 = 64 << 10;
+/// How long a new generation waits for a failing keyspace. One that recovers later has no new point until it
+/// has been copied again.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The writer of one generation.
 pub(super) struct Appender {
@@ -29,6 +35,10 @@ pub(super) struct Appender {
     /// The progress including the unstored segment. Its cursors are not rounded.
     pub progress: Progress,
     pub header: BackupHeader,
+    /// The keyspaces without which the generation can become complete.
+    pub stalled: Vec<KeyspaceId>,
+    /// That of the round's scope.
+    saved_ms: BTreeMap<KeyspaceId, u64>,
     /// Whether the header has the cluster's access rules.
     has_access: bool,
     /// Whether the next round must be stored even if it finds no change.
@@ -98,6 +108,8 @@ impl Appender {
             stored,
             header: scope.header.clone(),
             has_access: scope.access_omitted.is_none(),
+            stalled: Vec::new(),
+            saved_ms: BTreeMap::new(),
             has_news: true,
             summary: BackupSummary::default(),
             kind: SegmentKind::Round,
@@ -148,6 +160,37 @@ impl Appender {
         Ok(!is_whole)
     }
 
+    /// Finds the keyspaces that have lost their feed, or whose points are long overdue.
+    pub fn find_stalled(&mut self, scope: &BackupScope, exact_every: Duration) {
+        self.stalled = scope.feedless.iter().map(|(id, _)| *id).collect();
+        let exact = self.exact_keyspaces();
+        let newest_ms = self.progress.newest_round.map_or(0, |point| point.ended_ms);
+        for (index, known) in self.progress.keyspaces.iter().enumerate() {
+            let mut overdue = known.behind_since.map_or(Duration::ZERO, |start| age_of(start.time_ms));
+            if exact.contains(&index)
+                && let Some(point) = known.exact.or(self.progress.first_round)
+            {
+                let lag = Duration::from_millis(newest_ms.saturating_sub(point.ended_ms));
+                overdue = overdue.max(lag.saturating_sub(exact_every));
+            }
+            if overdue >= STALL_TIMEOUT {
+                self.stalled.push(known.id);
+            }
+        }
+    }
+
+    /// Withdraws the keyspaces that are behind in the predecessor, until they have been read again. Their
+    /// copies here may be older than their last points there, which they would replace.
+    pub fn withdraw_behind(&mut self, predecessor: &Progress) {
+        for known in &mut self.progress.keyspaces {
+            if predecessor.keyspaces.iter().any(|old| old.id == known.id && old.behind_since.is_some()) {
+                known.is_read = false;
+                known.round = None;
+                known.exact = None;
+            }
+        }
+    }
+
     /// Keeps the cursors of these keyspaces. The others are forgotten, so a keyspace that returns is read in
     /// full.
     fn select(&mut self, ids: &[KeyspaceId]) {
@@ -172,6 +215,7 @@ impl Appender {
     /// Starts a round, or resumes the unfinished one.
     pub async fn begin_round(&mut self, scope: &BackupScope) -> Result<(), Failure> {
         self.recover().await?;
+        self.saved_ms.clone_from(&scope.saved_ms);
         let ids = self.progress.keyspaces.iter().map(|known| &known.id);
         let has_access = scope.access_omitted.is_none();
         if self.header != scope.header || ids.ne(&scope.ids) || self.has_access != has_access {
@@ -186,7 +230,7 @@ impl Appender {
         Ok(())
     }
 
-    /// Starts an exact point. It must directly follow a stored round.
+    /// Starts an exact point. Only exact points may lie between it and a stored round.
     pub fn begin_exact(&mut self) -> PointStart {
         self.kind = SegmentKind::Exact;
         self.start_point()
@@ -265,7 +309,13 @@ impl Appender {
             // A keyspace that was behind has continued an earlier round of its feed.
             let since = known.behind_since.take().unwrap_or(start);
             if !mem::take(&mut known.is_read) {
-                known.behind_since = Some(since);
+                known.behind_since = Some(match self.saved_ms.get(&known.id) {
+                    // Its point in an earlier generation keeps ageing.
+                    Some(&saved_ms) if known.round.is_none() => {
+                        PointStart { segment: 0, time_ms: saved_ms.min(since.time_ms) }
+                    }
+                    _ => since,
+                });
             } else if is_point {
                 known.round =
                     Some(Point { first_segment: since.segment, started_ms: since.time_ms, ..point });
@@ -279,12 +329,17 @@ impl Appender {
         self.store_point(point).await
     }
 
-    /// Ends an exact point whose cut was complete at `ended_ms`.
-    pub async fn end_exact(&mut self, start: PointStart, ended_ms: u64) -> Result<(), Failure> {
+    /// Ends an exact point of the keyspaces with these indexes, whose cut was complete at `ended_ms`.
+    pub async fn end_exact(
+        &mut self,
+        indexes: &[usize],
+        start: PointStart,
+        ended_ms: u64,
+    ) -> Result<(), Failure> {
         let point = self.point(start, ended_ms);
         self.progress.first_exact.get_or_insert(point);
         self.progress.newest_exact = Some(point);
-        for index in self.snapshot_keyspaces() {
+        for &index in indexes {
             if let Some(known) = self.progress.keyspaces.get_mut(index) {
                 known.exact = Some(point);
             }
@@ -309,8 +364,11 @@ impl Appender {
     async fn store_point(&mut self, point: Point) -> Result<(), Failure> {
         let exact = self.exact_keyspaces();
         let mut keyspaces = self.progress.keyspaces.iter().enumerate();
-        if keyspaces.all(|(index, it)| it.round.is_some() && (it.exact.is_some() || !exact.contains(&index)))
-        {
+        let is_complete = keyspaces.all(|(index, known)| {
+            let has_points = known.round.is_some() && (known.exact.is_some() || !exact.contains(&index));
+            has_points || self.stalled.contains(&known.id)
+        });
+        if is_complete {
             self.progress.complete_ms.get_or_insert(point.ended_ms);
         }
         self.has_news = false;

@@ -2,12 +2,12 @@
 //!
 //! Invariant (I-307): a generation is deleted only if a later, verified one has been complete for that
 //! long. Its segments go from the newest to the oldest, so an interrupted deletion leaves no gap.
-//! The later one must have each of its keyspaces that still exists.
+//! The later one must have had the same kinds of points, for each keyspace that exists or that it lists.
 
 use super::age_of;
 use super::generations::intact_end;
 use crate::data::backup::contents::now_ms;
-use crate::data::repository::{Generation, Preamble, Repository, SegmentError};
+use crate::data::repository::{Generation, Preamble, Progress, Repository, SegmentError};
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;
@@ -93,38 +93,48 @@ impl Expiry {
         Ok(())
     }
 
-    /// Whether a generation has had these keyspaces throughout the retention. One may have joined it late.
-    async fn has_kept(&self, generation: &Generation, needed: &[KeyspaceId]) -> Result<bool, Failure> {
-        if needed.is_empty() {
-            return Ok(true);
-        }
+    /// Whether `later` had, by `time_ms`, each kind of point that `older` has of the needed keyspaces.
+    fn has_kept(&self, later: &Progress, older: &Progress, time_ms: u64) -> bool {
+        older.keyspaces.iter().filter(|saved| saved.round.is_some()).all(|saved| {
+            let Some(kept) = later.keyspaces.iter().find(|kept| kept.id == saved.id) else {
+                return !self.existing.contains(&saved.id);
+            };
+            let has_exact = kept.exact.is_some_and(|point| point.ended_ms <= time_ms);
+            kept.round.is_some() && (has_exact || saved.exact.is_none())
+        })
+    }
+
+    /// The index of an older generation that `generation`, which ends with `last`, has replaced throughout
+    /// the retention. A keyspace may have joined it late.
+    async fn find_replaced(
+        &self,
+        generation: &Generation,
+        last: &Progress,
+        older: &[(Generation, Progress)],
+    ) -> Result<Option<usize>, Failure> {
         let start_ms = now_ms().saturating_sub(self.keep_for.as_millis().try_into().unwrap_or(u64::MAX));
-        let at_start = self.repository.search(generation, start_ms).await?;
-        let kept = at_start.map(|preamble| preamble.progress.saved_ids()).unwrap_or_default();
-        Ok(needed.iter().all(|id| kept.contains(id)))
+        // The verification reports damage. A failure here would hide the later generations.
+        let (_damage, at_start) = self.repository.bisect(generation, start_ms).await?;
+        let at_start = at_start.map(|preamble| preamble.progress).unwrap_or_default();
+        Ok(older.iter().position(|(_, saved)| {
+            self.has_kept(&at_start, saved, start_ms) && self.has_kept(last, saved, u64::MAX)
+        }))
     }
 
     /// An expired generation, and the one that replaces it.
     async fn search(&self) -> Result<Option<(Generation, Generation)>, Failure> {
         // The newest access rules stay, even if later writers could not read any.
         let spared = self.repository.find_access(drop).await?.map(|(generation, _)| generation.number);
-        // Each with the keyspaces that its replacement must have.
-        let mut older: Vec<(Generation, Vec<KeyspaceId>)> = Vec::new();
+        let mut older: Vec<(Generation, Progress)> = Vec::new();
         for number in self.repository.generations().await? {
             let generation = self.repository.generation(number).await?;
             let last = self.repository.last_readable(&generation, drop).await?;
-            let mut saved: Vec<KeyspaceId> = last.map(|last| last.progress.saved_ids()).unwrap_or_default();
-            saved.retain(|id| self.existing.contains(id));
-            let replaced = older.iter().position(|(_, needed)| needed.iter().all(|id| saved.contains(id)));
-            if let Some(index) = replaced
-                && !self.damaged.contains(&number)
-            {
+            let last = last.map(|last| last.progress).unwrap_or_default();
+            if !older.is_empty() && !self.damaged.contains(&number) {
                 let newest = intact_end(&self.repository, &generation).await;
                 match newest.map(|newest| newest.progress.complete_ms) {
                     Ok(Some(complete_ms)) if age_of(complete_ms) >= self.keep_for => {
-                        if let Some((_, needed)) = older.get(index)
-                            && self.has_kept(&generation, needed).await?
-                        {
+                        if let Some(index) = self.find_replaced(&generation, &last, &older).await? {
                             return Ok(Some((older.swap_remove(index).0, generation)));
                         }
                     }
@@ -134,7 +144,7 @@ impl Expiry {
                 }
             }
             if spared != Some(number) && !generation.segments.is_empty() {
-                older.push((generation, saved));
+                older.push((generation, last));
             }
         }
         Ok(None)

@@ -3,7 +3,7 @@
 //! Invariant (I-308): a writer adds neither another cluster's data to a repository, nor plain segments to an
 //! encrypted one.
 
-use crate::data::repository::{Generation, Preamble, Repository, SegmentError};
+use crate::data::repository::{Generation, Preamble, Progress, Repository, SegmentError};
 use crate::failure::Failure;
 use crate::output;
 use std::time::Duration;
@@ -71,6 +71,21 @@ pub(super) async fn resume(
     }
     warn_of(damage);
     Ok(Resumption { current: newest.unwrap_or_else(|| origin(1)), next: None })
+}
+
+/// How the generations end, damaged or not, from the newest back to a complete one.
+pub(super) async fn recent_progress(repository: &Repository) -> Result<Vec<Progress>, Failure> {
+    let mut recent = Vec::new();
+    for number in repository.generations().await?.into_iter().rev() {
+        let generation = repository.generation(number).await?;
+        let Some(last) = repository.last_readable(&generation, drop).await? else { continue };
+        let is_complete = last.progress.complete_ms.is_some();
+        recent.push(last.progress);
+        if is_complete {
+            break;
+        }
+    }
+    Ok(recent)
 }
 
 fn warn_of(damage: Option<SegmentError>) {

@@ -53,7 +53,10 @@ pub(super) fn render(url: &str, appender: &Appender, omitted: usize) -> String {
     let url = url.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let labels = format!("repository=\"{url}\",part=\"{}\"", appender.stored.part);
     let series = |kind: SegmentKind| {
-        let time_ms = appender.stored.progress.covered_ms(kind).unwrap_or(0);
+        let mut time_ms = appender.stored.progress.covered_ms(kind).unwrap_or(0);
+        if kind == SegmentKind::Exact && lacks_exact_point(appender) {
+            time_ms = 0;
+        }
         format!("{POINT_TIME}{{{labels},kind=\"{}\"}} {}\n", kind.name(), time_ms as f64 / 1000.0)
     };
     let round = series(SegmentKind::Round);
@@ -67,4 +70,13 @@ pub(super) fn render(url: &str, appender: &Appender, omitted: usize) -> String {
          # TYPE {OMITTED} gauge\n\
          {OMITTED}{{{labels}}} {omitted}\n"
     )
+}
+
+/// Whether a keyspace has a stored round but no exact point, although it can have one.
+fn lacks_exact_point(appender: &Appender) -> bool {
+    let stored = &appender.stored.progress.keyspaces;
+    let indexes = appender.exact_keyspaces();
+    let mut selected = indexes.iter().filter_map(|index| appender.progress.keyspaces.get(*index));
+    selected
+        .any(|known| stored.iter().any(|it| it.id == known.id && it.round.is_some() && it.exact.is_none()))
 }

@@ -32,7 +32,7 @@ const FIRST_ROUND_FAILURES_MAX: u32 = 3;
 /// How long a round is read.
 #[derive(Clone, Copy)]
 pub(super) enum RoundBudget {
-    /// For all keyspaces together. The round ends only when each has been read.
+    /// For all keyspaces together. The round ends only when each has been read, or is stalled and fails.
     Total(Duration),
     /// For each keyspace, except in a first round. The round ends without those that fail or need longer.
     PerKeyspace(Duration),
@@ -81,39 +81,46 @@ impl<'a> RoundReader<'a> {
         appender: &mut Appender,
         budget: RoundBudget,
     ) -> Result<RoundOutcome, Failure> {
-        let started = Instant::now();
-        self.stored_at = started;
+        self.stored_at = Instant::now();
+        // Without the time of failed reads, which could leave the other keyspaces none.
+        let mut spent = Duration::ZERO;
+        let mut failed = 0;
         let is_first = appender.progress.first_round.is_none();
         let needs_all = matches!(budget, RoundBudget::Total(_));
         let mut passed_over: Result<(), Failure> = Ok(());
         let keyspaces = appender.header.keyspaces.clone();
         for (index, keyspace) in keyspaces.iter().enumerate() {
-            if appender.progress.keyspaces.get(index).is_some_and(|known| known.is_read) {
+            let known = appender.progress.keyspaces.get(index);
+            if known.is_some_and(|known| known.is_read) {
                 continue;
             }
+            let is_stalled = known.is_some_and(|known| appender.stalled.contains(&known.id));
+            let started = Instant::now();
             self.store_if_due(appender).await?;
             let left = match budget {
-                RoundBudget::Total(total) => total.saturating_sub(started.elapsed()),
+                RoundBudget::Total(total) => total.saturating_sub(spent),
                 RoundBudget::PerKeyspace(_) if is_first => Duration::MAX,
                 RoundBudget::PerKeyspace(each) => each,
             };
             let read = self.read_keyspace(appender, index, keyspace, left).await;
             match read.map_err(|failure| failure.at(format_args!("keyspace {}", keyspace.name))) {
                 Ok(false) if needs_all => break,
-                Ok(_) => {}
+                Ok(_) => spent += started.elapsed(),
                 Err(failure) => {
                     self.failures = self.failures.saturating_add(1);
-                    if needs_all || (is_first && self.failures < FIRST_ROUND_FAILURES_MAX) {
+                    let waits = needs_all || (is_first && self.failures < FIRST_ROUND_FAILURES_MAX);
+                    if waits && !is_stalled {
                         return Err(failure);
                     }
                     // Gives up its unfinished batch. If the repository has failed, so does this.
                     appender.recover().await?;
                     passed_over = passed_over.and(Err(failure));
+                    failed += 1;
                 }
             }
         }
         let read = appender.progress.keyspaces.iter().filter(|known| known.is_read).count();
-        let can_end = if needs_all { read == keyspaces.len() } else { read > 0 };
+        let can_end = read > 0 && (!needs_all || read + failed == keyspaces.len());
         if !can_end {
             appender.store().await?;
         }
@@ -216,16 +223,25 @@ impl<'a> RoundReader<'a> {
         }
     }
 
-    /// Adds an exact point to the round that was just stored. The inner error is the reason why the cluster
-    /// gave none.
-    pub async fn read_exact(&mut self, appender: &mut Appender) -> Result<Result<(), Failure>, Failure> {
-        let read = self.read_snapshot(appender).await;
+    /// Adds an exact point of the keyspaces with these indexes to the newest round. The inner error is the
+    /// reason why the cluster gave none.
+    pub async fn read_exact(
+        &mut self,
+        appender: &mut Appender,
+        indexes: &[usize],
+    ) -> Result<Result<(), Failure>, Failure> {
+        // Drops the items of an abandoned attempt.
+        appender.recover().await?;
+        let read = self.read_snapshot(appender, indexes).await;
         self.release().await;
         read
     }
 
-    async fn read_snapshot(&mut self, appender: &mut Appender) -> Result<Result<(), Failure>, Failure> {
-        let indexes = appender.snapshot_keyspaces();
+    async fn read_snapshot(
+        &mut self,
+        appender: &mut Appender,
+        indexes: &[usize],
+    ) -> Result<Result<(), Failure>, Failure> {
         let keyspaces = indexes.iter().filter_map(|index| appender.header.keyspaces.get(*index));
         let names: Vec<KeyspaceName> = keyspaces.map(|keyspace| keyspace.name.clone()).collect();
         let start = appender.begin_exact();
@@ -234,7 +250,7 @@ impl<'a> RoundReader<'a> {
             Err(error) => return Ok(Err(error.into())),
         };
         let ended_ms = appender.time_ms();
-        for (index, name) in indexes.into_iter().zip(&names) {
+        for (index, name) in indexes.iter().copied().zip(&names) {
             let cursor = appender.cursor(index)?.ok_or_else(|| Failure::bug("a round has left no cursor"))?;
             let each = async |change: ExactChange| {
                 let ExactChange { position, key, saved } = change;
@@ -255,7 +271,7 @@ impl<'a> RoundReader<'a> {
             }
             appender.add(index, SegmentItem::BatchEnd).await?;
         }
-        appender.end_exact(start, ended_ms).await.map(Ok)
+        appender.end_exact(indexes, start, ended_ms).await.map(Ok)
     }
 
     /// Ends the snapshot, if there is one.

@@ -12,6 +12,7 @@ use crate::ring_error::explain;
 use anser_client::Client;
 use anser_client::access::AccessList;
 use anser_model::KeyspaceId;
+use std::collections::BTreeMap;
 
 /// The subject of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub(super) struct BackupScope {
     pub existing: Vec<KeyspaceId>,
     /// The selected keyspaces without a feed.
     pub feedless: Vec<(KeyspaceId, SavedKeyspace)>,
+    /// The time of each saved keyspace's newest round, in any generation.
+    pub saved_ms: BTreeMap<KeyspaceId, u64>,
     /// For each selected keyspace that is left out, the reason.
     pub omitted: Vec<Failure>,
     /// Why the access rules are left out.
@@ -67,14 +70,29 @@ impl BackupScope {
             base: None,
         };
         let ids = keyspaces.iter().map(|known| known.keyspace.id).collect();
-        Ok(BackupScope { header, ids, existing, feedless, omitted, access_omitted })
+        Ok(BackupScope {
+            header,
+            ids,
+            existing,
+            feedless,
+            saved_ms: BTreeMap::new(),
+            omitted,
+            access_omitted,
+        })
     }
 
-    /// Adds the saved keyspaces that have lost their feed. Their reads fail, so their points stay and age.
-    pub fn keep_feedless(&mut self, progress: &Progress) {
-        let saved = progress.saved_ids();
+    /// Notes the keyspaces that a generation has saved, and selects the saved ones that have lost their feed.
+    /// Their reads fail, so their points stay and age.
+    pub fn keep_saved(&mut self, progress: &Progress) {
+        for known in &progress.keyspaces {
+            if let Some(time_ms) = known.saved_ms() {
+                let newest_ms = self.saved_ms.entry(known.id).or_default();
+                *newest_ms = time_ms.max(*newest_ms);
+            }
+        }
+        self.saved_ms.retain(|id, _| self.existing.contains(id));
         for (id, keyspace) in &self.feedless {
-            if saved.contains(id)
+            if self.saved_ms.contains_key(id)
                 && let Err(index) = self.ids.binary_search(id)
             {
                 self.ids.insert(index, *id);

@@ -1,5 +1,7 @@
 //! Tests of a repository's writer, on a directory and without a cluster.
 
+mod failing_keyspaces;
+
 use super::appender::Appender;
 use super::expiry::Expiry;
 use super::generations::{needs_successor, resume};
@@ -19,6 +21,7 @@ use anser_model::operation::Collection;
 use anser_proto::feed_read::FeedPosition;
 use bytes::Bytes;
 use clap::Parser;
+use std::collections::BTreeMap;
 use tempfile::TempDir;
 
 const CLUSTER: &str = "0f";
@@ -32,6 +35,7 @@ fn scope() -> BackupScope {
         existing: ids.clone(),
         ids,
         feedless: Vec::new(),
+        saved_ms: BTreeMap::new(),
         omitted: Vec::new(),
         access_omitted: None,
     }
@@ -93,7 +97,7 @@ async fn complete(appender: &mut Appender, time_ms: u64) {
 
 async fn add_exact(appender: &mut Appender, time_ms: u64) {
     let start = appender.begin_exact();
-    appender.end_exact(start, time_ms).await.unwrap();
+    appender.end_exact(&[BANK], start, time_ms).await.unwrap();
 }
 
 #[tokio::test]
@@ -359,11 +363,11 @@ async fn saved_keyspace_stays_selected_without_its_feed() {
     let mut appender = start(&repository).await;
     let mut reduced = scope();
     reduced.feedless = vec![(reduced.ids.remove(0), reduced.header.keyspaces.remove(0))];
-    reduced.keep_feedless(&appender.progress);
+    reduced.keep_saved(&appender.progress);
     assert_eq!(reduced.ids, [KeyspaceId(2)]);
     complete(&mut appender, 0).await;
     assert!(!reduced.deselects(&appender.progress));
-    reduced.keep_feedless(&appender.progress);
+    reduced.keep_saved(&appender.progress);
     assert_eq!((reduced.ids, reduced.header), (scope().ids, scope().header));
 }
 
@@ -407,4 +411,22 @@ async fn recent_round_of_a_keyspace_replaces_none_of_its_older_points() {
         expiry.run(Duration::MAX).await.unwrap();
         assert_eq!(repository.generations().await.unwrap().len(), remaining);
     }
+}
+
+#[tokio::test]
+async fn damaged_preamble_hides_no_later_generation_from_retention() {
+    let (directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    for _ in 0..3 {
+        for _ in 0..3 {
+            complete(&mut appender, 0).await;
+        }
+        appender = appender.successor(&scope());
+    }
+    // A binary search starts here.
+    std::fs::write(directory.path().join("0000000002/0000000004"), "damaged").unwrap();
+    let mut expiry = Expiry::new(repository.clone(), Duration::ZERO);
+    expiry.existing = scope().existing;
+    expiry.run(Duration::MAX).await.unwrap();
+    assert_eq!(repository.generations().await.unwrap(), [3]);
 }

@@ -1,7 +1,7 @@
 //! The schedule of a repository's writer: rounds, exact points, new generations and retries.
 //!
 //! A new generation is written in turns with the current one, which gets its points until the new one is
-//! complete.
+//! complete. A failed turn holds up neither the other generation nor retention.
 
 use super::appender::{Appender, StoredPoint};
 use super::expiry::Expiry;
@@ -35,7 +35,8 @@ const LIST_INTERVAL: Duration = Duration::from_secs(600);
 /// The pauses after consecutive failures.
 const RETRY_FIRST_MS: u64 = 250;
 const RETRY_MAX_MS: u64 = 10_000;
-/// Without `--follow`, most attempts at an exact point, and at a round during which a keyspace is dropped.
+/// Without `--follow`, most attempts at an exact point, at a first round, and at a round during which a
+/// keyspace is dropped.
 const ATTEMPTS_MAX: u32 = 3;
 /// The time for the last upload of a writer that stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,6 +60,8 @@ struct PointWriter<'a> {
     metrics: BackupMetrics,
     /// The generation that the metrics describe.
     measured: u64,
+    /// The number of failed snapshots of a single keyspace.
+    snapshot_failures: usize,
 }
 
 impl<'a> RepositoryWriter<'a> {
@@ -90,7 +93,12 @@ impl<'a> RepositoryWriter<'a> {
             output::note("a saved keyspace is no longer selected, so a new generation starts");
             current = next.take().unwrap_or_else(|| current.next_origin());
         }
-        scope.keep_feedless(&current.progress);
+        scope.keep_saved(&current.progress);
+        if current.progress.complete_ms.is_none() {
+            for progress in generations::recent_progress(&repository).await? {
+                scope.keep_saved(&progress);
+            }
+        }
         let current = Appender::new(&repository, &args.recipient, current, &scope);
         let next = next.map(|next| Appender::new(&repository, &args.recipient, next, &scope));
         let metrics = BackupMetrics::start(command).await?;
@@ -98,8 +106,15 @@ impl<'a> RepositoryWriter<'a> {
         scope.warn(None);
         let reader =
             RoundReader::new(client, command.scan, args.every.clamp(STORE_INTERVAL_MIN, STORE_INTERVAL_MAX));
-        let points =
-            PointWriter { command, client, scope, reader, metrics, measured: current.stored.generation };
+        let points = PointWriter {
+            command,
+            client,
+            scope,
+            reader,
+            metrics,
+            measured: current.stored.generation,
+            snapshot_failures: 0,
+        };
         let expiry = args.keep_for.map(|keep_for| Expiry::new(repository, keep_for));
         Ok(RepositoryWriter { points, current, next, expiry, listed_at: Instant::now() })
     }
@@ -111,13 +126,35 @@ impl<'a> RepositoryWriter<'a> {
     async fn run_once(&mut self) -> Result<(), Failure> {
         let PointWriter { command, client, scope, .. } = &self.points;
         FullScan::prepare(client, command.scan, &scope.header.keyspaces).await.omissions.warn();
-        self.points.catch_up(&mut self.current, RoundBudget::PerKeyspace(Duration::MAX)).await?;
-        self.start_generation();
+        self.find_stalled();
+        let turn = self.points.catch_up(&mut self.current, RoundBudget::PerKeyspace(Duration::MAX)).await;
+        let mut result = self.defer(Ok(()), turn)?;
+        self.prepare_next(result.is_err());
         if let Some(next) = &mut self.next {
-            self.points.catch_up(next, RoundBudget::Total(Duration::MAX)).await?;
+            let turn = self.points.catch_up(next, RoundBudget::Total(Duration::MAX)).await;
+            result = self.defer(result, turn)?;
         }
         self.switch_generation()?;
-        self.expire(Duration::MAX).await
+        let expired = self.expire(Duration::MAX).await;
+        self.defer(result, expired)?
+    }
+
+    /// Keeps the first failure for the end of the turns, and warns of a different one. The outer error stops
+    /// a displaced writer at once.
+    fn defer(
+        &self,
+        earlier: Result<(), Failure>,
+        latest: Result<(), Failure>,
+    ) -> Result<Result<(), Failure>, Failure> {
+        if self.is_displaced() {
+            return latest.map(Ok);
+        }
+        if let (Err(first), Err(failure)) = (&earlier, &latest)
+            && first != failure
+        {
+            output::note(&format!("warning: {failure}"));
+        }
+        Ok(earlier.and(latest))
     }
 
     /// Runs until another writer displaces this one.
@@ -148,16 +185,19 @@ impl<'a> RepositoryWriter<'a> {
         Box::pin(self.replace_broken()).await?;
         self.points.refresh_scope(&self.current.progress).await?;
         let budget = RoundBudget::PerKeyspace(every.max(KEYSPACE_BUDGET_MIN));
-        self.points.take_turn(&mut self.current, budget).await?;
-        self.start_generation();
+        self.find_stalled();
+        let turn = self.points.take_turn(&mut self.current, budget).await;
+        let mut result = self.defer(Ok(()), turn)?;
+        self.prepare_next(result.is_err());
         if let Some(next) = &mut self.next {
             // At least half of the time, so that it completes even if the rounds leave none.
             let budget = every.saturating_sub(started.elapsed()).max(started.elapsed());
-            self.points.take_turn(next, RoundBudget::Total(budget)).await?;
+            let turn = self.points.take_turn(next, RoundBudget::Total(budget)).await;
+            result = self.defer(result, turn)?;
         }
         self.switch_generation()?;
-        self.expire(every.saturating_sub(started.elapsed()).max(EXPIRY_BUDGET_MIN)).await?;
-        Ok(every.saturating_sub(started.elapsed()))
+        let expired = self.expire(every.saturating_sub(started.elapsed()).max(EXPIRY_BUDGET_MIN)).await;
+        self.defer(result, expired)?.map(|()| every.saturating_sub(started.elapsed()))
     }
 
     /// Gives up the generations that have lost a segment.
@@ -169,6 +209,7 @@ impl<'a> RepositoryWriter<'a> {
             *next = next.successor(&self.points.scope);
         }
         if self.current.is_broken(lists).await? {
+            self.points.scope.keep_saved(&self.current.progress);
             let successor = self.current.successor(&self.points.scope);
             self.current = self.next.take().unwrap_or(successor);
             self.points.measured = self.current.stored.generation;
@@ -180,12 +221,24 @@ impl<'a> RepositoryWriter<'a> {
         Ok(())
     }
 
-    fn start_generation(&mut self) {
+    fn find_stalled(&mut self) {
+        self.current.find_stalled(&self.points.scope, self.points.command.args.exact_every);
+    }
+
+    /// Starts a generation if one is due, and tells it which keyspaces fail in the current one.
+    fn prepare_next(&mut self, has_turn_failed: bool) {
         let keep_for = self.points.command.args.keep_for;
         if self.next.is_none() && generations::needs_successor(&self.current.stored, keep_for, now_ms()) {
             let next = self.current.successor(&self.points.scope);
             output::note(&format!("starting generation {} with a full copy", next.stored.generation));
             self.next = Some(next);
+        }
+        self.find_stalled();
+        if let Some(next) = &mut self.next {
+            next.stalled.clone_from(&self.current.stalled);
+            if has_turn_failed {
+                next.withdraw_behind(&self.current.progress);
+            }
         }
     }
 
@@ -200,7 +253,10 @@ impl<'a> RepositoryWriter<'a> {
     async fn expire(&mut self, budget: Duration) -> Result<(), Failure> {
         let Some(expiry) = &mut self.expiry else { return Ok(()) };
         expiry.existing.clone_from(&self.points.scope.existing);
-        expiry.run(budget).await.map_err(|failure| failure.at("the point is stored, but --keep-for failed"))
+        expiry
+            .run(budget)
+            .await
+            .map_err(|failure| failure.at("the stored points are intact, but --keep-for failed"))
     }
 
     fn is_displaced(&self) -> bool {
@@ -230,7 +286,8 @@ impl PointWriter<'_> {
                 "the profile now leads to another cluster; give that its own repository",
             ));
         }
-        scope.keep_feedless(progress);
+        scope.saved_ms.clone_from(&self.scope.saved_ms);
+        scope.keep_saved(progress);
         scope.warn(Some(&self.scope));
         let has_changed = scope.ids != self.scope.ids;
         self.scope = scope;
@@ -253,7 +310,9 @@ impl PointWriter<'_> {
         loop {
             let advanced = Box::pin(self.advance(appender, budget)).await;
             let failure = match advanced {
-                Ok(_) if is_resumed => {
+                Err(failure) if appender.is_displaced => return Err(failure),
+                // The round may have ended without a failing keyspace.
+                _ if is_resumed && appender.progress.open_round.is_none() => {
                     is_resumed = false;
                     continue;
                 }
@@ -261,7 +320,9 @@ impl PointWriter<'_> {
                 Ok(Err(failure)) => Failure::new(FailureKind::Unavailable, failure)
                     .at("a round is stored, but no exact point"),
                 Err(failure) => {
-                    if appender.is_displaced || self.refresh_scope(&appender.progress).await != Ok(true) {
+                    let has_changed = self.refresh_scope(&appender.progress).await == Ok(true);
+                    // A first round passes over a keyspace only after repeated failures.
+                    if !has_changed && appender.progress.first_round.is_some() {
                         return Err(failure);
                     }
                     failure
@@ -297,18 +358,50 @@ impl PointWriter<'_> {
         let is_due = |newest: Option<Point>, interval: Duration| {
             !args.follow || newest.is_none_or(|point| age_of(point.ended_ms) >= interval)
         };
-        let indexes = appender.exact_keyspaces();
-        let mut covered = indexes.iter().filter_map(|index| progress.keyspaces.get(*index));
-        let is_exact_due = covered.any(|known| known.is_read && is_due(known.exact, args.exact_every));
+        let mut due = appender.exact_keyspaces();
+        due.retain(|index| {
+            let known = progress.keyspaces.get(*index);
+            known.is_some_and(|known| known.is_read && is_due(known.exact, args.exact_every))
+        });
+        let is_exact_due = !due.is_empty();
         let is_round_due = is_due(progress.newest_round, IDLE_INTERVAL);
         appender.end_round(is_exact_due || is_round_due).await?;
         self.report(appender)?;
         if !is_exact_due {
             return Ok(Ok(()));
         }
-        let exact = self.reader.read_exact(appender).await?;
+        let all = appender.snapshot_keyspaces();
+        let exact = self.reader.read_exact(appender, &all).await?;
         self.report(appender)?;
-        Ok(exact)
+        match exact {
+            Err(failure) if all.len() > 1 => {
+                output::note(&format!("warning: no common snapshot: {failure}; taking one per keyspace"));
+                Box::pin(self.store_separately(appender, due)).await
+            }
+            exact => Ok(exact),
+        }
+    }
+
+    /// Gives each of these keyspaces an exact point of its own. No transaction spans keyspaces.
+    async fn store_separately(
+        &mut self,
+        appender: &mut Appender,
+        mut due: Vec<usize>,
+    ) -> Result<Result<(), Failure>, Failure> {
+        // Each failure takes seconds. With `--follow`, the next round comes first, and then another keyspace.
+        let first = self.snapshot_failures.checked_rem(due.len()).unwrap_or(0);
+        due.rotate_left(first);
+        let mut result: Result<(), Failure> = Ok(());
+        for index in due {
+            let exact = self.reader.read_exact(appender, &[index]).await?;
+            self.report(appender)?;
+            result = result.and(exact);
+            if result.is_err() && self.command.args.follow {
+                self.snapshot_failures += 1;
+                break;
+            }
+        }
+        Ok(result)
     }
 
     /// Updates the metrics, and prints the newly stored point.

@@ -33,12 +33,12 @@ pub(super) struct PointChoice<'a> {
     pub needs_access: bool,
 }
 
-/// What a restore reads from one part.
+/// What a restore reads from one generation of one part.
 pub(super) struct RestorePlan {
     pub repository: Repository,
     pub generation: Generation,
     pub identities: Vec<PathBuf>,
-    /// That of the round, with the newest access rules.
+    /// That of the round, without the keyspaces of other plans. A part's first has the newest access rules.
     pub header: BackupHeader,
     /// The selected keyspaces. A dropped keyspace may have had the same name, but not the same ID.
     pub keyspaces: BTreeMap<KeyspaceId, KeyspacePoint>,
@@ -62,19 +62,60 @@ pub struct KeyspacePoint {
     age_ms: u64,
 }
 
+/// The selected keyspaces without a point in a generation, and the refusal for each.
+type Lacking = BTreeMap<KeyspaceId, Failure>;
+
 impl RestorePlan {
-    pub async fn select(repository: Repository, choice: &PointChoice<'_>) -> Result<RestorePlan, Failure> {
-        let Points { generation, round, exact } =
-            repository.find_points(choice.before_ms, choice.per_key).await?;
+    /// The plan of the selected generation, and those of the earlier ones that have the last points of
+    /// failing keyspaces.
+    pub async fn select(
+        repository: &Repository,
+        choice: &PointChoice<'_>,
+    ) -> Result<Vec<RestorePlan>, Failure> {
+        let points = repository.find_points(choice.before_ms, choice.per_key).await?;
+        let mut number = points.generation.number;
+        let (mut plan, mut lacking) = RestorePlan::of_points(repository, points, choice, None).await?;
+        if choice.needs_access {
+            let newest = newest_access(repository, choice.identities).await;
+            if let Some(access) = newest.map_err(|failure| failure.at("the newest grants and revocations"))? {
+                plan.header.access = access;
+            }
+        }
+        let seen: Vec<KeyspaceId> = plan.keyspaces.keys().chain(lacking.keys()).copied().collect();
+        if choice.keyspaces.is_empty() || seen.len() < choice.keyspaces.len() {
+            let omitted = Box::pin(warn_of_omitted(repository, number, seen, choice)).await;
+            if let Err(failure) = omitted {
+                output::note(&format!("warning: older generations may have other keyspaces: {failure}"));
+            }
+        }
+        let mut plans = vec![plan];
+        while let Some(refusal) = lacking.values().next().cloned() {
+            let refuse = |failure: Failure| failure.at(format_args!("{refusal}; in an earlier generation"));
+            let found = repository.find_points_below(number, choice.before_ms, true).await.map_err(refuse)?;
+            let Some(points) = found else { return Err(refusal.clone()) };
+            number = points.generation.number;
+            let earlier = RestorePlan::of_points(repository, points, choice, Some(&lacking)).await;
+            let (mut earlier, _) = earlier.map_err(refuse)?;
+            earlier.header.access = AccessList::default();
+            lacking.retain(|id, _| !earlier.keyspaces.contains_key(id));
+            if !earlier.keyspaces.is_empty() {
+                plans.push(earlier);
+            }
+        }
+        Ok(plans)
+    }
+
+    /// The plan for the selected keyspaces of one generation, or for `only` these.
+    async fn of_points(
+        repository: &Repository,
+        points: Points,
+        choice: &PointChoice<'_>,
+        only: Option<&Lacking>,
+    ) -> Result<(RestorePlan, Lacking), Failure> {
+        let Points { generation, round, exact } = points;
         let segment = repository.fetch(&generation, round.last_segment, None).await?;
         let mut header = header_of(&segment, choice.identities).await?;
         header.started_at_ms = round.started_ms;
-        if choice.needs_access {
-            let newest = newest_access(&repository, choice.identities).await;
-            if let Some(access) = newest.map_err(|failure| failure.at("the newest grants and revocations"))? {
-                header.access = access;
-            }
-        }
         let at_exact = match exact {
             Some(exact) if !choice.per_key => {
                 repository.preamble(&generation, exact.last_segment).await?.progress.keyspaces
@@ -83,21 +124,32 @@ impl RestorePlan {
         };
         let progress = segment.preamble.progress;
         let mut keyspaces = BTreeMap::new();
-        for (index, (saved, known)) in header.keyspaces.iter().zip(&progress.keyspaces).enumerate() {
-            let name = saved.name.clone();
-            if !choice.keyspaces.is_empty() && !choice.keyspaces.contains(&name) {
+        let mut lacking = Lacking::new();
+        for (saved, known) in std::mem::take(&mut header.keyspaces).into_iter().zip(&progress.keyspaces) {
+            if only.is_some_and(|only| !only.contains_key(&known.id)) {
                 continue;
             }
-            let own_round = known.round.ok_or_else(|| no_round(&name))?;
+            let name = saved.name.clone();
+            if !choice.keyspaces.is_empty() && !choice.keyspaces.contains(&name) {
+                header.keyspaces.push(saved);
+                continue;
+            }
+            let Some(own_round) = known.round else {
+                lacking.insert(known.id, no_round(&name));
+                continue;
+            };
             let (kind, point) = match at_exact.iter().find(|it| it.id == known.id).and_then(|it| it.exact) {
                 _ if choice.per_key || !saved.is_linearizable => (SegmentKind::Round, own_round),
                 Some(own_exact) => (SegmentKind::Exact, own_exact),
-                None => return Err(no_exact_point(&name)),
+                None => {
+                    lacking.insert(known.id, no_exact_point(&name));
+                    continue;
+                }
             };
             let age_ms = now_ms().saturating_sub(point.started_ms);
             let selected = KeyspacePoint {
                 name,
-                index,
+                index: header.keyspaces.len(),
                 kind,
                 point,
                 repeat_ms: round.ended_ms.max(exact.map_or(0, |exact| exact.ended_ms)),
@@ -106,17 +158,12 @@ impl RestorePlan {
                 age_ms,
             };
             keyspaces.insert(known.id, selected);
-        }
-        if choice.keyspaces.is_empty() || keyspaces.len() < choice.keyspaces.len() {
-            let omitted =
-                Box::pin(warn_of_omitted(&repository, generation.number, progress.saved_ids(), choice)).await;
-            if let Err(failure) = omitted {
-                output::note(&format!("warning: older generations may have other keyspaces: {failure}"));
-            }
+            header.keyspaces.push(saved);
         }
         let first_round_end = progress.first_round.unwrap_or(round).last_segment;
         let identities = choice.identities.to_vec();
-        Ok(RestorePlan { repository, generation, identities, header, keyspaces, first_round_end })
+        let repository = repository.clone();
+        Ok((RestorePlan { repository, generation, identities, header, keyspaces, first_round_end }, lacking))
     }
 
     /// The last segment that a selected keyspace needs.

@@ -95,7 +95,7 @@ impl History {
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.directory.path().join(format!("0000000001/{number:010}"))
+        self.directory.path().join(format!("{:010}/{number:010}", self.last.generation))
     }
 
     /// Appends a segment, which is a point if it ends a batch.
@@ -131,7 +131,13 @@ impl History {
             part: Vec::new(),
             scratch: None,
         };
-        let mut point = args.open(self.url(), &[], true).await?.remove(0);
+        let mut points = args.open(self.url(), &[], true).await?;
+        let mut point = points.pop().unwrap();
+        for mut newer in points {
+            assert!(newer.header().keyspaces.is_empty());
+            newer.verify().await?;
+            assert!(newer.read(&ProgressBar::hidden())?.next().await.unwrap().is_none());
+        }
         point.verify().await?;
         Ok(point)
     }
@@ -219,6 +225,25 @@ async fn a_keyspace_that_is_behind_returns_to_its_own_point() {
     history.last.progress.keyspaces[0].round = None;
     history.append(Round, vec![BatchEnd]);
     assert!(history.refusal(Round).await.contains("unfinished"));
+}
+
+#[tokio::test]
+async fn a_stalled_keyspace_returns_to_its_point_in_an_earlier_generation() {
+    let mut history = History::new();
+    history.append(Round, vec![put("a", "1"), BatchEnd]);
+    history.append(Exact, vec![put("a", "2"), BatchEnd]);
+    for _ in 0..2 {
+        history.last = history.last.next_origin();
+        history.last.progress.complete_ms = Some(1);
+        history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
+        history.last.progress.keyspaces[0].behind_since = Some(PointStart { segment: 0, time_ms: 1 });
+        history.append(Round, vec![put("b", "3"), BatchEnd]);
+    }
+    assert_eq!(history.restore(Round, 9).await, "a=1");
+    history.last.progress.keyspaces[0].behind_since = None;
+    history.append(Round, vec![BatchEnd]);
+    assert_eq!(history.restore(Round, 9).await, "b=3");
+    assert_eq!(history.restore(Exact, 9).await, "a=2");
 }
 
 #[tokio::test]
