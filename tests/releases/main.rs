@@ -15,6 +15,7 @@ mod damage;
 mod data;
 mod empty;
 mod events;
+mod feed;
 mod groups;
 mod healing;
 mod interface;
