@@ -61,7 +61,8 @@ Examples:
   anser get greeting           read it back
 
 Exit status: 0 success, 1 key not found, 2 invalid usage or input, 3 unavailable (not applied),
-4 unknown (possibly applied), 5 conflict, 6 not allowed, 7 cluster unreachable, 70 internal error.",
+4 unknown (possibly applied), 5 conflict, 6 not allowed, 7 cluster unreachable, 70 internal error,
+130 interrupted.",
     arg_required_else_help = true
 )]
 enum Cli {

@@ -45,8 +45,8 @@ Example:
     },
     /// Move all data off a node, keeping it as a member
     #[command(after_help = "\
-The node transfers all its replicas to other nodes but remains a member. It can then be stopped indefinitely.
-Draining is not needed before a restart.
+The node transfers all its replicas to other nodes but remains a member. It can then be stopped, but
+tombstone GC pauses until it returns or is removed. Draining is not needed before a restart.
 
 Example:
   anser cluster drain n3    undo with: anser cluster keep n3")]

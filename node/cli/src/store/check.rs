@@ -13,7 +13,7 @@ use serde::Serialize;
 #[command(after_help = "\
 Examples:
   anser store check anser-dev/n1/data
-  anser store check /var/lib/anser --scratch /mnt/spare --json
+  anser store check /var/lib/anser/data --scratch /mnt/spare --json
 
 The node must be stopped. Verifies the identity, witness, manifest and slots, every commit log
 record, the blocks, index and filter of every SSTable, and the values that they reference in value
