@@ -18,7 +18,7 @@ use anser_model::KeyspaceId;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::mem;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The least weight of a segment, since each costs a restore one request.
 const SEGMENT_WEIGHT_MIN: u64 = 64 << 10;
@@ -35,8 +35,13 @@ pub(super) struct Appender {
     /// The progress including the unstored segment. Its cursors are not rounded.
     pub progress: Progress,
     pub header: BackupHeader,
-    /// The keyspaces without which the generation can become complete.
-    pub stalled: Vec<KeyspaceId>,
+    /// The kind of point that each stalled keyspace lacks. The generation can become complete without it.
+    pub stalled: BTreeMap<KeyspaceId, SegmentKind>,
+    /// When each keyspace's cursor last moved within a round of its feed.
+    advanced_at: BTreeMap<KeyspaceId, Instant>,
+    /// The number of failed snapshots of a single keyspace. It selects the keyspace that is tried first, so
+    /// two generations that shared it could each keep trying the same one.
+    pub snapshot_failures: usize,
     /// That of the round's scope.
     saved_ms: BTreeMap<KeyspaceId, u64>,
     /// Whether the header has the cluster's access rules.
@@ -108,7 +113,9 @@ impl Appender {
             stored,
             header: scope.header.clone(),
             has_access: scope.access_omitted.is_none(),
-            stalled: Vec::new(),
+            stalled: BTreeMap::new(),
+            advanced_at: BTreeMap::new(),
+            snapshot_failures: 0,
             saved_ms: BTreeMap::new(),
             has_news: true,
             summary: BackupSummary::default(),
@@ -162,19 +169,22 @@ impl Appender {
 
     /// Finds the keyspaces that have lost their feed, or whose points are long overdue.
     pub fn find_stalled(&mut self, scope: &BackupScope, exact_every: Duration) {
-        self.stalled = scope.feedless.iter().map(|(id, _)| *id).collect();
+        self.stalled = scope.feedless.iter().map(|(id, _)| (*id, SegmentKind::Round)).collect();
         let exact = self.exact_keyspaces();
         let newest_ms = self.progress.newest_round.map_or(0, |point| point.ended_ms);
         for (index, known) in self.progress.keyspaces.iter().enumerate() {
-            let mut overdue = known.behind_since.map_or(Duration::ZERO, |start| age_of(start.time_ms));
-            if exact.contains(&index)
+            let is_overdue = known.behind_since.is_some_and(|start| age_of(start.time_ms) >= STALL_TIMEOUT);
+            // A long copy would never end if a successor could discard it after any failure.
+            let advances = self.advanced_at.get(&known.id).is_some_and(|at| at.elapsed() < STALL_TIMEOUT);
+            if is_overdue && !advances {
+                self.stalled.insert(known.id, SegmentKind::Round);
+            } else if exact.contains(&index)
                 && let Some(point) = known.exact.or(self.progress.first_round)
             {
                 let lag = Duration::from_millis(newest_ms.saturating_sub(point.ended_ms));
-                overdue = overdue.max(lag.saturating_sub(exact_every));
-            }
-            if overdue >= STALL_TIMEOUT {
-                self.stalled.push(known.id);
+                if lag.saturating_sub(exact_every) >= STALL_TIMEOUT {
+                    self.stalled.entry(known.id).or_insert(SegmentKind::Exact);
+                }
             }
         }
     }
@@ -293,6 +303,9 @@ impl Appender {
             self.encode(keyspace, SegmentItem::BatchEnd);
         }
         if let Some(known) = self.progress.keyspaces.get_mut(keyspace) {
+            if !is_caught_up && known.cursor.as_ref() != Some(&cursor) {
+                self.advanced_at.insert(known.id, Instant::now());
+            }
             known.cursor = Some(cursor);
             known.is_read = is_caught_up;
         }
@@ -364,9 +377,10 @@ impl Appender {
     async fn store_point(&mut self, point: Point) -> Result<(), Failure> {
         let exact = self.exact_keyspaces();
         let mut keyspaces = self.progress.keyspaces.iter().enumerate();
-        let is_complete = keyspaces.all(|(index, known)| {
-            let has_points = known.round.is_some() && (known.exact.is_some() || !exact.contains(&index));
-            has_points || self.stalled.contains(&known.id)
+        let is_complete = keyspaces.all(|(index, known)| match self.stalled.get(&known.id) {
+            Some(SegmentKind::Round) => true,
+            Some(SegmentKind::Exact) => known.round.is_some(),
+            None => known.round.is_some() && (known.exact.is_some() || !exact.contains(&index)),
         });
         if is_complete {
             self.progress.complete_ms.get_or_insert(point.ended_ms);

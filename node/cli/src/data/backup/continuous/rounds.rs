@@ -5,6 +5,7 @@
 use super::appender::Appender;
 use crate::data::backup_file::{SavedKeyspace, SegmentItem};
 use crate::data::full_scan::{ChangeEnd, ExactChange, ExactEnd, FullScanArgs, read_change, read_exact_point};
+use crate::data::repository::SegmentKind;
 use crate::data::saved::SavedKey;
 use crate::failure::Failure;
 use crate::output::{self, progress};
@@ -94,7 +95,8 @@ impl<'a> RoundReader<'a> {
             if known.is_some_and(|known| known.is_read) {
                 continue;
             }
-            let is_stalled = known.is_some_and(|known| appender.stalled.contains(&known.id));
+            let is_stalled =
+                known.is_some_and(|known| appender.stalled.get(&known.id) == Some(&SegmentKind::Round));
             let started = Instant::now();
             self.store_if_due(appender).await?;
             let left = match budget {

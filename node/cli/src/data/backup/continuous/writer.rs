@@ -60,8 +60,6 @@ struct PointWriter<'a> {
     metrics: BackupMetrics,
     /// The generation that the metrics describe.
     measured: u64,
-    /// The number of failed snapshots of a single keyspace.
-    snapshot_failures: usize,
 }
 
 impl<'a> RepositoryWriter<'a> {
@@ -106,15 +104,8 @@ impl<'a> RepositoryWriter<'a> {
         scope.warn(None);
         let reader =
             RoundReader::new(client, command.scan, args.every.clamp(STORE_INTERVAL_MIN, STORE_INTERVAL_MAX));
-        let points = PointWriter {
-            command,
-            client,
-            scope,
-            reader,
-            metrics,
-            measured: current.stored.generation,
-            snapshot_failures: 0,
-        };
+        let points =
+            PointWriter { command, client, scope, reader, metrics, measured: current.stored.generation };
         let expiry = args.keep_for.map(|keep_for| Expiry::new(repository, keep_for));
         Ok(RepositoryWriter { points, current, next, expiry, listed_at: Instant::now() })
     }
@@ -389,7 +380,7 @@ impl PointWriter<'_> {
         mut due: Vec<usize>,
     ) -> Result<Result<(), Failure>, Failure> {
         // Each failure takes seconds. With `--follow`, the next round comes first, and then another keyspace.
-        let first = self.snapshot_failures.checked_rem(due.len()).unwrap_or(0);
+        let first = appender.snapshot_failures.checked_rem(due.len()).unwrap_or(0);
         due.rotate_left(first);
         let mut result: Result<(), Failure> = Ok(());
         for index in due {
@@ -397,7 +388,7 @@ impl PointWriter<'_> {
             self.report(appender)?;
             result = result.and(exact);
             if result.is_err() && self.command.args.follow {
-                self.snapshot_failures += 1;
+                appender.snapshot_failures += 1;
                 break;
             }
         }

@@ -55,7 +55,30 @@ async fn keyspace_stalls_only_when_a_point_is_long_overdue() {
     appender.progress.keyspaces[0].behind_since.as_mut().unwrap().time_ms = 0;
     add_exact(&mut appender, 0).await;
     appender.find_stalled(&scope(), EXACT_EVERY);
-    assert_eq!(appender.stalled, scope().ids);
+    assert_eq!(appender.stalled.get(&KeyspaceId(1)), Some(&SegmentKind::Round));
+    assert_eq!(appender.stalled.get(&KeyspaceId(2)), Some(&SegmentKind::Exact));
+}
+
+#[tokio::test]
+async fn long_copy_is_not_stalled_while_it_advances() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    add_round(&mut appender, &scope(), &[BANK]).await;
+    appender.progress.keyspaces[0].behind_since.as_mut().unwrap().time_ms = 0;
+    appender.end_batch(0, "further".to_owned(), false);
+    appender.find_stalled(&scope(), EXACT_EVERY);
+    assert!(appender.stalled.is_empty());
+}
+
+#[tokio::test]
+async fn keyspace_without_snapshots_still_needs_its_round() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    appender.stalled.insert(KeyspaceId(2), SegmentKind::Exact);
+    for (index, is_complete) in [(0, false), (BANK, true)] {
+        add_round(&mut appender, &scope(), &[index]).await;
+        assert_eq!(appender.stored.progress.complete_ms.is_some(), is_complete);
+    }
 }
 
 #[tokio::test]
@@ -66,7 +89,7 @@ async fn retention_spares_only_the_last_points_of_a_stalled_keyspace() {
     // In the last generation, the keyspace returns, but without an exact point.
     for (read, expected) in [(vec![0], [1, 2]), (vec![0], [1, 3]), (vec![0, BANK], [1, 4])] {
         appender = appender.successor(&scope());
-        appender.stalled = vec![KeyspaceId(2)];
+        appender.stalled.insert(KeyspaceId(2), SegmentKind::Round);
         add_round(&mut appender, &scope(), &read).await;
         assert_eq!(retained(&repository).await, expected);
     }
@@ -83,7 +106,7 @@ async fn early_copy_of_a_failing_keyspace_replaces_no_later_point() {
     next.end_batch(0, "early".to_owned(), true);
     complete(&mut current, 0).await;
     add_round(&mut current, &scope(), &[BANK]).await;
-    next.stalled = vec![KeyspaceId(1)];
+    next.stalled.insert(KeyspaceId(1), SegmentKind::Round);
     next.withdraw_behind(&current.progress);
     add_round(&mut next, &scope(), &[BANK]).await;
     add_exact(&mut next, 0).await;
