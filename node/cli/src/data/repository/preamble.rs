@@ -179,6 +179,28 @@ impl Progress {
         Some(times_ms.fold(self.newest(kind)?.ended_ms, u64::min))
     }
 
+    /// The keyspaces of which `predecessor` got a later round while this generation was being copied.
+    pub fn overtaken_by(&self, predecessor: &Progress) -> Vec<KeyspaceId> {
+        let mut overtaken = Vec::new();
+        for known in &self.keyspaces {
+            let old = predecessor.keyspaces.iter().find(|old| old.id == known.id);
+            // A round that the predecessor has dated after the copy comes from a wrong clock.
+            if let Some(own) = self.early_round(known)
+                && let Some(other) = old.and_then(|old| self.early_round(old))
+                && other.started_ms > own.started_ms
+            {
+                overtaken.push(known.id);
+            }
+        }
+        overtaken
+    }
+
+    /// A keyspace's round, unless it ended after this generation became complete.
+    pub fn early_round(&self, known: &KeyspaceProgress) -> Option<Point> {
+        let end_ms = self.complete_ms.unwrap_or(self.newest_round?.ended_ms);
+        known.round.filter(|point| point.ended_ms <= end_ms)
+    }
+
     /// The newest point of a kind.
     pub fn newest(&self, kind: SegmentKind) -> Option<Point> {
         match kind {

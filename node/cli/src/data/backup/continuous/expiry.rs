@@ -95,6 +95,9 @@ impl Expiry {
 
     /// Whether `later` had, by `time_ms`, each kind of point that `older` has of the needed keyspaces.
     fn has_kept(&self, later: &Progress, older: &Progress, time_ms: u64) -> bool {
+        if !later.overtaken_by(older).is_empty() {
+            return false;
+        }
         older.keyspaces.iter().filter(|saved| saved.round.is_some()).all(|saved| {
             let Some(kept) = later.keyspaces.iter().find(|kept| kept.id == saved.id) else {
                 return !self.existing.contains(&saved.id);

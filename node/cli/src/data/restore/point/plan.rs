@@ -5,7 +5,7 @@
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::{BackupHeader, BackupPart, BadBackup, SegmentReader};
 use crate::data::repository::{
-    Generation, Point, Points, Preamble, Repository, Segment, SegmentError, SegmentKind,
+    Generation, Point, Points, Preamble, Progress, Repository, Segment, SegmentError, SegmentKind,
 };
 use crate::failure::Failure;
 use crate::output;
@@ -123,6 +123,7 @@ impl RestorePlan {
             _ => Vec::new(),
         };
         let progress = segment.preamble.progress;
+        let overtaken = Box::pin(find_overtaken(repository, generation.number, &progress, choice)).await;
         let mut keyspaces = BTreeMap::new();
         let mut lacking = Lacking::new();
         for (saved, known) in std::mem::take(&mut header.keyspaces).into_iter().zip(&progress.keyspaces) {
@@ -146,6 +147,10 @@ impl RestorePlan {
                     continue;
                 }
             };
+            if kind == SegmentKind::Round && overtaken.contains(&known.id) {
+                lacking.insert(known.id, no_round(&name));
+                continue;
+            }
             let age_ms = now_ms().saturating_sub(point.started_ms);
             let selected = KeyspacePoint {
                 name,
@@ -207,6 +212,23 @@ impl KeyspacePoint {
         let time = output::utc_ms(self.point.ended_ms);
         format!("keyspace {}{part}: {kind} of {time}, {age} old, {consistency}", self.name)
     }
+}
+
+/// The keyspaces that have a later round in the generation before `number`. None if that has a gap.
+async fn find_overtaken(
+    repository: &Repository,
+    number: u64,
+    progress: &Progress,
+    choice: &PointChoice<'_>,
+) -> Vec<KeyspaceId> {
+    if progress.keyspaces.iter().any(|known| progress.early_round(known).is_some())
+        && let Ok(Some(earlier)) = repository.find_points_below(number, choice.before_ms, true).await
+        && repository.newest_preamble(&earlier.generation).await.is_ok()
+        && let Ok(at_round) = repository.preamble(&earlier.generation, earlier.round.last_segment).await
+    {
+        return progress.overtaken_by(&at_round.progress);
+    }
+    Vec::new()
 }
 
 /// Names the keyspaces that are not `seen`, but with which a generation before `selected` ends.

@@ -247,6 +247,23 @@ async fn a_stalled_keyspace_returns_to_its_point_in_an_earlier_generation() {
 }
 
 #[tokio::test]
+async fn a_full_copy_gives_way_to_a_round_that_was_stored_meanwhile() {
+    // In the second case, the old generation's clock was ahead.
+    for (complete_ms, expected) in [(2, "a=old"), (1, "a=copy")] {
+        let mut history = History::new();
+        history.append(Round, vec![BatchEnd]);
+        history.append(Round, vec![put("a", "old"), BatchEnd]);
+        history.last = history.last.next_origin();
+        history.last.progress.complete_ms = Some(complete_ms);
+        history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
+        history.append(Round, vec![put("a", "copy"), BatchEnd]);
+        assert_eq!(history.restore(Round, 9).await, expected);
+        history.append(Round, vec![put("a", "new"), BatchEnd]);
+        assert_eq!(history.restore(Round, 9).await, "a=new");
+    }
+}
+
+#[tokio::test]
 async fn a_foreign_segment_fails_either_pass() {
     let mut history = History::new();
     history.append(Round, vec![put("a", "1"), BatchEnd]);

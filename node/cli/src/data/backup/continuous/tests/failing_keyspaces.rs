@@ -127,3 +127,17 @@ async fn exact_point_covers_only_its_own_keyspaces() {
         assert_eq!(metrics::render("r", &appender, 0).contains("\"exact\"} 5\n"), is_complete);
     }
 }
+
+#[tokio::test]
+async fn keyspace_that_fails_right_after_a_copy_keeps_its_later_round() {
+    let (_directory, repository) = empty();
+    let mut current = start(&repository).await;
+    let mut next = current.successor(&scope());
+    next.begin_round(&scope()).await.unwrap();
+    next.progress.open_round.as_mut().unwrap().time_ms = 7;
+    complete(&mut current, 0).await;
+    add_round(&mut next, &scope(), &[0, BANK]).await;
+    add_exact(&mut next, now_ms()).await;
+    add_round(&mut next, &scope(), &[BANK]).await;
+    assert_eq!(retained(&repository).await, [1, 2]);
+}
