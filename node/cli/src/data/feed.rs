@@ -103,8 +103,13 @@ impl FeedArgs {
 /// An empty file is an error. It may be a lost cursor, and with `--from-now` changes would then be skipped.
 fn read_cursor(path: &Path) -> Result<Option<FeedCursor>, Failure> {
     let unusable = |why: String| Failure::usage(format!("feed: --cursor-file {}: {why}", path.display()));
-    match File::open(path).and_then(|file| io::read_to_string(file.take(CURSOR_FILE_BYTES_MAX))) {
-        Ok(text) => text.trim().parse::<FeedCursor>().map(Some).map_err(|why| unusable(why.to_string())),
+    let mut bytes: Vec<u8> = Vec::new();
+    match File::open(path).and_then(|file| file.take(CURSOR_FILE_BYTES_MAX).read_to_end(&mut bytes)) {
+        Ok(_) => {
+            // A byte order mark is removed, and can select UTF-16.
+            let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+            text.trim().parse::<FeedCursor>().map(Some).map_err(|why| unusable(why.to_string()))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if crate::files::directory_of(path).is_dir() {
                 Ok(None)

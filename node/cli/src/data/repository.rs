@@ -14,7 +14,7 @@ mod tests;
 
 use super::backup_file::BackupPart;
 use crate::failure::Failure;
-pub use age::encrypt;
+pub use age::{AgeIdentity, encrypt};
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -25,7 +25,6 @@ pub use preamble::{
 };
 pub use search::Points;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use store::Store;
 
 /// A segment ends with the first key or piece that takes its body to this size.
@@ -109,7 +108,7 @@ impl Generation {
 impl Segment {
     /// The body, for a [`SegmentReader`](super::backup_file::SegmentReader). Only an encrypted one needs an
     /// identity.
-    pub async fn decrypt(&self, identities: &[PathBuf]) -> Result<Bytes, Failure> {
+    pub async fn decrypt(&self, identities: &[AgeIdentity]) -> Result<Bytes, Failure> {
         if !self.preamble.is_encrypted {
             return Ok(self.body.clone());
         }

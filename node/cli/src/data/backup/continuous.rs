@@ -14,6 +14,7 @@ mod tests;
 mod writer;
 
 use crate::data::full_scan::FullScanArgs;
+use crate::data::repository::AgeIdentity;
 use crate::failure::{Failure, FailureKind};
 use crate::interruption::{Signals, interruptible};
 use crate::{ClientArgs, output, parse};
@@ -91,7 +92,8 @@ impl RepositoryCommand<'_> {
             return inspection::list(self.url, self.scan.part, self.args.max_age).await;
         }
         if self.verify {
-            let verified = interruptible(inspection::verify(self.url, &self.args.identity)).await?;
+            let identities = AgeIdentity::read_all(&self.args.identity)?;
+            let verified = interruptible(inspection::verify(self.url, &identities)).await?;
             return verified.print(self.client.json);
         }
         if !matches!(self.scan.consistency, Level::Quorum | Level::LocalQuorum) {

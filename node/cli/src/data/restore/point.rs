@@ -17,7 +17,7 @@ mod sorter;
 mod tests;
 
 use crate::data::backup_file::{BackupBatches, BackupHeader, BackupPart};
-use crate::data::repository::Repository;
+use crate::data::repository::{AgeIdentity, Repository};
 use crate::failure::Failure;
 use crate::output::progress;
 use crate::parse;
@@ -71,11 +71,12 @@ impl PointArgs {
         keyspaces: &[KeyspaceName],
         needs_access: bool,
     ) -> Result<Vec<OpenedPoint>, Failure> {
+        let identities = AgeIdentity::read_all(&self.identity)?;
         let choice = PointChoice {
             before_ms: self.before.unwrap_or(u64::MAX),
             per_key: self.per_key,
             keyspaces,
-            identities: &self.identity,
+            identities: &identities,
             needs_access,
         };
         let mut points = Vec::new();

@@ -5,7 +5,7 @@ use super::generations::CLOCK_ERROR_MS_MAX;
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::{BackupPart, SegmentItem, SegmentReader};
 use crate::data::repository::{
-    Generation, Point, Preamble, Repository, SegmentError, SegmentKind, no_segments,
+    AgeIdentity, Generation, Point, Preamble, Repository, SegmentError, SegmentKind, no_segments,
 };
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
@@ -13,7 +13,6 @@ use anser_node::duration;
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 use serde_json::json;
-use std::path::PathBuf;
 use std::time::Duration;
 
 const DAMAGE_ADVICE: &str = "put the original back; or, if its generation is the newest, move the segment \
@@ -117,7 +116,7 @@ pub(super) fn check_age(newest_ms: Option<u64>, age_max: Duration) -> Result<(),
 }
 
 /// Reads every segment, from the newest generation to the oldest, and stops at the first defect.
-pub(super) async fn verify(url: &str, identities: &[PathBuf]) -> Result<Verified, Failure> {
+pub(super) async fn verify(url: &str, identities: &[AgeIdentity]) -> Result<Verified, Failure> {
     let mut verified = Verified::default();
     for repository in all_parts(url).await? {
         let before = verified.segments;
@@ -136,7 +135,7 @@ impl Verified {
         &mut self,
         repository: &Repository,
         generation: &Generation,
-        identities: &[PathBuf],
+        identities: &[AgeIdentity],
     ) -> Result<(), Failure> {
         let bar = progress::bar("verifying", Some(generation.bytes()), true);
         bar.set_message(format!("generation {}", generation.number));

@@ -5,7 +5,8 @@
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::{BackupHeader, BackupPart, BadBackup, SegmentReader};
 use crate::data::repository::{
-    Generation, Point, Points, Preamble, Progress, Repository, Segment, SegmentError, SegmentKind,
+    AgeIdentity, Generation, Point, Points, Preamble, Progress, Repository, Segment, SegmentError,
+    SegmentKind,
 };
 use crate::failure::Failure;
 use crate::output;
@@ -15,7 +16,6 @@ use anser_model::KeyspaceId;
 use indicatif::HumanDuration;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -29,7 +29,7 @@ pub(super) struct PointChoice<'a> {
     pub per_key: bool,
     /// Empty for all.
     pub keyspaces: &'a [KeyspaceName],
-    pub identities: &'a [PathBuf],
+    pub identities: &'a [AgeIdentity],
     pub needs_access: bool,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct PointChoice<'a> {
 pub(super) struct RestorePlan {
     pub repository: Repository,
     pub generation: Generation,
-    pub identities: Vec<PathBuf>,
+    pub identities: Vec<AgeIdentity>,
     /// That of the round, without the keyspaces of other plans. A part's first has the newest access rules.
     pub header: BackupHeader,
     /// The selected keyspaces. A dropped keyspace may have had the same name, but not the same ID.
@@ -280,7 +280,7 @@ fn no_exact_point(keyspace: &KeyspaceName) -> Failure {
     ))
 }
 
-async fn header_of(segment: &Segment, identities: &[PathBuf]) -> Result<BackupHeader, Failure> {
+async fn header_of(segment: &Segment, identities: &[AgeIdentity]) -> Result<BackupHeader, Failure> {
     let body = segment.decrypt(identities).await?;
     let at = |error: BadBackup| Failure::from(error).at(format_args!("segment {}", segment.name));
     Ok(SegmentReader::open(std::io::Cursor::new(body)).map_err(at)?.header().clone())
@@ -289,7 +289,7 @@ async fn header_of(segment: &Segment, identities: &[PathBuf]) -> Result<BackupHe
 /// The newest intact rules, so that an earlier point does not readmit a revoked name.
 pub(super) async fn newest_access(
     repository: &Repository,
-    identities: &[PathBuf],
+    identities: &[AgeIdentity],
 ) -> Result<Option<AccessList>, Failure> {
     let Some((generation, last)) = repository.find_access(warn_of_older_access).await? else {
         return Ok(None);
