@@ -38,6 +38,10 @@ impl Store {
         match url.split_once("://") {
             Some(("s3", location)) => Store::bucket(location, AmazonS3Builder::from_env()),
             Some(_) => Err(Failure::usage("a repository is s3://BUCKET/PREFIX or the path of a directory")),
+            None if !is_directory_path(url) => Err(Failure::usage(
+                "a repository is s3://BUCKET/PREFIX or the path of a directory; put ./ before this name if \
+                 you mean a directory below the current one",
+            )),
             None => {
                 fs::read_dir(url)
                     .map_err(|error| Failure::usage(format!("cannot open the directory: {error}")))?;
@@ -51,7 +55,7 @@ impl Store {
     /// Creates the directory that `url` names, if it names one, with access only for its owner.
     pub fn create_directory(url: &str) -> Result<(), Failure> {
         let path = std::path::Path::new(url);
-        if url.contains("://") || path.exists() {
+        if !is_directory_path(url) || path.exists() {
             return Ok(());
         }
         let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
@@ -134,6 +138,9 @@ impl Store {
     pub fn failure(&self, error: Error) -> Failure {
         let (kind, advice) = match error {
             _ if is_disk_full(&error) => (FailureKind::Unavailable, "free space on the directory's disk"),
+            Error::InvalidPath { .. } => {
+                (FailureKind::Usage, "it is no segment, so move it out of the repository")
+            }
             _ if self.directory.is_some() => (FailureKind::Usage, "check the directory's permissions"),
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
                 (FailureKind::NotAllowed, "check the credentials and the bucket's policy")
@@ -145,6 +152,13 @@ impl Store {
         };
         Failure::new(kind, describe(error)).and(advice)
     }
+}
+
+/// `s3:bucket`, `host:/path`, `~/path` and `-` name other places in other tools. As paths, they would leave
+/// the backup in the working directory.
+fn is_directory_path(url: &str) -> bool {
+    let first = url.split_once('/').map_or(url, |(first, _)| first);
+    !(url.contains("://") || first.contains(':') || first.starts_with('~') || url == "-")
 }
 
 fn is_disk_full(error: &Error) -> bool {
@@ -178,5 +192,16 @@ mod tests {
         };
         assert_eq!(kind_of(io::ErrorKind::StorageFull), FailureKind::Unavailable);
         assert_eq!(kind_of(io::ErrorKind::PermissionDenied), FailureKind::Usage);
+    }
+
+    #[test]
+    fn location_in_the_syntax_of_another_tool_is_no_directory() {
+        for url in ["s3:vault/shop", "s3:/vault", "gs://vault", "ada@vault:/backups", "~/backups", "-"] {
+            assert!(!is_directory_path(url), "{url}");
+            assert!(Store::open(url).unwrap_err().line.contains("s3://BUCKET/PREFIX"), "{url}");
+        }
+        for url in ["backups", "./s3:vault", "/backups/09:30"] {
+            assert!(is_directory_path(url), "{url}");
+        }
     }
 }
