@@ -125,7 +125,7 @@ impl<'a> RepositoryWriter<'a> {
             let turn = self.points.catch_up(next, RoundBudget::Total(Duration::MAX)).await;
             result = self.defer(result, turn)?;
         }
-        self.switch_generation()?;
+        self.switch_generation();
         let expired = self.expire(Duration::MAX).await;
         self.defer(result, expired)?
     }
@@ -186,7 +186,7 @@ impl<'a> RepositoryWriter<'a> {
             let turn = self.points.take_turn(next, RoundBudget::Total(budget)).await;
             result = self.defer(result, turn)?;
         }
-        self.switch_generation()?;
+        self.switch_generation();
         let expired = self.expire(every.saturating_sub(started.elapsed()).max(EXPIRY_BUDGET_MIN)).await;
         self.defer(result, expired)?.map(|()| every.saturating_sub(started.elapsed()))
     }
@@ -204,7 +204,7 @@ impl<'a> RepositoryWriter<'a> {
             let successor = self.current.successor(&self.points.scope);
             self.current = self.next.take().unwrap_or(successor);
             self.points.measured = self.current.stored.generation;
-            self.points.report(&mut self.current)?;
+            self.points.report(&mut self.current);
         }
         if lists {
             self.listed_at = Instant::now();
@@ -233,12 +233,12 @@ impl<'a> RepositoryWriter<'a> {
         }
     }
 
-    fn switch_generation(&mut self) -> Result<(), Failure> {
+    fn switch_generation(&mut self) {
         if let Some(next) = self.next.take_if(|next| next.stored.progress.complete_ms.is_some()) {
             self.points.measured = next.stored.generation;
             self.current = next;
         }
-        self.points.report(&mut self.current)
+        self.points.report(&mut self.current);
     }
 
     async fn expire(&mut self, budget: Duration) -> Result<(), Failure> {
@@ -263,7 +263,7 @@ impl<'a> RepositoryWriter<'a> {
         }
         for appender in std::iter::once(&mut self.current).chain(&mut self.next) {
             let _stored = tokio::time::timeout(STOP_TIMEOUT, appender.recover()).await;
-            let _reported = self.points.report(appender);
+            self.points.report(appender);
         }
     }
 }
@@ -336,7 +336,7 @@ impl PointWriter<'_> {
     ) -> Result<Result<(), Failure>, Failure> {
         appender.begin_round(&self.scope).await?;
         // That may have repeated the upload of a point.
-        self.report(appender)?;
+        self.report(appender);
         let outcome = self.reader.read_round(appender, budget).await?;
         let exact = if outcome.can_end { self.store_points(appender).await? } else { Ok(()) };
         outcome.passed_over.map(|()| exact)
@@ -357,13 +357,13 @@ impl PointWriter<'_> {
         let is_exact_due = !due.is_empty();
         let is_round_due = is_due(progress.newest_round, IDLE_INTERVAL);
         appender.end_round(is_exact_due || is_round_due).await?;
-        self.report(appender)?;
+        self.report(appender);
         if !is_exact_due {
             return Ok(Ok(()));
         }
         let all = appender.snapshot_keyspaces();
         let exact = self.reader.read_exact(appender, &all).await?;
-        self.report(appender)?;
+        self.report(appender);
         match exact {
             Err(failure) if all.len() > 1 => {
                 output::note(&format!("warning: no common snapshot: {failure}; taking one per keyspace"));
@@ -385,7 +385,7 @@ impl PointWriter<'_> {
         let mut result: Result<(), Failure> = Ok(());
         for index in due {
             let exact = self.reader.read_exact(appender, &[index]).await?;
-            self.report(appender)?;
+            self.report(appender);
             result = result.and(exact);
             if result.is_err() && self.command.args.follow {
                 appender.snapshot_failures += 1;
@@ -396,16 +396,22 @@ impl PointWriter<'_> {
     }
 
     /// Updates the metrics, and prints the newly stored point.
-    fn report(&self, appender: &mut Appender) -> Result<(), Failure> {
+    fn report(&self, appender: &mut Appender) {
         if appender.stored.generation == self.measured {
             let page = metrics::render(self.command.url, appender, self.scope.omitted.len());
             if let Err(failure) = self.metrics.publish(&page) {
                 output::note(&format!("warning: the metrics file is out of date: {failure}"));
             }
         }
-        let Some(StoredPoint { kind, generation, point, changes, bytes }) = appender.unreported.take() else {
-            return Ok(());
-        };
+        let Some(stored) = appender.unreported.take() else { return };
+        // A full disk beneath the log must not cost the exact point that follows a round.
+        if let Err(failure) = self.print(stored) {
+            output::note(&format!("warning: a point is stored, but not reported: {failure}"));
+        }
+    }
+
+    fn print(&self, stored: StoredPoint) -> Result<(), Failure> {
+        let StoredPoint { kind, generation, point, changes, bytes } = stored;
         if self.command.client.json {
             return output::json(&json!({
                 "point": kind.name(),
