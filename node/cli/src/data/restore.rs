@@ -183,6 +183,12 @@ impl RestoreArgs {
         let all: BTreeMap<&str, &SavedKeyspace> = all.map(|known| (known.name.as_str(), known)).collect();
         if let Some(name) = self.keyspace.iter().find(|name| !all.contains_key(name.as_str())) {
             let names = all.into_keys().collect::<Vec<_>>().join(", ");
+            if self.point.repository.is_some() {
+                return Err(Failure::usage(format!(
+                    "this point has no keyspace {name}; it has {names}; if {name} was dropped, pass --before \
+                     with a time at which it existed"
+                )));
+            }
             return Err(Failure::usage(format!("the backup has no keyspace {name}; it has {names}")));
         }
         let renamed = |known: &SavedKeyspace| {

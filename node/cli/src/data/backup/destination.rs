@@ -34,6 +34,9 @@ impl<'a> Destination<'a> {
     /// Opens the destination; `-` is stdout. A new file is readable only by its owner.
     /// Abandoned partial files are deleted first, since the backup may need their space.
     pub fn open(path: &Path, series: Option<&'a Series<'a>>) -> Result<(Destination<'a>, File), Failure> {
+        if path.starts_with("s3:") && !Path::new("s3:").exists() {
+            return Err(Failure::usage("this is a bucket; name a file, or pass --repository"));
+        }
         if let Some(series) = series {
             partial::delete_abandoned(series.directory(), |name| series.contains(name));
             let (partial, file) = Partial::create(series.directory(), file_name(path)?)?;

@@ -200,7 +200,7 @@ impl<R: Read> BlockReader<R> {
         match self.source.by_ref().take(length as u64).read_to_end(&mut bytes) {
             Ok(read) => self.offset += read as u64,
             Err(error) if error.kind() == ErrorKind::IsADirectory => {
-                return Err(BadBackup::Foreign("it is a directory"));
+                return Err(BadBackup::Foreign("it is a directory; name a file, or pass --repository"));
             }
             Err(error) => return Err(BadBackup::Unreadable(error)),
         }

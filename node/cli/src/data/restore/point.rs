@@ -16,10 +16,11 @@ mod sorter;
 #[cfg(test)]
 mod tests;
 
+use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::{BackupBatches, BackupHeader, BackupPart};
 use crate::data::repository::{AgeIdentity, Repository};
 use crate::failure::Failure;
-use crate::output::progress;
+use crate::output::{self, progress};
 use crate::parse;
 use anser_client::KeyspaceName;
 use events::EventReader;
@@ -71,6 +72,13 @@ impl PointArgs {
         keyspaces: &[KeyspaceName],
         needs_access: bool,
     ) -> Result<Vec<OpenedPoint>, Failure> {
+        // Not a refusal, since the writer's clock may have been ahead.
+        if self.before.is_some_and(|before_ms| before_ms > now_ms()) {
+            let now = output::utc_ms(now_ms());
+            output::note(&format!(
+                "warning: --before is in the future, as it is now {now}; check its time zone"
+            ));
+        }
         let identities = AgeIdentity::read_all(&self.identity)?;
         let choice = PointChoice {
             before_ms: self.before.unwrap_or(u64::MAX),

@@ -2,7 +2,6 @@
 
 use super::events::{EventEffect, EventOrder, EventPlace, PointEvent};
 use super::*;
-use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::SegmentItem::{self, BatchEnd};
 use crate::data::backup_file::{BackupEncoder, BackupSummary, SavedKeyspace};
 use crate::data::repository::SegmentKind::{self, Exact, Round};
