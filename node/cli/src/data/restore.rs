@@ -123,7 +123,11 @@ impl RestoreArgs {
             None => self.open_sources()?,
         };
         let definitions = self.definitions(&sources)?;
-        let files: Vec<_> = sources.iter().map(|source| (source.path.as_path(), source.header())).collect();
+        let dated: Vec<_> = sources.iter().map(OpenedBackup::dated_headers).collect();
+        let mut files = Vec::new();
+        for (source, headers) in sources.iter().zip(&dated) {
+            files.extend(headers.iter().map(|header| (source.path.as_path(), header)));
+        }
         let warnings = parts::check_origins(&files, |name| self.is_selected(name), self.allow_mixed)?;
         warnings.iter().for_each(|line| output::note(line));
         let restore = async |client: &Client, profile: &HostProfile| {

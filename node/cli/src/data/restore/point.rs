@@ -126,6 +126,18 @@ impl OpenedPoint {
         points
     }
 
+    /// A header for each selected keyspace, with the start of its own point.
+    pub fn dated_headers(&self) -> Vec<BackupHeader> {
+        let dated = |keyspace: &KeyspacePoint| {
+            let mut header = self.plan.header.clone();
+            header.started_at_ms = keyspace.point.started_ms;
+            header.keyspaces.retain(|saved| saved.name == keyspace.name);
+            header.keyspaces.shrink_to_fit();
+            header
+        };
+        self.plan.keyspaces.values().map(dated).collect()
+    }
+
     /// Runs the first pass.
     pub async fn verify(&mut self) -> Result<(), Failure> {
         let bar = progress::bar("verifying", None, true);

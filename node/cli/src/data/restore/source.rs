@@ -63,6 +63,14 @@ impl OpenedBackup {
         }
     }
 
+    /// Headers that give the time of each keyspace. In a repository, those times can be far apart.
+    pub fn dated_headers(&self) -> Vec<BackupHeader> {
+        match &self.origin {
+            BackupOrigin::File(chain) => vec![chain.header().clone()],
+            BackupOrigin::Repository(point) => point.dated_headers(),
+        }
+    }
+
     /// The point of each selected keyspace. A file has none.
     pub fn points(&self) -> Vec<KeyspacePoint> {
         match &self.origin {

@@ -221,6 +221,7 @@ async fn a_keyspace_that_is_behind_returns_to_its_own_point() {
     history.append(Exact, vec![BatchEnd]);
     assert_eq!(history.restore(Round, 4).await, "a=1");
     assert_eq!(history.restore(Exact, 4).await, "a=2");
+    assert_eq!(history.verified(Round, 4).await.unwrap().dated_headers()[0].started_at_ms, 1);
     history.last.progress.keyspaces[0].round = None;
     history.append(Round, vec![BatchEnd]);
     assert!(history.refusal(Round).await.contains("unfinished"));
