@@ -16,6 +16,8 @@ mod release_0_3_0_profile;
 mod release_0_4_0;
 #[path = "0.5.0/sdk.rs"]
 mod release_0_5_0;
+#[path = "0.6.0/sdk.rs"]
+mod release_0_6_0;
 
 #[test]
 fn programs_for_released_sdks_build_and_run() {
@@ -51,6 +53,14 @@ fn the_program_for_0_5_0_builds_and_runs() {
     cluster.wait_healthy();
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.quic).collect();
     block_on(release_0_5_0::run(addresses, cluster.certs())).unwrap();
+}
+
+#[test]
+fn the_program_for_0_6_0_builds_and_runs() {
+    let cluster = TestCluster::start();
+    cluster.wait_healthy();
+    let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.quic).collect();
+    block_on(release_0_6_0::run(addresses, cluster.certs())).unwrap();
 }
 
 /// Programs can reach these fields without naming their types, so the field names are released too.

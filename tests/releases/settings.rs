@@ -25,7 +25,7 @@ fn start(settings: &Path) {
     let mut password = program();
     password.args(["password", "add", "web", "--file", "passwords"]).current_dir(directory.path());
     run(password, b"").exits(0);
-    let port = free_port(4);
+    let port = free_port(5);
     // The node has a new certificate, so it needs no running issuer.
     let mut token = program();
     token.args(["certs", "token", "create", "--ca", "certs", "--out", "token", "--issuer"]);
@@ -39,6 +39,7 @@ fn start(settings: &Path) {
     }
     node.env("ANSER_LISTEN_REDIS", format!("127.0.0.1:{port}"));
     node.env("ANSER_LISTEN_API", format!("127.0.0.1:{}", port + 2));
+    node.env("ANSER_LISTEN_SENTINEL", format!("127.0.0.1:{}", port + 4));
     node.env("ANSER_CLUSTER_SEEDS", format!("127.0.0.1:{port},127.0.0.1:{port}"));
     let log = directory.path().join("log");
     let http = format!("127.0.0.1:{}", port + 1).parse().unwrap();

@@ -7,10 +7,11 @@ use serde_json::Value;
 use std::fs;
 
 /// The HTTP endpoints that return JSON.
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 9] = [
     "/live",
     "/ready",
     "/ready?quorum",
+    "/ready?quorum&min_nodes=3",
     "/ready?levels",
     "/settled",
     "/safe-to-stop",
@@ -120,6 +121,7 @@ fn operations(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
         ("cluster maintenance", "--for 1h"),
         ("cluster maintenance", "--off"),
         ("cluster events", ""),
+        ("cluster certificates", ""),
         ("repair", ""),
         ("keyspace create", "documents --ttl 1h --replicas dc1=2"),
         ("keyspace alter", "documents --ttl 2h"),
@@ -144,9 +146,16 @@ fn directories(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     };
     let stat = store("stat").exits(0).json();
     let sound = store("check").exits(0).json();
+    let backup = saved.join("salvaged.anser");
+    let salvaged = run(program().args(["store", "salvage", "--json"]).arg(&data).arg(backup), b"");
     let witness = data.join("witness");
     let mut bytes = fs::read(&witness).unwrap();
     bytes[9] ^= 1;
     fs::write(witness, bytes).unwrap();
-    vec![("store stat", stat), ("store check", sound), ("store check", store("check").exits(2).json())]
+    vec![
+        ("store stat", stat),
+        ("store check", sound),
+        ("store salvage", salvaged.exits(0).json()),
+        ("store check", store("check").exits(2).json()),
+    ]
 }

@@ -47,10 +47,28 @@ pub fn lines(cluster: &TestCluster) -> Lines {
         (code(&["leave", "--config", &config]), "leaving a cluster that needs the node"),
         (code(&["node", "--check", "--config", &config]), "a check of a valid configuration"),
         (code(&["node", "--check", "--config", directory]), "a check of an unreadable configuration"),
+        (code(&["feed", "default"]), "reading a keyspace without a feed"),
+        (code(&["cluster", "renew-certificates"]), "renewing certificates without an issuer"),
+        (code(&["store", "salvage", directory, "-"]), "salvaging a directory without data"),
         (interrupted(cluster), "a load that Ctrl-C ended"),
     ];
-    let statuses = statuses.into_iter().chain(silent_replica(cluster));
+    let statuses = statuses.into_iter().chain(repositories(cluster)).chain(silent_replica(cluster));
     statuses.map(|(code, situation)| format!("exit {code}: {situation}")).collect()
+}
+
+/// The statuses of commands on the repository that `commands` has written.
+fn repositories(cluster: &TestCluster) -> [(i32, &'static str); 4] {
+    let repository = cluster.scratch().join("repository").display().to_string();
+    let code = |line: &str| {
+        let words: Vec<&str> = line.split(' ').chain(["--repository", repository.as_str()]).collect();
+        cluster.anser(&words).code
+    };
+    [
+        (code("backup --list --max-age 1h"), "a repository with a recent point"),
+        (code("backup --list --max-age 1ms"), "a repository without a recent point"),
+        (code("backup --keyspace default"), "saving a keyspace without a feed to a repository"),
+        (code("restore --before 24h"), "a restore to a time before the first point"),
+    ]
 }
 
 fn with_profile(cluster: &TestCluster, certs: &Path, address: &str) -> i32 {

@@ -22,17 +22,20 @@ pub struct FeedPosition {
 
 impl FeedPosition {
     /// The position of a key.
+    #[doc(hidden)]
     pub fn of_key(partition: PartitionId, hash: u32, key: &Key, is_grouped: bool) -> FeedPosition {
         let key = if is_grouped { key.as_bytes().clone() } else { Bytes::new() };
         FeedPosition { partition: partition.0, hash, key }
     }
 
     /// The position at which a page starts or ends.
+    #[doc(hidden)]
     pub fn of_boundary(partition: PartitionId, boundary: Boundary) -> FeedPosition {
         FeedPosition { partition: partition.0, hash: boundary.position, key: boundary.key }
     }
 
     /// The lowest position above all keys with this hash.
+    #[doc(hidden)]
     pub fn after_hash(partition: PartitionId, hash: u32) -> FeedPosition {
         match hash.checked_add(1) {
             Some(hash) => FeedPosition { partition: partition.0, hash, key: Bytes::new() },
