@@ -10,8 +10,10 @@
 //! Invariant: an idle node sends no markers, and an empty queue has no delay even if markers were lost.
 
 use anser_proto::overload::early_refusal::Delay;
-use std::sync::Arc;
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
+use tokio::net::UdpSocket;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -33,6 +35,9 @@ pub(crate) type DelayMarker = [u8; 16];
 pub(crate) struct ReceiveDelay {
     created: Instant,
     socket: Lag,
+    /// Weak, so that the port is free once its endpoint has closed.
+    io: OnceLock<Weak<UdpSocket>>,
+    batches: AtomicU64,
     buffer_bytes: AtomicU64,
     /// The bytes read from the socket, and their number when the last received marker was sent. The
     /// difference was ahead of that marker.
@@ -57,6 +62,8 @@ impl ReceiveDelay {
         ReceiveDelay {
             created: Instant::now(),
             socket: Lag::new(),
+            io: OnceLock::new(),
+            batches: AtomicU64::new(0),
             buffer_bytes: AtomicU64::new(u64::MAX),
             read_bytes: AtomicU64::new(0),
             passed_bytes: AtomicU64::new(0),
@@ -82,9 +89,26 @@ impl ReceiveDelay {
         })
     }
 
-    /// A count that grows while the socket is being read, but is not emptied.
-    pub fn backlog_progress(&self) -> u64 {
-        self.read_bytes.load(Relaxed)
+    /// The number of reads that have returned packets.
+    pub fn batches(&self) -> u64 {
+        self.batches.load(Relaxed)
+    }
+
+    /// Notes a read that has returned packets.
+    pub fn count_batch(&self) {
+        self.batches.fetch_add(1, Relaxed);
+    }
+
+    /// Sets the endpoint's socket. Only the first call has an effect.
+    pub fn set_socket(&self, io: &Arc<UdpSocket>) {
+        let _ = self.io.set(Arc::downgrade(io));
+    }
+
+    /// Whether the socket is open and holds no packet. It asks the kernel, since the runtime may be stuck.
+    pub fn is_socket_empty(&self) -> bool {
+        let Some(io) = self.io.get().and_then(Weak::upgrade) else { return false };
+        let next = socket2::SockRef::from(&*io).peek_sender();
+        next.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     }
 
     /// Sets the size of the socket's receive buffer.

@@ -17,7 +17,7 @@ use tokio::io::Interest;
 /// A socket that the runtime in which it was created polls. Any thread can send on it.
 #[derive(Debug)]
 pub(super) struct QuicSocket {
-    io: tokio::net::UdpSocket,
+    io: Arc<tokio::net::UdpSocket>,
     state: UdpSocketState,
     /// The address at which the socket reaches itself.
     own_address: SocketAddr,
@@ -37,16 +37,21 @@ pub(crate) fn reachable_locally(mut address: SocketAddr) -> SocketAddr {
 impl QuicSocket {
     pub fn new(socket: std::net::UdpSocket, delay: Option<Arc<ReceiveDelay>>) -> io::Result<QuicSocket> {
         let state = UdpSocketState::new((&socket).into())?;
+        let io = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
         if let Some(delay) = &delay {
-            delay.set_buffer_bytes(socket2::SockRef::from(&socket).recv_buffer_size()?);
+            delay.set_buffer_bytes(socket2::SockRef::from(&*io).recv_buffer_size()?);
+            delay.set_socket(&io);
         }
-        let own_address = reachable_locally(socket.local_addr()?);
-        Ok(QuicSocket { io: tokio::net::UdpSocket::from_std(socket)?, state, own_address, delay })
+        let own_address = reachable_locally(io.local_addr()?);
+        Ok(QuicSocket { io, state, own_address, delay })
     }
 
     /// Passes the result of a receive to the measurement. quinn discards the markers as malformed packets.
     fn measure(&self, buffers: &[IoSliceMut<'_>], received: &[RecvMeta]) {
         let Some(delay) = &self.delay else { return };
+        if !received.is_empty() {
+            delay.count_batch();
+        }
         if received.len() < buffers.len() {
             return delay.socket_emptied();
         }
@@ -74,7 +79,7 @@ impl AsyncUdpSocket for QuicSocket {
             // To quinn, the network has lost it.
             return Ok(());
         }
-        self.io.try_io(Interest::WRITABLE, || self.state.send((&self.io).into(), transmit))
+        self.io.try_io(Interest::WRITABLE, || self.state.send((&*self.io).into(), transmit))
     }
 
     fn poll_recv(
@@ -89,7 +94,7 @@ impl AsyncUdpSocket for QuicSocket {
             // `WouldBlock` clears the readiness, unless a packet has arrived meanwhile. Other errors concern
             // earlier packets, and quinn's socket ignores them too.
             let _ = self.io.try_io(Interest::READABLE, || {
-                count = self.state.recv((&self.io).into(), buffers, meta)?;
+                count = self.state.recv((&*self.io).into(), buffers, meta)?;
                 if count < buffers.len() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
             });
             self.measure(buffers, meta.get(..count).unwrap_or_default());
@@ -193,6 +198,8 @@ mod tests {
         assert_eq!(delay.current(None).unwrap().waited_us, 95_000, "the age of the previous read's marker");
         poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut meta)).await.unwrap();
         assert_eq!(delay.current(None), None);
+        assert_eq!(delay.batches(), 11);
+        assert!(delay.is_socket_empty());
     }
 
     #[tokio::test]

@@ -4,9 +4,11 @@
 //! almost nothing, but needs the endpoint's socket, task and thread. A worker is probed with an empty task.
 //!
 //! Invariant: a failure that only a restart can fix is reported to the caller, which can end the process. An
-//! endpoint that has never replied is not considered failed, since a firewall may block the probes. Missed
-//! probes are counted instead of seconds, since the whole process may have been paused. Overload is no
-//! failure: a thread that works through a long queue counts as responsive.
+//! endpoint fails only if it has replied before and now leaves packets unread, since a firewall may block the
+//! probes at any time.
+//!
+//! Missed probes are counted instead of seconds, since the whole process may have been paused. Overload is
+//! no failure: a thread that works through a long queue counts as responsive.
 
 use crate::connection::receive_delay::ReceiveDelay;
 use crate::connection::socket::reachable_locally;
@@ -109,16 +111,18 @@ async fn probe_workers(workers: &Workers, tasks: &Mutex<JoinSet<()>>) -> io::Res
     Ok(Sign::Reply)
 }
 
-/// Succeeds if the endpoint replies, or reads a backlog, which can delay or displace the probe.
+/// Succeeds if the endpoint replies, reads other packets, or has none to read. A backlog can delay or displace
+/// the probe, a firewall can drop it, and the process can lack a file descriptor to send it.
 async fn probe_endpoint((address, delay): (SocketAddr, &ReceiveDelay)) -> io::Result<Sign> {
-    let before = delay.backlog_progress();
-    let has_progressed = async {
+    let before = delay.batches();
+    let keeps_up = async {
         tokio::time::sleep(PROBE_INTERVAL / 2).await;
-        delay.backlog_progress() != before
+        delay.batches() != before || delay.is_socket_empty()
     };
     tokio::select! {
-        replied = probe(address) => replied.map(|()| Sign::Reply),
-        true = has_progressed => Ok(Sign::Progress),
+        Ok(()) = probe(address) => Ok(Sign::Reply),
+        true = keeps_up => Ok(Sign::Progress),
+        else => Err(io::Error::other("the endpoint does not read its socket")),
     }
 }
 
@@ -131,4 +135,28 @@ async fn probe(endpoint: SocketAddr) -> io::Result<()> {
     packet.resize(PROBE_BYTES, 0);
     socket.send(&packet).await?;
     socket.recv(&mut packet).await.map(|_| ())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+
+    #[tokio::test(start_paused = true)]
+    async fn blocked_probe_is_missed_only_while_packets_stay_unread() {
+        let endpoint = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
+        let delay = ReceiveDelay::new([]);
+        delay.set_socket(&endpoint);
+        // The probes go to another socket, which first swallows them, and rejects them once it is closed.
+        let firewall = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let blocked = firewall.local_addr().unwrap();
+        let probe_once = || timeout(PROBE_INTERVAL, probe_endpoint((blocked, &delay)));
+        assert!(matches!(probe_once().await, Ok(Ok(_))));
+        drop(firewall);
+        assert!(matches!(probe_once().await, Ok(Ok(_))));
+
+        endpoint.send_to(b"unread", endpoint.local_addr().unwrap()).await.unwrap();
+        endpoint.readable().await.unwrap();
+        assert!(!matches!(probe_once().await, Ok(Ok(_))));
+    }
 }

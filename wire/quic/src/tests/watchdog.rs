@@ -52,7 +52,7 @@ async fn endpoint_that_reads_a_backlog_is_responsive() {
         socket.send_to(b"yes", from).await.unwrap();
         for _ in 0..80 {
             tokio::time::sleep(SEVERAL_PROBES / 80).await;
-            delay.socket_read([100].into_iter());
+            delay.count_batch();
         }
     };
     let watchdog = NetworkWatchdog::default();
