@@ -5,7 +5,7 @@
 //! removal from a load balancer would help.
 
 use crate::runtime::facts::Facts;
-use anser_machine::SpaceLevel;
+use anser_machine::{DirectoryTrust, SpaceLevel};
 use anser_model::NodeId;
 use anser_model::ring::{MemberState, RosterEntry};
 use anser_proto::gossip::PeerState;
@@ -15,6 +15,10 @@ const NAMES_MAX: usize = 5;
 
 /// All warnings of the node `me`. `is_read_only` is whether its store has stopped writing.
 pub(super) fn list(me: NodeId, facts: &Facts, is_read_only: bool) -> Vec<String> {
+    // A removed node serves nothing, and no longer hears from the members.
+    if facts.directory == Some(DirectoryTrust::Removed) {
+        return Vec::new();
+    }
     let refusals = [own_disk(facts, is_read_only), other_disks(me, facts), dead_members(me, facts)];
     refusals.into_iter().flatten().chain(facts.certificate_warnings.iter().cloned()).collect()
 }
@@ -100,6 +104,13 @@ mod tests {
             let warnings = list(ME, &facts, is_read_only);
             assert!(matches!(&warnings[..], [warning] if warning.contains(expected)), "{warnings:?}");
         }
+    }
+
+    #[test]
+    fn removed_node_has_no_warnings() {
+        let space = DiskSpace { level: SpaceLevel::Full, free_bytes: 0 };
+        let facts = Facts { space, directory: Some(DirectoryTrust::Removed), ..Facts::default() };
+        assert_eq!(list(ME, &facts, false), [""; 0]);
     }
 
     #[test]
