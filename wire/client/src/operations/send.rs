@@ -297,6 +297,11 @@ impl<'a> Sending<'a> {
         if is_locked_out(&error, candidates) {
             error.cause = Cause::Denied(Failure::NotAllowed);
         }
+        if let Cause::Unreachable { tried } = &mut error.cause
+            && self.site.is_confined()
+        {
+            *tried = candidates.peers.iter().filter(|peer| self.site.view.is_home(&peer.node)).count();
+        }
         self.maybe_accepted &= error.maybe_applied;
         self.shared.wake_monitor.notify_one();
         error

@@ -63,6 +63,12 @@ impl<'a> SiteRoute<'a> {
         if request.usage() == SiteUse::GlobalWrite { None } else { self.shared.sites.remote_site(keyspace) }
     }
 
+    /// Whether the client's settings keep the request from other sites than its own.
+    pub fn is_confined(&self) -> bool {
+        let Some((_, request)) = &self.request else { return false };
+        !self.shared.site_failover && matches!(request.usage(), SiteUse::LocalRead | SiteUse::LocalWrite)
+    }
+
     /// The site of the latest attempt.
     pub fn site(&self) -> Option<&DcName> {
         site_of(&self.view, &self.node?)
@@ -172,14 +178,12 @@ impl ClientCore {
     pub fn explain_site(&self, subject: Subject<'_>, error: Error) -> Error {
         let is_outage =
             matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Unavailable | ErrorKind::Unconfirmed);
-        if self.site_failover || !is_outage {
+        if !is_outage {
             return error;
         }
-        let view = self.view();
-        match (&view.home, subject.site_use(&view)) {
-            (Some(home), Some((_, SiteUse::LocalRead | SiteUse::LocalWrite))) => {
-                error.confined_to(home.as_str())
-            }
+        let route = SiteRoute::new(self, subject);
+        match &route.view.home {
+            Some(home) if route.is_confined() => error.confined_to(home.as_str()),
             _ => error,
         }
     }
