@@ -48,7 +48,7 @@ pub enum ClusterCommand {
     /// Make the members renew their certificates at the issuer now
     #[command(after_help = "\
 Waits until the members use their new certificates, and trust the issuer's ca.pem. Exits with status 3
-unless every live member has renewed. Members that are down are named.
+unless every live member has renewed. A member that is down counts only if --node names it.
 
 Example:
   anser cluster renew-certificates --profile certs/operator.toml")]

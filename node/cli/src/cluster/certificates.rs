@@ -51,7 +51,7 @@ impl CertificatesArgs {
         let at = |failure: Failure| failure.at("cluster renew-certificates");
         let members = self.survey(AdminRequest::RenewCertificate).await.map_err(at)?;
         report::print(&members, self.client.json)?;
-        report::check_renewed(&members).map_err(at)
+        report::check_renewed(&members, &self.nodes).map_err(at)
     }
 
     async fn survey(&self, request: AdminRequest) -> Result<Vec<MemberCertificate>, Failure> {

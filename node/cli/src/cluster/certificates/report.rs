@@ -90,12 +90,13 @@ pub(super) fn print(members: &[MemberCertificate], as_json: bool) -> Result<(), 
     Ok(())
 }
 
-/// Fails unless every member that is not down has renewed.
-pub(super) fn check_renewed(members: &[MemberCertificate]) -> Result<(), Failure> {
+/// Fails unless every member has renewed. One that is down is excused, unless the operator has `named` it.
+pub(super) fn check_renewed(members: &[MemberCertificate], named: &[NodeName]) -> Result<(), Failure> {
     let mut unrenewed = Vec::new();
     let mut remedy = "correct the cause, and run the command again";
     for MemberCertificate { name, answer } in members {
-        if matches!(answer, CertificateAnswer::Down) || answer.renewal() == Some(&RenewalState::Renewed) {
+        let is_excused = matches!(answer, CertificateAnswer::Down) && !named.contains(name);
+        if is_excused || answer.renewal() == Some(&RenewalState::Renewed) {
             continue;
         }
         unrenewed.push(format!("{name} ({})", answer.state()));
@@ -166,7 +167,9 @@ mod tests {
         ] {
             let state = answer.state();
             let members = [MemberCertificate { name: NodeName::new("n1").unwrap(), answer }];
-            assert_eq!(check_renewed(&members).is_ok(), is_complete, "{state}");
+            assert_eq!(check_renewed(&members, &[]).is_ok(), is_complete, "{state}");
+            let named = [NodeName::new("n1").unwrap()];
+            assert_eq!(check_renewed(&members, &named).is_ok(), state == "renewed", "{state}");
         }
     }
 }
