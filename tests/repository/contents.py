@@ -166,3 +166,40 @@ def generations(rig: Rig) -> None:
     assert_refused(expired, [USAGE], "point")
     assert repository.inspect("--list --max-age 1h").returncode == 0
     wait_for("the point is old", lambda: repository.inspect("--list --max-age 1s").returncode == UNAVAILABLE)
+
+
+def failing_keyspace(rig: Rig) -> None:
+    """While one keyspace has no feed, it ages and stays restorable, and other generations still expire."""
+    store = rig.in_directory()
+    failing = Repository(rig, store, rig.create_keyspace(LINEARIZABLE))
+    healthy = Repository(rig, store, rig.create_keyspace(LINEARIZABLE))
+    both = Repository(rig, store, f"{failing.keyspace},{healthy.keyspace}")
+    follow = "--follow --every 1s --exact-every 1s --keep-for 2s"
+
+    def wait_deleted(generation: int) -> None:
+        line = f"deleted generation {generation}"
+        wait_for(f"the writer has {line}", lambda: line in rig.log.read_text().splitlines())
+
+    def status_since(time_ms: int) -> int:
+        return both.inspect(f"--list --max-age {now_ms() - time_ms}ms").returncode
+
+    rig.load(failing.keyspace, {"early": "value"})
+    saved = rig.contents(failing.keyspace)
+    both.back_up()
+    rig.run(f"keyspace alter {failing.keyspace} --feed off")
+    failed_ms = now_ms()
+    for repository in (failing, healthy):
+        rig.load(repository.keyspace, {"late": "value"})
+    with both.writer(follow):
+        wait_deleted(2)
+    assert status_since(failed_ms) == UNAVAILABLE, "a new generation hides the failing keyspace's age"
+    failing.assert_restores(saved)
+    healthy.assert_current()
+    report = json.loads(rig.run(both.line("restore", "--overwrite --json")))
+    assert len({point["generation"] for point in report["points"]}) == 2, report
+    with both.writer(follow):
+        rig.run(f"keyspace alter {failing.keyspace} --feed 1h")
+        wait_deleted(1)
+    assert status_since(failed_ms) == 0, "the keyspace still ages"
+    failing.assert_current()
+    healthy.assert_current()

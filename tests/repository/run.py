@@ -27,6 +27,7 @@ CASES = {
         contents.types,
         contents.mass_delete,
         contents.generations,
+        contents.failing_keyspace,
         refusals.bad_segments,
         refusals.encryption,
         refusals.second_writer,
