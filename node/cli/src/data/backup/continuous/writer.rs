@@ -161,7 +161,9 @@ impl<'a> RepositoryWriter<'a> {
                 Err(failure) => {
                     output::note(&format!("warning: {failure}; trying again"));
                     failures = failures.saturating_add(1);
-                    retry_pause(failures)
+                    // One failing keyspace must not delay the rounds of the others.
+                    let every = self.points.command.args.every;
+                    retry_pause(failures).min(every.max(retry_pause(1)))
                 }
             };
             tokio::time::sleep(pause).await;
