@@ -3,7 +3,9 @@
 import json
 import random
 from functools import partial
+from pathlib import Path
 
+import processes
 from resp import Connection
 from servers import wait_for
 
@@ -203,3 +205,12 @@ def failing_keyspace(rig: Rig) -> None:
     assert status_since(failed_ms) == 0, "the keyspace still ages"
     failing.assert_current()
     healthy.assert_current()
+
+
+def full_log(rig: Rig) -> None:
+    """A writer that cannot print its points still stores the exact one."""
+    repository = Repository(rig, rig.in_directory(), rig.create_keyspace(LINEARIZABLE))
+    command = [str(rig.cluster.binary), *repository.line("backup").split()]
+    writer = processes.start(command, Path("/dev/full"), rig.operator)
+    assert writer.wait(timeout=120) == 0
+    assert repository.newest_ms("exact_to_ms")

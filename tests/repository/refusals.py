@@ -114,7 +114,7 @@ def encryption(rig: Rig) -> None:
         assert_refused(rig.attempt(repository.line("backup")), [USAGE], "--recipient")
         assert_refused(rig.attempt(repository.line("backup", "--recipient age1nonsense")), [USAGE], "age")
     repository.back_up(f"--recipient {successor}")
-    repository.verify(f"--identity {both}")
+    rig.run(f"backup --repository {repository.store.url} --verify --identity -", both.read_text())
     repository.assert_current(f"--identity {both}")
     with harmless(repository) as restore:
         assert_refused(rig.attempt(f"{restore} --identity {first}"), [USAGE], "identity")

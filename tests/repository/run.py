@@ -28,6 +28,7 @@ CASES = {
         contents.mass_delete,
         contents.generations,
         contents.failing_keyspace,
+        contents.full_log,
         refusals.bad_segments,
         refusals.encryption,
         refusals.second_writer,

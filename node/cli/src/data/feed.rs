@@ -144,4 +144,19 @@ mod tests {
         assert_eq!(read_cursor(&directory.path().join("cursor")), Ok(None));
         assert!(read_cursor(&directory.path().join("absent/cursor")).unwrap_err().line.contains("directory"));
     }
+
+    #[test]
+    fn cursor_file_may_have_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            read_cursor(file.path())
+        };
+        let cursor = "AaInCtP0A7hDeNvjpecABQEBAAEAAS3uUTVanuOwBbKs2Dp1i_ABAQDFwOeTl_a9j-wBCIACAACZSGRHcz-IFw";
+        let expected = read(cursor.as_bytes()).unwrap();
+        let windows = format!("\u{feff}{cursor}\r\n");
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(windows.as_bytes()).unwrap(), expected);
+        assert_eq!(read(&utf16).unwrap(), expected);
+    }
 }
