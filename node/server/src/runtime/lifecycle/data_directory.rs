@@ -37,6 +37,13 @@ pub(super) fn open(
         read_cpu_counters: crate::platform::cpu_counters,
         ..DiskConfig::new(node, shards)
     };
+    if config.data_dir.is_symlink() && matches!(config.data_dir.try_exists(), Ok(false)) {
+        bail!(
+            "data directory {} is a symbolic link whose target is missing; mount its volume, or create the \
+             target to start with an empty directory",
+            config.data_dir.display()
+        );
+    }
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("cannot create data directory {}", config.data_dir.display()))?;
     let space = Space::of(&config.data_dir).context("cannot determine the free disk space")?;
