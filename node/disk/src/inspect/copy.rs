@@ -2,6 +2,7 @@
 
 use super::report::InspectError;
 use crate::log_files::LOG_DIRECTORIES;
+use crate::sled_trees::database::has_blobs;
 use crate::space::Space;
 use crate::table_store::{TABLE_DATABASES, VOLUMES};
 use std::fs;
@@ -31,7 +32,7 @@ pub(super) struct StoreFiles {
     /// The total size of the volumes, and that of the largest.
     volume_bytes: u64,
     volume_bytes_max: u64,
-    /// Whether any `blobs` directory is non-empty.
+    /// Whether any `blobs` directory has a value.
     pub has_blobs: bool,
 }
 
@@ -63,7 +64,7 @@ impl StoreFiles {
     fn take(&mut self, entry: &fs::DirEntry) -> io::Result<()> {
         if entry.file_type()?.is_dir() {
             let is_blobs = entry.file_name() == BLOBS;
-            self.has_blobs |= is_blobs && fs::read_dir(entry.path())?.next().is_some();
+            self.has_blobs |= is_blobs && has_blobs(&entry.path())?;
         } else {
             self.copied_bytes += entry.metadata()?.len();
             self.files.push(entry.path());

@@ -2,7 +2,7 @@
 //!
 //! sled's `flush` ends with `sync_file_range`, which does not survive a power failure, so `fdatasync` is
 //! called on a second descriptor afterwards. A message larger than a quarter segment would go to `blobs/`,
-//! which is never synced, so segments are large, values are small, and that directory is checked to be empty.
+//! which is never synced, so segments are large, values are small, and that directory is checked for blobs.
 //!
 //! Deliberately absent: knowledge of which trees exist and what they hold.
 
@@ -45,6 +45,16 @@ const SOME_PAGE: u64 = 1;
 
 /// Maximum number of unreadable leaves that one write tolerates.
 const DAMAGED_LEAVES_MAX: usize = 64;
+
+/// Whether sled has stored a value in `blobs`. It names each by its log position, and ignores other files.
+pub(crate) fn has_blobs(blobs: &Path) -> std::io::Result<bool> {
+    for entry in std::fs::read_dir(blobs)? {
+        if entry?.file_name().to_string_lossy().parse::<i64>().is_ok() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
 
 /// An open sled database.
 pub(crate) struct SledDatabase {
@@ -177,9 +187,9 @@ impl SledDatabase {
     }
 
     pub fn check_blobs(&self) -> Result<(), StoreError> {
-        match std::fs::read_dir(&self.blobs).map(|mut entries| entries.next().is_none()) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(StoreError::Failed("a value is in blobs/, which is never synced".into())),
+        match has_blobs(&self.blobs) {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(StoreError::Failed("a value is in blobs/, which is never synced".into())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(failed(error)),
         }

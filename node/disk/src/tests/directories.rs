@@ -123,6 +123,22 @@ fn large_states_stay_out_of_the_blobs_directory() {
 }
 
 #[test]
+fn foreign_file_is_not_a_blob() {
+    let (_guard, dir) = directory();
+    open(&dir).close();
+    for database in DATABASES {
+        let blobs = dir.join("store").join(database).join("blobs");
+        std::fs::create_dir_all(&blobs).unwrap();
+        std::fs::write(blobs.join(".keep"), "").unwrap();
+    }
+    let reports_blob = || super::conformance::reported_damage(&dir).concat().contains("blobs/");
+    assert!(!reports_blob());
+    open(&dir).close();
+    std::fs::write(dir.join("store/log/blobs/1"), "").unwrap();
+    assert!(reports_blob());
+}
+
+#[test]
 fn log_segments_are_dropped_after_a_flush() {
     let (_guard, dir) = directory();
     let node = open(&dir);
