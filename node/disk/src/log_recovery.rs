@@ -36,6 +36,9 @@ const WRITES_PER_SLOT_BYTE: u64 = 5;
 /// The space for a record's key in the tail.
 const TAIL_BYTES_PER_RECORD: u64 = 32;
 
+/// Describes a log that the witness knows as protected, but whose salt is in no file.
+pub(super) const PROTECTION_LOST: &str = "store/slots and store/tail are corrupt or missing";
+
 /// The protected log of a store, before it is opened.
 #[derive(Debug)]
 pub(super) struct ProtectedLog<'a> {

@@ -2,7 +2,7 @@
 
 use super::report::{CorruptPart, InspectEvent, STORE, UNREADABLE};
 use super::volumes;
-use crate::log_recovery::ProtectedLog;
+use crate::log_recovery::{PROTECTION_LOST, ProtectedLog};
 use crate::probes::DiskProbes;
 use crate::sled_trees::errors::guarded;
 use crate::sled_trees::{LOG, derived_files};
@@ -76,7 +76,16 @@ fn open_trees(
     for name in derived_files::remove_damaged(&copy.join(LOG))? {
         report(log_damage(format!("store/log/{name} is corrupt"), false));
     }
-    let Some(log) = ProtectedLog::find(copy)? else { return Ok((StoreTrees::open(copy, config)?, None)) };
+    let Some(log) = ProtectedLog::find(copy)? else {
+        if positions.lsns.is_some() {
+            report(InspectEvent::Corruption(CorruptPart {
+                place: "the commit log",
+                description: PROTECTION_LOST.into(),
+                meaning: "the next start recreates them if the log is intact",
+            }));
+        }
+        return Ok((StoreTrees::open(copy, config)?, None));
+    };
     let tables = TableStore::open(copy, config)?;
     // The identity may be lost, and one shard suffices to report an unknown end.
     let durable = positions.durable().with_shards(1);

@@ -3,7 +3,7 @@
 use super::Store;
 use crate::config::DiskConfig;
 use crate::directory::Directory;
-use crate::log_recovery::ProtectedLog;
+use crate::log_recovery::{PROTECTION_LOST, ProtectedLog};
 use crate::port::JobPort;
 use crate::progress::OpenStage;
 use crate::sled_trees::{LOG, derived_files};
@@ -67,6 +67,9 @@ fn open_trees(
         report_damage("log", &format!("store/log/{name} is corrupt; it is recreated at no cost"));
     }
     let Some(log) = ProtectedLog::find(&directory.store)? else {
+        if positions.lsns.is_some() {
+            report_damage("slot", &format!("{PROTECTION_LOST}; they are recreated if the log is intact"));
+        }
         let trees = StoreTrees::open(&directory.store, tables)?;
         adopt_manifest(&trees.tables, positions)?;
         return Ok((trees, None));

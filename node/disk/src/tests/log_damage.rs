@@ -278,6 +278,7 @@ fn directory_of_format_12_without_the_new_files_gets_them() {
     for part in ["store/slots", "store/tail"] {
         fs::remove_dir_all(dir.join(part)).unwrap();
     }
+    assert!(reported_damage(&dir).concat().contains("store/slots and store/tail"));
     for _ in 0..2 {
         assert!(losses_at_start(&dir).is_empty());
         assert!(dir.join("store/slots/1").exists());
