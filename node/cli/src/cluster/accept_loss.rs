@@ -292,6 +292,7 @@ fn text(report: &LossesJson) -> String {
     if !away.is_empty() {
         lines.push(format!("down, and may hold the missing data: {}", away.join(", ")));
     }
+    let awaits_consent = !accepted && !lines.is_empty();
     lines.push(match (lines.is_empty(), accepted) {
         (true, _) => "no replicas are lost or blocked from rebuilding".to_owned(),
         (false, true) => {
@@ -310,9 +311,9 @@ fn text(report: &LossesJson) -> String {
         }
         (false, false) => start_or_abandon_advice(&[given_up.as_slice(), away].concat()),
     });
-    if !report.damaged.is_empty() {
+    if !report.damaged.is_empty() && !awaits_consent {
         lines.push(format!(
-            "damaged keys remain on {}; this command does not cover damage that was found in the last \
+            "damaged keys remain on {}; their repair is still running, or they were found in the last \
              seconds; watch `anser cluster status`, and run the command again if the status asks for it",
             report.damaged.join(", ")
         ));
@@ -338,5 +339,7 @@ mod tests {
         assert!(!text(&report).contains("remain"));
         let report = LossesJson { damaged: vec!["n2".to_owned()], ..report };
         assert!(text(&report).contains("damaged keys remain on n2"));
+        let preview = LossesJson { accepted: false, ..report };
+        assert!(text(&preview).ends_with("accept-loss --yes"));
     }
 }

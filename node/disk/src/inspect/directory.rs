@@ -119,7 +119,7 @@ pub(super) fn store(
         }
         return Ok(Some(store));
     };
-    let meaning = "no node will open it, and the remaining files are unusable";
+    let meaning = "no node will open it; try `anser store salvage` before you delete the remaining files";
     report(InspectEvent::Corruption(CorruptPart {
         place: report::STORE,
         description: format!("the {database} database is missing"),
