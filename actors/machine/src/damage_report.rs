@@ -71,6 +71,15 @@ mod tests {
     use anser_model::{KeyspaceId, PartitionId};
 
     #[test]
+    fn sole_replica_is_stuck_only_until_its_loss_is_accepted() {
+        let tree = TreeId { partition: PartitionId(0), keyspace: KeyspaceId(1) };
+        let mut shard = ReplicaSummary { damaged_sole_replicas: [tree].into(), ..ReplicaSummary::default() };
+        assert_eq!(shard.corruption().stuck_partitions, 1);
+        shard.hole_waits.insert(tree, HoleWait::default());
+        assert_eq!(shard.corruption().stuck_partitions, 0);
+    }
+
+    #[test]
     fn holes_are_summed_by_keyspace_cause_and_state_with_the_most_urgent_first() {
         let tree = |id| TreeId { partition: PartitionId(0), keyspace: KeyspaceId(id) };
         let hole = |id, keys| HoleReport { tree: tree(id), cause: HoleCause::Table, keys };

@@ -310,7 +310,10 @@ impl ReplicaSummary {
     /// The counts of the shard's holes.
     pub fn corruption(&self) -> CorruptionReport {
         let mut stuck = self.stuck_holes.clone();
-        stuck.extend(self.damaged_sole_replicas.iter().map(|tree| tree.partition));
+        // A tree with a wait is either in `stuck_holes`, or is being filled after an accepted loss.
+        let unaccepted =
+            self.damaged_sole_replicas.iter().filter(|tree| !self.hole_waits.contains_key(*tree));
+        stuck.extend(unaccepted.map(|tree| tree.partition));
         CorruptionReport {
             holes: self.holes,
             stuck_partitions: u32::try_from(stuck.len()).unwrap_or(u32::MAX),
