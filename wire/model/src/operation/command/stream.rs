@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The size at which deliveries and searches for idle entries stop. A register remembers only twice as much
+/// The size at which deliveries of new or idle entries stop. A register remembers only twice as much
 /// for retries.
 pub const DELIVERY_BYTES_MAX: usize = 32 << 10;
-/// The size at which [`StreamCommand::Read`] and an approximate trim stop.
+/// The size at which [`StreamCommand::Read`], [`GroupCommand::ReadPending`] and an approximate trim stop.
 pub const STREAM_STEP_BYTES_MAX: usize = 4 << 20;
 /// Covers an entry's ID and the header, so that a request can restore any entry that a request could add.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
@@ -130,8 +130,8 @@ pub enum GroupCommand {
         /// Whether the entries become pending.
         needs_ack: bool,
     },
-    /// Delivers a consumer's pending entries again, with the limit of `ReadNew`. Reply: `Entries`, in which
-    /// deleted ones have no fields.
+    /// Delivers a consumer's pending entries again, up to 4,096 or [`STREAM_STEP_BYTES_MAX`] but at least one.
+    /// Reply: `Entries`, in which deleted ones have no fields.
     ReadPending {
         /// The reader.
         consumer: Bytes,
@@ -199,7 +199,7 @@ pub struct StreamTrim {
     /// The entries to keep.
     pub keep: TrimThreshold,
     /// `None` for an exact trim. An approximate one waits until it can remove 100 entries, about 1 MiB, or
-    /// all. It removes at most this number and 1,000. It stops at [`STREAM_STEP_BYTES_MAX`] once it has freed
+    /// all. It removes at most this number and 10,000. It stops at [`STREAM_STEP_BYTES_MAX`] once it has freed
     /// more than its command adds, so it is never too large.
     pub approximate_limit: Option<u64>,
 }
@@ -261,14 +261,17 @@ impl StreamCommand {
 
     /// Whether the size of the reply depends on the stream, and can far exceed [`DELIVERY_BYTES_MAX`].
     pub fn is_listing(&self) -> bool {
-        use GroupCommand::{Claim, Consumers, Pending, PendingSummary};
+        use GroupCommand::{Claim, Consumers, Pending, PendingSummary, ReadPending};
         matches!(
             self,
             Self::Range { .. }
                 | Self::Read { .. }
                 | Self::Info { .. }
                 | Self::Groups
-                | Self::Group { command: Claim { .. } | Consumers | Pending { .. } | PendingSummary, .. }
+                | Self::Group {
+                    command: Claim { .. } | Consumers | Pending { .. } | PendingSummary | ReadPending { .. },
+                    ..
+                }
         )
     }
 

@@ -142,11 +142,11 @@ fn ranges_include_both_ends() {
 
 #[test]
 fn approximate_trims_take_bounded_steps() {
-    let mut store = filled(PageSizes::default(), 1350, 1);
-    let older = StreamTrim { keep: TrimThreshold::MinId(id(1305)), approximate_limit: None };
+    let mut store = filled(PageSizes::default(), 10_350, 1);
+    let older = StreamTrim { keep: TrimThreshold::MinId(id(10_305)), approximate_limit: None };
     for (trim, removed) in [
         (keep(9, Some(100)), 100),
-        (keep(9, Some(ALL)), 1000),
+        (keep(9, Some(ALL)), 10_000),
         (keep(9, Some(ALL)), 200),
         (keep(9, Some(ALL)), 0),
         (older, 4),
@@ -258,9 +258,20 @@ fn commands_on_a_long_stream_load_few_paths() {
 fn searches_among_large_entries_load_few_of_them() {
     let mut store = filled(PageSizes::default(), 30, 400_000);
     (1..=30).for_each(|ms| assert_eq!(store.entry_ids(read("a", ALL)), [ms]));
-    for command in [history("a"), claim_idle(0, 100)] {
-        assert_eq!(store.entry_ids(command), [1]);
-        assert!(store.loaded < 12, "{} pages", store.loaded);
+    for (command, entries) in [(history("a"), 10_usize), (claim_idle(0, 100), 1)] {
+        assert_eq!(store.entry_ids(command), Vec::from_iter(1..=entries as u64));
+        assert!(store.loaded < entries + 11, "{} pages", store.loaded);
+    }
+}
+
+#[test]
+fn one_read_recovers_the_pending_entries_of_many_deliveries() {
+    for (length, bytes, recovered) in [(200, 1000, 200), (4100, 1, 4096)] {
+        let mut store = filled(PageSizes::default(), length, bytes);
+        while !store.entry_ids(read("a", ALL)).is_empty() {
+            store.settle();
+        }
+        assert_eq!(store.entry_ids(history("a")), Vec::from_iter(1..=recovered));
     }
 }
 

@@ -52,13 +52,15 @@ impl GroupDelivery<'_> {
     pub fn read_pending(mut self, consumer: &Bytes, after: StreamId, count: u64) -> Outcome {
         let stream = self.draft.stored;
         let owned = stream.pending(self.group, Some(consumer), after, StreamId::MAX);
-        let mut room = SizeBudget::new(DELIVERY_BYTES_MAX);
+        // Not `DELIVERY_BYTES_MAX`: a restarted consumer may read only once. A reply that is too large to
+        // remember for a retry loses nothing, since its entries stay pending with the same owner.
+        let mut room = SizeBudget::new(STREAM_STEP_BYTES_MAX);
         let mut entries = Vec::new();
         for PendingEntry { id, deliveries, .. } in
             owned.filter(|pending| pending.id > after).take(size(count))
         {
             let entry = stream.entry(id).unwrap_or(StreamEntry::id_only(id));
-            if !room.admit(entry.reply_bytes()) || stream.lacks_many_pages() {
+            if !room.admit(entry.reply_bytes().max(EXAMINED_BYTES_MIN)) || stream.lacks_many_pages() {
                 break;
             }
             if !entry.fields.is_empty() {

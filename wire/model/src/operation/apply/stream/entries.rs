@@ -20,7 +20,8 @@ use core::ops::Range;
 const TRIM_STEP: usize = 100;
 /// It does not wait for that number once the excess entries' share of the stream has this size.
 const TRIM_EXCESS_BYTES: usize = 1 << 20;
-const TRIM_ENTRIES_MAX: usize = 1000;
+/// Redis' default. With less, a periodic trim that keeps up on Redis would fall behind.
+const TRIM_ENTRIES_MAX: usize = 10_000;
 /// Entries leave this much of a collection's limit to pending entries, so that a full stream can be consumed.
 const PENDING_RESERVE_BYTES: usize = 16 << 20;
 
