@@ -72,6 +72,8 @@ fn client_reads_its_writes_through_a_failover_and_back() {
         for key in &missed {
             assert_eq!(write(&client, key).await, "dc2");
         }
+        let refused = confined.keyspace("default").with_level(Level::LocalQuorum).get("before").await;
+        assert!(!refused.unwrap_err().to_string().contains("tried 2 nodes"), "dc1 has one node");
         assert_eq!(keys.counter("visits").add(1).await.unwrap(), 1);
         assert_eq!(scan_missed(&client).await, OUTAGE_WRITES);
         let change = tokio::time::timeout(RETURN_WITHIN, watch.next_entry()).await.unwrap();
