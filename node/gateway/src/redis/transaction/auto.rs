@@ -27,6 +27,8 @@ const KEYS_PER_ROUND: usize = 128;
 const CONTENTION_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The pause before such an attempt.
 const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
+/// The further time of such an attempt for each script, which is evaluated several times.
+const TIME_PER_SCRIPT: Duration = Duration::from_millis(10);
 
 /// What is known about a block before it runs.
 pub(super) struct Outline<'a> {
@@ -127,9 +129,18 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
             return result;
         }
         sleep(CONTENTION_PAUSE).await;
-        plan.start_by = Instant::now() + store.config().wait_max;
+        let scripts = plan.items.iter().filter(|item| item.is_script()).count();
+        let now = Instant::now();
+        let allowance = script_allowance(scripts, ends_at.saturating_duration_since(now));
+        plan.start_by = now + store.config().wait_max + allowance;
         plan.overdue_since = Some(began);
     }
+}
+
+/// The further time of a repeated attempt. Without it, a block of many scripts would run out of time in every
+/// attempt. Not for the first attempt, which commits even if its client has left to send the block again.
+fn script_allowance(scripts: usize, time_left: Duration) -> Duration {
+    time_left.min(TIME_PER_SCRIPT * u32::try_from(scripts).unwrap_or(u32::MAX))
 }
 
 /// The reason to run per key that is known before any request.
@@ -184,4 +195,16 @@ fn growth<'a>(items: &'a [Item], answers: &[ItemAnswer]) -> BTreeMap<&'a Key, us
         }
     }
     growth
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, script_allowance};
+
+    #[test]
+    fn repeated_block_gets_time_for_its_scripts_within_the_total_wait() {
+        for (scripts, seconds) in [(0, 0), (1500, 15), (100_000, 26)] {
+            assert_eq!(script_allowance(scripts, Duration::from_secs(26)), Duration::from_secs(seconds));
+        }
+    }
 }
