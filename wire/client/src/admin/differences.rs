@@ -2,10 +2,17 @@
 
 use crate::client::Client;
 use crate::error::{ClusterError, GetError, RingError};
+use crate::transport::peer::Peer;
 use crate::transport::routing::route;
 use anser_model::NodeId;
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, DifferencesReply, Outcome};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The time to find a node with the newest protocol version.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Protocol version and clock differences between members, as seen by one node. Both lists are empty in a
 /// healthy cluster. Returned by [`Client::differences`](crate::Client::differences).
@@ -38,7 +45,10 @@ impl Client {
     pub async fn differences(&self) -> Result<Option<Differences>, ClusterError> {
         self.shared.runtime.check_request().map_err(GetError::of)?;
         for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
-            if peer.version(&self.shared.endpoint).await.is_some() {
+            if let Some(version) = peer.version(&self.shared.endpoint).await {
+                // An older node finds no member older than itself, so the upgrade would look complete.
+                let peer =
+                    if version < Version::NEWEST { self.upgraded_peer().await.unwrap_or(peer) } else { peer };
                 let request = ClientRequest::DescribeDifferencesFrom(Version::NEWEST);
                 return match self.describe(&[peer], request).await? {
                     Outcome::Differences(reply) => Ok(Some(reply.into())),
@@ -47,6 +57,24 @@ impl Client {
             }
         }
         Ok(None)
+    }
+
+    /// The first node that answers with the newest protocol version.
+    async fn upgraded_peer(&self) -> Option<Arc<Peer>> {
+        let mut probes = JoinSet::new();
+        for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
+            let shared = Arc::clone(&self.shared);
+            probes.spawn(async move {
+                let version = tokio::time::timeout(SEARCH_TIMEOUT, peer.version(&shared.endpoint)).await;
+                (version == Ok(Some(Version::NEWEST))).then_some(peer)
+            });
+        }
+        while let Some(probe) = probes.join_next().await {
+            if let Ok(Some(peer)) = probe {
+                return Some(peer);
+            }
+        }
+        None
     }
 
     /// The members that do not support [`KeyspaceHandle::replace`](crate::KeyspaceHandle::replace). The list
