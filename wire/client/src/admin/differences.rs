@@ -62,7 +62,8 @@ impl Client {
     /// The first node that answers with the newest protocol version.
     async fn upgraded_peer(&self) -> Option<Arc<Peer>> {
         let mut probes = JoinSet::new();
-        for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
+        for peer in &self.shared.view().peers {
+            let peer = Arc::clone(peer);
             let shared = Arc::clone(&self.shared);
             probes.spawn(async move {
                 let version = tokio::time::timeout(SEARCH_TIMEOUT, peer.version(&shared.endpoint)).await;
