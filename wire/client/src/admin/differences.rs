@@ -66,8 +66,8 @@ impl Client {
             let peer = Arc::clone(peer);
             let shared = Arc::clone(&self.shared);
             probes.spawn(async move {
-                let version = tokio::time::timeout(SEARCH_TIMEOUT, peer.version(&shared.endpoint)).await;
-                (version == Ok(Some(Version::NEWEST))).then_some(peer)
+                let version = peer.version_within(&shared.endpoint, SEARCH_TIMEOUT).await;
+                (version == Some(Version::NEWEST)).then_some(peer)
             });
         }
         while let Some(probe) = probes.join_next().await {
