@@ -87,12 +87,14 @@ impl SegmentQueue {
     }
 
     fn fetch_ahead(&mut self) {
-        while self.fetches.len() < FETCHES_MAX
-            && self.fetches.iter().map(|fetch| fetch.bytes).sum::<u64>() < SEGMENT_BYTES as u64
-            && let Some(number) = self.unfetched.next()
-        {
+        while self.fetches.len() < FETCHES_MAX && !self.unfetched.is_empty() {
+            let number = *self.unfetched.start();
+            let bytes = self.plan.generation.segments.get(&number).copied().unwrap_or(0);
+            if !has_room(self.fetches.iter().map(|fetch| fetch.bytes).sum(), bytes) {
+                return;
+            }
+            self.unfetched.next();
             let plan = Arc::clone(&self.plan);
-            let bytes = plan.generation.segments.get(&number).copied().unwrap_or(0);
             let (sender, result) = oneshot::channel();
             self.runtime.spawn(async move { _ = sender.send(fetch(&plan, number).await) });
             self.fetches.push_back(SegmentFetch { bytes, result });
@@ -100,9 +102,27 @@ impl SegmentQueue {
     }
 }
 
+/// Whether another segment may be fetched ahead. The first one always may, since it can exceed the limit.
+fn has_room(queued_bytes: u64, segment_bytes: u64) -> bool {
+    queued_bytes == 0 || queued_bytes.saturating_add(segment_bytes) <= SEGMENT_BYTES as u64
+}
+
 async fn fetch(plan: &RestorePlan, number: u64) -> Result<PlainSegment, Failure> {
     let segment = plan.repository.fetch(&plan.generation, number, None).await?;
     let is_needed = plan.keyspaces.values().any(|keyspace| keyspace.includes(&segment.preamble));
     let body = if is_needed { Some(segment.decrypt(&plan.identities).await?) } else { None };
     Ok(PlainSegment { preamble: segment.preamble, name: segment.name, body })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SEGMENT_BYTES, has_room};
+
+    #[test]
+    fn short_segment_does_not_admit_a_full_one() {
+        let full = SEGMENT_BYTES as u64;
+        assert!(has_room(0, full + 1));
+        assert!(has_room(full / 2, full / 2));
+        assert!(!has_room(full - 1, full));
+    }
 }
