@@ -111,8 +111,8 @@ async fn probe_workers(workers: &Workers, tasks: &Mutex<JoinSet<()>>) -> io::Res
     Ok(Sign::Reply)
 }
 
-/// Succeeds if the endpoint replies, reads other packets, or has none to read. A backlog can delay or displace
-/// the probe, a firewall can drop it, and the process can lack a file descriptor to send it.
+/// Succeeds if the endpoint replies, reads other packets, or has none to read. A backlog can delay or
+/// displace the probe, a firewall can drop it, and the process can lack a file descriptor to send it.
 async fn probe_endpoint((address, delay): (SocketAddr, &ReceiveDelay)) -> io::Result<Sign> {
     let before = delay.batches();
     let keeps_up = async {

@@ -130,8 +130,8 @@ pub enum GroupCommand {
         /// Whether the entries become pending.
         needs_ack: bool,
     },
-    /// Delivers a consumer's pending entries again, up to 4,096 or [`STREAM_STEP_BYTES_MAX`] but at least one.
-    /// Reply: `Entries`, in which deleted ones have no fields.
+    /// Delivers a consumer's pending entries again, up to 4,096 or [`STREAM_STEP_BYTES_MAX`] but at least
+    /// one. Reply: `Entries`, in which deleted ones have no fields.
     ReadPending {
         /// The reader.
         consumer: Bytes,
@@ -199,8 +199,8 @@ pub struct StreamTrim {
     /// The entries to keep.
     pub keep: TrimThreshold,
     /// `None` for an exact trim. An approximate one waits until it can remove 100 entries, about 1 MiB, or
-    /// all. It removes at most this number and 10,000. It stops at [`STREAM_STEP_BYTES_MAX`] once it has freed
-    /// more than its command adds, so it is never too large.
+    /// all. It removes at most this number and 10,000. It stops at [`STREAM_STEP_BYTES_MAX`] once it has
+    /// freed more than its command adds, so it is never too large.
     pub approximate_limit: Option<u64>,
 }
 
