@@ -37,6 +37,8 @@ RETIRED = "8d82cfce"
 ROOT = Path(__file__).resolve().parents[2]
 POLLS_S = 5.0
 """Long enough for every node to ask every other for its cluster version."""
+STATUS_SAMPLES = 10
+"""Enough for `cluster status` to choose a released node at least once."""
 
 
 def build_today() -> Path:
@@ -121,6 +123,14 @@ def check_format(node: Node, expected: int) -> None:
         raise Broken(f"{node.name} has data format {node.data_format()}, not {expected}")
 
 
+def check_named_as_older(node: Node, new: Path, profile: Path) -> None:
+    """Checks that the status names a node that is not upgraded, whichever member the command asks first."""
+    for _ in range(STATUS_SAMPLES):
+        status = run(new, "cluster", "status", "--profile", profile)
+        if not any("latest release" in line and node.name in line for line in status.splitlines()):
+            raise Broken(f"the status does not name {node.name} as an older member:\n{status}")
+
+
 def check_failure(words: str, *command: str | Path) -> None:
     """Runs a command that must fail with these words."""
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=READY_WITHIN_S)
@@ -166,6 +176,8 @@ def upgrade(builds: Builds, nodes: list[Node]) -> None:
         run(new, "keyspace", "create", name, "--mode", "linearizable", *operator)
         run(new, "access", "revoke", name, *operator)
         replace(node, nodes, new, writer, (old, new))
+        if node is first and rolling.protocol(old) < rolling.protocol(new):
+            check_named_as_older(last, new, writer.profile)
     rolling.speak_anew(nodes, rolling.protocol(new))
     refuse_released_node(old, new, first, builds.arguments.port + 6)
     use_linearizable(old, new, writer.profile)
