@@ -61,7 +61,10 @@ fn check_register(lineage: &Lineage, decided: ProposalId, mirrored: &MirroredKey
         (_, Some(held)) if !mirrored.covers(held) => true,
         (Some(revision), Some(held)) => *revision >= held,
         (Some(revision), None) => *revision > last_change || !mirrored.covers(*revision),
-        (None, _) => lineage.proposals.range(decided..).any(|(_, later)| may_read_as_absent(later)),
+        (None, _) => lineage
+            .proposals
+            .range(decided..)
+            .any(|(id, later)| may_read_as_absent(later) || (*id > decided && later.was_read_as_absent)),
     };
     if is_current {
         return Ok(());

@@ -10,6 +10,7 @@ use crate::invariants::{
 use crate::kernel::SECOND;
 use crate::oracle::{OpenRound, Phase, Subject};
 use crate::recorder::{Invariant, Situation};
+use anser_model::operation::{Command, Reply};
 use anser_model::state::register::{Proposal, ProposalId, Register, Request, Verdict};
 use anser_model::{GcGeneration, Hlc, InstanceId, KeyState, RingVersion};
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
@@ -184,7 +185,10 @@ fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId
     let is_batched = results.len() > 1;
     let lineage = view.oracle.registers.lineage(slot);
     lineage.report(id, batch.learned, results);
-    lineage.proposals.get_mut(&id).expect("a reported proposal").steps = steps;
+    let history = lineage.proposals.get_mut(&id).expect("a reported proposal");
+    history.steps = steps;
+    history.was_read_as_absent =
+        batch.requests.iter().zip(verdicts).any(|(request, verdict)| is_read_of_absent_key(request, verdict));
     let checks = [
         (Invariant::DecidedProposalsAreExtended, decided_proposals_are_extended::check_proposal(lineage, id)),
         (Invariant::RevisionsGrow, revisions_grow::check(lineage, id)),
@@ -207,6 +211,12 @@ fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId
         format!("node {n} proposes {id} after {parent} for key {slot}: {:?} {verdicts:?}", batch.requests)
     });
     checks.into_iter().for_each(|(invariant, result)| view.recorder.verify(invariant, result));
+}
+
+/// Whether the read of a scan or a feed has found no value.
+fn is_read_of_absent_key(request: &Request, verdict: &Verdict) -> bool {
+    let Verdict::Replied(replies) = verdict else { return false };
+    matches!((&request.commands[..], &replies[..]), ([Command::Piece(_)], [Reply::Value(None)]))
 }
 
 /// Observes the verdict on one attempt of a write.

@@ -19,6 +19,8 @@ pub(crate) struct ProposalHistory {
     pub results: Vec<(RequestId, Vec<Reply>)>,
     /// The steps of transactions that it answered, each with the replies of its request.
     pub steps: Vec<(TransactionCommand, Vec<Reply>)>,
+    /// Whether a read in its batch found no value, perhaps between an expiry or a delete and the next write.
+    pub was_read_as_absent: bool,
     /// Whether its proposer has reported it to the coordinator.
     pub is_reported: bool,
     /// Whether it or a descendant was decided.
@@ -46,6 +48,7 @@ impl Lineage {
             revision_before: Revision(0),
             results: Vec::new(),
             steps: Vec::new(),
+            was_read_as_absent: false,
             is_reported: false,
             is_effective: false,
         });
