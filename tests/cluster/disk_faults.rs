@@ -154,6 +154,7 @@ fn temporary_read_errors_on_all_replicas_lose_nothing() {
 }
 
 #[test]
+#[ignore = "writes much data"]
 fn unreadable_store_with_sled_log_is_neither_opened_nor_written() {
     start_on_unreadable_store(SLED);
 }

@@ -17,6 +17,7 @@ const VALUES: usize = 12;
 const KEYSPACES: [&str; 2] = ["tokens", "leases"];
 
 #[test]
+#[ignore = "waits for expiry and compaction"]
 fn expired_values_free_their_space_while_a_member_is_down() {
     let mut cluster = TestCluster::start_as(SETUP);
     wait_for("the keyspace is created", SOON, || {

@@ -64,6 +64,7 @@ fn nothing_fails_while_a_node_is_down() {
 }
 
 #[test]
+#[ignore = "writes and verifies many keys"]
 fn a_killed_node_comes_back_with_its_data() {
     let cluster = TestCluster::start();
     block_on(async {

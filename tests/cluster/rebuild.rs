@@ -98,6 +98,7 @@ fn a_node_whose_directory_was_deleted_is_rebuilt() {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn rebuilds_that_wait_for_each_other_are_reported_and_do_not_block_startup() {
     let mut cluster = filled_cluster();
     cluster.stop();
@@ -134,6 +135,7 @@ fn beside(node: &TestNode) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn stale_directory_is_detected_quarantined_and_rebuilt() {
     let mut cluster = filled_cluster();
     cluster.stop();

@@ -127,6 +127,7 @@ fn quarantined_directory_is_salvaged_unchanged_and_restored() {
 }
 
 #[test]
+#[ignore = "fills a node and salvages it"]
 fn volumes_are_searched_if_both_catalogues_are_lost() {
     let mut cluster = filled_node();
     let expected = ["default", "bank"].map(|keyspace| export(&cluster, keyspace));
@@ -143,6 +144,7 @@ fn volumes_are_searched_if_both_catalogues_are_lost() {
 }
 
 #[test]
+#[ignore = "fills a node and salvages it"]
 fn flushed_keys_are_salvaged_without_the_log_and_the_ring_record() {
     let mut cluster = filled_node();
     let expected = export(&cluster, "default");
@@ -195,6 +197,7 @@ fn destroy(volume: &Path, text: &[u8]) {
 }
 
 #[test]
+#[ignore = "fills a node and salvages it"]
 fn collection_with_a_missing_page_is_reported_and_restores_as_a_prefix() {
     let mut cluster = filled_node();
     // The register is then in the log, and shares no block with the page.

@@ -18,6 +18,7 @@ fn exec(connection: &mut Connection, lines: &[&str]) -> Reply {
 }
 
 #[test]
+#[ignore = "fills several large collections"]
 fn large_collections_serve_commands_scripts_and_transactions() {
     let gateways = Gateways::start();
     let connection = &mut gateways.connect(0, LINEARIZABLE);

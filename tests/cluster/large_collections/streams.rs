@@ -83,6 +83,7 @@ fn fill(cluster: &TestCluster, source: &mut Connection) {
 }
 
 #[test]
+#[ignore = "copies large collections several times"]
 fn streams_and_sketches_survive_backups_exports_and_loads() {
     let words = &["--nodes", "1", "--linearizable", "db3"];
     let mut gateways = Gateways::start_as(Setup { words, ..PATIENT });

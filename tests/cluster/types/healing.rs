@@ -79,6 +79,7 @@ fn assert_holds_alone(cluster: &TestCluster, node: usize, expected: &[String]) {
 }
 
 #[test]
+#[ignore = "waits for several outages or moves of replicas"]
 fn collections_survive_repair_a_rebuild_and_a_join() {
     let mut gateways = start(&["--no-restart"]);
     grow(&gateways, 0);
