@@ -17,7 +17,6 @@ use crate::failure::Failure;
 pub use age::{AgeIdentity, encrypt};
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 pub use preamble::{
@@ -145,12 +144,7 @@ impl Repository {
 
     /// The parts that have been written to, in order.
     pub async fn list_parts(&self) -> Result<Vec<BackupPart>, Failure> {
-        let part_of = |name: &String| match name.strip_prefix("part-") {
-            Some(part) => part.replace("-of-", "/").parse::<BackupPart>().ok(),
-            None => parse_number(name).map(|_| BackupPart::ALL),
-        };
-        let names = self.store.directories(&Path::default()).await?;
-        let mut parts: Vec<BackupPart> = names.iter().filter_map(part_of).collect();
+        let mut parts = self.store.directories(&Path::default(), parse_part).await?;
         parts.sort_by_key(|part| (part.count, part.number));
         parts.dedup();
         Ok(parts)
@@ -158,8 +152,7 @@ impl Repository {
 
     /// The numbers of the generations, oldest first. In a directory, a generation can be empty.
     pub async fn generations(&self) -> Result<Vec<u64>, Failure> {
-        let names = self.store.directories(&self.path(&[])).await?;
-        let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_number(name)).collect();
+        let mut numbers = self.store.directories(&self.path(&[]), parse_number).await?;
         numbers.sort_unstable();
         Ok(numbers)
     }
@@ -178,16 +171,7 @@ impl Repository {
     }
 
     async fn list(&self, number: u64) -> Result<Generation, Failure> {
-        let mut segments = BTreeMap::new();
-        let mut objects = self.store.objects.list(Some(&self.path(&[number])));
-        while let Some(object) = objects.next().await {
-            let object = object.map_err(|error| self.store.failure(error))?;
-            if let Some(segment) = object.location.filename().and_then(parse_number)
-                && object.location == self.path(&[number, segment])
-            {
-                segments.insert(segment, object.size);
-            }
-        }
+        let segments = self.store.sizes(&self.path(&[number]), parse_number).await?;
         Ok(Generation { number, segments })
     }
 
@@ -311,6 +295,14 @@ pub fn no_segments() -> Failure {
     Failure::usage(
         "the repository has no segments; check its URL, or write to it with `anser backup --repository`",
     )
+}
+
+/// The part to which a top-level directory belongs.
+fn parse_part(name: &str) -> Option<BackupPart> {
+    match name.strip_prefix("part-") {
+        Some(part) => part.replace("-of-", "/").parse::<BackupPart>().ok(),
+        None => parse_number(name).map(|_| BackupPart::ALL),
+    }
 }
 
 fn parse_number(name: &str) -> Option<u64> {

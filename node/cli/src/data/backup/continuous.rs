@@ -65,7 +65,8 @@ pub(super) struct RepositoryArgs {
     /// Instead of writing, print a line of JSON for each generation; needs no cluster
     #[arg(long, conflicts_with_all = ["verify", "keyspace"])]
     list: bool,
-    /// With --list, exit with status 3 if the newest point is older than this
+    /// With --list, exit with status 3 if the newest point is older than this. Keyspaces that never had a
+    /// feed are not backed up, and not checked
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "list")]
     #[arg(conflicts_with_all = ["verify", "follow", "keyspace", "keep_for", "recipient"])]
     max_age: Option<Duration>,

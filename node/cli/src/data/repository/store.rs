@@ -4,12 +4,14 @@
 
 use crate::failure::{Failure, FailureKind};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, Error, ObjectStore, PutMode, RetryConfig};
-use std::fs::{self, DirBuilder, File};
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File, Metadata};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
@@ -45,9 +47,11 @@ impl Store {
             None => {
                 fs::read_dir(url)
                     .map_err(|error| Failure::usage(format!("cannot open the directory: {error}")))?;
-                let files = LocalFileSystem::new_with_prefix(url).map_err(Failure::usage)?;
+                // Listings and requests must agree, even if a symbolic link in the path changes.
+                let directory = fs::canonicalize(url).map_err(Failure::usage)?;
+                let files = LocalFileSystem::new_with_prefix(&directory).map_err(Failure::usage)?;
                 let objects = Arc::new(files.with_fsync(true).with_automatic_cleanup(true));
-                Ok(Store { objects, directory: Some(url.into()) })
+                Ok(Store { objects, directory: Some(directory) })
             }
         }
     }
@@ -127,11 +131,45 @@ impl Store {
         }
     }
 
-    /// The names of the directories directly below `path`.
-    pub async fn directories(&self, path: &Path) -> Result<Vec<String>, Failure> {
+    /// The parsed names of the directories directly below `path`. Other names are ignored.
+    pub async fn directories<T: Send + 'static>(
+        &self,
+        path: &Path,
+        parse: fn(&str) -> Option<T>,
+    ) -> Result<Vec<T>, Failure> {
+        if let Some(directory) = &self.directory {
+            let entries = list_directory(directory.join(format!("{path}")), parse).await?;
+            let directories = entries.into_iter().filter(|(_, metadata)| metadata.is_dir());
+            return Ok(directories.map(|(name, _)| name).collect());
+        }
         let listed =
             self.objects.list_with_delimiter(Some(path)).await.map_err(|error| self.failure(error))?;
-        Ok(listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+        Ok(listed.common_prefixes.iter().filter_map(Path::filename).filter_map(parse).collect())
+    }
+
+    /// The sizes of the objects directly below `path`, by their parsed names. Other names are ignored.
+    pub async fn sizes(
+        &self,
+        path: &Path,
+        parse: fn(&str) -> Option<u64>,
+    ) -> Result<BTreeMap<u64, u64>, Failure> {
+        if let Some(directory) = &self.directory {
+            let entries = list_directory(directory.join(format!("{path}")), parse).await?;
+            let files = entries.into_iter().filter(|(_, metadata)| metadata.is_file());
+            return Ok(files.map(|(number, metadata)| (number, metadata.len())).collect());
+        }
+        let mut sizes = BTreeMap::new();
+        let mut objects = self.objects.list(Some(path));
+        while let Some(object) = objects.next().await {
+            let object = object.map_err(|error| self.failure(error))?;
+            if let Some(name) = object.location.filename()
+                && let Some(number) = parse(name)
+                && object.location == path.clone().join(name)
+            {
+                sizes.insert(number, object.size);
+            }
+        }
+        Ok(sizes)
     }
 
     /// The failure for an error of a request.
@@ -152,6 +190,46 @@ impl Store {
         };
         Failure::new(kind, describe(error)).and(advice)
     }
+}
+
+/// The entries of a directory whose names can be parsed. A missing directory is empty, as in a bucket.
+///
+/// The library's listing fails at any name with a control character or invalid UTF-8.
+async fn list_directory<T: Send + 'static>(
+    directory: PathBuf,
+    parse: fn(&str) -> Option<T>,
+) -> Result<Vec<(T, Metadata)>, Failure> {
+    let list = move || match read_entries(&directory, parse) {
+        Ok(entries) => Ok(entries),
+        Err(error) if is_absent(&error) => Ok(Vec::new()),
+        Err(error) => Err(Failure::usage(format!(
+            "cannot list {}: {error}; check the directory's permissions",
+            directory.display()
+        ))),
+    };
+    tokio::task::spawn_blocking(list).await.map_err(Failure::bug)?
+}
+
+fn read_entries<T>(
+    directory: &std::path::Path,
+    parse: fn(&str) -> Option<T>,
+) -> io::Result<Vec<(T, Metadata)>> {
+    let mut entries = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let Some(name) = entry.file_name().to_str().and_then(parse) else { continue };
+        match fs::metadata(entry.path()) {
+            Ok(metadata) => entries.push((name, metadata)),
+            // A writer has just deleted it, or it is a dangling link.
+            Err(error) if is_absent(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(entries)
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
 /// `s3:bucket`, `host:/path`, `~/path` and `-` name other places in other tools. As paths, they would leave

@@ -9,7 +9,9 @@ use anser_client::{Key, StoredValue};
 use anser_model::{KeyspaceId, PartitionId};
 use anser_proto::feed_read::FeedPosition;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -152,6 +154,26 @@ async fn segment_is_created_once_and_its_upload_can_be_repeated() {
     let generation = repository.generation(newest).await.unwrap();
     assert_eq!(repository.fetch(&generation, 1, None).await.unwrap().body, "ours");
     assert!(!leftover.exists());
+}
+
+#[tokio::test]
+async fn stray_files_are_ignored() {
+    let (directory, repository) = empty();
+    write_points(&repository, 1, &[10, 20]).await;
+    let root = directory.path();
+    for parent in [root.to_path_buf(), root.join("0000000001")] {
+        fs::write(parent.join("Icon\r"), "stray").unwrap();
+        std::os::unix::fs::symlink("loop", parent.join("loop")).unwrap();
+        // Some file systems refuse invalid UTF-8.
+        _ = fs::write(parent.join(OsStr::from_bytes(b"caf\xe9")), "stray");
+    }
+    fs::write(root.join("0000000002"), "no generation").unwrap();
+    fs::create_dir(root.join("0000000001/0000000003")).unwrap();
+    assert_eq!(repository.list_parts().await.unwrap(), [BackupPart::ALL]);
+    assert_eq!(repository.generations().await.unwrap(), [1]);
+    let generation = repository.generation(1).await.unwrap();
+    assert_eq!(repository.newest_preamble(&generation).await.unwrap().number, 2);
+    assert!(repository.generation(9).await.unwrap().segments.is_empty());
 }
 
 #[tokio::test]
