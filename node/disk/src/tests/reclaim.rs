@@ -47,6 +47,25 @@ fn flushed_log_releases_its_space_and_accepts_writes_afterwards() {
 }
 
 #[test]
+fn low_space_shrinks_the_log_to_its_working_space_without_a_surplus_check() {
+    const WORKING_BYTES: u64 = 32 << 20;
+    const RECORDS: u64 = 1000;
+    let (_guard, dir) = directory();
+    let config = DiskConfig { surplus_check_interval: 10 * WAIT, ..config_for(CommitLog::Sled) };
+    let node = open_with(&dir, &config).unwrap();
+    write_records(&node, RECORDS, 48 << 10);
+    node.flush(0, &[("k".to_owned(), noise(0, 1))], RECORDS);
+    let begun = Instant::now();
+    while node.trees().log_bytes() > WORKING_BYTES {
+        assert!(begun.elapsed() < WAIT, "{} bytes are still taken", node.trees().log_bytes());
+        node.handle.reclaim_space();
+        // Each request delays the background work for a moment.
+        std::thread::park_timeout(Duration::from_secs(1));
+    }
+    node.close();
+}
+
+#[test]
 fn unflushed_records_survive_reclaiming() {
     for commit_log in COMMIT_LOGS {
         let (_guard, dir) = directory();

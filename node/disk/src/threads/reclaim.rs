@@ -3,7 +3,7 @@
 //! The commit log and sled recycle such space only as a side effect of new writes. Reclaiming has two causes:
 //!
 //! - The node refuses writes for lack of space. It would otherwise wait for space in order to accept writes,
-//!   and for writes in order to release space.
+//!   and for writes in order to release space. The database is cleaned, and copied if it stays large.
 //! - The log takes twice the space of its live records ([`surplus`]). Those are relocated first. The
 //!   database is then replaced with a copy, or cleaned if that fails.
 //!
@@ -58,6 +58,8 @@ pub(super) struct Reclaim {
     is_urgent: bool,
     /// The first log segment when low space last scheduled the cleaning.
     first_segment: Option<u64>,
+    /// Whether that cleaning may still be followed by a copy. One attempt each keeps the work finite.
+    may_copy: bool,
     surplus: Surplus,
 }
 
@@ -66,9 +68,18 @@ fn usage(store: &Store) -> DatabaseUsage {
     DatabaseUsage { file_bytes, live_bytes: store.unflushed_bytes() }
 }
 
+/// Whether a copy of the database fits on the disk, and would release more space than it takes.
+fn is_worth_copying(store: &Store) -> bool {
+    let segment_bytes = store.segments().bytes();
+    let copy_bytes = segment_bytes / 100 * COPY_SIZE_PERCENT;
+    let database = store.trees.log.database();
+    database.bytes_on_disk() > working_bytes(&database) + 2 * copy_bytes
+        && store.has_space_to_copy(copy_bytes)
+}
+
 impl Reclaim {
     /// While space is low: drops flushed log segments, and schedules the cleaning if any were dropped
-    /// since the last time.
+    /// since the last time. Cleaning can leave the end of the file pinned, so a later call schedules a copy.
     pub fn on_low_space(&mut self, store: &Store) -> Result<(), StoreError> {
         store.trees.segments.trim()?;
         self.is_urgent = true;
@@ -80,7 +91,11 @@ impl Reclaim {
         }
         store.replace_sealed_segments()?;
         let first_segment = store.manifest().segments.first().copied();
-        if self.first_segment != first_segment {
+        if self.may_copy && is_worth_copying(store) {
+            self.may_copy = false;
+            self.pending.push(Task::Replace(None));
+        } else if self.first_segment != first_segment {
+            self.may_copy = true;
             self.pending.push(Task::Shrink(None));
         }
         self.first_segment = first_segment;
