@@ -20,4 +20,6 @@ pub enum SentinelQuery {
     Replicas(Bytes),
     /// `SENTINELS`.
     Sentinels(Bytes),
+    /// `MYID`.
+    OwnId,
 }

@@ -329,5 +329,6 @@ static SENTINEL: &[Spec] = &[
     control("sentinel|replicas", 3, |r| connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))),
     control("sentinel|slaves", 3, |r| connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))),
     control("sentinel|sentinels", 3, |r| connection::sentinel(SentinelQuery::Sentinels(r.bytes(2)?))),
+    control("sentinel|myid", 2, |_| connection::sentinel(SentinelQuery::OwnId)),
     control("sentinel|help", 2, introspection::help),
 ];

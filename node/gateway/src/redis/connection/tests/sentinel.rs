@@ -31,6 +31,14 @@ fn sentinel_without_a_master_closes_the_connection() {
 }
 
 #[test]
+fn sentinel_tells_its_id_even_without_a_master() {
+    for port in [PortKind::Redis, PortKind::Sentinel] {
+        let words = serve(port, false, "SENTINEL MYID\n").words();
+        assert!(words.starts_with("$32 "), "{words}");
+    }
+}
+
+#[test]
 fn only_the_question_of_perls_clients_gets_a_null_reply() {
     let question = "SENTINEL get-master-addr-by-name mymaster\n";
     assert_eq!(serve(PortKind::Redis, false, question).words(), "*-1");

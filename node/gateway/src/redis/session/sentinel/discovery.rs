@@ -46,6 +46,7 @@ pub(crate) async fn answer(session: &Session, query: SentinelQuery) -> Frame {
         SentinelQuery::Master(_) => master(session).await.unwrap_or_else(no_master),
         SentinelQuery::Replicas(_) => Frame::Array(Vec::new()),
         SentinelQuery::Sentinels(_) => sentinels(session).await,
+        SentinelQuery::OwnId => Frame::bulk(session.store().own_id().to_string()),
     }
 }
 
