@@ -182,6 +182,8 @@ impl NodeConfig {
         let sentinel = raw.listen.sentinel.and_then(|at| at.0);
         let api = api::ApiSettings::of(&raw);
         let section = std::mem::take(&mut raw.redis);
+        // Not an error, since a node must start with all settings that 0.5.0 accepts.
+        warnings.extend(sentinel::port_problem("advertise", section.advertise.as_ref()));
         let config = NodeConfig::from_raw(raw, directory).and_then(|config| {
             let api = api.validate(config.http, &config.advertise, &mut warnings)?;
             let config = NodeConfig { api, ..config };

@@ -38,6 +38,9 @@ pub(super) fn validate_port(
     redis_advertise: Option<HostPort>,
     node: &HostPort,
 ) -> Result<SentinelPortConfig, String> {
+    if let Some(problem) = port_problem("sentinel_advertise", advertise.as_ref()) {
+        return Err(problem);
+    }
     let address = match (advertise, redis_advertise) {
         (Some(advertise), _) => configured("sentinel_advertise", &advertise)?,
         (None, Some(redis)) => RedisAddress { port: listen.port(), ..split(&redis) },
@@ -61,6 +64,13 @@ pub(super) fn check_overlap(
         }
     }
     Ok(())
+}
+
+/// The message for an address in `[redis]` with port 0.
+pub(super) fn port_problem(key: &str, advertise: Option<&HostPort>) -> Option<String> {
+    let port = split(advertise?).port;
+    (port == 0)
+        .then(|| format!("[redis] {key}: clients cannot connect to port 0; set the port that they use"))
 }
 
 /// The address with this key in `[redis]`.

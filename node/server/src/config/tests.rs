@@ -220,6 +220,18 @@ fn unsafe_or_invalid_redis_settings_are_rejected() {
 }
 
 #[test]
+fn advertised_redis_port_zero_is_reported() {
+    let redis = ("ANSER_LISTEN_REDIS", "127.0.0.1:6379");
+    let config = parse(GOOD, &[redis, ("ANSER_REDIS_ADVERTISE", "redis.example:0")]).unwrap();
+    assert!(config.warnings.concat().contains("[redis] advertise: clients cannot connect to port 0"));
+
+    let sentinel = ("ANSER_LISTEN_SENTINEL", "127.0.0.1:26379");
+    let error =
+        parse(GOOD, &[redis, sentinel, ("ANSER_REDIS_SENTINEL_ADVERTISE", "10.0.0.1:0")]).unwrap_err();
+    assert!(error.contains("[redis] sentinel_advertise: clients cannot connect to port 0"), "{error}");
+}
+
+#[test]
 fn long_timers_can_only_be_shortened_and_cause_a_warning() {
     let config = parse(GOOD, &[("ANSER_TESTING_RETRY_WINDOW", "30s")]).unwrap();
     assert_eq!(config.timers.retry_window, Duration::from_secs(30));
