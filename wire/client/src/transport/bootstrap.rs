@@ -298,15 +298,16 @@ impl Race {
     /// Lets the other dials end in the background, and keeps their connections. Not aborted, since a node
     /// logs an abandoned handshake as a rejected connection.
     ///
-    /// Until they reply, these nodes rank last, so that the first requests do not wait for a dead one. That
-    /// applies only in a data centre that has replied; another one may just be further away.
+    /// Until they reply, these nodes rank last in their data centre, so that the first requests do not wait
+    /// for a dead one. That applies only in a data centre that has replied; another one may just be further
+    /// away. They do not count as failed, or a request could leave their site without trying them (I-234).
     fn finish(mut self, view: &View) {
         let dc = |peer: &Peer| view.record.entry(&peer.node).map(|entry| &entry.dc);
         let replied: Vec<_> =
             view.peers.iter().filter(|peer| peer.is_connected()).map(|peer| dc(peer)).collect();
         let is_pending = |peer: &&Arc<Peer>| self.dialled.contains(&peer.address) && !peer.is_connected();
         let pending: Vec<Arc<Peer>> = view.peers.iter().filter(is_pending).cloned().collect();
-        pending.iter().filter(|peer| replied.contains(&dc(peer))).for_each(|peer| peer.note_failure());
+        pending.iter().filter(|peer| replied.contains(&dc(peer))).for_each(|peer| peer.note_overdue());
         // Weak, so that dropping the client closes its connections immediately.
         let members: Vec<_> = view.members.iter().map(Arc::downgrade).collect();
         tokio::spawn(async move {

@@ -223,7 +223,7 @@ impl Peer {
         (self.failures() > 0).then(|| self.failed_at.read().unwrap_or_else(PoisonError::into_inner).elapsed())
     }
 
-    /// Whether a caller has cancelled an overdue request since the last reply.
+    /// Whether the node has not replied since an overdue request was cancelled, or to the bootstrap.
     pub fn is_overdue(&self) -> bool {
         self.is_overdue.load(Ordering::Relaxed)
     }

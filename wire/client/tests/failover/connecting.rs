@@ -1,7 +1,8 @@
 //! Connecting through the builder, and past dead addresses.
 
-use crate::nodes::Nodes;
-use crate::{FULL_ROTATION, SHORT, VALUE};
+use crate::nodes::{Nodes, stored};
+use crate::{FULL_ROTATION, SHORT, VALUE, put};
+use anser_client::keyspaces::DcName;
 use anser_client::{Client, ClientBuilder, ErrorKind};
 use anser_proto::client::{Failure, Outcome};
 use std::fs::read;
@@ -30,6 +31,21 @@ async fn requests_avoid_a_member_that_was_dead_while_connecting() {
         keys.put("k", VALUE).await.unwrap();
     }
     assert_eq!(client.counts().attempts, FULL_ROTATION as u64);
+}
+
+#[tokio::test]
+async fn member_that_was_silent_while_connecting_is_tried_before_another_site() {
+    let mut nodes = Nodes::start_with(3, |record| {
+        let remote = record.roster.iter_mut().find(|entry| entry.name.as_str() == "n2");
+        remote.unwrap().dc = DcName::new("dc2").unwrap();
+    });
+    nodes.script(|node, _| if node == 1 { Some(Outcome::Failed(Failure::NotReady)) } else { stored() });
+    let profile = nodes.profile("client", nodes.addresses()[..2].to_vec());
+    nodes.kill(0);
+    let client = ClientBuilder::from(profile).timeout(SHORT).connect().await.unwrap();
+    put(&client, SHORT * 6).await.unwrap();
+    // The order is n1, n0, n2. A slow dial of n2 adds further attempts.
+    assert!(client.counts().attempts >= 3);
 }
 
 #[tokio::test]

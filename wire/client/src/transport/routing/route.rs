@@ -200,11 +200,12 @@ fn candidates(
             all.push(candidate(peer, false));
         }
     }
-    if !all.iter().any(|known| known.home && known.failures == 0) {
+    if !all.iter().any(|known| known.home && known.failures == 0 && !known.is_overdue) {
         let is_new = |peer: &Peer| all.iter().all(|known| known.node != peer.node);
-        let mut rotation = first.iter().chain(last);
-        let home =
-            rotation.find(|peer| peer.failures() == 0 && site.is_preferred(&peer.node) && is_new(peer));
+        let rotation = first.iter().chain(last);
+        let home = rotation
+            .filter(|peer| peer.failures() == 0 && site.is_preferred(&peer.node) && is_new(peer))
+            .min_by_key(|peer| peer.is_overdue());
         all.extend(home.map(|peer| candidate(peer, false)));
     }
     all

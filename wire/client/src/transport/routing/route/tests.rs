@@ -127,6 +127,18 @@ fn home_node_coordinates_even_if_the_view_lists_only_remote_replicas() {
 }
 
 #[test]
+fn only_node_that_has_replied_comes_first_in_a_large_cluster() {
+    let mut view = view_with_one_home_node();
+    view.home = None;
+    view.peers.iter().take(19).for_each(|peer| peer.note_overdue());
+    for run in 0..100 {
+        let all =
+            candidates(SiteView::new(&view, None), (1..=3).map(|id| NodeId([id; 16])), RotationRun(run));
+        assert_eq!(firsts(&all, run), (20, 20));
+    }
+}
+
+#[test]
 fn proposers_of_the_majority_data_centre_come_first() {
     let mut view = view_with_one_home_node();
     view.home = None;
