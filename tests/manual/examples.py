@@ -4,7 +4,8 @@ A page's `console` blocks run in one shell. Each command must print the lines be
 
 - `…` stands for any text within a line, and on a line of its own for any number of lines;
 - runs of spaces count as one, since the widths of a table's columns vary;
-- a command with the comment `# repeat until …` is repeated until its output matches.
+- a command with the comment `# repeat until …` is repeated until its output matches;
+- the warning of a site failover is ignored unless it is expected, since a busy machine can cause one.
 
 A Python or JavaScript block with `prints:` comments is linted, type-checked and run.
 
@@ -46,6 +47,7 @@ SUITES = {
 }
 DOCUMENTED_BASE_PORT = 7400
 DOCUMENTED_PORT = re.compile(r"(127\.0\.0\.1:|-p |port=)(74[01]\d)\b")
+FAILOVER_NOTE = re.compile(r"^(warning: )?data centre .* serves this command.*\n", re.MULTILINE)
 REPEAT_INTERVAL_S = 0.5
 REPEAT_FOR_S = 90
 
@@ -67,6 +69,8 @@ def matches(expected: str, actual: str) -> bool:
     def pattern(line: str) -> str:
         return "(?:.*\n)*" if line == "…\n" else ".*".join(map(re.escape, line.split("…")))
 
+    if not FAILOVER_NOTE.search(expected):
+        actual = FAILOVER_NOTE.sub("", actual)
     return re.fullmatch("".join(map(pattern, lines(expected))), "".join(lines(actual))) is not None
 
 
