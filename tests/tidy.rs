@@ -89,7 +89,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
     ),
     // The simulator is optional, for the tests of the feature `all-tests`.
     ("anser", &["anser-cli", "anser-node", "anser-sim"]),
-    ("anser-features", &["anser-client", "anser-storage"]),
+    ("anser-features", &["anser-client", "anser-compactor", "anser-storage"]),
     ("anser-testing", &["anser-proto", "anser-quic", "anser-client", "anser-node"]),
     ("anser-testkit", &["anser-client", "anser-node"]),
     ("anser-benches", &["anser-cli", "anser-client", "anser-node", "anser-testkit"]),
