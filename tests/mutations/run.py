@@ -130,16 +130,20 @@ def are_caught(mutations: list[Mutation], jobs: int) -> bool:
     return not missed
 
 
+def is_selected(mutation: Mutation, *names: str) -> bool:
+    return any(name in f"/{mutation.name}" for name in names)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="*", help="run only mutations whose `file/name` contains one of these")
+    parser.add_argument("names", nargs="*", help="run the mutations whose `/file/name` contains one of these")
     parser.add_argument("--check", action="store_true", help="only report stale anchors, without a build")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="the number of concurrent runs")
     arguments = parser.parse_args()
 
     mutations = catalogue.load()
     for name in arguments.names:
-        if not any(name in mutation.name for mutation in mutations):
+        if not any(is_selected(mutation, name) for mutation in mutations):
             parser.error(f"no mutation matches {name}")
     applicable = []
     for mutation in mutations:
@@ -154,7 +158,7 @@ def main() -> int:
         # Not only the selected mutations, since another selection would then need another build.
         scratch.write(applicable)
         names = arguments.names or [""]
-        selected = [mutation for mutation in applicable if any(name in mutation.name for name in names)]
+        selected = [mutation for mutation in applicable if is_selected(mutation, *names)]
         if not are_caught(selected, arguments.jobs):
             return 1
     return 0 if applicable == mutations else 1
