@@ -34,7 +34,7 @@ AWAY_S = 5.0
 """How long a node is away: long enough to be declared dead, and to miss writes."""
 BESIDE_S = 3.0
 """How long the writer goes on between two nodes."""
-ALL_SPEAK = "every member speaks this version of the protocol"
+ALL_SPEAK = "older releases can no longer open the data directory"
 """What a node's log says once no member is of an older build."""
 
 
@@ -353,7 +353,7 @@ def speak_anew(nodes: list[Node], version: int) -> None:
         wait_for(
             f"{node.name} logs that {ALL_SPEAK}",
             READY_WITHIN_S,
-            partial(node.logged, f"version={version}"),
+            partial(node.logged, f"{ALL_SPEAK} version={version}"),
         )
     print(f"every node speaks protocol {version}", flush=True)
 
