@@ -4,7 +4,7 @@ use super::Lines;
 use anser_testkit::{Sample, TestNode, http_get, samples};
 
 /// Labels whose values depend on the machine or the cluster.
-const OPEN: [&str; 3] = ["le", "peer", "shard"];
+const OPEN: [&str; 4] = ["address", "le", "peer", "shard"];
 /// Keyspaces that the test creates. Whether one node has series for them is not part of the interface.
 const TEST_KEYSPACES: [&str; 4] = ["documents", "bank", "copy", "events"];
 
