@@ -46,7 +46,7 @@ fn offered() -> Lines {
     let mut lines = help::lines();
     lines.extend(chart::lines());
     lines.extend(documents::lone_node_lines());
-    // Runs alone: the demo uses the client's default timeouts, and none of its operations may fail.
+    // Runs alone, since none of the demo's operations may fail.
     let mut cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     cluster.wait_healthy();
     lines.extend(documents::lines(&cluster));

@@ -12,8 +12,11 @@ use anyhow::{Context, Result, bail, ensure};
 use files::DemoFiles;
 use scenario::{Measurements, Scenario};
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
+
+/// The timeout of each request. The SDK's default is too short for large files on a busy machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Arguments of `anser demo`.
 #[derive(Debug, clap::Args)]
@@ -92,8 +95,9 @@ async fn run_scenario(cluster: &mut DevCluster, files: DemoFiles) -> Result<Meas
         "\n1. Starting a cluster of {nodes} nodes: separate processes, connected by QUIC with mutual TLS."
     );
     cluster.ready().await?;
-    let client = Client::builder().profile(cluster.layout.client_profile()).connect().await?;
-    let operator = Client::builder().profile(cluster.layout.operator_profile()).connect().await?;
+    let builder = || Client::builder().timeout(REQUEST_TIMEOUT);
+    let client = builder().profile(cluster.layout.client_profile()).connect().await?;
+    let operator = builder().profile(cluster.layout.operator_profile()).connect().await?;
     linearizable::create_keyspace(&operator).await?;
     operator.close().await;
     let mut scenario = Scenario::new(client.clone(), files);
