@@ -46,7 +46,8 @@ impl SiteOutage {
     pub fn advice(dc: &DcName) -> String {
         format!(
             "data centre {dc} is down or cut off; send its users to another site, and use local_quorum where \
-             quorum fails (`anser keyspace alter NAME --read local_quorum --write local_quorum`); {}",
+             quorum fails (with each request or, while the voting majority is up, with `anser keyspace \
+             alter NAME --read local_quorum --write local_quorum`); {}",
             Self::REMEDY
         )
     }
