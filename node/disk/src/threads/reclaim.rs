@@ -95,10 +95,10 @@ impl Reclaim {
             self.may_copy = false;
             self.pending.push(Task::Replace(None));
         } else if self.first_segment != first_segment {
+            self.first_segment = first_segment;
             self.may_copy = true;
             self.pending.push(Task::Shrink(None));
         }
-        self.first_segment = first_segment;
         Ok(())
     }
 
