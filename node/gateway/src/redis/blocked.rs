@@ -11,19 +11,22 @@
 //! so it gets its turn once they have started their pops. The last client sends all those pops as one batch,
 //! since the coordinator may reorder separate requests.
 //!
-//! Invariant: apart from that wait, no client of a queue is idle while a counted element is unoffered.
+//! A count may include the element of a pop that is still running. That element is withheld until the pop
+//! ends, or the next client would race for it.
+//!
+//! Invariant: apart from those waits, no client of a queue is idle while a counted element is unoffered.
 //! Deliberately absent: fairness between nodes, which would need state at the key's replicas.
 
 pub(super) mod turn;
+mod watch;
 
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::lock::lock;
-use crate::store::{Keyspace, Scope, Store, StoreError, WatchLoop};
+use crate::store::{Keyspace, Scope, Store, StoreError};
 use anser_model::operation::{Command, Reply, StreamCommand, StreamId, StreamReply};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::Envelope;
-use anser_proto::watch::{WatchSelection, Watcher};
 use foldhash::HashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -35,8 +38,6 @@ use tokio::time::Instant;
 pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(8);
 /// A watch outlives its last client by this time, since workers block again every second or two.
 const LINGER: Duration = Duration::from_secs(5);
-/// The interval between reads while the watch has no ticket, as at a node's limit on tickets.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The limit on the memory of all queues and their places.
 const BYTES_MAX: usize = 128 << 20;
 /// The memory of a queue and its task, beyond its key.
@@ -89,6 +90,10 @@ struct Queue {
     starting_thread: usize,
     /// The requests of earlier turns, which wait for those clients.
     collected: Vec<Envelope>,
+    /// The clients with an unfinished turn from before the last count. One element is withheld for each.
+    old_turns: BTreeSet<ArrivalRank>,
+    /// The clients with an unfinished turn from the last count.
+    new_turns: BTreeSet<ArrivalRank>,
     /// The elements of the last count for which no turn was given.
     unoffered: u64,
     /// The ID of a stream's last entry, if the last probe has found one.
@@ -203,39 +208,10 @@ impl Blocked {
         }
         Ok(Places { blocked: Arc::clone(self), store: scope.store, arrival, woken, queues })
     }
-
-    async fn watch(self: Arc<Self>, id: QueueId, key: Key, probe: Command, mut scope: Scope) {
-        let watcher = Watcher::new(scope.keyspace.name.clone(), WatchSelection::Key(key.clone()), None);
-        let mut watch = WatchLoop::new(watcher.polling_every(POLL_INTERVAL));
-        loop {
-            watch.wait(&scope).await;
-            if lock(&self.0).remove_if_unused(scope.keyspace.id, id) {
-                return;
-            }
-            let first = lock(&self.0).adopt_first_login(id, &mut scope);
-            let started = Instant::now();
-            match Box::pin(run_probe(&scope, &key, &probe)).await {
-                Ok(reply) => {
-                    watch.on_read(None);
-                    lock(&self.0).record_probe(id, reply);
-                }
-                Err(error) => {
-                    watch.on_read_failed();
-                    lock(&self.0).record_failure(id, first, started, &error);
-                }
-            }
-        }
-    }
 }
 
 fn queue_bytes(key: &Key) -> usize {
     QUEUE_BYTES + key.as_bytes().len()
-}
-
-async fn run_probe(scope: &Scope, key: &Key, probe: &Command) -> Result<Reply, StoreError> {
-    let Scope { store, caller, keyspace, .. } = scope;
-    let probe = store.execute(caller, keyspace, key.clone(), vec![probe.clone()], scope.start_by());
-    Ok(probe.await?.replies.pop().unwrap_or(Reply::Nil))
 }
 
 impl QueueTable {
@@ -262,6 +238,8 @@ impl QueueTable {
             starting: BTreeSet::new(),
             starting_thread: 0,
             collected: Vec::new(),
+            old_turns: BTreeSet::new(),
+            new_turns: BTreeSet::new(),
             unoffered: 0,
             last_entry: None,
             woken_readers: BTreeSet::new(),
@@ -341,6 +319,7 @@ impl QueueTable {
         let queue = self.queue(id);
         queue.failing_since = None;
         queue.unoffered = elements;
+        queue.old_turns.append(&mut queue.new_turns);
         self.give_turns(id);
     }
 
@@ -377,7 +356,7 @@ impl QueueTable {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         for (arrival, demand) in &queue.clients {
             let QueueDemand::Elements(share) = *demand else { break };
-            if queue.unoffered == 0 {
+            if queue.unoffered <= queue.old_turns.len() as u64 {
                 break;
             }
             if let Some(client) = self.clients.get_mut(arrival)
@@ -386,6 +365,7 @@ impl QueueTable {
                 if !queue.starting.is_empty() && queue.starting_thread != client.thread {
                     break;
                 }
+                queue.new_turns.insert(*arrival);
                 queue.starting.insert(*arrival);
                 queue.starting_thread = client.thread;
                 queue.unoffered = queue.unoffered.saturating_sub(share);
@@ -415,10 +395,27 @@ impl QueueTable {
         requests
     }
 
-    /// Offers an element of a key again. `queues` are those of the client that had the turn.
-    fn pass_on(&mut self, queues: &[QueueId], key: &Key) {
-        if let Some(id) = queues.iter().copied().find(|id| self.queue(*id).key == *key) {
-            self.queue(id).unoffered += 1;
+    /// Offers any element that was withheld for a client, since its pop may have preceded the count.
+    fn end_turn(&mut self, places: &Places) {
+        for id in &places.queues {
+            let queue = self.queue(*id);
+            queue.old_turns.remove(&places.arrival);
+            queue.new_turns.remove(&places.arrival);
+        }
+        // Separately, since a command may name a key twice, and this may start its next turn.
+        for id in &places.queues {
+            self.give_turns(*id);
+        }
+    }
+
+    /// Offers an element of a key again. `places` are those of the client that had the turn.
+    fn pass_on(&mut self, places: &Places, key: &Key) {
+        if let Some(id) = places.queues.iter().copied().find(|id| self.queue(*id).key == *key) {
+            let queue = self.queue(id);
+            queue.old_turns.remove(&places.arrival);
+            if queue.new_turns.remove(&places.arrival) {
+                queue.unoffered += 1;
+            }
             self.give_turns(id);
         }
     }
@@ -460,8 +457,8 @@ impl Places {
         let client = table.client(self.arrival);
         if matches!(client.state, State::Busy) {
             client.state = State::Idle;
+            table.end_turn(self);
             for id in &self.queues {
-                table.give_turns(*id);
                 table.wake_if_behind(*id, self.arrival);
             }
         }
@@ -469,7 +466,7 @@ impl Places {
 
     /// Gives the turn for a key to the next client, after a pop that failed or took from another key.
     fn pass_on(&self, key: &Key) {
-        lock(&self.blocked.0).pass_on(&self.queues, key);
+        lock(&self.blocked.0).pass_on(self, key);
     }
 }
 
@@ -485,8 +482,9 @@ impl Drop for Places {
             queue.used_at = now;
         }
         if let Some(Client { state: State::Turn(unused), .. }) = table.clients.remove(&self.arrival) {
-            table.pass_on(&self.queues, &unused);
+            table.pass_on(self, &unused);
         }
+        table.end_turn(self);
         let requests = table.end_start(self);
         drop(table);
         self.store.send_taken(requests);

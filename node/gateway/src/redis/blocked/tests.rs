@@ -1,5 +1,6 @@
 //! The order of turns and pops across threads.
 
+use super::watch::run_probe;
 use super::*;
 use crate::store::fake;
 use anser_model::operation::ListCommand;
@@ -164,6 +165,53 @@ fn aborted_client_passes_its_turn_on_unless_it_has_used_it() {
             turn::HeldTurn::new(&second, second.turn().now_or_never().unwrap().unwrap()).use_up();
             drop(second);
             assert!(third.turn().now_or_never().is_none());
+        },
+    );
+}
+
+#[test]
+fn count_during_a_turn_lets_no_later_client_race_for_the_same_element() {
+    fake::run(
+        |_| None,
+        async |store, caller, _| {
+            let blocked = Arc::<Blocked>::default();
+            let key = Key::new("jobs").unwrap();
+            let keys = [(&key, QueueDemand::Elements(1))];
+            let [first, second, third, fourth, fifth] = [(); 5].map(|()| {
+                let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+                blocked.join(blocked.arrive(), scope, &keys, &Command::List(ListCommand::Length)).unwrap()
+            });
+            let queue = first.queues[0];
+            let count = |elements| lock(&blocked.0).record_count(queue, elements);
+            let has_turn = |places: &Places| !lock(&blocked.0).client(places.arrival).is_idle();
+            count(1);
+            assert!(first.turn().now_or_never().is_some());
+            count(1);
+            assert!(!has_turn(&second));
+
+            // The pop has found nothing, so the counted element may be a new one.
+            assert!(first.turn().now_or_never().is_some());
+            count(1);
+            assert!(!has_turn(&second));
+
+            // The pop has succeeded, possibly before the count.
+            drop(first);
+            assert!(has_turn(&second));
+
+            // An unused turn and its withheld element are offered once.
+            count(1);
+            drop(second);
+            assert!(has_turn(&third));
+            assert!(!has_turn(&fourth));
+
+            count(2);
+            assert!(has_turn(&fourth));
+
+            // One of two pops has succeeded, so the remaining element belongs to the other.
+            assert!(third.turn().now_or_never().is_some());
+            count(1);
+            drop(third);
+            assert!(!has_turn(&fifth));
         },
     );
 }
