@@ -1,7 +1,7 @@
 //! A node that stops on SIGTERM leaves no update with an unknown outcome.
 
 use anser_client::Client;
-use anser_testkit::{SOON, Signal, TestCluster, block_on, is_alive, signal};
+use anser_testkit::{SOON, Setup, Signal, TestCluster, block_on, is_alive, signal};
 use futures_util::future::join_all;
 use std::cell::Cell;
 
@@ -10,7 +10,8 @@ const INCREMENTS_MAX: i64 = 10_000;
 
 #[test]
 fn every_increment_succeeds_while_its_executor_stops() {
-    let cluster = TestCluster::start_with(&["--no-restart"]);
+    // Runs alone: a drained node refuses requests only for a moment, which a starved client can miss.
+    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], alone: true, ..Setup::default() });
     cluster.wait_healthy();
     let pid = cluster.nodes[1].pid();
     let increments = Cell::new(0);
