@@ -10,6 +10,7 @@ use rustls::crypto::aws_lc_rs as selected;
 use rustls::crypto::ring as selected;
 use std::sync::Arc;
 
+#[allow(deprecated, reason = "an application may select a newer rustls, which deprecates its ring provider")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(selected::default_provider())
 }
