@@ -30,7 +30,7 @@ pub const LINEARIZABLE: u32 = 2;
 
 /// Unoptimized nodes that share their CPUs with other tests can miss the gateway's usual deadline. A command
 /// that hangs still fails, since this is shorter than a connection's read timeout.
-pub const LONG_TIMEOUT: (&str, &str) = ("ANSER_TESTING_REQUEST_TIMEOUT", "15s");
+const LONG_TIMEOUT: (&str, &str) = ("ANSER_TESTING_REQUEST_TIMEOUT", "15s");
 /// For tests with long pipelines or large values, whose commands also wait for each other.
 pub const PATIENT: Setup = Setup {
     words: &[],

@@ -1,7 +1,7 @@
 //! Large collections through the Redis gateway.
 
 use super::{LARGE, await_no_pages, element, pages};
-use crate::redis::{Connection, Gateways, LINEARIZABLE, LONG_TIMEOUT, Reply};
+use crate::redis::{Connection, Gateways, LINEARIZABLE, PATIENT, Reply};
 use anser_model::pages::PAGE_KEY_PREFIX;
 use anser_testkit::Setup;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ fn exec(connection: &mut Connection, lines: &[&str]) -> Reply {
 #[ignore = "fills several large collections"]
 fn large_collections_serve_commands_scripts_and_transactions() {
     // A key does not remember the result of a large pop, so its proposer must not be starved and replaced.
-    let gateways = Gateways::start_as(Setup { settings: &[LONG_TIMEOUT], alone: true, ..Setup::default() });
+    let gateways = Gateways::start_as(Setup { alone: true, ..PATIENT });
     let connection = &mut gateways.connect(0, LINEARIZABLE);
     let other = &mut gateways.connect(1, LINEARIZABLE);
     queue_grows_beyond_one_copy(connection, other);

@@ -7,7 +7,8 @@ use anser_testkit::Setup;
 #[test]
 #[ignore = "writes much data"]
 fn block_that_cannot_be_a_transaction_runs_per_key_and_is_reported() {
-    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], ..PATIENT });
+    // The block reaches its read limit only if the reads of the large values end in time.
+    let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], alone: true, ..PATIENT });
     let node = &gateways.cluster.nodes[0];
     let fallbacks = || node.metric("anser_redis_multi_fallbacks_total", &[]);
     let connection = &mut gateways.connect(0, LINEARIZABLE);
