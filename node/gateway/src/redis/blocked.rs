@@ -12,7 +12,8 @@
 //! since the coordinator may reorder separate requests.
 //!
 //! A count may include the element of a pop that is still running. That element is withheld until the pop
-//! ends, or the next client would race for it.
+//! ends, or the next client would race for it. With several elements, a later client can still overtake a
+//! slow pop: withholding more would let one stuck client delay many others.
 //!
 //! Invariant: apart from those waits, no client of a queue is idle while a counted element is unoffered.
 //! Deliberately absent: fairness between nodes, which would need state at the key's replicas.
@@ -38,6 +39,9 @@ use tokio::time::Instant;
 pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(8);
 /// A watch outlives its last client by this time, since workers block again every second or two.
 const LINGER: Duration = Duration::from_secs(5);
+/// A count withholds nothing for a turn of this age, whose client may be stuck on an unavailable key.
+/// An unchanged key is next counted when the ticket of its watch expires.
+const STALLED_TURN_AGE: Duration = Duration::from_secs(1);
 /// The limit on the memory of all queues and their places.
 const BYTES_MAX: usize = 128 << 20;
 /// The memory of a queue and its task, beyond its key.
@@ -90,10 +94,11 @@ struct Queue {
     starting_thread: usize,
     /// The requests of earlier turns, which wait for those clients.
     collected: Vec<Envelope>,
-    /// The clients with an unfinished turn from before the last count. One element is withheld for each.
-    old_turns: BTreeSet<ArrivalRank>,
-    /// The clients with an unfinished turn from the last count.
-    new_turns: BTreeSet<ArrivalRank>,
+    /// The clients with an unfinished turn from before the last count, and when they got it.
+    /// One element is withheld for each.
+    old_turns: BTreeMap<ArrivalRank, Instant>,
+    /// The clients with an unfinished turn from the last count, and when they got it.
+    new_turns: BTreeMap<ArrivalRank, Instant>,
     /// The elements of the last count for which no turn was given.
     unoffered: u64,
     /// The ID of a stream's last entry, if the last probe has found one.
@@ -238,8 +243,8 @@ impl QueueTable {
             starting: BTreeSet::new(),
             starting_thread: 0,
             collected: Vec::new(),
-            old_turns: BTreeSet::new(),
-            new_turns: BTreeSet::new(),
+            old_turns: BTreeMap::new(),
+            new_turns: BTreeMap::new(),
             unoffered: 0,
             last_entry: None,
             woken_readers: BTreeSet::new(),
@@ -320,6 +325,7 @@ impl QueueTable {
         queue.failing_since = None;
         queue.unoffered = elements;
         queue.old_turns.append(&mut queue.new_turns);
+        queue.old_turns.retain(|_, given_at| given_at.elapsed() < STALLED_TURN_AGE);
         self.give_turns(id);
     }
 
@@ -365,7 +371,7 @@ impl QueueTable {
                 if !queue.starting.is_empty() && queue.starting_thread != client.thread {
                     break;
                 }
-                queue.new_turns.insert(*arrival);
+                queue.new_turns.insert(*arrival, Instant::now());
                 queue.starting.insert(*arrival);
                 queue.starting_thread = client.thread;
                 queue.unoffered = queue.unoffered.saturating_sub(share);
@@ -413,7 +419,7 @@ impl QueueTable {
         if let Some(id) = places.queues.iter().copied().find(|id| self.queue(*id).key == *key) {
             let queue = self.queue(id);
             queue.old_turns.remove(&places.arrival);
-            if queue.new_turns.remove(&places.arrival) {
+            if queue.new_turns.remove(&places.arrival).is_some() {
                 queue.unoffered += 1;
             }
             self.give_turns(id);

@@ -212,6 +212,12 @@ fn count_during_a_turn_lets_no_later_client_race_for_the_same_element() {
             count(1);
             drop(third);
             assert!(!has_turn(&fifth));
+
+            // The other client is stuck.
+            tokio::time::sleep(STALLED_TURN_AGE).await;
+            assert!(!has_turn(&fifth));
+            count(1);
+            assert!(has_turn(&fifth));
         },
     );
 }
