@@ -343,8 +343,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// that must have no other write.
     fn must_close_instead(&self, neighbours: Neighbours) -> bool {
         let is_only_write = self.session.writes_before_outage.take() == Some(self.answered_writes);
-        let will_reconnect =
-            !self.session.ending.is_cancelled() || self.closing == Some(CloseReason::Failover);
+        let will_reconnect = !self.session.ending.is_cancelled()
+            || matches!(self.closing, Some(CloseReason::Failover | CloseReason::Shutdown));
         is_only_write && !neighbours.is_followed && will_reconnect
     }
 

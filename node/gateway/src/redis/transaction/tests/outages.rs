@@ -11,7 +11,7 @@ use anser_model::operation::TransactionCommand;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_resp::Frame;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, sleep, timeout};
@@ -52,6 +52,7 @@ enum Health {
 struct Outage {
     health: Rc<RefCell<Health>>,
     has_granted_lock: Rc<Cell<bool>>,
+    service: Weak<RedisService>,
 }
 
 impl Outage {
@@ -61,6 +62,10 @@ impl Outage {
 
     fn fail_locks(&self, onset: Onset, seconds: u64) {
         self.health.replace(Health::LocksFailUntil(onset, Instant::now() + Duration::from_secs(seconds)));
+    }
+
+    fn stop_gateway(&self) {
+        self.service.upgrade().unwrap().clients.stop();
     }
 
     /// The fate of a request; `None` if it succeeds.
@@ -112,6 +117,7 @@ fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
         record.linearizable.insert(KeyspaceId(1));
         fake.join(record);
         let service = Rc::new(RedisService::new(store.clone()));
+        let outage = Outage { service: Rc::downgrade(&service), ..outage };
         let connect = || {
             let client = service.clients.add(store.config().reported_address());
             let session = Session::new(service.clone(), client, Some(caller.clone()));
@@ -222,6 +228,19 @@ fn long_outage_closes_the_connection_of_a_blocking_command() {
         outage.begin(Onset::Refusal, 30);
         assert_eq!(remaining_output(worker).await, "");
     });
+}
+
+#[test]
+fn shutdown_during_an_outage_closes_the_connection_of_a_blocking_command() {
+    for onset in [Onset::Refusal, Onset::LostReply] {
+        run(async |worker, _, outage| {
+            outage.begin(onset, 30);
+            send(worker, "BLPOP jobs 0\n").await;
+            sleep(Duration::from_secs(1)).await;
+            outage.stop_gateway();
+            assert_eq!(remaining_output(worker).await, "");
+        });
+    }
 }
 
 #[test]
