@@ -18,6 +18,7 @@
 //! Invariant: apart from those waits, no client of a queue is idle while a counted element is unoffered.
 //! Deliberately absent: fairness between nodes, which would need state at the key's replicas.
 
+mod places;
 pub(super) mod turn;
 mod watch;
 
@@ -436,64 +437,6 @@ impl Client {
         self.state = state;
         // The notification is kept if the client does not wait for it yet.
         self.woken.notify_one();
-    }
-}
-
-impl Places {
-    /// Waits for a turn, and returns its key. After cancelling this, the caller must drop its places.
-    pub(crate) async fn turn(&self) -> Result<Key, StoreError> {
-        self.end_previous_turn();
-        self.woken.notified().await;
-        let mut table = lock(&self.blocked.0);
-        match std::mem::replace(&mut table.client(self.arrival).state, State::Busy) {
-            State::Turn(key) => Ok(key),
-            State::Failed(error) => Err(error),
-            State::Idle | State::Busy => unreachable!("a blocked client was woken without a turn"),
-        }
-    }
-
-    /// Lets the clients of other threads follow. Must be called after the first poll of each turn's pop.
-    pub(crate) fn note_pop_started(&self) {
-        let requests = lock(&self.blocked.0).end_start(self);
-        self.store.send_taken(requests);
-    }
-
-    fn end_previous_turn(&self) {
-        let mut table = lock(&self.blocked.0);
-        let client = table.client(self.arrival);
-        if matches!(client.state, State::Busy) {
-            client.state = State::Idle;
-            table.end_turn(self);
-            for id in &self.queues {
-                table.wake_if_behind(*id, self.arrival);
-            }
-        }
-    }
-
-    /// Gives the turn for a key to the next client, after a pop that failed or took from another key.
-    fn pass_on(&self, key: &Key) {
-        lock(&self.blocked.0).pass_on(self, key);
-    }
-}
-
-impl Drop for Places {
-    fn drop(&mut self) {
-        let now = Instant::now();
-        let mut table = lock(&self.blocked.0);
-        table.bytes -= self.queues.len() * PLACE_BYTES;
-        for id in &self.queues {
-            let queue = table.queue(*id);
-            queue.clients.remove(&self.arrival);
-            queue.woken_readers.remove(&self.arrival);
-            queue.used_at = now;
-        }
-        if let Some(Client { state: State::Turn(unused), .. }) = table.clients.remove(&self.arrival) {
-            table.pass_on(self, &unused);
-        }
-        table.end_turn(self);
-        let requests = table.end_start(self);
-        drop(table);
-        self.store.send_taken(requests);
     }
 }
 
