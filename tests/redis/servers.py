@@ -20,7 +20,8 @@ import processes
 
 # The `SELECT` index of a keyspace of each mode.
 DATABASES = {"available": 0, "linearizable": 2}
-PORTS = range(30_000, 31_000, 20)
+# A Redis Cluster also listens 10,000 ports higher, which must stay below the ephemeral ports.
+PORTS = range(19_000, 20_000, 20)
 READY_WITHIN_S = 90
 # The positions of the user and system time in /proc/PID/stat, after the command name.
 TIMES = slice(11, 13)
