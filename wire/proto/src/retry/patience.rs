@@ -21,7 +21,7 @@ const OVERDUE_WAIT_LATENCIES: u32 = 2;
 /// and a concurrent retry would compete for it.
 const LARGE_BYTES: usize = 64 << 10;
 /// The node gets this long for such a request, or half of the remaining time. If its time ended during a
-/// round between distant sites, it would report too few replicas, and two such reports end the request.
+/// round between distant sites, it would report too few replicas, and the payload would be sent again.
 const LARGE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A node that completes other requests is waited for up to this many times as long as a silent one.
 const BUSY_PATIENCES: u32 = 8;

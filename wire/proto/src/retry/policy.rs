@@ -10,14 +10,15 @@ use super::{Attempt, Cause, OpError, RetryStep};
 use crate::client::Outcome;
 use alloc::borrow::ToOwned;
 use anser_model::backoff;
+use core::mem;
 use core::time::Duration;
 
 /// An attempt gets this share of the remaining time, so that one operation can fail over from an unresponsive
 /// node.
 const ATTEMPT_SHARE: f64 = 0.4;
 /// The longest first attempt, whatever the operation's timeout, unless the node is known to be slower. The
-/// limit doubles after each attempt with an unknown outcome, since the cause is then more likely a slow
-/// operation than a failed node.
+/// limit doubles after each attempt that has run out of time or has an unknown outcome, since the cause is
+/// then more likely a slow operation than a failed node.
 pub(super) const ATTEMPT_FIRST_MAX: Duration = Duration::from_millis(800);
 /// If the node's latency is known, the first attempt gets this multiple of it. A premature retry only wastes
 /// work, because it has the same request ID.
@@ -53,6 +54,9 @@ const BACKOFF_MAX_MS: u64 = 250;
 /// The number of reports of too few live replicas that end the operation. The first reporter may itself be
 /// partitioned.
 const UNAVAILABLE_REPORTS: usize = 2;
+/// A node that replies after this share of its attempt's time may have run out of time. It keeps at most an
+/// eighth of the time for its reply.
+const EXPIRED_SHARE: f64 = 0.75;
 
 /// The retry state of one operation. It cycles through the candidates in order.
 #[derive(Debug)]
@@ -70,8 +74,15 @@ pub(super) struct RetryPolicy {
     wait_due: bool,
     /// Whether the last attempt was refused as overloaded.
     is_overloaded: bool,
+    /// The time that the last attempt was given.
+    slice: Duration,
+    /// The time that was left at the start of the last attempt.
+    left_before: Duration,
+    /// Whether the last allowed report of too few replicas awaits the next decision, which knows its delay.
+    has_final_report: bool,
     unavailable: usize,
-    unconfirmed: u32,
+    /// How often the limit of an attempt has doubled.
+    doublings: u32,
     error: OpError,
     denied: bool,
 }
@@ -93,8 +104,11 @@ impl RetryPolicy {
             waits: 0,
             wait_due: false,
             is_overloaded: false,
+            slice: Duration::ZERO,
+            left_before: Duration::ZERO,
+            has_final_report: false,
             unavailable: 0,
-            unconfirmed: 0,
+            doublings: 0,
             error,
             denied: false,
         }
@@ -132,6 +146,9 @@ impl RetryPolicy {
 
     /// Decides the next step, given the remaining time and a random `jitter` from 0 to 1.
     pub fn next(&mut self, left: Duration, jitter: f64) -> RetryStep {
+        if mem::take(&mut self.has_final_report) {
+            self.judge_final_report(left);
+        }
         if self.denied || self.candidates == 0 || left < ATTEMPT_MIN {
             return RetryStep::GiveUp(self.error.clone());
         }
@@ -146,7 +163,7 @@ impl RetryPolicy {
             self.waits = self.waits.saturating_add(1);
             return RetryStep::Wait(delay.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
         }
-        let slice_max = self.first_max.saturating_mul(1 << self.unconfirmed.min(16)).min(self.cap);
+        let slice_max = self.first_max.saturating_mul(1 << self.doublings.min(16)).min(self.cap);
         if slice_max == self.cap {
             self.cap = (self.cap * 2).min(ATTEMPT_CAP_MAX);
         }
@@ -161,6 +178,8 @@ impl RetryPolicy {
         // Overloaded nodes are slow, but the next one may also be dead.
         let patient = ATTEMPT_FIRST_MAX.min(left - left / OVERLOADED_PARTS);
         let slice = if self.is_overloaded { slice.max(patient) } else { slice };
+        self.slice = slice;
+        self.left_before = left;
         RetryStep::Try { candidate: self.at % self.candidates, slice, retry: self.error.maybe_applied }
     }
 
@@ -182,12 +201,14 @@ impl RetryPolicy {
             Attempt::Unavailable { needed, alive } => {
                 self.unavailable += 1;
                 self.error.cause = Cause::Unavailable { needed, alive };
-                self.denied = self.unavailable >= UNAVAILABLE_REPORTS.min(self.candidates);
-                self.advance();
+                self.has_final_report = self.unavailable >= UNAVAILABLE_REPORTS.min(self.candidates);
+                if !self.has_final_report {
+                    self.advance();
+                }
             }
             Attempt::Unknown { acked, needed, why } => {
                 self.error.maybe_applied = true;
-                self.unconfirmed = self.unconfirmed.saturating_add(1);
+                self.doublings = self.doublings.saturating_add(1);
                 if needed > 0 && acked >= self.error.acked {
                     self.error.acked = acked;
                     self.error.needed = needed;
@@ -206,6 +227,21 @@ impl RetryPolicy {
     /// The error if the operation ended now.
     pub fn error(&self) -> &OpError {
         &self.error
+    }
+
+    /// Ends the operation for lack of replicas, unless they may only be slow.
+    ///
+    /// A proposer whose time ends reports slow replicas like dead ones, so the same node is then asked again.
+    /// A silent third node or a very short attempt would turn a failure into an unknown outcome.
+    fn judge_final_report(&mut self, left: Duration) {
+        let has_expired = self.left_before.saturating_sub(left) > self.slice.mul_f64(EXPIRED_SHARE);
+        let has_time = left.mul_f64(ATTEMPT_SHARE) >= self.first_max;
+        if has_expired && has_time {
+            self.doublings = self.doublings.saturating_add(1);
+        } else {
+            self.denied = true;
+            self.advance();
+        }
     }
 
     /// Advances to the next candidate, with a backoff after the last one.

@@ -168,6 +168,45 @@ fn two_nodes_must_report_too_few_replicas() {
     assert_eq!((error.maybe_applied, error.cause), (false, Cause::Unavailable { needed: 2, alive: 1 }));
 }
 
+/// Runs an operation of 2 s at quick nodes, which report too few replicas after `share` of each attempt.
+/// Returns each attempt's candidate, and its time in milliseconds.
+fn attempts_until_unavailable(candidates: usize, share: f64) -> Vec<(usize, u128)> {
+    let mut policy = RetryPolicy::new(candidates, 0).with_latency(Duration::from_millis(1));
+    let mut left = SECOND * 2;
+    let mut attempts = Vec::new();
+    loop {
+        match policy.next(left, 0.0) {
+            RetryStep::Try { candidate, slice, .. } => {
+                attempts.push((candidate, slice.as_millis()));
+                left -= slice.mul_f64(share);
+                policy.record(Attempt::Unavailable { needed: 2, alive: 1 });
+            }
+            step => {
+                let error = gives_up(step);
+                assert!(!error.maybe_applied);
+                assert_eq!(error.cause, Cause::Unavailable { needed: 2, alive: 1 });
+                return attempts;
+            }
+        }
+    }
+}
+
+#[test]
+fn slow_replicas_are_awaited_at_a_node_that_answers() {
+    let expected = [(0, 150), (1, 150), (1, 300), (1, 572), (1, 354), (1, 219)];
+    assert_eq!(attempts_until_unavailable(3, 0.95), expected);
+    assert_eq!(
+        attempts_until_unavailable(1, 0.95),
+        [(0, 150), (0, 300), (0, 600), (0, 401), (0, 248), (0, 154)]
+    );
+}
+
+#[test]
+fn dead_replicas_get_no_longer_attempts() {
+    assert_eq!(attempts_until_unavailable(3, 0.01), [(0, 150), (1, 150)]);
+    assert_eq!(attempts_until_unavailable(1, 0.01), [(0, 150)]);
+}
+
 #[test]
 fn denial_ends_the_operation_immediately() {
     let mut policy = RetryPolicy::new(3, 0);
