@@ -5,7 +5,7 @@ use anser_testkit::{READY_WITHIN, SOON, Signal, TestCluster, signal, wait_for};
 use std::fs;
 
 /// The line of the identity file that names the newest data format.
-const NEWEST_FORMAT: &str = "\nformat 12\n";
+const NEWEST_FORMAT: &str = "\nformat 13\n";
 
 #[test]
 fn cluster_of_current_nodes_upgrades_its_format_permanently() {

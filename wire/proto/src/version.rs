@@ -23,15 +23,24 @@ impl Version {
     pub const FOUR: Version = Version(4);
     /// Release 0.5.0.
     pub const FIVE: Version = Version(5);
-    /// Release 0.6.0; [`Capability`] lists its features.
+    /// Release 0.6.0.
     pub const SIX: Version = Version(6);
+    /// Release 0.7.0; [`Capability`] lists its features.
+    pub const SEVEN: Version = Version(7);
     /// All versions that a handshake can negotiate, newest first.
-    pub const ALL: [Version; 6] =
-        [Version::SIX, Version::FIVE, Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
+    pub const ALL: [Version; 7] = [
+        Version::SEVEN,
+        Version::SIX,
+        Version::FIVE,
+        Version::FOUR,
+        Version::THREE,
+        Version::TWO,
+        Version::ONE,
+    ];
     /// The oldest version that this build accepts from a node. A new cluster starts with it.
     pub const OLDEST: Version = Version::FIVE;
     /// The newest version that this build supports.
-    pub const NEWEST: Version = Version::SIX;
+    pub const NEWEST: Version = Version::SEVEN;
 
     /// Whether a connection or a cluster at this version may use the capability.
     pub fn supports(self, capability: Capability) -> bool {

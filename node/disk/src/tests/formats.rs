@@ -24,11 +24,13 @@ fn raising_the_format_keeps_identity_and_data() {
     assert_eq!(upgrade_format(&node, Version::THREE), Version::FIVE, "the format never decreases");
     assert!(text().contains("\nformat 11\n"), "release 0.5.0 can open it");
     assert_eq!(upgrade_format(&node, Version::SIX), Version::SIX);
-    assert!(text().contains("\nformat 12\n"), "older releases refuse it");
+    assert!(text().contains("\nformat 12\n"), "release 0.6.0 can open it");
+    assert_eq!(upgrade_format(&node, Version::SEVEN), Version::SEVEN);
+    assert!(text().contains("\nformat 13\n"), "older releases refuse it");
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     node.close();
     let node = open(&dir);
-    assert_eq!((node.opened.directory, node.opened.required_version), (identity, Version::SIX));
+    assert_eq!((node.opened.directory, node.opened.required_version), (identity, Version::SEVEN));
     assert_eq!(node.load(SlotName::Peers).as_deref(), Some(&b"peers"[..]));
     node.close();
 }

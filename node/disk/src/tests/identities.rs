@@ -35,7 +35,7 @@ fn start_repairs_either_identity_file() {
         |required_version, is_empty| Identity { required_version, is_empty, generation: 0, ..identity };
     for path in FILES.map(|file| dir.join(file)) {
         for damaged in [
-            identity.to_text().replace("format 12", "format 13"),
+            identity.to_text().replace("format 12", "format 14"),
             String::new(),
             older(Version::FIVE, true).to_text(),
             older(Version::FOUR, false).to_text(),
