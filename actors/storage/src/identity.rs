@@ -150,13 +150,15 @@ pub fn choose(copies: &[IdentityCopy; 2]) -> IdentityChoice {
     }
 }
 
-/// Whether the copies may differ without damage: they are of a format with one copy, or the raise to two
-/// copies was interrupted.
+/// Whether the copies may differ without damage: they are of a format with one copy, or a raise of the
+/// format was interrupted.
 pub fn is_unpaired(copies: &[IdentityCopy; 2]) -> bool {
     match copies {
         [IdentityCopy::Valid(first), IdentityCopy::Missing] => first.generation == 0,
         [IdentityCopy::Valid(first), IdentityCopy::Valid(second)] => {
-            first.generation == 0 && first.format == second.format
+            let second_lacks_format = first.generation == second.generation && first.format > second.format;
+            let has_older_generation = first.generation < second.generation.max(1);
+            second_lacks_format || (has_older_generation && first.format == second.format)
         }
         _ => false,
     }

@@ -69,8 +69,14 @@ impl Identity {
         if let Some(previous) = self.generation.checked_sub(1) {
             // The first copy gets the generation last, so that a crash does not look like a lost second copy.
             Identity { generation: previous, ..*self }.replace_copy(&dir.join(IDENTITY))?;
-            self.replace_copy(&dir.join(SECOND_IDENTITY))?;
+            return self.complete_raise(dir);
         }
+        self.replace_copy(&dir.join(IDENTITY))
+    }
+
+    /// Writes both copies, once the first has the new format.
+    fn complete_raise(&self, dir: &Path) -> io::Result<()> {
+        self.replace_copy(&dir.join(SECOND_IDENTITY))?;
         self.replace_copy(&dir.join(IDENTITY))
     }
 
@@ -194,7 +200,7 @@ impl IdentityFiles {
                 );
                 identity.replace_copy(&path)
             }
-            None if is_unpaired(&self.copies) => identity.replace_in(&self.dir),
+            None if is_unpaired(&self.copies) => identity.complete_raise(&self.dir),
             None => Ok(()),
         };
         if let Err(error) = repaired {

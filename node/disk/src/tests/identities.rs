@@ -64,6 +64,25 @@ fn start_completes_an_interrupted_raise() {
 }
 
 #[test]
+fn interrupted_raise_from_a_format_with_two_copies_is_no_damage() {
+    let (_guard, dir) = directory();
+    let old = raised(&dir);
+    let new = old.raised_to(Version::SEVEN).unwrap();
+    let begun = Identity { generation: old.generation, ..new };
+    for second in [old, new] {
+        fs::write(dir.join(FILES[0]), begun.to_text()).unwrap();
+        fs::write(dir.join(FILES[1]), second.to_text()).unwrap();
+        assert_eq!(reported_damage(&dir), Vec::<String>::new());
+        let node = open(&dir);
+        assert_eq!(node.opened.required_version, Version::SEVEN);
+        node.close();
+        let [first, second] = FILES.map(|file| fs::read_to_string(dir.join(file)).unwrap());
+        assert_eq!(first, second);
+        assert!(first.contains("\nformat 13\n"), "{first}");
+    }
+}
+
+#[test]
 fn second_identity_keeps_a_store_from_being_created_again() {
     let (_guard, dir) = directory();
     let identity = raised(&dir);
