@@ -2,7 +2,7 @@
 
 mod stream_read;
 
-pub use stream_read::StreamRead;
+pub use stream_read::{PendingPages, StreamDelivery, StreamRead};
 
 use crate::combine::Combine;
 use crate::compound::Compound;

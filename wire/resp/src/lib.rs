@@ -29,8 +29,8 @@ mod table;
 mod tests;
 
 pub use action::{
-    Action, Blocking, ClientAction, ConnectionAction, Credentials, KeyspaceAction, Pop, Scan, ScriptAction,
-    ScriptSource, StreamRead, TransactionAction,
+    Action, Blocking, ClientAction, ConnectionAction, Credentials, KeyspaceAction, PendingPages, Pop, Scan,
+    ScriptAction, ScriptSource, StreamDelivery, StreamRead, TransactionAction,
 };
 pub use combine::Combine;
 pub use compound::Compound;

@@ -1,6 +1,10 @@
 //! A parsed `XREAD` or `XREADGROUP`, and its reply.
 //!
-//! Invariant (I-269): no error replaces entries that were delivered to a consumer.
+//! Invariant (I-269): the rejection of one stream never replaces entries that were delivered to a consumer.
+
+mod pending;
+
+pub use pending::PendingPages;
 
 use super::Blocking;
 use crate::frame::Frame;
@@ -8,7 +12,8 @@ use crate::render::plain;
 use crate::render::stream::missing_for_read;
 use anser_model::Key;
 use anser_model::operation::{
-    Command, GroupCommand, Rejection, Reply, StreamCommand, StreamId, StreamRejection, StreamReply,
+    Command, GroupCommand, Rejection, Reply, StreamCommand, StreamEntry, StreamId, StreamRejection,
+    StreamReply,
 };
 use bytes::Bytes;
 
@@ -26,6 +31,20 @@ pub struct StreamRead {
     pub(crate) group: Option<Bytes>,
     /// The error of a bad ID, which is the reply unless a part is rejected.
     pub(crate) fault: Option<Frame>,
+}
+
+/// The effect of a read on its consumer. Each is harder to recover from than the previous one, if its reply
+/// is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StreamDelivery {
+    /// No entry was delivered.
+    Nothing,
+    /// Pending entries were delivered again, and the same request would return them once more.
+    Repeated,
+    /// New entries have become pending.
+    Pending,
+    /// New entries were delivered with `NOACK`, so only the reply has them.
+    Final,
 }
 
 impl StreamRead {
@@ -46,7 +65,29 @@ impl StreamRead {
             }
         }
         let replies = self.parts.iter().map(|(key, command)| execute(key, command));
-        Ok(self.frame(replies.collect::<Result<_, E>>()?))
+        let mut replies = replies.collect::<Result<_, E>>()?;
+        let mut pages = PendingPages::new(self, &mut replies);
+        loop {
+            match pages.next_read() {
+                Ok(Some((key, command))) => pages.record(execute(key, &command)?),
+                Ok(None) => return Ok(self.frame(replies)),
+                Err(refusal) => return Ok(refusal),
+            }
+        }
+    }
+
+    /// Whether a part reads pending entries, and so may need [further commands](PendingPages).
+    pub fn reads_pending(&self) -> bool {
+        self.parts.iter().any(|(_, command)| is_read_of_pending(command))
+    }
+
+    /// For a part that delivers new entries: the command that only creates or refreshes its consumer.
+    pub fn without_delivery(command: &Command) -> Option<Command> {
+        let (group, GroupCommand::ReadNew { consumer, needs_ack, .. }) = on_group(command)? else {
+            return None;
+        };
+        let visit = GroupCommand::ReadNew { consumer: consumer.clone(), count: 0, needs_ack: *needs_ack };
+        Some(visit.on(group.clone()).into())
     }
 
     /// The request's error, given the replies of its parts or of their probes.
@@ -65,7 +106,19 @@ impl StreamRead {
 
     /// Whether some of these replies have delivered entries to a consumer.
     pub fn has_delivered(&self, replies: &[Reply]) -> bool {
-        self.group.is_some() && replies.iter().any(|reply| entry_count(reply) > Some(0))
+        self.delivery(replies) != StreamDelivery::Nothing
+    }
+
+    /// The greatest effect among the replies of the first parts.
+    pub fn delivery(&self, replies: &[Reply]) -> StreamDelivery {
+        let with_entries = self.parts.iter().zip(replies).filter(|(_, reply)| entry_count(reply) > Some(0));
+        let deliveries = with_entries.map(|((_, command), _)| match on_group(command) {
+            Some((_, GroupCommand::ReadNew { needs_ack: false, .. })) => StreamDelivery::Final,
+            Some((_, GroupCommand::ReadNew { .. })) => StreamDelivery::Pending,
+            Some(_) => StreamDelivery::Repeated,
+            None => StreamDelivery::Nothing,
+        });
+        deliveries.max().unwrap_or(StreamDelivery::Nothing)
     }
 
     /// The request's reply, given those of its parts in order. A part with `Nil` or no reply is left out.
@@ -78,11 +131,7 @@ impl StreamRead {
         let mut streams = Vec::new();
         for ((key, command), reply) in self.parts.iter().zip(replies) {
             // A consumer's history is listed even if it is empty.
-            let is_history = matches!(
-                on_stream(command),
-                Some(StreamCommand::Group { command: GroupCommand::ReadPending { .. }, .. })
-            );
-            if entry_count(&reply).is_some_and(|count| count > 0 || is_history) {
+            if entry_count(&reply).is_some_and(|count| count > 0 || is_read_of_pending(command)) {
                 streams.push((Frame::Bulk(key.as_bytes().clone()), plain(reply)));
             }
         }
@@ -113,8 +162,22 @@ fn on_stream(command: &Command) -> Option<&StreamCommand> {
     if let Command::Stream { command, .. } = command { Some(command.as_ref()) } else { None }
 }
 
+/// The group of a command, and the command on it.
+fn on_group(command: &Command) -> Option<(&Bytes, &GroupCommand)> {
+    let StreamCommand::Group { group, command } = on_stream(command)? else { return None };
+    Some((group, command))
+}
+
+fn is_read_of_pending(command: &Command) -> bool {
+    matches!(on_group(command), Some((_, GroupCommand::ReadPending { .. })))
+}
+
 /// `None` if the reply is no list of entries.
-fn entry_count(reply: &Reply) -> Option<usize> {
+fn entries_of(reply: &Reply) -> Option<&[StreamEntry]> {
     let Reply::Stream(reply) = reply else { return None };
-    if let StreamReply::Entries(entries) = reply.as_ref() { Some(entries.len()) } else { None }
+    if let StreamReply::Entries(entries) = reply.as_ref() { Some(entries) } else { None }
+}
+
+fn entry_count(reply: &Reply) -> Option<usize> {
+    entries_of(reply).map(<[_]>::len)
 }

@@ -15,7 +15,7 @@ use crate::time_slice::TimeSlice;
 use anser_evaluator::{KeyStep, Refusal};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply};
-use anser_resp::{Combine, Frame, Pop};
+use anser_resp::{Combine, Frame, Pop, StreamRead};
 use foldhash::{HashMap, HashSet};
 use futures_util::StreamExt;
 use futures_util::stream::{self, FuturesUnordered};
@@ -89,6 +89,10 @@ impl<'a> Shares<'a> {
                 }
                 Item::Step(KeyStep::Keys { parts, .. }) => {
                     parts.iter().for_each(|(key, command)| all.add_command(key, command))
+                }
+                // It may need several commands, and so is evaluated on a copy. It has only one stream.
+                Item::Step(step @ KeyStep::StreamRead(read)) if read.reads_pending() => {
+                    all.items_of(only_stream(read)).push(Item::Step(step.clone()))
                 }
                 Item::Step(KeyStep::StreamRead(read)) => {
                     read.parts.iter().for_each(|(key, command)| all.add_command(key, command))
@@ -298,6 +302,9 @@ impl<'a> Shares<'a> {
                 let key = pop.keys.first().ok_or_else(unexpected_reply)?;
                 Ok(pop.frame(key, self.next_reply(key, all)?).unwrap_or(Pop::NOTHING))
             }
+            Item::Step(KeyStep::StreamRead(read)) if read.reads_pending() => {
+                self.next_answer(only_stream(read), all).map(ItemAnswer::into_frame)
+            }
             Item::Step(KeyStep::StreamRead(read)) => {
                 // Every part is consumed before the first refusal is returned.
                 let results: Vec<_> = read.parts.iter().map(|(key, _)| self.next_reply(key, all)).collect();
@@ -388,6 +395,11 @@ impl Progress {
         session.transaction_bytes.update(|held| held + bytes);
         self.free_bytes = self.free_bytes.saturating_sub(bytes);
     }
+}
+
+/// The key of a consumer's read. With several, its block would be a transaction.
+fn only_stream(read: &StreamRead) -> Option<Key> {
+    read.parts.first().map(|(key, _)| key.clone())
 }
 
 /// The memory of an item's reply that no answer accounts for.
