@@ -7,20 +7,20 @@
 //! A consumer group has its own queue, whose elements are its undelivered entries. The other readers of a
 //! stream take nothing away, so all whose position precedes its last entry get a turn at once.
 //!
-//! One thread runs its clients in the order of their turns. A client of another thread could overtake them,
-//! so it gets its turn once they have started their pops. The last client sends all those pops as one batch,
-//! since the coordinator may reorder separate requests.
+//! The pops of the turns keep that order, whichever threads run them (module `order`).
 //!
 //! A count may include the element of a pop that is still running. That element is withheld until the pop
-//! ends, or the next client would race for it. With several elements, a later client can still overtake a
-//! slow pop: withholding more would let one stuck client delay many others.
+//! ends, or the next client would race for it.
 //!
 //! Invariant: apart from those waits, no client of a queue is idle while a counted element is unoffered.
 //! Deliberately absent: fairness between nodes, which would need state at the key's replicas.
 
+mod order;
 mod places;
 pub(super) mod turn;
 mod watch;
+
+pub(super) use order::PopKind;
 
 use crate::auth::Caller;
 use crate::cause::Cause;
@@ -30,6 +30,7 @@ use anser_model::operation::{Command, Reply, StreamCommand, StreamId, StreamRepl
 use anser_model::{Key, KeyspaceId};
 use anser_proto::Envelope;
 use foldhash::HashMap;
+use order::PopOrder;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(8);
 /// A watch outlives its last client by this time, since workers block again every second or two.
 const LINGER: Duration = Duration::from_secs(5);
 /// A count withholds nothing for a turn of this age, whose client may be stuck on an unavailable key.
-/// An unchanged key is next counted when the ticket of its watch expires.
+/// An unchanged key is next counted when the ticket of its watch expires. A later pop waits as long for it.
 const STALLED_TURN_AGE: Duration = Duration::from_secs(1);
 /// The limit on the memory of all queues and their places.
 const BYTES_MAX: usize = 128 << 20;
@@ -49,8 +50,6 @@ const BYTES_MAX: usize = 128 << 20;
 const QUEUE_BYTES: usize = 2048;
 /// The memory of a client's place in one queue.
 const PLACE_BYTES: usize = 128;
-/// This many collected pops are sent without waiting for the clients of another thread.
-const COLLECTED_MAX: usize = 64;
 
 /// The queues of a node.
 #[derive(Default)]
@@ -89,12 +88,7 @@ struct Queue {
     /// The read that counts the elements, or finds a stream's last entry.
     probe: Command,
     clients: BTreeMap<ArrivalRank, QueueDemand>,
-    /// The clients that have a turn, and have not started its pop yet.
-    starting: BTreeSet<ArrivalRank>,
-    /// The thread of all those clients.
-    starting_thread: usize,
-    /// The requests of earlier turns, which wait for those clients.
-    collected: Vec<Envelope>,
+    order: PopOrder,
     /// The clients with an unfinished turn from before the last count, and when they got it.
     /// One element is withheld for each.
     old_turns: BTreeMap<ArrivalRank, Instant>,
@@ -115,7 +109,6 @@ struct Queue {
 struct Client {
     caller: Caller,
     keyspace: Keyspace,
-    thread: usize,
     state: State,
     woken: Arc<Notify>,
 }
@@ -186,7 +179,6 @@ impl Blocked {
         let client = Client {
             caller: scope.caller.clone(),
             keyspace: scope.keyspace.clone(),
-            thread: scope.store.thread(),
             // It is idle at once, or a later client of another thread could overtake it.
             state: State::Idle,
             woken: Arc::clone(&woken),
@@ -241,9 +233,7 @@ impl QueueTable {
             key: key.clone(),
             probe: probe.clone(),
             clients: BTreeMap::new(),
-            starting: BTreeSet::new(),
-            starting_thread: 0,
-            collected: Vec::new(),
+            order: PopOrder::default(),
             old_turns: BTreeMap::new(),
             new_turns: BTreeMap::new(),
             unoffered: 0,
@@ -369,62 +359,47 @@ impl QueueTable {
             if let Some(client) = self.clients.get_mut(arrival)
                 && client.is_idle()
             {
-                if !queue.starting.is_empty() && queue.starting_thread != client.thread {
-                    break;
-                }
                 queue.new_turns.insert(*arrival, Instant::now());
-                queue.starting.insert(*arrival);
-                queue.starting_thread = client.thread;
+                queue.order.add(*arrival);
                 queue.unoffered = queue.unoffered.saturating_sub(share);
                 client.wake(State::Turn(queue.key.clone()));
             }
         }
     }
 
-    /// Stops holding back the clients of other threads for this one. Returns the requests to send now.
-    fn end_start(&mut self, places: &Places) -> Vec<Envelope> {
+    /// Offers any element that was withheld for a client, since its pop may have preceded the count. Returns
+    /// the requests that have waited for that client.
+    fn end_turn(&mut self, places: &Places) -> Vec<Envelope> {
         let mut requests = Vec::new();
-        for id in &places.queues {
-            let queue = self.queue(*id);
-            if !queue.starting.remove(&places.arrival) {
-                continue;
-            }
-            places.store.take_unsent(&queue.key, &mut queue.collected);
-            if !queue.starting.is_empty() {
-                continue;
-            }
-            self.give_turns(*id);
-            let queue = self.queue(*id);
-            if queue.starting.is_empty() || queue.collected.len() >= COLLECTED_MAX {
-                requests.extend(std::mem::take(&mut queue.collected));
-            }
-        }
-        requests
-    }
-
-    /// Offers any element that was withheld for a client, since its pop may have preceded the count.
-    fn end_turn(&mut self, places: &Places) {
         for id in &places.queues {
             let queue = self.queue(*id);
             queue.old_turns.remove(&places.arrival);
             queue.new_turns.remove(&places.arrival);
+            queue.order.remove(places.arrival);
+            requests.extend(queue.order.advance());
         }
         // Separately, since a command may name a key twice, and this may start its next turn.
         for id in &places.queues {
             self.give_turns(*id);
         }
+        requests
+    }
+
+    /// The queue in which a client waits for a key.
+    fn queue_of(&mut self, places: &Places, key: &Key) -> QueueId {
+        let found = places.queues.iter().copied().find(|id| self.queue(*id).key == *key);
+        found.unwrap_or_else(|| unreachable!("a turn is for one of its client's keys"))
     }
 
     /// Offers an element of a key again. `places` are those of the client that had the turn.
     fn pass_on(&mut self, places: &Places, key: &Key) {
-        if let Some(id) = places.queues.iter().copied().find(|id| self.queue(*id).key == *key) {
-            let queue = self.queue(id);
-            queue.old_turns.remove(&places.arrival);
-            if queue.new_turns.remove(&places.arrival).is_some() {
-                queue.unoffered += 1;
-            }
-            self.give_turns(id);
+        let id = self.queue_of(places, key);
+        let queue = self.queue(id);
+        queue.old_turns.remove(&places.arrival);
+        if queue.new_turns.remove(&places.arrival).is_some() {
+            queue.unoffered += 1;
         }
+        self.give_turns(id);
     }
 }
 

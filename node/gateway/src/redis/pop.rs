@@ -5,7 +5,7 @@
 //! node has earlier clients waiting for it (I-267).
 
 use crate::redis::blocked::turn::HeldTurn;
-use crate::redis::blocked::{ArrivalRank, OUTAGE_MAX, Places, QueueDemand};
+use crate::redis::blocked::{ArrivalRank, OUTAGE_MAX, Places, PopKind, QueueDemand};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -25,12 +25,13 @@ struct Sources<'a> {
     /// See [`Pop::probe`].
     probe: &'a Command,
     blocking: Blocking,
+    kind: PopKind,
 }
 
 /// The time limits of one attempt to take an element.
 #[derive(Clone, Copy)]
 pub(super) struct AttemptTiming<'a> {
-    start_by: Instant,
+    pub(super) start_by: Instant,
     persistence: Persistence<'a>,
 }
 
@@ -40,7 +41,8 @@ pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Resul
     let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
         Ok(pop.frame(key, execute(session, key, &pop.command, timing).await?))
     };
-    let sources = Sources { keys: &pop.keys, probe: &pop.probe, blocking: pop.blocking };
+    let sources =
+        Sources { keys: &pop.keys, probe: &pop.probe, blocking: pop.blocking, kind: PopKind::Request };
     Ok(take(session, sources, arrival, attempt).await?.unwrap_or(Pop::NOTHING))
 }
 
@@ -74,7 +76,8 @@ pub(crate) async fn run_compound(
     let attempt = async |_: &Key, timing: AttemptTiming<'_>| {
         Ok(Some(transact(session, compound.clone(), timing).await?).filter(|frame| *frame != Frame::Null))
     };
-    let moved = take(session, Sources { keys: &[source], probe: &probe, blocking }, arrival, attempt).await?;
+    let sources = Sources { keys: &[source], probe: &probe, blocking, kind: PopKind::Move };
+    let moved = take(session, sources, arrival, attempt).await?;
     Ok(moved.unwrap_or(if blocking == Blocking::No { Frame::Null } else { Pop::NOTHING }))
 }
 
@@ -178,25 +181,27 @@ async fn take_within(
     let demands: Vec<_> = sources.keys.iter().map(|key| (key, QueueDemand::Elements(1))).collect();
     let places = session.service.blocked.join(rank, scope, &demands, sources.probe)?;
     while let Some(turn) = next_turn(session, &places, started, limit).await? {
-        // Blocking is not a delay: the client has asked for it.
-        let popping = async {
-            // The watch of a preferred key may be slower, although its element came first.
-            for preferred in sources.keys.iter().take_while(|other| **other != turn.key) {
-                let popped = outwait(session, preferred, Instant::now(), &attempt_unless_owed).await?;
-                // As in Redis, a key that gets another type does not end the wait.
-                if popped.as_ref().is_some_and(|frame| !frame.is_error()) {
-                    return Ok::<_, StoreError>(popped);
-                }
+        // The watch of a preferred key may be slower, although its element came first.
+        for preferred in sources.keys.iter().take_while(|other| **other != turn.key) {
+            turn.note_delay();
+            // Blocking is not a delay: the client has asked for it.
+            let popped = outwait(session, preferred, Instant::now(), &attempt_unless_owed).await?;
+            // As in Redis, a key that gets another type does not end the wait.
+            if popped.as_ref().is_some_and(|frame| !frame.is_error()) {
+                return Ok(popped);
             }
-            let popped = outwait(session, &turn.key, Instant::now(), &attempt).await?;
-            if !popped.as_ref().is_some_and(Frame::is_error) {
-                turn.use_up();
-            }
-            Ok(popped)
+        }
+        let popping = async { outwait(session, &turn.key, Instant::now(), &attempt).await };
+        let Some(popped) = turn.pop_in_order(sources.kind, &session.ending, popping).await.transpose()?
+        else {
+            // The input has ended, which also ends the wait.
+            continue;
         };
-        let (popped, ()) = tokio::join!(biased; popping, async { places.note_pop_started() });
-        if let Some(frame) = popped? {
-            return Ok(Some(frame));
+        if !popped.as_ref().is_some_and(Frame::is_error) {
+            turn.use_up();
+        }
+        if popped.is_some() {
+            return Ok(popped);
         }
     }
     Ok(None)
@@ -225,7 +230,7 @@ pub(super) async fn next_turn<'a>(
 
 /// Whether earlier clients wait for all elements of a key. Any surplus is free, or every pop of a long list
 /// would have to pass through the queue.
-async fn is_owed_to_others(
+pub(super) async fn is_owed_to_others(
     session: &Session,
     rank: ArrivalRank,
     key: &Key,

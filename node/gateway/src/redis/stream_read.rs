@@ -1,26 +1,46 @@
 //! `XREAD` and `XREADGROUP` outside blocks and scripts. They wait in the queues of the blocking pops.
 //!
-//! Invariants: a wait resumes at the positions of its first read, which always finishes (I-268). No error
-//! replaces entries that were delivered to a consumer (I-269). Deliberately absent: atomicity across streams,
-//! which would make each read a transaction.
+//! Invariants: a wait resumes at the positions of its first read, which always finishes (I-268). A consumer
+//! gets every entry that has become pending for it, or else `UNKNOWN` (I-331). Deliberately absent: atomicity
+//! across streams, which would make each read a transaction.
 
-use crate::redis::blocked::QueueDemand;
+use crate::cause::Cause;
+use crate::redis::blocked::turn::HeldTurn;
+use crate::redis::blocked::{ArrivalRank, PopKind, QueueDemand};
 use crate::redis::outcome::REPLY_BYTES_MAX;
 use crate::redis::pop::{self, AttemptTiming};
-use crate::redis::session::Session;
+use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{Scope, StoreError};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply};
-use anser_resp::{Blocking, Frame, StreamRead};
+use anser_resp::{Frame, PendingPages, StreamDelivery, StreamRead};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The most streams that are read at once. Their largest values must fit the buffers of all connections.
 const CONCURRENT_READS_MAX: usize = 4;
-/// Once the replies have this size, the remaining streams are left to the client's next read. The reads in
-/// flight can take the reply beyond [`REPLY_BYTES_MAX`], from which it is exempt.
+/// Once the replies have this size, the new entries of further streams are left to the client's next read.
+/// The reads in flight can take the reply beyond [`REPLY_BYTES_MAX`], from which it is exempt.
 const ENOUGH_BYTES: usize = REPLY_BYTES_MAX / 4;
+
+/// One pass over the streams of a read.
+struct ReadPass<'a> {
+    session: &'a Session,
+    read: &'a StreamRead,
+    /// `None` if the read does not block.
+    rank: Option<ArrivalRank>,
+    /// The turn that has woken the client.
+    turn: Option<&'a HeldTurn<'a>>,
+}
+
+/// The results of the first parts of a read.
+struct PartResults {
+    /// A part that has failed has `Nil`.
+    replies: Vec<Reply>,
+    /// An unknown outcome, or else the first error.
+    failure: Option<StoreError>,
+}
 
 /// Runs a read that arrived at `arrival`. No other command of the connection may be running.
 pub(crate) async fn run(
@@ -31,18 +51,26 @@ pub(crate) async fn run(
     read.parts.iter().try_for_each(|(_, command)| session.check(command))?;
     match pop::time_limit(read.blocking) {
         Some(limit) => pop::note_outage(session, read_within(session, read, limit, arrival)).await,
-        None => read_first(session, read, arrival).await,
+        None => read_first(session, read, None, arrival).await,
     }
 }
 
-async fn read_first(session: &Session, read: &mut StreamRead, arrival: Instant) -> Result<Frame, StoreError> {
+async fn read_first(
+    session: &Session,
+    read: &mut StreamRead,
+    rank: Option<ArrivalRank>,
+    arrival: Instant,
+) -> Result<Frame, StoreError> {
+    let pass = ReadPass { session, read, rank, turn: None };
     if read.needs_checks() {
         let checks: Vec<_> = read.parts.iter().map(|(key, _)| (key.clone(), read.probe.clone())).collect();
-        if let Some(error) = read.error(&execute_all(session, read, &checks, arrival).await?) {
+        let PartResults { replies, failure } = pass.execute_all(&checks, arrival).await;
+        failure.map_or(Ok(()), Err)?;
+        if let Some(error) = read.error(&replies) {
             return Ok(error);
         }
     }
-    let replies = execute_all(session, read, &read.parts, arrival).await?;
+    let replies = pass.run(arrival).await?;
     read.resolve_positions(&replies);
     Ok(read.frame(replies))
 }
@@ -55,7 +83,7 @@ async fn read_within(
 ) -> Result<Frame, StoreError> {
     let started = Instant::now();
     let rank = session.service.blocked.arrive();
-    let frame = read_first(session, read, arrival).await?;
+    let frame = read_first(session, read, Some(rank), arrival).await?;
     if frame != StreamRead::NOTHING {
         return Ok(frame);
     }
@@ -65,9 +93,11 @@ async fn read_within(
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
     let places = session.service.blocked.join(rank, scope, &demands, &read.probe)?;
     while let Some(turn) = pop::next_turn(session, &places, started, limit).await? {
-        let reading = execute_all(session, read, &read.parts, Instant::now());
-        let (replies, ()) = tokio::join!(biased; reading, async { places.note_pop_started() });
-        let replies = replies?;
+        if !read.parts.iter().take(CONCURRENT_READS_MAX).any(|(key, _)| *key == turn.key) {
+            turn.note_delay();
+        }
+        let pass = ReadPass { session, read, rank: Some(rank), turn: Some(&turn) };
+        let replies = pass.run(Instant::now()).await?;
         let mut parts = read.parts.iter().zip(&replies);
         let has_used_turn =
             parts.any(|((other, _), reply)| *other == turn.key && matches!(reply, Reply::Stream(_)));
@@ -83,51 +113,85 @@ async fn read_within(
     Ok(StreamRead::NOTHING)
 }
 
-/// The replies of the first parts. They are incomplete only if they contain entries: a part that has failed
-/// after a delivery gets `Nil`.
-async fn execute_all(
-    session: &Session,
-    read: &StreamRead,
-    parts: &[(Key, Command)],
-    mut due: Instant,
-) -> Result<Vec<Reply>, StoreError> {
-    let mut replies = Vec::with_capacity(parts.len());
-    let mut bytes = 0;
-    let mut failure = None;
-    for chunk in parts.chunks(CONCURRENT_READS_MAX) {
-        let reads = chunk.iter().map(|(key, command)| execute(session, key, command, read.blocking, due));
-        for result in join_all(reads).await {
-            let reply = result.unwrap_or_else(|error| {
-                if failure.is_none() || error.is_unknown() {
-                    failure = Some(error);
-                }
-                Reply::Nil
-            });
-            bytes += reply.memory_bytes();
-            replies.push(reply);
+impl ReadPass<'_> {
+    /// Reads the streams. A stream that has failed without effect is left out if another has delivered
+    /// entries.
+    async fn run(&self, due: Instant) -> Result<Vec<Reply>, StoreError> {
+        let PartResults { mut replies, failure } = self.execute_all(&self.read.parts, due).await;
+        let result = match failure {
+            Some(error) if error.is_unknown() || !self.read.has_delivered(&replies) => Err(error),
+            _ => self.complete_pending(&mut replies).await,
+        };
+        let Err(error) = result else { return Ok(replies) };
+        match self.read.delivery(&replies) {
+            // The consumer could recover neither these entries, nor those of the failed stream.
+            StreamDelivery::Final => Ok(replies),
+            StreamDelivery::Nothing => Err(error),
+            _ if error.is_unknown() => Err(error),
+            // `UNKNOWN` would make the consumer repeat the same read forever.
+            StreamDelivery::Repeated if error.cause() == Cause::Limit => Err(error),
+            StreamDelivery::Repeated | StreamDelivery::Pending => Err(StoreError::Unknown(format!(
+                "some entries were delivered, and are pending; for a further read: {error}"
+            ))),
         }
-        if failure.is_some() || bytes >= ENOUGH_BYTES {
-            break;
-        }
-        due = Instant::now();
     }
-    match failure {
-        Some(error) if !read.has_delivered(&replies) => Err(error),
-        _ => Ok(replies),
-    }
-}
 
-async fn execute(
-    session: &Session,
-    key: &Key,
-    command: &Command,
-    blocking: Blocking,
-    due: Instant,
-) -> Result<Reply, StoreError> {
-    if blocking == Blocking::No {
-        return session.execute_one(key, command.clone(), session.waits.start_by(due)).await;
+    /// Reads the pending entries that the replies lack.
+    async fn complete_pending(&self, replies: &mut Vec<Reply>) -> Result<(), StoreError> {
+        let refused = |frame| match frame {
+            Frame::Error(error) => StoreError::refused(Cause::Limit, error),
+            _ => unexpected_reply(),
+        };
+        let mut pages = PendingPages::new(self.read, replies);
+        while let Some((key, command)) = pages.next_read().map_err(refused)? {
+            pages.record(self.execute(key, &command, Instant::now()).await?);
+        }
+        Ok(())
     }
-    let attempt =
-        async |key: &Key, timing: AttemptTiming<'_>| pop::execute(session, key, command, timing).await;
-    pop::outwait(session, key, due, &attempt).await
+
+    /// Runs parts until one has failed, or their replies are large enough.
+    async fn execute_all(&self, parts: &[(Key, Command)], mut due: Instant) -> PartResults {
+        let mut replies = Vec::with_capacity(parts.len());
+        let mut bytes = 0;
+        let mut failure = None;
+        for chunk in parts.chunks(CONCURRENT_READS_MAX) {
+            let reads = chunk.iter().map(|(key, command)| self.execute(key, command, due));
+            for result in join_all(reads).await {
+                let reply = result.unwrap_or_else(|error| {
+                    if failure.is_none() || error.is_unknown() {
+                        failure = Some(error);
+                    }
+                    Reply::Nil
+                });
+                bytes += reply.memory_bytes();
+                replies.push(reply);
+            }
+            if failure.is_some() || bytes >= ENOUGH_BYTES {
+                break;
+            }
+            due = Instant::now();
+        }
+        PartResults { replies, failure }
+    }
+
+    /// Runs one part. If the read blocks, it does not overtake the consumers that have waited longer.
+    async fn execute(&self, key: &Key, command: &Command, due: Instant) -> Result<Reply, StoreError> {
+        let ReadPass { session, read, .. } = *self;
+        let Some(rank) = self.rank else {
+            return session.execute_one(key, command.clone(), session.waits.start_by(due)).await;
+        };
+        let turn = self.turn.filter(|turn| turn.key == *key);
+        let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
+            if turn.is_none()
+                && let Some(visit) = StreamRead::without_delivery(command)
+                && pop::is_owed_to_others(session, rank, key, &read.probe, timing.start_by).await?
+            {
+                return pop::execute(session, key, &visit, timing).await;
+            }
+            pop::execute(session, key, command, timing).await
+        };
+        let Some(turn) = turn else { return pop::outwait(session, key, due, &attempt).await };
+        let reading = async { pop::outwait(session, key, Instant::now(), &attempt).await };
+        turn.pop_in_order(PopKind::Request, &session.ending, reading).await.unwrap_or(Ok(Reply::Nil))
+    }
 }

@@ -1,5 +1,6 @@
 //! How a blocked client takes its turns, and leaves its queues.
 
+use super::order::PopOrder;
 use super::{Client, PLACE_BYTES, Places, State};
 use crate::lock::lock;
 use crate::store::StoreError;
@@ -19,22 +20,31 @@ impl Places {
         }
     }
 
-    /// Lets the clients of other threads follow. Must be called after the first poll of each turn's pop.
-    pub(crate) fn note_pop_started(&self) {
-        let requests = lock(&self.blocked.0).end_start(self);
+    /// Changes the order of a key's pops, and sends those that are then due.
+    pub(super) fn update_order<T>(&self, key: &Key, change: impl FnOnce(&mut PopOrder) -> T) -> T {
+        let mut table = lock(&self.blocked.0);
+        let id = table.queue_of(self, key);
+        let order = &mut table.queue(id).order;
+        let result = change(order);
+        let requests = order.advance();
+        drop(table);
         self.store.send_taken(requests);
+        result
     }
 
     fn end_previous_turn(&self) {
         let mut table = lock(&self.blocked.0);
         let client = table.client(self.arrival);
-        if matches!(client.state, State::Busy) {
-            client.state = State::Idle;
-            table.end_turn(self);
-            for id in &self.queues {
-                table.wake_if_behind(*id, self.arrival);
-            }
+        if !matches!(client.state, State::Busy) {
+            return;
         }
+        client.state = State::Idle;
+        let requests = table.end_turn(self);
+        for id in &self.queues {
+            table.wake_if_behind(*id, self.arrival);
+        }
+        drop(table);
+        self.store.send_taken(requests);
     }
 
     /// Gives the turn for a key to the next client, after a pop that failed or took from another key.
@@ -57,8 +67,7 @@ impl Drop for Places {
         if let Some(Client { state: State::Turn(unused), .. }) = table.clients.remove(&self.arrival) {
             table.pass_on(self, &unused);
         }
-        table.end_turn(self);
-        let requests = table.end_start(self);
+        let requests = table.end_turn(self);
         drop(table);
         self.store.send_taken(requests);
     }

@@ -5,33 +5,7 @@ use super::*;
 use crate::store::fake;
 use anser_model::operation::ListCommand;
 use futures_util::FutureExt;
-
-#[test]
-fn turn_waits_until_the_earlier_clients_of_another_thread_have_started_or_left() {
-    fake::run(
-        |_| None,
-        async |store, caller, fake| {
-            let blocked = Arc::<Blocked>::default();
-            let key = Key::new("jobs").unwrap();
-            let keys = [(&key, QueueDemand::Elements(1))];
-            let other = fake.second_store();
-            let [first, second, third, fourth] = [store, store, &other, store].map(|store| {
-                let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
-                blocked.join(blocked.arrive(), scope, &keys, &Command::List(ListCommand::Length)).unwrap()
-            });
-            let has_turn = |places: &Places| !lock(&blocked.0).client(places.arrival).is_idle();
-            lock(&blocked.0).record_count(first.queues[0], 4);
-            assert!(has_turn(&second));
-            first.note_pop_started();
-            assert!(!has_turn(&third));
-            second.note_pop_started();
-            assert!(has_turn(&third));
-            assert!(!has_turn(&fourth));
-            drop(third);
-            assert!(has_turn(&fourth));
-        },
-    );
-}
+use tokio_util::sync::CancellationToken;
 
 #[test]
 fn turns_from_another_thread_follow_the_order_of_arrival_and_are_not_lost() {
@@ -82,11 +56,17 @@ fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
                 blocked.join(blocked.arrive(), Scope::new(store, caller, &keyspace), &keys, &probe).unwrap()
             });
             lock(&blocked.0).record_count(first.queues[0], 3);
-            for places in [&first, &second] {
+            let ending = CancellationToken::new();
+            let pop = async |places: &Places| {
+                let turn = turn::HeldTurn::new(places, places.turn().await.unwrap());
                 // Any request for the key stands for the pop.
                 let scope = Scope::new(&places.store, caller, &keyspace);
-                assert!(run_probe(&scope, &key, &probe).now_or_never().is_none());
-                places.note_pop_started();
+                turn.pop_in_order(PopKind::Request, &ending, run_probe(&scope, &key, &probe)).await
+            };
+            // The later client's thread runs first, and so has to be polled again.
+            let mut pops = std::pin::pin!(async { tokio::join!(biased; pop(&second), pop(&first)) });
+            for _ in 0..2 {
+                assert!(pops.as_mut().now_or_never().is_none());
             }
             assert!(fake.batches.borrow().is_empty());
             drop(leaving);

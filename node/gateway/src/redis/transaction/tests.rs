@@ -1,7 +1,9 @@
 //! Tests of blocks and scripts on a whole connection, against the real states of keys in both modes.
 
 mod auto;
+mod blocked_order;
 mod clocks;
+mod deliveries;
 mod examples;
 mod grants;
 mod listings;

@@ -5,7 +5,7 @@ use super::{Setup, eval, is_error, request};
 use anser_resp::Frame;
 
 /// The reply with one entry, whose field `f` has the value `v`.
-fn delivered(key: &'static str, id: &'static str) -> Frame {
+pub(super) fn delivered(key: &'static str, id: &'static str) -> Frame {
     let entry = Frame::Array(vec![Frame::bulk(id), Frame::Array(vec![Frame::bulk("f"), Frame::bulk("v")])]);
     Frame::Array(vec![Frame::Array(vec![Frame::bulk(key), Frame::Array(vec![entry])])])
 }

@@ -9,7 +9,8 @@ use crate::redis::session::{Session, SharedService};
 use crate::store::fake;
 use anser_model::KeyspaceId;
 use anser_model::operation::TransactionCommand;
-use anser_proto::client::ClientRequest;
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,9 +19,32 @@ use tokio::time::{sleep, timeout};
 
 /// Runs a test with four connections to a linearizable keyspace, which alternate between two services.
 pub(super) fn run(test: impl AsyncFnOnce([Client<'_>; 4], &Blocked)) {
+    run_with_faults(|_| None, test);
+}
+
+/// The way in which a request fails.
+pub(super) enum Fault {
+    /// It has no effect.
+    Refusal(Failure),
+    /// It is applied, and gets no reply.
+    LostReply,
+}
+
+/// Like [`run`], with replicas that fail the requests for which `fault` says so.
+pub(super) fn run_with_faults(
+    mut fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
+    test: impl AsyncFnOnce([Client<'_>; 4], &Blocked),
+) {
     let mut replicas = Replicas::new(Setup::real(true));
     let config = Config { requests_max: 64, ..fake::config() };
-    let coordinator = move |request: &ClientRequest| replicas.answer(request);
+    let coordinator = move |request: &ClientRequest| {
+        let ClientRequest::Execute(execute) = request else { return replicas.answer(request) };
+        match fault(execute) {
+            None => replicas.answer(request),
+            Some(Fault::Refusal(failure)) => fake::reply(Outcome::Failed(failure)),
+            Some(Fault::LostReply) => replicas.answer(request).and(None),
+        }
+    };
     fake::run_with(config, coordinator, async |store, caller, fake| {
         let mut record = fake::record();
         record.linearizable.insert(KeyspaceId(1));
@@ -59,7 +83,7 @@ fn commits(client: &Client<'_>) -> usize {
     client.fake.batches.borrow().iter().flatten().filter(is_commit).count()
 }
 
-fn popped(key: &'static str, item: &'static str) -> Frame {
+pub(super) fn popped(key: &'static str, item: &'static str) -> Frame {
     Frame::Array(vec![Frame::bulk(key), Frame::bulk(item)])
 }
 
