@@ -1,6 +1,7 @@
 //! Scripts, and the cache that finds them by name.
 //!
-//! The cache evicts the least recently used script. Clients send a script again after `NOSCRIPT`.
+//! Invariant (I-335): no `EVAL` evicts a script of `SCRIPT LOAD`. Libraries send a script again after
+//! `NOSCRIPT`, but cannot do so within a block, whose other commands still run.
 
 use anser_resp::Frame;
 use bytes::Bytes;
@@ -9,9 +10,9 @@ use std::collections::HashMap;
 
 /// Largest text of a script. Compilation cannot be interrupted, and takes quadratic time at worst.
 pub const SOURCE_BYTES_MAX: usize = 64 << 10;
-/// Maximum number of cached scripts.
+/// Maximum number of cached scripts, for `SCRIPT LOAD` and for `EVAL` each.
 pub const CACHED_MAX: usize = 2048;
-/// Maximum size of all cached scripts.
+/// Maximum size of all cached scripts, for `SCRIPT LOAD` and for `EVAL` each.
 pub const CACHED_BYTES_MAX: usize = 16 << 20;
 
 /// The flags of Redis that a first line such as `#!lua flags=no-writes` may have. Only the first has an
@@ -75,34 +76,64 @@ pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
+/// The cached scripts. Each is in only one of the two parts.
 #[derive(Default)]
 pub(crate) struct ScriptCache {
+    loaded: RecentScripts,
+    evaluated: RecentScripts,
+}
+
+impl ScriptCache {
+    pub(crate) fn get(&mut self, sha: &[u8]) -> Option<Script> {
+        self.loaded.get(sha).or_else(|| self.evaluated.get(sha))
+    }
+
+    /// Adds a script of `SCRIPT LOAD`.
+    pub(crate) fn insert_loaded(&mut self, script: Script) {
+        self.evaluated.remove(&script.sha);
+        self.loaded.insert(script);
+    }
+
+    /// Adds a script of `EVAL`, unless it is loaded.
+    pub(crate) fn insert_evaluated(&mut self, script: Script) {
+        if self.loaded.get(&script.sha).is_none() {
+            self.evaluated.insert(script);
+        }
+    }
+}
+
+/// Scripts within the limits of the cache. It evicts the least recently used one.
+#[derive(Default)]
+struct RecentScripts {
     /// Each script, with the value of `uses` at its last use.
     scripts: HashMap<Bytes, (Script, u64)>,
     uses: u64,
     bytes: usize,
 }
 
-impl ScriptCache {
-    pub(crate) fn get(&mut self, sha: &[u8]) -> Option<Script> {
+impl RecentScripts {
+    fn get(&mut self, sha: &[u8]) -> Option<Script> {
         let (script, last_use) = self.scripts.get_mut(sha)?;
         self.uses += 1;
         *last_use = self.uses;
         Some(script.clone())
     }
 
-    pub(crate) fn insert(&mut self, script: Script) {
+    fn insert(&mut self, script: Script) {
+        self.remove(&script.sha);
         self.uses += 1;
         self.bytes += script.body.len();
-        let replaced = self.scripts.insert(script.sha(), (script, self.uses));
-        self.bytes -= replaced.map_or(0, |(script, _)| script.body.len());
+        self.scripts.insert(script.sha(), (script, self.uses));
         while self.scripts.len() > CACHED_MAX || self.bytes > CACHED_BYTES_MAX {
             let Some((oldest, _)) = self.scripts.values().min_by_key(|(_, last_use)| *last_use) else {
                 break;
             };
-            self.bytes -= oldest.body.len();
-            self.scripts.remove(&oldest.sha());
+            self.remove(&oldest.sha());
         }
+    }
+
+    fn remove(&mut self, sha: &[u8]) {
+        self.bytes -= self.scripts.remove(sha).map_or(0, |(script, _)| script.body.len());
     }
 }
 
@@ -116,7 +147,7 @@ mod tests {
             [(4, CACHED_MAX), (SOURCE_BYTES_MAX - 1, CACHED_BYTES_MAX / SOURCE_BYTES_MAX)]
         {
             let script = |index: usize| Script::new(format!("{index:padding$}").as_bytes()).unwrap();
-            let mut cache = ScriptCache::default();
+            let mut cache = RecentScripts::default();
             (0..capacity).for_each(|index| cache.insert(script(index)));
             assert!(cache.get(&script(0).sha()).is_some());
             cache.insert(script(capacity));

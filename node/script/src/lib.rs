@@ -49,8 +49,15 @@ impl Scripts {
         Scripts { cache: Arc::default(), pool: Arc::new(Pool::new(limits)) }
     }
 
-    /// Compiles and caches a script, unless it is cached.
+    /// Compiles and caches a script for `SCRIPT LOAD`. Only other such scripts can evict it.
     pub async fn load(&self, source: Bytes) -> Result<Script, ScriptLoadError> {
+        let script = self.compile(source).await?;
+        self.cache().insert_loaded(script.clone());
+        Ok(script)
+    }
+
+    /// Compiles and caches a script for `EVAL`, unless it is cached.
+    pub async fn compile(&self, source: Bytes) -> Result<Script, ScriptLoadError> {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(ScriptLoadError::Stopped(Stop::Source));
         }
@@ -62,7 +69,7 @@ impl Scripts {
         if reply.is_error() {
             return Err(ScriptLoadError::Invalid(reply));
         }
-        self.cache().insert(script.clone());
+        self.cache().insert_evaluated(script.clone());
         Ok(script)
     }
 

@@ -132,7 +132,7 @@ pub(super) async fn prepare(session: &Session, action: ScriptAction) -> Result<P
 
 async fn find(session: &Session, source: &ScriptSource) -> Result<Script, ScriptLoadError> {
     match source {
-        ScriptSource::Text(text) => session.service.scripts.load(text.clone()).await,
+        ScriptSource::Text(text) => session.service.scripts.compile(text.clone()).await,
         ScriptSource::Sha(sha) => session.service.scripts.get(sha).map_err(ScriptLoadError::Invalid),
     }
 }

@@ -1,7 +1,7 @@
 //! Clients of different request threads share the node's queues and scripts.
 
 use super::replicas::Replicas;
-use super::{Client, RUN_TIME_MAX, Setup, is_error, request};
+use super::{Client, RUN_TIME_MAX, Setup, eval, is_error, request};
 use crate::config::Config;
 use crate::redis::blocked::Blocked;
 use crate::redis::connection::RedisConnection;
@@ -183,5 +183,26 @@ fn script_is_loaded_and_flushed_for_all_threads() {
         assert_eq!(second.run(&format!("SCRIPT EXISTS {sha}")).await, Frame::Array(vec![Frame::Integer(1)]));
         assert_eq!(second.run("SCRIPT FLUSH").await, Frame::OK);
         assert!(is_error(&first.run(&format!("EVALSHA {sha} 0")).await, "NOSCRIPT"));
+    });
+}
+
+#[test]
+fn evaluated_scripts_never_evict_a_loaded_one() {
+    Setup::real(true).run(async |client| {
+        // The first script is cached before it is loaded, and the second is evaluated afterwards.
+        let mut names = Vec::new();
+        client.call(eval("return 'first'", "0")).await;
+        for source in ["return 'first'", "return 'second'"] {
+            let load = vec!["SCRIPT".into(), "LOAD".into(), source.into()];
+            let Frame::Bulk(name) = client.call(load).await else { panic!("it is not loaded") };
+            names.push(name);
+        }
+        client.call(eval("return 'second'", "0")).await;
+        for number in 0..=anser_script::CACHED_MAX {
+            client.call(eval(&format!("return {number}"), "0")).await;
+        }
+        for (name, expected) in names.into_iter().zip(["first", "second"]) {
+            assert_eq!(client.call(vec!["EVALSHA".into(), name, "0".into()]).await, Frame::bulk(expected));
+        }
     });
 }
