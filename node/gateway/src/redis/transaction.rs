@@ -9,6 +9,7 @@
 //! | module | part |
 //! |---|---|
 //! | `block`, `per_key`, `pace` | `EXEC`, its division by key, and the keys that run at once |
+//! | `write_order` | the keys that a block without a transaction writes last |
 //! | `auto` | the default: a transaction, or else the reason to run per key |
 //! | `call`, `listing` | scripts, their cache, and the scans for their `KEYS` and `SCAN` |
 //! | `sketches` | `PFMERGE`, which can run without a transaction |
@@ -30,6 +31,7 @@ mod revision;
 mod sketches;
 #[cfg(test)]
 mod tests;
+mod write_order;
 
 pub(super) use call::{ScriptCall, cached_call};
 pub(super) use commit::{run_compound, run_script, run_script_action};

@@ -11,6 +11,7 @@ use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::Obstacle;
 use super::sketches;
+use super::write_order::WriteOrder;
 use crate::config::Multi;
 use crate::fallbacks::Fallback;
 use crate::redis::keyspace;
@@ -218,7 +219,11 @@ impl<'a> Block<'a> {
                 if let Some(fallback) = fallback {
                     self.session.report_fallback(fallback, keys.len());
                 }
-                self.commit_per_key(&shares, &later).await
+                let order = match fallback {
+                    Some(Fallback::Size | Fallback::ReadLimit) => WriteOrder::QueuesLast,
+                    Some(Fallback::ReadGrant | Fallback::Commands) | None => WriteOrder::Concurrent,
+                };
+                self.commit_per_key(order, &shares, &later).await
             }
             // Without a copy, nothing shows which keys the script uses. A transaction is safe for any.
             Err(Obstacle::LargeValue) => self.commit_across_keys().await,
@@ -269,14 +274,19 @@ impl<'a> Block<'a> {
         replies(Box::pin(commit::across_keys(&self.plan())).await)
     }
 
-    /// Runs the items between two commands on the whole keyspace concurrently, and each such command alone.
-    async fn commit_per_key(&self, first: &Shares<'_>, later: &[Shares<'_>]) -> Result<Vec<Frame>, Frame> {
+    /// Runs the items between two commands on the whole keyspace together, and each such command alone.
+    async fn commit_per_key(
+        &self,
+        order: WriteOrder,
+        first: &Shares<'_>,
+        later: &[Shares<'_>],
+    ) -> Result<Vec<Frame>, Frame> {
         let session = self.session;
         // All stages reserve their room first, so that every command can at least get its error.
         let reserved_bytes = later.iter().chain([first]).map(Shares::reserved_bytes).sum();
         let free_bytes = session.service.limits.workspace.reply_bytes_max.saturating_sub(reserved_bytes);
         let mut progress = Progress { parts: JointResult::default(), free_bytes, refusal: None };
-        let mut frames = first.commit(&mut progress, self.start_by()).await?;
+        let mut frames = first.commit(order, &mut progress, self.start_by()).await?;
         for ((action, items), shares) in self.stages.iter().zip(later) {
             // Nothing runs after a stage with a refusal. A flush would delete values whose read was refused.
             let frame = match &progress.refusal {
@@ -289,7 +299,7 @@ impl<'a> Block<'a> {
                     Item::Reply(frame) => frame.clone(),
                     _ => refusal.frame(),
                 })),
-                None => frames.extend(shares.commit(&mut progress, self.start_by()).await?),
+                None => frames.extend(shares.commit(order, &mut progress, self.start_by()).await?),
             }
         }
         match progress.refusal {

@@ -1,4 +1,4 @@
-//! Commits the items of a block as one plan per key, all of them concurrently.
+//! Commits the items of a block as one plan per key. The plans of a [phase](WritePhase) run concurrently.
 //!
 //! Invariant (I-64): a key's items either all have their replies, or are all refused without effect. Each
 //! plan gets a part of the room for the block's reply, so that no reply of a write has to be dropped.
@@ -8,6 +8,7 @@ use super::failure::Failure;
 use super::pace::{self, Deadline, READ_WEIGHT, WEIGHT_MAX};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::{self, Obstacle};
+use super::write_order::{WriteOrder, WritePhase};
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
@@ -20,6 +21,7 @@ use foldhash::{HashMap, HashSet};
 use futures_util::StreamExt;
 use futures_util::stream::{self, FuturesUnordered};
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::vec::IntoIter;
 use tokio::time::Instant;
 
@@ -169,10 +171,11 @@ impl<'a> Shares<'a> {
     /// Returns the reply of each item, or else that of the whole block.
     pub(super) async fn commit(
         &self,
+        order: WriteOrder,
         progress: &mut Progress,
         start_by: Instant,
     ) -> Result<Vec<Frame>, Frame> {
-        let mut answers = self.commit_all(progress, start_by).await?;
+        let mut answers = self.commit_all(order, progress, start_by).await?;
         // A script keeps the messages of its last evaluation. If its key is refused, they would announce
         // writes that never happened.
         for (share, answers) in self.shares.iter().zip(&answers) {
@@ -191,19 +194,52 @@ impl<'a> Shares<'a> {
         Ok(frames)
     }
 
-    /// Runs the plan of each share. A reply's size is unknown beforehand, so the plans that start together
+    /// Runs one phase after another. The refusal of a write withholds all later phases.
+    async fn commit_all(
+        &self,
+        order: WriteOrder,
+        progress: &mut Progress,
+        start_by: Instant,
+    ) -> Result<Vec<Answers>, Frame> {
+        let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
+        let mut deadline = Deadline::new(self.session, start_by);
+        let mut withheld = None;
+        for phase in WritePhase::ALL {
+            withheld = withheld.or_else(|| self.refused_write(&all).map(withheld_after));
+            let due =
+                self.shares.iter().zip(&mut all).filter(|(share, _)| order.phase(&share.items) == phase);
+            if let Some(error) = &withheld {
+                due.for_each(|(_, place)| *place = Some(Err(error.clone())));
+            } else if self.commit_phase(due.collect(), progress, &mut deadline).await?.is_break() {
+                break;
+            }
+        }
+        progress.finish(all)
+    }
+
+    /// The refusal of a share that would have written.
+    fn refused_write<'b>(&self, all: &'b [Option<Answers>]) -> Option<&'b StoreError> {
+        self.shares.iter().zip(all).find_map(|(share, answers)| match answers {
+            Some(Err(refusal)) if share.items.iter().any(Item::may_write) => Some(refusal),
+            _ => None,
+        })
+    }
+
+    /// Runs the plans of some shares. A reply's size is unknown beforehand, so the plans that start together
     /// borrow the free room in proportion to their weights. A plan that exceeds its part has no effect.
     ///
     /// After a failure that is no refusal, it starts no further plan. It awaits the running ones, since the
-    /// block's error depends on whether one of them has written.
-    async fn commit_all(&self, progress: &mut Progress, start_by: Instant) -> Result<Vec<Answers>, Frame> {
-        let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
-        let mut waiting: VecDeque<Pending<'_>> = self.shares.iter().zip(&mut all).collect();
+    /// block's error depends on whether one of them has written. It then breaks, as it does for a full reply.
+    async fn commit_phase(
+        &self,
+        mut waiting: VecDeque<Pending<'_>>,
+        progress: &mut Progress,
+        deadline: &mut Deadline<'_>,
+    ) -> Result<ControlFlow<()>, Frame> {
         // The plans that need more than their part of the room. Each runs again, alone.
         let mut postponed = VecDeque::new();
         let mut running = FuturesUnordered::new();
         let mut free_weight = WEIGHT_MAX;
-        let mut deadline = Deadline::new(self.session, start_by);
         let mut is_full = false;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         loop {
@@ -263,9 +299,8 @@ impl<'a> Shares<'a> {
                 Err(failure) => _ = progress.parts.record::<()>(false, Err(failure.into())),
             }
         }
-        // They borrow the places in `all`.
-        drop((running, waiting, postponed));
-        progress.finish(all)
+        let must_stop = is_full || progress.parts.has_failed();
+        Ok(if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
     async fn commit_share(
@@ -395,6 +430,14 @@ impl Progress {
         session.transaction_bytes.update(|held| held + bytes);
         self.free_bytes = self.free_bytes.saturating_sub(bytes);
     }
+}
+
+/// The error of the commands that do not run after the refusal of another key's write.
+fn withheld_after(refusal: &StoreError) -> StoreError {
+    StoreError::refused(
+        refusal.cause(),
+        "not run, since a write of another key in its transaction was refused",
+    )
 }
 
 /// The key of a consumer's read. With several, its block would be a transaction.

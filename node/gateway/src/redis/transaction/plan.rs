@@ -51,6 +51,16 @@ impl Item {
         matches!(self, Item::Script(_))
     }
 
+    /// False if the item certainly only reads.
+    pub(super) fn may_write(&self) -> bool {
+        match self {
+            Item::Reply(_) => false,
+            Item::Command(_, command) => !command.is_read(),
+            Item::Step(_) => true,
+            Item::Script(call) => !call.is_read_only(),
+        }
+    }
+
     /// Drops the messages of a script whose writes are refused.
     pub(super) fn withdraw_messages(&self) {
         if let Item::Script(call) = self {

@@ -15,6 +15,7 @@ mod replicas;
 mod sketches;
 mod streams;
 mod threads;
+mod write_order;
 
 use crate::config::{Conditional, Config, Multi};
 use crate::redis::connection::RedisConnection;

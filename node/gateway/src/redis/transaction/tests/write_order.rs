@@ -1,0 +1,61 @@
+//! A block that is too large for a transaction never queues the ID of a job that it has not stored.
+
+use super::threads::{Fault, run, run_with_faults};
+use super::{Client, Request, Setup, eval, is_error, request};
+use anser_proto::client::ClientRequest;
+use anser_proto::register::ExecuteRequest;
+use anser_resp::Frame;
+use std::time::Duration;
+
+const QUEUEING: [&str; 4] = ["RPUSH list a", "SADD set a", "ZADD sorted 1 a", "XADD stream * job a"];
+const COUNT_QUEUES: &str = "EXISTS list set sorted stream";
+
+/// A block that names its queues first, and whose two jobs together exceed a transaction.
+fn large_block(last: Request) -> Vec<Request> {
+    let payload = "x".repeat(9 << 20);
+    let jobs = ["a", "b"].map(|job| request(&format!("SET {job} {payload}")));
+    QUEUEING.map(request).into_iter().chain(jobs).chain([last]).collect()
+}
+
+/// The keys of the writes since the last call, in the order in which they were sent.
+fn written_keys(client: &Client<'_>) -> Vec<String> {
+    let key = |request: &ClientRequest| match request {
+        ClientRequest::Execute(execute) if !execute.request.is_read() => Some(execute.key.to_string()),
+        _ => None,
+    };
+    client.fake.batches.take().iter().flatten().filter_map(key).collect()
+}
+
+#[test]
+fn large_block_writes_its_queues_last() {
+    Setup::real(true).run(async |client| {
+        let mut block = large_block(request("HSET c state queued"));
+        block.insert(0, eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
+        let reply = client.exec(block).await;
+        assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)), "{reply:?}");
+        assert_eq!(written_keys(client), ["a", "b", "c", "scripted", "list", "set", "sorted", "stream"]);
+    });
+}
+
+#[test]
+fn refused_write_withholds_the_queues_of_a_large_block() {
+    run(async |[mut client, ..], _| {
+        client.fake.delay.set(Duration::from_millis(10));
+        let Frame::Array(replies) = client.exec(large_block(request("SETRANGE c 20000000 x"))).await else {
+            panic!("the block has no single replies")
+        };
+        assert!(replies[..4].iter().all(|reply| is_error(reply, "ERR not run")), "{replies:?}");
+        assert_eq!(replies[4..6], [Frame::OK; 2]);
+        assert_eq!(client.run(COUNT_QUEUES).await, Frame::Integer(0));
+    });
+}
+
+#[test]
+fn unknown_write_withholds_the_queues_of_a_large_block() {
+    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "c").then_some(Fault::LostReply);
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let reply = client.exec(large_block(request("HSET c state queued"))).await;
+        assert!(is_error(&reply, "UNKNOWN"), "{reply:?}");
+        assert_eq!(client.run(COUNT_QUEUES).await, Frame::Integer(0));
+    });
+}

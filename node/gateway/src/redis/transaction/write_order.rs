@@ -1,0 +1,56 @@
+//! The order in which a block that runs per key writes its keys.
+//!
+//! Invariant (I-333): a block that is too large for a transaction writes its lists, sets, sorted sets and
+//! streams only after all its other writes have succeeded. Applications keep the IDs of jobs in those, and
+//! a worker drops an ID whose job it does not find.
+
+use super::plan::Item;
+use anser_model::operation::Command;
+
+/// Whether the keys of a block wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteOrder {
+    /// All keys run at once.
+    Concurrent,
+    /// The keys of each [`WritePhase`] wait for those of the earlier ones.
+    QueuesLast,
+}
+
+/// The keys of a block that run at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum WritePhase {
+    /// Strings, hashes, deletes, expiry times, and the keys that are only read.
+    Data,
+    /// Keys with a script, which may write either a job or its ID.
+    Scripts,
+    /// Lists, sets, sorted sets and streams.
+    Queues,
+}
+
+impl WritePhase {
+    pub(super) const ALL: [WritePhase; 3] = [WritePhase::Data, WritePhase::Scripts, WritePhase::Queues];
+}
+
+impl WriteOrder {
+    /// The phase of a key with these items.
+    pub(super) fn phase(self, items: &[Item]) -> WritePhase {
+        match self {
+            WriteOrder::Concurrent => WritePhase::Data,
+            WriteOrder::QueuesLast => items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data),
+        }
+    }
+}
+
+fn earliest_phase(item: &Item) -> WritePhase {
+    match item {
+        _ if !item.may_write() => WritePhase::Data,
+        Item::Command(
+            _,
+            Command::List(_) | Command::Set(_) | Command::SortedSet(_) | Command::Stream { .. },
+        ) => WritePhase::Queues,
+        Item::Command(..) | Item::Reply(_) => WritePhase::Data,
+        Item::Script(_) => WritePhase::Scripts,
+        // The only step of a single key is a consumer's read.
+        Item::Step(_) => WritePhase::Queues,
+    }
+}
