@@ -3,6 +3,7 @@
 //! Starting a cluster takes longer than most checks, so a test runs many checks on one [`Gateways`].
 
 mod decommission;
+mod handover;
 mod keyspaces;
 mod limits;
 mod load;

@@ -87,6 +87,7 @@ impl Machine for Coordinator {
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
             Event::Fact(Fact::ClusterProtocol(version)) => self.view.protocol = version,
             Event::Fact(Fact::StutteringChanged(nodes)) => self.view.stuttering = nodes,
+            Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(space),
             Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)) => self.view.ring = None,
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => self.on_summary(now, shard, &copies, out),
             _ => {}
@@ -410,7 +411,8 @@ impl Coordinator {
             return self.start_call(requester, answer_by, validated, now, out);
         }
         read_whole(&mut request.request.commands);
-        if request.request.commands.iter().any(Command::needs_register) {
+        if request.request.commands.iter().any(Command::needs_register) || request.request.extension.is_some()
+        {
             return self.answer(requester, Outcome::Failed(Failure::NotLinearizable), now, out);
         }
         let is_purge = from.role == Role::Replica && from.node == self.view.config.me;

@@ -4,7 +4,7 @@
 //! [prefers](preference), or queued at the local [`proposer`], which decides a batch of calls in one or two
 //! [rounds](round) of votes. [`request`] translates the messages of clients to commands. [`transactions`] and
 //! [`pages`] add locks and paged collections, and each has a [`runner`] of background tasks. A [`peek`] reads
-//! a single replica.
+//! a single replica. [`room`] tracks the replicas' disk space.
 //!
 //! Invariants I-30, I-33 and I-35. Deliberately absent: a leader or lease. Any replica may propose at any
 //! time, and the preference only avoids contention.
@@ -18,6 +18,7 @@ mod preference;
 mod proposer;
 mod read;
 pub(crate) mod request;
+pub(crate) mod room;
 mod round;
 mod runner;
 mod target;
@@ -31,7 +32,7 @@ use crate::timers::{OpNumber, earlier};
 use crate::view::Attempt;
 use alloc::boxed::Box;
 use anser_proto::client::{ClientReply, Outcome};
-use anser_proto::{Address, Body, Refusal, Tick};
+use anser_proto::{Address, Body, Refusal, Role, Tick};
 use answer::Answer;
 use call::RegisterCall;
 use pages::upkeep::Upkeep;
@@ -74,7 +75,11 @@ impl Registers {
     }
 
     pub fn on_answer(&mut self, from: Address, op: OpNumber, attempt: Attempt, body: Body, cx: &mut Cx<'_>) {
-        let Some(answer) = Answer::of(body) else { return };
+        let Some(mut answer) = Answer::of(body) else { return };
+        // Also for a vote that comes after its round.
+        if from.node != cx.view.config.me && from.role == Role::Replica {
+            answer = cx.view.space.note(from.node, answer, cx.now.tick);
+        }
         // A refusal is no sign of life: the local transport may have made it.
         if from.node != cx.view.config.me && !matches!(answer, Answer::Refused(_)) {
             self.dispatcher.router.answered(from.node, op, cx.now.tick);

@@ -6,6 +6,7 @@ use crate::latency::{HedgeBudget, Latency};
 use crate::page_cache::PageCache;
 use crate::probes::PeerProbes;
 use crate::read_budget::ReadBudget;
+use crate::register::room::SpaceReports;
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::shedding::Shedder;
 use crate::timers::OpNumber;
@@ -35,6 +36,7 @@ pub(crate) struct View {
     pub peers: Arc<Peers>,
     /// The members that are paused most of the time, which may include this node.
     pub stuttering: Arc<BTreeSet<NodeId>>,
+    pub space: SpaceReports,
     pub latency: Latency,
     pub hedges: HedgeBudget,
     pub probes: PeerProbes,
@@ -63,6 +65,7 @@ impl View {
             protocol: Version::OLDEST,
             peers: Arc::new(Peers::new()),
             stuttering: Arc::default(),
+            space: SpaceReports::default(),
             latency: Latency::default(),
             hedges: HedgeBudget::new(config.hedge_per_mille),
             probes: PeerProbes::default(),

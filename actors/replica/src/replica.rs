@@ -289,6 +289,7 @@ impl Replica {
             Fact::ClusterProtocol(version) => {
                 shard.recovers_by_key = version.supports(Capability::DamageRecovery);
                 shard.supports_feeds = version.supports(Capability::Feeds);
+                shard.disk_space.is_reported = version.supports(Capability::SpaceReports);
                 shard.follow_feeds(now, out);
                 recovery.record_damage(shard, out);
                 shard.notify(ShardNotice::StatusChanged);

@@ -167,7 +167,8 @@ impl ShardRequests {
                 RegisterAction::Propose { .. }
                 | RegisterAction::Read
                 | RegisterAction::Prepare { .. }
-                | RegisterAction::Accept { .. } => {
+                | RegisterAction::Accept { .. }
+                | RegisterAction::AcceptFromReserve { .. } => {
                     (request.place, request.key.clone(), KeyAction::Register(request))
                 }
             },

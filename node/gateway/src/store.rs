@@ -10,6 +10,7 @@ mod acknowledgements;
 mod bulk_writes;
 mod catalogue;
 mod channels;
+mod confirmations;
 mod error;
 mod exchange;
 #[cfg(test)]
@@ -37,7 +38,7 @@ pub(crate) use request::transfer_time;
 pub use scope::{Scope, WatchLoop, Write};
 pub(crate) use shared::PAGES_MAX;
 pub use shared::SharedStore;
-pub(crate) use transaction::Locks;
+pub(crate) use transaction::{Locks, PartDelivery};
 pub use walk::{Walk, Walked};
 
 use crate::auth::Caller;
@@ -48,7 +49,7 @@ use crate::stalls::Sockets;
 use acknowledgements::AcknowledgementQueues;
 use anser_model::operation::{Command, Reply};
 use anser_model::ring::{Change, ChangeId, Permission, Properties};
-use anser_model::state::register::Request;
+use anser_model::state::register::{Request, RequestExtension, commits_block, hands_over_data};
 use anser_model::{Key, KeyspaceName};
 use anser_proto::access::Sender;
 use anser_proto::client::{ClientRequest, Outcome};
@@ -56,6 +57,7 @@ use anser_proto::register::ExecuteRequest;
 use anser_proto::{Body, Capability, Envelope, Role};
 pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
 use catalogue::KeyspaceCache;
+use confirmations::Confirmations;
 use exchange::Exchange;
 use large_reads::KeyReads;
 use request::StoreDelivery;
@@ -86,6 +88,7 @@ struct PerThread {
     sockets: Rc<Sockets>,
     exchange: Rc<Exchange>,
     acknowledgements: AcknowledgementQueues,
+    confirmations: Confirmations,
     catalogue: RefCell<KeyspaceCache>,
     random: RefCell<fastrand::Rng>,
 }
@@ -115,10 +118,12 @@ impl Store {
             sockets: Sockets::start(node.stalls()),
             exchange: Exchange::start(node, mailboxes, thread),
             acknowledgements: AcknowledgementQueues::default(),
+            confirmations: Confirmations::default(),
             catalogue: RefCell::new(KeyspaceCache::new(config)),
             random: RefCell::new(fastrand::Rng::with_seed(seed)),
             shared,
         }));
+        tokio::task::spawn_local(store.clone().send_confirmations());
         if store.is_first() {
             store.node_wide().authenticator.watch_files();
         }
@@ -397,12 +402,25 @@ impl Store {
         key: Key,
         commands: Vec<Command>,
     ) -> Result<Executed, StoreError> {
-        let StoreDelivery { keyspace, is_write, .. } = delivery;
+        let StoreDelivery { keyspace, is_write, is_move, .. } = delivery;
+        let may_extend =
+            || is_write && keyspace.is_linearizable && self.peers_support(Capability::KeptReplies);
+        let is_kept = (hands_over_data(&commands) || commits_block(&commands)) && may_extend();
+        let delivery = StoreDelivery { kept_by: is_kept.then_some(&key), ..delivery };
+        let is_move = is_move && may_extend();
+        let extension =
+            || is_move.then(|| Box::new(RequestExtension { is_move, ..RequestExtension::default() }));
         let request = |rid, issued, retry: bool| {
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: keyspace.name.clone(),
                 key: key.clone(),
-                request: Request { rid, issued, retry: retry && is_write, commands: commands.clone() },
+                request: Request {
+                    rid,
+                    issued,
+                    retry: retry && is_write,
+                    commands: commands.clone(),
+                    extension: extension(),
+                },
                 read_level: None,
                 write_level: None,
             }))

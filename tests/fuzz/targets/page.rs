@@ -72,8 +72,7 @@ fn propose(register: &mut Register, commands: Vec<Command>, pages: &Pages) {
         floor: Hlc(0),
         issued_max: issued,
         default_ttl_ms: None,
-        value_bytes_max: 0,
-    };
-    let request = Request { rid: RequestId { writer: 0, seq: 0 }, issued, retry: false, commands };
+        value_bytes_max: 0, reply_silence_ms: 300_000, has_room: true };
+    let request = Request { rid: RequestId { writer: 0, seq: 0 }, issued, retry: false, commands, extension: None };
     register.propose_paged(&proposer, Some(ballot), &[request], Paging { sizes: None, pages });
 }

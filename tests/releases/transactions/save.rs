@@ -170,7 +170,13 @@ impl Driver {
         let request = ExecuteRequest {
             keyspace: KeyspaceName::new(KEYSPACE).unwrap(),
             key: name(key),
-            request: Request { rid: self.request_id(), issued: now(), retry: false, commands },
+            request: Request {
+                rid: self.request_id(),
+                issued: now(),
+                retry: false,
+                commands,
+                extension: None,
+            },
             read_level: None,
             write_level: None,
         };

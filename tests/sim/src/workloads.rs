@@ -107,6 +107,7 @@ impl Workloads {
                 in_flight(cluster, c).driver.delay_reissue(delay);
                 self.proceed(cluster, faults, c);
             }
+            RetryStep::Restamp { .. } => unreachable!("no client has its reply kept"),
             RetryStep::GiveUp(error) => self.end_request(cluster, c, Err(error)),
         }
     }

@@ -5,7 +5,7 @@
 use crate::error::{ClusterError, ConnectError, GetError, HostError};
 use crate::events::ClientEvents;
 use crate::operations::delivery::{Delivery, Subject};
-use crate::operations::site_return;
+use crate::operations::{confirm, site_return};
 use crate::profile::{HostProfile, Profile};
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
@@ -87,6 +87,7 @@ impl Client {
         monitor::spawn(&shared);
         listing::spawn(&shared);
         site_return::spawn(&shared);
+        confirm::spawn(&shared);
         if let Some(files) = found.files {
             renewal::spawn(&shared, files);
         }

@@ -4,6 +4,7 @@
 
 mod call;
 pub(crate) mod changes;
+pub(crate) mod confirm;
 pub(crate) mod delivery;
 mod overdue;
 pub(crate) mod plain;

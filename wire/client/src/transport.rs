@@ -7,6 +7,7 @@ mod addresses;
 pub(crate) mod attempt;
 pub(crate) mod bootstrap;
 pub(crate) mod clock;
+pub(crate) mod confirmations;
 mod distance;
 mod home;
 pub(crate) mod listing;

@@ -93,16 +93,17 @@ impl Denial {
 
 /// Decides whether a message may reach its actor, given the receiver's newest ring record.
 pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record>) -> Result<(), Denial> {
-    // Its reply may be a value that is never committed.
+    // The reply to a peek may be a value that is never committed. A move may use the disks' reserve.
     if let Body::Client(ClientRequest::Execute(execute)) = &envelope.body
-        && execute.request.commands.iter().any(Command::is_peek)
+        && (execute.request.commands.iter().any(Command::is_peek) || execute.request.is_move())
     {
         return Err(Denial::WrongKind);
     }
     authorize_locally(sender, envelope, record)
 }
 
-/// Like [`authorize`], for a request that the node's own gateway sends on behalf of a client. It may peek.
+/// Like [`authorize`], for a request that the node's own gateway sends on behalf of a client. It may peek,
+/// and mark a move.
 pub fn authorize_locally(
     sender: Sender<'_>,
     envelope: &Envelope,

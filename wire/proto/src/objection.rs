@@ -47,6 +47,10 @@ pub enum Objection {
     /// No reader of snapshots sends such a request.
     #[error("the request is no valid step of a snapshot")]
     InvalidSnapshot,
+    /// The request has an extension, and some member lacks [`KeptReplies`](crate::Capability::KeptReplies).
+    /// Its sender repeats it without one.
+    #[error("the request needs release 0.7.0 on every member; finish the upgrade of the cluster")]
+    ExtensionUnsupported,
 }
 
 #[cfg(test)]

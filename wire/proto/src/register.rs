@@ -71,6 +71,9 @@ pub enum RegisterAction {
         /// The pages that the requests can read. They are shared in memory, and never encoded.
         #[serde(skip)]
         pages: Pages,
+        /// Whether no quorum is known to have disk space for further data. Never encoded either.
+        #[serde(skip)]
+        lacks_room: bool,
     },
     /// Reads the register. Reply: `State`, once that state is durable.
     Read,
@@ -89,6 +92,12 @@ pub enum RegisterAction {
     },
     /// Merges a proposal. Reply: `Voted`, once durable.
     Accept {
+        /// The proposer's encoded register.
+        state: Bytes,
+    },
+    /// Like `Accept`, for a proposal that cannot be decided without a replica whose disk space is low. That
+    /// replica may then use its reserve. Needs [`crate::Capability::SpaceReports`].
+    AcceptFromReserve {
         /// The proposer's encoded register.
         state: Bytes,
     },
@@ -139,6 +148,13 @@ pub enum RegisterReply {
     },
     /// The batch needs these pages. The replica has merged, applied and stored nothing.
     Faulted(Vec<PageRef>),
+    /// Like `Voted`, from a replica whose disk space is low. Needs [`crate::Capability::SpaceReports`].
+    VotedWithoutRoom {
+        /// The replica's promise.
+        promised: Ballot,
+        /// The replica's encoded register, if its proposal is higher than the proposer's.
+        newer: Option<Bytes>,
+    },
 }
 
 impl ExecuteRequest {
@@ -163,7 +179,7 @@ impl RegisterRequest {
                 requests.iter().map(Request::payload_bytes).sum::<usize>()
                     + learned.as_ref().map_or(0, Bytes::len)
             }
-            RegisterAction::Accept { state } => state.len(),
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => state.len(),
             RegisterAction::Read | RegisterAction::Confirm { .. } | RegisterAction::Prepare { .. } => 0,
         };
         self.key.as_bytes().len() + action_bytes
@@ -175,7 +191,13 @@ impl RegisterReply {
     pub fn payload_bytes(&self) -> usize {
         let verdict_bytes = |verdict: &Verdict| match verdict {
             Verdict::Replied(replies) => replies_bytes(replies),
-            Verdict::TooOld { .. } | Verdict::TooNew | Verdict::Blocked | Verdict::Backlogged => 0,
+            Verdict::TooOld { .. }
+            | Verdict::TooNew
+            | Verdict::Blocked
+            | Verdict::Backlogged
+            | Verdict::Withheld
+            | Verdict::NoRoom
+            | Verdict::Forgotten => 0,
         };
         match self {
             RegisterReply::Proposed { state, verdicts, .. } => {
@@ -183,7 +205,9 @@ impl RegisterReply {
             }
             RegisterReply::Faulted(pages) => size_of_val(pages.as_slice()),
             RegisterReply::State { state, .. } => state.len(),
-            RegisterReply::Voted { newer, .. } => newer.as_ref().map_or(0, Bytes::len),
+            RegisterReply::Voted { newer, .. } | RegisterReply::VotedWithoutRoom { newer, .. } => {
+                newer.as_ref().map_or(0, Bytes::len)
+            }
             RegisterReply::Preparing { .. } | RegisterReply::Confirmed | RegisterReply::OwnerChanged => 0,
         }
     }

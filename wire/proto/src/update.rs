@@ -149,12 +149,18 @@ impl ExecuteRequest {
 
     /// Whether this is a [probe](Self::probe).
     pub fn is_probe(&self) -> bool {
-        self.request.commands.is_empty()
+        self.request.commands.is_empty() && self.request.extension.is_none()
     }
 }
 
 fn anonymous(commands: Vec<Command>) -> Request {
-    Request { rid: RequestId { writer: 0, seq: 0 }, issued: Hlc::default(), retry: false, commands }
+    Request {
+        rid: RequestId { writer: 0, seq: 0 },
+        issued: Hlc::default(),
+        retry: false,
+        commands,
+        extension: None,
+    }
 }
 
 /// The sort key of a key's replicas as executors: the lowest live one executes. Only the replicas of the

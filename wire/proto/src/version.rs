@@ -80,6 +80,12 @@ pub enum Capability {
     Sketches,
     /// Change feeds: their keyspace setting, their requests, and the LSNs in SSTables.
     Feeds,
+    /// The [extension](anser_model::state::register::RequestExtension) of a request, and registers with kept
+    /// replies.
+    KeptReplies,
+    /// [`RegisterReply::VotedWithoutRoom`](crate::register::RegisterReply::VotedWithoutRoom) and
+    /// [`RegisterAction::AcceptFromReserve`](crate::register::RegisterAction::AcceptFromReserve).
+    SpaceReports,
 }
 
 impl Capability {
@@ -105,6 +111,7 @@ impl Capability {
             | Capability::Sketches
             | Capability::Feeds
             | Capability::SentinelPort => Version::SIX,
+            Capability::KeptReplies | Capability::SpaceReports => Version::SEVEN,
         }
     }
 }

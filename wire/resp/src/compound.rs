@@ -77,6 +77,11 @@ impl Compound {
         }
     }
 
+    /// Whether the request moves one element from a collection to another.
+    pub fn moves_element(&self) -> bool {
+        matches!(*self.0, Operation::MoveItem { .. } | Operation::MoveMember { .. })
+    }
+
     /// The keys of a `PFMERGE`.
     pub fn sketch_merge(&self) -> Option<&SketchMerge> {
         match &*self.0 {

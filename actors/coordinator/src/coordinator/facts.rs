@@ -6,7 +6,7 @@ use crate::route::Ring;
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Now, Outbox, Peers, ReplicaSummary};
+use anser_machine::{DiskSpace, Now, Outbox, Peers, ReplicaSummary, SpaceLevel};
 use anser_model::ring::Record;
 
 impl Coordinator {
@@ -16,6 +16,7 @@ impl Coordinator {
         }
         self.view.latency.retain(|node| record.entry(node).is_some());
         self.view.probes.retain(|node| record.entry(node).is_some());
+        self.view.space.retain(|node| record.entry(node).is_some());
         let config = &self.view.config;
         let dc = record.entry(&config.me).map_or(&config.dc, |entry| &entry.dc).clone();
         self.view.ring = Some(Ring::new(record, dc));
@@ -38,6 +39,10 @@ impl Coordinator {
             // A read may now ask a replica that the tickets have not armed.
             self.tickets.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
         }
+    }
+
+    pub(super) fn on_disk_space(&mut self, space: DiskSpace) {
+        self.view.space.is_local_low = space.level != SpaceLevel::Enough;
     }
 
     fn on_cluster_change(&mut self, now: Now, out: &mut Outbox) {

@@ -53,6 +53,8 @@ pub(super) struct RegisterCall {
     patience: Option<ForwardWait>,
     /// Whether an attempt that is not in `forwards` may have been proposed.
     is_proposed: bool,
+    /// Whether its last proposal has withheld it, until replies are confirmed.
+    pub is_withheld: bool,
     /// When the requester last learned that the key is locked, or else when the call arrived.
     reported_at: Tick,
     /// The reason for which the last attempt failed.
@@ -132,6 +134,7 @@ impl RegisterCall {
             forwards: Vec::new(),
             patience: None,
             is_proposed: false,
+            is_withheld: false,
             reported_at: requester.since,
             failure: None,
         }
@@ -139,7 +142,12 @@ impl RegisterCall {
 
     /// The request as the next attempt must carry it.
     pub fn next_attempt(&self) -> Request {
-        Request { retry: self.request.retry || self.may_be_proposed(), ..self.request.clone() }
+        Request { retry: self.is_in_doubt(), ..self.request.clone() }
+    }
+
+    /// Whether an earlier attempt may have been proposed, by any coordinator.
+    pub fn is_in_doubt(&self) -> bool {
+        self.request.retry || self.may_be_proposed()
     }
 
     /// Records that the local proposer may have applied the request.
@@ -273,6 +281,10 @@ impl RegisterCall {
     fn on_undecided(&mut self, setback: Setback, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         self.failure = Some(match setback {
             Setback::Final(failure) => return self.fail(failure),
+            // The proposers whose disks are nearly full decline, which must not hide the cause.
+            Setback::Elsewhere(Failure::NotReady) if self.failure == Some(Failure::DiskFull) => {
+                Failure::DiskFull
+            }
             Setback::Elsewhere(failure) => failure,
             Setback::Again => Failure::NotReady,
             Setback::Open => {
@@ -289,6 +301,12 @@ impl RegisterCall {
 
     /// Ends the call. Every failure passes through here, which enforces the invariant.
     fn fail(&self, failure: Failure) -> Next {
+        // The retry of a request whose reply is kept stays in doubt at its sender, who must still learn why
+        // its timestamp was refused.
+        let concerns_timestamp = matches!(failure, Failure::BadClock { .. } | Failure::TooOld);
+        if concerns_timestamp && self.request.retry && self.request.keeping().is_some() {
+            return Next::Done(Err(failure));
+        }
         // A refusal of the timestamp tells the client that it may reissue the request, or that its own
         // earlier attempt may have been applied. Each is true only of the matching kind of attempt.
         let is_misleading = match self.request.retry {

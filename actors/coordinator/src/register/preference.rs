@@ -5,8 +5,8 @@
 //! disk. One that answers is only slow, and a rival would delay it further. One that does not is reached by a
 //! [detour](super::detours), or else avoided long before gossip suspects it. Safety never depends on this.
 //!
-//! A proposer with a slow disk steps aside itself. Not its requesters, since they would decide at different
-//! times, and split the key between two proposers.
+//! A proposer with a slow or nearly full disk steps aside itself. Not its requesters, since they would decide
+//! at different times, and split the key between two proposers.
 
 use super::detours::Detours;
 use super::target::Target;
@@ -20,7 +20,7 @@ use alloc::boxed::Box;
 use anser_model::pages::is_page_key;
 use anser_model::{NodeId, proposer_rank};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Tick};
+use anser_proto::{Body, Capability, Tick};
 
 /// A proposer is probed after it has been silent for this long.
 pub(super) const SILENCE_US_MAX: u64 = 10_000;
@@ -100,12 +100,17 @@ impl Preference {
     /// Whether this node leaves the key to the next proposer. The last one never does, so that a key keeps a
     /// proposer even if all its replicas have found their disks slow.
     pub fn steps_aside(&self, target: &Target, view: &View, now: Tick) -> bool {
-        let has_successor = || {
-            let rank = ranking(target);
-            let own_rank = rank(&view.config.me);
-            target.plan.current_replicas().any(|node| rank(node) > own_rank && !view.is_dead(node))
-        };
-        self.tracker.slow.is_recent(&view.config.me, now) && has_successor()
+        let is_slow = self.tracker.slow.is_recent(&view.config.me, now);
+        // Before protocol 7, a vote does not show that its replica has room.
+        let lacks_room = view.space.is_local_low && view.protocol.supports(Capability::SpaceReports);
+        if !is_slow && !lacks_room {
+            return false;
+        }
+        let rank = ranking(target);
+        let own_rank = rank(&view.config.me);
+        let mut successors =
+            target.plan.current_replicas().filter(|node| rank(node) > own_rank && !view.is_dead(node));
+        successors.any(|node| is_slow || view.space.prefers(node, now))
     }
 
     /// How long a running proposer may need for a request, going by its recent ones.

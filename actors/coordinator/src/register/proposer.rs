@@ -14,6 +14,7 @@
 
 mod faults;
 mod setbacks;
+mod verdicts;
 
 use super::answer::Answer;
 use super::call::RegisterCall;
@@ -26,7 +27,7 @@ use super::transactions::parking::Parking;
 use crate::commands::COSTLY_PER_BATCH_MAX;
 use crate::config::{LAG_ROUNDS, LAG_US_MIN};
 use crate::dispatcher::{KeyId, Worker};
-use crate::failure::{Setback, behind, count_u32};
+use crate::failure::Setback;
 use crate::operation::Cx;
 use crate::queue::KeyQueue;
 use crate::table::NEVER;
@@ -53,7 +54,7 @@ const ATTEMPT_LAST: Attempt = Attempt(200);
 enum Stage {
     /// There are no calls.
     Idle,
-    /// All calls wait for the transaction that holds the key, or for a flush.
+    /// All calls wait for the transaction that holds the key, for a flush, or for confirmations.
     Parked,
     /// `Propose` is unanswered, so the batch may have been applied.
     Proposing(Basis),
@@ -92,6 +93,8 @@ pub(super) struct Proposer {
     decided_upkeep: Option<Box<DueUpkeep>>,
     /// Whether the local replica has synced the result of the last `Propose`.
     is_durable: bool,
+    /// Whether the last `Propose` has said that no quorum has room.
+    has_lacked_room: bool,
     /// The state to merge with the next `Propose`, and the GC generation in which it was learned.
     learned: Option<(Register, GcGeneration)>,
     /// The end of a backoff. A rejected round continues until then, since it may still get a quorum.
@@ -118,6 +121,7 @@ impl Worker<RegisterCall> for Proposer {
             proposed_upkeep: None,
             decided_upkeep: None,
             is_durable: false,
+            has_lacked_room: false,
             learned: None,
             restart_at: NEVER,
             setbacks: 0,
@@ -144,7 +148,7 @@ impl Worker<RegisterCall> for Proposer {
             Stage::Preparing(round) | Stage::Accepting(round, _) => round.wakes_at(),
             // A round follows. A spurious wake-up is cheaper than moving the timer then.
             Stage::Proposing(_) => now.plus_us(RESEND_US_MIN),
-            Stage::Parked => self.parking.retry_at(),
+            Stage::Parked => self.parking.retry_at(now),
             Stage::Idle | Stage::Loading(_) | Stage::Confirming(_) | Stage::BackingOff => NEVER,
         };
         stage
@@ -281,6 +285,7 @@ impl Proposer {
         self.stage = Stage::Idle;
         self.restart_at = NEVER;
         self.is_durable = false;
+        self.refuse_growth(cx);
         let requests_max = if self.faults.is_isolating { 1 } else { BATCH_MAX };
         self.parking.fill(&mut self.queue, cx.now.tick, |size, _| {
             size.requests < requests_max && size.costly < COSTLY_PER_BATCH_MAX
@@ -306,11 +311,13 @@ impl Proposer {
         self.header.epoch = self.target.epoch;
         self.header.deadline = deadline;
         let pages = self.faults.working_set.pages(&self.target, cx.view);
+        self.has_lacked_room = self.target.lacks_room(cx.view);
         let action = RegisterAction::Propose {
             requests,
             learned: basis.learned.clone(),
             prepared: basis.prepared,
             pages,
+            lacks_room: self.has_lacked_room,
         };
         self.ask_local(basis.gc_generation, action, cx);
         self.stage = Stage::Proposing(basis);
@@ -353,10 +360,7 @@ impl Proposer {
             // The local replica has kept the proposal until the last vote, so the batch is decided.
             (RegisterReply::Confirmed, Stage::Confirming(verdicts)) => {
                 let verdicts = core::mem::take(verdicts);
-                cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
-                // This returns the blocked calls to the queue, before `finish` answers all that remain.
-                self.parking.on_decided(&mut self.queue, &verdicts, self.round_us, cx);
-                self.queue.finish(verdicts, |call, verdict| result(call, verdict, cx));
+                self.finish_batch(verdicts, cx);
                 self.faults.on_decided();
                 self.decided_upkeep = self.proposed_upkeep.take();
                 self.setbacks = 0;
@@ -438,26 +442,5 @@ impl Proposer {
             self.learned = Some((learned, gc_generation));
             self.propose(Some(ballot), true, cx);
         }
-    }
-}
-
-/// The result of a call in a decided batch.
-fn result(call: &RegisterCall, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, Setback> {
-    match verdict {
-        Verdict::Replied(replies) => {
-            if call.request.is_read() {
-                cx.out.count(Count::Register(RegisterCount::SlowRead));
-            }
-            Ok(replies)
-        }
-        // The register no longer knows whether an earlier attempt was applied.
-        Verdict::TooOld { .. } if call.request.retry => Err(Setback::Final(Failure::TooOld)),
-        // A first attempt was certainly not applied, so the client may repeat it with a later timestamp.
-        Verdict::TooOld { after } => {
-            cx.view.learn_stamp(after);
-            Err(Setback::Final(behind(after.max(cx.view.clock()))))
-        }
-        Verdict::Blocked | Verdict::Backlogged => unreachable!("a blocked call returns to the queue"),
-        Verdict::TooNew => Err(Setback::Final(Failure::BadClock { node_ms: cx.now.wall_ms })),
     }
 }

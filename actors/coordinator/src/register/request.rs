@@ -10,15 +10,15 @@ use crate::view::View;
 use alloc::string::ToString;
 use alloc::vec;
 use anser_model::operation::{Command, Condition, Expiry, TransactionCommand, Value};
-use anser_model::state::register::Request;
+use anser_model::state::register::{CONFIRMATIONS_MAX, Request};
 use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Hlc, Key, KeyspaceId, RequestId, VersionBody};
-use anser_proto::Role;
 use anser_proto::client::{ContextArg, Failure, PutRequest};
 use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
 use anser_proto::transaction::check_keys;
+use anser_proto::{Capability, Role};
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +49,12 @@ impl Validated {
         // A forwarding coordinator has checked them, and may have learned of the upgrade before this one.
         if from != Role::Coordinator {
             check_capabilities(&execute.request.commands, view.protocol)?;
+            if execute.request.extension.is_some() && !view.protocol.supports(Capability::KeptReplies) {
+                return Err(Objection::ExtensionUnsupported.into());
+            }
+        }
+        if execute.request.confirmations().len() > CONFIRMATIONS_MAX {
+            return Err(Objection::TooManyCommands.into());
         }
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
         let form = if from == Role::Replica { RequestForm::GcRead } else { RequestForm::Execute };
@@ -68,7 +74,13 @@ impl Validated {
             VersionBody::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
             VersionBody::Tombstone => Command::Delete { condition },
         };
-        let request = Request { rid: put.rid, issued: put.issued, retry: put.retry, commands: vec![command] };
+        let request = Request {
+            rid: put.rid,
+            issued: put.issued,
+            retry: put.retry,
+            commands: vec![command],
+            extension: None,
+        };
         Validated { form: RequestForm::Put, target: Target::new(ring, keyspace_info, put.key)?, request }
             .within_limits(view)
     }
@@ -115,6 +127,7 @@ pub(crate) fn read() -> Request {
         issued: Hlc::default(),
         retry: false,
         commands: vec![Command::Get],
+        extension: None,
     }
 }
 

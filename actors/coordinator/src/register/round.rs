@@ -13,8 +13,9 @@ use alloc::vec::Vec;
 use anser_model::state::register::{Ballot, Register};
 use anser_model::{GcGeneration, NodeId, backoff};
 use anser_proto::client::Failure;
+use anser_proto::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Refusal, Tick};
+use anser_proto::{Capability, Refusal, Tick};
 
 /// The first wait for a silent replica before the message is sent again. Messages are lost only with their
 /// connection.
@@ -73,6 +74,11 @@ impl Round {
         if !take_due(&mut self.retry_at, now) && !is_to_all {
             return;
         }
+        // A replica that has not voted by the time of a repetition may never do so.
+        let is_overdue = is_to_all && self.sends > 0;
+        if target.lacks_room(cx.view) || (is_overdue && self.is_disk_full) {
+            self.ask_for_reserve(cx.view);
+        }
         if is_to_all {
             let wait_us = backoff(RESEND_US_MIN, RESEND_US_MAX, self.sends.into());
             self.sends = self.sends.saturating_add(1);
@@ -86,6 +92,16 @@ impl Round {
             }
         }
         self.refused.clear();
+    }
+
+    /// Lets replicas whose space is low accept the proposal (I-321).
+    fn ask_for_reserve(&mut self, view: &View) {
+        if let ReplicaRequest::Register(request) = &mut self.message
+            && let RegisterAction::Accept { state } = &mut request.action
+            && view.protocol.supports(Capability::SpaceReports)
+        {
+            request.action = RegisterAction::AcceptFromReserve { state: core::mem::take(state) };
+        }
     }
 
     /// Counts a replica's reply, with the state that it returned. Returns false if it is not a vote.

@@ -2,11 +2,13 @@
 
 mod detours;
 mod forwarding;
+mod kept;
 mod pages;
 mod proposing;
 mod reading;
 mod released;
 mod slowness;
+mod space;
 mod transactions;
 mod typed;
 
@@ -39,6 +41,8 @@ struct Bank {
     owner: u64,
     gc_generation: GcGeneration,
     floor: Hlc,
+    /// The replicas whose disk space is low.
+    low: Vec<u8>,
     /// Every message that [`Bank::run`] has delivered.
     log: Vec<(u8, &'static str)>,
     requests: u64,
@@ -80,6 +84,7 @@ impl Bank {
             owner: 1,
             gc_generation: GcGeneration(0),
             floor: Hlc::default(),
+            low: Vec::new(),
             log: Vec::new(),
             requests: 0,
         }
@@ -89,7 +94,13 @@ impl Bank {
     fn request(&mut self, command: Command) -> ExecuteRequest {
         self.requests += 1;
         let rid = RequestId { writer: 7, seq: self.requests };
-        let request = Request { rid, issued: Hlc::from_ms(WALL_MS), retry: false, commands: vec![command] };
+        let request = Request {
+            rid,
+            issued: Hlc::from_ms(WALL_MS),
+            retry: false,
+            commands: vec![command],
+            extension: None,
+        };
         ExecuteRequest {
             keyspace: name_of("bank"),
             key: self.key.clone(),
@@ -177,6 +188,7 @@ impl Bank {
         let owner = self.owner;
         let gc_generation = self.gc_generation;
         let proposer = self.proposer(self.owner);
+        let is_low = self.low.contains(&message.to.node.0[0]);
         let register = self.registers.entry(message.to.node.0[0]).or_default();
         let (place, action) = match &message.body {
             Body::Replicate(ReplicaRequest::Register(request)) => (request.place, Some(&request.action)),
@@ -193,15 +205,24 @@ impl Bank {
         let mut vote = |sent: Register, known| {
             register.merge(&sent);
             let newer = (register.accepted_id() > known).then(|| encode(register));
-            RegisterReply::Voted { promised: register.promised(), newer }
+            let promised = register.promised();
+            if is_low {
+                RegisterReply::VotedWithoutRoom { promised, newer }
+            } else {
+                RegisterReply::Voted { promised, newer }
+            }
         };
         let reply = match action {
             RegisterAction::Prepare { ballot, known } => vote(Register::promise(*ballot), *known),
-            RegisterAction::Accept { state } => vote(decode(state), decode(state).accepted_id()),
+            RegisterAction::Accept { .. } if is_low => return vec![Body::Refused(Refusal::DiskFull)],
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
+                vote(decode(state), decode(state).accepted_id())
+            }
             RegisterAction::Read => RegisterReply::State { state: encode(register), owner, gc_generation },
             RegisterAction::Confirm { owner: sent } if *sent == owner => RegisterReply::Confirmed,
             RegisterAction::Confirm { .. } => RegisterReply::OwnerChanged,
-            RegisterAction::Propose { requests, learned, prepared, .. } => {
+            RegisterAction::Propose { requests, learned, prepared, lacks_room, .. } => {
+                let proposer = ProposingReplica { has_room: !lacks_room && !is_low, ..proposer };
                 register.merge(&learned.as_ref().map(decode).unwrap_or_default());
                 let stored = register.clone();
                 let step = register.propose(&proposer, *prepared, requests);
@@ -234,6 +255,8 @@ impl Bank {
             issued_max,
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
+            reply_silence_ms: 300_000,
+            has_room: true,
         }
     }
 
@@ -327,6 +350,7 @@ fn label(message: &Envelope) -> (u8, &'static str) {
         RegisterAction::Confirm { .. } => "confirm",
         RegisterAction::Prepare { .. } => "prepare",
         RegisterAction::Accept { .. } => "accept",
+        RegisterAction::AcceptFromReserve { .. } => "accept from reserve",
     };
     (message.to.node.0[0], kind)
 }

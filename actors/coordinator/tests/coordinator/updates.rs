@@ -77,7 +77,7 @@ impl Store {
     fn request(&mut self, commands: Vec<Command>) -> ExecuteRequest {
         self.counter += 1;
         let rid = RequestId { writer: 7, seq: self.counter };
-        let request = Request { rid, issued: Hlc::from_ms(WALL_MS), retry: false, commands };
+        let request = Request { rid, issued: Hlc::from_ms(WALL_MS), retry: false, commands, extension: None };
         let keyspace = name_of(self.keyspace);
         let key = self.key.clone();
         ExecuteRequest { keyspace, key, request, read_level: None, write_level: None }

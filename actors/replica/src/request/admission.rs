@@ -130,9 +130,9 @@ fn takes_part(
             Err(refusal_of_lost(shard, ring, partition))
         }
         // An incoming replica votes before it is filled, since the current replica set must agree too.
-        RegisterAction::Prepare { .. } | RegisterAction::Accept { .. } => {
-            Ok(ring.accepts_writes(keyspace, partition))
-        }
+        RegisterAction::Prepare { .. }
+        | RegisterAction::Accept { .. }
+        | RegisterAction::AcceptFromReserve { .. } => Ok(ring.accepts_writes(keyspace, partition)),
         RegisterAction::Propose { .. } | RegisterAction::Read if requester.from.node != shard.node() => {
             Err(Refusal::NotAllowed)
         }

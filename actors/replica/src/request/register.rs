@@ -6,16 +6,19 @@
 //! Invariant (I-35): a vote or a read reports only durable state. `Preparing` and `Proposed` precede the
 //! sync, and are not votes: the proposer's own vote is the `Durable` that follows.
 //!
+//! Invariant (I-321): while disk space is low, a register grows only in a proposal that needs this replica.
+//!
 //! Deliberately absent: quorums, batching and retries, which belong to the coordinator.
 
 use super::admission::admit_confirm;
 use super::merge::fits_mode;
 use super::operation::{KeyOperation, OperationError, decode, encoded};
 use crate::requester::Requester;
+use crate::shard::disk_space::SpaceEffect;
 use crate::shard::{Shard, StoredState};
 use anser_machine::{LargeCollection, Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::operation::{Command, Entry, Kind, PAGED_BYTES_MAX};
+use anser_model::operation::{Entry, Kind, PAGED_BYTES_MAX};
 use anser_model::pages::{Pages, is_page_key};
 use anser_model::state::register::{
     Ballot, Paging, Proposal, ProposalId, ProposeStep, ProposingReplica, Register, Request,
@@ -54,12 +57,33 @@ pub(super) struct RegisterStep<'a> {
     pub out: &'a mut Outbox,
 }
 
+/// The parts of a `Propose` besides its requests.
+struct ProposalBasis<'a> {
+    learned: Option<&'a Bytes>,
+    prepared: Option<Ballot>,
+    pages: &'a Pages,
+    lacks_room: bool,
+}
+
+/// Whether a proposal can be decided without this replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Dispensable,
+    Needed,
+}
+
 impl RegisterStep<'_> {
     /// Applies the action to the stored state, and replies.
     pub fn execute(mut self, now: Now, request: &RegisterRequest) -> Result<(), OperationError> {
         match &request.action {
-            RegisterAction::Propose { requests, learned, prepared, pages } => {
-                self.propose(now, requests, learned.as_ref(), *prepared, pages)?;
+            RegisterAction::Propose { requests, learned, prepared, pages, lacks_room } => {
+                let basis = ProposalBasis {
+                    learned: learned.as_ref(),
+                    prepared: *prepared,
+                    pages,
+                    lacks_room: *lacks_room,
+                };
+                self.propose(now, requests, basis)?;
             }
             RegisterAction::Read => {
                 let state = encoded(self.shard, self.stored)?;
@@ -71,7 +95,8 @@ impl RegisterStep<'_> {
                 confirm(self.shard, &self.operation.requester, request, *owner, self.out);
             }
             RegisterAction::Prepare { ballot, known } => self.prepare(*ballot, *known)?,
-            RegisterAction::Accept { state } => self.accept(state)?,
+            RegisterAction::Accept { state } => self.accept(state, Need::Dispensable)?,
+            RegisterAction::AcceptFromReserve { state } => self.accept(state, Need::Needed)?,
         }
         Ok(())
     }
@@ -80,22 +105,20 @@ impl RegisterStep<'_> {
         &mut self,
         now: Now,
         requests: &[Request],
-        learned: Option<&Bytes>,
-        prepared: Option<Ballot>,
-        pages: &Pages,
+        basis: ProposalBasis<'_>,
     ) -> Result<(), OperationError> {
-        let commands = || requests.iter().flat_map(|request| &request.commands);
-        self.shard.check_capacity(|| !commands().any(Command::stores_data))?;
+        let ProposalBasis { learned, prepared, pages, lacks_room } = basis;
+        // The register itself refuses the requests that add data, since it may have their results.
+        self.shard.check_capacity(|| true)?;
         let mut register = decode(self.stored)?.into_register();
-        if let Some(learned) = learned {
-            register.merge(&decode_sent(learned)?);
-        }
-        if commands().any(Command::creates_empty_stream) {
-            let entry = register.accepted().and_then(Proposal::tentative_entry);
-            self.shard.check_capacity(|| entry.is_some_and(|entry| entry.value.kind() == Kind::Stream))?;
+        if let Some(encoded) = learned {
+            let learned = decode_sent(encoded)?;
+            self.check_room(&register, &learned, encoded, Need::Needed)?;
+            register.merge(&learned);
         }
         let paging = Paging { sizes: Some(self.shard.config.limits.paging), pages };
-        let step = register.propose_paged(&self.proposer(now, &register), prepared, requests, paging);
+        let proposer = self.proposer(now, &register, lacks_room);
+        let step = register.propose_paged(&proposer, prepared, requests, paging);
         let id = register.accepted_id();
         let gc_generation = self.shard.gc_generation();
         let reply = match step {
@@ -133,7 +156,7 @@ impl RegisterStep<'_> {
         }
     }
 
-    fn proposer(&self, now: Now, register: &Register) -> ProposingReplica {
+    fn proposer(&self, now: Now, register: &Register, lacks_room: bool) -> ProposingReplica {
         let shard = &*self.shard;
         let tree = self.operation.tree();
         let floor = shard.status.fence().unwrap_or_default().floor;
@@ -147,6 +170,8 @@ impl RegisterStep<'_> {
             issued_max: Hlc(latest.0.saturating_add(Hlc::from_ms(shard.config.limits.max_drift_ms).0)),
             default_ttl_ms: shard.assignment.as_ref().and_then(|ring| ring.ttl_ms(tree.keyspace)),
             value_bytes_max: shard.config.limits.value_bytes_max,
+            reply_silence_ms: shard.config.limits.retry_window_ms,
+            has_room: !lacks_room && shard.disk_space.is_enough(),
         }
     }
 
@@ -161,26 +186,42 @@ impl RegisterStep<'_> {
         self.vote(register, &promise, known, None)
     }
 
-    fn accept(&mut self, state: &Bytes) -> Result<(), OperationError> {
+    fn accept(&mut self, state: &Bytes, need: Need) -> Result<(), OperationError> {
         let sent = decode_sent(state)?;
         if !sent.is_clean() {
             return Err(Refusal::NotAllowed.into());
         }
         let proposal = sent.accepted().ok_or(Refusal::NotAllowed)?;
         let register = decode(self.stored)?.into_register();
-        // A transaction needs space when it stages a value, and none to install or discard it.
-        let keeps_value =
-            || register.accepted().map(Proposal::tentative_revision) >= Some(proposal.tentative_revision());
-        let stored = register.accepted().and_then(Proposal::tentative_entry);
-        // Removals from a paged collection free their space only through a flush.
-        let is_page = || is_page_key(self.operation.key.as_bytes());
-        self.shard.check_capacity(|| {
-            is_page()
-                || is_removal(stored, proposal.tentative_entry())
-                || keeps_value()
-                || consumes_stream(&register, &sent)
-        })?;
+        self.check_room(&register, &sent, state, need)?;
         self.vote(register, &sent, proposal.id(), Some(state))
+    }
+
+    /// Checks that the shard may replace its register with another replica's.
+    fn check_room(
+        &mut self,
+        stored: &Register,
+        sent: &Register,
+        encoded: &Bytes,
+        need: Need,
+    ) -> Result<(), Refusal> {
+        if !self.shard.disk_space.is_low() {
+            return self.shard.check_capacity(|| true);
+        }
+        // Removals from a paged collection free their space only through a flush, which writes pages. Before
+        // protocol 7, a proposer does not say whether it needs this replica.
+        let may_be_needed = need == Need::Needed || !self.shard.disk_space.is_reported;
+        let is_needed_page = may_be_needed && is_page_key(self.operation.key.as_bytes());
+        if is_needed_page || !adds_data(stored, sent) {
+            return self.shard.check_capacity(|| true);
+        }
+        if need == Need::Dispensable {
+            return Err(Refusal::DiskFull);
+        }
+        let growth = encoded.len().saturating_sub(KeyState::from(stored.clone()).encode().len()) as u64;
+        self.shard.check_capacity_for(|| SpaceEffect::NeededGrowth(growth))?;
+        self.shard.disk_space.note_growth(growth);
+        Ok(())
     }
 
     /// Merges a promise or a proposal, and reports the result once it is durable. The proposer has the
@@ -200,7 +241,11 @@ impl RegisterStep<'_> {
             self.append(register, if equals_sent { encoding } else { None });
         }
         let newer = (accepted > known).then(|| encoded(self.shard, self.stored)).transpose()?;
-        self.return_when_synced(RegisterReply::Voted { promised, newer });
+        let space = &self.shard.disk_space;
+        self.return_when_synced(match space.is_reported && !space.is_enough() {
+            true => RegisterReply::VotedWithoutRoom { promised, newer },
+            false => RegisterReply::Voted { promised, newer },
+        });
         Ok(())
     }
 
@@ -208,6 +253,10 @@ impl RegisterStep<'_> {
     fn append(&mut self, register: Register, encoding: Option<&Bytes>) {
         let state = KeyState::from(register);
         let encoding = encoding.cloned().unwrap_or_else(|| state.encode());
+        if self.shard.disk_space.has_growth_in_flight() {
+            let old_bytes = decode(self.stored).map_or(0, |old| old.encode().len());
+            self.shard.disk_space.note_shrinkage(old_bytes.saturating_sub(encoding.len()) as u64);
+        }
         self.shard.append(self.key, &state, &encoding, self.stored, self.out);
     }
 
@@ -218,8 +267,19 @@ impl RegisterStep<'_> {
     }
 }
 
-/// Whether a proposal deletes the value, shrinks it, or changes only its expiry time. Such a proposal is
-/// accepted while disk space is low.
+/// Whether merging a register gives the stored one more data.
+fn adds_data(stored: &Register, sent: &Register) -> bool {
+    let Some(proposal) = sent.accepted().filter(|sent| sent.id() > stored.accepted_id()) else {
+        return false;
+    };
+    // A transaction needs space when it stages a value, and none to install or discard it.
+    let keeps_value =
+        stored.accepted().map(Proposal::tentative_revision) >= Some(proposal.tentative_revision());
+    let stored_entry = stored.accepted().and_then(Proposal::tentative_entry);
+    !(keeps_value || is_removal(stored_entry, proposal.tentative_entry()) || consumes_stream(stored, sent))
+}
+
+/// Whether a proposal deletes the value, shrinks it, or changes only its expiry time.
 fn is_removal(stored: Option<&Entry>, proposed: Option<&Entry>) -> bool {
     let Some((stored, proposed)) = stored.zip(proposed) else { return proposed.is_none() };
     match proposed.value.payload_bytes().cmp(&stored.value.payload_bytes()) {

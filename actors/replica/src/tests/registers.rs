@@ -6,6 +6,7 @@ mod pages;
 mod pins;
 mod proposing;
 mod rebuild;
+mod space;
 mod tombstone_gc;
 mod voting;
 mod waiters;
@@ -49,7 +50,13 @@ fn ballot(ms: u64) -> Ballot {
 }
 
 fn request(seq: u64, command: Command) -> Request {
-    Request { rid: rid(seq), issued: Hlc::from_ms(WALL_MS), retry: false, commands: vec![command] }
+    Request {
+        rid: rid(seq),
+        issued: Hlc::from_ms(WALL_MS),
+        retry: false,
+        commands: vec![command],
+        extension: None,
+    }
 }
 
 fn put(seq: u64, text: &str) -> Request {
@@ -77,6 +84,8 @@ fn successor(mut register: Register, ballot: Ballot, request: Request) -> Regist
         issued_max: Hlc(u64::MAX),
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        reply_silence_ms: 300_000,
+        has_room: true,
     };
     register.merge(&Register::promise(ballot));
     register.propose(&proposer, Some(ballot), &[request]);
@@ -97,7 +106,13 @@ fn text(register: &Register) -> Option<&str> {
 }
 
 fn propose(request: Request, prepared: Option<Ballot>) -> RegisterAction {
-    RegisterAction::Propose { requests: vec![request], learned: None, prepared, pages: Pages::default() }
+    RegisterAction::Propose {
+        requests: vec![request],
+        learned: None,
+        prepared,
+        pages: Pages::default(),
+        lacks_room: false,
+    }
 }
 
 fn prepare(ballot: Ballot) -> RegisterAction {

@@ -34,7 +34,7 @@ pub(super) fn of(
     Some(Box::new(ExecuteRequest {
         keyspace,
         key: key.clone(),
-        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![read] },
+        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![read], extension: None },
         read_level: None,
         write_level: None,
     }))

@@ -10,7 +10,7 @@
 use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
 use crate::cause::Cause;
-use crate::store::{Keyspace, PERSISTENCE, Store, StoreError};
+use crate::store::{Keyspace, PERSISTENCE, PartDelivery, Persistence, Store, StoreError};
 use anser_evaluator::batch::{self, BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated};
 use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_model::operation::{Environment, Reply};
@@ -58,6 +58,8 @@ pub(super) enum BatchMessage {
 struct Ticket {
     caller: Caller,
     ending: CancellationToken,
+    parted: CancellationToken,
+    is_move: bool,
     is_repeated: bool,
     is_brief: bool,
     declared_keys: usize,
@@ -70,6 +72,10 @@ pub(super) struct Submission {
     pub caller: Caller,
     /// Cancelled once the client's connection ends.
     pub ending: CancellationToken,
+    /// Cancelled once the client can no longer get a reply.
+    pub parted: CancellationToken,
+    /// Whether the call only moves an element, and so runs while disk space is low.
+    pub is_move: bool,
     /// Whether the call has a later deadline than at first, so that its client may give up before it.
     pub is_repeated: bool,
     pub keyspace: Keyspace,
@@ -102,6 +108,8 @@ impl CallBatches {
         let Submission {
             caller,
             ending,
+            parted,
+            is_move,
             is_repeated,
             keyspace,
             limits,
@@ -122,6 +130,8 @@ impl CallBatches {
             ticket: Ticket {
                 caller: caller.clone(),
                 ending,
+                parted,
+                is_move,
                 is_repeated,
                 is_brief,
                 declared_keys: keys.len(),
@@ -173,10 +183,37 @@ struct Runner<'a> {
     /// The login of the last evaluated call. All calls have the same name, but a login can expire.
     caller: RefCell<Caller>,
     durable: Cell<u8>,
+    evaluated: RefCell<EvaluatedCalls>,
     /// The extension that the slow calls of the current batch have left.
     extension_left: Cell<Duration>,
     memory: Reservation,
     admission: RefCell<Option<SemaphorePermit<'a>>>,
+}
+
+/// The calls that the current batch has evaluated, whose writes its requests may carry.
+#[derive(Default)]
+struct EvaluatedCalls {
+    /// The `parted` token and the channel of each.
+    clients: Vec<(CancellationToken, mpsc::UnboundedSender<BatchMessage>)>,
+    /// Whether one of them is no move.
+    may_add_data: bool,
+}
+
+impl EvaluatedCalls {
+    fn add(&mut self, ticket: &Ticket) {
+        self.may_add_data |= !ticket.is_move;
+        if !self.clients.iter().any(|(_, messages)| messages.same_channel(&ticket.messages)) {
+            self.clients.push((ticket.parted.clone(), ticket.messages.clone()));
+        }
+    }
+
+    fn remove(&mut self, ticket: &Ticket) {
+        self.clients.retain(|(_, messages)| !messages.same_channel(&ticket.messages));
+    }
+
+    fn has_client(&self) -> bool {
+        self.clients.iter().any(|(parted, messages)| !parted.is_cancelled() && !messages.is_closed())
+    }
 }
 
 impl<'a> Runner<'a> {
@@ -185,6 +222,7 @@ impl<'a> Runner<'a> {
             context,
             caller: RefCell::new(caller),
             durable: Cell::new(0),
+            evaluated: RefCell::default(),
             extension_left: Cell::new(SHARED_RUN_EXTENSION_MAX),
             memory: context.budget.empty_reservation(),
             admission: RefCell::new(None),
@@ -232,12 +270,11 @@ impl<'a> Runner<'a> {
 
     async fn send_part(&self, part: Part, timeout: Duration) -> Result<Vec<Reply>, PartError<StoreError>> {
         let caller = self.caller.borrow().clone();
-        let persists_until = Instant::now() + timeout + PERSISTENCE.saturating_sub(LOCK_WAIT);
-        let executed = self
-            .context
-            .store
-            .send_part(&caller, &self.context.keyspace, part, timeout, persists_until)
-            .await?;
+        let until = Instant::now() + timeout + PERSISTENCE.saturating_sub(LOCK_WAIT);
+        let has_client = || self.evaluated.borrow().has_client();
+        let persistence = Persistence { until, abandoned: None, has_client: Some(&has_client) };
+        let delivery = PartDelivery { timeout, persistence, is_move: !self.evaluated.borrow().may_add_data };
+        let executed = self.context.store.send_part(&caller, &self.context.keyspace, part, delivery).await?;
         self.durable.set(executed.durable);
         if matches!(executed.replies.first(), Some(Reply::ConditionFailed { .. })) {
             self.context.store.metrics().script_retry();
@@ -265,6 +302,7 @@ impl BatchHost for Runner<'_> {
     fn begin(&self, began: Hlc) -> TransactionDriver<StoreError> {
         // Each batch begins once, however often it restarts.
         self.extension_left.set(SHARED_RUN_EXTENSION_MAX);
+        self.evaluated.take();
         self.context.store.driver(began)
     }
 
@@ -292,6 +330,7 @@ impl BatchHost for Runner<'_> {
             return Evaluated::Gone;
         }
         self.caller.replace(ticket.caller.clone());
+        self.evaluated.borrow_mut().add(ticket);
         tokio::select! {
             biased;
             evaluated = evaluated => evaluated.unwrap_or(Evaluated::Gone),
@@ -339,10 +378,12 @@ impl BatchHost for Runner<'_> {
     }
 
     fn finish(&self, ticket: Ticket, outcome: CallOutcome<StoreError>) {
+        self.evaluated.borrow_mut().remove(&ticket);
         let _gone = ticket.messages.send(BatchMessage::Finish { outcome, durable: self.durable.get() });
     }
 
     fn separate(&self, call: BatchCall<Ticket>, expected_bytes: usize) {
+        self.evaluated.borrow_mut().remove(&call.ticket);
         spawn_local(self.context.clone().run_alone(call, expected_bytes));
     }
 }
@@ -410,8 +451,16 @@ mod tests {
                 let (messages, _unread) = mpsc::unbounded_channel();
                 let caller = runner.caller.borrow().clone();
                 let ending = CancellationToken::new();
-                let ticket =
-                    Ticket { caller, ending, is_repeated: false, is_brief, declared_keys: 1, messages };
+                let ticket = Ticket {
+                    caller,
+                    parted: ending.clone(),
+                    ending,
+                    is_move: false,
+                    is_repeated: false,
+                    is_brief,
+                    declared_keys: 1,
+                    messages,
+                };
                 let fork = Workspace::new(&LoadedKeys::default(), runner.environment(), runner.limits());
                 let started = Instant::now();
                 assert!(matches!(runner.evaluate(&ticket, fork, false).await, Evaluated::Slow));

@@ -184,6 +184,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         if self.socket.has_ended() || self.closing.is_some() {
             self.session.ending.cancel();
+            if self.socket.has_ended() || self.session.service.clients.is_dismissed(&self.session.client) {
+                self.session.parted.cancel();
+            }
         }
         if self.is_paused {
             // The client itself has caused this wait.

@@ -81,19 +81,21 @@ pub(crate) async fn run_compound(
     Ok(moved.unwrap_or(if blocking == Blocking::No { Frame::Null } else { Pop::NOTHING }))
 }
 
-/// Runs a move. Once it is abandoned, it gets the time to end in order, and is then dropped.
+/// Runs a move. Once its client is gone, it gets the time to end in order, and is then dropped.
 async fn transact(
     session: &Session,
     compound: Compound,
     timing: AttemptTiming<'_>,
 ) -> Result<Frame, StoreError> {
-    let Persistence { until, abandoned } = timing.persistence;
+    let Persistence { until, abandoned, .. } = timing.persistence;
     // A transaction derives its persistence from its latest start.
     let start_by = timing.start_by.max(until - PERSISTENCE);
     let moved = transaction::run_compound(session, compound, start_by);
-    let Some(abandoned) = abandoned else { return moved.await };
+    if abandoned.is_none() {
+        return moved.await;
+    }
     let dropped = async {
-        abandoned.cancelled().await;
+        session.parted.cancelled().await;
         sleep(PERSISTENCE).await;
     };
     tokio::select! {
@@ -259,7 +261,7 @@ pub(super) async fn outwait<T>(
 ) -> Result<T, StoreError> {
     let mut start_by = session.waits.start_by(due);
     let until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
-    let persistence = Persistence { until, abandoned: Some(&session.ending) };
+    let persistence = Persistence { until, abandoned: Some(&session.ending), has_client: None };
     let mut failures = 0;
     loop {
         let error = match attempt(key, AttemptTiming { start_by, persistence }).await {

@@ -179,6 +179,9 @@ pub(crate) struct Session {
     confirmed: Cell<u8>,
     /// Cancelled when the client ends its input, or the node stops. Blocking pops then stop waiting.
     pub(crate) ending: CancellationToken,
+    /// Like `ending`, but not if the node closes the connection for another reason. Until then, the gateway
+    /// asks for the reply of a pop or a commit in doubt.
+    pub(crate) parted: CancellationToken,
     /// Whether the connection must close without starting another command.
     pub(crate) has_quit: Cell<bool>,
     /// Set while the next reply is that of a blocking command without a result: the [writes](Session::writes)
@@ -211,6 +214,7 @@ impl Session {
             durable: Cell::new(None),
             confirmed: Cell::new(1),
             ending: CancellationToken::new(),
+            parted: CancellationToken::new(),
             has_quit: Cell::new(false),
             writes_before_outage: Cell::new(None),
             transaction_bytes: Cell::new(0),
@@ -349,6 +353,8 @@ impl Session {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         self.writes.update(|writes| writes + u64::from(is_write));
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, &key);
+        let has_client = || !self.parted.is_cancelled();
+        let persistence = Persistence { has_client: Some(&has_client), ..persistence };
         let result =
             self.store().execute_persistently(&caller, &keyspace, key, commands, start_by, persistence).await;
         let durable = match &result {

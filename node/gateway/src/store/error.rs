@@ -236,6 +236,7 @@ fn cause_of_failure(failure: &Failure) -> Cause {
             | Objection::Grouped(_)
             | Objection::InvalidStep
             | Objection::InvalidSnapshot
+            | Objection::ExtensionUnsupported
             | Objection::Reserved => Cause::InvalidRequest,
         },
     }

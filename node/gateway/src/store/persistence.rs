@@ -1,7 +1,8 @@
 //! The time for which the gateway asks again for the outcome of a linearizable write.
 //!
 //! A write that got no answer may have been applied, and a pop may then have taken a job. Its key's register
-//! remembers the result, so a repetition under the same request ID either returns that or runs the write.
+//! remembers the result, so a repetition under the same request ID either returns that or runs the write. A
+//! reply that the register keeps is asked for as long as a client waits for it.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,12 +19,19 @@ pub(crate) struct Persistence<'a> {
     pub until: Instant,
     /// No attempt follows once this is cancelled.
     pub abandoned: Option<&'a CancellationToken>,
+    /// Tells whether a client is still connected. While one is, the other limits do not apply to a request
+    /// whose reply is kept.
+    pub has_client: Option<&'a dyn Fn() -> bool>,
 }
 
 impl Persistence<'_> {
     /// The limits for a command that must start by `start_by`.
     pub(crate) fn after(start_by: Instant) -> Persistence<'static> {
-        Persistence { until: start_by + PERSISTENCE, abandoned: None }
+        Persistence { until: start_by + PERSISTENCE, abandoned: None, has_client: None }
+    }
+
+    pub(super) fn is_awaited(self) -> bool {
+        self.has_client.is_some_and(|has_client| has_client())
     }
 
     pub(super) fn is_abandoned(self) -> bool {

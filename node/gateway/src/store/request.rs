@@ -6,6 +6,7 @@
 //! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas. A
 //! linearizable write that is then in doubt gets that time again, within its [`Persistence`].
 
+use super::confirmations::ConfirmingDriver;
 use super::large_reads::KeyReads;
 use super::{Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
@@ -23,6 +24,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// The additional time for each MiB of a request.
 const DEADLINE_MS_PER_MIB: u64 = 250;
+/// A kept reply gets this multiple of the usual timeout after an attempt has run out of time. The reply may
+/// be large, and a round may need longer than the size of the request suggests.
+const SLOW_REPLY_TIMEOUTS: u32 = 4;
 /// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
 const BYTES_PER_PERMIT: usize = 8 << 10;
 
@@ -42,6 +46,10 @@ pub(super) struct StoreDelivery<'a> {
     pub timeout: Option<Duration>,
     /// `None` if a write in doubt ends at its timeout.
     pub persistence: Option<Persistence<'a>>,
+    /// The key whose register keeps the reply until it is confirmed, if any does.
+    pub kept_by: Option<&'a Key>,
+    /// Whether the request is a step of a transaction that only moves data between keys.
+    pub is_move: bool,
 }
 
 impl<'a> StoreDelivery<'a> {
@@ -56,16 +64,28 @@ impl<'a> StoreDelivery<'a> {
     ) -> StoreDelivery<'a> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
+        let read = StoreDelivery::read(caller, keyspace, Some(start_by));
+        StoreDelivery { is_write, bytes, persistence: Some(persistence), ..read }
+    }
+
+    /// The properties of a small read.
+    pub(super) fn read(
+        caller: &'a Caller,
+        keyspace: &'a Keyspace,
+        start_by: Option<Instant>,
+    ) -> StoreDelivery<'a> {
         StoreDelivery {
             caller,
             keyspace,
-            is_write,
-            bytes,
-            start_by: Some(start_by),
+            is_write: false,
+            bytes: 0,
+            start_by,
             is_put: false,
             has_shared_id: false,
             timeout: None,
-            persistence: Some(persistence),
+            persistence: None,
+            kept_by: None,
+            is_move: false,
         }
     }
 
@@ -96,8 +116,13 @@ impl<'a> StoreDelivery<'a> {
         }
     }
 
-    fn is_abandoned(&self) -> bool {
-        self.persistence.is_some_and(Persistence::is_abandoned)
+    /// Whether a client waits for a reply that its register keeps.
+    fn is_awaited(&self, driver: &RetryDriver) -> bool {
+        driver.awaits_kept_reply() && self.persistence.is_some_and(Persistence::is_awaited)
+    }
+
+    fn is_abandoned(&self, driver: &RetryDriver) -> bool {
+        self.persistence.is_some_and(Persistence::is_abandoned) && !self.is_awaited(driver)
     }
 }
 
@@ -125,7 +150,9 @@ impl Store {
         let persistence_time = delivery.persistence_time();
         let (mut rid, mut issued) = identities.issue(|| node.wall_ms());
         let route = RetryRoute::unmeasured(1);
-        let mut driver = RetryDriver::new(delivery.kind(), bytes, timeout, route);
+        let driver = RetryDriver::new(delivery.kind(), bytes, timeout, route);
+        let ConfirmingDriver { driver, reply_bytes, .. } =
+            &mut ConfirmingDriver::new(self, &delivery, driver);
         let mut now = started;
         let mut has_timed_out = false;
         let mut is_first_attempt = true;
@@ -142,12 +169,16 @@ impl Store {
                     return Err(StoreError::WaitedTooLong);
                 }
                 // A repeated pop could take an element that nobody receives.
-                RetryStep::Try { retry: true, .. } if delivery.is_abandoned() => {
+                RetryStep::Try { retry: true, .. } if delivery.is_abandoned(driver) => {
                     return Err(StoreError::of(driver.error().clone(), is_write, &keyspace.name));
                 }
                 RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
-                    let attempt = match self.attempt(&delivery, request(rid, issued, retry), deadline).await {
+                    let mut request = request(rid, issued, retry);
+                    if let ClientRequest::Execute(execute) = &mut request {
+                        driver.extend(&mut execute.request);
+                    }
+                    let attempt = match self.attempt(&delivery, request, deadline).await {
                         Ok(attempt) => attempt,
                         Err(error) if retry && is_write => {
                             return Err(StoreError::Unknown(error.to_string()));
@@ -155,6 +186,9 @@ impl Store {
                         Err(error) => return Err(error),
                     };
                     if let Some(outcome) = driver.record(attempt) {
+                        if let (Outcome::Executed(executed), Some(_)) = (&outcome, delivery.kept_by) {
+                            *reply_bytes = executed.payload_bytes();
+                        }
                         return Ok(outcome);
                     }
                     has_timed_out = node.tick().since_us(now) > deadline.since_us(now) / 2;
@@ -175,12 +209,22 @@ impl Store {
                 RetryStep::Reissue { node_ms } => {
                     (rid, issued) = identities.reissue(issued, node_ms, || node.wall_ms())
                 }
+                RetryStep::Restamp { node_ms } => {
+                    (_, issued) = identities.reissue(issued, Some(node_ms), || node.wall_ms())
+                }
                 RetryStep::Reroute(_) => driver.reroute(route, elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
-                RetryStep::GiveUp(_)
-                    if driver.prolong(persistence_time.saturating_sub(elapsed).min(timeout), elapsed) => {}
                 RetryStep::GiveUp(error) => {
-                    return Err(self.diagnose(StoreError::of(error, is_write, &keyspace.name), has_timed_out));
+                    let time = match delivery.is_awaited(driver) {
+                        true if has_timed_out => timeout * SLOW_REPLY_TIMEOUTS,
+                        true => timeout,
+                        false => persistence_time.saturating_sub(elapsed).min(timeout),
+                    };
+                    if !driver.prolong(time, elapsed) {
+                        return Err(
+                            self.diagnose(StoreError::of(error, is_write, &keyspace.name), has_timed_out)
+                        );
+                    }
                 }
             }
             now = node.tick();

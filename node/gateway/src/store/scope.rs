@@ -171,7 +171,7 @@ impl Scope {
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
-                request: Request { rid, issued, retry, commands: vec![command.clone()] },
+                request: Request { rid, issued, retry, commands: vec![command.clone()], extension: None },
                 read_level: None,
                 write_level: None,
             }))
@@ -263,18 +263,10 @@ impl Scope {
     }
 
     fn read(&self) -> StoreDelivery<'_> {
-        StoreDelivery {
-            caller: &self.caller,
-            keyspace: &self.keyspace,
-            is_write: false,
-            is_put: false,
-            has_shared_id: false,
-            bytes: 0,
-            start_by: Some(self.start_by()),
-            timeout: self.timeout,
-            // The caller chooses its time limit, and can repeat a write with an idempotency key.
-            persistence: None,
-        }
+        // It has no persistence: the caller chooses its time limit, and can repeat a write with an
+        // idempotency key.
+        let read = StoreDelivery::read(&self.caller, &self.keyspace, Some(self.start_by()));
+        StoreDelivery { timeout: self.timeout, ..read }
     }
 }
 

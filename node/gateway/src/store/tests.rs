@@ -1,5 +1,6 @@
 //! Tests of batching, admission and retries, against a scripted coordinator.
 
+mod kept;
 mod threads;
 
 use super::fake::{self, FakeNode, WALL_MS, done, reply};

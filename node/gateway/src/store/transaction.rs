@@ -4,11 +4,12 @@
 //! behind those that wait for its keys.
 
 use super::request::{StoreDelivery, transfer_time};
-use super::{Executed, Keyspace, PERSISTENCE, Persistence, Store, StoreError};
+use super::{Executed, Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
-use anser_model::operation::{Command, Environment, Reply, Revision, TransactionCommand};
+use anser_model::operation::{Command, Environment, Reply, Revision};
 use anser_model::ring::Permission;
+use anser_model::state::register::commits_block;
 use anser_model::{Hlc, Key};
 use anser_proto::Tick;
 use anser_proto::transaction::{Part, PartError, RunEnding, Step, TransactionDriver, TransactionLimit};
@@ -30,6 +31,15 @@ pub(crate) struct Locks<'a> {
     /// The time limit of each request.
     timeout: Duration,
     _admitted: SemaphorePermit<'a>,
+}
+
+/// How the request of a transaction is sent.
+pub(crate) struct PartDelivery<'a> {
+    pub timeout: Duration,
+    /// The limits on its repetitions, if it decides the transaction and is in doubt.
+    pub persistence: Persistence<'a>,
+    /// Whether the transaction only moves data between keys, and so needs no disk space.
+    pub is_move: bool,
 }
 
 impl StoreError {
@@ -118,30 +128,24 @@ impl Store {
         TransactionDriver::new(origin, began, self.config().value_bytes_max)
     }
 
-    /// Runs one request of an admitted transaction. If it decides the transaction and is in doubt, it is
-    /// repeated until `persists_until`.
+    /// Runs one request of an admitted transaction.
     pub(crate) async fn send_part(
         &self,
         caller: &Caller,
         keyspace: &Keyspace,
         Part { key, commands }: Part,
-        timeout: Duration,
-        persists_until: Instant,
+        PartDelivery { timeout, persistence, is_move }: PartDelivery<'_>,
     ) -> Result<Executed, PartError<StoreError>> {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         // A restart recovers from any other step in doubt.
-        let is_decisive = matches!(commands.first(), Some(Command::Transaction(step))
-            if matches!(**step, TransactionCommand::Commit { .. } | TransactionCommand::Apply { .. }));
+        let is_decisive = commits_block(&commands);
         let delivery = StoreDelivery {
-            caller,
-            keyspace,
             is_write: !commands.iter().all(Command::is_read),
             bytes,
-            start_by: None,
-            is_put: false,
-            has_shared_id: false,
-            persistence: is_decisive.then_some(Persistence { until: persists_until, abandoned: None }),
+            persistence: is_decisive.then_some(persistence),
             timeout: Some(timeout + transfer_time(bytes)),
+            is_move: is_move && commands.iter().any(Command::stores_data),
+            ..StoreDelivery::read(caller, keyspace, None)
         };
         let result = self.deliver(delivery, key, commands).await;
         result.map_err(|error| PartError { maybe_applied: error.is_unknown(), error })
@@ -216,9 +220,9 @@ impl Locks<'_> {
 
     async fn send(&self, part: Part) -> Result<Vec<Reply>, PartError<StoreError>> {
         let timeout = self.driver.timeout(self.timeout);
-        let persists_until = self.start_by + PERSISTENCE;
-        let executed =
-            self.store.send_part(&self.caller, &self.keyspace, part, timeout, persists_until).await?;
+        let delivery =
+            PartDelivery { timeout, persistence: Persistence::after(self.start_by), is_move: false };
+        let executed = self.store.send_part(&self.caller, &self.keyspace, part, delivery).await?;
         Ok(executed.replies)
     }
 }

@@ -124,7 +124,7 @@ async fn send(
             Duration::from_millis(wiring.borrow_mut().rng.between(SHORT_TIMEOUT_MS.0, SHORT_TIMEOUT_MS.1));
     }
     let (rid, issued) = wiring.borrow_mut().stamp();
-    let mut request = Request { rid, issued, retry: false, commands: part.commands };
+    let mut request = Request { rid, issued, retry: false, commands: part.commands, extension: None };
     let route = RetryRoute::unmeasured(1);
     let mut driver = RetryDriver::new(RetryKind::Linearizable, request.payload_bytes(), timeout, route);
     let started = wiring.borrow().now.tick;
@@ -156,6 +156,7 @@ async fn send(
                 request.rid = rid;
                 request.issued = node_ms.map_or(issued, Hlc::from_ms);
             }
+            RetryStep::Restamp { node_ms } => request.issued = Hlc::from_ms(node_ms),
             RetryStep::GiveUp(error) => {
                 return Err(PartError { maybe_applied: error.maybe_applied && !request.is_read(), error });
             }

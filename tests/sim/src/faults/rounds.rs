@@ -46,7 +46,7 @@ impl RoundFault {
         let Body::Replicate(ReplicaRequest::Register(request)) = body else { return 0 };
         let is_prepare = match request.action {
             RegisterAction::Prepare { .. } => true,
-            RegisterAction::Accept { .. } => false,
+            RegisterAction::Accept { .. } | RegisterAction::AcceptFromReserve { .. } => false,
             RegisterAction::Propose { .. } | RegisterAction::Read | RegisterAction::Confirm { .. } => {
                 return 0;
             }

@@ -13,6 +13,8 @@ const PROPOSER: ProposingReplica = ProposingReplica {
     issued_max: Hlc(u64::MAX),
     default_ttl_ms: None,
     value_bytes_max: 0,
+    reply_silence_ms: 300_000,
+    has_room: true,
 };
 pub(super) const ENVIRONMENT: Environment = Environment {
     next_revision: Revision(0),

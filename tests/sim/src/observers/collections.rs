@@ -99,7 +99,9 @@ impl PagedKeys {
             // A fast read confirms under the ID of its `Read`.
             RegisterAction::Confirm { .. } if self.asked.contains_key(&(n, op)) => return,
             RegisterAction::Confirm { .. } => Asked::Confirm(self.proposed[&(n, key.clone())].clone()),
-            RegisterAction::Prepare { .. } | RegisterAction::Accept { .. } => return,
+            RegisterAction::Prepare { .. }
+            | RegisterAction::Accept { .. }
+            | RegisterAction::AcceptFromReserve { .. } => return,
         };
         self.asked.insert((n, op), (key.clone(), asked));
     }

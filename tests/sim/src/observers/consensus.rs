@@ -123,7 +123,9 @@ impl Consensus {
                 Asked::Propose(Batch { slot, epoch, requests: requests.clone(), learned })
             }
             RegisterAction::Prepare { ballot, .. } => vote(Subject::Promise(*ballot)),
-            RegisterAction::Accept { state } => vote(Subject::Proposal(register_of(state).accepted_id())),
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
+                vote(Subject::Proposal(register_of(state).accepted_id()))
+            }
             RegisterAction::Read | RegisterAction::Confirm { .. } => return,
         };
         self.asked.insert((n, view.oracle.node(&envelope.to.node), envelope.op), asked);
@@ -143,7 +145,10 @@ impl Consensus {
                 observe_proposed(view, n, &batch, *id, verdicts);
                 begin_round(view, n, &batch, Subject::Proposal(*id), *gc_generation);
             }
-            (Some(Asked::Vote(phase)), RegisterReply::Voted { promised, .. }) => {
+            (
+                Some(Asked::Vote(phase)),
+                RegisterReply::Voted { promised, .. } | RegisterReply::VotedWithoutRoom { promised, .. },
+            ) => {
                 if *promised == phase.subject.ballot() {
                     observe_vote(view, n, phase);
                 } else {

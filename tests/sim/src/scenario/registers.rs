@@ -85,7 +85,7 @@ impl Scenario {
         let request = ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: known.keyspace_name.clone(),
             key: known.key.clone(),
-            request: Request { rid, issued, retry: false, commands: vec![command] },
+            request: Request { rid, issued, retry: false, commands: vec![command], extension: None },
             read_level: None,
             write_level: None,
         }));
@@ -141,6 +141,7 @@ pub(super) fn action_kind(action: &RegisterAction) -> &'static str {
         RegisterAction::Confirm { .. } => "Confirm",
         RegisterAction::Prepare { .. } => "PrepareRegister",
         RegisterAction::Accept { .. } => "AcceptRegister",
+        RegisterAction::AcceptFromReserve { .. } => "AcceptFromReserve",
     }
 }
 
@@ -153,6 +154,7 @@ pub(super) fn reply_kind(reply: &RegisterReply) -> &'static str {
         RegisterReply::Confirmed => "Confirmed",
         RegisterReply::OwnerChanged => "OwnerChanged",
         RegisterReply::Voted { .. } => "Voted",
+        RegisterReply::VotedWithoutRoom { .. } => "VotedWithoutRoom",
         RegisterReply::Faulted(_) => "Faulted",
     }
 }
@@ -263,7 +265,9 @@ impl Names {
             }
             RegisterAction::Read | RegisterAction::Confirm { .. } => String::new(),
             RegisterAction::Prepare { ballot, .. } => self.ballot(*ballot),
-            RegisterAction::Accept { state } => self.encoded(state),
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
+                self.encoded(state)
+            }
         }
     }
 
@@ -275,8 +279,12 @@ impl Names {
             RegisterReply::Confirmed | RegisterReply::OwnerChanged | RegisterReply::Faulted(_) => {
                 String::new()
             }
-            RegisterReply::Voted { promised, newer: None } => format!("promised {}", self.ballot(*promised)),
-            RegisterReply::Voted { promised, newer: Some(state) } => {
+            RegisterReply::Voted { promised, newer: None }
+            | RegisterReply::VotedWithoutRoom { promised, newer: None } => {
+                format!("promised {}", self.ballot(*promised))
+            }
+            RegisterReply::Voted { promised, newer: Some(state) }
+            | RegisterReply::VotedWithoutRoom { promised, newer: Some(state) } => {
                 format!("promised {}, holds {}", self.ballot(*promised), self.encoded(state))
             }
         }

@@ -135,7 +135,7 @@ impl Scenario {
         let request = ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: known.keyspace_name.clone(),
             key: known.key.clone(),
-            request: Request { rid, issued, retry: false, commands: commands.clone() },
+            request: Request { rid, issued, retry: false, commands: commands.clone(), extension: None },
             read_level: options.level,
             write_level: options.level,
         }));

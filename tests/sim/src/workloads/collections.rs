@@ -40,7 +40,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let (key, commands) = client.script.pop_front()?;
     let timeout_us = if client.must_succeed { RECOVERED_TIMEOUT_US } else { TIMEOUT_US };
     let (rid, issued) = env.stamp();
-    let request = Request { rid, issued, retry: false, commands };
+    let request = Request { rid, issued, retry: false, commands, extension: None };
     let bytes = request.payload_bytes();
     let seen = history(env.oracle).seen.get(&key).copied().unwrap_or_default();
     state(env.client).current = Some(CollectionRequest { key, request, seen });

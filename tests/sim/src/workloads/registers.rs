@@ -94,7 +94,7 @@ pub(super) fn next_attempt(env: &Env<'_>, retry: bool) -> ClientRequest {
         }
         command => {
             let commands = if event.is_multiple_of(2) { typed_form(command) } else { vec![command] };
-            let request = Request { rid, issued, retry, commands };
+            let request = Request { rid, issued, retry, commands, extension: None };
             return ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace,
                 key,

@@ -94,7 +94,7 @@ pub(super) fn next_attempt(env: &mut Env<'_>, retry: bool) -> ClientRequest {
     ClientRequest::Execute(Box::new(ExecuteRequest {
         keyspace: env.oracle.slots[slot].keyspace_name.clone(),
         key: part.key,
-        request: Request { rid: *rid, issued: *issued, retry, commands: part.commands },
+        request: Request { rid: *rid, issued: *issued, retry, commands: part.commands, extension: None },
         read_level: None,
         write_level: None,
     }))

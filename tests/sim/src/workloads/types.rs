@@ -43,8 +43,13 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     }
     let (rid, issued) = env.stamp();
     let number = env.oracle.types.begin(intent.slot, std::mem::take(&mut intent.commands));
-    let request =
-        Request { rid, issued, retry: false, commands: env.oracle.types.requests[number].commands.clone() };
+    let request = Request {
+        rid,
+        issued,
+        retry: false,
+        commands: env.oracle.types.requests[number].commands.clone(),
+        extension: None,
+    };
     env.log(|| format!("request {number} on key {}: {:?}", intent.slot, request.commands));
     let plan = DeliveryPlan {
         workload: Workload::Types,

@@ -134,7 +134,7 @@ impl ClientCore {
             return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 }.into());
         }
         let request = |rid, issued, retry| {
-            let request = Request { rid, issued, retry, commands: commands.clone() };
+            let request = Request { rid, issued, retry, commands: commands.clone(), extension: None };
             let keyspace = keyspace.clone();
             let key = key.clone();
             ClientRequest::Execute(Box::new(ExecuteRequest {

@@ -10,9 +10,11 @@ use crate::transport::shared::ClientCore;
 use crate::transport::slots::{RequestSlot, micros};
 use crate::transport::throttle::ThrottlePermit;
 use anser_model::operation::{Command, TransactionCommand};
+use anser_model::state::register::Request;
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::client_clock::Timestamp;
+use anser_proto::objection::Objection;
 use anser_proto::overload::ConcurrencyLimit;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, AttemptLimits, RetryDriver};
@@ -139,12 +141,12 @@ impl<'a> NodeAttempt<'a> {
         self,
         bytes: usize,
         overdue: &mut Overdue<'a>,
-        request: impl FnOnce() -> ClientRequest,
+        request: ClientRequest,
     ) -> Option<Attempt> {
-        let request = request();
-        // The holder of a lock must not queue behind the requests that wait for that lock.
-        let needs_slot =
-            !matches!(&request, ClientRequest::Execute(execute) if holds_locks(&execute.request.commands));
+        // The holder of a lock must not queue behind the requests that wait for that lock. Pops may likewise
+        // wait for a confirmation.
+        let is_awaited = |request: &Request| holds_locks(&request.commands) || request.only_confirms();
+        let needs_slot = !matches!(&request, ClientRequest::Execute(execute) if is_awaited(&execute.request));
         let admission = match overdue.unless_decided(self.prepare(needs_slot)).await.flatten() {
             Ok(admission) => admission,
             Err(answer) => return Some(answer),
@@ -217,15 +219,13 @@ impl<'a> NodeAttempt<'a> {
         let NodeAttempt { shared, peer, .. } = *self;
         // An older node could not decode the request, which would leave its outcome unknown.
         if let ClientRequest::Execute(execute) = &request
-            && let Some(needed) = execute
-                .request
-                .commands
-                .iter()
-                .filter_map(Capability::needed_by)
-                .max_by_key(|needed| needed.since())
+            && let Some(needed) = needed_capability(&execute.request)
         {
             match peer.version_within(&shared.endpoint, self.slice).await {
                 Some(version) if version.supports(needed) => {}
+                Some(_) if needed == Capability::KeptReplies => {
+                    return Attempt::Denied(Objection::ExtensionUnsupported.into());
+                }
                 Some(_) => return Attempt::Denied(Failure::BadContext(NEEDS_UPGRADE.to_owned())),
                 None => return Attempt::NotSent,
             }
@@ -277,6 +277,14 @@ impl<'a> NodeAttempt<'a> {
     fn left(&self) -> Duration {
         self.limit.saturating_sub(self.started.elapsed())
     }
+}
+
+/// The newest capability that a node needs to decode a request, if some may lack it.
+fn needed_capability(request: &Request) -> Option<Capability> {
+    if request.extension.is_some() {
+        return Some(Capability::KeptReplies);
+    }
+    request.commands.iter().filter_map(Capability::needed_by).max_by_key(|needed| needed.since())
 }
 
 /// Whether these commands are a step of a transaction, other than the first of its run.

@@ -1,6 +1,7 @@
 //! Performs the steps of a request's [`RetryDriver`], which makes every retry decision.
 //!
 //! Invariant: a write that a node may have accepted is recorded in the clock, even if its caller cancels it.
+//! A reply that a register may keep is confirmed in that case too.
 
 use super::call::NodeAttempt;
 use super::delivery::{Candidates, Delivery, Subject};
@@ -13,6 +14,7 @@ use crate::transport::peer::Peer;
 use crate::transport::routing::route::{self, SiteView};
 use crate::transport::shared::ClientCore;
 use anser_model::ring::DcName;
+use anser_model::state::register::hands_over_data;
 use anser_model::{Hlc, RequestId};
 use anser_proto::catch_up::CopyRequest;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -40,6 +42,8 @@ struct Sending<'a> {
     issued: Timestamp,
     /// Whether a node may have accepted a write with the timestamp `issued`.
     maybe_accepted: bool,
+    /// Whether the register has been asked to keep the reply.
+    is_kept: bool,
 }
 
 impl ClientCore {
@@ -70,6 +74,9 @@ impl ClientCore {
         let (mut sending, candidates) = Sending::start(self, delivery, site);
         let result = sending.run(candidates, &mut request).await;
         if let Ok(outcome) = &result {
+            if let Outcome::Executed(executed) = outcome {
+                sending.queue_confirmations(|| executed.payload_bytes());
+            }
             self.note_ring_version(outcome);
             if let Some(to) = sending.site.on_success(outcome) {
                 // Boxed, so that it does not enlarge the future of every request.
@@ -126,6 +133,7 @@ impl<'a> Sending<'a> {
             rid,
             issued,
             maybe_accepted: false,
+            is_kept: false,
         };
         (sending, candidates)
     }
@@ -177,7 +185,7 @@ impl<'a> Sending<'a> {
                         return Err(self.give_up(self.driver.error().clone(), candidates));
                     };
                     let Some(call) = self.start_call(candidates, candidate, slice, retry) else { continue };
-                    let request = || request(self.rid, self.issued.hlc, retry);
+                    let mut request = || request(self.rid, self.issued.hlc, retry);
                     let answer = match subject {
                         Subject::Get(..)
                         | Subject::Put(..)
@@ -192,6 +200,8 @@ impl<'a> Sending<'a> {
                         }
                         // Boxed, so that it does not enlarge the future of every request.
                         Subject::Linearizable { .. } => {
+                            let request = request();
+                            let request = self.extend(request);
                             Box::pin(call.linearizable(bytes, &mut overdue, request)).await
                         }
                     };
@@ -210,6 +220,10 @@ impl<'a> Sending<'a> {
                 RetryStep::AwaitOverdue(wait) => overdue.finish(wait).await,
                 RetryStep::Reissue { node_ms } => {
                     self.reissue(node_ms);
+                    None
+                }
+                RetryStep::Restamp { node_ms } => {
+                    self.restamp(Some(node_ms));
                     None
                 }
                 RetryStep::Reroute(_) if is_locked_out(self.driver.error(), candidates) => {
@@ -273,12 +287,38 @@ impl<'a> Sending<'a> {
         }
     }
 
+    /// Has the register keep a reply that holds removed data, for as long as the call may ask for it.
+    fn extend(&mut self, mut request: ClientRequest) -> ClientRequest {
+        let ClientRequest::Execute(execute) = &mut request else { return request };
+        if !self.is_kept && hands_over_data(&execute.request.commands) {
+            self.is_kept = true;
+            let owed = self.shared.confirmations.take(&(execute.keyspace.clone(), execute.key.clone()));
+            self.driver.keep_reply(self.delivery.timeout, owed);
+        }
+        self.driver.extend(&mut execute.request);
+        request
+    }
+
+    /// Queues the confirmations that the request owes at its end, given the size of its replies.
+    fn queue_confirmations(&mut self, reply_bytes: impl FnOnce() -> usize) {
+        if std::mem::take(&mut self.is_kept)
+            && let Subject::Linearizable { keyspace, key, .. } = self.delivery.subject
+        {
+            let owed = self.driver.take_confirmations();
+            self.shared.confirmations.push((keyspace.clone(), key.clone()), owed, reply_bytes());
+        }
+    }
+
     fn reissue(&mut self, node_ms: Option<u64>) {
-        let (issued, delay) = self.shared.clock.reissue(self.issued.hlc, node_ms);
-        self.issued = issued;
+        self.restamp(node_ms);
         self.reserved = self.shared.request_ids(self.delivery.subject.request_ids());
         self.rid = self.reserved;
         self.maybe_accepted = false;
+    }
+
+    fn restamp(&mut self, node_ms: Option<u64>) {
+        let (issued, delay) = self.shared.clock.reissue(self.issued.hlc, node_ms);
+        self.issued = issued;
         self.driver.delay_reissue(delay);
     }
 
@@ -310,6 +350,7 @@ impl<'a> Sending<'a> {
 
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
+        self.queue_confirmations(|| 0);
         if self.maybe_accepted {
             self.shared.clock.note_accepted(self.issued.hlc);
         }

@@ -44,7 +44,7 @@ impl ClientCore {
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: keyspace.clone(),
                 key: key.clone(),
-                request: Request { rid, issued, retry, commands: commands.clone() },
+                request: Request { rid, issued, retry, commands: commands.clone(), extension: None },
                 read_level: None,
                 write_level: None,
             }))

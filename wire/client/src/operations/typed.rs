@@ -56,7 +56,13 @@ impl Commands<'_> {
         ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: self.keyspace.clone(),
             key: self.key.clone(),
-            request: Request { rid, issued, retry: retry && self.is_write, commands: self.commands.to_vec() },
+            request: Request {
+                rid,
+                issued,
+                retry: retry && self.is_write,
+                commands: self.commands.to_vec(),
+                extension: None,
+            },
             read_level: self.options.level,
             write_level: self.options.level,
         }))

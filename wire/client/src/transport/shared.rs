@@ -3,6 +3,7 @@
 use crate::events::EventSender;
 use crate::transport::attempt;
 use crate::transport::clock::TimestampClock;
+use crate::transport::confirmations::Confirmations;
 use crate::transport::peer::Peer;
 use crate::transport::routing::rotation::Rotation;
 use crate::transport::routing::view::View;
@@ -47,6 +48,7 @@ pub(crate) struct ClientCore {
     seq: AtomicU64,
     pub rotation: Rotation,
     pub sites: Sites,
+    pub confirmations: Confirmations,
     /// This state, for the copies that outlast their writes.
     pub weak: OnceLock<Weak<ClientCore>>,
     draws: AtomicU64,
@@ -75,6 +77,7 @@ impl ClientCore {
             seq: AtomicU64::new(0),
             rotation: Rotation::new(writer),
             sites: Sites::new(),
+            confirmations: Confirmations::new(),
             weak: OnceLock::new(),
             draws: AtomicU64::new(0),
             attempts: AtomicU64::new(0),

@@ -186,6 +186,8 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
         issued_max,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        reply_silence_ms: 300_000,
+        has_room: true,
     };
     let mut register = register.lock().unwrap();
     let mut prepared = None;

@@ -95,6 +95,12 @@ impl Command {
         ) || matches!(self, Command::Stream { command, .. } if command.is_delivery())
     }
 
+    /// Whether the command returns data that it removes or replaces, or delivers entries of a stream.
+    pub fn hands_over_data(&self) -> bool {
+        use StringCommand::{GetAndDelete, Set};
+        self.is_pop() || matches!(self, Command::String(GetAndDelete | Set { returns_old: true, .. }))
+    }
+
     /// Whether the command is meaningful only if one node executes all commands of the key, as for a pop.
     pub fn is_conditional(&self) -> bool {
         match self {

@@ -174,9 +174,8 @@ fn run_in_order(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) ->
 /// Reads, pops, and writes that return a whole string. Never a `Require`, since the commands after it would
 /// run unchecked.
 fn is_refusable(command: &Command) -> bool {
-    use StringCommand::{GetAndDelete, GetAndExpire, Set};
-    matches!(command, Command::String(GetAndDelete | GetAndExpire(_) | Set { returns_old: true, .. }))
-        || command.is_pop()
+    command.hands_over_data()
+        || matches!(command, Command::String(StringCommand::GetAndExpire(_)))
         || (command.is_read()
             && !matches!(command, Command::Key(KeyCommand::Require(_) | KeyCommand::RequireSuccess)))
 }

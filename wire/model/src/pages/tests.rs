@@ -40,6 +40,8 @@ impl Store {
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
+            reply_silence_ms: 300_000,
+            has_room: true,
         };
         let mut register = Register::default();
         register.propose(&proposer, None, &[]);
@@ -52,7 +54,7 @@ impl Store {
         // So old that the next proposal drops its result.
         let issued = Hlc(1);
         let rid = RequestId { writer: 1, seq: self.requests };
-        self.propose_request(Request { rid, issued, retry: false, commands })
+        self.propose_request(Request { rid, issued, retry: false, commands, extension: None })
     }
 
     fn propose_request(&mut self, request: Request) -> Verdict {

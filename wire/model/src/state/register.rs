@@ -9,21 +9,31 @@
 
 mod backing;
 mod codec;
+mod kept;
 mod pending;
 mod propose;
 mod recent;
+mod request;
 
 pub use backing::{Backing, RETIRED_MAX, Retired};
 pub(super) use codec::KIND;
+pub use kept::{
+    ASKING_MS_MAX, CROWDED_SILENCE_MS, KEPT_BYTES_MAX, KEPT_BYTES_MIN, KEPT_BYTES_PER_RECEIVER_MAX,
+    OVERDUE_MAX,
+};
 pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_BYTES_MAX, RECORDS_MAX};
-pub use propose::{Paging, ProposeStep, ProposingReplica, Request, Verdict};
+pub use propose::{Paging, ProposeStep, ProposingReplica, Verdict};
 pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
+pub use request::{
+    CONFIRMATIONS_MAX, Keeping, ReplyConfirmation, Request, RequestExtension, commits_block, hands_over_data,
+};
 
 use super::KeyState;
 use crate::hlc::Hlc;
 use crate::operation::{Collection, Entry, Image, Revision, StreamId, Value};
 use crate::pages::{BaseLayers, Layer, Pages};
 use alloc::boxed::Box;
+use kept::KeptReplies;
 use recent::RecentRequests;
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +68,8 @@ pub struct Proposal {
     pending: Option<Box<Pending>>,
     /// Never empty, and boxed for the same reason.
     backing: Option<Box<Backing>>,
+    /// Never empty, and boxed for the same reason.
+    kept: Option<Box<KeptReplies>>,
 }
 
 impl Proposal {
@@ -84,6 +96,11 @@ impl Proposal {
     /// The records of the transactions that this key has decided, and that may still have intents.
     pub fn records(&self) -> &[CommitRecord] {
         self.pending.as_ref().map_or(&[], |pending| &pending.records)
+    }
+
+    /// The number of replies that their receivers have not confirmed.
+    pub fn kept_replies(&self) -> usize {
+        self.kept.as_deref().map_or(0, KeptReplies::len)
     }
 
     /// The key's content if its intent, if any, were installed.
@@ -223,10 +240,16 @@ impl Register {
             && self.newest() <= floor
             && self.pending().is_none()
             && self.backing().is_none()
+            && self.kept().is_none()
     }
 
-    /// See [`KeyState::dead_from_ms`]. A register with unfinished transactions, flushes or sweeps counts as
-    /// dead, so that tombstone GC reads it, which finishes them.
+    /// The kept replies of the accepted proposal, if it has any, or has dropped one.
+    fn kept(&self) -> Option<&KeptReplies> {
+        self.accepted.as_ref()?.kept.as_deref()
+    }
+
+    /// See [`KeyState::dead_from_ms`]. A register with unfinished transactions, flushes or sweeps, or with
+    /// kept replies, counts as dead, so that tombstone GC reads it, which ends them.
     pub(super) fn dead_from_ms(&self) -> Option<u64> {
         if let Some(pending) = self.pending() {
             return pending.oldest_ms();
@@ -234,13 +257,19 @@ impl Register {
         if let Some(since_ms) = self.backing().and_then(Backing::pending_since_ms) {
             return Some(since_ms);
         }
-        let expires_at_ms = self.entry().map_or(Some(0), |entry| entry.expires_at_ms)?;
+        if let Some(since_ms) = self.kept().and_then(KeptReplies::oldest_ms) {
+            return Some(since_ms);
+        }
+        // A tombstone stays for as long as a receiver may ask for a dropped reply.
+        let needed_until_ms = self.kept().and_then(KeptReplies::dropped_until_ms).unwrap_or_default();
+        let expires_at_ms = self.entry().map_or(Some(needed_until_ms), |entry| entry.expires_at_ms)?;
         Some(expires_at_ms.max(self.newest().ms()))
     }
 
     /// See [`KeyState::without_values`]. The value keeps its type.
     pub(super) fn clear_value(&mut self) {
         let Some(proposal) = &mut self.accepted else { return };
+        proposal.kept.iter_mut().for_each(|kept| kept.clear_contents());
         if let Some(frozen) = proposal.backing.as_mut().and_then(|backing| backing.frozen.as_mut()) {
             frozen.edits = Layer::new();
         }

@@ -8,15 +8,23 @@
 //! - the write is never reissued under a new request ID;
 //! - every error is unknown, except a failed condition, which a register records for all attempts.
 //!
+//! A write in doubt whose reply is [kept](RetryDriver::keep_reply) continues until its time ends, whatever
+//! the state of the replicas (I-320).
+//!
 //! An attempt that was not sent, or that a node refused without effect, does not count. Marking its successor
 //! as a retry would make a busy key's horizon refuse writes that were merely delayed by overload.
 //!
 //! The attempts over one [`RetryRoute`] form a *pass*. Only a reissued put and a scan page have several.
 
+use super::keeping::ReplyKeeping;
 use super::policy::RetryPolicy;
 use super::{Attempt, Cause, OpError, RetryStep, patience};
 use crate::client::{Failure, Outcome};
+use crate::objection::Objection;
 use crate::update::PROBE_PATIENCE;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use anser_model::state::register::{ReplyConfirmation, Request};
 use core::mem;
 use core::time::Duration;
 
@@ -85,6 +93,10 @@ pub struct RetryDriver {
     has_overdue: bool,
     probe_patience: Duration,
     refused: u64,
+    /// Boxed, since most requests have none.
+    keeping: Option<Box<ReplyKeeping>>,
+    /// Whether the cluster's protocol version is too old for the extension of a request.
+    is_extension_refused: bool,
 }
 
 /// The attempts over one route.
@@ -135,12 +147,55 @@ impl RetryDriver {
             has_overdue: false,
             probe_patience: PROBE_PATIENCE,
             refused: 0,
+            keeping: None,
+            is_extension_refused: false,
         }
+    }
+
+    /// Has the register keep the reply of a linearizable write, for a caller that may ask for the time
+    /// `asking`. The attempts also carry `confirmations` of the key's earlier replies.
+    ///
+    /// The caller must pass each attempt to [`RetryDriver::extend`], and must
+    /// [take the confirmations](RetryDriver::take_confirmations) however the request ends.
+    pub fn keep_reply(&mut self, asking: Duration, confirmations: Vec<ReplyConfirmation>) {
+        assert!(self.kind == RetryKind::Linearizable, "only a register keeps replies");
+        self.keeping = Some(Box::new(ReplyKeeping::new(asking, confirmations)));
+    }
+
+    /// Completes the extension of the next attempt, or removes it if the cluster has refused it.
+    pub fn extend(&mut self, request: &mut Request) {
+        if self.is_extension_refused {
+            request.extension = None;
+        } else if let Some(keeping) = &mut self.keeping {
+            keeping.extend(request);
+        }
+    }
+
+    /// The confirmations that the caller owes once the request has ended or is abandoned.
+    pub fn take_confirmations(&mut self) -> Vec<ReplyConfirmation> {
+        let maybe_applied = self.error().maybe_applied;
+        self.keeping.take().map_or(Vec::new(), |mut keeping| keeping.take_confirmations(maybe_applied))
+    }
+
+    /// Whether the request is in doubt, and a further attempt can learn its outcome however late it comes.
+    pub fn awaits_kept_reply(&self) -> bool {
+        let error = self.error();
+        let is_temporary = match &error.cause {
+            Cause::Denied(failure) => matches!(failure, Failure::BadClock { .. } | Failure::DiskFull),
+            _ => true,
+        };
+        self.keeping.is_some() && !self.is_extension_refused && error.maybe_applied && is_temporary
     }
 
     /// Decides the next step, given a random `jitter` from 0 to 1.
     pub fn next(&mut self, elapsed: Duration, jitter: f64) -> RetryStep {
         let left = self.left(elapsed);
+        if let Some(keeping) = &mut self.keeping
+            && let Some(node_ms) = keeping.restamp_ms.take()
+        {
+            keeping.is_restamped = true;
+            return RetryStep::Restamp { node_ms };
+        }
         // A reissued write first waits until the nodes accept its new timestamp. A put also needs a new
         // route, since its new request ID may select another minter.
         match self.delay.take() {
@@ -153,6 +208,15 @@ impl RetryDriver {
             // An update is never repeated after a timeout, so it keeps no time for a further attempt.
             RetryStep::Try { candidate, retry, .. } if self.kind == RetryKind::Update => {
                 RetryStep::Try { candidate, slice: left, retry }
+            }
+            RetryStep::GiveUp(error) if self.awaits_kept_reply() && left >= PROLONGATION_MIN => {
+                // The new timestamp follows the backoff, or a busy key's horizon would pass it meanwhile.
+                if let (Cause::Denied(Failure::BadClock { node_ms }), Some(keeping)) =
+                    (error.cause, &mut self.keeping)
+                {
+                    keeping.restamp_ms = Some(node_ms);
+                }
+                self.pass.policy.resume_after_backoff(left, jitter)
             }
             RetryStep::GiveUp(error) => self.recover(error, left),
             step => step,
@@ -199,12 +263,14 @@ impl RetryDriver {
     /// After [`RetryStep::GiveUp`], lets a linearizable write in doubt continue under its request ID for
     /// `time`. Returns false for any other request, and if a further attempt cannot learn the outcome.
     pub fn prolong(&mut self, time: Duration, elapsed: Duration) -> bool {
+        let keeping = self.keeping.as_ref().filter(|_| self.awaits_kept_reply());
         // The request ID stays the same, so its time limit covers all prolongations together.
-        let time = time.min(TIMEOUT_MAX.saturating_sub(elapsed));
+        let time = time.min(keeping.map_or(TIMEOUT_MAX, |keeping| keeping.asking()).saturating_sub(elapsed));
         let error = self.error();
         let is_in_doubt = self.kind == RetryKind::Linearizable && error.maybe_applied;
         // A denial holds on every node, so a further attempt would only be denied again.
-        if !is_in_doubt || matches!(error.cause, Cause::Denied(_)) || time < PROLONGATION_MIN {
+        let is_denied = matches!(error.cause, Cause::Denied(_)) && keeping.is_none();
+        if !is_in_doubt || is_denied || time < PROLONGATION_MIN {
             return false;
         }
         self.pass.deadline = elapsed + time;
@@ -212,7 +278,7 @@ impl RetryDriver {
         true
     }
 
-    /// After [`RetryStep::Reissue`], reports that nodes will accept the new timestamp only after `delay`.
+    /// After [`RetryStep::Reissue`] or [`RetryStep::Restamp`], reports that nodes will accept the new timestamp only after `delay`.
     pub fn delay_reissue(&mut self, delay: Duration) {
         self.delay = Some(delay);
     }
@@ -228,7 +294,22 @@ impl RetryDriver {
 
     /// Records the result of an attempt. Returns the outcome if the request succeeded.
     pub fn record(&mut self, attempt: Attempt) -> Option<Outcome> {
+        if let Some(keeping) = &mut self.keeping {
+            keeping.is_in_flight = false;
+            keeping.is_decided = attempt.is_decided() && !self.is_extension_refused;
+        }
         match attempt {
+            Attempt::Denied(Failure::Declined(Objection::ExtensionUnsupported))
+                if !self.is_extension_refused =>
+            {
+                // A new timestamp shows that the cluster has been upgraded, and that this node is behind.
+                // Without its extension, such an attempt could pass a horizon that covers the first one.
+                if self.keeping.as_ref().is_some_and(|keeping| keeping.is_restamped) {
+                    return self.record(Attempt::NotReady);
+                }
+                self.is_extension_refused = true;
+                return None;
+            }
             Attempt::Overloaded | Attempt::NotReady => self.refused = self.refused.saturating_add(1),
             // An update is not idempotent: a second attempt could apply an increment twice.
             Attempt::Unknown { .. } if self.kind == RetryKind::Update => self.pass.policy.stop(),

@@ -134,6 +134,13 @@ impl RetryPolicy {
         self.denied = false;
     }
 
+    /// Like [`RetryPolicy::resume`], and returns the backoff before the next attempt.
+    pub fn resume_after_backoff(&mut self, left: Duration, jitter: f64) -> RetryStep {
+        self.resume();
+        self.wait_due = true;
+        self.next(left, jitter)
+    }
+
     /// Allows no further attempt.
     pub fn stop(&mut self) {
         self.denied = true;

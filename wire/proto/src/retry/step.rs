@@ -23,6 +23,12 @@ pub enum RetryStep {
         /// The time that the node asks for, as Unix time in milliseconds; `None` for the current time.
         node_ms: Option<u64>,
     },
+    /// The timestamp of a write in doubt was refused, and its reply is
+    /// [kept](super::RetryDriver::keep_reply). Give it a new timestamp under the same request ID.
+    Restamp {
+        /// The time that the node asks for, as Unix time in milliseconds.
+        node_ms: u64,
+    },
     /// Wait this long, choose the candidates again, and [report them](super::RetryDriver::reroute).
     Reroute(Duration),
     /// Wait at most this long for the [overdue](super::RetryDriver::record_overdue) attempts.

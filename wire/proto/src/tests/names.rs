@@ -109,6 +109,9 @@ fn client_name(request: &ClientRequest) -> String {
         ClientRequest::Execute(execute) if !execute.request.commands.iter().any(Command::needs_register) => {
             format!("client execute typed {}", if execute.request.is_read() { "read" } else { "write" })
         }
+        ClientRequest::Execute(execute) if execute.request.extension.is_some() => {
+            "client execute extended".into()
+        }
         ClientRequest::Execute(execute) if execute.request.is_read() => "client execute read".into(),
         ClientRequest::Execute(_) => "client execute write".into(),
         ClientRequest::DescribeModes => "client describe modes".into(),

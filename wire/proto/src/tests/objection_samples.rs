@@ -18,6 +18,7 @@ pub(super) fn samples() -> Vec<Body> {
         Objection::InvalidStep,
         Objection::Reserved,
         Objection::InvalidSnapshot,
+        Objection::ExtensionUnsupported,
     ];
     let reply =
         |objection: Objection| ClientReply { clock: Hlc(7), outcome: Outcome::Failed(objection.into()) };
@@ -36,5 +37,6 @@ pub(super) fn name(objection: &Objection) -> &'static str {
         Objection::InvalidStep => "invalid step",
         Objection::Reserved => "reserved",
         Objection::InvalidSnapshot => "invalid snapshot",
+        Objection::ExtensionUnsupported => "extension unsupported",
     }
 }

@@ -7,7 +7,9 @@ use crate::replicate::{ReplicaReply, ReplicaRequest};
 use crate::{Body, Refusal};
 use anser_model::operation::{Command, Condition, Entry, Expiry, Rejection, Reply, Revision, Value};
 use anser_model::pages::{FlushId, PageId, PageRef, Pages};
-use anser_model::state::register::{Ballot, ProposalId, Request, Verdict};
+use anser_model::state::register::{
+    Ballot, Keeping, ProposalId, ReplyConfirmation, Request, RequestExtension, Verdict,
+};
 use anser_model::{GcGeneration, Hlc, KeyspaceId, KeyspaceName, Level, RequestId, RingVersion};
 use bytes::Bytes;
 
@@ -29,7 +31,22 @@ fn request() -> Request {
         Command::Increment { by: -2 },
         Command::Restore { value: VALUE, expiry: Expiry::AfterMs(8), above: REVISION },
     ];
-    Request { rid: RequestId { writer: 1 << 100, seq: 9 }, issued: Hlc(5), retry: true, commands }
+    Request {
+        rid: RequestId { writer: 1 << 100, seq: 9 },
+        issued: Hlc(5),
+        retry: true,
+        commands,
+        extension: None,
+    }
+}
+
+fn extended_request() -> Request {
+    let extension = RequestExtension {
+        keeping: Some(Keeping { first: Hlc(4), until: Hlc(6) }),
+        confirmations: vec![ReplyConfirmation { hash: 7, latest: Hlc(3) }],
+        is_move: true,
+    };
+    Request { extension: Some(Box::new(extension)), ..request() }
 }
 
 fn replies() -> Vec<Reply> {
@@ -75,11 +92,13 @@ pub(super) fn samples() -> Vec<Body> {
             learned: Some(STATE),
             prepared: Some(BALLOT),
             pages: Pages::default(),
+            lacks_room: false,
         },
         RegisterAction::Read,
         RegisterAction::Confirm { owner: 6 },
         RegisterAction::Prepare { ballot: BALLOT, known: ID },
         RegisterAction::Accept { state: STATE },
+        RegisterAction::AcceptFromReserve { state: STATE },
     ];
     let verdicts = vec![Verdict::Replied(replies()), Verdict::TooOld { after: Hlc(5) }, Verdict::TooNew];
     let gc_generation = GcGeneration(2);
@@ -96,10 +115,18 @@ pub(super) fn samples() -> Vec<Body> {
             tuples: 6,
             bytes: 7,
         }]),
+        RegisterReply::VotedWithoutRoom { promised: BALLOT, newer: Some(STATE) },
+        RegisterReply::Proposed {
+            state: STATE,
+            id: ID,
+            verdicts: vec![Verdict::Withheld, Verdict::NoRoom, Verdict::Forgotten],
+            gc_generation,
+        },
     ];
     let mut bodies = vec![
         Body::Client(ClientRequest::Execute(execute(request()))),
         Body::Client(ClientRequest::Execute(execute(Request { commands: vec![Command::Get], ..request() }))),
+        Body::Client(ClientRequest::Execute(execute(extended_request()))),
         Body::Client(ClientRequest::DescribeModes),
         Body::ForwardExecute(execute(request())),
         Body::Refused(Refusal::Lost),
@@ -123,17 +150,22 @@ pub(super) fn action_name(action: &RegisterAction) -> &'static str {
         RegisterAction::Confirm { .. } => "confirm",
         RegisterAction::Prepare { .. } => "prepare",
         RegisterAction::Accept { .. } => "accept",
+        RegisterAction::AcceptFromReserve { .. } => "accept from reserve",
     }
 }
 
 pub(super) fn reply_name(reply: &RegisterReply) -> &'static str {
     match reply {
         RegisterReply::Preparing { .. } => "preparing",
+        RegisterReply::Proposed { verdicts, .. } if verdicts.contains(&Verdict::Withheld) => {
+            "proposed in vain"
+        }
         RegisterReply::Proposed { .. } => "proposed",
         RegisterReply::State { .. } => "state",
         RegisterReply::Confirmed => "confirmed",
         RegisterReply::OwnerChanged => "owner changed",
         RegisterReply::Voted { .. } => "voted",
         RegisterReply::Faulted(_) => "faulted",
+        RegisterReply::VotedWithoutRoom { .. } => "voted without room",
     }
 }

@@ -2,7 +2,6 @@
 //! returns its calls.
 
 use super::{Proposer, Stage};
-use crate::commands::stores_value;
 use crate::config::LAG_US_MIN;
 use crate::failure::Setback;
 use crate::operation::Cx;
@@ -51,13 +50,6 @@ impl Proposer {
             }
             Refusal::StaleStep(_) | Refusal::FutureStep(_) | Refusal::StaleGcGeneration(_) => {
                 self.back_off(cx);
-            }
-            // Reads and deletes may still be accepted without the writes of values.
-            Refusal::DiskFull if self.queue.batched().any(|call| stores_value(&call.request)) => {
-                self.queue.give_up(|call, _| {
-                    stores_value(&call.request).then_some(Setback::Elsewhere(Failure::DiskFull))
-                });
-                self.restart(cx);
             }
             Refusal::DiskFull => self.give_up(Setback::Elsewhere(Failure::DiskFull)),
             Refusal::NotServing

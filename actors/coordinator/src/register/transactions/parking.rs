@@ -1,5 +1,6 @@
 //! Holds back a proposer's calls while a transaction has an intent on their key, and decides when to
-//! resolve that intent. Also holds back writes while a paged collection has too many unflushed edits.
+//! resolve that intent. Also holds back writes while a paged collection has too many unflushed edits,
+//! or the key keeps too many unconfirmed replies.
 //!
 //! Deadlocks are prevented by wound-wait: a transaction that holds another key never waits for a younger one.
 //! Source: Rosenkrantz et al., "System Level Concurrency Control for Distributed Database Systems" (1978).
@@ -34,7 +35,8 @@ const RETRY_ROUNDS_MS_MAX: u64 = 1_000;
 /// interrupts the proposer that releases the intent, which needs two rounds.
 const RETRY_MS_GC: u64 = 1_000;
 /// The longest pause before the writes that wait for a flush are proposed again. Each proposal logs and sends
-/// all unflushed edits, which slows that flush. Its end usually passes through the same proposer.
+/// all unflushed edits, which slows that flush. Its end usually passes through the same proposer. The same
+/// holds for withheld writes, their key's kept replies and the confirmations.
 const BACKLOG_RETRY_MS_MAX: u64 = 1_600;
 /// A lease lasts at least this many of the proposer's rounds, so that transactions finish on slow disks too.
 const LEASE_ROUNDS_MIN: u64 = 8;
@@ -58,6 +60,10 @@ pub(in crate::register) struct Parking {
     backlogged_until: Tick,
     /// The number of batches that have held back such writes since one was last let through.
     backlog_retries: u32,
+    /// When the withheld calls are proposed again, unless a confirmation arrives before. Zero without any.
+    withheld_until: Tick,
+    /// The number of consecutive batches that have withheld calls, and confirmed nothing.
+    withheld_retries: u32,
 }
 
 impl Parking {
@@ -71,12 +77,18 @@ impl Parking {
             review_at: NEVER,
             backlogged_until: Tick(0),
             backlog_retries: 0,
+            withheld_until: Tick(0),
+            withheld_retries: 0,
         }
     }
 
     /// When the parked calls are due for another proposal.
-    pub fn retry_at(&self) -> Tick {
-        if self.holder().is_some() { self.retry_at } else { self.backlogged_until }
+    pub fn retry_at(&self, now: Tick) -> Tick {
+        if self.holder().is_some() {
+            return self.retry_at;
+        }
+        let pauses = [self.backlogged_until, self.withheld_until];
+        pauses.into_iter().filter(|until| *until > now).min().unwrap_or(now)
     }
 
     /// When [`Parking::review`] has work to do.
@@ -108,6 +120,7 @@ impl Parking {
         let previous = self.holder();
         self.decided = self.proposed.take();
         self.review_at = if self.decided.is_some() { cx.now.tick } else { NEVER };
+        self.park_withheld(queue, verdicts, cx);
         self.park_backlogged(queue, verdicts, cx);
         let blocked = verdicts.iter().filter(|verdict| matches!(verdict, Verdict::Blocked)).count();
         if blocked > 0 {
@@ -134,6 +147,17 @@ impl Parking {
         now: Tick,
         fits: impl Fn(BatchSize, &Request) -> bool,
     ) {
+        let has_withheld = self.withheld_until > Tick(0);
+        if has_withheld {
+            // These go first, since a batch of withheld calls alone would change nothing.
+            queue.fill(may_end_withholding, &fits);
+        }
+        // Under an intent, the calls follow its own pause.
+        let withholds = has_withheld
+            && now < self.withheld_until
+            && self.holder().is_none()
+            && !queue.batched().any(may_end_withholding);
+        let is_due = |call: &RegisterCall| !(withholds && call.is_withheld);
         if let Some(holder) = self.holder() {
             queue.fill(|call| !call.request.waits_for(holder), &fits);
             if now < self.retry_at && !queue.batched().any(|call| call.request.unlocks(holder)) {
@@ -142,12 +166,35 @@ impl Parking {
             queue.sort_waiting(rank);
         }
         if self.holder().is_none() && now < self.backlogged_until {
-            queue.fill(|call| !call.request.waits_for_flush(), &fits);
+            queue.fill(|call| is_due(call) && !call.request.waits_for_flush(), &fits);
             if !queue.batched().any(is_upkeep) {
                 return;
             }
         }
-        queue.fill(|_| true, fits);
+        queue.fill(is_due, fits);
+    }
+
+    fn park_withheld(&mut self, queue: &mut KeyQueue<RegisterCall>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
+        let has_withheld = verdicts.contains(&Verdict::Withheld);
+        if !has_withheld && self.withheld_until == Tick(0) {
+            return;
+        }
+        let has_progressed = queue.batched().any(may_end_withholding);
+        // The confirmations of the batch are decided, also those of the calls that return to the queue.
+        for extension in queue.batched_at(|_| true).filter_map(|call| call.request.extension.as_mut()) {
+            extension.confirmations.clear();
+        }
+        let is_withheld = |at: usize| verdicts.get(at) == Some(&Verdict::Withheld);
+        queue.batched_at(is_withheld).for_each(|call| call.is_withheld = true);
+        queue.put_back(is_withheld);
+        if has_withheld {
+            self.withheld_retries = if has_progressed { 0 } else { self.withheld_retries.saturating_add(1) };
+            self.withheld_until =
+                cx.now.tick.plus_ms(backoff(RETRY_MS_MAX, BACKLOG_RETRY_MS_MAX, self.withheld_retries));
+            queue.waiting_mut().for_each(|call| call.report_blocked(cx));
+        } else if has_progressed {
+            self.withheld_until = Tick(0);
+        }
     }
 
     fn park_backlogged(&mut self, queue: &mut KeyQueue<RegisterCall>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
@@ -201,6 +248,11 @@ impl Parking {
 /// Whether a call may end a flush or a sweep.
 fn is_upkeep(call: &RegisterCall) -> bool {
     call.request.page_command().is_some()
+}
+
+/// Whether a call may make room for kept replies: by its confirmations, or by ending a flush.
+fn may_end_withholding(call: &RegisterCall) -> bool {
+    !call.request.confirmations().is_empty() || is_upkeep(call)
 }
 
 /// Requests that take no lock run first, and then the transactions from the oldest on.

@@ -264,20 +264,6 @@ fn refused_timestamp_invites_a_new_request_only_after_a_first_attempt() {
 }
 
 #[test]
-fn low_disk_space_moves_values_to_the_next_proposer_and_keeps_deletes() {
-    let mut bank = owned();
-    let first = bank.start(INCREMENT);
-    bank.start(INCREMENT);
-    bank.start(Command::Delete { condition: Condition::None });
-    let confirm = bank.run(first, |(_, kind)| kind == "confirm");
-    let mixed = bank.run(confirm, |(_, kind)| kind == "propose");
-    let sent = bank.rig.refuse(&mixed[0], Refusal::DiskFull);
-    assert_eq!(labels(&sent), [(1, "propose"), (2, "forward_execute")]);
-    assert_eq!(attempts(&sent[1])[0].commands, [INCREMENT]);
-    assert_eq!(reply(&bank.finish(sent)), Reply::Deleted { existed: true });
-}
-
-#[test]
 fn invalid_requests_reach_no_replica() {
     let mut bank = Bank::new();
     let mut failure = |change: &dyn Fn(&mut ExecuteRequest)| {

@@ -52,6 +52,8 @@ fn register(commands: &[Command]) -> Register {
         issued_max: WRITTEN,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        reply_silence_ms: 300_000,
+        has_room: true,
     };
     let mut register = Register::default();
     register.propose(&proposer, None, &[]);
@@ -61,7 +63,7 @@ fn register(commands: &[Command]) -> Register {
         register.propose(
             &proposer,
             Some(register.promised()),
-            &[Request { rid, issued: WRITTEN, retry: false, commands }],
+            &[Request { rid, issued: WRITTEN, retry: false, commands, extension: None }],
         );
     }
     register

@@ -48,13 +48,21 @@ pub(super) fn state_of(values: &[&[u8]]) -> KeyState {
         issued_max: clock,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        reply_silence_ms: 300_000,
+        has_room: true,
     };
     let mut register = Register::default();
     register.propose(&proposer, None, &[]);
     for (value, seq) in values.iter().zip(1..) {
         let value = Value::Bytes(Bytes::copy_from_slice(value));
         let commands = vec![Command::Put { value, expiry: Expiry::Never, condition: Condition::None }];
-        let request = Request { rid: RequestId { writer: 1, seq }, issued: clock, retry: false, commands };
+        let request = Request {
+            rid: RequestId { writer: 1, seq },
+            issued: clock,
+            retry: false,
+            commands,
+            extension: None,
+        };
         register.propose(&proposer, Some(register.promised()), &[request]);
     }
     register.into()

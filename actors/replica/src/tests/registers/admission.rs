@@ -1,8 +1,6 @@
 //! The requests that a replica of a linearizable keyspace refuses.
 
 use super::*;
-use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
-use anser_model::operation::{GroupCommand, KeyCommand, NewStreamId, SetCommand, StreamCommand};
 use anser_model::ring::Move;
 
 /// One request of each kind: the two votes, then those of a proposer's own replica.
@@ -16,7 +14,7 @@ fn actions() -> [RegisterAction; 5] {
     ]
 }
 
-fn refusal(replies: &[Body]) -> Option<Refusal> {
+pub(super) fn refusal(replies: &[Body]) -> Option<Refusal> {
     if let [Body::Refused(refusal)] = replies { Some(*refusal) } else { None }
 }
 
@@ -114,6 +112,7 @@ fn malformed_requests_are_refused() {
             learned,
             prepared: None,
             pages: Pages::default(),
+            lacks_room: false,
         });
         malformed.push(RegisterAction::Accept { state });
     }
@@ -122,103 +121,6 @@ fn malformed_requests_are_refused() {
         assert_eq!(bench.send(action.clone()), [refused(Refusal::NotAllowed)], "{action:?}");
     }
     assert!(bench.disk.is_idle());
-}
-
-#[test]
-fn low_disk_space_admits_deletes_and_slow_reads_and_a_full_disk_only_reads() {
-    let stored = proposal(ballot(5), put(1, "a"));
-    let next = |request| accept(&successor(stored.clone(), ballot(9), request));
-    let get = request(2, Command::Get);
-    let increment = request(2, Command::Increment { by: 1 });
-    // Each action with the lowest level that admits it.
-    let table = [
-        (propose(put(2, "b"), None), SpaceLevel::Enough),
-        (propose(increment, None), SpaceLevel::Enough),
-        (next(put(2, "b")), SpaceLevel::Enough),
-        (propose(delete(2), None), SpaceLevel::Low),
-        (propose(get.clone(), None), SpaceLevel::Low),
-        (prepare(ballot(9)), SpaceLevel::Low),
-        (next(delete(2)), SpaceLevel::Low),
-        (next(get), SpaceLevel::Low),
-        (RegisterAction::Read, SpaceLevel::Full),
-        (RegisterAction::Confirm { owner: 0 }, SpaceLevel::Full),
-    ];
-    for (action, lowest) in table {
-        for level in [SpaceLevel::Enough, SpaceLevel::Low, SpaceLevel::Full] {
-            let mut bench = empty();
-            bench.vote(accept(&stored));
-            bench.set_space(level);
-            let expected = (level < lowest).then_some(Refusal::DiskFull);
-            assert_eq!(refusal(&bench.send(action.clone())), expected, "{level:?} {action:?}");
-            assert!(expected.is_none() || bench.disk.is_idle());
-        }
-    }
-}
-
-#[test]
-fn low_disk_space_admits_proposals_that_shrink_a_collection_or_change_its_expiry() {
-    let set = |command| request(2, Command::Set(command));
-    let stored = proposal(ballot(5), request(1, Command::Set(SetCommand::Add(vec!["a".into(), "b".into()]))));
-    let (presence, comparison) = Default::default();
-    let expire = KeyCommand::Expire { expiry: Expiry::AfterMs(1000), presence, comparison };
-    for (request, expected) in [
-        (set(SetCommand::Remove(vec!["a".into()])), None),
-        (request(2, Command::Key(expire)), None),
-        (set(SetCommand::Add(vec!["c".into()])), Some(Refusal::DiskFull)),
-    ] {
-        let mut bench = empty();
-        bench.vote(accept(&stored));
-        bench.set_space(SpaceLevel::Low);
-        assert_eq!(refusal(&bench.send(accept(&successor(stored.clone(), ballot(5), request)))), expected);
-    }
-}
-
-#[test]
-fn low_disk_space_admits_the_consumers_of_a_stream_but_no_new_entry_or_stream() {
-    let create = GroupCommand::Create { after: None, entries_read: None, creates_key: true };
-    let fields = vec![("f".into(), "v".into())];
-    let add = StreamCommand::Add { id: NewStreamId::Generated, fields, creates_key: true, trim: None };
-    let read = GroupCommand::ReadNew { consumer: "c".into(), count: 1, needs_ack: true };
-    let created = proposal(ballot(5), request(1, create.clone().on("g".into()).into()));
-    let stream = successor(created, ballot(5), request(2, add.clone().into()));
-    let absent = proposal(ballot(5), delete(1));
-    for (stored, command, expected) in [
-        (&stream, create.clone().on("g".into()), None),
-        (&stream, create.clone().on("new".into()), None),
-        (&stream, GroupCommand::CreateConsumer("c".into()).on("g".into()), None),
-        (&stream, read.on("g".into()), None),
-        (&stream, add, Some(Refusal::DiskFull)),
-        (&absent, create.on("g".into()), Some(Refusal::DiskFull)),
-    ] {
-        let next = request(3, command.into());
-        for action in [accept(&successor(stored.clone(), ballot(5), next.clone())), propose(next, None)] {
-            let mut bench = empty();
-            bench.vote(accept(stored));
-            bench.set_space(SpaceLevel::Low);
-            assert_eq!(refusal(&bench.send(action.clone())), expected, "{action:?}");
-        }
-    }
-}
-
-#[test]
-fn low_disk_space_admits_the_repair_of_tombstones_but_not_of_values() {
-    let mut bench = empty();
-    bench.set_space(SpaceLevel::Low);
-    for (request, expected) in [(put(1, "a"), Some(Refusal::DiskFull)), (delete(1), None)] {
-        assert_eq!(refusal(&bodies(bench.store("k", &proposal(ballot(5), request).into()).1)), expected);
-    }
-}
-
-#[test]
-fn low_disk_space_admits_the_repair_of_a_value_that_it_has() {
-    let stored = proposal(ballot(5), put(1, "a"));
-    let newer = successor(stored.clone(), ballot(9), put(2, "b"));
-    let mut bench = empty();
-    bench.vote(accept(&stored));
-    bench.set_space(SpaceLevel::Low);
-    for (sent, expected) in [(stored, None), (newer, Some(Refusal::DiskFull))] {
-        assert_eq!(refusal(&bodies(bench.store("k", &sent.into()).1)), expected);
-    }
 }
 
 #[test]
@@ -231,30 +133,4 @@ fn a_shard_with_too_many_pending_replies_applies_nothing() {
     assert_eq!(refusals(&mut bench, Header::default), [busy, busy, busy, busy, None]);
     bench.sync();
     assert_eq!(bench.register(), Register::promise(ballot(1)));
-}
-
-#[test]
-fn low_disk_space_admits_the_end_of_a_transaction_but_no_staged_value() {
-    let id = TransactionId([1; 16]);
-    let claim = Claim { id, age: Age { began: Default::default(), tiebreak: 0 }, primary: None, lease_ms: 1 };
-    let stage = |mut request: Request, is_first| {
-        request.commands.insert(0, TransactionCommand::Stage { claim: claim.clone(), is_first }.into());
-        request
-    };
-    let stored = proposal(ballot(5), stage(put(1, "a"), true));
-    for (request, expected) in [
-        (request(2, TransactionCommand::Commit { id, secondaries: vec![key("s")] }.into()), None),
-        (request(2, TransactionCommand::Release { id, commits: true }.into()), None),
-        (request(2, TransactionCommand::Release { id, commits: false }.into()), None),
-        (stage(delete(2), false), None),
-        (stage(put(2, "b"), false), Some(Refusal::DiskFull)),
-    ] {
-        for action in [accept(&successor(stored.clone(), ballot(5), request.clone())), propose(request, None)]
-        {
-            let mut bench = empty();
-            bench.vote(accept(&stored));
-            bench.set_space(SpaceLevel::Low);
-            assert_eq!(refusal(&bench.send(action)), expected);
-        }
-    }
 }

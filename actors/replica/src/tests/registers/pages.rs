@@ -46,9 +46,10 @@ fn collection_is_paged_popped_and_flushed_while_disk_space_is_low() {
         learned: None,
         prepared: None,
         pages,
+        lacks_room: false,
     });
     assert_eq!(verdict, Verdict::Replied(vec![Reply::Items(vec![vec![0; 20_000].into()])]));
-    assert_eq!(bench.call(propose(push(4), None)), Body::Refused(Refusal::DiskFull));
+    assert_eq!(bench.space_refusal(propose(push(4), None)), Some(Refusal::DiskFull));
     check_listings(&mut bench);
 }
 

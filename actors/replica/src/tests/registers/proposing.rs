@@ -46,6 +46,7 @@ fn a_learned_proposal_is_merged_before_the_requests_are_applied() {
         learned,
         prepared,
         pages: Pages::default(),
+        lacks_room: false,
     });
     assert_eq!(text(&register), Some("42"));
 }
@@ -64,7 +65,8 @@ fn a_higher_promise_ends_ownership_and_voids_a_prepared_ballot() {
             requests,
             learned,
             prepared: Some(prepared),
-            pages: Pages::default()
+            pages: Pages::default(),
+            lacks_room: false
         }) > ballot(9)
     );
     assert_eq!(text(&bench.register()), Some("a"));
@@ -128,8 +130,13 @@ fn a_state_learned_in_an_earlier_gc_generation_is_not_merged() {
     let prepared = Some(bench.preparing(propose(put(2, "b"), None)));
     bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(1), floor: Hlc(0) });
     let learned = Some(encode(&proposal(ballot(5), put(1, "collected"))));
-    let action =
-        RegisterAction::Propose { requests: vec![put(2, "b")], learned, prepared, pages: Pages::default() };
+    let action = RegisterAction::Propose {
+        requests: vec![put(2, "b")],
+        learned,
+        prepared,
+        pages: Pages::default(),
+        lacks_room: false,
+    };
     assert_eq!(bench.send_as(header, action), [refused(Refusal::StaleGcGeneration(GcGeneration(1)))]);
     assert_eq!(bench.register().accepted(), None);
 }

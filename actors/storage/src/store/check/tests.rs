@@ -154,9 +154,11 @@ fn registers_without_a_value() -> [Bytes; 3] {
             issued_max: clock,
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
+            reply_silence_ms: 300_000,
+            has_room: true,
         };
         let rid = RequestId { writer: 1, seq: 1 };
-        let request = Request { rid, issued: clock, retry: false, commands: vec![command] };
+        let request = Request { rid, issued: clock, retry: false, commands: vec![command], extension: None };
         register.propose(&proposer, Some(ballot), &[request]);
         register
     });

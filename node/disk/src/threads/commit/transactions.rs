@@ -69,9 +69,11 @@ mod tests {
             issued_max: clock,
             default_ttl_ms: None,
             value_bytes_max: 100,
+            reply_silence_ms: 300_000,
+            has_room: true,
         };
         let rid = RequestId { writer: 1, seq: 1 };
-        let request = Request { rid, issued: clock, retry: false, commands: vec![command] };
+        let request = Request { rid, issued: clock, retry: false, commands: vec![command], extension: None };
         let mut register = Register::default();
         register.propose(&proposer, None, &[]);
         register.propose(&proposer, Some(register.promised()), &[request]);

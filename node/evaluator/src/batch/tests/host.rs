@@ -225,9 +225,12 @@ impl Gateway {
             value_bytes_max: Some(self.replica_bytes_max.get())
                 .filter(|it| *it > 0)
                 .unwrap_or(VALUE_BYTES_MAX),
+            reply_silence_ms: 300_000,
+            has_room: true,
         };
         let rid = self.request_id();
-        let requests = [Request { rid, issued: Hlc(clock.0 + rid.seq), retry: false, commands }];
+        let requests =
+            [Request { rid, issued: Hlc(clock.0 + rid.seq), retry: false, commands, extension: None }];
         self.leases_ms.borrow_mut().extend(requests[0].new_claim().map(|claim| claim.lease_ms));
         let pages = self.pages.borrow();
         let paging = Paging { sizes: Some(SIZES), pages: &pages };

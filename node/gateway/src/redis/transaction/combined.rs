@@ -75,6 +75,8 @@ async fn submit(
     let submission = Submission {
         caller: session.caller()?,
         ending: session.ending.clone(),
+        parted: session.parted.clone(),
+        is_move: matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element()),
         is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
         keyspace: session.keyspace()?,
         limits: session.service.limits.workspace,

@@ -108,7 +108,8 @@ fn write_that_waited_for_a_slow_flush_keeps_its_result() {
     store.run(push(0..1, 100));
     let issued = store.proposer.clock;
     let commands = vec![push(0..1, 1)];
-    let retry = Request { rid: RequestId { writer: 2, seq: 0 }, issued, retry: true, commands };
+    let retry =
+        Request { rid: RequestId { writer: 2, seq: 0 }, issued, retry: true, commands, extension: None };
     assert_eq!(store.propose_request(retry.clone()), Verdict::Backlogged);
 
     store.proposer.clock = Hlc::from_ms(NOW_MS + 3 * RECENT_MS);

@@ -8,12 +8,14 @@
 //!        | if proposal: ballot 16 if unclean, seq, revision 8, recent requests,
 //!        |              if value: expires?, value (see `value_codec.rs`),
 //!        |              if pending: intent and records (see `pending.rs`),
-//!        |              if backed: trees and frozen edits (see `backing.rs`)
+//!        |              if backed: trees and frozen edits (see `backing.rs`),
+//!        |              if kept: unconfirmed replies (see `kept.rs`)
 //! ```
 //!
 //! Other flags are refused.
 
 use super::backing::Backing;
+use super::kept::KeptReplies;
 use super::pending::Pending;
 use super::recent::RecentRequests;
 use super::{Ballot, Proposal, ProposalId, Register};
@@ -30,6 +32,8 @@ const FLAG_PROPOSAL: u8 = 1;
 const FLAG_UNCLEAN: u8 = 2;
 const FLAG_VALUE: u8 = 4;
 const FLAG_EXPIRES: u8 = 8;
+/// The key keeps replies, or has dropped one. From data format 13.
+const FLAG_KEPT: u8 = 32;
 /// The key has pages, or a pending flush.
 const FLAG_BACKED: u8 = 64;
 /// The key has unfinished transactions.
@@ -43,7 +47,9 @@ impl Register {
         let recent_bytes = self.accepted.as_ref().map_or(0, |proposal| proposal.recent.encoded_size_hint());
         let value_bytes = self.entry().map_or(0, |entry| entry.value.stored_bytes());
         let backing_bytes = self.backing().map_or(0, Backing::encoded_size_hint);
-        let mut out = Vec::with_capacity(HEADER_BYTES_MAX + recent_bytes + value_bytes + backing_bytes);
+        let kept_bytes = self.kept().map_or(0, KeptReplies::encoded_size_hint);
+        let mut out =
+            Vec::with_capacity(HEADER_BYTES_MAX + recent_bytes + value_bytes + backing_bytes + kept_bytes);
         out.extend_from_slice(&[KIND, self.flags()]);
         put_ballot(&mut out, self.promised);
         if let Some(proposal) = &self.accepted {
@@ -66,6 +72,9 @@ impl Register {
         if let Some(backing) = self.backing() {
             backing.encode_into(&mut out);
         }
+        if let Some(kept) = self.kept() {
+            kept.encode_into(&mut out);
+        }
         Bytes::from(out)
     }
 
@@ -75,6 +84,7 @@ impl Register {
             | flag(FLAG_UNCLEAN, self.accepted.is_some() && !self.is_clean())
             | flag(FLAG_VALUE, self.entry().is_some())
             | flag(FLAG_EXPIRES, self.entry().is_some_and(|entry| entry.expires_at_ms.is_some()))
+            | flag(FLAG_KEPT, self.kept().is_some())
             | flag(FLAG_BACKED, self.backing().is_some())
             | flag(FLAG_PENDING, self.pending().is_some())
     }
@@ -98,7 +108,9 @@ impl Register {
                 if flags & FLAG_PENDING == 0 { None } else { Some(Box::new(Pending::read(reader, &keep)?)) };
             let backing =
                 if flags & FLAG_BACKED == 0 { None } else { Some(Box::new(Backing::read(reader, &keep)?)) };
-            register.accepted = Some(Proposal { id, entry, revision, recent, pending, backing });
+            let kept =
+                if flags & FLAG_KEPT == 0 { None } else { Some(Box::new(KeptReplies::read(reader, &keep)?)) };
+            register.accepted = Some(Proposal { id, entry, revision, recent, pending, backing, kept });
         }
         (register.flags() == flags && register.accepted_id().ballot <= register.promised).then_some(register)
     }
@@ -121,7 +133,7 @@ impl Register {
     /// [`Register::dead_from_ms`] of the bytes after the kind. Most values never expire, and are not decoded.
     pub(in crate::state) fn read_dead_from_ms(reader: &mut ByteReader<'_>) -> Option<u64> {
         reader.rest().first().filter(|flags| {
-            *flags & (FLAG_VALUE | FLAG_EXPIRES | FLAG_BACKED | FLAG_PENDING) != FLAG_VALUE
+            *flags & (FLAG_VALUE | FLAG_EXPIRES | FLAG_KEPT | FLAG_BACKED | FLAG_PENDING) != FLAG_VALUE
         })?;
         Register::read(reader, |_| Bytes::new())?.dead_from_ms()
     }

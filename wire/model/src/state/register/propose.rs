@@ -8,47 +8,21 @@
 //! replica missed, and a low one could lose to a returning tombstone.
 
 mod delivery;
+mod keeping;
 mod paging;
 mod transaction;
 
-use super::{Backing, Ballot, Proposal, ProposalId, Register};
+use super::{Backing, Ballot, Proposal, ProposalId, Register, Request};
 use crate::hlc::Hlc;
-use crate::id::RequestId;
 use crate::operation::{
-    Command, Entry, Environment, Reply, Revision, execute_over, is_all_or_nothing, is_refused, run_request,
+    Command, Entry, Environment, Kind, Reply, Revision, execute_over, is_all_or_nothing, is_refused,
+    run_request,
 };
 use crate::pages::{PageRef, PageSizes, Pages};
 use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// A client's commands on one key, which take effect together and in order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
-    /// The request ID, which is the same in all retries.
-    pub rid: RequestId,
-    /// The client's timestamp at the first attempt.
-    pub issued: Hlc,
-    /// Whether an earlier attempt may have been proposed. An attempt without this mark must be proposed at
-    /// most once.
-    pub retry: bool,
-    /// The commands; at most [`COMMANDS_MAX`](crate::operation::COMMANDS_MAX).
-    pub commands: Vec<Command>,
-}
-
-impl Request {
-    /// Whether the request never changes the key, and so may be repeated freely.
-    pub fn is_read(&self) -> bool {
-        self.commands.iter().all(Command::is_read)
-    }
-
-    /// The approximate size, in bytes.
-    pub fn payload_bytes(&self) -> usize {
-        size_of_val(self.commands.as_slice())
-            + self.commands.iter().map(Command::payload_bytes).sum::<usize>()
-    }
-}
 
 /// The proposing replica at the time of the step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +39,10 @@ pub struct ProposingReplica {
     pub default_ttl_ms: Option<u64>,
     /// The largest size that a command may grow a string to.
     pub value_bytes_max: usize,
+    /// A kept reply is usually overdue after its receiver has been silent for this long.
+    pub reply_silence_ms: u64,
+    /// Whether this replica and a quorum have disk space for further data.
+    pub has_room: bool,
 }
 
 /// The inputs of a step that concern paged collections.
@@ -113,6 +91,15 @@ pub enum Verdict {
     Blocked,
     /// This attempt was not applied, because the key has too many unflushed edits. It may be proposed again.
     Backlogged,
+    /// This attempt was not applied, because the key keeps too many unconfirmed replies. It may be proposed
+    /// again.
+    Withheld,
+    /// This attempt was not applied, because it adds data while too few replicas have disk space. It may be
+    /// proposed again.
+    NoRoom,
+    /// This attempt was not applied. Another attempt may have been, and its reply is no longer kept. Unlike
+    /// `TooOld`, it holds for every timestamp.
+    Forgotten,
 }
 
 impl Register {
@@ -142,7 +129,10 @@ impl Register {
         // register. The ballot must also be its own, or two proposers could give different proposals one ID.
         let is_prepared =
             !self.is_empty() && prepared == Some(self.promised) && self.promised.owner == proposer.owner;
-        if !is_prepared && !self.is_owned_by(proposer.owner) {
+        // An owner keeps proposing while it is cut off, so only a quorum's promise shows that the key is
+        // available. Without that, an outage could drop the replies of receivers that are still asking.
+        let has_overdue = self.accepted().is_some_and(|proposal| proposal.has_overdue_replies(proposer));
+        if !is_prepared && (has_overdue || !self.is_owned_by(proposer.owner)) {
             self.promised = Ballot { time: proposer.after(self.promised.time), owner: proposer.owner };
             return ProposeStep::Preparing(self.promised);
         }
@@ -155,6 +145,7 @@ impl Register {
         // Changes that depend on the time are part of the proposal, so that all replicas agree on them
         // whatever their clocks show.
         proposal.expire(proposer.clock.ms());
+        proposal.end_replies(proposer, requests);
         let has_pending_upkeep = proposal.has_pending_upkeep();
         proposal.recent.evict_old(proposer.clock.ms(), has_pending_upkeep);
         proposal.retire_unused(proposer.clock.ms());
@@ -165,6 +156,10 @@ impl Register {
         // whole batch still ran, so that the caller can load its missing pages together.
         if !batch.faults.is_empty() {
             return ProposeStep::Faulted(batch.faults.into_iter().collect());
+        }
+        // After the batch, whose retries may have asked for these replies.
+        if has_overdue {
+            proposal.count_overdue_replies(proposer);
         }
         // Eviction raises the horizons. During the batch, that could refuse its later requests as too old.
         proposal.recent.evict_excess();
@@ -237,13 +232,19 @@ impl Proposal {
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         // A request that was applied gets its recorded result, even if it would be refused or blocked now.
-        if let Some(recorded) = self.recent.find(request) {
+        let kept = self.kept.as_mut().and_then(|kept| kept.ask(request, proposer.clock.ms()));
+        if let Some(recorded) = kept.or_else(|| self.recent.find(request)) {
             let recorded = recorded.and_then(|recorded| self.expand_record(batch, request, recorded));
             let replies = recorded.map(|recorded| self.repeat(batch, request, recorded));
-            return replies.map_or(Verdict::TooOld { after }, Verdict::Replied);
+            let lost =
+                if request.keeping().is_some() { Verdict::Forgotten } else { Verdict::TooOld { after } };
+            return replies.map_or(lost, Verdict::Replied);
+        }
+        if let Some(verdict) = self.check_keeping(proposer, request) {
+            return verdict;
         }
         // Up to this time, a missing record proves nothing: it may have been evicted, or collected with the
-        // key's tombstone.
+        // key's tombstone. A receiver that still waits for a kept reply asks again with a later timestamp.
         if request.issued <= after {
             return Verdict::TooOld { after };
         }
@@ -251,6 +252,9 @@ impl Proposal {
         // clients with correct clocks.
         if request.issued > proposer.issued_max {
             return Verdict::TooNew;
+        }
+        if !proposer.has_room && self.needs_room(request) {
+            return Verdict::NoRoom;
         }
         // A request that must wait is not recorded, so it can be proposed again under the same ID.
         if is_blocked {
@@ -261,13 +265,29 @@ impl Proposal {
         if self.is_backlogged(batch) && request.waits_for_flush() {
             return Verdict::Backlogged;
         }
+        if self.must_withhold(request) {
+            return Verdict::Withheld;
+        }
         let replies = self.apply(batch, request);
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
-        match request.delivery_record(&replies) {
-            Some(record) => self.recent.record(request, &record),
-            None => self.recent.record(request, request.recorded_part(&replies)),
+        if let Some(keeping) = request.keeping() {
+            self.kept.get_or_insert_default().keep(
+                request,
+                keeping,
+                request.recorded_part(&replies),
+                proposer.clock.ms(),
+            );
+        } else if let Some(record) = request.delivery_record(&replies) {
+            self.recent.record(request, &record);
+        } else {
+            self.recent.record(request, request.recorded_part(&replies));
         }
         Verdict::Replied(replies)
+    }
+
+    fn needs_room(&self, request: &Request) -> bool {
+        let is_stream = || self.tentative_entry().is_some_and(|entry| entry.value.kind() == Kind::Stream);
+        request.adds_data() || (request.commands.iter().any(Command::creates_empty_stream) && !is_stream())
     }
 
     fn apply(&mut self, batch: &mut Batch<'_>, request: &Request) -> Vec<Reply> {

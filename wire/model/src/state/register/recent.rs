@@ -34,22 +34,26 @@ pub(super) struct RecentRequests {
     records: Vec<u8>,
 }
 
-struct Record<'a> {
-    hash: u64,
-    issued: Hlc,
-    was_retry: bool,
-    /// A `Vec<Reply>` in postcard.
-    replies: &'a [u8],
-    /// The whole encoded record.
-    bytes: &'a [u8],
+pub(super) struct Record<'a> {
+    pub hash: u64,
+    pub issued: Hlc,
+    pub was_retry: bool,
+    /// A `Vec<Reply>` in postcard; empty for a reply that its receiver has confirmed.
+    pub replies: &'a [u8],
 }
 
 impl RecentRequests {
-    /// The recorded result of a request. The inner `None` is a result that this build cannot decode.
+    /// The recorded result of a request. The inner `None` is a confirmed result, or one that this build
+    /// cannot decode.
     pub(super) fn find(&self, request: &Request) -> Option<Option<Vec<Reply>>> {
         let hash = request.rid.hash64();
-        let record = records(&self.records).find(|record| record.hash == hash)?;
+        let (record, _) = records(&self.records).find(|(record, _)| record.hash == hash)?;
         Some(postcard::from_bytes(record.replies).ok())
+    }
+
+    /// Whether the request ID with this hash is listed.
+    pub(super) fn contains(&self, hash: u64) -> bool {
+        records(&self.records).any(|(record, _)| record.hash == hash)
     }
 
     /// The timestamp up to which an attempt of this kind may repeat an evicted request.
@@ -64,17 +68,26 @@ impl RecentRequests {
         let Some(encoded) = encoded else {
             return self.raise_horizons(request.issued, request.retry);
         };
-        self.records.extend_from_slice(&request.rid.hash64().to_le_bytes());
-        self.records.extend_from_slice(&request.issued.0.to_le_bytes());
-        self.records.push(u8::from(request.retry));
-        put_length_prefixed(&mut self.records, &encoded);
+        let hash = request.rid.hash64();
+        self.add(Record { hash, issued: request.issued, was_retry: request.retry, replies: &encoded });
+    }
+
+    /// Lists a record. One that would evict all others is evicted at once.
+    pub(super) fn add(&mut self, record: Record<'_>) {
+        if record.replies.len() > RECENT_BYTES_MAX {
+            return self.raise_horizons(record.issued, record.was_retry);
+        }
+        self.records.extend_from_slice(&record.hash.to_le_bytes());
+        self.records.extend_from_slice(&record.issued.0.to_le_bytes());
+        self.records.push(u8::from(record.was_retry));
+        put_length_prefixed(&mut self.records, record.replies);
     }
 
     /// Evicts the results that are older than [`RECENT_MS`], or than [`RECENT_DURING_UPKEEP_MS`].
     pub(super) fn evict_old(&mut self, now_ms: u64, has_pending_upkeep: bool) {
         let kept_ms = if has_pending_upkeep { RECENT_DURING_UPKEEP_MS } else { RECENT_MS };
         let oldest = Hlc::from_ms(now_ms.saturating_sub(kept_ms));
-        self.evict(|record| record.issued < oldest);
+        self.evict(|record, _| record.issued < oldest);
     }
 
     /// Evicts the earliest results until the list respects its limits.
@@ -84,27 +97,27 @@ impl RecentRequests {
         if count <= RECENT_MAX && bytes <= RECENT_BYTES_MAX {
             return;
         }
-        self.evict(|record| {
+        self.evict(|_, encoded| {
             let is_excess = count > RECENT_MAX || bytes > RECENT_BYTES_MAX;
             count -= 1;
-            bytes -= record.bytes.len();
+            bytes -= encoded.len();
             is_excess
         });
     }
 
-    fn evict(&mut self, mut is_evicted: impl FnMut(&Record<'_>) -> bool) {
+    fn evict(&mut self, mut is_evicted: impl FnMut(&Record<'_>, &[u8]) -> bool) {
         let before = core::mem::take(&mut self.records);
         self.records.reserve(before.len());
-        for record in records(&before) {
-            if is_evicted(&record) {
+        for (record, encoded) in records(&before) {
+            if is_evicted(&record, encoded) {
                 self.raise_horizons(record.issued, record.was_retry);
             } else {
-                self.records.extend_from_slice(record.bytes);
+                self.records.extend_from_slice(encoded);
             }
         }
     }
 
-    fn raise_horizons(&mut self, issued: Hlc, was_retry: bool) {
+    pub(super) fn raise_horizons(&mut self, issued: Hlc, was_retry: bool) {
         self.horizon = self.horizon.max(issued);
         if was_retry {
             self.retry_horizon = self.retry_horizon.max(issued);
@@ -113,7 +126,7 @@ impl RecentRequests {
 
     /// The greatest timestamp of a listed or evicted request.
     pub(super) fn newest(&self) -> Hlc {
-        records(&self.records).map(|record| record.issued).fold(self.horizon, Hlc::max)
+        records(&self.records).map(|(record, _)| record.issued).fold(self.horizon, Hlc::max)
     }
 
     /// A slight overestimate of the encoded size.
@@ -132,7 +145,7 @@ impl RecentRequests {
         let retry_horizon = Hlc(reader.u64()?);
         let length = reader.count(1)?;
         let bytes = reader.take(length)?;
-        let valid_bytes: usize = records(bytes).map(|record| record.bytes.len()).sum();
+        let valid_bytes: usize = records(bytes).map(|(_, encoded)| encoded.len()).sum();
         (valid_bytes == length && retry_horizon <= horizon).then(|| RecentRequests {
             horizon,
             retry_horizon,
@@ -141,8 +154,8 @@ impl RecentRequests {
     }
 }
 
-/// The records in `bytes`, up to the first malformed one.
-fn records(bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
+/// The records in `bytes`, each with its encoding, up to the first malformed one.
+fn records(bytes: &[u8]) -> impl Iterator<Item = (Record<'_>, &[u8])> {
     let mut reader = ByteReader::new(bytes);
     core::iter::from_fn(move || {
         let start = reader.rest();
@@ -151,7 +164,7 @@ fn records(bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
         let was_retry = reader.byte().filter(|byte| *byte <= 1)? == 1;
         let length = reader.count(1)?;
         let replies = reader.take(length)?;
-        let bytes = start.get(..start.len() - reader.rest().len())?;
-        Some(Record { hash, issued, was_retry, replies, bytes })
+        let encoded = start.get(..start.len() - reader.rest().len())?;
+        Some((Record { hash, issued, was_retry, replies }, encoded))
     })
 }

@@ -1,6 +1,7 @@
 //! Tests of the register's rules and of its encoding.
 
 mod deliveries;
+mod kept;
 mod transactions;
 
 use super::*;
@@ -22,13 +23,21 @@ fn proposer(owner: u64, now_ms: u64) -> ProposingReplica {
         issued_max,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        reply_silence_ms: 300_000,
+        has_room: true,
     }
 }
 
 /// A first attempt, whose timestamp grows with `seq`.
 fn request(seq: u64, command: Command) -> Request {
     let issued = Hlc(Hlc::from_ms(NOW_MS).0 + seq);
-    Request { rid: RequestId { writer: 1, seq }, issued, retry: false, commands: vec![command] }
+    Request {
+        rid: RequestId { writer: 1, seq },
+        issued,
+        retry: false,
+        commands: vec![command],
+        extension: None,
+    }
 }
 
 fn retry(seq: u64, command: Command) -> Request {
@@ -270,6 +279,7 @@ fn registers_have_their_golden_bytes_and_digests() {
         .into_iter()
         .chain(collections())
         .chain(transactions::samples())
+        .chain(kept::samples())
         .map(KeyState::from)
         .map(line)
         .collect();
@@ -283,8 +293,8 @@ fn registers_have_their_golden_bytes_and_digests() {
 
 #[test]
 fn decoder_accepts_only_canonical_encodings() {
-    for state in samples().into_iter().chain(collections()).chain(transactions::samples()).map(KeyState::from)
-    {
+    let plain = samples().into_iter().chain(collections());
+    for state in plain.chain(transactions::samples()).chain(kept::samples()).map(KeyState::from) {
         let bytes = state.encode();
         assert_eq!(KeyState::decode_shared(&bytes).as_ref(), Ok(&state));
         assert_eq!(KeyState::decode_without_values(&bytes), Ok(state.without_values()));

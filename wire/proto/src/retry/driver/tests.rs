@@ -1,5 +1,7 @@
 //! Tests of the driver's steps for each kind of request.
 
+mod keeping;
+
 use super::Attempt::{NotReady, NotSent, Overloaded};
 use super::RetryKind::{Linearizable, Page, Prefetch, Put, Read, Update};
 use super::*;
@@ -27,7 +29,10 @@ fn start(kind: RetryKind) -> RetryDriver {
 
 /// Answers the attempts of a request at once, and describes its steps.
 fn steps(kind: RetryKind, answers: Vec<Attempt>) -> String {
-    let mut driver = start(kind);
+    steps_of(&mut start(kind), answers)
+}
+
+fn steps_of(driver: &mut RetryDriver, answers: Vec<Attempt>) -> String {
     let mut answers = answers.into_iter();
     let mut text = String::new();
     loop {
@@ -40,6 +45,7 @@ fn steps(kind: RetryKind, answers: Vec<Attempt>) -> String {
             }
             RetryStep::Wait(_) | RetryStep::AwaitOverdue(_) => text += "wait, ",
             RetryStep::Reissue { .. } => text += "reissue, ",
+            RetryStep::Restamp { .. } => text += "restamp, ",
             RetryStep::Reroute(_) => {
                 text += "reroute, ";
                 driver.reroute(ROUTE, START);
@@ -175,6 +181,7 @@ proptest! {
                 }
                 RetryStep::Wait(_) | RetryStep::AwaitOverdue(_) => {}
                 RetryStep::Reissue { .. } => prop_assert!(!maybe_applied),
+                RetryStep::Restamp { .. } => prop_assert!(false, "no reply is kept"),
                 RetryStep::Reroute(_) => driver.reroute(ROUTE, START),
                 RetryStep::GiveUp(error) => break error,
             }

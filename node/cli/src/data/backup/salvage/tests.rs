@@ -30,6 +30,8 @@ fn counter(key: &'static str, later: Vec<Vec<Command>>) -> SalvagedEntry {
         issued_max: Hlc::from_ms(1_060_000),
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        reply_silence_ms: 300_000,
+        has_room: true,
     };
     let mut register = Register::default();
     for (commands, seq) in [vec![INCREMENT]].into_iter().chain(later).zip(1_u64..) {
@@ -38,6 +40,7 @@ fn counter(key: &'static str, later: Vec<Vec<Command>>) -> SalvagedEntry {
             issued: Hlc(clock.0 + seq),
             retry: false,
             commands,
+            extension: None,
         }];
         if let ProposeStep::Preparing(ballot) = register.propose(&replica, None, &requests) {
             assert!(matches!(register.propose(&replica, Some(ballot), &requests), ProposeStep::Proposed(_)));

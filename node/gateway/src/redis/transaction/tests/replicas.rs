@@ -150,7 +150,7 @@ impl Replicas {
         };
         let rid = RequestId { writer: !cause.rid.writer, ..cause.rid };
         let commands = vec![PageCommand::Install { flush: frozen.flush, tree }.into()];
-        self.propose(key, Request { rid, commands, ..*cause });
+        self.propose(key, Request { rid, commands, extension: None, ..*cause });
     }
 
     fn propose(&mut self, key: &Key, request: Request) -> Vec<Reply> {
@@ -161,6 +161,8 @@ impl Replicas {
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
             value_bytes_max: self.setup.value_bytes_max,
+            reply_silence_ms: 300_000,
+            has_room: true,
         };
         let sizes = PageSizes {
             unpaged_bytes: self.setup.unpaged_bytes,

@@ -1,6 +1,7 @@
 //! The short record of a large delivery from a stream: its first ID, its last ID and a hash of its entries.
 //!
 //! A few whole deliveries would evict all other results, so that retries on a busy stream were *unknown*.
+//! A kept reply needs no such record, so it serves the clients and clusters before protocol 7.
 //! Invariant (I-33): a retry gets exactly the entries of the first attempt, or no result.
 
 use super::{Batch, Request};

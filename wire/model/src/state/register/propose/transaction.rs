@@ -43,7 +43,7 @@ impl Request {
     pub fn waits_for(&self, holder: TransactionId) -> bool {
         // Plain reads wait too, since the holder may already have committed at its primary. A later step of
         // another transaction does not wait: that transaction no longer holds the key.
-        let is_ordinary = !self.is_under_lock() && self.page_command().is_none();
+        let is_ordinary = !self.is_under_lock() && !self.is_maintenance();
         is_ordinary || self.new_claim().is_some_and(|claim| claim.id != holder)
     }
 
@@ -53,17 +53,23 @@ impl Request {
         matches!(self.transaction(), Some(Commit { id, .. } | Release { id, .. }) if *id == holder)
     }
 
-    /// Whether the request continues a transaction on a key that it has locked, or maintains pages. It never
-    /// waits, and others may be waiting for it.
+    /// Whether the request continues a transaction on a key that it has locked, maintains pages, or only
+    /// confirms replies. It never waits, and others may be waiting for it.
     pub fn is_follow_up(&self) -> bool {
-        (self.is_under_lock() && self.new_claim().is_none()) || self.page_command().is_some()
+        (self.is_under_lock() && self.new_claim().is_none()) || self.is_maintenance()
     }
 
-    /// Whether the request is a `Release` or a `Forget`, or maintains pages. These are idempotent, so they
-    /// are not recorded and need no ID or timestamp. A wrong clock thus cannot keep a key locked.
+    /// Whether the request is a `Release` or a `Forget`, maintains pages, or only confirms replies. These are
+    /// idempotent, so they are not recorded and need no ID or timestamp. A wrong clock thus cannot keep a key
+    /// locked.
     pub fn is_cleanup(&self) -> bool {
         use TransactionCommand::{Forget, Release};
-        matches!(self.transaction(), Some(Release { .. } | Forget { .. })) || self.page_command().is_some()
+        matches!(self.transaction(), Some(Release { .. } | Forget { .. })) || self.is_maintenance()
+    }
+
+    /// Whether the request leaves the key's value and its transactions alone.
+    fn is_maintenance(&self) -> bool {
+        self.page_command().is_some() || self.only_confirms()
     }
 
     /// The replies that a register keeps for a retry.

@@ -1,0 +1,129 @@
+//! Tests of proposers while disk space is low.
+
+use super::*;
+use anser_machine::{DiskSpace, Event, Fact, SpaceLevel};
+use anser_proto::Version;
+
+const DISK_FULL: Outcome = Outcome::Failed(Failure::DiskFull);
+const DELETE: Command = Command::Delete { condition: Condition::None };
+const RESERVE: &str = "accept from reserve";
+
+/// An owned key at protocol 7, whose proposer does not know yet that these replicas have no room.
+fn with_low(replicas: &[u8]) -> Bank {
+    let mut bank = owned();
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SEVEN)));
+    bank.low = replicas.to_vec();
+    bank
+}
+
+/// Sends an increment, which the reserve of a majority then accepts.
+fn learn_of_shortage(bank: &mut Bank) {
+    assert!(bank.run_command(INCREMENT).is_empty());
+    assert_eq!(number(reply(&bank.pass(100_000))), 2);
+    assert!(bank.log.contains(&(2, RESERVE)));
+    bank.log.clear();
+}
+
+fn fill_local_disk(bank: &mut Bank) {
+    bank.low.push(1);
+    let space = DiskSpace { level: SpaceLevel::Low, free_bytes: 0 };
+    bank.rig.handle(Event::Fact(Fact::DiskSpaceChanged(space)));
+}
+
+#[test]
+fn one_full_disk_is_never_asked_for_its_reserve() {
+    let mut bank = with_low(&[3]);
+    for expected in 2..5 {
+        assert_eq!(number(bank.execute(INCREMENT)), expected);
+    }
+    assert!(bank.log.iter().all(|(_, kind)| *kind != RESERVE));
+}
+
+#[test]
+fn growth_fails_without_a_round_once_the_shortage_is_known_and_removals_continue() {
+    let mut bank = with_low(&[2, 3]);
+    learn_of_shortage(&mut bank);
+    assert_eq!(outcome(&bank.run_command(INCREMENT)), DISK_FULL);
+    assert_eq!(bank.log, []);
+    assert_eq!(number(bank.execute(Command::Get)), 2);
+    assert_eq!(bank.execute(DELETE), Reply::Deleted { existed: true });
+    bank.assert_idle();
+}
+
+#[test]
+fn old_report_is_checked_by_a_round_that_applies_nothing() {
+    let mut bank = with_low(&[2, 3]);
+    learn_of_shortage(&mut bank);
+    bank.pass(2_000_000);
+    assert_eq!(outcome(&bank.run_command(INCREMENT)), DISK_FULL);
+    assert_eq!(number(bank.execute(Command::Get)), 2);
+
+    bank.low.clear();
+    bank.pass(2_000_000);
+    assert_eq!(number(bank.execute(INCREMENT)), 3);
+}
+
+#[test]
+fn full_disk_beside_a_dead_replica_refuses_growth() {
+    let mut bank = with_low(&[2]);
+    assert_eq!(number(bank.execute(INCREMENT)), 2);
+    bank.rig.peers(&[(3, PeerState::Dead)]);
+    assert_eq!(outcome(&bank.run_command(INCREMENT)), DISK_FULL);
+    assert_eq!(bank.execute(DELETE), Reply::Deleted { existed: true });
+}
+
+#[test]
+fn full_disk_beside_a_silent_replica_is_asked_for_its_reserve() {
+    let mut bank = with_low(&[2]);
+    let sent = bank.start(DELETE);
+    let mut held = bank.run(sent, |(node, _)| node == 3);
+    for _ in 0..30 {
+        let sent = bank.rig.pass(10_000);
+        held.extend(bank.run(sent, |(node, _)| node == 3));
+    }
+    held.retain(|message| message.to.role != Role::Replica);
+    assert_eq!(reply(&held), Reply::Deleted { existed: true });
+}
+
+#[test]
+fn move_runs_while_no_majority_has_room() {
+    let mut bank = with_low(&[2, 3]);
+    learn_of_shortage(&mut bank);
+    let mut moved = bank.request(INCREMENT);
+    moved.request.extension.get_or_insert_default().is_move = true;
+    assert_eq!(number(reply(&bank.run_request(moved))), 3);
+}
+
+#[test]
+fn reserve_is_not_asked_for_before_protocol_7() {
+    let mut bank = owned();
+    bank.low = vec![2, 3];
+    bank.run_command(INCREMENT);
+    bank.pass(500_000);
+    assert!(bank.log.iter().all(|(_, kind)| *kind != RESERVE));
+}
+
+#[test]
+fn proposer_with_a_full_disk_leaves_its_keys_only_to_a_replica_with_room() {
+    for (low, expected) in [(&[][..], (2, "forward_execute")), (&[2, 3], (1, "propose"))] {
+        let mut bank = with_low(low);
+        fill_local_disk(&mut bank);
+        bank.run_command(DELETE);
+        bank.pass(100_000);
+        assert_eq!(labels(&bank.start(DELETE)), [expected]);
+    }
+}
+
+#[test]
+fn disk_that_fills_during_a_round_moves_values_to_the_next_proposer_and_keeps_deletes() {
+    let mut bank = with_low(&[]);
+    let first = bank.start(INCREMENT);
+    bank.start(INCREMENT);
+    bank.start(DELETE);
+    let confirm = bank.run(first, |(_, kind)| kind == "confirm");
+    fill_local_disk(&mut bank);
+    let mut sent = bank.finish(confirm);
+    let forward = sent.remove(sent.iter().position(|message| label(message).1 == "forward_execute").unwrap());
+    assert_eq!((label(&forward).0, &attempts(&forward)[0].commands[..]), (2, &[INCREMENT][..]));
+    assert_eq!(reply(&sent), Reply::Deleted { existed: true });
+}

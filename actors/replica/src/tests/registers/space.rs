@@ -1,0 +1,223 @@
+//! Tests of registers while disk space is low.
+
+use super::admission::refusal;
+use super::*;
+use anser_machine::{DiskSpace, SpaceLevel};
+use anser_model::operation::{
+    Age, Claim, GroupCommand, KeyCommand, NewStreamId, SetCommand, StreamCommand, TransactionCommand,
+    TransactionId,
+};
+use anser_model::pages::{FlushId, PageId, PageKeys};
+use anser_proto::Version;
+
+const MIB: usize = 1 << 20;
+
+impl Bench {
+    /// `DiskFull` if the shard refuses an action for lack of space, or gives its only request that verdict.
+    /// Either leaves the key's value as it is.
+    pub(super) fn space_refusal(&mut self, mut action: RegisterAction) -> Option<Refusal> {
+        let before = self.register();
+        let refusal = match self.call(action.clone()) {
+            Body::Refused(refusal) => Some(refusal),
+            Body::Replicated(ReplicaReply::Register(RegisterReply::Preparing { ballot, .. })) => {
+                let RegisterAction::Propose { prepared, .. } = &mut action else { panic!("{action:?}") };
+                *prepared = Some(ballot);
+                return self.space_refusal(action);
+            }
+            Body::Replicated(ReplicaReply::Register(RegisterReply::Proposed { verdicts, .. })) => {
+                (verdicts == [Verdict::NoRoom]).then_some(Refusal::DiskFull)
+            }
+            _ => None,
+        };
+        assert!(refusal.is_none() || self.register().entry() == before.entry());
+        refusal
+    }
+}
+
+/// A replica at protocol 7 whose space is low, with this much left for compaction.
+fn low(free_bytes: usize) -> Bench {
+    let mut bench = empty();
+    bench.step(Event::Fact(Fact::ClusterProtocol(Version::SEVEN)));
+    let space = DiskSpace { level: SpaceLevel::Low, free_bytes: free_bytes as u64 };
+    bench.step(Event::Fact(Fact::DiskSpaceChanged(space)));
+    bench
+}
+
+fn from_reserve(register: &Register) -> RegisterAction {
+    RegisterAction::AcceptFromReserve { state: encode(register) }
+}
+
+/// A register with a value of this size, whose ballot grows with `seq`.
+fn sized(seq: u64, bytes: usize) -> Register {
+    proposal(ballot(seq), put(seq, &"x".repeat(bytes)))
+}
+
+#[test]
+fn vote_reports_low_space_from_protocol_7() {
+    let mut old = empty();
+    old.set_space(SpaceLevel::Low);
+    old.vote(prepare(ballot(1)));
+    let reported = reply(RegisterReply::VotedWithoutRoom { promised: ballot(1), newer: None });
+    assert_eq!(low(0).call(prepare(ballot(1))), reported);
+}
+
+#[test]
+fn needed_proposal_grows_from_the_reserve_but_leaves_compaction_its_share() {
+    assert_eq!(low(100 * MIB).space_refusal(accept(&sized(1, 10))), Some(Refusal::DiskFull));
+    assert_eq!(low(70 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), None);
+    assert_eq!(low(68 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), Some(Refusal::DiskFull));
+}
+
+#[test]
+fn work_in_flight_has_a_bounded_room_that_removals_give_back() {
+    let mut bench = low(0);
+    assert_eq!(bench.space_refusal(from_reserve(&sized(1, 3 * MIB))), None);
+    assert_eq!(bench.space_refusal(from_reserve(&sized(2, 5 * MIB))), Some(Refusal::DiskFull));
+    assert_eq!(bench.space_refusal(accept(&proposal(ballot(3), delete(3)))), None);
+    assert_eq!(bench.space_refusal(from_reserve(&sized(4, 3 * MIB))), None);
+}
+
+#[test]
+fn page_is_stored_only_if_its_flush_needs_the_replica() {
+    let page = PageId { flush: FlushId([1, 2, 3]), hash: [4; 16] };
+    let register = sized(1, 10);
+    for (action, expected) in [(accept(&register), Some(Refusal::DiskFull)), (from_reserve(&register), None)]
+    {
+        let mut bench = low(0);
+        let place = bench.place(&key("k"));
+        let request =
+            RegisterRequest { place, key: PageKeys::new(&key("k"), place.partition).key(page), action };
+        let replies = bodies(bench.ask(bench.local(), ReplicaRequest::Register(Box::new(request))).1);
+        assert_eq!(refusal(&replies), expected);
+    }
+}
+
+#[test]
+fn proposer_with_room_applies_no_growth_that_its_quorum_would_refuse() {
+    let mut action = propose(put(1, "a"), None);
+    let RegisterAction::Propose { lacks_room, .. } = &mut action else { unreachable!() };
+    *lacks_room = true;
+    assert_eq!(empty().space_refusal(action), Some(Refusal::DiskFull));
+}
+
+#[test]
+fn low_disk_space_admits_deletes_and_slow_reads_and_a_full_disk_only_reads() {
+    let stored = proposal(ballot(5), put(1, "a"));
+    let next = |request| accept(&successor(stored.clone(), ballot(9), request));
+    let get = request(2, Command::Get);
+    let increment = request(2, Command::Increment { by: 1 });
+    // Each action with the lowest level that admits it.
+    let table = [
+        (propose(put(2, "b"), None), SpaceLevel::Enough),
+        (propose(increment, None), SpaceLevel::Enough),
+        (next(put(2, "b")), SpaceLevel::Enough),
+        (propose(delete(2), None), SpaceLevel::Low),
+        (propose(get.clone(), None), SpaceLevel::Low),
+        (prepare(ballot(9)), SpaceLevel::Low),
+        (next(delete(2)), SpaceLevel::Low),
+        (next(get), SpaceLevel::Low),
+        (RegisterAction::Read, SpaceLevel::Full),
+        (RegisterAction::Confirm { owner: 0 }, SpaceLevel::Full),
+    ];
+    for (action, lowest) in table {
+        for level in [SpaceLevel::Enough, SpaceLevel::Low, SpaceLevel::Full] {
+            let mut bench = empty();
+            bench.vote(accept(&stored));
+            bench.set_space(level);
+            let expected = (level < lowest).then_some(Refusal::DiskFull);
+            assert_eq!(bench.space_refusal(action.clone()), expected, "{level:?} {action:?}");
+        }
+    }
+}
+
+#[test]
+fn low_disk_space_admits_proposals_that_shrink_a_collection_or_change_its_expiry() {
+    let set = |command| request(2, Command::Set(command));
+    let stored = proposal(ballot(5), request(1, Command::Set(SetCommand::Add(vec!["a".into(), "b".into()]))));
+    let (presence, comparison) = Default::default();
+    let expire = KeyCommand::Expire { expiry: Expiry::AfterMs(1000), presence, comparison };
+    for (request, expected) in [
+        (set(SetCommand::Remove(vec!["a".into()])), None),
+        (request(2, Command::Key(expire)), None),
+        (set(SetCommand::Add(vec!["c".into()])), Some(Refusal::DiskFull)),
+    ] {
+        let mut bench = empty();
+        bench.vote(accept(&stored));
+        bench.set_space(SpaceLevel::Low);
+        assert_eq!(refusal(&bench.send(accept(&successor(stored.clone(), ballot(5), request)))), expected);
+    }
+}
+
+#[test]
+fn low_disk_space_admits_the_consumers_of_a_stream_but_no_new_entry_or_stream() {
+    let create = GroupCommand::Create { after: None, entries_read: None, creates_key: true };
+    let fields = vec![("f".into(), "v".into())];
+    let add = StreamCommand::Add { id: NewStreamId::Generated, fields, creates_key: true, trim: None };
+    let read = GroupCommand::ReadNew { consumer: "c".into(), count: 1, needs_ack: true };
+    let created = proposal(ballot(5), request(1, create.clone().on("g".into()).into()));
+    let stream = successor(created, ballot(5), request(2, add.clone().into()));
+    let absent = proposal(ballot(5), delete(1));
+    for (stored, command, expected) in [
+        (&stream, create.clone().on("g".into()), None),
+        (&stream, create.clone().on("new".into()), None),
+        (&stream, GroupCommand::CreateConsumer("c".into()).on("g".into()), None),
+        (&stream, read.on("g".into()), None),
+        (&stream, add, Some(Refusal::DiskFull)),
+        (&absent, create.on("g".into()), Some(Refusal::DiskFull)),
+    ] {
+        let next = request(3, command.into());
+        for action in [accept(&successor(stored.clone(), ballot(5), next.clone())), propose(next, None)] {
+            let mut bench = empty();
+            bench.vote(accept(stored));
+            bench.set_space(SpaceLevel::Low);
+            assert_eq!(bench.space_refusal(action.clone()), expected, "{action:?}");
+        }
+    }
+}
+
+#[test]
+fn low_disk_space_admits_the_repair_of_tombstones_but_not_of_values() {
+    let mut bench = empty();
+    bench.set_space(SpaceLevel::Low);
+    for (request, expected) in [(put(1, "a"), Some(Refusal::DiskFull)), (delete(1), None)] {
+        assert_eq!(refusal(&bodies(bench.store("k", &proposal(ballot(5), request).into()).1)), expected);
+    }
+}
+
+#[test]
+fn low_disk_space_admits_the_repair_of_a_value_that_it_has() {
+    let stored = proposal(ballot(5), put(1, "a"));
+    let newer = successor(stored.clone(), ballot(9), put(2, "b"));
+    let mut bench = empty();
+    bench.vote(accept(&stored));
+    bench.set_space(SpaceLevel::Low);
+    for (sent, expected) in [(stored, None), (newer, Some(Refusal::DiskFull))] {
+        assert_eq!(refusal(&bodies(bench.store("k", &sent.into()).1)), expected);
+    }
+}
+
+#[test]
+fn low_disk_space_admits_the_end_of_a_transaction_but_no_staged_value() {
+    let id = TransactionId([1; 16]);
+    let claim = Claim { id, age: Age { began: Default::default(), tiebreak: 0 }, primary: None, lease_ms: 1 };
+    let stage = |mut request: Request, is_first| {
+        request.commands.insert(0, TransactionCommand::Stage { claim: claim.clone(), is_first }.into());
+        request
+    };
+    let stored = proposal(ballot(5), stage(put(1, "a"), true));
+    for (request, expected) in [
+        (request(2, TransactionCommand::Commit { id, secondaries: vec![key("s")] }.into()), None),
+        (request(2, TransactionCommand::Release { id, commits: true }.into()), None),
+        (request(2, TransactionCommand::Release { id, commits: false }.into()), None),
+        (stage(delete(2), false), None),
+        (stage(put(2, "b"), false), Some(Refusal::DiskFull)),
+    ] {
+        for action in [accept(&successor(stored.clone(), ballot(5), request.clone())), propose(request, None)]
+        {
+            let mut bench = empty();
+            bench.vote(accept(&stored));
+            bench.set_space(SpaceLevel::Low);
+            assert_eq!(bench.space_refusal(action), expected);
+        }
+    }
+}

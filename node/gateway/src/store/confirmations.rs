@@ -1,0 +1,117 @@
+//! Confirms the replies that registers have kept for one thread's requests.
+//!
+//! Invariant: a request that may have left a kept reply queues its confirmation, also if its future is
+//! dropped. The key's next such request carries it, or else the thread's task sends it.
+
+use super::request::StoreDelivery;
+use super::{Keyspace, Store};
+use crate::auth::Caller;
+use anser_model::state::register::{ASKING_MS_MAX, Request};
+use anser_model::{Key, KeyspaceId};
+use anser_proto::client::ClientRequest;
+use anser_proto::register::ExecuteRequest;
+use anser_proto::retry::{ConfirmationQueue, DueConfirmations, RetryDriver};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::cell::RefCell;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+/// Most requests of the task in flight.
+const SENDING_MAX: usize = 256;
+/// A confirmation is discarded after this many failed requests, which take about an hour.
+const FAILURES_MAX: u32 = 360;
+
+type RegisterName = (KeyspaceId, Key);
+/// The login under which a key's confirmations are sent, and its keyspace.
+type Sender = (Caller, Keyspace);
+
+pub(super) struct Confirmations {
+    queue: RefCell<ConfirmationQueue<RegisterName, Sender>>,
+    /// Notified when a confirmation is due earlier than all others.
+    wake: Notify,
+}
+
+impl Default for Confirmations {
+    fn default() -> Confirmations {
+        Confirmations { queue: RefCell::new(ConfirmationQueue::new(FAILURES_MAX)), wake: Notify::new() }
+    }
+}
+
+/// The driver of a request. If the request's reply is kept, dropping this queues its confirmation.
+pub(super) struct ConfirmingDriver<'a> {
+    pub driver: RetryDriver,
+    /// The size of the replies, once they have arrived.
+    pub reply_bytes: usize,
+    store: &'a Store,
+    delivery: &'a StoreDelivery<'a>,
+}
+
+impl<'a> ConfirmingDriver<'a> {
+    pub fn new(store: &'a Store, delivery: &'a StoreDelivery<'a>, mut driver: RetryDriver) -> Self {
+        if let Some(key) = delivery.kept_by {
+            let owed = store.0.confirmations.queue.borrow_mut().take(&(delivery.keyspace.id, key.clone()));
+            driver.keep_reply(Duration::from_millis(ASKING_MS_MAX), owed);
+        }
+        ConfirmingDriver { driver, reply_bytes: 0, store, delivery }
+    }
+}
+
+impl Drop for ConfirmingDriver<'_> {
+    fn drop(&mut self) {
+        let StoreDelivery { caller, keyspace, kept_by: Some(key), .. } = *self.delivery else { return };
+        let Confirmations { queue, wake } = &self.store.0.confirmations;
+        let mut queue = queue.borrow_mut();
+        let next_due = queue.next_due();
+        let sender = (caller.clone(), keyspace.clone());
+        let owed = self.driver.take_confirmations();
+        queue.push((keyspace.id, key.clone()), sender, owed, self.reply_bytes, self.store.tick());
+        if queue.next_due() != next_due {
+            wake.notify_one();
+        }
+    }
+}
+
+impl Store {
+    /// The thread's task, which sends the confirmations that are due.
+    pub(super) async fn send_confirmations(self) {
+        let Confirmations { queue, wake } = &self.0.confirmations;
+        let mut sending = FuturesUnordered::new();
+        loop {
+            let now = self.tick();
+            while sending.len() < SENDING_MAX
+                && let Some(due) = queue.borrow_mut().take_due(now)
+            {
+                sending.push(self.confirm(due));
+            }
+            let next_due = queue.borrow().next_due().filter(|_| sending.len() < SENDING_MAX);
+            let pause = Duration::from_micros(next_due.map_or(0, |at| at.since_us(now)));
+            tokio::select! {
+                () = wake.notified() => {}
+                Some(()) = sending.next() => {}
+                () = sleep(pause), if next_due.is_some() => {}
+            }
+        }
+    }
+
+    async fn confirm(&self, due: DueConfirmations<RegisterName, Sender>) {
+        let (caller, keyspace) = &due.context;
+        let (_, key) = &due.key;
+        let request = |_, _, _| {
+            ClientRequest::Execute(Box::new(ExecuteRequest {
+                keyspace: keyspace.name.clone(),
+                key: key.clone(),
+                request: Request::confirming(due.confirmations.clone()),
+                read_level: None,
+                write_level: None,
+            }))
+        };
+        // It needs no admission, since the pops that wait for it may have all of that.
+        let delivery = StoreDelivery { is_write: true, ..StoreDelivery::read(caller, keyspace, None) };
+        let result = self.run(delivery, request).await;
+        if result.is_err_and(|error| !error.is_of_caller()) {
+            self.0.confirmations.queue.borrow_mut().put_back(due, self.tick());
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Tests of requests whose replies are kept, and of their confirmations.
+
+use super::*;
+use crate::store::Persistence;
+use anser_model::state::register::ReplyConfirmation;
+use std::cell::Cell;
+use std::rc::Rc;
+use tokio::time::{sleep, timeout};
+
+const TAKE: Command = Command::String(StringCommand::GetAndDelete);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Runs a test in a linearizable keyspace, whose coordinator answers as the cell says.
+fn run(test: impl AsyncFnOnce(&Store, &Caller, &FakeNode, &Cell<fn() -> Option<Body>>)) {
+    let answer: Rc<Cell<fn() -> Option<Body>>> = Rc::new(Cell::new(done));
+    let script = Rc::clone(&answer);
+    fake::run(
+        move |_| script.get()(),
+        async |store, caller, fake| {
+            let mut record = fake::record();
+            record.linearizable.insert(KeyspaceId(1));
+            fake.mailboxes.set_record(Arc::new(record));
+            test(store, caller, fake, &answer).await;
+        },
+    );
+}
+
+/// Runs a command for a client that leaves after `stays`.
+async fn wait_for(
+    store: &Store,
+    caller: &Caller,
+    command: Command,
+    stays: Duration,
+) -> Result<Executed, StoreError> {
+    let leaves_at = Instant::now() + stays;
+    let has_client = || Instant::now() < leaves_at;
+    let start_by = Instant::now() + store.config().wait_max;
+    let persistence = Persistence { has_client: Some(&has_client), ..Persistence::after(start_by) };
+    let key = Key::new("k").unwrap();
+    store.execute_persistently(caller, &store.keyspace(0)?, key, vec![command], start_by, persistence).await
+}
+
+fn confirmation_of(request: &Request) -> [ReplyConfirmation; 1] {
+    [ReplyConfirmation { hash: request.rid.hash64(), latest: request.issued }]
+}
+
+#[test]
+fn reply_in_doubt_is_asked_for_through_an_outage_of_an_hour() {
+    run(async |store, caller, fake, answer| {
+        answer.set(|| None);
+        let outage = async {
+            sleep(Duration::from_secs(10)).await;
+            answer.set(|| failed(Failure::Unavailable { needed: 2, alive: 1 }));
+            sleep(HOUR).await;
+            answer.set(|| failed(Failure::BadClock { node_ms: 2 * WALL_MS }));
+            sleep(Duration::from_secs(1)).await;
+            answer.set(done);
+        };
+        let (result, ()) = tokio::join!(wait_for(store, caller, TAKE, 2 * HOUR), outage);
+        result.unwrap();
+        let attempts = attempts(fake);
+        let [first, .., last] = &attempts[..] else { panic!("{attempts:?}") };
+        assert!(
+            attempts.iter().all(|attempt| (attempt.rid, attempt.keeping()) == (first.rid, first.keeping()))
+        );
+        assert!(last.retry && last.issued >= Hlc::from_ms(2 * WALL_MS));
+    });
+}
+
+#[test]
+fn asking_ends_with_its_client_and_never_starts_for_other_writes() {
+    for (command, expected_s) in [(TAKE, 60..70), (WRITE, 0..10)] {
+        run(async |store, caller, _, answer| {
+            answer.set(|| None);
+            let started = Instant::now();
+            assert!(
+                wait_for(store, caller, command, Duration::from_secs(60)).await.unwrap_err().is_unknown()
+            );
+            assert!(expected_s.contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+        });
+    }
+}
+
+#[test]
+fn reply_is_confirmed_by_the_next_request_or_after_a_pause() {
+    run(async |store, caller, fake, _| {
+        execute(store, caller, TAKE).await.unwrap();
+        execute(store, caller, TAKE).await.unwrap();
+        sleep(HOUR).await;
+        let [first, second, alone] = &attempts(fake)[..] else { panic!("{:?}", attempts(fake)) };
+        assert_eq!(second.confirmations(), confirmation_of(first));
+        assert_eq!(*alone, Request::confirming(confirmation_of(second).into()));
+    });
+}
+
+#[test]
+fn dropped_request_is_confirmed_once_its_key_is_available() {
+    run(async |store, caller, fake, answer| {
+        answer.set(|| None);
+        timeout(Duration::from_millis(10), execute(store, caller, TAKE)).await.unwrap_err();
+        sleep(Duration::from_secs(60)).await;
+        answer.set(done);
+        let unanswered = attempts(fake).len();
+        sleep(HOUR).await;
+        let attempts = attempts(fake);
+        assert_eq!(attempts[unanswered..], [Request::confirming(confirmation_of(&attempts[0]).into())]);
+    });
+}

@@ -1,0 +1,58 @@
+//! The background task that confirms the kept replies whose keys have had no further request.
+
+use super::delivery::{Delivery, Subject};
+use crate::transport::confirmations::RegisterName;
+use crate::transport::shared::ClientCore;
+use anser_model::state::register::Request;
+use anser_proto::client::ClientRequest;
+use anser_proto::register::ExecuteRequest;
+use anser_proto::retry::DueConfirmations;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+/// Most requests in flight.
+const SENDING_MAX: usize = 256;
+/// The timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Spawns the task. It ends soon after the last clone of the client is dropped.
+pub(crate) fn spawn(shared: &Arc<ClientCore>) {
+    let wake = Arc::clone(&shared.confirmations.wake);
+    let weak = Arc::downgrade(shared);
+    tokio::spawn(async move {
+        let mut sending = JoinSet::new();
+        while let Some(shared) = weak.upgrade() {
+            while sending.len() < SENDING_MAX
+                && let Some(due) = shared.confirmations.take_due()
+            {
+                sending.spawn(send(Arc::clone(&shared), due));
+            }
+            let next_due = shared.confirmations.next_due().filter(|_| sending.len() < SENDING_MAX);
+            drop(shared);
+            tokio::select! {
+                () = wake.notified() => {}
+                Some(_) = sending.join_next() => {}
+                () = sleep_until(next_due.unwrap_or_else(Instant::now)), if next_due.is_some() => {}
+            }
+        }
+    });
+}
+
+async fn send(shared: Arc<ClientCore>, due: DueConfirmations<RegisterName, ()>) {
+    let (keyspace, key) = &due.key;
+    let request = |_, _, _| {
+        ClientRequest::Execute(Box::new(ExecuteRequest {
+            keyspace: keyspace.clone(),
+            key: key.clone(),
+            request: Request::confirming(due.confirmations.clone()),
+            read_level: None,
+            write_level: None,
+        }))
+    };
+    let subject = Subject::Linearizable { keyspace, key, is_write: true };
+    if shared.execute(Delivery { subject, bytes: 0, timeout: TIMEOUT }, request).await.is_err() {
+        shared.confirmations.put_back(due);
+    }
+}

@@ -1,0 +1,271 @@
+//! The replies that a register keeps until their receivers have confirmed them, such as those of pops.
+//!
+//! Invariant (I-320): while a receiver asks, its request is either listed here, or covered by the record of
+//! the dropped replies, or has never been applied. No horizon and no GC floor changes that.
+//!
+//! A reply ends in one of three ways:
+//!
+//! | end | when | what remains |
+//! |---|---|---|
+//! | confirmed | the receiver says so | its ID, among the recent requests |
+//! | expired | the receiver's own time limit has passed | an ordinary recent result |
+//! | dropped | the key has been available several times, and the receiver has stayed silent | its period |
+//!
+//! The encoding is canonical. Numbers are sizes in bytes, and fields without one are varints.
+//!
+//! ```text
+//! has dropped 1 | if dropped: first 8, until 8
+//!               | count | (request ID hash 8, receiver 8, first 8, until 8, was retry 1, overdue 1, heard,
+//!                          length, replies)*
+//! ```
+
+use super::recent::{RecentRequests, Record};
+use super::{Keeping, ReplyConfirmation, Request};
+use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
+use crate::hlc::Hlc;
+use crate::operation::Reply;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// A key applies no further write while its kept replies have this size. One more reply always fits a frame,
+/// beside the key's edits (I-278).
+pub const KEPT_BYTES_MAX: usize = 8 << 20;
+/// A receiver gets no further reply while its kept ones have this size. A dead gateway thus leaves room for
+/// the others.
+pub const KEPT_BYTES_PER_RECEIVER_MAX: usize = 1 << 20;
+/// A reply counts as at least this size, which bounds the number of replies.
+pub const KEPT_BYTES_MIN: usize = 1 << 10;
+/// The longest time for which a receiver may ask for a reply: 30 days.
+pub const ASKING_MS_MAX: u64 = 30 * 24 * 3_600_000;
+/// A reply is dropped when it is found overdue for this many consecutive times. An outage of any length
+/// counts only once.
+pub const OVERDUE_MAX: u8 = 4;
+/// A reply is overdue after this silence if the replies of silent receivers fill one receiver's share. Every
+/// proposal stores and sends them, and they may hold up the key's writes.
+pub const CROWDED_SILENCE_MS: u64 = 15_000;
+/// A reply that will be overdue within its silence divided by this number is counted with the overdue ones,
+/// since each count costs a round.
+const EARLY_PARTS: u64 = 8;
+/// The clocks of a receiver and of a proposer may differ by this much.
+const EXPIRY_MARGIN_MS: u64 = 1_000;
+/// Maximum size of a reply's encoding, without its content.
+const HEADER_BYTES_MAX: usize = 4 * 8 + 2 + 2 * 10;
+const ENCODED_BYTES_MIN: usize = 4 * 8 + 2 + 2;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct KeptReplies {
+    /// In the order in which they were applied.
+    replies: Vec<KeptReply>,
+    /// The latest `first` and the latest `until` of the dropped replies.
+    dropped: Option<Keeping>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct KeptReply {
+    hash: u64,
+    /// The low bits of the request ID's writer.
+    receiver: u64,
+    keeping: Keeping,
+    was_retry: bool,
+    /// How often it has been found overdue since its receiver last asked.
+    overdue: u8,
+    /// The Unix time at which its receiver last asked, or it was last found overdue.
+    heard_ms: u64,
+    /// A `Vec<Reply>` in postcard.
+    content: Bytes,
+}
+
+impl KeptReply {
+    fn bytes(&self) -> usize {
+        self.content.len().max(KEPT_BYTES_MIN)
+    }
+
+    /// A time far in the future comes from a wrong clock, and counts like one in the past.
+    fn silence_ms(&self, now_ms: u64) -> u64 {
+        now_ms.abs_diff(self.heard_ms)
+    }
+}
+
+fn receiver_of(request: &Request) -> u64 {
+    request.rid.writer as u64
+}
+
+impl KeptReplies {
+    pub(super) fn is_empty(&self) -> bool {
+        self.replies.is_empty() && self.dropped.is_none()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.replies.len()
+    }
+
+    /// The size of all replies, as the bounds count it.
+    pub(super) fn bytes(&self) -> usize {
+        self.replies.iter().map(KeptReply::bytes).sum()
+    }
+
+    /// Whether the sender of a request has used up its share.
+    pub(super) fn is_share_full(&self, request: &Request) -> bool {
+        let own = self.replies.iter().filter(|reply| reply.receiver == receiver_of(request));
+        own.map(KeptReply::bytes).sum::<usize>() >= KEPT_BYTES_PER_RECEIVER_MAX
+    }
+
+    /// The kept reply of a request, whose receiver has thereby shown that it is alive. The inner `None` is a
+    /// reply that this build cannot decode.
+    pub(super) fn ask(&mut self, request: &Request, now_ms: u64) -> Option<Option<Vec<Reply>>> {
+        let hash = request.rid.hash64();
+        let reply = self.replies.iter_mut().find(|reply| reply.hash == hash)?;
+        reply.overdue = 0;
+        reply.heard_ms = now_ms;
+        Some(postcard::from_bytes(&reply.content).ok())
+    }
+
+    /// The timestamp up to which a first attempt may belong to a dropped reply.
+    pub(super) fn dropped_through(&self) -> Hlc {
+        self.dropped.map(|dropped| dropped.first).unwrap_or_default()
+    }
+
+    pub(super) fn keep(&mut self, request: &Request, keeping: Keeping, replies: &[Reply], now_ms: u64) {
+        self.replies.push(KeptReply {
+            hash: request.rid.hash64(),
+            receiver: receiver_of(request),
+            keeping,
+            was_retry: request.retry,
+            overdue: 0,
+            heard_ms: now_ms,
+            content: postcard::to_allocvec(replies).unwrap_or_default().into(),
+        });
+    }
+
+    /// Removes a reply, and leaves its ID in `recent`, so that a delayed attempt is not applied again. The ID
+    /// of a request that was never applied is left too, since its sender no longer waits for it.
+    pub(super) fn confirm(&mut self, confirmation: ReplyConfirmation, recent: &mut RecentRequests) {
+        let ReplyConfirmation { hash, latest } = confirmation;
+        let was_retry = match self.replies.iter().position(|reply| reply.hash == hash) {
+            Some(position) => self.replies.remove(position).was_retry,
+            None if recent.contains(hash) => return,
+            // Even its first attempt may be on its way.
+            None => true,
+        };
+        recent.add(Record { hash, issued: latest, was_retry, replies: &[] });
+    }
+
+    /// Ends the replies whose receivers have stopped asking. No attempt has a timestamp after `until`, so the
+    /// horizons cover them all.
+    pub(super) fn expire(&mut self, now_ms: u64, recent: &mut RecentRequests) {
+        let has_ended = |keeping: &Keeping| keeping.until.ms().saturating_add(EXPIRY_MARGIN_MS) <= now_ms;
+        for reply in self.replies.extract_if(.., |reply| has_ended(&reply.keeping)) {
+            let KeptReply { hash, keeping, was_retry, content, .. } = reply;
+            recent.add(Record { hash, issued: keeping.until, was_retry, replies: &content });
+        }
+        if let Some(dropped) = self.dropped.take_if(|dropped| has_ended(dropped)) {
+            recent.raise_horizons(dropped.until, true);
+        }
+    }
+
+    /// The silence after which a reply is overdue, given the usual one.
+    fn overdue_after_ms(&self, now_ms: u64, usual_ms: u64) -> u64 {
+        let crowded_ms = usual_ms.min(CROWDED_SILENCE_MS);
+        let silent =
+            self.replies.iter().filter(|reply| reply.overdue > 0 || reply.silence_ms(now_ms) >= crowded_ms);
+        let is_crowded = silent.map(KeptReply::bytes).sum::<usize>() >= KEPT_BYTES_PER_RECEIVER_MAX;
+        if is_crowded { crowded_ms } else { usual_ms }
+    }
+
+    /// Whether [`KeptReplies::count_overdue`] is due.
+    pub(super) fn has_overdue(&self, now_ms: u64, usual_ms: u64) -> bool {
+        let overdue_after_ms = self.overdue_after_ms(now_ms, usual_ms);
+        self.replies.iter().any(|reply| reply.silence_ms(now_ms) >= overdue_after_ms)
+    }
+
+    /// Counts the overdue replies, and drops those that have been counted often enough. A quorum must just
+    /// have been available, so that their receivers could have asked.
+    pub(super) fn count_overdue(&mut self, now_ms: u64, usual_ms: u64, recent: &mut RecentRequests) {
+        let overdue_after_ms = self.overdue_after_ms(now_ms, usual_ms);
+        let counted_after_ms = overdue_after_ms - overdue_after_ms / EARLY_PARTS;
+        for reply in self.replies.iter_mut().filter(|reply| reply.silence_ms(now_ms) >= counted_after_ms) {
+            reply.overdue = reply.overdue.saturating_add(1);
+            reply.heard_ms = now_ms;
+        }
+        for KeptReply { keeping, was_retry, .. } in
+            self.replies.extract_if(.., |reply| reply.overdue >= OVERDUE_MAX)
+        {
+            // For a retry without an extension, which a node of an earlier protocol version asks for.
+            recent.raise_horizons(keeping.first, was_retry);
+            let dropped = self.dropped.get_or_insert(keeping);
+            dropped.first = dropped.first.max(keeping.first);
+            dropped.until = dropped.until.max(keeping.until);
+        }
+    }
+
+    /// The time at which the longest silent receiver was last heard.
+    pub(super) fn oldest_ms(&self) -> Option<u64> {
+        self.replies.iter().map(|reply| reply.heard_ms).min()
+    }
+
+    /// The time from which the record of the dropped replies can be removed.
+    pub(super) fn dropped_until_ms(&self) -> Option<u64> {
+        self.dropped.map(|dropped| dropped.until.ms().saturating_add(EXPIRY_MARGIN_MS))
+    }
+
+    /// See [`crate::KeyState::without_values`].
+    pub(super) fn clear_contents(&mut self) {
+        self.replies.iter_mut().for_each(|reply| reply.content.clear());
+    }
+
+    /// A slight overestimate of the encoded size.
+    pub(super) fn encoded_size_hint(&self) -> usize {
+        let replies = self.replies.iter().map(|reply| HEADER_BYTES_MAX + reply.content.len());
+        HEADER_BYTES_MAX + replies.sum::<usize>()
+    }
+
+    pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(self.dropped.is_some()));
+        if let Some(dropped) = self.dropped {
+            put_keeping(out, dropped);
+        }
+        put_length(out, self.replies.len());
+        for reply in &self.replies {
+            out.extend_from_slice(&reply.hash.to_le_bytes());
+            out.extend_from_slice(&reply.receiver.to_le_bytes());
+            put_keeping(out, reply.keeping);
+            out.extend_from_slice(&[u8::from(reply.was_retry), reply.overdue]);
+            put_varint(out, reply.heard_ms);
+            put_length_prefixed(out, &reply.content);
+        }
+    }
+
+    /// `keep` returns its argument, or nothing to strip the contents.
+    pub(super) fn read(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeptReplies> {
+        let dropped = if read_bool(reader)? { Some(read_keeping(reader)?) } else { None };
+        let count = reader.count(ENCODED_BYTES_MIN)?;
+        let replies = (0..count).map(|_| read_reply(reader, &keep)).collect::<Option<_>>()?;
+        let kept = KeptReplies { replies, dropped };
+        (!kept.is_empty()).then_some(kept)
+    }
+}
+
+fn put_keeping(out: &mut Vec<u8>, keeping: Keeping) {
+    out.extend_from_slice(&keeping.first.0.to_le_bytes());
+    out.extend_from_slice(&keeping.until.0.to_le_bytes());
+}
+
+fn read_keeping(reader: &mut ByteReader<'_>) -> Option<Keeping> {
+    Some(Keeping { first: Hlc(reader.u64()?), until: Hlc(reader.u64()?) })
+}
+
+fn read_bool(reader: &mut ByteReader<'_>) -> Option<bool> {
+    reader.byte().filter(|byte| *byte <= 1).map(|byte| byte == 1)
+}
+
+fn read_reply(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeptReply> {
+    let hash = reader.u64()?;
+    let receiver = reader.u64()?;
+    let keeping = read_keeping(reader)?;
+    let was_retry = read_bool(reader)?;
+    let overdue = reader.byte()?;
+    let heard_ms = reader.canonical_varint()?;
+    let length = reader.count(1)?;
+    let content = keep(reader.take(length)?);
+    Some(KeptReply { hash, receiver, keeping, was_retry, overdue, heard_ms, content })
+}

@@ -1,0 +1,66 @@
+//! The rules for requests whose replies are [kept](super::super::kept), and for their confirmations.
+//!
+//! Such a request may get a later timestamp under its ID, so that no horizon leaves it in doubt. Invariant
+//! (I-33): when its reply ends, a horizon or the record of dropped replies covers all those timestamps.
+
+use super::{ProposingReplica, Request, Verdict};
+use crate::state::register::{KEPT_BYTES_MAX, Proposal};
+
+impl Proposal {
+    /// Removes the replies that a batch confirms, and those that have expired.
+    pub(super) fn end_replies(&mut self, proposer: &ProposingReplica, requests: &[Request]) {
+        let confirmations = requests.iter().flat_map(Request::confirmations);
+        // A timestamp far ahead would move the horizons into the future. Its reply is dropped later instead.
+        for confirmation in confirmations.filter(|confirmation| confirmation.latest <= proposer.issued_max) {
+            self.kept.get_or_insert_default().confirm(*confirmation, &mut self.recent);
+        }
+        let Some(kept) = &mut self.kept else { return };
+        kept.expire(proposer.clock.ms(), &mut self.recent);
+        self.kept.take_if(|kept| kept.is_empty());
+    }
+
+    pub(super) fn has_overdue_replies(&self, proposer: &ProposingReplica) -> bool {
+        self.kept
+            .as_ref()
+            .is_some_and(|kept| kept.has_overdue(proposer.clock.ms(), proposer.reply_silence_ms))
+    }
+
+    pub(super) fn count_overdue_replies(&mut self, proposer: &ProposingReplica) {
+        if let Some(kept) = &mut self.kept {
+            kept.count_overdue(proposer.clock.ms(), proposer.reply_silence_ms, &mut self.recent);
+        }
+    }
+
+    /// Refuses an attempt without a record if an earlier one may have been applied, or if its own reply could
+    /// not be kept safely.
+    pub(super) fn check_keeping(&self, proposer: &ProposingReplica, request: &Request) -> Option<Verdict> {
+        let keeping = request.keeping()?;
+        let dropped_through = self.kept.as_ref().map(|kept| kept.dropped_through()).unwrap_or_default();
+        let may_be_dropped = keeping.first <= dropped_through;
+        if may_be_dropped && !request.retry {
+            // Its sender has made no other attempt yet, and can start again under a new ID.
+            Some(Verdict::TooOld { after: dropped_through })
+        } else if may_be_dropped || request.issued > keeping.until {
+            Some(Verdict::Forgotten)
+        } else {
+            (keeping.first > proposer.issued_max).then_some(Verdict::TooNew)
+        }
+    }
+
+    /// Whether a write must wait until replies have been confirmed.
+    pub(super) fn must_withhold(&self, request: &Request) -> bool {
+        // Others wait for its lock. No reply has been added since that was taken.
+        if request.is_follow_up() {
+            return false;
+        }
+        let kept_bytes = self.kept.as_ref().map_or(0, |kept| kept.bytes());
+        if request.keeping().is_none() {
+            return kept_bytes >= KEPT_BYTES_MAX;
+        }
+        // The largest reply would not fit a frame beside two full layers of edits (I-278).
+        let frozen = self.backing.as_ref().and_then(|backing| backing.frozen.as_ref());
+        let frozen_bytes = frozen.map_or(0, |frozen| frozen.edits.bytes());
+        kept_bytes + frozen_bytes >= KEPT_BYTES_MAX
+            || self.kept.as_ref().is_some_and(|kept| kept.is_share_full(request))
+    }
+}

@@ -1,0 +1,87 @@
+//! Tests of requests whose replies are kept.
+
+use super::*;
+use anser_model::{Hlc, RequestId};
+
+const UNSUPPORTED: Attempt = Attempt::Denied(Failure::Declined(Objection::ExtensionUnsupported));
+const EARLIER: ReplyConfirmation = ReplyConfirmation { hash: 1, latest: Hlc(1) };
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn keeping() -> RetryDriver {
+    let mut driver = start(Linearizable);
+    driver.keep_reply(HOUR, vec![EARLIER]);
+    driver
+}
+
+fn attempt(driver: &mut RetryDriver, seq: u64, issued_ms: u64) -> Request {
+    let rid = RequestId { writer: 1, seq };
+    let issued = Hlc::from_ms(issued_ms);
+    let mut request = Request { rid, issued, retry: false, commands: Vec::new(), extension: None };
+    driver.extend(&mut request);
+    request
+}
+
+#[test]
+fn write_in_doubt_continues_until_its_reply_is_known_or_forgotten() {
+    for (answers, expected) in [
+        (vec![DOWN, DOWN], "try 0, try 1, failed"),
+        (vec![DISK_FULL], "try 0, failed"),
+        (vec![BAD_CLOCK, DONE], "try 0, reissue, try 0, done"),
+        (vec![LOST, DOWN, DOWN, DONE], "try 0, retry 1, retry 2, wait, retry 0, done"),
+        (vec![LOST, DISK_FULL, DONE], "try 0, retry 1, wait, retry 1, done"),
+        (vec![LOST, BAD_CLOCK, DONE], "try 0, retry 1, wait, restamp, retry 1, done"),
+        (vec![LOST, TOO_OLD], "try 0, retry 1, unknown"),
+        (vec![UNSUPPORTED, DONE], "try 0, try 0, done"),
+        (vec![LOST, UNSUPPORTED, BAD_CLOCK], "try 0, retry 1, retry 1, unknown"),
+    ] {
+        assert_eq!(steps_of(&mut keeping(), answers), expected);
+    }
+}
+
+#[test]
+fn extension_is_given_up_only_under_the_first_timestamp() {
+    for (answers, is_extended) in
+        [(vec![UNSUPPORTED, DONE], false), (vec![LOST, BAD_CLOCK, UNSUPPORTED, DONE], true)]
+    {
+        let mut driver = keeping();
+        steps_of(&mut driver, answers);
+        assert_eq!(attempt(&mut driver, 1, 5).extension.is_some(), is_extended);
+    }
+}
+
+#[test]
+fn attempts_share_their_period_until_the_request_is_reissued() {
+    let mut driver = keeping();
+    let first = attempt(&mut driver, 1, 5);
+    assert_eq!(first.confirmations(), [EARLIER]);
+    assert_eq!(attempt(&mut driver, 1, 9).keeping(), first.keeping());
+    assert_eq!(attempt(&mut driver, 2, 9).keeping().unwrap().first, Hlc::from_ms(9));
+}
+
+#[test]
+fn confirmation_is_owed_unless_the_request_has_failed() {
+    let own = ReplyConfirmation { hash: RequestId { writer: 1, seq: 1 }.hash64(), latest: Hlc::from_ms(9) };
+    for (result, expected) in [
+        (Some(DONE), vec![own]),
+        (Some(LOST), vec![EARLIER, own]),
+        (None, vec![EARLIER, own]),
+        (Some(Overloaded), vec![EARLIER]),
+    ] {
+        let mut driver = keeping();
+        for issued_ms in [5, 9, 7] {
+            attempt(&mut driver, 1, issued_ms);
+        }
+        result.and_then(|result| driver.record(result));
+        assert_eq!(driver.take_confirmations(), expected);
+        assert_eq!(driver.take_confirmations(), []);
+    }
+}
+
+#[test]
+fn kept_reply_is_asked_for_beyond_the_retry_window() {
+    for (mut driver, is_prolonged) in [(start(Linearizable), false), (keeping(), true)] {
+        driver.record(LOST);
+        assert_eq!(driver.prolong(TIMEOUT, 2 * TIMEOUT_MAX), is_prolonged);
+        assert!(!driver.prolong(TIMEOUT, HOUR));
+    }
+}

@@ -1,0 +1,81 @@
+//! The receiver's side of a request whose reply its register keeps.
+//!
+//! Invariant (I-320): a request gets a new timestamp under its ID only if every attempt has asked for its
+//! reply to be kept, and its confirmation carries the greatest of those timestamps.
+
+use alloc::vec::Vec;
+use anser_model::state::register::{ASKING_MS_MAX, Keeping, ReplyConfirmation, Request};
+use anser_model::{Hlc, RequestId};
+use core::mem;
+use core::time::Duration;
+
+/// A new timestamp follows the nodes' clocks, which may be this far ahead of the receiver's.
+const CLOCK_MARGIN_MS: u64 = 1_000;
+
+#[derive(Debug)]
+pub(super) struct ReplyKeeping {
+    /// For how long after its first attempt the receiver may ask.
+    asking_ms: u64,
+    /// The confirmations of earlier replies, which every attempt carries.
+    carried: Vec<ReplyConfirmation>,
+    /// `None` before the first attempt.
+    attempts: Option<Attempts>,
+    /// Whether the last attempt has no result yet.
+    pub is_in_flight: bool,
+    pub is_decided: bool,
+    pub is_restamped: bool,
+    /// The time that a node has asked for, until the next step passes it on.
+    pub restamp_ms: Option<u64>,
+}
+
+/// The attempts under the current request ID.
+#[derive(Clone, Copy, Debug)]
+struct Attempts {
+    rid: RequestId,
+    first: Hlc,
+    latest: Hlc,
+}
+
+impl ReplyKeeping {
+    pub fn new(asking: Duration, carried: Vec<ReplyConfirmation>) -> ReplyKeeping {
+        ReplyKeeping {
+            asking_ms: u64::try_from(asking.as_millis()).unwrap_or(u64::MAX).min(ASKING_MS_MAX),
+            carried,
+            attempts: None,
+            is_in_flight: false,
+            is_decided: false,
+            is_restamped: false,
+            restamp_ms: None,
+        }
+    }
+
+    pub fn asking(&self) -> Duration {
+        Duration::from_millis(self.asking_ms)
+    }
+
+    pub fn extend(&mut self, request: &mut Request) {
+        let Request { rid, issued, .. } = *request;
+        // A new ID means that no earlier attempt was applied.
+        self.attempts.take_if(|attempts| attempts.rid != rid);
+        let attempts = self.attempts.get_or_insert(Attempts { rid, first: issued, latest: issued });
+        attempts.latest = attempts.latest.max(issued);
+        self.is_in_flight = true;
+        let until = Hlc::from_ms(attempts.first.ms().saturating_add(self.asking_ms + CLOCK_MARGIN_MS));
+        let extension = request.extension.get_or_insert_default();
+        extension.keeping = Some(Keeping { first: attempts.first, until });
+        extension.confirmations.clone_from(&self.carried);
+    }
+
+    /// The confirmations that the receiver owes if the request ends now.
+    pub fn take_confirmations(&mut self, maybe_applied: bool) -> Vec<ReplyConfirmation> {
+        let mut owed = mem::take(&mut self.carried);
+        if self.is_decided {
+            owed.clear();
+        }
+        let may_be_kept = self.is_decided || self.is_in_flight || maybe_applied;
+        if let Some(Attempts { rid, latest, .. }) = self.attempts.take().filter(|_| may_be_kept) {
+            owed.push(ReplyConfirmation { hash: rid.hash64(), latest });
+        }
+        owed
+    }
+}
