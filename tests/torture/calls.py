@@ -6,11 +6,13 @@ import socket
 from dataclasses import dataclass
 from typing import Any
 
-from history import Keyspace
+from history import Doubt, Keyspace
 from network import Host
 
-# Longer than every timeout of the nodes and the SDK, so that only a paused or cut-off node exceeds it.
+# Longer than the timeouts of the nodes and the SDK. Only a request that is owed an answer outlasts those.
 REPLY_TIMEOUT_S = 8
+# The timeout of a patient client. It is longer than any episode.
+PATIENT_S = 3600
 # The field of a map that serves as a counter.
 FIELD = "field"
 
@@ -26,6 +28,10 @@ class Request:
     ttl_ms: int = 0
     accounts: tuple[str, ...] = ()
     amount: int = 0
+    # How a Redis client sends it: alone, `blocking`, in a `block` or in a `script`.
+    form: str = ""
+    # The client leaves after this time. Only Redis requests and the SDK's pops use it.
+    timeout_s: float = REPLY_TIMEOUT_S
 
 
 class Refused(Exception):
@@ -34,6 +40,14 @@ class Refused(Exception):
 
 class Unknown(Exception):
     """The request may take effect, even later."""
+
+    def __init__(self, text: str, doubt: Doubt = Doubt.REPORTED) -> None:
+        super().__init__(text)
+        self.doubt = doubt
+
+
+def no_reply(error: Exception) -> Unknown:
+    return Unknown(f"no reply: {error!r}", Doubt.LEFT if isinstance(error, TimeoutError) else Doubt.CLOSED)
 
 
 class Client:

@@ -5,8 +5,9 @@ transfer has changed it.
 """
 
 from collections.abc import Iterator
+from itertools import permutations
 
-from history import Key, Operation, Rule, Source, Violation
+from history import Doubt, Key, Operation, Rule, Source, Violation
 
 BASE = 4
 # Lua's numbers must hold every balance exactly, and it prints 14 digits.
@@ -37,9 +38,7 @@ def check_bank(key: Key) -> Iterator[Violation]:
             expected[sender] -= transfer.amount
             expected[recipient] += transfer.amount
             if not transfer.may_affect(audit):
-                yield Violation(
-                    Rule.REFUSED if transfer.is_refused else Rule.INVENTED, key, audit, (transfer,)
-                )
+                yield Violation(Rule.REFUSED if transfer.is_void else Rule.INVENTED, key, audit, (transfer,))
         if balances != expected:
             yield Violation(Rule.NOT_ATOMIC, key, audit)
 
@@ -49,3 +48,17 @@ def check_bank(key: Key) -> Iterator[Violation]:
             undone = tuple(transfer for transfer in applied[first] if transfer not in applied[second])
             if undone and first.precedes(second) and first.source is not Source.BACKUP:
                 yield Violation(Rule.NOT_LINEARIZABLE, key, second, undone)
+
+    # A transfer that was reported as unknown can no longer commit once an audit has missed it
+    # (node/docs/reference/transactions.md). A client that has left does not know when the transfer ends.
+    live = [audit for audit in audits if audit.source is not Source.BACKUP]
+    for first, second in permutations(live, 2):
+        late = tuple(
+            transfer
+            for transfer in applied[second]
+            if transfer.doubt is Doubt.REPORTED
+            and transfer.ended < first.started
+            and transfer not in applied[first]
+        )
+        if late and first.precedes(second):
+            yield Violation(Rule.NOT_LINEARIZABLE, key, second, (*late, first))

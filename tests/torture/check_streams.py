@@ -1,14 +1,14 @@
 """Checks a stream with one consumer group, in a linearizable keyspace. Every entry's value is unique.
 
-An operation with an unknown outcome may take effect at any later time, or never. It can therefore explain
-an observation, but nothing is required of it.
+An operation in doubt may take effect at any later time, or never. It can therefore explain an observation,
+but nothing is required of it until a read has shown its effect.
 """
 
 from collections.abc import Iterator
 from itertools import pairwise, permutations
 from typing import NamedTuple
 
-from history import Key, Operation, Outcome, Rule, Source, Violation
+from history import Key, Operation, Rule, Source, Violation
 
 EntryId = tuple[int, int]
 Entry = tuple[EntryId, str]
@@ -74,7 +74,7 @@ def check_entries(key: Key) -> Iterator[Violation]:
             append = appends.get(value)
             if not append or append.started > read.ended:
                 yield Violation(Rule.INVENTED, key, read)
-            elif append.is_refused:
+            elif append.is_void:
                 yield Violation(Rule.REFUSED, key, read, (append,))
             # A backup may have an undecided attempt, whose ID the live stream never used for this entry.
             elif read.source is not Source.BACKUP or append.precedes(read):
@@ -96,7 +96,7 @@ def check_passed(key: Key, read: Operation, appends: list[Operation]) -> Iterato
         if append.result not in delivered
         and not any(removal.may_affect(read) for removal in removals(key, append.result))
     ]
-    if len(skipped) > DELIVERED_MAX * sum(one.outcome is Outcome.UNKNOWN for one in deliveries):
+    if len(skipped) > DELIVERED_MAX * sum(one.is_in_doubt for one in deliveries):
         yield Violation(Rule.LOST, key, read, tuple(skipped))
 
 
@@ -158,9 +158,26 @@ def check_state(key: Key, read: Operation) -> Iterator[Violation]:
             yield from check_absence(key, read, acknowledgements(key, entry))
 
 
+def check_progress(key: Key, first: Operation, second: Operation) -> Iterator[Violation]:
+    """The removals, deliveries and acknowledgements that one read shows stay, even if they were unknown."""
+    before: StreamState = first.result
+    after: StreamState = second.result
+    due = {append.result for append in key.acknowledged("append") if append.precedes(first)}
+    removed = due - {entry for entry, _ in before.entries}
+    if any(entry in removed for entry, _ in after.entries):
+        yield Violation(Rule.OVERWRITTEN, key, second, (first,))
+    if any(entry <= before.last_delivered and entry not in before.pending for entry in after.pending):
+        yield Violation(Rule.OVERWRITTEN, key, second, (first,))
+    if after.last_delivered < before.last_delivered:
+        yield Violation(Rule.NOT_LINEARIZABLE, key, second, (first,))
+
+
 def check_stream(key: Key) -> Iterator[Violation]:
     yield from check_entries(key)
     yield from check_deliveries(key)
     yield from check_acknowledgements(key)
     for read in key.acknowledged("inspect"):
         yield from check_state(key, read)
+    for first, second in permutations(key.acknowledged("inspect"), 2):
+        if first.precedes(second) and first.source is not Source.BACKUP:
+            yield from check_progress(key, first, second)

@@ -1,10 +1,13 @@
-"""Checks counters, sketches, collections and queues. Every element is unique."""
+"""Checks counters, sketches and collections. Every element is unique."""
 
 from collections import Counter
 from collections.abc import Iterator
 from itertools import combinations
 
-from history import Key, Operation, Outcome, Rule, Source, Violation
+from history import Key, Operation, Rule, Source, Violation
+
+# Jobs move from the head of the second of `two_lists` to the tail of the first. A read joins the two.
+ORDERED_SHAPES = ("list", "two_lists")
 
 
 def check_counter(key: Key, writing: str = "increment", reading: str = "count") -> Iterator[Violation]:
@@ -17,7 +20,7 @@ def check_counter(key: Key, writing: str = "increment", reading: str = "count") 
         is_increment = read.action == "increment"
         due = [increment for increment in increments if increment.precedes(read)]
         if read.result > sum(increment.may_affect(read) for increment in increments):
-            refused = tuple(one for one in increments if one.is_refused and one.started <= read.ended)
+            refused = tuple(one for one in increments if one.is_void and one.started <= read.ended)
             yield Violation(Rule.REFUSED if refused else Rule.DUPLICATED, key, read, refused)
         elif key.is_fresh(read) and read.result < len(due) + is_increment:
             yield Violation(Rule.LOST, key, read, tuple(due))
@@ -34,22 +37,24 @@ def check_sketch(key: Key) -> Iterator[Violation]:
     return check_counter(key, "observe", "estimate")
 
 
-def check_origins(key: Key, read: Operation) -> Iterator[Violation]:
+def additions(key: Key) -> dict[str, Operation]:
+    return {add.value: add for add in key.having("add")}
+
+
+def check_origins(key: Key, read: Operation, adds: dict[str, Operation]) -> Iterator[Violation]:
     """Each element that a read or pop returns was added, and is returned once."""
-    adds = {add.value: add for add in key.having("add")}
     for element, count in Counter(read.result).items():
         add = adds.get(element)
         if not add or add.started > read.ended:
             yield Violation(Rule.INVENTED, key, read)
-        elif add.is_refused:
+        elif add.is_void:
             yield Violation(Rule.REFUSED, key, read, (add,))
         elif count > 1:
             yield Violation(Rule.DUPLICATED, key, read, (add,))
 
 
-def check_order(key: Key, read: Operation) -> Iterator[Violation]:
+def check_order(key: Key, read: Operation, adds: dict[str, Operation]) -> Iterator[Violation]:
     """A list has its items in the order of their pushes."""
-    adds = {add.value: add for add in key.having("add")}
     for first, second in combinations([adds[item] for item in read.result if item in adds], 2):
         # Without fresh reads, a push need only see those that went through the same gateway.
         is_same_gateway = first.host == second.host and first.interface == second.interface == "redis"
@@ -57,11 +62,23 @@ def check_order(key: Key, read: Operation) -> Iterator[Violation]:
             yield Violation(Rule.REORDERED, key, read, (second, first))
 
 
+def check_returns(key: Key, read: Operation, adds: dict[str, Operation]) -> Iterator[Violation]:
+    """An element that an earlier read has missed stays gone, even if its removal is in doubt."""
+    for other in key.acknowledged("elements"):
+        if other.precedes(read) and other.source is not Source.BACKUP:
+            for element in set(read.result) - set(other.result):
+                if element in adds and adds[element].precedes(other):
+                    yield Violation(Rule.OVERWRITTEN, key, read, (adds[element], other))
+
+
 def check_collection(key: Key) -> Iterator[Violation]:
+    adds = additions(key)
     for read in key.acknowledged("elements"):
-        yield from check_origins(key, read)
-        if key.shape == "list":
-            yield from check_order(key, read)
+        yield from check_origins(key, read, adds)
+        if key.shape in ORDERED_SHAPES:
+            yield from check_order(key, read, adds)
+        if key.keyspace.is_linearizable:
+            yield from check_returns(key, read, adds)
         if not key.is_fresh(read):
             continue
         for add in key.having("add"):
@@ -74,39 +91,3 @@ def check_collection(key: Key) -> Iterator[Violation]:
                         yield Violation(Rule.OVERWRITTEN, key, read, (add, remove))
             elif add.precedes(read) and not any(remove.may_affect(read) for remove in effective):
                 yield Violation(Rule.LOST, key, read, (add,))
-
-
-def check_queue(key: Key) -> Iterator[Violation]:
-    """Each job of a linearizable queue is delivered once, in order, or is still in the queue."""
-    adds = key.having("add")
-    deliveries: dict[str, Operation] = {}
-    for pop in key.acknowledged("pop"):
-        yield from check_origins(key, pop)
-        for job in pop.result:
-            if job in deliveries:
-                yield Violation(Rule.DUPLICATED, key, pop, (deliveries[job],))
-            deliveries[job] = pop
-
-    def check_missing(read: Operation, jobs: list[Operation], rule: Rule) -> Iterator[Violation]:
-        """These jobs had left the queue before `read`. Each unknown pop may have consumed one."""
-        missing = [job for job in jobs if job.value not in deliveries or read.precedes(deliveries[job.value])]
-        unknown = [
-            pop for pop in key.having("pop") if pop.outcome is Outcome.UNKNOWN and pop.may_affect(read)
-        ]
-        if len(missing) > len(unknown):
-            yield Violation(rule, key, read, tuple(missing))
-
-    for read in key.acknowledged("elements"):
-        yield from check_origins(key, read)
-        yield from check_order(key, read)
-        for job in read.result:
-            if job in deliveries and deliveries[job].precedes(read):
-                yield Violation(Rule.OVERWRITTEN, key, read, (deliveries[job],))
-        absent = [add for add in adds if add.precedes(read) and add.value not in read.result]
-        yield from check_missing(read, absent, Rule.LOST)
-    for pop in key.acknowledged("pop"):
-        delivered = next((add for add in adds if add.value in pop.result), None)
-        if delivered:
-            yield from check_missing(pop, [add for add in adds if add.precedes(delivered)], Rule.REORDERED)
-        else:
-            yield from check_missing(pop, [add for add in adds if add.precedes(pop)], Rule.LOST)

@@ -38,7 +38,7 @@ def check_read(key: Key, read: Operation) -> Iterator[Violation]:
         origin = next((write for write in writes if write.value == value), None)
         if not origin or origin.started > read.ended:
             yield Violation(Rule.INVENTED, key, read)
-        elif origin.is_refused:
+        elif origin.is_void:
             yield Violation(Rule.REFUSED, key, read, (origin,))
         elif later := successor(origin):
             yield Violation(Rule.OVERWRITTEN, key, read, (origin, later))

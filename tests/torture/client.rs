@@ -28,6 +28,8 @@ struct Request {
     ttl_ms: u64,
     accounts: Vec<String>,
     amount: i64,
+    /// Only pops use it.
+    timeout_s: f64,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -72,6 +74,7 @@ async fn perform(keys: &KeyspaceHandle<Text>, request: Request) -> Result<Value>
     let key = request.key;
     let value = request.value;
     let ttl = (request.ttl_ms > 0).then(|| Duration::from_millis(request.ttl_ms));
+    let timeout = Duration::from_secs_f64(request.timeout_s);
     Ok(match (request.action.as_str(), request.shape.as_str()) {
         ("get", _) => values(keys.entry(key).await?),
         ("put", _) => keys.put(key, value).ttl(ttl).await.map(|_| Value::Null)?,
@@ -95,7 +98,12 @@ async fn perform(keys: &KeyspaceHandle<Text>, request: Request) -> Result<Value>
         ("elements", "sorted_set") => {
             keys.sorted_set(key).range(0, -1).await?.into_iter().map(|(member, _)| member).collect()
         }
-        ("pop", _) => keys.list(key).pop_front().await?.into_iter().collect(),
+        ("pop", "set") => keys.set(key).pop().timeout(timeout).await?.into_iter().collect(),
+        ("pop", "list") => keys.list(key).pop_front().timeout(timeout).await?.into_iter().collect(),
+        ("pop", "sorted_set") => {
+            let popped = keys.sorted_set(key).pop_min().timeout(timeout).await?;
+            popped.into_iter().map(|(member, _)| member).collect()
+        }
         ("transfer", _) => transfer(keys, &request.accounts, request.amount).await?,
         ("audit", _) => audit(keys, &request.accounts).await?,
         ("watch", _) => watch(keys, key).await?,

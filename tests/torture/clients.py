@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
+from answers import is_owed_answer
 from calls import Client, Refused, Request, Unknown, expand, label_of
 from cluster import Cluster
 from history import LOCAL, Failure, Operation, Outcome, now
@@ -31,6 +32,7 @@ BLIND_SHARE = 0.1
 SDK_START_INTERVAL_S = 0.7
 ANSWERS_WITHIN_S = 90
 RETRY_PAUSE_S = 0.3
+REDIS_ONLY_SHAPES = ("string", "two_lists")
 
 
 class Clients:
@@ -135,6 +137,8 @@ class Clients:
 
 
 def choose_interface(request: Request, chance: random.Random, site: str = "") -> str:
+    if request.form or request.shape in REDIS_ONLY_SHAPES:
+        return "redis"
     names = [name for name, kind in INTERFACES.items() if request.action in kind.actions]
     # An SDK client that has failed over stays at another site for a while, and would hide this site's state.
     if site and request.keyspace == LOCAL:
@@ -148,8 +152,14 @@ def perform(client: Client, request: Request) -> Operation:
         operation.result = client.perform(replace(request, value=expand(request.value)))
         if request.action == "get" or request.action == "swap":
             operation.result = sorted(map(label_of, operation.result))
-    except (Refused, Unknown) as error:
-        operation.outcome = Outcome.REFUSED if isinstance(error, Refused) else Outcome.UNKNOWN
+        elif request.action in ("pop", "move", "elements"):
+            operation.result = list(map(label_of, operation.result))
+    except Refused as error:
+        operation.outcome = Outcome.REFUSED
+        operation.result = str(error)
+    except Unknown as error:
+        operation.outcome = Outcome.UNKNOWN
+        operation.doubt = error.doubt
         operation.result = str(error)
     operation.ended = now()
     return operation
@@ -168,4 +178,7 @@ def describe(client: Client, request: Request, started: float) -> Operation:
         interface=client.interface,
         host=client.host.name,
         site=client.host.site,
+        form=request.form,
+        is_owed_answer=is_owed_answer(request.action, request.form, request.keyspace, client.interface),
+        downtimes=client.host.downtimes,
     )

@@ -17,7 +17,7 @@ from typing import NamedTuple
 import processes
 
 from history import LINEARIZABLE, LOCAL, SLOPPY, STRICT, Event, Failure, now, say
-from machine import QUIC_PORT, SEEDS, SEEDS_NAME, SHARDS_VARIABLE, Machine
+from machine import NOTICED_WITHIN_S, QUIC_PORT, SEEDS, SEEDS_NAME, SHARDS_VARIABLE, Machine
 from network import Host, Network
 
 # The site and zone of each machine.
@@ -52,10 +52,15 @@ class Plan(NamedTuple):
     timers: dict[str, str]
     request_threads: int | None = None
     shards: int | None = None
+    memory: str | None = None
 
     def settings(self) -> dict[str, str]:
-        counts = {"ANSER_LIMITS_REQUEST_THREADS": self.request_threads, SHARDS_VARIABLE: self.shards}
-        return self.timers | {name: str(count) for name, count in counts.items() if count}
+        limits = {
+            "ANSER_LIMITS_REQUEST_THREADS": self.request_threads,
+            "ANSER_LIMITS_MEMORY": self.memory,
+            SHARDS_VARIABLE: self.shards,
+        }
+        return self.timers | {name: str(limit) for name, limit in limits.items() if limit}
 
 
 class Cluster:
@@ -215,6 +220,7 @@ class Cluster:
                 # Its hook cannot connect any more, and the platform would end it.
                 self.terminate(machine)
             elif (is_removed or machine.is_forgotten) and not machine.is_leaving:
+                machine.note_downtime("removal", now() - NOTICED_WITHIN_S)
                 self.terminate(machine)
                 successor = self.launch_beside(machine)
                 with self.event("removal", f"{machine.name} was removed, and {successor.name} is launched"):
@@ -250,6 +256,7 @@ class Cluster:
 
     def termination_hook(self, machine: Machine) -> Task:
         machine.is_leaving = True
+        machine.note_downtime("leave", now())
         # The command connects with the node's certificate files.
         machine.restore_file()
         yield from self.hook(machine, "leave")

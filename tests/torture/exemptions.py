@@ -3,12 +3,15 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+from answers import READS
 from history import Event, Operation, Rule, Source, Violation
 
 # The time that nodes and clients may take to return to the right time after a clock was corrected.
 CLOCK_RECOVERY_S = 20
 # The time that the nodes may take to notice the end of an outage, and to deliver their hints.
 HANDOFF_S = 20
+# The time that a node may take to notice that its disk is writable again, and to restart.
+DISK_RECOVERY_S = 20
 
 
 class Exemption(NamedTuple):
@@ -51,6 +54,12 @@ def is_undecided_at_cut(violation: Violation, _: list[Event]) -> bool:
     return violation.rule is Rule.REFUSED and is_snapshot and was_running
 
 
+def is_disk_completely_full(violation: Violation, events: list[Event]) -> bool:
+    disks = [event for event in events if event.name == "full_disk"]
+    is_full = any(disk.overlaps(violation.read, DISK_RECOVERY_S) for disk in disks)
+    return violation.rule is Rule.NO_SPACE and violation.read.action not in READS and is_full
+
+
 EXEMPTIONS = [
     Exemption(
         "order-by-wrong-clock",
@@ -75,6 +84,12 @@ EXEMPTIONS = [
         "deploy/docs/backup.md",
         "A write whose outcome was unknown at the cut may be included",
         is_undecided_at_cut,
+    ),
+    Exemption(
+        "completely-full-disk",
+        "node/docs/reference/fault-tolerance.md",
+        "If the disk is completely full or read-only, the node serves reads",
+        is_disk_completely_full,
     ),
 ]
 

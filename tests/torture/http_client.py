@@ -7,7 +7,7 @@ from contextlib import suppress
 from http.client import HTTPConnection, HTTPException
 from typing import Any, NamedTuple
 
-from calls import FIELD, Client, Refused, Request, Unknown, connect, is_readable
+from calls import FIELD, Client, Refused, Request, Unknown, connect, is_readable, no_reply
 from network import Host
 
 API_PORT = 7480
@@ -40,7 +40,7 @@ def exchange(
         return Response(response.status, text, response.getheader("ETag", ""))
     except (OSError, HTTPException) as error:
         connection.close()
-        raise Unknown(f"no reply: {error!r}") from error
+        raise no_reply(error) from error
 
 
 def health_page(host: Host, path: str) -> Response:
@@ -135,7 +135,8 @@ class HttpClient(Client):
         response = exchange(self.connection, method, path, body, headers or {})
         if response.status == 200 or (method == "GET" and response.status in (300, 404)):
             return response
-        problem = f"{response.status} {json.loads(response.text or '{}').get('detail')}"
+        report = json.loads(response.text or "{}")
+        problem = f"{response.status} {report.get('type')}: {report.get('detail')}"
         raise Unknown(problem) if response.status in UNKNOWN_STATUSES else Refused(problem)
 
     def watch(self, request: Request) -> Iterator[list[str]]:

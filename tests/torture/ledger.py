@@ -2,13 +2,17 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 
+from answers import READS, check_answers
 from check_bank import check_bank
+from check_queues import check_queue
 from check_streams import check_stream
-from check_types import check_collection, check_counter, check_queue, check_sketch
+from check_types import check_collection, check_counter, check_sketch
 from check_values import check_expiring, check_limiter, check_number, check_value
 from exemptions import exemption_for
 from history import Event, Key, Outcome, Source, Violation
+from sightings import with_sightings
 
 CHECKERS: dict[str, Callable[[Key], Iterator[Violation]]] = {
     "value": check_value,
@@ -22,7 +26,6 @@ CHECKERS: dict[str, Callable[[Key], Iterator[Violation]]] = {
     "sketch": check_sketch,
     "bank": check_bank,
 }
-READS = {"get", "count", "elements", "audit", "ttl", "inspect", "estimate"}
 # These writes alone do not show that a workload works.
 PREPARATIONS = {"create_group"}
 # The client of the reads that come from a repository, and not from a backup file.
@@ -32,9 +35,15 @@ EXEMPT_SHARE_MAX = 0.05
 WORKLOAD_KEYS_MIN = 100
 
 
+def check(key: Key) -> Iterator[Violation]:
+    for found in CHECKERS[key.kind](with_sightings(key)):
+        yield replace(found, key=key)
+    yield from check_answers(key)
+
+
 def violations(key: Key, events: list[Event]) -> list[Violation]:
     """The violations in a key's history that no exemption covers."""
-    return [found for found in CHECKERS[key.kind](key) if not exemption_for(found, events)]
+    return [found for found in check(key) if not exemption_for(found, events)]
 
 
 class Totals:
@@ -49,7 +58,7 @@ class Totals:
         self.acknowledged: Counter[str] = Counter()
 
     def add(self, key: Key, events: list[Event]) -> None:
-        exemptions = {exemption_for(found, events) for found in CHECKERS[key.kind](key)}
+        exemptions = {exemption_for(found, events) for found in check(key)}
         names = [exemption.name for exemption in exemptions if exemption]
         self.keys[key.workload] += 1
         self.exempt_keys[key.workload] += bool(names)

@@ -4,13 +4,14 @@ import json
 import math
 import signal
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import processes
 
 from disk import Disk
 from exemptions import STALLED_SHUTDOWN, START_ON_FULL_DISK, ExitExemption
-from history import Failure, now
+from history import Event, Failure, now
 from http_client import API_PORT, HEALTH_PORT, Response, health_page
 from network import Host
 from redis_client import PORT as REDIS_PORT
@@ -24,6 +25,8 @@ RESTART_PAUSE_S = 2
 STOPS_WITHIN_S = 90
 LATE_SHUTDOWN = "shutdown did not finish within"
 LOG_LINES_SHOWN = 8
+# A node may have stopped serving this long before the platform notices its removal or its restart in place.
+NOTICED_WITHIN_S = 15
 # `preload.c` reads it, since a node has no setting for its shards.
 SHARDS_VARIABLE = "TORTURE_SHARDS"
 
@@ -52,6 +55,10 @@ class Machine:
         self.process: processes.Process | None = None
         # Whether the current process has ever been ready.
         self.has_served = False
+        # The auxiliary vector of the process. It has random addresses, so each `exec` changes it.
+        self.image = b""
+        # From a SIGTERM or SIGKILL until the end of the process.
+        self.downtime: Event | None = None
         # The machine is down until `boot_at`, and frozen until `resume_at`.
         self.boot_at = now()
         self.resume_at: float | None = None
@@ -87,6 +94,7 @@ class Machine:
     def supervise(self) -> None:
         if self.readiness.status == 200:
             self.has_served = True
+        self.notice_restart()
         if self.process and self.process.poll() is not None:
             self.note_exit(self.process.returncode)
         if self.process and self.resume_at is not None and now() >= self.resume_at:
@@ -96,6 +104,29 @@ class Machine:
             raise Failure(f"{self.name} has not stopped within {STOPS_WITHIN_S} s of SIGTERM")
         if not self.process and now() >= self.boot_at:
             self.start()
+
+    def notice_restart(self) -> None:
+        """A node restarts in place after a full disk or damage, and then keeps its process ID."""
+        if not self.process:
+            return
+        # The process may just have exited.
+        with suppress(OSError):
+            image = Path(f"/proc/{self.process.pid}/auxv").read_bytes()
+            if image and image != self.image:
+                self.image = image
+                if self.has_served:
+                    self.note_downtime("restart in place", now() - NOTICED_WITHIN_S, now())
+
+    def note_downtime(self, name: str, started: float, ended: float = math.inf) -> Event:
+        """Records a cause for the unknown outcomes of this node's own clients. A pause is none."""
+        downtime = Event(name, self.name, started, ended)
+        self.host.downtimes.append(downtime)
+        return downtime
+
+    def note_signal(self, name: str) -> None:
+        self.note(name)
+        if not self.downtime:
+            self.downtime = self.note_downtime(name, now())
 
     def command(self) -> processes.Command:
         command: list[str | Path] = [self.anser, "node", "--token-file", self.token, "--seeds", SEEDS]
@@ -123,6 +154,9 @@ class Machine:
         self.forget_process()
 
     def forget_process(self) -> None:
+        if self.downtime:
+            self.downtime.ended = now()
+        self.downtime = None
         self.process = None
         self.resume_at = None
         self.stop_by = None
@@ -131,7 +165,7 @@ class Machine:
     def kill(self, down_s: float) -> None:
         """Sends SIGKILL, and keeps the machine down for at least that long."""
         if self.process:
-            self.note("SIGKILL")
+            self.note_signal("SIGKILL")
             status = processes.kill(self.process)
             if status != -signal.SIGKILL:
                 self.note_exit(status)
@@ -141,7 +175,7 @@ class Machine:
     def stop(self, down_s: float) -> None:
         """Sends SIGTERM to a running node, without waiting for its end."""
         if self.process and self.is_running:
-            self.note("SIGTERM")
+            self.note_signal("SIGTERM")
             self.process.terminate()
             self.stopped_at = now()
             self.stop_by = now() + STOPS_WITHIN_S

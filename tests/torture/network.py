@@ -18,6 +18,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from history import Event
+
 LIBC = ctypes.CDLL(None, use_errno=True)
 CLONE_NEWNET = 0x40000000
 TUNSETIFF = 0x400454CA
@@ -67,6 +69,8 @@ class Host:
         self.address = address
         self.site = site
         self.zone = zone
+        # The times at which its node, if it has one, could not serve the clients on this host.
+        self.downtimes: list[Event] = []
         self.controls = directory / f"{name}.controls"
         self.controls.write_bytes(bytes(8 * len(CONTROLS)))
         self.environment = {

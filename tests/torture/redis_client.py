@@ -5,8 +5,20 @@ from collections.abc import Sequence
 from io import BufferedReader
 from typing import Any
 
-from calls import FIELD, Client, Refused, Request, Unknown, connect, is_readable, label_of
+from calls import (
+    FIELD,
+    REPLY_TIMEOUT_S,
+    Client,
+    Refused,
+    Request,
+    Unknown,
+    connect,
+    is_readable,
+    label_of,
+    no_reply,
+)
 from check_streams import DELIVERED_MAX, Entry, StreamState, entry_id
+from history import Doubt
 from network import Host
 
 PORT = 6379
@@ -19,6 +31,8 @@ TRANSFER = """
 AUDIT = "return redis.call('MGET', unpack(KEYS))"
 ONE_COMMAND = "return redis.call(unpack(ARGV))"
 GROUP = "group"
+BLOCK_S = 0.3
+POPS = {"list": "LPOP", "set": "SPOP", "sorted_set": "ZPOPMIN", "string": "GETDEL"}
 STREAM_ACTIONS = frozenset("create_group append deliver claim acknowledge erase trim inspect".split())
 # Rate limiters whose window begins with the first hit, or at a multiple of its length.
 SLIDING_WINDOW = """
@@ -43,7 +57,7 @@ class RedisClient(Client):
     interface = "redis"
     actions = STREAM_ACTIONS.union(
         "get put delete swap increment count add remove elements pop transfer audit hit ttl".split(),
-        ["observe", "estimate"],
+        ["observe", "estimate", "move"],
     )
 
     def __init__(self, host: Host, number: int) -> None:
@@ -53,6 +67,7 @@ class RedisClient(Client):
 
     def perform(self, request: Request) -> Any:
         self.prepare(request.keyspace.database)
+        self.set_timeout(request.timeout_s)
         key = request.key
         value = request.value
         match request.action, request.shape:
@@ -68,13 +83,24 @@ class RedisClient(Client):
                 return self.call("HINCRBY", key, FIELD, 1) if shape == "map" else self.call("INCR", key)
             case "count", shape:
                 return int((self.call("HGET", key, FIELD) if shape == "map" else self.call("GET", key)) or 0)
+            case "add", "string":
+                self.call("SET", key, value)
+            case "elements", "string":
+                return listed(self.call("GET", key))
+            case "add", "two_lists":
+                self.call("RPUSH", key, value)
+            case "move", _:
+                words = [key, taken(key), "LEFT", "RIGHT"]
+                command = ["BLMOVE", *words, BLOCK_S] if request.form == "blocking" else ["LMOVE", *words]
+                return listed(self.call(*command))
+            case "elements", "two_lists":
+                moved, waiting = self.block(["LRANGE", taken(key), 0, -1], ["LRANGE", key, 0, -1])
+                return moved + waiting
             case "add" | "remove" | "elements", shape:
                 reply = self.call(*collection_command(request))
                 return {"add": None, "remove": bool(reply), "elements": reply}[request.action]
-            case "pop", "blocking":
-                return (self.call("BLPOP", key, "0.3") or [])[1:]
             case "pop", _:
-                return listed(self.call("LPOP", key))
+                return self.pop(request)
             case "transfer", _:
                 self.transfer(request)
             case "audit", "block":
@@ -94,15 +120,25 @@ class RedisClient(Client):
                 return self.use_stream(request)
         return None
 
+    def call_in_form(self, request: Request, command: Command) -> Any:
+        if request.form == "block":
+            return self.block(command)[0]
+        if request.form == "script":
+            return self.call("EVAL", ONE_COMMAND, 1, request.key, *command)
+        return self.call(*command)
+
+    def pop(self, request: Request) -> list[str]:
+        name = POPS[request.shape]
+        if request.form == "blocking":
+            # The reply starts with the key.
+            return list(self.call(f"B{name}", request.key, BLOCK_S) or [])[1:2]
+        reply = self.call_in_form(request, [name, request.key])
+        # A member of a sorted set comes with its score.
+        return reply[:1] if request.shape == "sorted_set" else listed(reply)
+
     def use_stream(self, request: Request) -> Any:
-        command = stream_command(request, self.name)
         try:
-            if request.shape == "block":
-                reply = self.block(command)[0]
-            elif request.shape == "script":
-                reply = self.call("EVAL", ONE_COMMAND, 1, request.key, *command)
-            else:
-                reply = self.call(*command)
+            reply = self.call_in_form(request, stream_command(request, self.name))
         except Refused as error:
             if str(error).startswith("BUSYGROUP"):
                 return None
@@ -161,6 +197,7 @@ class RedisClient(Client):
             connection = connect(self.host, PORT)
             self.connection = (connection, connection.makefile("rb"))
             self.database = 0
+        self.set_timeout(REPLY_TIMEOUT_S)
         if database != self.database:
             try:
                 self.call("SELECT", database)
@@ -168,6 +205,10 @@ class RedisClient(Client):
                 self.close()
                 raise Refused(str(error)) from error
             self.database = database
+
+    def set_timeout(self, timeout_s: float) -> None:
+        assert self.connection
+        self.connection[0].settimeout(timeout_s)
 
     def call(self, *words: object) -> Any:
         return checked(self.exchange([list(words)])[0])
@@ -179,8 +220,13 @@ class RedisClient(Client):
         results: list[Any] | None = checked(replies[-1])
         if results is None:
             raise Refused("a watched key has changed")
-        if any(isinstance(result, ErrorReply) for result in results):
-            raise Unknown(f"a part of the block has failed: {results}")
+        errors = [result for result in results if isinstance(result, ErrorReply)]
+        if len(errors) == len(results) and not any(error.startswith("UNKNOWN") for error in errors):
+            raise Refused(errors[0])
+        if errors:
+            is_reported = any(error.startswith("UNKNOWN") for error in errors)
+            doubt = Doubt.REPORTED if is_reported else Doubt.PARTIAL
+            raise Unknown(f"a part of the block has failed: {results}", doubt)
         return results
 
     def exchange(self, commands: list[Command]) -> list[Any]:
@@ -191,12 +237,17 @@ class RedisClient(Client):
             return [read_reply(reader) for _ in commands]
         except OSError as error:
             self.close()
-            raise Unknown(f"no reply: {error}") from error
+            raise no_reply(error) from error
 
     def close(self) -> None:
         for part in self.connection or ():
             part.close()
         self.connection = None
+
+
+def taken(key: str) -> str:
+    """The list to which the jobs of a key move."""
+    return f"{key}-taken"
 
 
 def collection_command(request: Request) -> Command:
@@ -214,7 +265,7 @@ def collection_command(request: Request) -> Command:
 def stream_command(request: Request, consumer: str) -> Command:
     key = request.key
     value = request.value
-    wait = ["BLOCK", 300] if request.shape == "blocking" else []
+    wait = ["BLOCK", round(1000 * BLOCK_S)] if request.form == "blocking" else []
     commands: dict[str, Command] = {
         "create_group": ["XGROUP", "CREATE", key, GROUP, 0, "MKSTREAM"],
         "append": ["XADD", key, "*", FIELD, value],

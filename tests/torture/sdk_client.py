@@ -5,16 +5,22 @@ import os
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import processes
 
 from calls import Client, Refused, Request, Unknown, is_readable
-from history import Failure
+from history import Doubt, Failure, now
 from network import Host
 
-# The SDK ends every call within its timeout of 4 s, and a request makes at most two calls.
+# `TIMEOUT` of `client.rs`. A pop has the timeout of its request instead, up to the SDK's limit.
+TIMEOUT_S = 4
+TIMEOUT_MAX_S = 300
+# The SDK starts no attempt that would have too little time, so a call can time out this much earlier.
+EARLY_TIMEOUT_S = 1
+# Beyond the timeout. The SDK ends every call within that, and a request makes at most two calls.
 HUNG_AFTER_S = 90
 CLOSES_WITHIN_S = 2
 
@@ -30,8 +36,15 @@ class SdkClient(Client):
         self.process: processes.Process | None = None
 
     def perform(self, request: Request) -> Any:
-        self.send(request)
-        return self.receive()
+        timeout_s = min(request.timeout_s, TIMEOUT_MAX_S) if request.action == "pop" else TIMEOUT_S
+        self.send(replace(request, timeout_s=timeout_s))
+        sent = now()
+        try:
+            return self.receive(timeout_s)
+        except Unknown as error:
+            if now() - sent > timeout_s - EARLY_TIMEOUT_S:
+                error.doubt = Doubt.LEFT
+            raise
 
     def send(self, request: Request) -> None:
         if not self.process:
@@ -54,15 +67,15 @@ class SdkClient(Client):
                 stderr=log,
             )
         try:
-            self.receive()
+            self.receive(TIMEOUT_S)
         except (Refused, Unknown) as error:
             self.close()
             raise Refused(f"cannot connect: {error}") from error
 
-    def receive(self) -> Any:
+    def receive(self, timeout_s: float) -> Any:
         assert self.process and self.process.stdout
-        if not is_readable(self.process.stdout.fileno(), HUNG_AFTER_S):
-            raise Failure(f"{self.name} has not answered for {HUNG_AFTER_S} s")
+        if not is_readable(self.process.stdout.fileno(), timeout_s + HUNG_AFTER_S):
+            raise Failure(f"{self.name} has not answered for {timeout_s + HUNG_AFTER_S} s")
         line = self.process.stdout.readline()
         if not line:
             raise Failure(f"{self.name} has exited with status {self.process.wait()}; see {self.log}")

@@ -227,6 +227,15 @@ class Collections(Checker):
         self.expect(Rule.OVERWRITTEN, STRICT, add, removed, read("elements", 2, ["x"]))
         self.expect(Rule.LOST, STRICT, add, missed, read("elements", 2, []))
 
+    def test_unknown_write_that_was_seen_stays_if_linearizable(self) -> None:
+        added = [write("add", 0, "x", UNKNOWN), read("elements", 1, ["x"]), read("elements", 2, [])]
+        self.expect(Rule.LOST, LINEARIZABLE, *added)
+        self.expect(None, STRICT, *added)
+        removal = [write("add", 0, "x"), write("remove", 1, "x", UNKNOWN)]
+        removed = [*removal, read("elements", 2, []), read("elements", 3, ["x"])]
+        self.expect(Rule.OVERWRITTEN, LINEARIZABLE, *removed)
+        self.expect(None, STRICT, *removed)
+
     def test_pushes_keep_their_order(self) -> None:
         swapped = read("elements", 2, ["y", "x"])
         self.expect(Rule.REORDERED, STRICT, write("add", 0, "x"), write("add", 1, "y"), swapped)
@@ -235,22 +244,16 @@ class Collections(Checker):
         self.expect(Rule.REORDERED, SLOPPY, *pushes, swapped)
 
 
-class Queues(Checker):
-    kind = "queue"
+class Moves(Checker):
+    kind = "collection"
+    shape = "two_lists"
 
-    def test_each_job_is_delivered_once_and_in_order(self) -> None:
-        jobs = [write("add", 0, "x"), write("add", 1, "y")]
-        first = read("pop", 2, ["x"])
-        self.expect(None, LINEARIZABLE, *jobs, first, read("elements", 3, ["y"]))
-        self.expect(Rule.DUPLICATED, LINEARIZABLE, *jobs, first, read("pop", 3, ["x"]))
-        self.expect(Rule.OVERWRITTEN, LINEARIZABLE, *jobs, first, read("elements", 3, ["x", "y"]))
-        self.expect(Rule.REORDERED, LINEARIZABLE, *jobs, read("pop", 2, ["y"]), read("pop", 3, ["x"]))
-        self.expect(Rule.LOST, LINEARIZABLE, *jobs, read("pop", 2, []))
-
-    def test_unknown_pop_explains_one_missing_job(self) -> None:
-        history = [write("add", 0, "x"), write("add", 1, "y"), write("pop", 2, "", UNKNOWN)]
-        self.expect(None, LINEARIZABLE, *history, read("elements", 3, ["y"]))
-        self.expect(Rule.LOST, LINEARIZABLE, *history, read("elements", 3, []))
+    def test_not_even_an_unknown_move_explains_a_missing_job(self) -> None:
+        history = [write("add", 0, "x"), write("add", 1, "y"), write("move", 2, "", UNKNOWN)]
+        self.expect(None, LINEARIZABLE, *history, read("elements", 3, ["x", "y"]))
+        self.expect(Rule.LOST, LINEARIZABLE, *history, read("elements", 3, ["y"]))
+        self.expect(Rule.DUPLICATED, LINEARIZABLE, *history, read("elements", 3, ["x", "x", "y"]))
+        self.expect(Rule.REORDERED, LINEARIZABLE, *history, read("elements", 3, ["y", "x"]))
 
 
 class Banks(Checker):

@@ -3,7 +3,7 @@
 from typing import Any
 
 from check_streams import Entry, StreamState
-from history import LINEARIZABLE, Operation, Rule, Source
+from history import LINEARIZABLE, Doubt, Operation, Rule, Source
 from test_ledger import REFUSED, UNKNOWN, Checker, read, write
 
 A = ((1, 0), "a")
@@ -76,6 +76,19 @@ class Streams(Checker):
         self.judge(Rule.LOST, unknown, inspect(2, A, delivered=1))
         self.judge(Rule.LOST, unknown, append(2, B), append(3, C), deliver(4))
         self.judge(Rule.LOST, write("deliver", 1, "", REFUSED), inspect(2, A, delivered=1, pending=1))
+
+    def test_waiting_client_of_a_living_node_gets_what_was_delivered_to_it(self) -> None:
+        passed = inspect(2, A, delivered=1, pending=1)
+        for doubt, rule in ((Doubt.LEFT, None), (Doubt.CLOSED, Rule.LOST), (Doubt.REPORTED, Rule.LOST)):
+            self.judge(rule, write("deliver", 1, "", UNKNOWN, doubt=doubt, is_owed_answer=True), passed)
+
+    def test_unknown_write_that_was_seen_stays(self) -> None:
+        self.judge(Rule.LOST, write("append", 1, "b", UNKNOWN), inspect(2, A, B), inspect(3, A))
+        self.judge(Rule.OVERWRITTEN, write("erase", 1, "1-0", UNKNOWN), inspect(2), inspect(3, A))
+        pending = inspect(4, A, delivered=1, pending=1)
+        self.judge(Rule.NOT_LINEARIZABLE, write("deliver", 1, "", UNKNOWN), pending, inspect(5, A))
+        history = [deliver(1, A), write("acknowledge", 2, "1-0", UNKNOWN)]
+        self.judge(Rule.OVERWRITTEN, *history, inspect(3, A, delivered=1), pending)
 
     def test_entry_is_pending_until_its_acknowledgement(self) -> None:
         history = [deliver(1, A), acknowledge(2)]

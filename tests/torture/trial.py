@@ -31,6 +31,8 @@ HEALS_WITHIN_S = 400
 LOADED_HEALING_S = 90
 COLLECTS_WITHIN_S = 400
 CONVERGES_WITHIN_S = 60
+# For the patient clients, once the cluster has healed.
+ANSWERED_WITHIN_S = 120
 # Anti-entropy between sites may take minutes to find a write. After this time, a read repairs it.
 REPAIR_AFTER_S = 30
 WARM_UP_WITHIN_S = 180
@@ -108,6 +110,7 @@ class Trial:
             self.heal()
             stopping.set()
             self.scheduler.join(working)
+            self.scheduler.wait_for(keys.waiters.unanswered, ANSWERED_WITHIN_S)
         finally:
             self.keys += keys.all
         self.judge(keys.all)
@@ -211,7 +214,9 @@ class Trial:
 
     def report(self, violations: list[Violation]) -> None:
         if violations:
-            shown = [f"{violation}\n{violation.key}" for violation in violations[:VIOLATIONS_SHOWN]]
+            # Violations that involve writes come first, since they show harm to the data.
+            violations = sorted(violations, key=lambda violation: not violation.writes)
+            shown = [f"{found}\n{found.key.excerpt()}" for found in violations[:VIOLATIONS_SHOWN]]
             summary = {f"{violation.key.workload}: {violation.rule.value}" for violation in violations}
             heading = f"{len(violations)} keys violate their guarantees ({'; '.join(sorted(summary))})"
             raise Failure("\n\n".join([heading, *shown]))

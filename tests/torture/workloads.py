@@ -9,18 +9,33 @@ import random
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
-from calls import Request
+from answers import is_owed_answer
+from calls import PATIENT_S, REPLY_TIMEOUT_S, Request
 from check_bank import BASE, TRANSFERS_MAX
 from check_values import NUMBER_SPACING
-from clients import Clients
+from clients import Clients, choose_interface
 from history import LINEARIZABLE, SLOPPY, Key, Keyspace, Operation
+from waiters import Waiters
 
 STEPS_PER_KEY = 20
 BURST = (2, 6)
 NUMBER_WRITES_MAX = 4
 SHAPES = ["set", "list", "map", "sorted_set"]
+# The forms of a pop for each type of queue. A `string` holds one job, for `GETDEL`.
+POP_FORMS = {
+    "list": ["", "", "blocking", "blocking", "block", "script"],
+    "sorted_set": ["", "", "blocking", "script"],
+    "set": ["", "", "block"],
+    "string": [""],
+}
+QUEUE_SHAPES = ["list", "list", "list", "sorted_set", "set", "string"]
+# One in so many keys has clients that leave. The others' clients wait for every answer that they are owed.
+LEAVERS_EVERY = 4
+LEAVER_TIMEOUTS_S = [0.01, 0.1, 1, REPLY_TIMEOUT_S, PATIENT_S, PATIENT_S]
 ACCOUNTS = 5
 # The elements e0 to e19 have different registers, and a sketch counts any subset of them exactly.
 SKETCH_ELEMENTS_MAX = 20
@@ -43,9 +58,12 @@ class Keys:
         self.current: dict[tuple[str, Keyspace, str], tuple[Key, int]] = {}
         self.expiring: list[Key] = []
         self.watched: list[Key] = []
+        self.waiters = Waiters()
 
     def create(self, workload: str, keyspace: Keyspace, kind: str, shape: str = "") -> Key:
-        key = Key(f"{workload}-{next(self.numbers)}", keyspace, kind, workload, shape)
+        number = next(self.numbers)
+        key = Key(f"{workload}-{number}", keyspace, kind, workload, shape)
+        key.has_leavers = number % LEAVERS_EVERY == 0
         if kind == "bank":
             key.accounts = tuple(f"{key.name}-{letter}" for letter in "abcdefgh"[:ACCOUNTS])
         self.all.append(key)
@@ -65,6 +83,8 @@ class Keys:
 class Worker:
     """One thread of the application."""
 
+    padding_bytes = PADDING_BYTES
+
     def __init__(self, clients: Clients, keys: Keys, chance: random.Random) -> None:
         self.clients = clients
         self.keys = keys
@@ -73,9 +93,18 @@ class Worker:
     def keyspace(self) -> Keyspace:
         return self.chance.choice([LINEARIZABLE, *self.clients.cluster.keyspaces])
 
-    def send(self, key: Key, action: str, interface: str = "", **fields: Any) -> Operation:
+    def send(self, key: Key, action: str, interface: str = "", **fields: Any) -> Operation | None:
+        """Returns None if the answer is late. Its client then waits on, while the worker continues."""
         fields.setdefault("shape", key.shape)
         request = Request(action, key.keyspace, key.name, **fields)
+        interface = interface or choose_interface(request, self.chance)
+        if not is_owed_answer(action, request.form, key.keyspace, interface):
+            return self.record(key, request, interface)
+        timeout_s = self.chance.choice(LEAVER_TIMEOUTS_S) if key.has_leavers else PATIENT_S
+        send = partial(self.record, key, replace(request, timeout_s=timeout_s), interface)
+        return self.keys.waiters.wait(send, f"{action} of {key.name} through {interface}")
+
+    def record(self, key: Key, request: Request, interface: str) -> Operation:
         operation = self.clients.send(request, self.chance, interface)
         key.operations.append(operation)
         return operation
@@ -89,7 +118,7 @@ class Worker:
         return f"v{next(Keys.numbers)}"
 
     def value(self) -> str:
-        padding = self.chance.choice(PADDING_BYTES)
+        padding = self.chance.choice(self.padding_bytes)
         return self.element() + (f"+{padding}" if padding else "")
 
     def happens(self, probability: float) -> bool:
@@ -193,22 +222,44 @@ def blocks(worker: Worker) -> None:
 
 
 def queues(worker: Worker) -> None:
-    key, _ = worker.keys.take("queues", LINEARIZABLE, "queue", "list")
-    if worker.happens(0.55):
-        worker.send(key, "add", value=worker.element())
+    shape = worker.chance.choice(QUEUE_SHAPES)
+    form = worker.chance.choice(POP_FORMS[shape])
+    if shape == "string":
+        key = worker.keys.create("queues", LINEARIZABLE, "queue", shape)
+        worker.send(key, "add", value=worker.value())
+        worker.send(key, "pop", form=form)
+        return
+    key, _ = worker.keys.take("queues", LINEARIZABLE, "queue", shape)
+    if worker.happens(0.5):
+        worker.send(key, "add", value=worker.value() if shape == "list" else worker.element())
+    elif worker.happens(0.1):
+        worker.send(key, "elements")
     else:
-        worker.send(key, "pop", shape=worker.chance.choice(["list", "blocking"]))
+        worker.send(key, "pop", form=form)
+
+
+def moves(worker: Worker) -> None:
+    """A reliable queue. Its jobs move to a second list, so not even a client that leaves can lose one."""
+    key, _ = worker.keys.take("moves", LINEARIZABLE, "collection", "two_lists")
+    if worker.happens(0.5):
+        worker.send(key, "add", value=worker.value())
+    elif worker.happens(0.2):
+        worker.send(key, "elements", form="block")
+    else:
+        worker.send(key, "move", form=worker.chance.choice(["", "blocking"]))
 
 
 def streams(worker: Worker) -> None:
     """Produces and consumes in one group. Each command goes alone, in a block or in a script."""
     key, _ = worker.keys.take("streams", LINEARIZABLE, "stream")
 
-    def send(action: str, value: str = "") -> Operation:
+    def send(action: str, value: str = "") -> Operation | None:
         forms = ["", "", "block", "script", "blocking" if action == "deliver" else ""]
-        return worker.send(key, action, value=value, shape=worker.chance.choice(forms))
+        return worker.send(key, action, value=value, form=worker.chance.choice(forms))
 
-    if not key.acknowledged("create_group") and not worker.send(key, "create_group").is_ok:
+    if not key.acknowledged("create_group"):
+        worker.send(key, "create_group")
+    if not key.acknowledged("create_group"):
         return
     appended = key.acknowledged("append")
     if not appended or worker.happens(0.45):
@@ -219,7 +270,7 @@ def streams(worker: Worker) -> None:
         send("inspect")
     else:
         received = send("claim" if worker.happens(0.25) else "deliver")
-        if received.is_ok and worker.happens(0.7):
+        if received and received.is_ok and worker.happens(0.7):
             for entry, _ in received.result:
                 send("acknowledge", "{}-{}".format(*entry))
 
@@ -250,6 +301,7 @@ STEPS: dict[str, Callable[[Worker], None]] = {
         transactions,
         blocks,
         queues,
+        moves,
         streams,
         sketches,
         watches,
@@ -265,7 +317,8 @@ WEIGHTS = {
     "limiters": 2,
     "transactions": 2,
     "blocks": 1,
-    "queues": 2,
+    "queues": 4,
+    "moves": 1,
     "streams": 3,
     "sketches": 1,
     "watches": 1,
@@ -286,4 +339,6 @@ def final_read(key: Key) -> Request:
         "bank": "audit",
         "limiter": "ttl",
     }
-    return Request(actions.get(key.kind, "get"), key.keyspace, key.name, key.shape, accounts=key.accounts)
+    action = actions.get(key.kind, "get")
+    form = "block" if key.shape == "two_lists" else ""
+    return Request(action, key.keyspace, key.name, key.shape, accounts=key.accounts, form=form)
