@@ -1,24 +1,24 @@
 """The faults. Each is a task that injects itself, waits, and ends; any of them may overlap."""
 
-import random
 import shutil
 import tempfile
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import NamedTuple
 
 import certificates
 import damage
-from cluster import TICK_S, Cluster, Task
+from cluster import TICK_S, Task
 from history import Failure, now, say
 from machine import Machine, fail_power, metric_in
 from network import Host, Impairment, checked_move
+from scene import OUTAGE_S, Scene
 from victims import Victim, is_volume
 
-OUTAGE_S = (2, 16)
 # Longer than two replacements and removals in a row, and than the retention of tombstones.
 LONG_OUTAGE_S = (50, 75)
+# Longer than the time for which a key remembers the results of ordinary writes.
+MAJORITY_OUTAGE_S = (11, 25)
 BATTERY_S = [0, 3, 6, 10]
 BOOT_S = (0, 1)
 SLOW_BOOT_S = (10, 20)
@@ -27,6 +27,8 @@ LINK_DELAY_S = (0.05, 0.9)
 LINK_LOSSES = [0, 0, 0.05, 0.3]
 SYNC_DELAYS_S = [0.05, 0.2, 3]
 BELOW_RESERVE_BYTES = 100 << 20
+# A start that has met a full disk may take this long to fail. The fault's event includes this time.
+FAILING_START_S = 2
 # A node notices a changed file within 4 s. It may not renew meanwhile, so short certificates limit the time.
 BAD_FILE_S = (6, 12)
 # Longer than the admission of a new node.
@@ -35,48 +37,6 @@ REBOOT_GATE_S = 20
 MAINTENANCE_S = (10, 30)
 MOVES = (1, 4)
 MOVE_INTERVAL_S = (0, 4)
-
-
-class Scene(NamedTuple):
-    """What one fault acts on, with its own random numbers."""
-
-    name: str
-    cluster: Cluster
-    chance: random.Random
-
-    def event(self, details: str) -> AbstractContextManager[None]:
-        return self.cluster.event(self.name, details)
-
-    def duration(self, bounds: tuple[float, float] = OUTAGE_S) -> float:
-        return round(self.chance.uniform(*bounds), 1)
-
-    def machine(self) -> Machine:
-        return self.chance.choice(self.cluster.machines)
-
-    def member(self) -> Machine:
-        """A member, and if possible one that runs."""
-        members = self.cluster.members
-        return self.chance.choice([machine for machine in members if machine.is_running] or members)
-
-    def area(self, around: Host, scopes: list[str]) -> tuple[str, Callable[[Host], bool]]:
-        """The name of a host, zone, site or the whole cluster, and a test for its hosts."""
-        match self.chance.choice(scopes):
-            case "host":
-                return around.name, lambda host: host is around
-            case "site" if len(self.cluster.sites) > 1:
-                return f"site {around.site}", lambda host: host.site == around.site
-            case "zone" | "site":
-                zone = (around.site, around.zone)
-                return f"zone {'/'.join(zone)}", lambda host: (host.site, host.zone) == zone
-            case _:
-                return "all machines", lambda _: True
-
-    def impair(self, details: str, impairment: Impairment, seconds: float) -> Task:
-        office = self.cluster.office
-        applies = impairment.applies
-        impairment.applies = lambda source, target: office not in (source, target) and applies(source, target)
-        with self.event(f"{details} for {seconds} s"), self.cluster.network.impaired(impairment):
-            yield seconds
 
 
 def kill(scene: Scene) -> Task:
@@ -100,6 +60,21 @@ def pause(scene: Scene) -> Task:
     seconds = scene.duration()
     with scene.event(f"{machine.name} for {seconds} s"):
         machine.pause(seconds)
+        yield seconds
+
+
+def majority_outage(scene: Scene) -> Task:
+    """One member keeps running, while the others are frozen or killed."""
+    machines = scene.majority()
+    seconds = scene.duration(MAJORITY_OUTAGE_S)
+    is_frozen = scene.chance.random() < 0.5
+    names = ", ".join(machine.name for machine in machines)
+    with scene.event(f"{names} {'frozen' if is_frozen else 'killed'} for {seconds} s"):
+        for machine in machines:
+            if is_frozen:
+                machine.pause(seconds)
+            else:
+                machine.kill(seconds)
         yield seconds
 
 
@@ -222,26 +197,31 @@ def slow_disk(scene: Scene) -> Task:
         machine.host.delay_syncs(0)
 
 
-def fill_disk(scene: Scene, free_bytes: int) -> Task:
-    machine = scene.machine()
-    seconds = scene.duration()
-    with scene.event(f"{machine.name}, {free_bytes >> 20} MiB free, for {seconds} s"):
-        machine.disk.fill(free_bytes)
-        machine.is_disk_full = machine.is_disk_full or free_bytes == 0
+def fill_disks(scene: Scene, machines: list[Machine], free_bytes: int, seconds: float) -> Task:
+    names = ", ".join(machine.name for machine in machines)
+    with scene.event(f"{names}, {free_bytes >> 20} MiB free, for {seconds} s"):
+        for machine in machines:
+            machine.disk.fill(free_bytes)
+            machine.is_disk_full = machine.is_disk_full or free_bytes == 0
         yield seconds
-        if not machine.is_terminated:
-            machine.disk.free()
-        # A start that has met the full disk may take a moment to fail.
-        yield OUTAGE_S[0]
-        machine.is_disk_full = machine.is_disk_full and machine.disk.filler.exists()
+        for machine in machines:
+            if not machine.is_terminated:
+                machine.disk.free()
+        yield FAILING_START_S
+        for machine in machines:
+            machine.is_disk_full = machine.is_disk_full and machine.disk.filler.exists()
 
 
 def nearly_full_disk(scene: Scene) -> Task:
-    return fill_disk(scene, BELOW_RESERVE_BYTES)
+    return fill_disks(scene, [scene.machine()], BELOW_RESERVE_BYTES, scene.duration())
+
+
+def nearly_full_majority(scene: Scene) -> Task:
+    return fill_disks(scene, scene.majority(), BELOW_RESERVE_BYTES, scene.duration(MAJORITY_OUTAGE_S))
 
 
 def full_disk(scene: Scene) -> Task:
-    return fill_disk(scene, 0)
+    return fill_disks(scene, [scene.machine()], 0, scene.duration())
 
 
 def note_damage(scene: Scene, machine: Machine, description: str) -> None:
@@ -442,6 +422,7 @@ FAULTS = {
     "kill": Fault(kill, 4),
     "restart": Fault(restart, 1),
     "pause": Fault(pause, 2),
+    "majority_outage": Fault(majority_outage, 1, "majority"),
     "power_failure": Fault(power_failure, 2),
     "cut_link": Fault(cut_link, 2),
     "cut": Fault(cut, 3),
@@ -452,6 +433,7 @@ FAULTS = {
     "wrong_clock": Fault(wrong_clock, 2),
     "slow_disk": Fault(slow_disk, 1),
     "nearly_full_disk": Fault(nearly_full_disk, 1),
+    "nearly_full_majority": Fault(nearly_full_majority, 1, "disks"),
     "full_disk": Fault(full_disk, 1),
     "bit_rot": Fault(bit_rot, 2, "loss"),
     "lost_disk": Fault(lost_disk, 1, "loss"),

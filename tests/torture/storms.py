@@ -1,13 +1,16 @@
 """The default scenario: storms of overlapping faults, which are drawn at random."""
 
 import random
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 
 from cluster import Task
-from faults import FAULTS, Scene
+from faults import FAULTS
 from history import now
+from scene import Scene
 from scheduler import Deck
 from trial import Trial
+from workloads import Keys
 
 # Faults begin during this time, and some last much longer.
 STORM_S = 30
@@ -19,6 +22,9 @@ SHORT_TIMERS = {
     "ANSER_CLUSTER_REMOVE_AFTER": "12s",
     "ANSER_TESTING_RETRY_WINDOW": "10s",
 }
+
+# Runs further clients, on the keys of an episode.
+ExtraLoad = Callable[[Keys], AbstractContextManager[object]]
 
 
 def draw_storm(deck: Deck, chance: random.Random) -> list[tuple[float, str, float]]:
@@ -44,12 +50,14 @@ def inject(scene: Scene) -> Task:
     yield from FAULTS[scene.name].inject(scene)
 
 
-def run(trial: Trial, weights: Mapping[str, int], seed: int, seconds: float) -> None:
+def run(
+    trial: Trial, weights: Mapping[str, int], seed: int, seconds: float, extra: ExtraLoad = nullcontext
+) -> None:
     chance = random.Random(f"faults {seed}")
     deck = Deck({name: weights[name] for name in FAULTS}, chance)
     end = now() + seconds
     while not trial.is_ending:
-        with trial.episode():
+        with trial.episode() as keys, extra(keys):
             for start_s, name, fault_seed in draw_storm(deck, chance):
                 trial.scheduler.start(inject(Scene(name, trial.cluster, random.Random(fault_seed))), start_s)
             trial.scheduler.sleep(STORM_S)
