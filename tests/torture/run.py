@@ -20,6 +20,7 @@ ROOT = HERE.parents[1]
 sys.path.append(str(HERE.parent / "kit"))
 import autoscaling  # noqa: E402
 import availability  # noqa: E402
+import heavy  # noqa: E402
 import isolation  # noqa: E402
 import storms  # noqa: E402
 import workloads  # noqa: E402
@@ -28,6 +29,7 @@ from disk import check_power_failure  # noqa: E402
 from faults import FAULTS  # noqa: E402
 from history import Failure, now, say  # noqa: E402
 from ledger import Totals  # noqa: E402
+from strain import Strain  # noqa: E402
 from trial import Load, Trial  # noqa: E402
 
 # The validity of the nodes' certificates. With the short one, each node renews every minute.
@@ -42,9 +44,13 @@ CLUSTER_S = 600
 SEEDS = 1_000_000
 
 
+def listed(weights: dict[str, int]) -> str:
+    return ", ".join(f"{name}={weight}" for name, weight in weights.items())
+
+
 def parse_options() -> argparse.Namespace:
-    listed = ", ".join(f"{name}={weight}" for name, weight in WEIGHTS.items())
-    parser = argparse.ArgumentParser(description=__doc__, epilog=f"The default weights are {listed}.")
+    epilog = f"The default weights are {listed(WEIGHTS)}. The heavy scenario has {listed(heavy.WEIGHTS)}."
+    parser = argparse.ArgumentParser(description=__doc__, epilog=epilog)
     add = parser.add_argument
     add("--anser", type=Path, default=ROOT / "target/debug/anser", help="the binary of the nodes")
     add("--client", type=Path, default=ROOT / "target/debug/examples/torture-client", help="the SDK client")
@@ -53,7 +59,7 @@ def parse_options() -> argparse.Namespace:
     add("--rate", type=float, default=8, help="the workloads' steps per second; half in three sites")
     add("--weight", nargs="+", action="extend", default=[], metavar="NAME=N", help="0 turns one off")
     add("--only", nargs="+", default=[], metavar="NAME", help="turns off the others of the same kind")
-    add("--scenario", choices=["storms", "availability", "autoscaling"], default="storms")
+    add("--scenario", choices=["storms", "heavy", "availability", "autoscaling"], default="storms")
     add("--largest", type=int, choices=range(4, 9), default=8, help="the size to which autoscaling grows")
     add("--request-threads", type=int, choices=range(1, 17), metavar="N", help="of each node, up to 16")
     add("--shards", type=int, choices=range(1, 9), metavar="N", help="of each node, up to 8")
@@ -71,7 +77,7 @@ def parse_options() -> argparse.Namespace:
 
 
 def choose_weights(options: argparse.Namespace) -> dict[str, int]:
-    weights = dict(WEIGHTS)
+    weights = WEIGHTS | (heavy.WEIGHTS if options.scenario == "heavy" else {})
     given = {name: weight for name, _, weight in (word.partition("=") for word in options.weight)}
     if unknown := {*given, *options.only} - set(WEIGHTS):
         raise ValueError(f"--help lists the names, and has none of {sorted(unknown)}")
@@ -79,7 +85,7 @@ def choose_weights(options: argparse.Namespace) -> dict[str, int]:
         raise ValueError("a weight has the form NAME=N, with a whole number")
     for kind in (workloads.WEIGHTS, FAULTS, LAYOUTS, CERTIFICATES_S):
         if set(kind) & set(options.only):
-            weights |= {name: WEIGHTS[name] if name in options.only else 0 for name in kind}
+            weights |= {name: max(weights[name], 1) if name in options.only else 0 for name in kind}
     weights |= {name: int(weight) for name, weight in given.items()}
     for needed in (workloads.STEPS, LAYOUTS, CERTIFICATES_S):
         if not any(weights[name] for name in needed):
@@ -93,6 +99,7 @@ class Run:
         self.logs = logs
         self.work = logs / "work"
         self.totals = Totals()
+        self.strain = Strain() if options.scenario == "heavy" else None
         self.seed: int = options.seed
         self.trial: Trial | None = None
 
@@ -136,13 +143,18 @@ class Run:
             validity_s = chance.choices(
                 [*CERTIFICATES_S.values()], [weights[name] for name in CERTIFICATES_S]
             )[0]
-            scenario = partial(storms.run, weights=weights, seed=self.seed, seconds=min(left_s, CLUSTER_S))
-            self.try_cluster(Plan(layout, validity_s, storms.SHORT_TIMERS), scenario)
+            plan = Plan(layout, validity_s, storms.SHORT_TIMERS)
+            if self.strain:
+                plan = plan._replace(memory=heavy.MEMORY)
+                scenario = partial(heavy.run, strain=self.strain, seconds=min(left_s, heavy.CLUSTER_S))
+            else:
+                scenario = partial(storms.run, seconds=min(left_s, CLUSTER_S))
+            self.try_cluster(plan, partial(scenario, weights=weights, seed=self.seed))
             left_s -= now() - started
 
     def run(self) -> None:
         self.prepare()
-        if self.options.scenario == "storms":
+        if self.options.scenario in ("storms", "heavy"):
             self.run_storms()
         elif self.options.scenario == "availability":
             for layout in availability.CASES:
@@ -151,7 +163,11 @@ class Run:
             plan = Plan("three_nodes", CERTIFICATES_S["short_certificates"], {})
             self.try_cluster(plan, partial(autoscaling.run, largest=self.options.largest))
         print(self.totals)
-        if problems := self.totals.problems(name for name in workloads.WEIGHTS if self.options.weights[name]):
+        problems = self.totals.problems(name for name in workloads.WEIGHTS if self.options.weights[name])
+        if self.strain:
+            print(self.strain)
+            problems += self.strain.problems(self.options.weights)
+        if problems:
             raise Failure("; ".join(problems))
 
     def explain(self, problem: str) -> None:
