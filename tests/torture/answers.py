@@ -10,8 +10,8 @@ from history import Doubt, Key, Keyspace, Operation, Rule, Violation
 
 # These remove data, and return it.
 HANDOVERS = {"pop", "deliver"}
-# Through Redis, these are always a script or a block.
-COMMITS = {"transfer", "hit"}
+# Through Redis, the first is `SET` with `GET`, and the others are always a script or a block.
+OWED_BY_REDIS = {"swap", "transfer", "hit"}
 ATOMIC_FORMS = {"script", "block"}
 READS = {"get", "count", "elements", "audit", "ttl", "inspect", "estimate"}
 # These continue on nearly full disks. The locks of a script or block need space, as does an audit.
@@ -24,7 +24,7 @@ def is_owed_answer(action: str, form: str, keyspace: Keyspace, interface: str) -
         return False
     if action in HANDOVERS:
         return True
-    return interface == "redis" and (action in COMMITS or form in ATOMIC_FORMS)
+    return interface == "redis" and (action in OWED_BY_REDIS or form in ATOMIC_FORMS)
 
 
 def is_out_of_space(operation: Operation) -> bool:

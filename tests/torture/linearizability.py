@@ -3,7 +3,7 @@
 This is the algorithm of Wing and Gong, with Lowe's memory of visited states.
 """
 
-from history import Operation, Outcome
+from history import Operation
 
 STATES_MAX = 2_000_000
 ABSENT = ""
@@ -12,7 +12,7 @@ ABSENT = ""
 def unexplained_operation(history: list[Operation]) -> Operation | None:
     """Returns None if the history is linearizable, and otherwise an operation that no order gets past."""
     required = sorted((operation for operation in history if operation.is_ok), key=lambda one: one.ended)
-    unknown = [operation for operation in history if operation.outcome is Outcome.UNKNOWN]
+    unknown = [operation for operation in history if operation.is_in_doubt]
     seen = {value for operation in required if is_read(operation) for value in operation.result}
     # An unknown write that nobody has read may as well never have happened.
     optional = [operation for operation in unknown if operation.value in seen]

@@ -18,6 +18,8 @@ class Promises(Checker):
             ("hit", "", LINEARIZABLE, "redis", True),
             ("transfer", "", LINEARIZABLE, "redis", True),
             ("transfer", "", LINEARIZABLE, "http", False),
+            ("swap", "", LINEARIZABLE, "redis", True),
+            ("swap", "", LINEARIZABLE, "sdk", False),
             ("append", "", LINEARIZABLE, "redis", False),
             ("inspect", "block", LINEARIZABLE, "redis", False),
             ("hit", "", SLOPPY, "redis", False),
@@ -46,6 +48,15 @@ class Verdicts(Checker):
         self.expect(Rule.NOT_LINEARIZABLE, LINEARIZABLE, self.transfer(Doubt.REPORTED), *audits)
         self.expect(None, LINEARIZABLE, self.transfer(Doubt.REPORTED, ended=1.2), *audits)
         self.expect(None, LINEARIZABLE, self.transfer(Doubt.LEFT), *audits)
+
+
+class Swaps(Checker):
+    kind = "value"
+
+    def test_swap_takes_effect_without_a_reply_only_for_a_cause_at_its_client(self) -> None:
+        for doubt, rule in ((Doubt.LEFT, None), (Doubt.CLOSED, Rule.REFUSED)):
+            swap = write("swap", 1, "y", UNKNOWN, doubt=doubt, is_owed_answer=True)
+            self.expect(rule, LINEARIZABLE, write("put", 0, "x"), swap, read("get", 2, ["y"]))
 
 
 class Space(Checker):
