@@ -32,7 +32,8 @@ def is_out_of_space(operation: Operation) -> bool:
 
 
 def is_overloaded(operation: Operation) -> bool:
-    return operation.is_refused and "overloaded" in str(operation.result)
+    """Also if only a retry was refused, after an attempt with an unknown outcome."""
+    return not operation.is_ok and "overloaded" in str(operation.result)
 
 
 def check_answers(key: Key) -> Iterator[Violation]:

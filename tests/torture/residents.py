@@ -132,7 +132,7 @@ class Consumer(QueueClient):
 
 
 class Uploader(Resident):
-    """Many of these start at once at one node, and exceed the bytes that it admits."""
+    """Many of these start at once at one node, and overload the cluster."""
 
     padding_bytes = [LARGEST_BYTES]
 
