@@ -4,6 +4,9 @@
 upgrade   Replaces three released nodes with today's build. A released node and a new node lose their data
           on the way. Keyspaces are created and access is revoked meanwhile.
 rollback  Upgrades two nodes, wipes a new and a released node, and returns to the released build.
+queues    Upgrades three nodes under producers and BRPOP workers, and then restarts each. No job may be
+          delivered twice. During the upgrade, a job may be lost only for a pop that ends with UNKNOWN or a
+          closed connection. Afterwards, none may be lost: the workers then use the nodes that stay up.
 refusal   Starts today's build beside retired nodes, with their data directory and with an empty one. It must
           give the remedy, and neither change the old directory nor raise the cluster's version.
 init      Initializes a cluster with the commands of earlier releases, which must fail with a retired member.
@@ -27,11 +30,14 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
 
+import queues
 import rolling
 from rolling import READY_WITHIN_S, Broken, Node, Writer, replace, run, wait_for
 
-RELEASED = "dae24aaf48e2"
+RELEASED = "8df971ed"
 """The commit of the newest release."""
+OLDEST = "dae24aaf48e2"
+"""The commit of the oldest release whose nodes today's build accepts. It also runs beside retired nodes."""
 RETIRED = "8d82cfce"
 """The commit of the newest release whose nodes today's build refuses."""
 ROOT = Path(__file__).resolve().parents[2]
@@ -71,6 +77,10 @@ class Builds:
     @cached_property
     def retired(self) -> Path:
         return Path(self.arguments.retired or build_released(RETIRED)).resolve()
+
+    @cached_property
+    def oldest(self) -> Path:
+        return Path(self.arguments.oldest or build_released(OLDEST)).resolve()
 
     @cached_property
     def old(self) -> Path:
@@ -207,6 +217,35 @@ def rollback(builds: Builds, nodes: list[Node]) -> None:
     check_nothing_lost(first, writer)
 
 
+def restart_under_queue_load(node: Node, build: Path, load: queues.QueueLoad) -> None:
+    """Restarts a node with a build. Every queue must deliver jobs before, meanwhile and afterwards."""
+    load.wait_for_progress()
+    node.stop()
+    load.wait_for_progress()
+    node.start(build)
+    node.wait_ready()
+    load.wait_for_progress()
+
+
+def upgrade_queues(builds: Builds, nodes: list[Node]) -> None:
+    """A rolling upgrade loses no more jobs than the released build would, and a later restart loses none."""
+    new = builds.new
+    rolling.start_cluster(builds.old, nodes)
+    for node in nodes:
+        with queues.running(f"upgrade-{node.name}", nodes, nodes) as load:
+            restart_under_queue_load(node, new, load)
+        load.ledger.check(losses_max=len(load.ledger.pops_in_doubt))
+        print(f"{node.name} was upgraded: {load.ledger.summary()}", flush=True)
+    rolling.speak_anew(nodes, rolling.protocol(new))
+    for node in nodes:
+        # The closed connections of workers at this node would excuse the losses of the other workers.
+        others = [other for other in nodes if other is not node]
+        with queues.running(f"restart-{node.name}", nodes, others) as load:
+            restart_under_queue_load(node, new, load)
+        load.ledger.check(losses_max=0)
+        print(f"{node.name} was restarted: {load.ledger.summary()}", flush=True)
+
+
 def refusal(builds: Builds, nodes: list[Node]) -> None:
     """Today's build stays out of a cluster with a retired member."""
     first, second, last = nodes
@@ -216,7 +255,7 @@ def refusal(builds: Builds, nodes: list[Node]) -> None:
         writer.write(key)
     check_failure("first install", builds.new, "get", "key", "--profile", writer.profile)
 
-    restart(second, builds.old)
+    restart(second, builds.oldest)
     first.stop()
     before = checksums(first.data())
     first.start(builds.new)
@@ -232,22 +271,22 @@ def refusal(builds: Builds, nodes: list[Node]) -> None:
     first.start(builds.new)
     check_stays_out(first, "upgrade the older members")
     first.stop()
-    check_failure("format 11-empty", builds.old, "node", "--config", first.folder / f"{first.name}.toml")
+    check_failure("format 11-empty", builds.oldest, "node", "--config", first.folder / f"{first.name}.toml")
     first.start(builds.new)
     check_stays_out(first, "delete its empty data directory")
     check_format(second, retired_format)
     # With the remedy, the waiting node enters by itself.
-    restart(last, builds.old)
+    restart(last, builds.oldest)
     first.wait_ready()
     check_nothing_lost(first, writer)
 
 
 def init(builds: Builds, nodes: list[Node]) -> None:
     """The commands of earlier releases initialize a cluster only if no member is retired."""
-    for node, build in zip(nodes, (builds.new, builds.old, builds.retired), strict=True):
+    for node, build in zip(nodes, (builds.new, builds.oldest, builds.retired), strict=True):
         node.start(build)
         node.wait_started()
-    check_failure("check that all nodes run the same version", builds.old, *rolling.init_words(nodes))
+    check_failure("check that all nodes run the same version", builds.oldest, *rolling.init_words(nodes))
     run(builds.new, *rolling.init_words(nodes), allowed=(3,))
     # This directory has a retired format, but no members to wait for.
     last = nodes[-1]
@@ -261,7 +300,13 @@ def init(builds: Builds, nodes: list[Node]) -> None:
         node.wait_ready()
 
 
-SCENARIOS = {"upgrade": upgrade, "rollback": rollback, "refusal": refusal, "init": init}
+SCENARIOS = {
+    "upgrade": upgrade,
+    "rollback": rollback,
+    "queues": upgrade_queues,
+    "refusal": refusal,
+    "init": init,
+}
 
 
 def run_scenario(name: str, builds: Builds, folder: Path) -> None:
@@ -284,7 +329,8 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="repeatable [default: all]")
-    parser.add_argument("--retired", type=Path, help="the release before --old [default: it is built]")
+    parser.add_argument("--retired", type=Path, help="the release before --oldest [default: it is built]")
+    parser.add_argument("--oldest", type=Path, help="the oldest accepted release [default: it is built]")
     parser.add_argument("--old", type=Path, help="the released build [default: it is built]")
     parser.add_argument("--new", type=Path, help="today's build [default: it is built]")
     parser.add_argument("--port", type=int, default=17600, help="the first of eight ports [default: 17600]")
