@@ -18,13 +18,14 @@
 #[cfg(test)]
 mod tests;
 
-use super::catalogue::Replicas;
+use super::catalogue::{Durability, Keyspace, Replicas};
 use super::record::Record;
 use super::roster::{MemberState, RosterEntry};
 use super::standings::{Confirmations, DirectoryStanding, QuorumSizes};
 use crate::id::{Member, NodeId, PartitionId};
+use crate::level::Level;
 use crate::name::DcName;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// The quorum sizes of each data centre under one record.
@@ -35,14 +36,19 @@ impl Quorums {
     /// all their writes.
     pub fn of(record: &Record) -> Quorums {
         let available = record.keyspaces.iter().filter(|keyspace| !record.is_linearizable(keyspace.id));
-        let profiles: BTreeSet<&Replicas> = available.map(|keyspace| &keyspace.replicas).collect();
+        let mut profiles: BTreeMap<&Replicas, QuorumSizes> = BTreeMap::new();
+        for keyspace in available {
+            let smallest = profiles.entry(&keyspace.replicas).or_insert(QuorumSizes::NONE);
+            *smallest = smallest.min(default_write_sizes(keyspace));
+        }
         let mut by_dc: BTreeMap<DcName, QuorumSizes> = BTreeMap::new();
-        for profile in profiles {
+        for (profile, default_write) in profiles {
             for partition in (0..record.partitions).map(PartitionId) {
                 let sites = record.placement.sites(profile, partition);
                 for site in &sites {
                     let local = sites.iter().filter(|other| other.dc == site.dc).count();
-                    let sizes = QuorumSizes { overall: sites.len() / 2 + 1, local: local / 2 + 1 };
+                    let majorities = QuorumSizes { overall: sites.len() / 2 + 1, local: local / 2 + 1 };
+                    let sizes = majorities.min(default_write);
                     match by_dc.get_mut(&site.dc) {
                         Some(known) => *known = known.min(sizes),
                         None => _ = by_dc.insert(site.dc.clone(), sizes),
@@ -185,6 +191,19 @@ impl Record {
         if !kept.is_empty() {
             self.confirmations = Confirmations { asked_at, standings: kept };
         }
+    }
+}
+
+/// The nodes that meet a keyspace's default write level, if that can be less than a majority.
+fn default_write_sizes(keyspace: &Keyspace) -> QuorumSizes {
+    // Such a keyspace is a cache, which loses writes in any crash. It must not keep dead members.
+    if keyspace.durability == Durability::Interval {
+        return QuorumSizes::NONE;
+    }
+    match keyspace.write {
+        Level::Count(1) | Level::LocalOne => QuorumSizes { overall: 1, local: 1 },
+        Level::Count(count) => QuorumSizes { overall: count.into(), ..QuorumSizes::NONE },
+        Level::Quorum | Level::All | Level::LocalQuorum | Level::EachQuorum => QuorumSizes::NONE,
     }
 }
 

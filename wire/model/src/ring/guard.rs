@@ -91,7 +91,8 @@ impl fmt::Display for HeldHealing {
 pub struct HeldRemoval {
     /// The member.
     pub member: NodeName,
-    /// Whether it meets a quorum by itself, because a keyspace has had one replica in its data centre.
+    /// Whether it meets a quorum by itself, because a keyspace has had one replica in its data centre, or
+    /// the default write level `one` or `local_one`.
     pub is_quorum_alone: bool,
     /// The other members with which it may have acknowledged writes.
     pub partners: Vec<NodeName>,
@@ -107,7 +108,10 @@ impl fmt::Display for HeldRemoval {
             "{member} is not removed automatically, because it may have the last copy of writes that "
         )?;
         if self.is_quorum_alone {
-            f.write_str("it acknowledged alone, in a keyspace with one replica in its data centre")?;
+            f.write_str(
+                "it acknowledged alone, in a keyspace with one replica in its data centre or with the write \
+                 level `one` or `local_one`",
+            )?;
         } else {
             let mut partners: Vec<String> = self.partners.iter().map(ToString::to_string).collect();
             match self.lost_directories {

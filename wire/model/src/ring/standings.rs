@@ -31,7 +31,8 @@ pub(super) struct DirectoryStanding {
     pub quorums: QuorumSizes,
 }
 
-/// The fewest nodes that meet `quorum` and `local_quorum` for some key that a data centre stores.
+/// The fewest nodes that meet `quorum` and `local_quorum` for some key that a data centre stores, or that
+/// key's default write level if it is lower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct QuorumSizes {
     pub overall: usize,

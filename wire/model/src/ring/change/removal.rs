@@ -3,8 +3,8 @@
 //! Invariant (I-121): a member is removed automatically only while it is replaced or leaving, and holds no
 //! replica, and no replica is moving.
 //!
-//! Invariant (I-167): nor is it removed if it could have met `quorum` or `local_quorum` with its partners
-//! alone.
+//! Invariant (I-167): nor is it removed if it could have met `quorum`, `local_quorum` or a keyspace's default
+//! write level with its partners alone.
 //!
 //! Deliberately absent: clocks. The proposer decides that it is time.
 

@@ -167,6 +167,31 @@ fn silent_member_is_judged_by_the_quorums_that_it_has_known() {
 }
 
 #[test]
+fn member_that_meets_a_default_write_level_is_not_removed_with_its_writes() {
+    let table = [
+        (Level::Count(1), Durability::Fsync, vec![8], true),
+        (Level::LocalOne, Durability::Fsync, vec![8], true),
+        (Level::Count(1), Durability::Interval, vec![8], false),
+        (Level::Count(2), Durability::Fsync, vec![8], false),
+        (Level::Count(2), Durability::Fsync, vec![4, 8], true),
+        (Level::LocalQuorum, Durability::Fsync, vec![4, 8], false),
+    ];
+    for (write, durability, silent, is_held) in table {
+        // One silent member in each data centre is a majority of neither, nor of both.
+        let mut cluster = Cluster::new(&[4, 4]);
+        let properties = some(|properties| {
+            properties.write = Some(write);
+            properties.durability = Some(durability);
+        });
+        cluster.change(&Change::AlterKeyspace { name: KeyspaceName::default(), properties });
+        cluster.silent = silent;
+        cluster.replace(8);
+        cluster.confirm();
+        assert_eq!(cluster.held(8).is_some(), is_held, "{write:?} {durability:?}");
+    }
+}
+
+#[test]
 fn lost_directory_is_a_partner_of_the_members_that_were_silent() {
     let wiped = Member { node: node(1), folder: DirectoryId([9; 16]) };
     let losses: [&dyn Fn(&mut Cluster); 2] =
