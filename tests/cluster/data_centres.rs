@@ -107,3 +107,19 @@ fn failover_is_advised_and_votes_return_after_it() {
         needless() == 0.0 && status().contains("any one data centre")
     });
 }
+
+#[test]
+#[ignore = "waits for the removal of a node"]
+fn command_warns_of_a_misspelt_local_dc_after_a_removal() {
+    let cluster = TestCluster::start_with(&["--dcs", "2", "--nodes", "1", "--no-restart"]);
+    cluster.wait_healthy();
+    let profile = cluster.dir.join("misspelt.toml");
+    let text = std::fs::read_to_string(cluster.profile_path()).unwrap();
+    std::fs::write(&profile, text.replace("[cluster]\n", "[cluster]\nlocal_dc = \"cd1\"\n")).unwrap();
+    let put = || cluster.anser(&["put", "key", "value", "--profile", profile.to_str().unwrap()]);
+    put().refused(2, &["local_dc is cd1"]);
+
+    cluster.cli("cluster remove n2 --fewer-replicas").exits(0);
+    wait_for("the client connects", SOON, || put().code == 0);
+    put().exits(0).reports(&["warning: the cluster has no data centre cd1", "one of: dc1"]);
+}

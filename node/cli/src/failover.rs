@@ -1,4 +1,5 @@
-//! Tells the user on stderr when another data centre starts or stops to serve a command.
+//! Tells the user on stderr when another data centre starts or stops to serve a command, and when the
+//! cluster lacks the profile's own.
 
 use crate::output;
 use anser_client::{Client, ClientEvent, ClientEvents};
@@ -41,6 +42,7 @@ fn print(event: ClientEvent) {
         ClientEvent::Returned { to, .. } => {
             output::note(&format!("data centre {to} has caught up, and serves this command again"));
         }
+        ClientEvent::UnknownDataCentre { .. } => output::note(&format!("warning: {event}")),
         _ => {}
     }
 }

@@ -27,7 +27,9 @@ pub fn exporter() -> Result<PrometheusBuilder, BuildError> {
 pub async fn log_events(mut events: ClientEvents, log: impl Fn(String)) {
     while let Some(event) = events.recv().await {
         let level = match event {
-            ClientEvent::Disconnected { .. } | ClientEvent::FailedOver { .. } => "WARN",
+            ClientEvent::Disconnected { .. }
+            | ClientEvent::FailedOver { .. }
+            | ClientEvent::UnknownDataCentre { .. } => "WARN",
             _ => "INFO",
         };
         log(format!("{level} {event}"));

@@ -134,8 +134,8 @@ impl Client {
 
     /// Returns a stream of the client's connection and failover events. Every stream gets every event.
     ///
-    /// A stream starts with the current state: a `Connected` for each connected node, and a `FailedOver` if
-    /// another data centre serves the client.
+    /// A stream starts with the current state: a `Connected` for each connected node, an `UnknownDataCentre`
+    /// if the cluster lacks the client's data centre, and a `FailedOver` if another one serves the client.
     ///
     /// ```no_run
     /// # async fn example(db: anser_client::Client) {

@@ -62,6 +62,14 @@ pub enum ClientEvent {
         /// The number of lost events.
         missed: u64,
     },
+    /// The cluster has no member in the client's own data centre, so every request goes to another one. The
+    /// name in `local_dc` is misspelt, or that data centre was removed.
+    UnknownDataCentre {
+        /// The client's own data centre.
+        name: String,
+        /// The data centres that the cluster has.
+        known: Vec<String>,
+    },
 }
 
 impl ClientEvent {
@@ -75,6 +83,7 @@ impl ClientEvent {
             ClientEvent::Returning { .. } => "returning",
             ClientEvent::Returned { .. } => "returned",
             ClientEvent::Lagged { .. } => "lagged",
+            ClientEvent::UnknownDataCentre { .. } => "unknown_data_centre",
         }
     }
 }
@@ -91,6 +100,12 @@ impl fmt::Display for ClientEvent {
             ClientEvent::Returning { from, to } => write!(f, "returning from data centre {from} to {to}"),
             ClientEvent::Returned { from, to } => write!(f, "returned from data centre {from} to {to}"),
             ClientEvent::Lagged { missed } => write!(f, "missed {missed} events; read the stream more often"),
+            ClientEvent::UnknownDataCentre { name, known } => write!(
+                f,
+                "the cluster has no data centre {name}, so other data centres serve this client; the name is \
+                 misspelt, or its nodes were removed; set local_dc to one of: {}",
+                known.join(", ")
+            ),
         }
     }
 }
@@ -147,6 +162,8 @@ struct ReportedState {
     connected: BTreeMap<String, ConnectedNode>,
     /// The data centres to which the client has failed over, and which it has not left since.
     serving: BTreeSet<String>,
+    /// The warning about the client's own data centre, while the cluster has no member there.
+    unknown_home: Option<ClientEvent>,
 }
 
 #[derive(Debug)]
@@ -161,6 +178,7 @@ impl Default for ReportedState {
             channel: broadcast::Sender::new(UNREAD_EVENTS_MAX),
             connected: BTreeMap::new(),
             serving: BTreeSet::new(),
+            unknown_home: None,
         }
     }
 }
@@ -179,6 +197,7 @@ impl ReportedState {
         for (node, connected) in &self.connected {
             events.push(ClientEvent::Connected { node: node.clone(), address: connected.address });
         }
+        events.extend(self.unknown_home.clone());
         let Some(home) = home else { return events };
         for site in self.serving.iter().filter(|site| site.as_str() != home) {
             events.push(ClientEvent::FailedOver { from: home.to_owned(), to: site.clone() });
@@ -198,6 +217,22 @@ impl EventSender {
             state.serving.insert(to.clone());
         }
         state.send(event);
+    }
+
+    /// Compares the client's own data centre with those of the members. Only its disappearance is an event.
+    pub fn check_home(&self, home: &str, known: &BTreeSet<&str>) {
+        let mut state = self.state();
+        if known.contains(home) {
+            state.unknown_home = None;
+            return;
+        }
+        let known = known.iter().map(|name| (*name).to_owned()).collect();
+        let event = ClientEvent::UnknownDataCentre { name: home.to_owned(), known };
+        if state.unknown_home.replace(event.clone()).is_none() {
+            #[cfg(feature = "tracing")]
+            tracing::warn!("{event}");
+            state.send(event);
+        }
     }
 
     /// Counts a new connection. Only a node's first one is an event, so a replacement causes none.
@@ -285,6 +320,21 @@ mod tests {
             sender.emit(event);
             assert_eq!(unread(&mut sender.subscribe(HOME)), expected);
         }
+    }
+
+    #[test]
+    fn unknown_data_centre_is_reported_once_and_to_new_streams_while_it_lasts() {
+        let warning = [ClientEvent::UnknownDataCentre { name: "home".into(), known: vec!["dc1".into()] }];
+        let sender = EventSender::default();
+        let mut events = sender.subscribe(HOME);
+        sender.check_home("home", &["dc1"].into());
+        sender.check_home("home", &["dc1"].into());
+        assert_eq!(unread(&mut events), warning);
+        assert_eq!(unread(&mut sender.subscribe(HOME)), warning);
+
+        sender.check_home("home", &["dc1", "home"].into());
+        assert!(unread(&mut events).is_empty());
+        assert!(unread(&mut sender.subscribe(HOME)).is_empty());
     }
 
     #[test]

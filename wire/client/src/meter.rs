@@ -15,8 +15,15 @@ const EVENTS: &str = "anser_sdk_events_total";
 const OPS: [&str; 8] = ["get", "put", "delete", "execute", "transaction", "range", "scan", "feed"];
 const CANCELLED: &str = "cancelled";
 const OUTCOMES: [&str; 4] = ["ok", "failed", "unknown", CANCELLED];
-const EVENT_NAMES: [&str; 6] =
-    ["connected", "disconnected", "credentials_reloaded", "failed_over", "returning", "returned"];
+const EVENT_NAMES: [&str; 7] = [
+    "connected",
+    "disconnected",
+    "credentials_reloaded",
+    "failed_over",
+    "returning",
+    "returned",
+    "unknown_data_centre",
+];
 
 static METADATA: Metadata<'static> = Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
 static SERIES: LazyLock<[OpSeries; OPS.len()]> = LazyLock::new(|| OPS.map(OpSeries::new));

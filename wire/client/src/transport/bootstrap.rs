@@ -21,7 +21,7 @@ use anser_quic::{
     ClientConnection, ClientEndpoint, CredentialFiles, Credentials, DialError, HostPort, Rejection,
     RoutingOptions, Unresolved,
 };
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -120,6 +120,7 @@ pub(crate) async fn connect(settings: &ClientSettings) -> Result<Bootstrap, Host
                     Ok(FirstView { view, node, sample }) => {
                         check_local_dc(&view, routing)?;
                         let view = race.complete(view, routing).await;
+                        view.check_home();
                         race.finish(&view);
                         return Ok(Bootstrap { endpoint, files, view, node, sample });
                     }
@@ -473,9 +474,10 @@ fn first_view(
 ///
 /// The ring does not keep the data centres of removed nodes. If there are any, the name may be that of a lost
 /// site. Its applications must be able to restart, and then fail over like those that still run.
+/// [`View::check_home`] warns them.
 fn check_local_dc(view: &View, routing: &RoutingOptions) -> Result<(), HostError> {
     let Some(local_dc) = &routing.local_dc else { return Ok(()) };
-    let known: BTreeSet<&str> = view.record.roster.iter().map(|entry| entry.dc.as_str()).collect();
+    let known = view.data_centres();
     let may_be_lost = !view.record.removed.is_empty();
     if known.contains(local_dc.as_str()) || (may_be_lost && routing.site_failover) {
         return Ok(());

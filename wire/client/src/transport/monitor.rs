@@ -168,6 +168,7 @@ async fn learn_modes(shared: &ClientCore, peer: &Arc<Peer>) {
 /// Replaces the view if `ring` is newer. An undecodable reply is ignored until the next refresh.
 fn update(shared: &ClientCore, view: &View, ring: RingReply) {
     if let Ok(Some(newer)) = View::update(Some(view), ring) {
+        newer.check_home();
         shared.set_view(newer);
     }
 }

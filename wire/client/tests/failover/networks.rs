@@ -5,6 +5,7 @@ use crate::{FULL_ROTATION, SHORT, counter, put, until};
 use anser_client::keyspaces::DcName;
 use anser_client::{Client, ClientBuilder, ClientEvent, ClientEvents, ErrorKind, RingError};
 use anser_model::NodeId;
+use anser_model::ring::Record;
 use anser_proto::client::{ClientRequest, Outcome};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -84,6 +85,40 @@ async fn application_can_restart_after_its_data_centre_was_removed() {
     let client = builder.clone().connect().await.unwrap();
     put(&client, SHORT).await.unwrap();
     assert_eq!(builder.site_failover(false).connect().await.unwrap_err().kind(), ErrorKind::Config);
+}
+
+/// Waits for the warning about the client's data centre, and returns its text.
+async fn unknown_data_centre(events: &mut ClientEvents) -> String {
+    loop {
+        let event = next(events).await;
+        if matches!(event, ClientEvent::UnknownDataCentre { .. }) {
+            return event.to_string();
+        }
+    }
+}
+
+#[tokio::test]
+async fn misspelt_local_dc_causes_a_warning_after_a_removal() {
+    let nodes = Nodes::start_with(1, |record| record.removed.push(NodeId([9; 16])));
+    let client = builder(&nodes, &nodes.addresses()).local_dc("cd1").connect().await.unwrap();
+    let warning = unknown_data_centre(&mut client.events()).await;
+    assert!(warning.contains("no data centre cd1") && warning.ends_with("one of: dc1"), "{warning}");
+}
+
+#[tokio::test]
+async fn running_client_warns_when_its_data_centre_disappears() {
+    let nodes = Nodes::start(1);
+    let client = builder(&nodes, &nodes.addresses()).local_dc("dc1").connect().await.unwrap();
+    let mut events = changes(&client).await;
+    let mut ring = nodes.ring();
+    let mut record = Record::decode(&ring.record).unwrap();
+    record.roster[0].dc = DcName::new("dc2").unwrap();
+    ring.record = record.encode();
+    nodes.script_ring(0, move || Some(Outcome::Ring(ring.clone())));
+    // Only a client that is in use refreshes its ring.
+    put(&client, SHORT).await.unwrap();
+    let warning = unknown_data_centre(&mut events).await;
+    assert!(warning.contains("no data centre dc1") && warning.ends_with("one of: dc2"), "{warning}");
 }
 
 #[tokio::test]

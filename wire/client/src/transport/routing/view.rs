@@ -7,6 +7,7 @@ use anser_model::ring::{BadRingRecord, DcName, Record};
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::client::RingReply;
 use anser_quic::ClientConnection;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,6 +105,18 @@ impl View {
     pub fn is_home(&self, node: &NodeId) -> bool {
         let dc = self.record.entry(node).map(|entry| &entry.dc);
         self.home.is_none() || dc == self.home.as_ref()
+    }
+
+    /// The data centres that have members.
+    pub fn data_centres(&self) -> BTreeSet<&str> {
+        self.record.roster.iter().map(|entry| entry.dc.as_str()).collect()
+    }
+
+    /// Warns the application if the home data centre has no member.
+    pub fn check_home(&self) {
+        if let Some(home) = &self.home {
+            self.context.events.check_home(home.as_str(), &self.data_centres());
+        }
     }
 
     /// Whether distance could explain a high latency: that of the client, or that between data centres.
