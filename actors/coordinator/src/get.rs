@@ -10,6 +10,7 @@ use anser_machine::Count;
 use anser_model::operation::Command;
 use anser_model::{KeyState, Token};
 use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, ShownVersion};
+use anser_proto::objection::Objection;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Tick};
 
@@ -77,7 +78,14 @@ impl OpMachine for GetOperation {
         if is_waiting && !cx.view.read_budget.try_charge(&mut self.charge, state_bytes) {
             return Progress::Failed(Failure::Overloaded);
         }
-        progress.and_then(|read| self.reply(read, cx))
+        match progress.and_then(|read| self.reply(read, cx)) {
+            Progress::Failed(Failure::Unknown { .. } | Failure::Unavailable { .. })
+                if self.read.is_blocked_by_damage(cx.view) =>
+            {
+                Progress::Failed(Objection::DamagedKey.into())
+            }
+            progress => progress,
+        }
     }
 }
 

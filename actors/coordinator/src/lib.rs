@@ -26,6 +26,7 @@ mod channels;
 mod commands;
 mod config;
 mod coordinator;
+mod damage;
 mod dispatcher;
 mod failure;
 mod fallbacks;

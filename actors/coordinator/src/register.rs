@@ -24,14 +24,18 @@ mod runner;
 mod target;
 mod transactions;
 
-use crate::dispatcher::CallDispatcher;
+use crate::damage::{CopyState, DamageChecks};
+use crate::dispatcher::{CallDispatcher, CallStep, KeyId, Worker};
+use crate::failure::Setback;
 use crate::indirect::Path;
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::timers::{OpNumber, earlier};
 use crate::view::Attempt;
 use alloc::boxed::Box;
-use anser_proto::client::{ClientReply, Outcome};
+use anser_model::NodeId;
+use anser_proto::client::{ClientReply, Failure, Outcome};
+use anser_proto::objection::Objection;
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 use answer::Answer;
 use call::RegisterCall;
@@ -46,6 +50,7 @@ pub(crate) struct Registers {
     dispatcher: CallDispatcher<RegisterCall, Proposer>,
     cleanups: Cleanups,
     upkeep: Upkeep,
+    damage: DamageChecks,
 }
 
 impl Registers {
@@ -87,6 +92,9 @@ impl Registers {
         if let Answer::Refused(Refusal::StaleGcGeneration(gc_generation)) = answer {
             cx.view.learn_gc_generation(gc_generation);
         }
+        if may_reveal_damage(&answer) {
+            self.suspect_damage(from, op, &answer, cx);
+        }
         if self.dispatcher.calls.get(op).is_some() {
             self.dispatcher.step_call(op, cx, |call, preference, cx| {
                 call.on_answer(from, attempt, answer, preference, cx)
@@ -101,6 +109,8 @@ impl Registers {
             self.cleanups.on_answer(op, attempt, answer, cx);
         } else if self.upkeep.awaits(op) {
             self.upkeep.on_answer(op, attempt, answer, cx);
+        } else if self.damage.awaits(op) {
+            self.on_damage_answer(from.node, op, &answer, cx);
         } else {
             self.dispatcher.step_worker(op, cx, |proposer, cx| {
                 proposer.on_answer(from.node, attempt, answer, cx);
@@ -142,4 +152,71 @@ impl Registers {
         }
         self.dispatcher.resume_returned(cx);
     }
+}
+
+/// The reads of damaged keys.
+impl Registers {
+    /// Checks the key of a call or a proposer that may have met a hole, if a read waits for that key.
+    fn suspect_damage(&mut self, from: Address, op: OpNumber, answer: &Answer, cx: &mut Cx<'_>) {
+        let Some(key_id) = self.key_of_reads(op, cx) else { return };
+        if from.role == Role::Coordinator && matches!(answer, Answer::Refused(_)) {
+            // The proposer's node has made the check.
+            self.fail_reads(&key_id, cx);
+        } else {
+            self.damage.start(key_id, cx);
+        }
+    }
+
+    /// The key of operation `op`, if that is a read, or a proposer with a read in its queue.
+    fn key_of_reads(&mut self, op: OpNumber, cx: &Cx<'_>) -> Option<KeyId> {
+        if let Some(call) = self.dispatcher.calls.get(op) {
+            return is_outside_read(call, cx).then(|| call.target.id());
+        }
+        let proposer = self.dispatcher.workers.get_mut(op)?;
+        let queue = proposer.queue();
+        let has_reads = queue.batched().chain(queue.waiting()).any(|call| is_outside_read(call, cx));
+        has_reads.then(|| proposer.key_id())
+    }
+
+    fn on_damage_answer(&mut self, node: NodeId, op: OpNumber, answer: &Answer, cx: &mut Cx<'_>) {
+        let copy = match answer {
+            Answer::Refused(refusal) => CopyState::of_refusal(*refusal),
+            _ => CopyState::Usable,
+        };
+        if let Some(key_id) = self.damage.on_answer(op, node, copy, cx.view) {
+            self.fail_reads(&key_id, cx);
+        }
+    }
+
+    /// Ends the reads of a damaged key. Its writes continue, since some may have been proposed.
+    fn fail_reads(&mut self, key_id: &KeyId, cx: &mut Cx<'_>) {
+        let failure = || Failure::from(Objection::DamagedKey);
+        for op in self.dispatcher.calls.numbers() {
+            let is_affected = |call: &RegisterCall| is_outside_read(call, cx) && call.target.id() == *key_id;
+            if self.dispatcher.calls.get(op).is_some_and(is_affected) {
+                self.dispatcher.step_call(op, cx, |_, _, _| CallStep::Done(Err(failure())));
+            }
+        }
+        let Some(op) = self.dispatcher.worker_of(key_id).map(Worker::number) else { return };
+        self.dispatcher.step_worker(op, cx, |proposer, cx| {
+            proposer.queue().give_up(|call, _| is_outside_read(call, cx).then(|| Setback::Final(failure())));
+            // This ends the round if no call is left in its batch.
+            proposer.on_timeout(cx);
+        });
+    }
+}
+
+/// Whether a replica or a proposer may have given this answer because of a hole.
+fn may_reveal_damage(answer: &Answer) -> bool {
+    matches!(
+        answer,
+        Answer::Refused(Refusal::Lost)
+            | Answer::Forwarded(ClientReply { outcome: Outcome::Failed(Failure::NotReady), .. })
+    )
+}
+
+/// Whether a call is a read for a client or another node. This node's own reads, such as those of scans and
+/// tombstone GC, have their own retries.
+fn is_outside_read(call: &RegisterCall, cx: &Cx<'_>) -> bool {
+    call.request.is_read() && (call.requester.is_client() || call.requester.is_peer(cx.view))
 }

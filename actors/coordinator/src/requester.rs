@@ -52,7 +52,7 @@ impl Requester {
             cx.view.shedder.finish(permit, self.since, answer_by(self.since, self.deadline), cx.now.tick);
         }
         if self.is_client() {
-            if let Outcome::Failed(Failure::Unknown { .. } | Failure::Unavailable { .. }) = &outcome {
+            if matches!(&outcome, Outcome::Failed(failure) if is_shortfall(failure)) {
                 cx.out.count(Count::QuorumShortfall(self.kind));
             }
             cx.out.count(Count::Request {
@@ -93,6 +93,9 @@ impl Requester {
 
     /// Sends the reply without counting the request.
     pub fn reply(self, outcome: Outcome, view: &View, out: &mut Outbox) {
+        if matches!(&outcome, Outcome::Failed(failure) if failure.is_damaged_key()) {
+            return self.refuse(Refusal::Lost, view, out);
+        }
         let reply = ClientReply { clock: view.clock(), outcome };
         self.send(
             if self.is_client() { Body::ClientReply(reply) } else { Body::ForwardPutReply(reply) },
@@ -115,4 +118,9 @@ impl Requester {
             body,
         });
     }
+}
+
+/// Whether a request failed because too few replicas served it.
+fn is_shortfall(failure: &Failure) -> bool {
+    matches!(failure, Failure::Unknown { .. } | Failure::Unavailable { .. }) || failure.is_damaged_key()
 }

@@ -1,7 +1,7 @@
 //! Finds the members with damaged keys, for the messages of commands.
 //!
-//! A coordinator reports a replica that refuses a damaged key like one that is down, so an error alone does
-//! not reveal damage.
+//! Only the error of a read of one key reveals damage, and it names no member. Other errors count a replica
+//! that refuses a damaged key as down.
 
 use crate::failure::{Failure, FailureKind};
 use crate::output::name_of;

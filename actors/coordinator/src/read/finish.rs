@@ -3,6 +3,7 @@
 use super::answers::Merged;
 use super::repair::ReadRepair;
 use super::{QuorumRead, Scope};
+use crate::damage;
 use crate::failure::count_u8;
 use crate::operation::{Cx, Progress};
 use crate::view::View;
@@ -140,6 +141,11 @@ impl QuorumRead {
         let replicas = self.plan.replicas.iter().map(|replica| replica.node);
         let dead: Vec<NodeId> = replicas.filter(|node| cx.view.is_dead(node)).collect();
         if repair.is_possible(&dead) { Progress::Wait } else { Progress::Failed(self.failure(cx.view)) }
+    }
+
+    /// Whether the read cannot succeed because its key is damaged.
+    pub fn is_blocked_by_damage(&self, view: &View) -> bool {
+        damage::blocks_read(&self.plan, view, |node| self.requests.copy_of(node))
     }
 
     fn result(&self, Merged { state, digest, gc_generation }: Merged, view: &View) -> ReadResult {

@@ -1,6 +1,7 @@
 //! Tracks the request that a read has sent to each replica, including its retries. Sends nothing itself.
 
 use crate::config::{TRIES_MAX, retry_delay_us};
+use crate::damage::CopyState;
 use crate::failure::{ReplicaRefusal, classify_refusal};
 use crate::latency::Latency;
 use alloc::vec::Vec;
@@ -31,6 +32,8 @@ struct Request {
     unreached: bool,
     /// Whether the replica has reported the loss of the key, and has not answered since.
     has_lost_key: bool,
+    /// Whether the replica's last reply said that it does not serve the key's partition.
+    is_not_serving: bool,
 }
 
 impl Request {
@@ -63,6 +66,7 @@ impl ReadRequests {
                     state,
                     unreached: false,
                     has_lost_key: false,
+                    is_not_serving: false,
                 });
             }
         }
@@ -74,6 +78,7 @@ impl ReadRequests {
         request.state = ReadState::Answered;
         request.unreached = false;
         request.has_lost_key = false;
+        request.is_not_serving = false;
         Some(request.sent)
     }
 
@@ -88,6 +93,7 @@ impl ReadRequests {
         };
         request.unreached = refusal == Refusal::NotSent;
         request.has_lost_key |= refusal == Refusal::Lost;
+        request.is_not_serving = refusal == Refusal::NotServing;
         true
     }
 
@@ -179,6 +185,15 @@ impl ReadRequests {
     /// Whether a replica is known to have lost the key.
     pub fn has_lost_key(&self, node: &NodeId) -> bool {
         self.0.iter().any(|request| request.node == *node && request.has_lost_key)
+    }
+
+    /// What a replica has said about its copy of the key.
+    pub fn copy_of(&self, node: &NodeId) -> CopyState {
+        match self.0.iter().find(|request| request.node == *node) {
+            Some(request) if request.has_lost_key => CopyState::Damaged,
+            Some(request) if request.is_not_serving => CopyState::NotServing,
+            _ => CopyState::Usable,
+        }
     }
 
     /// The number of replicas that are known to have lost the key.

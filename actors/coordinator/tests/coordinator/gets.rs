@@ -387,14 +387,18 @@ fn empty_fallbacks_make_a_get_unavailable_only_if_no_replica_may_still_answer() 
 
 /// Runs a get whose first replicas give these refusals after `delay_us`. No other node has the key.
 fn get_despite(get: GetRequest, refusals: &[Refusal], delay_us: u64) -> Outcome {
-    let mut rig = Rig::with_fallbacks();
+    outcome(&[reply_despite(Rig::with_fallbacks(), get, refusals, delay_us)])
+}
+
+/// Like [`get_despite`], in any cluster. Returns the message to the client.
+fn reply_despite(mut rig: Rig, get: GetRequest, refusals: &[Refusal], delay_us: u64) -> Envelope {
     let mut sent = rig.get(get);
     let refusing: Vec<_> = sent.iter().take(refusals.len()).map(|request| request.to.node).collect();
     sent.extend(rig.pass(delay_us));
     for _ in 0..1000 {
         for request in std::mem::take(&mut sent) {
             if request.to == session() {
-                return outcome(&[request]);
+                return request;
             }
             let is_full = brief(std::slice::from_ref(&request))[0].1 == "full";
             sent.extend(match refusing.iter().position(|node| *node == request.to.node) {
@@ -411,9 +415,28 @@ fn get_despite(get: GetRequest, refusals: &[Refusal], delay_us: u64) -> Outcome 
 #[test]
 fn fallbacks_do_not_hide_the_loss_of_a_quorum() {
     for delay_us in [0, ANSWER_US / 2] {
-        let outcome = get_despite(get(), &[Refusal::Lost; 2], delay_us);
-        assert!(matches!(outcome, Outcome::Failed(Failure::Unknown { .. })), "{outcome:?}");
+        let reply = reply_despite(Rig::with_fallbacks(), get(), &[Refusal::Lost; 2], delay_us);
+        assert_eq!(reply.body, DAMAGED_KEY);
     }
+}
+
+#[test]
+fn get_of_a_damaged_key_says_so_unless_its_hole_can_be_filled() {
+    let table: [(_, &[Refusal], _); 5] = [
+        (None, &[Refusal::Lost, Refusal::Lost], true),
+        (None, &[Refusal::Lost, Refusal::NotServing], true),
+        (None, &[Refusal::Lost, Refusal::Busy], false),
+        (None, &[Refusal::NotServing, Refusal::NotServing], false),
+        (LEVEL_ALL, &[Refusal::Lost], false),
+    ];
+    for (level, refusals, is_damaged) in table {
+        let reply = reply_despite(Rig::new(), GetRequest { level, ..get() }, refusals, 0);
+        assert_eq!(reply.body == DAMAGED_KEY, is_damaged, "{refusals:?}: {reply:?}");
+    }
+
+    let mut rig = Rig::new();
+    rig.peers(&[(3, PeerState::Dead)]);
+    assert_eq!(reply_despite(rig, get(), &[Refusal::Lost], 0).body, DAMAGED_KEY);
 }
 
 #[test]

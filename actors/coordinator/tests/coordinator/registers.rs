@@ -1,5 +1,6 @@
 //! Tests of linearizable keyspaces: node 1's coordinator, with replicas that hold real registers in memory.
 
+mod damage;
 mod detours;
 mod forwarding;
 mod kept;

@@ -441,4 +441,6 @@ pub fn majority_receipt(level: Level) -> PutReceipt {
     PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level }
 }
 
+/// The reply to a read of a damaged key.
+pub const DAMAGED_KEY: Body = Body::Refused(Refusal::Lost);
 pub const LEVEL_ALL: Option<Level> = Some(Level::All);

@@ -228,6 +228,7 @@ fn cause_of_failure(failure: &Failure) -> Cause {
         Failure::NotGrouped => Cause::NotGrouped,
         Failure::Declined(objection) => match objection {
             Objection::LostPage => Cause::DataLost,
+            Objection::DamagedKey => Cause::TooFewReplicas,
             Objection::TooManyPages { .. }
             | Objection::TooManyCommands
             | Objection::Unreadable(_)

@@ -7,9 +7,10 @@
 //! call; one periodic sweep finds the lost ones.
 
 use super::mailbox::{GatewayHost, Mailbox, Mailboxes};
-use anser_model::{Key, NodeId, RingVersion};
-use anser_proto::client::ClientRequest;
-use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
+use anser_model::{Hlc, Key, NodeId, RingVersion};
+use anser_proto::client::{ClientReply, ClientRequest, Outcome};
+use anser_proto::objection::Objection;
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use foldhash::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::Entry;
@@ -140,7 +141,7 @@ impl Exchange {
                 } else if let Entry::Occupied(call) = calls.entry(reply.op.seq)
                     && call.get().to == reply.from.node
                 {
-                    call.remove().end(Some(reply.body));
+                    call.remove().end(Some(body_of(reply)));
                 }
             }
             if is_sweep_due {
@@ -172,5 +173,16 @@ impl Exchange {
         if count > 0 {
             self.node.deliver(self.unsent.replace(Vec::with_capacity(count)));
         }
+    }
+}
+
+/// The content of a reply. A coordinator reports a [damaged key](Objection::DamagedKey) as a refusal.
+fn body_of(reply: Envelope) -> Body {
+    match reply.body {
+        Body::Refused(Refusal::Lost) if reply.from.role == Role::Coordinator => {
+            let outcome = Outcome::Failed(Objection::DamagedKey.into());
+            Body::ClientReply(ClientReply { clock: Hlc::default(), outcome })
+        }
+        body => body,
     }
 }

@@ -27,6 +27,7 @@ impl Error {
         }
         match &last.cause {
             Cause::Denied(failure) if failure.is_data_loss() => return Error::data_lost(),
+            Cause::Denied(failure) if failure.is_damaged_key() => return Error::damaged_key(),
             Cause::Denied(Failure::BadContext(why)) => return Error::new(ErrorKind::InvalidInput, why),
             Cause::Denied(Failure::Declined(why)) => return Error::new(ErrorKind::InvalidInput, why),
             _ => {}
@@ -37,6 +38,12 @@ impl Error {
             error if is_too_large => Details { is_transient: false, ..read_details(&error) }.build(),
             error => error.into(),
         }
+    }
+
+    /// The error of a read whose key is damaged. It is retryable, since a node's return can end the damage.
+    fn damaged_key() -> Error {
+        Details { is_damaged_key: true, ..Details::new(ErrorKind::Unavailable, Objection::DamagedKey) }
+            .build()
     }
 
     /// The error of a request that needs a lost page.

@@ -43,6 +43,7 @@ pub(crate) struct Details {
     pub certainty: Certainty,
     pub is_transient: bool,
     pub exceeds_limit: bool,
+    pub is_damaged_key: bool,
     pub shortfall: Option<Shortfall>,
     pub siblings: Vec<Version<Bytes>>,
     pub context: Option<String>,
@@ -81,8 +82,9 @@ pub enum ErrorKind {
     TooManySiblings,
     /// The certificate is revoked or invalid, or lacks a grant.
     NotAllowed,
-    /// The cluster cannot serve the request now: too few replicas are up or answer in time, the nodes are
-    /// starting, or they rejected the write's timestamp. Retryable.
+    /// The cluster cannot serve the request now: too few replicas are up or answer in time, the key is
+    /// [damaged](Error::is_damaged_key), the nodes are starting, or they rejected the write's timestamp.
+    /// Retryable.
     Unavailable,
     /// Request queues stayed full until the timeout. Retryable.
     Overloaded,
@@ -141,6 +143,12 @@ impl Error {
         self.0.exceeds_limit
     }
 
+    /// Whether a read failed because its key is damaged on disk, and too few intact replicas are up. The kind
+    /// is then [`ErrorKind::Unavailable`]. The key is unreadable until a node returns or an operator acts.
+    pub fn is_damaged_key(&self) -> bool {
+        self.0.is_damaged_key
+    }
+
     /// Whether the same call is safe to repeat, and may then succeed. The client has already retried until
     /// the call's timeout, so wait before you repeat it.
     ///
@@ -184,6 +192,7 @@ impl Details {
             is_transient: matches!(kind, Unavailable | Overloaded | Unreachable | Unconfirmed | Contended),
             shortfall: None,
             exceeds_limit: false,
+            is_damaged_key: false,
             siblings: Vec::new(),
             context: None,
             current_revision: None,

@@ -3,13 +3,15 @@
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use anser_model::Hlc;
-use anser_proto::Body;
+use anser_proto::objection::Objection;
 use anser_proto::retry::Attempt;
+use anser_proto::{Body, Refusal};
 use anser_quic::CallError;
 
 /// Returns the attempt's result, and the node's clock if the reply carries it.
 pub(crate) fn classify(result: Result<Body, CallError>) -> (Attempt, Option<Hlc>) {
     match result {
+        Ok(Body::Refused(Refusal::Lost)) => (Attempt::Denied(Objection::DamagedKey.into()), None),
         Ok(reply) => Attempt::of_reply(reply),
         Err(CallError::NotSent) => (Attempt::NotSent, None),
         Err(CallError::Busy) => (Attempt::Overloaded, None),
@@ -21,7 +23,6 @@ pub(crate) fn classify(result: Result<Body, CallError>) -> (Attempt, Option<Hlc>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_proto::Refusal;
 
     #[test]
     fn only_attempts_without_effect_count_as_not_applied() {

@@ -91,6 +91,11 @@ impl Failure {
         }
     }
 
+    /// Whether a read failed because its key is [damaged](Objection::DamagedKey).
+    pub fn is_damaged_key(&self) -> bool {
+        matches!(self, Failure::Declined(Objection::DamagedKey))
+    }
+
     /// Replaces an objection with its text, for a client without [`crate::Capability::Objections`].
     pub fn replace_objection_with_text(&mut self) {
         if let Failure::Declined(objection) = self {

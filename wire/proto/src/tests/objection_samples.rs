@@ -38,5 +38,6 @@ pub(super) fn name(objection: &Objection) -> &'static str {
         Objection::Reserved => "reserved",
         Objection::InvalidSnapshot => "invalid snapshot",
         Objection::ExtensionUnsupported => "extension unsupported",
+        Objection::DamagedKey => "damaged key",
     }
 }
