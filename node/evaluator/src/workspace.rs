@@ -232,6 +232,11 @@ impl Workspace {
         self.writes.values().flatten()
     }
 
+    /// The keys that this workspace or fork has written.
+    pub fn written_keys(&self) -> impl Iterator<Item = &Key> {
+        self.writes.keys()
+    }
+
     /// Sets the room for the replies of this workspace or fork.
     pub fn limit_replies(&mut self, bytes_max: usize) {
         self.limits.reply_bytes_max = bytes_max;

@@ -5,6 +5,7 @@
 //!
 //! Invariant: every error except [`StoreError::Unknown`] means that nothing changed.
 
+mod abandoned;
 mod access;
 mod acknowledgements;
 mod bulk_writes;
@@ -28,6 +29,7 @@ mod tests;
 mod transaction;
 mod walk;
 
+pub(crate) use abandoned::{Abandonment, KeyClaim, WriteSet, WriteTarget};
 pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub use error::StoreError;

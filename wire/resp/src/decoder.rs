@@ -89,7 +89,7 @@ impl DecodeError {
 }
 
 /// The decoding state of one connection.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Decoder {
     limits: Limits,
     /// The complete arguments of the current array.

@@ -6,6 +6,7 @@
 //! A client that does not read is not simply paused, since many libraries send a whole pipeline before they
 //! read, and would deadlock. Its commands continue until the unread replies reach their limit.
 
+mod departure;
 mod dispatch;
 mod encoding;
 mod group;
@@ -27,6 +28,7 @@ use crate::redis::session::Session;
 use crate::redis::session::clients::ClientMemory;
 use crate::stalls::InputWatch;
 use anser_resp::{ErrorReply, Frame};
+use departure::Departure;
 use dispatch::{CommandDispatcher, Dispatched};
 use encoding::Encoding;
 use pipeline::Pipeline;
@@ -83,6 +85,7 @@ pub(crate) struct RedisConnection<S> {
     encoding: Option<Box<Encoding>>,
     /// Set once no further command will be dispatched.
     closing: Option<CloseReason>,
+    departure: Departure,
     /// Whether the input has no complete command.
     needs_input: bool,
     /// The result of `must_pause` at the start of the pass.
@@ -108,6 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             session,
             encoding: None,
             closing: None,
+            departure: Departure::Unnoticed,
             needs_input: true,
             is_paused: false,
             is_output_due: false,
@@ -129,6 +133,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
                 Turn::Abort(reason) => return reason,
             }
         };
+        self.session.abandonment.take();
         self.session.service.pubsub.unsubscribe_all(&self.session.client);
         // The gateway's shutdown does not wait for idle clients.
         let lingers = reason != CloseReason::Shutdown || self.has_further_commands();
@@ -176,7 +181,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.closing.get_or_insert(CloseReason::Stall);
             self.pipeline.halt();
         }
-        if self.session.service.clients.is_dismissed(&self.session.client) {
+        let is_dismissed = self.session.service.clients.is_dismissed(&self.session.client);
+        if is_dismissed {
             self.closing.get_or_insert(CloseReason::Shutdown);
         }
         if self.session.must_move(self.dispatcher.is_blocking()) {
@@ -184,10 +190,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         if self.socket.has_ended() || self.closing.is_some() {
             self.session.ending.cancel();
-            if self.socket.has_ended() || self.session.service.clients.is_dismissed(&self.session.client) {
-                self.session.parted.cancel();
-            }
         }
+        if self.socket.is_end_known() || is_dismissed {
+            self.session.parted.cancel();
+        }
+        self.track_departure();
         if self.is_paused {
             // The client itself has caused this wait.
             self.session.waits.restart();
@@ -219,7 +226,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             return self.socket.read(cx);
         }
         let has_room = self.socket.input.len() < LOOKAHEAD_BYTES_MAX;
-        self.session.has_patient_block.get() && has_room && self.socket.read_ahead(cx)
+        if self.session.has_patient_block.get() && has_room {
+            return self.socket.read_ahead(cx);
+        }
+        !self.pipeline.is_idle() && self.socket.peek(cx)
     }
 
     /// Continues a large reply instead of a pass.
@@ -262,7 +272,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
 
     /// Whether the client has sent anything after the commands in the pipeline.
     fn has_further_commands(&self) -> bool {
-        self.dispatcher.has_command() || !self.socket.input.is_empty()
+        self.dispatcher.has_command() || self.socket.has_input()
     }
 
     /// Whether commands that were read before a stall have not started. They never do, nor do any later ones.
@@ -386,6 +396,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         let has_written = self.socket.write(cx);
         self.batch_started = None;
+        self.note_write(has_written);
         if self.socket.is_flushed() {
             self.is_output_due = false;
             self.session.client.note_flushed();

@@ -3,6 +3,7 @@
 //! Invariant: the caller, the keyspace and the protocol change only in commands that run alone, so every
 //! command sees the state that the commands before it left.
 
+mod abandonment;
 pub(crate) mod clients;
 mod commands;
 pub(crate) mod events;
@@ -25,7 +26,7 @@ use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::redis::keyspace::counts::KeyCounts;
 use crate::refusals::Refusals;
-use crate::store::{Keyspace, Persistence, Store, StoreError};
+use crate::store::{Abandonment, Keyspace, Persistence, Store, StoreError, WriteSet};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply, Revision};
 use anser_quic::LogLimiter;
@@ -182,6 +183,10 @@ pub(crate) struct Session {
     /// Like `ending`, but not if the node closes the connection for another reason. Until then, the gateway
     /// asks for the reply of a pop or a commit in doubt.
     pub(crate) parted: CancellationToken,
+    /// The targets of the running barrier.
+    pub(crate) barrier_writes: RefCell<WriteSet>,
+    /// Set while later writes wait for those of this connection, whose client may have left.
+    pub(crate) abandonment: RefCell<Option<Abandonment>>,
     /// Whether the connection must close without starting another command.
     pub(crate) has_quit: Cell<bool>,
     /// Set while the next reply is that of a blocking command without a result: the [writes](Session::writes)
@@ -215,6 +220,8 @@ impl Session {
             confirmed: Cell::new(1),
             ending: CancellationToken::new(),
             parted: CancellationToken::new(),
+            barrier_writes: RefCell::default(),
+            abandonment: RefCell::default(),
             has_quit: Cell::new(false),
             writes_before_outage: Cell::new(None),
             transaction_bytes: Cell::new(0),

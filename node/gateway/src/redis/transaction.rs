@@ -34,7 +34,7 @@ mod tests;
 mod write_order;
 
 pub(super) use call::{ScriptCall, cached_call};
-pub(super) use commit::{run_compound, run_script, run_script_action};
+pub(super) use commit::{run_compound, run_script_action, run_script_on_key};
 pub(super) use sketches::run_sketch_merge;
 
 use crate::cause::Cause;
@@ -161,6 +161,11 @@ impl MultiBlock {
     /// The memory of the queued commands.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The queued commands.
+    pub(crate) fn actions(&self) -> &[Action] {
+        &self.actions
     }
 
     /// Makes `EXEC` fail, and frees the queue.
@@ -298,6 +303,11 @@ impl MultiBlock {
             Ok(is_across_keys) => is_across_keys,
             Err(why) => return aborted(&why),
         };
+        if session.store().has_abandoned_writes()
+            && let Err(error) = auto::outwait_abandoned(session, arrival).await
+        {
+            return error.frame();
+        }
         let key_count = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
         let allowance = WAIT_PER_KEY * key_count + transfer_time(self.bytes);
         let only_watched = watched.keys().filter(|key| !self.keys.contains_key(*key));

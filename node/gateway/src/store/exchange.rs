@@ -6,6 +6,7 @@
 //! Invariant: every call ends, with a reply or shortly after its deadline. Deliberately absent: a timer per
 //! call; one periodic sweep finds the lost ones.
 
+use super::Abandonment;
 use super::mailbox::{GatewayHost, Mailbox, Mailboxes};
 use anser_model::{Hlc, Key, NodeId, RingVersion};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
@@ -34,6 +35,8 @@ struct AwaitedReply {
     /// Set when the call ends: the reply, or `None` if there was none.
     result: Cell<Option<Option<Body>>>,
     waker: Cell<Option<Waker>>,
+    /// Set if the request is a write that nobody awaits any more. It is dropped with the call.
+    abandonment: Cell<Option<Abandonment>>,
 }
 
 impl AwaitedReply {
@@ -95,6 +98,18 @@ impl Exchange {
         }
     }
 
+    /// The sequence number that the next request gets.
+    pub(super) fn next_seq(&self) -> u64 {
+        self.next_seq.get()
+    }
+
+    /// Keeps the result of `abandon` until the request with this sequence number ends, if it is in flight.
+    pub(super) fn abandon_call(&self, seq: u64, abandon: impl FnOnce() -> Abandonment) {
+        if let Some(call) = self.calls.borrow().get(&seq) {
+            call.abandonment.set(Some(abandon()));
+        }
+    }
+
     /// Sends a request, and returns its future reply; `None` if there is none by its deadline. Dropping the
     /// future does not cancel the request.
     pub(super) fn call(&self, request: Envelope) -> impl Future<Output = Option<Body>> + use<> {
@@ -103,6 +118,7 @@ impl Exchange {
             deadline: request.deadline,
             result: Cell::new(None),
             waker: Cell::new(None),
+            abandonment: Cell::new(None),
         });
         self.calls.borrow_mut().insert(request.op.seq, Rc::clone(&call));
         let mut unsent = self.unsent.borrow_mut();

@@ -1,6 +1,7 @@
 //! One caller's plain requests to one keyspace: gets, puts, pages and the waits of watches.
 
 mod idempotency;
+mod ordered_write;
 
 use super::large_reads::{self, KeyReads};
 use super::request::StoreDelivery;
@@ -154,7 +155,7 @@ impl Scope {
             bytes: write.bytes(),
             ..self.read()
         };
-        match self.store.run(delivery, request).await? {
+        match self.run_write(&write.key, delivery, request).await? {
             Outcome::Put(written) => Ok(written),
             _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
         }
@@ -182,7 +183,7 @@ impl Scope {
             bytes: write.bytes(),
             ..self.read()
         };
-        match self.store.run(delivery, request).await? {
+        match self.run_write(&write.key, delivery, request).await? {
             Outcome::Executed(executed) => Ok(executed),
             _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
         }

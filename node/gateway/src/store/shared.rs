@@ -3,6 +3,7 @@
 //! Invariant: no limit or guarantee depends on the number of threads. Deliberately absent: a share of each
 //! limit per thread, since one busy connection could then use only a part of it.
 
+use super::abandoned::AbandonedWrites;
 use super::bulk_writes::BulkWrites;
 use super::identities::Identities;
 use super::large_reads::LargeReads;
@@ -31,6 +32,7 @@ pub(super) struct NodeWide {
     pub admission: RequestPermits,
     pub large_reads: LargeReads,
     pub bulk_writes: BulkWrites,
+    pub abandoned: Arc<AbandonedWrites>,
     pub pages: Semaphore,
     /// Held while a keyspace is being created.
     pub creation: Mutex<()>,
@@ -57,6 +59,7 @@ impl SharedStore {
             admission: RequestPermits { free: Semaphore::new(config.requests_max) },
             large_reads: LargeReads::new(),
             bulk_writes: BulkWrites::default(),
+            abandoned: Arc::default(),
             pages: Semaphore::new(PAGES_MAX),
             creation: Mutex::new(()),
             serving_until: AtomicU64::new(0),

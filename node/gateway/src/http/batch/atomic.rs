@@ -40,6 +40,8 @@ pub(super) async fn run(
     operations: &[BatchOperation],
     results: &BatchResults,
 ) -> Result<(), Problem> {
+    let writes = operations.iter().filter(|operation| operation.is_write());
+    scope.outwait_abandoned(writes.map(|operation| &operation.key)).await?;
     let restart_by = Instant::now() + scope.timeout.unwrap_or(scope.store.config().wait_max);
     let locks = scope.store.begin(scope.caller.clone(), scope.keyspace.clone(), scope.start_by()).await?;
     let mut locks = locks.with_timeout(scope.timeout);

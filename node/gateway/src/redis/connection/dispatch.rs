@@ -4,13 +4,13 @@
 
 use super::pipeline::Pipeline;
 use crate::cause::Cause;
+use crate::redis::blocked::OUTAGE_MAX;
 use crate::redis::session::{Session, pubsub};
 use crate::redis::transaction::{self, MultiBlock};
 use crate::redis::{outcome, pop, stream_read};
-use crate::store::StoreError;
+use crate::store::{StoreError, WriteSet};
 use anser_resp::{
-    Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, Protocol, ScriptAction,
-    TransactionAction,
+    Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, Protocol, TransactionAction,
 };
 use bytes::{Bytes, BytesMut};
 use std::rc::Rc;
@@ -51,12 +51,21 @@ pub(super) struct CommandDispatcher {
     transaction: Option<MultiBlock>,
     /// Whether the newest command may block.
     is_blocking: bool,
+    /// Whether the newest command is a barrier, whose targets the session still has.
+    has_started_barrier: bool,
 }
 
 impl CommandDispatcher {
     pub(super) fn new(session: Rc<Session>) -> CommandDispatcher {
         let decoder = Decoder::new(Limits::BEFORE_LOGIN);
-        CommandDispatcher { session, decoder, held: None, transaction: None, is_blocking: false }
+        CommandDispatcher {
+            session,
+            decoder,
+            held: None,
+            transaction: None,
+            is_blocking: false,
+            has_started_barrier: false,
+        }
     }
 
     /// The memory of the commands that have not reached the pipeline.
@@ -73,6 +82,25 @@ impl CommandDispatcher {
 
     pub(super) fn is_blocking(&self) -> bool {
         self.is_blocking
+    }
+
+    /// Adds the targets of the commands that have not reached the pipeline, including those in `input`.
+    pub(super) fn collect_writes(&self, mut input: BytesMut, writes: &mut WriteSet) {
+        let session = &self.session;
+        let mut database = session.database();
+        let mut collect = |action: &Action| match action {
+            Action::Connection(ConnectionAction::Select(index)) => database = *index,
+            action => session.collect_writes(database, action, writes),
+        };
+        self.transaction.iter().flat_map(MultiBlock::actions).for_each(&mut collect);
+        self.held.iter().for_each(|held| collect(&held.action));
+        let mut decoder = self.decoder.clone();
+        while let Ok(Some(arguments)) = decoder.decode(&mut input) {
+            let Ok(spec) = anser_resp::lookup(&arguments) else { continue };
+            if let Ok(action) = spec.parse(&arguments, session.store().now_ms(), session.database()) {
+                collect(&action);
+            }
+        }
     }
 
     /// Dispatches the next command, if possible. `arrival` is the time at which `input` was read.
@@ -92,6 +120,9 @@ impl CommandDispatcher {
             return Ok(Dispatched::Waiting);
         }
         self.is_blocking = false;
+        if std::mem::take(&mut self.has_started_barrier) {
+            self.session.barrier_writes.take();
+        }
         let is_logged_in = self.session.is_logged_in();
         self.decoder.set_limits(if is_logged_in { Limits::AFTER_LOGIN } else { Limits::BEFORE_LOGIN });
         let Some(arguments) = self.decoder.decode(input)? else { return Ok(Dispatched::NeedsInput) };
@@ -211,6 +242,7 @@ impl CommandDispatcher {
         let Received { action, bytes, arrival } = barrier;
         let session = self.session.clone();
         let start_by = session.waits.start_by(arrival);
+        self.note_barrier(&action);
         match action {
             Action::Reply(frame) => pipeline.reply(frame),
             Action::Key { .. } | Action::Keys { .. } | Action::Publish(_) => {
@@ -218,29 +250,33 @@ impl CommandDispatcher {
             }
             Action::StreamRead(mut read) => {
                 self.is_blocking = read.blocking != Blocking::No;
-                pipeline.add_barrier(bytes, async move {
-                    stream_read::run(&session, &mut read, arrival).await.unwrap_or_else(|error| error.frame())
+                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                    stream_read::run(session, &mut read, arrival).await
                 });
             }
             Action::Pop(pop) => {
                 self.is_blocking = pop.blocking != Blocking::No;
-                pipeline.add_barrier(bytes, async move {
-                    pop::run(&session, &pop, arrival).await.unwrap_or_else(|error| error.frame())
+                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                    pop::run(session, &pop, arrival).await
                 });
             }
             Action::Compound { compound, blocking } => {
                 self.is_blocking = blocking != Blocking::No;
-                pipeline.add_barrier(bytes, async move {
-                    pop::run_compound(&session, compound, blocking, arrival)
-                        .await
-                        .unwrap_or_else(|error| error.frame())
+                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                    pop::run_compound(session, compound, blocking, arrival).await
                 });
             }
             Action::Keyspace(action) => {
-                pipeline.add_barrier(bytes, async move { session.run_on_keyspace(action, start_by).await });
+                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                    Ok(session.run_on_keyspace(action, start_by).await)
+                })
             }
             Action::Transaction(action) => self.control_transaction(action, bytes, arrival, pipeline),
-            Action::Script(action) => pipeline.add_barrier(bytes, run_script(session, action, start_by)),
+            Action::Script(action) => {
+                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                    Ok(transaction::run_script_action(session, action, start_by).await)
+                })
+            }
             Action::Connection(action) => {
                 if action == ConnectionAction::Reset {
                     self.transaction = None;
@@ -248,6 +284,41 @@ impl CommandDispatcher {
                 pipeline.add_barrier(bytes, async move { session.run(action).await });
             }
         }
+    }
+
+    /// Records the targets of a barrier that is about to start.
+    fn note_barrier(&mut self, action: &Action) {
+        let actions = match (action, &self.transaction) {
+            (Action::Transaction(TransactionAction::Exec), Some(block)) => block.actions(),
+            _ => std::slice::from_ref(action),
+        };
+        let mut writes = WriteSet::default();
+        for action in actions {
+            self.session.collect_writes(self.session.database(), action, &mut writes);
+        }
+        self.session.barrier_writes.replace(writes);
+        self.has_started_barrier = true;
+    }
+
+    /// Starts a barrier that may write, once the abandoned writes to its keys have ended.
+    fn add_ordered_barrier(
+        &self,
+        bytes: usize,
+        start_by: Instant,
+        pipeline: &mut Pipeline,
+        run: impl AsyncFnOnce(&Session) -> Result<Frame, StoreError> + 'static,
+    ) {
+        let session = self.session.clone();
+        let is_blocking = self.is_blocking;
+        pipeline.add_barrier(bytes, async move {
+            let ordered = async {
+                if session.store().has_abandoned_writes() {
+                    Box::pin(outwait_abandoned(&session, is_blocking, start_by)).await?;
+                }
+                run(&session).await
+            };
+            ordered.await.unwrap_or_else(|error| error.frame())
+        });
     }
 
     fn control_transaction(
@@ -293,6 +364,14 @@ fn is_named(arguments: &[Bytes], command: &str) -> bool {
     arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(command.as_bytes()))
 }
 
-async fn run_script(session: Rc<Session>, action: ScriptAction, start_by: Instant) -> Frame {
-    transaction::run_script_action(&session, action, start_by).await
+async fn outwait_abandoned(
+    session: &Session,
+    is_blocking: bool,
+    start_by: Instant,
+) -> Result<(), StoreError> {
+    if !is_blocking {
+        return session.outwait_abandoned_for_barrier(start_by).await;
+    }
+    // It waits as in an outage, since its worker might exit on an error. It takes nothing once that has left.
+    pop::note_outage(session, session.outwait_abandoned_patiently(Instant::now(), OUTAGE_MAX)).await
 }

@@ -39,6 +39,11 @@ impl<T> Lanes<T> {
         !self.ready.is_empty()
     }
 
+    /// The keys that are ready or running.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.queues.keys()
+    }
+
     /// The work that waits for a key.
     pub(super) fn waiting(&self, key: &Key) -> impl Iterator<Item = &T> {
         self.queues.get(key).into_iter().flatten()

@@ -157,6 +157,11 @@ impl Pipeline {
         self.lanes.has_waiting() || self.has_publications()
     }
 
+    /// The keys of the unfinished commands other than barriers, if one of them may write.
+    pub(super) fn written_keys(&self) -> impl Iterator<Item = &Key> {
+        self.lanes.keys().filter(|_| self.replies.is_unanswered(self.newest_write))
+    }
+
     /// Lets the running requests finish, and never starts another.
     pub(super) fn halt(&mut self) {
         self.is_halted = true;
@@ -303,7 +308,7 @@ impl Pipeline {
             let start_by = session.waits.start_by(arrival);
             self.window.start(SCRIPT_WEIGHT);
             return self.tasks.push(async move {
-                let frame = transaction::run_script(&session, *call, start_by).await;
+                let frame = transaction::run_script_on_key(&session, &key, *call, start_by).await;
                 Finished::Script { frame, key, ticket, bytes }
             });
         }
@@ -336,7 +341,7 @@ impl Pipeline {
         self.window.start(commands.len());
         let copies = if commands.len() > 1 || oldest.retries > 0 { commands.clone() } else { Vec::new() };
         self.tasks.push(async move {
-            let result = session.execute(key.clone(), commands, start_by).await;
+            let result = session.execute_in_order(key.clone(), commands, start_by).await;
             Finished::Request { result, key, origins, copies }
         });
     }

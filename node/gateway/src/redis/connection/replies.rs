@@ -60,6 +60,11 @@ pub(super) struct Replies {
 }
 
 impl Replies {
+    /// Whether the reply of the command at this position has not left yet.
+    pub(super) fn is_unanswered(&self, position: u64) -> bool {
+        position >= self.first
+    }
+
     /// The number of unanswered commands.
     pub(super) fn len(&self) -> usize {
         self.slots.len()

@@ -4,7 +4,7 @@
 
 use super::output::{IDLE_BUFFER_BYTES_MAX, OutputBuffer};
 use crate::metrics::Totals;
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -15,6 +15,8 @@ use tokio::time::Instant;
 /// The size of a read. It doubles when a read fills it, and halves when a read uses little of it.
 const READ_BYTES_MIN: usize = 1 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
+/// The input that is set aside behind waiting commands, to find out whether their client has left.
+const PEEKED_BYTES_MAX: usize = 64 << 10;
 /// The most messages in one write.
 const WRITE_SLICES_MAX: usize = 256;
 /// How long a closing connection discards input. Closing with unread input resets the connection, which can
@@ -25,6 +27,8 @@ pub(super) struct RedisSocket<S> {
     stream: S,
     totals: Arc<Totals>,
     pub(super) input: BytesMut,
+    /// The bytes behind `input` that [`RedisSocket::peek`] has taken from the stream. They count as unread.
+    peeked: BytesMut,
     pub(super) output: OutputBuffer,
     /// When input was last read.
     pub(super) arrival: Instant,
@@ -33,6 +37,8 @@ pub(super) struct RedisSocket<S> {
     input_peak_bytes: usize,
     is_drained: bool,
     has_ended: bool,
+    /// Whether the stream has ended behind `peeked`.
+    has_peeked_end: bool,
     is_broken: bool,
     is_unflushed: bool,
 }
@@ -43,12 +49,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
             stream,
             totals,
             input: BytesMut::new(),
+            peeked: BytesMut::new(),
             output: OutputBuffer::default(),
             arrival: Instant::now(),
             read_bytes: READ_BYTES_MIN,
             input_peak_bytes: 0,
             is_drained: false,
             has_ended: false,
+            has_peeked_end: false,
             is_broken: false,
             is_unflushed: false,
         }
@@ -57,6 +65,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
     /// Whether the client has sent its last byte. It may still read.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
+    }
+
+    /// Like [`RedisSocket::has_ended`], also if input before the end is still unread.
+    pub(super) fn is_end_known(&self) -> bool {
+        self.has_ended || self.has_peeked_end
+    }
+
+    /// Whether a write has failed.
+    pub(super) fn is_broken(&self) -> bool {
+        self.is_broken
+    }
+
+    /// Whether bytes have been taken from the stream, and not been decoded.
+    pub(super) fn has_input(&self) -> bool {
+        !self.input.is_empty() || !self.peeked.is_empty()
+    }
+
+    /// A copy of the first of those bytes.
+    pub(super) fn copy_input(&self, bytes_max: usize) -> BytesMut {
+        let mut copy = BytesMut::new();
+        copy.put(Buf::chain(&self.input[..], &self.peeked[..]).take(bytes_max));
+        copy
     }
 
     /// Whether the last read found that no input was waiting.
@@ -71,7 +101,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
 
     /// The memory of both buffers, without shared messages.
     pub(super) fn bytes(&self) -> usize {
-        self.input_peak_bytes + self.output.own_bytes()
+        self.input_peak_bytes + self.peeked.capacity() + self.output.own_bytes()
     }
 
     /// Reads once. Returns whether input, or its end, has arrived.
@@ -86,8 +116,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
         if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
             self.input.reserve(self.read_bytes);
         }
-        let mut spare = (&mut self.input).limit(READ_BYTES_MAX);
-        let polled = pin!(self.stream.read_buf(&mut spare)).poll(cx);
+        let polled = if self.peeked.is_empty() && !self.has_peeked_end {
+            let mut spare = (&mut self.input).limit(READ_BYTES_MAX);
+            pin!(self.stream.read_buf(&mut spare)).poll(cx)
+        } else {
+            let peeked = std::mem::take(&mut self.peeked);
+            self.input.extend_from_slice(&peeked);
+            Poll::Ready(Ok(peeked.len()))
+        };
         self.is_drained = polled.is_pending();
         match polled {
             Poll::Pending => return false,
@@ -108,6 +144,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
         let has_read = self.read(cx);
         self.arrival = arrival;
         has_read
+    }
+
+    /// Looks for the end of the stream behind commands that wait. Returns whether it has taken anything. Not
+    /// a read, since the wait of the later commands would start, and the earlier ones would see the end too
+    /// soon.
+    pub(super) fn peek(&mut self, cx: &mut Context<'_>) -> bool {
+        let room_bytes = PEEKED_BYTES_MAX - self.peeked.len();
+        if self.is_end_known() || room_bytes == 0 {
+            return false;
+        }
+        if self.peeked.len() == self.peeked.capacity() {
+            self.peeked.reserve(self.read_bytes.min(room_bytes));
+        }
+        let mut spare = (&mut self.peeked).limit(room_bytes);
+        let Poll::Ready(result) = pin!(self.stream.read_buf(&mut spare)).poll(cx) else { return false };
+        self.has_peeked_end = matches!(result, Ok(0) | Err(_));
+        true
     }
 
     /// Writes as much output as the stream accepts. Returns whether it accepted any.

@@ -8,6 +8,7 @@ use super::failure::Failure;
 use super::pace::Deadline;
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use crate::cause::Cause;
+use crate::config::Multi;
 use crate::fallbacks::Fallback;
 use crate::redis::session::Session;
 use crate::store::{BULK_TIMEOUT, StoreError, is_scattered};
@@ -135,6 +136,21 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
         plan.start_by = now + store.config().wait_max + allowance;
         plan.overdue_since = Some(began);
     }
+}
+
+/// Waits for the abandoned writes to the keys of a block. Where a block outwaits contention, it outwaits
+/// these too: under contention, the blocks of clients that have timed out are still waiting for their locks.
+pub(super) async fn outwait_abandoned(session: &Session, arrival: Instant) -> Result<(), StoreError> {
+    let start_by = session.waits.start_by(arrival);
+    let is_patient = session.store().config().multi == Multi::Auto && session.is_linearizable();
+    // A block that is late already has waited for its own connection.
+    if !is_patient || Instant::now() >= start_by {
+        return session.outwait_abandoned_for_barrier(start_by).await;
+    }
+    session.has_patient_block.set(true);
+    let result = session.outwait_abandoned_patiently(start_by, CONTENTION_WAIT_MAX).await;
+    session.has_patient_block.set(false);
+    result
 }
 
 /// The further time of a repeated attempt. Without it, a block of many scripts would run out of time in every

@@ -11,9 +11,10 @@ use super::failure::Failure;
 use super::listing::CallListing;
 use super::pace::Deadline;
 use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
+use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::session::unexpected_reply;
-use crate::store::StoreError;
+use crate::store::{KeyClaim, StoreError, WriteTarget};
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
 use anser_evaluator::{KeyStep, PatternMatches, Workspace};
 use anser_model::Key;
@@ -28,12 +29,16 @@ use tokio::time::Instant;
 const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
 /// Most commands of a call that is [brief](Submission::is_brief).
 const BRIEF_ITEMS_MAX: usize = 32;
+const OVERTAKEN: &str = "another client may have written one of the script's undeclared keys since this connection \
+                         ended its input; nothing was changed; pass every key in KEYS, or keep the connection open";
 
 /// The result of an evaluation that has not failed.
 enum PlanEnding {
     Complete(Verdict),
     /// It has no effect, since it needs the listings of these patterns.
     Unlisted(Vec<Pattern>),
+    /// It has no effect, since abandoned writes to some of these undeclared keys come first.
+    Preceded(Vec<WriteTarget>),
 }
 
 /// Commits a plan. No other command of the connection may be running on its keys.
@@ -41,12 +46,16 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let session = plan.session;
     let mut listing = CallListing::new(session);
     let mut deadline = Deadline::new(session, plan.start_by);
-    // The listing limits the number of its extensions.
+    // The listing limits the number of its extensions, and the deadline that of the waits.
     loop {
         // The batch confirms the undone evaluation too. A pattern from a wrong guess could match every key.
         let patterns = match submit(plan, &listing.keys, deadline.start_by()).await? {
             PlanEnding::Complete(verdict) => return Ok(verdict),
             PlanEnding::Unlisted(patterns) => patterns,
+            PlanEnding::Preceded(targets) => {
+                session.outwait_abandoned(&targets, deadline.start_by()).await?;
+                continue;
+            }
         };
         // A scan takes time in proportion to the keyspace. That counts as a wait only if the client may have
         // given up.
@@ -170,9 +179,22 @@ async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Pl
         let ending = plan.check_added_key().map(|()| PlanEnding::Unlisted(unlisted));
         return (Evaluated::Undone, ending.map_err(Failure::from));
     }
-    match result {
-        Ok(verdict) => (Evaluated::Completed(Box::new(fork)), Ok(PlanEnding::Complete(verdict))),
-        Err(failure) => (Evaluated::Undone, Err(failure)),
+    match result.and_then(|verdict| claim_undeclared_keys(plan, &fork, verdict)) {
+        Ok(complete @ PlanEnding::Complete(_)) => (Evaluated::Completed(Box::new(fork)), Ok(complete)),
+        ending => (Evaluated::Undone, ending),
+    }
+}
+
+/// Orders a script's writes to undeclared keys among the abandoned writes (I-334).
+fn claim_undeclared_keys(plan: &Plan<'_>, fork: &Workspace, verdict: Verdict) -> Result<PlanEnding, Failure> {
+    if !plan.items.iter().any(Item::is_script) {
+        return Ok(PlanEnding::Complete(verdict));
+    }
+    let targets = plan.session.undeclared_targets(fork.written_keys())?;
+    match plan.session.claim_keys(&targets) {
+        KeyClaim::Granted => Ok(PlanEnding::Complete(verdict)),
+        KeyClaim::Preceded => Ok(PlanEnding::Preceded(targets)),
+        KeyClaim::Overtaken => Err(StoreError::refused(Cause::Overloaded, OVERTAKEN).into()),
     }
 }
 

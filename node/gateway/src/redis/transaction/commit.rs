@@ -75,8 +75,24 @@ pub(crate) async fn run_script_action(session: &Session, action: ScriptAction, s
     }
 }
 
+/// Runs a script that is no barrier, and can write only `key`.
+pub(crate) async fn run_script_on_key(
+    session: &Session,
+    key: &Key,
+    call: ScriptCall,
+    start_by: Instant,
+) -> Frame {
+    if session.store().has_abandoned_writes()
+        && !call.is_read_only()
+        && let Err(error) = session.outwait_abandoned_on(key, start_by).await
+    {
+        return error.frame();
+    }
+    run_script(session, call, start_by).await
+}
+
 /// Runs a script outside a block, and publishes its messages unless its writes have failed.
-pub(crate) async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> Frame {
+async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> Frame {
     let mut outgoing = Outgoing::default();
     outgoing.add_script(&call.publications);
     let key = call.key();

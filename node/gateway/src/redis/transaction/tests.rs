@@ -1,5 +1,6 @@
 //! Tests of blocks and scripts on a whole connection, against the real states of keys in both modes.
 
+mod abandoned;
 mod auto;
 mod blocked_order;
 mod clocks;

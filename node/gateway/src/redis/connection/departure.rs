@@ -1,0 +1,70 @@
+//! Makes later writes wait for the unfinished ones of a connection whose client may have left.
+//!
+//! Invariant (I-334): that begins in the pass that finds the end of the input. It ends with the last command,
+//! or once the client has shown that it still reads, since it has then closed only its sending side.
+
+use super::RedisConnection;
+use crate::store::WriteTarget;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+
+/// The input that is searched for further writes. Only behind a blocking pop is there more, and that is
+/// dropped.
+const SEARCHED_BYTES_MAX: usize = 512 << 10;
+/// A closed socket answers output with a reset within this time, after which every write fails.
+const RESET_WAIT: Duration = Duration::from_secs(1);
+
+/// What a connection knows about the end of its input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    Unnoticed,
+    /// No output has been sent since.
+    Noticed,
+    /// The time of the first output since.
+    Probed(Instant),
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
+    /// Abandons the unfinished writes once the input has ended. Also once the node closes the connection,
+    /// since it then reads no more.
+    pub(super) fn track_departure(&mut self) {
+        if self.closing.is_none() && !self.socket.is_end_known() {
+            return;
+        }
+        let has_finished =
+            self.pipeline.is_idle() && (self.closing.is_some() || !self.has_further_commands());
+        if has_finished {
+            self.session.abandonment.take();
+        } else if self.departure == Departure::Unnoticed {
+            self.departure = Departure::Noticed;
+            self.abandon_writes();
+        }
+    }
+
+    #[cold]
+    fn abandon_writes(&self) {
+        let mut writes = self.session.barrier_writes.borrow().clone();
+        if let Ok(keyspace) = self.session.keyspace() {
+            let keys = self.pipeline.written_keys();
+            writes.targets.extend(keys.map(|key| WriteTarget::Key(keyspace.id, key.clone())));
+        }
+        if self.closing.is_none() {
+            self.dispatcher.collect_writes(self.socket.copy_input(SEARCHED_BYTES_MAX), &mut writes);
+        }
+        self.session.abandon(writes);
+    }
+
+    /// Ends the waits of later writes if the client still reads. The rest of a long pipeline could otherwise
+    /// make them fail.
+    pub(super) fn note_write(&mut self, has_written: bool) {
+        if !has_written || self.socket.is_broken() {
+            return;
+        }
+        match self.departure {
+            Departure::Noticed => self.departure = Departure::Probed(Instant::now()),
+            Departure::Probed(first) if first.elapsed() >= RESET_WAIT => _ = self.session.abandonment.take(),
+            Departure::Unnoticed | Departure::Probed(_) => {}
+        }
+    }
+}
