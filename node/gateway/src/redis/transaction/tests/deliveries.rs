@@ -11,11 +11,14 @@ use std::rc::Rc;
 
 /// Runs a test with the streams a and b, each of which has the group g and one new entry. The test can make
 /// the writes of b fail.
-fn run_with_two_streams(fault: fn() -> Fault, test: impl AsyncFnOnce(&mut Client<'_>, &Cell<bool>)) {
+fn run_with_two_streams(
+    fault: fn(&ExecuteRequest) -> Fault,
+    test: impl AsyncFnOnce(&mut Client<'_>, &Cell<bool>),
+) {
     let is_failing = Rc::new(Cell::new(false));
     let shared = is_failing.clone();
     let strike = move |execute: &ExecuteRequest| {
-        (shared.get() && execute.key.as_bytes() == "b" && !execute.request.is_read()).then(fault)
+        (shared.get() && execute.key.as_bytes() == "b" && !execute.request.is_read()).then(|| fault(execute))
     };
     run_with_faults(strike, async |[mut client, ..], _| {
         for stream in ["a", "b"] {
@@ -26,7 +29,12 @@ fn run_with_two_streams(fault: fn() -> Fault, test: impl AsyncFnOnce(&mut Client
     });
 }
 
-fn unavailable() -> Fault {
+/// The reply is lost, and the key has forgotten it by the time of the next attempt.
+fn forgotten(execute: &ExecuteRequest) -> Fault {
+    if execute.request.retry { Fault::Refusal(Failure::TooOld) } else { Fault::LostReply }
+}
+
+fn unavailable(_: &ExecuteRequest) -> Fault {
     Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 })
 }
 
@@ -52,23 +60,20 @@ fn entry_counts(reply: &Frame) -> Vec<usize> {
 
 #[test]
 fn read_of_several_streams_reports_an_unknown_delivery() {
-    run_with_two_streams(
-        || Fault::LostReply,
-        async |client, is_failing| {
-            is_failing.set(true);
-            let reply = client.run("XREADGROUP GROUP g c STREAMS a b > >").await;
-            assert!(is_error(&reply, "UNKNOWN"), "{reply:?}");
-            is_failing.set(false);
-            assert_eq!(entry_counts(&client.run("XREADGROUP GROUP g c STREAMS a b 0 0").await), [1, 1]);
-        },
-    );
+    run_with_two_streams(forgotten, async |client, is_failing| {
+        is_failing.set(true);
+        let reply = client.run("XREADGROUP GROUP g c STREAMS a b > >").await;
+        assert!(is_error(&reply, "UNKNOWN"), "{reply:?}");
+        is_failing.set(false);
+        assert_eq!(entry_counts(&client.run("XREADGROUP GROUP g c STREAMS a b 0 0").await), [1, 1]);
+    });
 }
 
 #[test]
 fn failure_of_one_stream_replaces_no_entries_if_that_would_recover_nothing() {
-    let lost_reply: fn() -> Fault = || Fault::LostReply;
+    let forgotten: fn(&ExecuteRequest) -> Fault = forgotten;
     for (fault, line) in [
-        (lost_reply, "XREADGROUP GROUP g c NOACK STREAMS a b > >"),
+        (forgotten, "XREADGROUP GROUP g c NOACK STREAMS a b > >"),
         (unavailable, "XREADGROUP GROUP g c STREAMS a b > >"),
     ] {
         run_with_two_streams(fault, async |client, is_failing| {
