@@ -27,6 +27,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod waiting_clients;
 mod walk;
 
 pub(crate) use abandoned::{Abandonment, KeyClaim, WriteSet, WriteTarget};
@@ -41,6 +42,7 @@ pub use scope::{Scope, WatchLoop, Write};
 pub(crate) use shared::PAGES_MAX;
 pub use shared::SharedStore;
 pub(crate) use transaction::{Locks, PartDelivery};
+pub(crate) use waiting_clients::WaitingClient;
 pub use walk::{Walk, Walked};
 
 use crate::auth::Caller;
@@ -71,6 +73,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use waiting_clients::WaitingClients;
 
 /// The time limit for creating a keyspace of a development cluster.
 const CREATION_MS_MAX: u64 = 5000;
@@ -91,6 +94,7 @@ struct PerThread {
     exchange: Rc<Exchange>,
     acknowledgements: AcknowledgementQueues,
     confirmations: Confirmations,
+    waiting_clients: WaitingClients,
     catalogue: RefCell<KeyspaceCache>,
     random: RefCell<fastrand::Rng>,
 }
@@ -121,11 +125,13 @@ impl Store {
             exchange: Exchange::start(node, mailboxes, thread),
             acknowledgements: AcknowledgementQueues::default(),
             confirmations: Confirmations::default(),
+            waiting_clients: WaitingClients::default(),
             catalogue: RefCell::new(KeyspaceCache::new(config)),
             random: RefCell::new(fastrand::Rng::with_seed(seed)),
             shared,
         }));
         tokio::task::spawn_local(store.clone().send_confirmations());
+        tokio::task::spawn_local(store.clone().watch_waiting_clients());
         if store.is_first() {
             store.node_wide().authenticator.watch_files();
         }

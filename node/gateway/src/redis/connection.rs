@@ -27,6 +27,7 @@ use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::Session;
 use crate::redis::session::clients::ClientMemory;
 use crate::stalls::InputWatch;
+use crate::store::WaitingClient;
 use anser_resp::{ErrorReply, Frame};
 use departure::Departure;
 use dispatch::{CommandDispatcher, Dispatched};
@@ -86,6 +87,7 @@ pub(crate) struct RedisConnection<S> {
     /// Set once no further command will be dispatched.
     closing: Option<CloseReason>,
     departure: Departure,
+    waiting: Option<WaitingClient>,
     /// Whether the input has no complete command.
     needs_input: bool,
     /// The result of `must_pause` at the start of the pass.
@@ -112,6 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             encoding: None,
             closing: None,
             departure: Departure::Unnoticed,
+            waiting: None,
             needs_input: true,
             is_paused: false,
             is_output_due: false,
@@ -212,8 +215,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             *turn_bytes += reply_bytes / REPLY_BYTES_PER_TURN_BYTE;
         }
         self.encode_new_messages()?;
-        has_advanced |= self.encode_replies(cx);
-        has_advanced |= self.release_messages()?;
+        let has_replied = self.encode_replies(cx);
+        self.track_waiting(has_replied);
+        has_advanced |= has_replied | self.release_messages()?;
         has_advanced |= self.write(cx);
         self.detect_end_of_pipeline();
         Ok(has_advanced)

@@ -303,7 +303,7 @@ impl MultiBlock {
             Ok(is_across_keys) => is_across_keys,
             Err(why) => return aborted(&why),
         };
-        if session.store().has_abandoned_writes()
+        if session.store().may_have_abandoned_writes()
             && let Err(error) = auto::outwait_abandoned(session, arrival).await
         {
             return error.frame();

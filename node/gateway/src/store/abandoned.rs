@@ -53,7 +53,7 @@ pub(crate) enum KeyClaim {
 /// The unfinished writes of the node's clients that have left.
 #[derive(Default)]
 pub(super) struct AbandonedWrites {
-    /// Whether the table has an entry. It is all that a write reads otherwise.
+    /// Whether the table has an entry. Otherwise no write locks it.
     has_entries: AtomicBool,
     table: Mutex<EntryTable>,
 }
@@ -101,8 +101,13 @@ impl Store {
         Abandonment { all: Arc::clone(abandoned), number }
     }
 
-    /// False if no write needs to call [`Store::outwait_abandoned`].
-    pub(crate) fn has_abandoned_writes(&self) -> bool {
+    /// False if no write needs to call [`Store::notice_departures`] and [`Store::outwait_abandoned`].
+    pub(crate) fn may_have_abandoned_writes(&self) -> bool {
+        // In this order, since a client that leaves gets its entry before it stops being late.
+        !self.node_wide().late_threads.is_empty() || self.has_abandoned_writes()
+    }
+
+    fn has_abandoned_writes(&self) -> bool {
         self.node_wide().abandoned.has_entries.load(Ordering::Acquire)
     }
 
@@ -114,6 +119,9 @@ impl Store {
         own: Option<u64>,
         start_by: Instant,
     ) -> Result<(), StoreError> {
+        if !self.has_abandoned_writes() {
+            return Ok(());
+        }
         let table = &self.node_wide().abandoned.table;
         // A fixed position bounds the loop: each round outwaits one of the entries before it.
         let position = own.unwrap_or_else(|| lock(table).next_number);

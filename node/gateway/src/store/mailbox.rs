@@ -111,6 +111,11 @@ impl Mailboxes {
         }
     }
 
+    /// The number of request threads.
+    pub(super) fn threads(&self) -> usize {
+        self.by_thread.len()
+    }
+
     /// The destination of the replies to a thread's store.
     pub fn get(&self, thread: usize) -> Option<&Arc<Mailbox>> {
         self.by_thread.get(thread)

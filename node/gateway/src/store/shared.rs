@@ -8,6 +8,7 @@ use super::bulk_writes::BulkWrites;
 use super::identities::Identities;
 use super::large_reads::LargeReads;
 use super::mailbox::Mailboxes;
+use super::waiting_clients::LateThreads;
 use crate::auth::{Authenticator, Secrets};
 use crate::config::Config;
 use crate::metrics::Metrics;
@@ -33,6 +34,7 @@ pub(super) struct NodeWide {
     pub large_reads: LargeReads,
     pub bulk_writes: BulkWrites,
     pub abandoned: Arc<AbandonedWrites>,
+    pub late_threads: LateThreads,
     pub pages: Semaphore,
     /// Held while a keyspace is being created.
     pub creation: Mutex<()>,
@@ -60,6 +62,7 @@ impl SharedStore {
             large_reads: LargeReads::new(),
             bulk_writes: BulkWrites::default(),
             abandoned: Arc::default(),
+            late_threads: LateThreads::new(mailboxes.threads()),
             pages: Semaphore::new(PAGES_MAX),
             creation: Mutex::new(()),
             serving_until: AtomicU64::new(0),

@@ -42,6 +42,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
     }
 
+    /// Counts the client as waiting since its last reply, unless it has asked to block.
+    pub(super) fn track_waiting(&mut self, has_replied: bool) {
+        if self.pipeline.replies.is_empty() || self.dispatcher.is_blocking() {
+            self.waiting = None;
+        } else if has_replied || self.waiting.is_none() {
+            self.waiting = Some(self.session.store().note_waiting_client());
+        }
+    }
+
     #[cold]
     fn abandon_writes(&self) {
         let mut writes = self.session.barrier_writes.borrow().clone();

@@ -312,7 +312,7 @@ impl CommandDispatcher {
         let is_blocking = self.is_blocking;
         pipeline.add_barrier(bytes, async move {
             let ordered = async {
-                if session.store().has_abandoned_writes() {
+                if session.store().may_have_abandoned_writes() {
                     Box::pin(outwait_abandoned(&session, is_blocking, start_by)).await?;
                 }
                 run(&session).await

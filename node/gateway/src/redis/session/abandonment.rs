@@ -63,11 +63,11 @@ impl Session {
 
     /// Waits, until `start_by`, for the abandoned writes to the keys of the running barrier.
     pub(crate) async fn outwait_abandoned_for_barrier(&self, start_by: Instant) -> Result<(), StoreError> {
-        if !self.store().has_abandoned_writes() {
-            return Ok(());
-        }
-        let targets: Vec<WriteTarget> = self.barrier_writes.borrow().targets.iter().cloned().collect();
-        self.outwait_abandoned(&targets, start_by).await
+        self.outwait_abandoned(&self.barrier_targets(), start_by).await
+    }
+
+    fn barrier_targets(&self) -> Vec<WriteTarget> {
+        self.barrier_writes.borrow().targets.iter().cloned().collect()
     }
 
     /// Like [`Session::outwait_abandoned_for_barrier`]. While the client is connected, it waits beyond
@@ -81,7 +81,10 @@ impl Session {
             self.ending.cancelled().await;
             sleep_until(start_by).await;
         };
-        let mut waiting = pin!(self.outwait_abandoned_for_barrier(Instant::now() + wait_max));
+        let ends_at = Instant::now() + wait_max;
+        self.store().notice_departures(ends_at).await?;
+        let targets = self.barrier_targets();
+        let mut waiting = pin!(self.store().outwait_abandoned(&targets, self.abandonment_number(), ends_at));
         if let Some(result) = waiting.as_mut().now_or_never() {
             return result;
         }
@@ -107,6 +110,7 @@ impl Session {
         targets: &[WriteTarget],
         start_by: Instant,
     ) -> Result<(), StoreError> {
+        self.store().notice_departures(start_by).await?;
         self.store().outwait_abandoned(targets, self.abandonment_number(), start_by).await
     }
 
@@ -117,7 +121,7 @@ impl Session {
         commands: Vec<Command>,
         start_by: Instant,
     ) -> Result<Vec<Reply>, StoreError> {
-        if self.store().has_abandoned_writes() && !commands.iter().all(Command::is_read) {
+        if self.store().may_have_abandoned_writes() && !commands.iter().all(Command::is_read) {
             // Boxed, so that it does not enlarge the future of every request.
             Box::pin(self.outwait_abandoned_on(&key, start_by)).await?;
         }

@@ -82,7 +82,7 @@ pub(crate) async fn run_script_on_key(
     call: ScriptCall,
     start_by: Instant,
 ) -> Frame {
-    if session.store().has_abandoned_writes()
+    if session.store().may_have_abandoned_writes()
         && !call.is_read_only()
         && let Err(error) = session.outwait_abandoned_on(key, start_by).await
     {

@@ -21,12 +21,14 @@ struct RunningWrite<'a> {
 impl Scope {
     /// Waits for the abandoned writes to some keys, before a write of them.
     pub(crate) async fn outwait_abandoned(&self, keys: impl Iterator<Item = &Key>) -> Result<(), StoreError> {
-        if !self.store.has_abandoned_writes() {
+        if !self.store.may_have_abandoned_writes() {
             return Ok(());
         }
         let targets: Vec<_> = keys.map(|key| WriteTarget::Key(self.keyspace.id, key.clone())).collect();
-        // Boxed, so that it does not enlarge the future of every write.
-        Box::pin(self.store.outwait_abandoned(&targets, None, self.start_by())).await
+        let start_by = self.start_by();
+        // Boxed, so that they do not enlarge the future of every write.
+        Box::pin(self.store.notice_departures(start_by)).await?;
+        Box::pin(self.store.outwait_abandoned(&targets, None, start_by)).await
     }
 
     /// Runs a write after the abandoned ones. If it is dropped, later writes wait for it in turn.
@@ -37,6 +39,7 @@ impl Scope {
         request: impl Fn(RequestId, Hlc, bool) -> ClientRequest,
     ) -> Result<Outcome, StoreError> {
         self.outwait_abandoned(std::iter::once(key)).await?;
+        let _waiting = self.store.note_waiting_client();
         let running = RunningWrite { scope: self, key, attempt: Cell::new(None) };
         let noted_request = |rid, issued, retry| {
             // An attempt is sent as soon as it is built.

@@ -136,6 +136,21 @@ fn later_write_of_any_kind_waits_for_an_abandoned_block() {
 }
 
 #[test]
+fn write_waits_for_an_abandoned_block_whose_thread_has_not_seen_its_client_leave_yet() {
+    run_stalled(false, async |[mut leaving, mut client, ..], stall| {
+        leaving.stream.write_all(BLOCK.as_bytes()).await.unwrap();
+        sleep(Duration::from_millis(200)).await;
+        // Both arrive before any connection runs, and that of the write runs first.
+        client.stream.write_all(b"SET order cancelled\n").await.unwrap();
+        leaving.stream.shutdown().await.unwrap();
+        stall.end_soon().await;
+        assert_eq!(client.read().await, Frame::OK);
+        assert!(remaining_output(&mut leaving).await.ends_with(":1\r\n+OK\r\n"));
+        assert_eq!(client.run("GET order").await, Frame::bulk("cancelled"));
+    });
+}
+
+#[test]
 fn abandoned_delete_does_not_destroy_the_item_of_a_later_blocking_move() {
     run_stalled(false, async |[mut leaving, mut worker, ..], stall| {
         worker.run("RPUSH jobs a").await;
