@@ -66,7 +66,11 @@ impl Replicas {
                 guess.is_locked |= self.looks_locked;
                 vec![Reply::Image(Box::new(guess))]
             }
-            true => self.decide(&execute.key, &execute.request),
+            true => match self.decide(&execute.key, &execute.request) {
+                Some(replies) => replies,
+                // A real proposer lets the request wait for the confirmation that it has overtaken.
+                None => return reply(Outcome::Failed(Failure::Overloaded)),
+            },
             false => self.update(&execute.key, &execute.request),
         };
         let ring_version = RingVersion(1);
@@ -116,8 +120,8 @@ impl Replicas {
     }
 
     /// Also finishes a committed transaction, as the coordinator of its primary does.
-    fn decide(&mut self, key: &Key, request: &Request) -> Vec<Reply> {
-        let replies = self.propose(key, request.clone());
+    fn decide(&mut self, key: &Key, request: &Request) -> Option<Vec<Reply>> {
+        let replies = self.propose(key, request.clone())?;
         if let Some(TransactionCommand::Commit { id, secondaries }) = request.transaction() {
             assert_eq!(replies[0], Reply::Committed);
             let step = |step: TransactionCommand| Request { commands: vec![step.into()], ..request.clone() };
@@ -129,7 +133,7 @@ impl Replicas {
         if self.setup.has_flushes {
             self.flush_if_large(key, request);
         }
-        replies
+        Some(replies)
     }
 
     /// Runs the pending flush of a register that would soon refuse further additions.
@@ -153,7 +157,8 @@ impl Replicas {
         self.propose(key, Request { rid, commands, extension: None, ..*cause });
     }
 
-    fn propose(&mut self, key: &Key, request: Request) -> Vec<Reply> {
+    /// `None` if the key keeps too many replies to run the request.
+    fn propose(&mut self, key: &Key, request: Request) -> Option<Vec<Reply>> {
         let proposer = ProposingReplica {
             owner: 1,
             clock: Hlc::from_ms(self.setup.replica_ms),
@@ -180,7 +185,8 @@ impl Replicas {
         };
         let ProposeStep::Proposed(mut verdicts) = step else { panic!("{step:?}") };
         match verdicts.remove(0) {
-            Verdict::Replied(replies) => replies,
+            Verdict::Replied(replies) => Some(replies),
+            Verdict::Withheld => None,
             // In particular, no transaction may leave a key locked.
             verdict => panic!("{key:?}: {verdict:?}"),
         }
