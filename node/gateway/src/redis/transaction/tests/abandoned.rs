@@ -154,7 +154,7 @@ fn write_waits_for_an_abandoned_block_whose_thread_has_not_seen_its_client_leave
 fn abandoned_delete_does_not_destroy_the_item_of_a_later_blocking_move() {
     run_stalled(false, async |[mut leaving, mut worker, ..], stall| {
         worker.run("RPUSH jobs a").await;
-        stall.abandon(&mut leaving, "MULTI\nINCR count\nDEL active\nEXEC\n").await;
+        stall.abandon(&mut leaving, "INCR count\nPING\nDEL active\n").await;
         let (moved, ()) = tokio::join!(worker.run("BLMOVE jobs active LEFT LEFT 0"), stall.end_soon());
         assert_eq!(moved, Frame::bulk("a"));
         remaining_output(&mut leaving).await;

@@ -112,12 +112,13 @@ fn read_of_pending_entries_continues_beyond_one_page() {
 #[test]
 fn read_of_too_many_pending_entries_fails_unless_it_has_a_count() {
     Setup::real(true).run(async |client| {
-        for stream in ["a", "b", "c", "d", "e"] {
-            add_pending(client, stream, 1, 9 << 20).await;
+        // A larger entry could be delivered only after a flush, which these replicas omit.
+        for stream in ["a", "b", "c", "d", "e", "f"] {
+            add_pending(client, stream, 1, 7 << 20).await;
         }
-        let reply = client.run("XREADGROUP GROUP g c STREAMS a b c d e 0 0 0 0 0").await;
+        let reply = client.run("XREADGROUP GROUP g c STREAMS a b c d e f 0 0 0 0 0 0").await;
         assert!(is_error(&reply, "ERR the consumer's pending entries exceed 32 MiB"), "{reply:.300?}");
-        let reply = client.run("XREADGROUP GROUP g c COUNT 9 STREAMS a b c d e 0 0 0 0 0").await;
-        assert_eq!(entry_counts(&reply), [1; 4]);
+        let reply = client.run("XREADGROUP GROUP g c COUNT 9 STREAMS a b c d e f 0 0 0 0 0 0").await;
+        assert_eq!(entry_counts(&reply), [1; 5]);
     });
 }
